@@ -9,7 +9,7 @@ import (
 
 const arMagic = "!<arch>\n"
 
-// inspectAr looks into an archive of ar, as libraries and Debian's packages are
+// inspectAr inspects an ar archive, the format of static libraries and Debian packages
 // (man.freebsd.org/cgi/man.cgi?query=ar&sektion=5).
 func (ins *Inspector) inspectAr(f *file) error {
 	a := &archive{ins: ins, f: f}
@@ -33,7 +33,7 @@ func (ins *Inspector) inspectAr(f *file) error {
 		}
 		content := &exactReader{f.r, size}
 		name := strings.TrimSuffix(strings.TrimSpace(string(head[:16])), "/")
-		if nameLen, ok := strings.CutPrefix(name, "#1/"); ok { // the name stands before the file
+		if nameLen, ok := strings.CutPrefix(name, "#1/"); ok { // BSD long name, stored before the content
 			n, _ := strconv.Atoi(nameLen)
 			raw, err := io.ReadAll(io.LimitReader(content, int64(min(max(n, 0), headSize))))
 			if err != nil {

@@ -9,16 +9,16 @@ import (
 	"unicode/utf8"
 )
 
-// archive is the look into one file that holds others.
+// archive holds the state of the inspection of one archive file.
 type archive struct {
 	ins      *Inspector
 	f        *file
-	reported []string // why files were shut: nobody wants to read that of each
+	reported []string // reasons already reported for unreadable members, to avoid repeating them
 	inflater
 }
 
-// inspectMember looks at a file in the archive. size is what the archive says of its length; below 0:
-// nothing. Its error is a limit.
+// inspectMember inspects a file in the archive. size is its declared size, or negative if unknown. The error is nil
+// or a limitError.
 func (a *archive) inspectMember(name string, size int64, r io.Reader) error {
 	if err := a.ins.addDeclaredSize(size); err != nil {
 		return err
@@ -26,7 +26,8 @@ func (a *archive) inspectMember(name string, size int64, r io.Reader) error {
 	return a.ins.inspectNested(a.f, name, size, r)
 }
 
-// reportUnreadable judges a file by its name, for err keeps others from its content. Its error is a limit.
+// reportUnreadable classifies a member by its name alone, because err prevents reading its content. Encryption and
+// each unreadableError are reported only once per archive. The returned error is nil or a limitError.
 func (a *archive) reportUnreadable(name string, err error) error {
 	var unreadable unreadableError
 	if errors.Is(err, errEncrypted) || errors.As(err, &unreadable) {
@@ -39,13 +40,14 @@ func (a *archive) reportUnreadable(name string, err error) error {
 	return a.ins.inspectNested(a.f, name, -1, errReader{err})
 }
 
-// errReader is content that cannot be read.
+// errReader is an io.Reader that always returns err.
 type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// addDeclaredSize counts how long files are as archives say it. Most of them are not unpacked to the end, so
-// this is what notices a bomb.
+// addDeclaredSize adds the size that an archive declares for a member to the total, and checks it against
+// Limits.Bytes. Most members are not decompressed completely, so this is the check that detects a decompression
+// bomb.
 func (ins *Inspector) addDeclaredSize(size int64) error {
 	if size > 0 {
 		ins.declared += min(size, ins.limits.Bytes+1)
@@ -56,17 +58,18 @@ func (ins *Inspector) addDeclaredSize(size int64) error {
 	return nil
 }
 
-// sizeLimitError is the limit for what is unpacked, when it was reached.
+// sizeLimitError returns the error for exceeding Limits.Bytes.
 func (ins *Inspector) sizeLimitError() limitError {
 	return limitError(fmt.Sprintf("it unpacks to more than %d MiB", ins.limits.Bytes>>20))
 }
 
-// maxDictionary is what unpacking one file may need of memory.
+// maxDictionary limits the memory, in bytes, for the decompression dictionary of one file.
 const maxDictionary = 64 << 20
 
 var errDictionaryTooLarge = fileLimitError(fmt.Sprintf("unpacking requires more than %d MiB of memory", maxDictionary>>20))
 
-// decodeFileName is a name as it stands in archives without a word on its characters.
+// decodeFileName decodes a member name whose character set is not declared. It assumes code page 437 unless the
+// name is valid UTF-8.
 func decodeFileName(raw []byte) string {
 	if utf8.Valid(raw) {
 		return string(raw)
@@ -83,10 +86,10 @@ func decodeFileName(raw []byte) string {
 	return out.String()
 }
 
-// codePage437 has the upper half of the characters of DOS (unicode.org/Public/MAPPINGS/VENDORS/MICSFT/PC/CP437.TXT).
+// codePage437 is the upper half of the DOS character set (unicode.org/Public/MAPPINGS/VENDORS/MICSFT/PC/CP437.TXT).
 const codePage437 = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐└┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u00A0"
 
-// asLimitError leaves out errors that are none.
+// asLimitError returns the limitError in err's chain, or nil if there is none.
 func asLimitError(err error) error {
 	var limitErr limitError
 	if errors.As(err, &limitErr) {

@@ -10,13 +10,13 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// isOtherArchive recognises what hardly anybody sends. Archives of these kinds are Closed if there
-// is no reader for them here.
+// isOtherArchive reports whether f is in one of the archive formats that are rare in mail. Formats without a parser
+// in this package are reported as Unreadable.
 func isOtherArchive(f *file) bool {
 	return hasMagic("MSCF\x00\x00\x00\x00", arMagic)(f) || isLZMA(f) || unsupportedFormat(f.head) != ""
 }
 
-// inspectOtherArchive looks into one of them.
+// inspectOtherArchive inspects a file that matches isOtherArchive.
 func (ins *Inspector) inspectOtherArchive(f *file) error {
 	switch {
 	case hasMagic("MSCF")(f):
@@ -39,12 +39,14 @@ func (ins *Inspector) inspectOtherArchive(f *file) error {
 	return unreadableError("it is " + unsupportedFormat(f.head) + ", an unsupported format")
 }
 
-// database: Access runs macros, too, and nobody has written down where they stand.
+// inspectAccess reports an Access database as unreadable. It can contain macros, but their location is
+// undocumented.
 func (ins *Inspector) inspectAccess(*file) error {
 	return unreadableError("Access databases are not supported")
 }
 
-// unsupportedFormat names an archive or image that nobody can look into here; empty: the beginning is of none.
+// unsupportedFormat returns a description of the unsupported archive or disk image format that head matches, or ""
+// if there is none.
 func unsupportedFormat(head []byte) string {
 	magicAt := func(i int, magic string) bool { return len(head) >= i && bytes.HasPrefix(head[i:], []byte(magic)) }
 	for _, k := range []struct {
@@ -84,23 +86,23 @@ func unsupportedFormat(head []byte) string {
 	case len(head) > 20 && magicAt(2, "-l") && (head[4] == 'h' || head[4] == 'z') && head[6] == '-':
 		return "an LZH archive"
 	case len(head) > 26 && magicAt(0, "\xC7\x71") && head[21] == 0 && head[20] > 1 && 25+int(head[20]) < len(head) && head[25+int(head[20])] == 0:
-		return "a cpio archive" // an old one: the name ends where its length says
+		return "a cpio archive" // old binary format: the name ends at its declared length
 	case len(head) > 10 && magicAt(0, "\x60\xEA") && int(head[3])<<8|int(head[2]) <= 2600 && head[4] >= 30 && head[4] <= 60 && head[10] == 2:
-		return "an ARJ archive" // what follows is the first header: its length, and that it is that of the archive
+		return "an ARJ archive" // the first header has a plausible length and the type of a main header
 	}
 	return ""
 }
 
-// isLZMA reports whether a file begins like one of the old LZMA format, which has no mark: usual
-// properties, a usual dictionary, and a size that may be.
+// isLZMA reports whether f appears to be in the legacy LZMA format. The format has no magic number, so isLZMA
+// checks for the usual properties, a typical dictionary size and a plausible uncompressed size.
 func isLZMA(f *file) bool {
 	h := f.head
 	return len(h) > 14 && h[0] == 0x5D && h[1] == 0 && h[2] == 0 && h[13] == 0 &&
 		(bytes.Equal(h[5:13], bytes.Repeat([]byte{0xFF}, 8)) || h[10] == 0 && h[11] == 0 && h[12] == 0)
 }
 
-// mayHideArchive reports whether a file may be an archive or image although it begins like none. Images
-// of CDs begin with empty room, and whoever opens a ZIP file looks at its end.
+// mayHideArchive reports whether f may be an archive or disk image although it does not start with a signature. CD
+// images start with zero bytes, and ZIP files are read from the end.
 func mayHideArchive(f *file) bool {
 	if len(f.head) == headSize && !slices.ContainsFunc(f.head, func(b byte) bool { return b != 0 }) {
 		return true
@@ -108,18 +110,18 @@ func mayHideArchive(f *file) bool {
 	return f.hasExt(diskImageExts) || f.hasExt(containerExts) || slices.ContainsFunc(f.names, volumeNamePattern.MatchString)
 }
 
-// Names by which programs open a file although it begins like something else.
+// File name extensions that make applications open a file as an image or archive, regardless of its first bytes.
 const (
 	diskImageExts = "iso img udf vhd dmg"
 	archiveExts   = "zip rar 7z tar gz tgz bz2 tbz xz z cab arj lzh"
 	containerExts = archiveExts + " docx docm xlsx xlsm pptx pptm"
 )
 
-// hasArchiveExt reports whether a program for archives opens a file, for its name.
+// hasArchiveExt reports whether f has an extension that would open it in an archiver.
 func hasArchiveExt(f *file) bool { return f.hasExt(archiveExts) }
 
-// inspectNamedArchive looks at what begins as something else, such as a PDF document, and may have an
-// archive behind that. It is looked at as what it begins with, too.
+// inspectNamedArchive inspects a file that has an archive extension but starts like another format, such as PDF. It
+// searches for an appended archive, and also inspects the file as that other format.
 func (ins *Inspector) inspectNamedArchive(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -129,7 +131,7 @@ func (ins *Inspector) inspectNamedArchive(f *file) error {
 		if typ.name == typeNamedArchive || typ.inspect == nil || !typ.match(f) {
 			continue
 		}
-		if typ.name != "archive" { // else that is what its reader does
+		if typ.name != "archive" { // inspectHiddenArchive does this itself
 			if err := ins.inspectAppended(f, data, false); err != nil {
 				return err
 			}
@@ -140,7 +142,7 @@ func (ins *Inspector) inspectNamedArchive(f *file) error {
 	return nil
 }
 
-// hasExt reports whether a name of a file ends in one of these.
+// hasExt reports whether any name of f has one of the space-separated extensions in exts.
 func (f *file) hasExt(exts string) bool {
 	return slices.ContainsFunc(f.names, func(name string) bool {
 		_, ext := cutExt(strings.TrimRight(name, ". "))
@@ -148,11 +150,11 @@ func (f *file) hasExt(exts string) bool {
 	})
 }
 
-// volumeNamePattern is how the second and all later parts are named of an archive in several files. They
-// begin in the middle of something.
+// volumeNamePattern matches the names of the continuation volumes of a multi-volume archive. They start in the
+// middle of the data and have no signature.
 var volumeNamePattern = regexp.MustCompile(`(?i)\.(z\d\d|(zip|7z|rar|tar|tgz|gz|iso)\.\d{3})$`)
 
-// inspectHiddenArchive looks whether there is something.
+// inspectHiddenArchive searches a file that matches mayHideArchive for a disk image or an appended archive.
 func (ins *Inspector) inspectHiddenArchive(f *file) error {
 	if len(f.head) > 0 && slices.ContainsFunc(f.names, volumeNamePattern.MatchString) {
 		return unreadableError("it is part of a multi-volume archive")
@@ -167,7 +169,7 @@ func (ins *Inspector) inspectHiddenArchive(f *file) error {
 		return ins.inspectISO(f)
 	case len(head) > isoDescriptorOffset+6 && string(head[isoDescriptorOffset+1:isoDescriptorOffset+6]) == "BEA01":
 		return unreadableError("UDF disk images are not supported")
-	case !f.hasExt(diskImageExts) && !f.hasExt(containerExts): // it only begins with empty room
+	case !f.hasExt(diskImageExts) && !f.hasExt(containerExts): // the file merely starts with zero bytes
 		return nil
 	}
 	data, err := ins.readAll(f)
@@ -177,7 +179,7 @@ func (ins *Inspector) inspectHiddenArchive(f *file) error {
 	return ins.inspectAppended(f, data, f.hasExt(diskImageExts))
 }
 
-// peek is so much of a file, which can be read from its beginning all the same.
+// peek returns up to limit bytes from the start of f without consuming them.
 func (f *file) peek(limit int) ([]byte, error) {
 	if m, ok := f.r.(*memReader); ok {
 		return m.content[:min(limit, len(m.content))], nil
@@ -191,8 +193,8 @@ func (f *file) peek(limit int) ([]byte, error) {
 	return head[:n], err
 }
 
-// inspectAppended looks at archives that stand behind something else, and at images that say at their end
-// what they are.
+// inspectAppended inspects an archive that is appended to other data, and detects disk images by their footer. If
+// isImage is set, it also checks for a boot sector signature.
 func (ins *Inspector) inspectAppended(f *file, data []byte, isImage bool) error {
 	const footerSize = 512
 	footer := data[max(0, len(data)-footerSize):]
@@ -206,7 +208,7 @@ func (ins *Inspector) inspectAppended(f *file, data []byte, isImage bool) error 
 	case bytes.Contains(data, []byte(zipEndSig)):
 		return ins.inspectZipData(f, data)
 	}
-	const maxSearch = 1 << 20 // so far behind the beginning others look for them
+	const maxSearch = 1 << 20 // how far into a file archivers search for a signature
 	prefix := data[:min(len(data), maxSearch)]
 	if off := bytes.Index(prefix, []byte("Rar!\x1A\x07")); off >= 0 {
 		f.r = bytes.NewReader(data[off:])

@@ -12,12 +12,12 @@ import (
 	"testing"
 )
 
-// These help all tests of archives.
+// This file has helpers for all archive tests.
 
-// exe is the beginning of a Windows program, and some more.
+// exe is the header of a Windows executable followed by filler.
 var exe = "MZ" + strings.Repeat("\x00", 0x3A) + "\x40\x00\x00\x00PE\x00\x00" + strings.Repeat("\x01code", 100)
 
-// fakeJPEG begins like one, and does not get shorter when it is packed.
+// fakeJPEG returns size bytes of incompressible data with a JPEG signature.
 func fakeJPEG(size int) string {
 	out := []byte("\xFF\xD8\xFF\xE0\x00\x10JFIF")
 	for x := uint32(1); len(out) < size; {
@@ -29,7 +29,7 @@ func fakeJPEG(size int) string {
 	return string(out)
 }
 
-// testFile is a file that is put into an archive.
+// testFile is a file to put into a test archive.
 type testFile struct{ name, content string }
 
 func makeZip(t testing.TB, files ...testFile) string {
@@ -83,7 +83,7 @@ func makeGzip(t testing.TB, content string) string {
 	return out.String()
 }
 
-// formatFindings are findings as people read them.
+// formatFindings formats each finding as its path, description and class.
 func formatFindings(findings []Finding) (out []string) {
 	for _, f := range findings {
 		out = append(out, strings.Join(f.Path, " › ")+" "+f.Description+" ["+string(f.Class)+"]")
@@ -91,7 +91,7 @@ func formatFindings(findings []Finding) (out []string) {
 	return out
 }
 
-// wantFindings looks at an attachment and compares all that is found with want.
+// wantFindings inspects an attachment and compares the formatted findings with want.
 func wantFindings(t *testing.T, name, content string, want ...string) {
 	t.Helper()
 	if got := formatFindings(inspectBytes(name, []byte(content))); !slices.Equal(got, want) {
@@ -99,8 +99,8 @@ func wantFindings(t *testing.T, name, content string, want ...string) {
 	}
 }
 
-// wantBombStopped looks at a bomb with limits that are small, so that making one is quick: it is Closed, and
-// costs no more than these allow.
+// wantBombStopped checks that a decompression bomb is reported as Unreadable without exceeding the limits. It uses
+// a low size limit, so that bombs are quick to build.
 func wantBombStopped(t *testing.T, name, content, want string) {
 	t.Helper()
 	limits := DefaultLimits()
@@ -117,7 +117,7 @@ func wantBombStopped(t *testing.T, name, content, want string) {
 	if ins.bytes > limits.Bytes+1<<20 {
 		t.Errorf("%s: %d bytes were unpacked", name, ins.bytes)
 	}
-	const perFile = 100 << 10 // for every file, which is soon free again
+	const perFile = 100 << 10 // short-lived allocations per file
 	if memory := int64(after.TotalAlloc - before.TotalAlloc); memory > 64<<20+2*int64(len(content))+perFile*int64(ins.files) {
 		t.Errorf("%s: it took %d bytes of memory for %d files", name, memory, ins.files)
 	}
@@ -125,8 +125,8 @@ func wantBombStopped(t *testing.T, name, content, want string) {
 
 const sizeLimitText = "it unpacks to more than 8 MiB"
 
-// inspectFuzzInput opens what a fuzzer has made up, with small limits. It may say anything, but neither
-// panic nor take more than they allow.
+// inspectFuzzInput runs a parser on fuzz input with small limits. Any result is acceptable, but the parser must not
+// panic or overrun the limits.
 func inspectFuzzInput(t *testing.T, name string, data []byte, inspect func(*Inspector, *file) error) {
 	limits := Limits{Depth: 2, Files: 100, Bytes: 4 << 20, Memory: 8 << 20}
 	ins := NewInspector(limits)

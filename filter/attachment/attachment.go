@@ -1,9 +1,13 @@
-// Package attachment looks into files that strangers send, and says what their recipient may not
-// want: programs, macros, and what keeps others from looking. It goes by what a file is, and by
-// its name only where that is all there is.
+// Package attachment inspects untrusted attachments for content that a recipient may want to block: executables,
+// macros, and encrypted or unreadable files. It identifies a file by its content, and by its name only if the
+// content is inconclusive.
 //
-// It is pure: see CONTRIBUTING.md. But what it opens files with can neither be stopped nor be
-// trusted with memory, so filter/attachment/worker runs it in processes of its own.
+// [Classify] checks the names and first bytes of an [Attachment]. An [Inspector] opens archives and documents
+// recursively, within [Limits]. Both produce [Finding] values, each with a [Class].
+//
+// The package is deterministic and does no I/O of its own (see CONTRIBUTING.md). However, the libraries that it
+// uses cannot be interrupted and do not limit their memory use, so filter/attachment/worker runs it in separate
+// processes.
 package attachment
 
 import (
@@ -14,11 +18,11 @@ import (
 	"unicode/utf8"
 )
 
-// Class is a kind of thing that a customer may not want. Its text is the key of the setting that
-// says so (filter/policy).
+// Class is a category of content that a customer can block. Its value is the key of the corresponding setting in
+// filter/policy.
 type Class string
 
-// The classes.
+// The classes of findings.
 const (
 	DOSProgram       Class = "dos-programs"
 	DOSRenamed       Class = "dos-renamed"
@@ -27,75 +31,79 @@ const (
 	DocumentProgram  Class = "programs-in-documents"
 	HTMLApplication  Class = "html-applications"
 	ClassIDName      Class = "class-id-names"
-	Encrypted        Class = "encrypted-files"  // nobody can look inside without the password
-	Unreadable       Class = "unreadable-files" // damaged, too large, or of a kind that is not known here
+	Encrypted        Class = "encrypted-files"  // cannot be inspected without a password
+	Unreadable       Class = "unreadable-files" // damaged, too large, or in an unsupported format
 	OldMacros        Class = "old-macros"
 	NewMacros        Class = "new-macros"
 	AutoMacros       Class = "auto-macros"
 	SuspiciousMacros Class = "suspicious-macros"
 )
 
-// Classes are all of them, in the order of the settings.
+// Classes returns all classes, in the order of their filter settings.
 func Classes() []Class {
 	return []Class{DOSProgram, DOSRenamed, WindowsProgram, WindowsRenamed, DocumentProgram, HTMLApplication, ClassIDName, Encrypted, Unreadable,
 		OldMacros, NewMacros, AutoMacros, SuspiciousMacros}
 }
 
-// Attachment is what a message says of a file.
+// Attachment is the metadata that a message declares for an attached file.
 type Attachment struct {
-	Names []string `json:"names"` // under which programs may save it, the likeliest first
+	Names []string `json:"names"` // names under which mail clients may save it, most likely first
 	Type  string   `json:"type"`  // media type, in lower case
 }
 
-// Finding is something that a recipient may not want.
+// Finding describes content in a file that a recipient may want to block.
 type Finding struct {
-	Path        []string `json:"path"` // names of the file and of those that it lies in, the outermost first
+	Path        []string `json:"path"` // names of the enclosing files, outermost first, then of the file itself
 	Class       Class    `json:"class"`
-	Description string   `json:"what"`            // of the file, such as "is a Windows program"
-	Limit       bool     `json:"limit,omitempty"` // of Closed: the cause is a limit of the inspection, not damage or an unknown format
+	Description string   `json:"what"` // follows the file name, as in "is a Windows program"
+	// Limit is set if an Unreadable finding is caused by an inspection limit, not by damage or an unsupported
+	// format.
+	Limit bool `json:"limit,omitempty"`
 }
 
-// Limits bound the look at all files of a message together. What is beyond them is Closed.
+// Limits bounds the inspection of all files of one message together. Content beyond the limits is reported as
+// Unreadable.
 type Limits struct {
-	Depth   int                  // files in files
-	Files   int                  // of all depths
-	Bytes   int64                // that are unpacked
-	Memory  int64                // of them in memory at a time
-	Time    time.Duration        // of a processor, beside ExtraTime each attachment
-	CPUTime func() time.Duration // how much of it was used
+	Depth   int                  // nesting depth of files
+	Files   int                  // number of nested files at all depths
+	Bytes   int64                // total decompressed bytes
+	Memory  int64                // bytes buffered in memory at one time
+	Time    time.Duration        // CPU time; each attachment adds its ExtraTime
+	CPUTime func() time.Duration // returns the CPU time used so far; nil disables the time limit
 }
 
-// DefaultLimits are the limits for strangers' mail.
+// DefaultLimits returns the limits for untrusted mail.
 func DefaultLimits() Limits {
 	return Limits{Depth: 10, Files: 10_000, Bytes: 1 << 30, Memory: 64 << 20, Time: 2 * time.Second}
 }
 
-// ExtraTime is how much longer a look may take for an attachment of so many bytes: what is packed well
-// takes longer the more there is of it. Bombs are small.
+// ExtraTime returns the additional CPU time allowed for an attachment of size bytes. A large, well-compressed file
+// legitimately takes longer, whereas decompression bombs are small.
 func ExtraTime(size int64) time.Duration { return time.Duration(max(size, 0)) * 100 * time.Nanosecond }
 
-// maxFindings of a message are told; nobody reads more. Beyond them the first of each class counts
-// still, for a customer may let in all of the others.
+// maxFindings limits the findings reported for a message. Beyond it, the first finding of each class is still
+// reported, because the customer may allow all the classes found before.
 const maxFindings = 100
 
-// Inspector is one look at the files of a message.
+// Inspector inspects the attachments of one message and collects the findings.
 type Inspector struct {
 	limits   Limits
 	files    int
 	bytes    int64
-	declared int64 // bytes of files in archives, as these say
+	declared int64 // sum of the declared sizes of archive members
 	buffered int64
 	findings []Finding
-	limitErr error // the limit that was reached: nothing is opened any more
+	limitErr error // the limit that was exceeded; once set, no more files are opened
 }
 
-// NewInspector begins one.
+// NewInspector returns an Inspector for one message.
 func NewInspector(limits Limits) *Inspector { return &Inspector{limits: limits} }
 
-// Findings are all of them up to here.
+// Findings returns the findings so far.
 func (ins *Inspector) Findings() []Finding { return ins.findings }
 
-// Inspect looks into an attachment that Glance wants opened. size is how long its content may be.
+// Inspect inspects the content of an attachment for which Classify returned needsInspection. size is an upper
+// estimate of the content's length.
 func (ins *Inspector) Inspect(a Attachment, size int64, content io.Reader) {
 	ins.limits.Time += ExtraTime(size)
 	f := &file{names: a.Names, mime: a.Type, size: size, r: content}
@@ -104,21 +112,22 @@ func (ins *Inspector) Inspect(a Attachment, size int64, content io.Reader) {
 		return
 	}
 	f.typ = detectType(f)
-	_ = ins.inspectContent(f) // a limit, which is noted
+	_ = ins.inspectContent(f) // an exceeded limit is already recorded as a finding
 }
 
-// report notes something about a file, once.
+// report adds a finding for f, unless f already has one of class c.
 func (ins *Inspector) report(f *file, c Class, desc string) {
 	ins.addFinding(Finding{Path: f.path(), Class: c, Description: sanitizeText(desc, maxDescriptionLen)})
 }
 
-// reportLimit notes that a limit kept a file from being inspected.
+// reportLimit adds a finding that a limit prevented the inspection of f.
 func (ins *Inspector) reportLimit(f *file, desc string) {
 	finding := Finding{Path: f.path(), Class: Unreadable, Description: sanitizeText(desc, maxDescriptionLen)}
 	ins.findings[ins.addFinding(finding)].Limit = true
 }
 
-// addFinding returns the index of the finding, or of an earlier finding that makes it redundant.
+// addFinding adds a finding and returns its index. If an earlier finding makes it redundant, it returns the index
+// of that finding instead.
 func (ins *Inspector) addFinding(finding Finding) int {
 	full := len(ins.findings) >= maxFindings
 	i := slices.IndexFunc(ins.findings, func(o Finding) bool {
@@ -130,18 +139,19 @@ func (ins *Inspector) addFinding(finding Finding) int {
 	return i
 }
 
-// hasFinding reports whether something of a class was found in a file.
+// hasFinding reports whether f has a finding of class c.
 func (ins *Inspector) hasFinding(f *file, c Class) bool {
 	return slices.ContainsFunc(ins.findings, func(o Finding) bool { return o.Class == c && slices.Equal(o.Path, f.path()) })
 }
 
-// What is shown of a name, and said of a file, in bytes.
+// Maximum lengths in bytes of a file name and a description in a Finding.
 const (
 	maxNameLen        = 80
 	maxDescriptionLen = 200
 )
 
-// displayName is the name of a file. What is left of a long one has its end, which tells most.
+// displayName sanitizes a file name for display. It shortens a long name in the middle, because the extension
+// matters most.
 func displayName(s string) string {
 	const tailLen = 20
 	s = sanitizeText(s, 4*maxNameLen)
@@ -155,7 +165,8 @@ func displayName(s string) string {
 	return sanitizeText(s, maxNameLen-tailLen) + s[from:]
 }
 
-// sanitizeText is text of strangers on one line, without what changes how others are shown.
+// sanitizeText makes untrusted text safe to display on one line. It replaces invalid UTF-8, unprintable characters
+// and bidirectional controls with "?". Text longer than limit bytes is truncated with an ellipsis.
 func sanitizeText(s string, limit int) string {
 	s = strings.ToValidUTF8(s, "?")
 	s = strings.Map(func(r rune) rune {

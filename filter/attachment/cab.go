@@ -9,27 +9,28 @@ import (
 	"slices"
 )
 
-// This file reads cabinets (learn.microsoft.com/en-us/previous-versions/bb417343(v=msdn.10)).
+// This file reads Microsoft cabinet (CAB) archives
+// (learn.microsoft.com/en-us/previous-versions/bb417343(v=msdn.10)).
 
 // cabFile is a file in a cabinet.
 type cabFile struct {
 	name   string
 	size   int64
-	offset int64 // in the unpacked folder
+	offset int64 // offset in the decompressed folder
 	folder int
 }
 
-// cabFolder is a row of files that are packed together, in blocks.
+// cabFolder is a sequence of files that are compressed together as a series of data blocks.
 type cabFolder struct {
-	data     []byte // from the first block on
+	data     []byte // starts at the first data block
 	blocks   int
 	method   uint16
-	reserved int // bytes in the header of each block
+	reserved int // reserved bytes in each block header
 }
 
 var errCorruptCab = errors.New("corrupt CAB archive")
 
-// inspectCab looks into a cabinet.
+// inspectCab inspects the files in a CAB archive.
 func (ins *Inspector) inspectCab(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -79,7 +80,7 @@ func (f *cabFolder) checkSupported() error {
 	return errCorruptCab
 }
 
-// parseCab reads the lists of a cabinet.
+// parseCab parses the folder and file tables of a cabinet.
 func parseCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
 	if len(data) < 36 {
 		return nil, nil, errCorruptCab
@@ -91,7 +92,7 @@ func parseCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
 		folderReserved, blockReserved = int(data[38]), int(data[39])
 		off += 4 + uint16At(36)
 	}
-	numNames := 0 // names of the cabinets before and behind this one
+	numNames := 0 // strings that name the previous and next cabinets
 	for _, bit := range []int{1, 2} {
 		if flags&bit != 0 {
 			numNames += 2
@@ -135,13 +136,13 @@ func parseCab(data []byte) (folders []cabFolder, files []cabFile, err error) {
 	return folders, files, nil
 }
 
-// cabReader unpacks a folder.
+// cabReader decompresses a cabFolder.
 type cabReader struct {
 	cabFolder
 	folder    int
 	pos       int64
-	block     []byte // what of the present one nobody has read
-	prevBlock []byte // the one before it, to which a packed one refers
+	block     []byte // unread part of the current block
+	prevBlock []byte // last decompressed block, the dictionary for the next one
 }
 
 func (r *cabReader) Read(p []byte) (int, error) {
@@ -161,7 +162,7 @@ func (r *cabReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// nextBlock unpacks a block.
+// nextBlock decompresses the next data block into r.block.
 func (r *cabReader) nextBlock() error {
 	headerLen := 8 + r.reserved
 	if len(r.data) < headerLen {
@@ -188,7 +189,7 @@ func (r *cabReader) nextBlock() error {
 	return nil
 }
 
-// exactReader reads so many bytes, or fails.
+// exactReader reads a fixed number of bytes from r. It returns errTruncated if r ends early.
 type exactReader struct {
 	r         io.Reader
 	remaining int64

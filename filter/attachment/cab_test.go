@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// makeCab is a cabinet with one folder, whose blocks are packed by method: 0 not at all, 1 MSZIP.
+// makeCab returns a cabinet with one folder. method is 0 for no compression and 1 for MSZIP.
 func makeCab(t testing.TB, method uint16, files ...testFile) string {
 	t.Helper()
 	le := binary.LittleEndian

@@ -10,25 +10,25 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// cfbFile are a compound file: streams in storages, as files in folders, each a chain of sectors.
-// The format is [MS-CFB], learn.microsoft.com/en-us/openspecs/windows_protocols/ms-cfb.
+// cfbFile is a parsed compound file. It contains streams in storages, much like files in directories. Each stream
+// is a chain of sectors. The format is [MS-CFB], learn.microsoft.com/en-us/openspecs/windows_protocols/ms-cfb.
 //
-// What the file says of its own length and of the number of things is not asked for: programs write
-// that wrongly, and Office opens their files.
+// The lengths and counts in the header are ignored, because some applications write them incorrectly and Office
+// still opens their files.
 type cfbFile struct {
 	content     []byte
-	sectorShift uint     // of the size of a sector
-	fat         []uint32 // sectors that tell the next one of each
-	miniFAT     []uint32 // the same for small sectors
-	miniStream  []uint32 // sectors in which the small ones stand
+	sectorShift uint     // log2 of the sector size
+	fat         []uint32 // sectors that hold the FAT, which maps each sector to the next in its chain
+	miniFAT     []uint32 // sectors that hold the FAT for mini sectors
+	miniStream  []uint32 // sectors that hold the mini sectors
 	root        *cfbEntry
-	damaged     bool // something could not be read
+	damaged     bool // part of the file could not be read
 }
 
-// cfbEntry is a stream or a storage.
+// cfbEntry is the directory entry of a stream or a storage.
 type cfbEntry struct {
 	name      string
-	classID   string // class id of a storage, as it stands there
+	classID   string // raw CLSID of a storage
 	isStorage bool
 	depth     int
 	children  []*cfbEntry
@@ -37,25 +37,25 @@ type cfbEntry struct {
 	size  int64
 }
 
-// The limits of a compound file. Outlook's have the most streams, about ten for each recipient.
+// Limits for a compound file. Outlook messages have the most streams, about ten per recipient.
 const (
 	maxCFBEntries   = 50_000
-	maxStorageDepth = 50 // in each other
+	maxStorageDepth = 50 // nesting depth of storages
 )
 
 const (
-	miniSectorShift  = 6    // of the size of a small sector
-	miniStreamCutoff = 4096 // what is shorter stands in small sectors
+	miniSectorShift  = 6    // log2 of the mini sector size
+	miniStreamCutoff = 4096 // shorter streams are stored in mini sectors
 	maxRegularSector = 0xFFFFFFFA
 	cfbEntrySize     = 128
 )
 
-// cfbSignature is how every compound file begins.
+// cfbSignature is the magic number of a compound file.
 const cfbSignature = "\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1"
 
 var errCorruptCFB = errors.New("corrupt compound file")
 
-// parseCFB reads the tables and the tree of a compound file.
+// parseCFB parses the allocation tables and the directory of a compound file.
 func parseCFB(content []byte) (*cfbFile, error) {
 	if len(content) < 512 {
 		return nil, errCorruptCFB
@@ -79,7 +79,8 @@ func parseCFB(content []byte) (*cfbFile, error) {
 
 func (cf *cfbFile) uint32At(off int) uint32 { return binary.LittleEndian.Uint32(cf.content[off:]) }
 
-// sector is what stands in one. The last of a file may be short.
+// sector returns the content of sector n, or nil if there is no such sector. The last sector of the file may be
+// short.
 func (cf *cfbFile) sector(n uint32) []byte {
 	from := (int64(n) + 1) << cf.sectorShift
 	if n >= maxRegularSector || from >= int64(len(cf.content)) {
@@ -88,11 +89,11 @@ func (cf *cfbFile) sector(n uint32) []byte {
 	return cf.content[from:min(from+1<<cf.sectorShift, int64(len(cf.content)))]
 }
 
-// maxSectors is how many sectors there can be.
+// maxSectors returns an upper bound on the number of sectors in the file.
 func (cf *cfbFile) maxSectors() int { return len(cf.content)>>cf.sectorShift + 1 }
 
-// readFAT finds the sectors of the table of chains: the header names 109, and a chain of its own
-// the others.
+// readFAT collects the sector numbers of the FAT. The header lists the first 109, and the DIFAT chain lists the
+// rest.
 func (cf *cfbFile) readFAT() {
 	add := func(list []byte) {
 		for ; len(list) >= 4 && len(cf.fat) < cf.maxSectors(); list = list[4:] {
@@ -111,7 +112,8 @@ func (cf *cfbFile) readFAT() {
 	}
 }
 
-// nextSector is the sector behind one, by the table that stands in these.
+// nextSector returns the successor of sector n, or maxRegularSector if n is out of range. table lists the sectors
+// that hold the FAT or the mini FAT.
 func (cf *cfbFile) nextSector(table []uint32, n uint32) uint32 {
 	block, off := int(n>>(cf.sectorShift-2)), int(n&(1<<(cf.sectorShift-2)-1))*4
 	if block >= len(table) {
@@ -124,7 +126,8 @@ func (cf *cfbFile) nextSector(table []uint32, n uint32) uint32 {
 	return binary.LittleEndian.Uint32(list[off:])
 }
 
-// chain are the sectors from one on, up to the end, or to where more are named than there are.
+// chain returns the sectors of the chain that starts at n. If the chain loops, it stops after maxSectors and marks
+// the file as damaged.
 func (cf *cfbFile) chain(n uint32) (out []uint32) {
 	for cf.sector(n) != nil {
 		if len(out) == cf.maxSectors() {
@@ -137,7 +140,8 @@ func (cf *cfbFile) chain(n uint32) (out []uint32) {
 	return out
 }
 
-// readDirectory reads the directory: a binary tree in each storage.
+// readDirectory builds the entry tree from the directory sectors, which store the children of each storage as a
+// binary tree.
 func (cf *cfbFile) readDirectory(directory []uint32) error {
 	type pending struct {
 		n      uint32
@@ -195,13 +199,13 @@ func (cf *cfbFile) newEntry(raw []byte) *cfbEntry {
 		start:     binary.LittleEndian.Uint32(raw[116:]),
 		size:      int64(binary.LittleEndian.Uint32(raw[120:])),
 	}
-	if cf.sectorShift == 12 { // else the upper half may hold anything (2.6.1 there)
+	if cf.sectorShift == 12 { // otherwise the upper 32 bits may be garbage ([MS-CFB] 2.6.1)
 		e.size |= int64(binary.LittleEndian.Uint32(raw[124:])&0x7FFFFFFF) << 32
 	}
 	return e
 }
 
-// find is the stream or storage of that name in another; nil: there is none.
+// find returns the child of e with the given name, ignoring case, or nil if there is none.
 func (e *cfbEntry) find(name string) *cfbEntry {
 	for _, child := range e.children {
 		if strings.EqualFold(child.name, name) {
@@ -211,7 +215,7 @@ func (e *cfbEntry) find(name string) *cfbEntry {
 	return nil
 }
 
-// walk goes through all that is in a storage, until visit returns an error.
+// walk calls visit for each descendant of e, and stops at the first error.
 func (e *cfbEntry) walk(visit func(*cfbEntry) error) error {
 	for _, child := range e.children {
 		if err := visit(child); err != nil {
@@ -224,12 +228,12 @@ func (e *cfbEntry) walk(visit func(*cfbEntry) error) error {
 	return nil
 }
 
-// cfbReader reads one.
+// cfbReader reads a stream of a compound file sequentially.
 type cfbReader struct {
 	cf        *cfbFile
 	next      uint32
 	remaining int64
-	budget    int64 // that is left if the chain has no loop
+	budget    int64 // bytes left before the chain must contain a loop
 	mini      bool
 	buf       []byte
 }
@@ -246,7 +250,7 @@ func (r *cfbReader) Read(b []byte) (int, error) {
 		r.buf = r.nextSector()
 		r.budget -= int64(len(r.buf))
 		if len(r.buf) == 0 || r.budget < 0 {
-			if r.budget >= 0 && r.remaining < 1<<r.cf.sectorShift { // programs leave out what fills the last sector
+			if r.budget >= 0 && r.remaining < 1<<r.cf.sectorShift { // some writers omit the last sector's padding
 				return 0, io.EOF
 			}
 			r.cf.damaged = true
@@ -260,7 +264,7 @@ func (r *cfbReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// nextSector is the next one.
+// nextSector returns the content of the stream's next sector or mini sector, and advances along the chain.
 func (r *cfbReader) nextSector() []byte {
 	n := r.next
 	if !r.mini {
@@ -279,11 +283,11 @@ func (r *cfbReader) nextSector() []byte {
 	return sector[off:min(off+1<<miniSectorShift, len(sector))]
 }
 
-// cfbReaderAt reads a stream from wherever somebody wants.
+// cfbReaderAt provides random access to a stream of a compound file.
 type cfbReaderAt struct {
 	cf     *cfbFile
 	chain  []uint32
-	inline []byte // a small one
+	inline []byte // the whole stream, if it is stored in mini sectors
 	size   int64
 }
 
@@ -310,7 +314,7 @@ func (r *cfbReaderAt) ReadAt(b []byte, off int64) (n int, err error) {
 	for r.inline == nil && n < len(b) && off < r.size {
 		sector, skip := r.cf.sector(r.chain[off>>r.cf.sectorShift]), int(off&(1<<r.cf.sectorShift-1))
 		if skip >= len(sector) {
-			break // a short one, at the end of the file
+			break // short sector at the end of the file
 		}
 		sector = sector[skip:]
 		copied := copy(b[n:], sector[:min(int64(len(sector)), r.size-off)])

@@ -10,13 +10,13 @@ import (
 	"unicode/utf16"
 )
 
-// cfbBuilder is a compound file that a test makes: streams by their path, such as "Macros/VBA/dir".
+// cfbBuilder builds a compound file from streams keyed by path, such as "Macros/VBA/dir".
 type cfbBuilder struct {
-	classIDs map[string]string // class ids of storages; "" is the whole file
+	classIDs map[string]string // CLSIDs by storage path; "" is the root
 	streams  map[string]string
 }
 
-// cfbNode is an entry of the directory that is made.
+// cfbNode is a directory entry of the file being built.
 type cfbNode struct {
 	name, path  string
 	storage     bool
@@ -24,7 +24,7 @@ type cfbNode struct {
 	start, size uint32
 }
 
-// bytes lays the file out: header, table, directory, small sectors and their table, large streams.
+// bytes returns the file: header, FAT, DIFAT, directory, mini FAT, mini stream and large streams.
 func (b cfbBuilder) bytes() []byte {
 	nodes := b.nodes()
 	var miniStream, large []byte
@@ -49,7 +49,7 @@ func (b cfbBuilder) bytes() []byte {
 	directory := (len(nodes)*cfbEntrySize + 511) / 512
 	miniFATSectors, miniSectors := (len(miniFAT)*4+511)/512, (len(miniStream)+511)/512
 	rest := directory + miniFATSectors + miniSectors + len(large)/512
-	fatSectors, difatSectors := 1, 0 // lists name the tables that the header has no room for
+	fatSectors, difatSectors := 1, 0 // DIFAT sectors list the FAT sectors that do not fit in the header
 	for fatSectors*128 < fatSectors+difatSectors+rest {
 		fatSectors++
 		difatSectors = max(0, fatSectors-109+126) / 127
@@ -84,7 +84,7 @@ func (b cfbBuilder) bytes() []byte {
 	return append(out, large...)
 }
 
-// cfbHeader is the header of a file with so many tables, and lists of them.
+// cfbHeader returns the header of a file with the given numbers of FAT and DIFAT sectors.
 func cfbHeader(fatSectors, difatSectors int, dirStart, miniFATStart uint32) []byte {
 	out := make([]byte, 512)
 	copy(out, "\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1")
@@ -110,7 +110,7 @@ func cfbHeader(fatSectors, difatSectors int, dirStart, miniFATStart uint32) []by
 	return out
 }
 
-// nodes are the root, and what lies in it; what lies in one storage is a list.
+// nodes returns the directory entries, starting with the root. The children of each storage form a linked list.
 func (b cfbBuilder) nodes() []cfbNode {
 	nodes := []cfbNode{{name: "Root Entry", storage: true, child: noEntry, next: noEntry}}
 	index := map[string]int{"": 0}
@@ -189,7 +189,7 @@ func pad(s string, align int) []byte {
 	return append([]byte(s), make([]byte, (align-len(s)%align)%align)...)
 }
 
-// readStreams reads all streams, by their paths.
+// readStreams returns all streams of a compound file, keyed by path.
 func readStreams(t testing.TB, content []byte) map[string]string {
 	t.Helper()
 	cf, err := parseCFB(content)
@@ -236,7 +236,7 @@ func TestWrongCountsInTheHeaderLoseNothing(t *testing.T) {
 	for _, name := range []string{"SimpleMacro.doc", "SimpleMacro.xls", "SimpleMacro.ppt"} {
 		original := readTestdata(t, name)
 		want := readStreams(t, original)
-		for _, count := range []int{44, 64, 72} { // sectors of the three tables
+		for _, count := range []int{44, 64, 72} { // offsets of the FAT, mini FAT and DIFAT sector counts
 			for _, wrong := range []uint32{0, 1, 9, 0xFFFFFFFF} {
 				damaged := bytes.Clone(original)
 				binary.LittleEndian.PutUint32(damaged[count:], wrong)
@@ -250,8 +250,7 @@ func TestWrongCountsInTheHeaderLoseNothing(t *testing.T) {
 	}
 }
 
-// cfbEditor changes numbers in a compound file that a test has made: the next sector of one, or a field
-// of the directory's entry of that name.
+// cfbEditor modifies the FAT and the directory entries of a file built by cfbBuilder.
 type cfbEditor []byte
 
 func (c cfbEditor) setNext(sector, to uint32) {

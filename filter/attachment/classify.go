@@ -2,11 +2,11 @@ package attachment
 
 import "slices"
 
-// HeadSize is how much of an attachment Glance wants to see.
+// HeadSize is the number of leading bytes of an attachment that Classify needs.
 const HeadSize = headSize
 
-// Classify says what the name and the beginning of an attachment tell, and whether it must be
-// opened to know more.
+// Classify returns the findings that follow from an attachment's names, media type and first bytes. needsInspection
+// reports whether the content must also be passed to Inspector.Inspect.
 func Classify(a Attachment, head []byte) (findings []Finding, needsInspection bool) {
 	f := &file{names: a.Names, mime: a.Type, head: head}
 	f.typ = detectType(f)
@@ -15,7 +15,7 @@ func Classify(a Attachment, head []byte) (findings []Finding, needsInspection bo
 	return ins.findings, f.typ != nil && f.typ.inspect != nil
 }
 
-// classify finds what a file is, without a look inside.
+// classify reports the findings that follow from the names, media type and first bytes of f.
 func (ins *Inspector) classify(f *file) {
 	names := analyzeNames(f)
 	if names.classID != "" {
@@ -35,7 +35,7 @@ func (ins *Inspector) classify(f *file) {
 		if isProgramType(f.mime) && f.typ == nil && !isText(f.head) {
 			ins.report(f, DocumentProgram, "is declared as a Windows program ("+f.mime+")")
 		}
-	case names.program.ext == "com" && (f.typ != nil || isText(f.head)): // the end of a domain's name
+	case names.program.ext == "com" && (f.typ != nil || isText(f.head)): // a domain name ending in .com
 	case names.program.ext == "sys" && isText(f.head): // config.sys
 	case f.inDocument():
 		ins.report(f, DocumentProgram, "is named as "+names.program.desc+" inside a document")
@@ -44,7 +44,7 @@ func (ins *Inspector) classify(f *file) {
 	}
 }
 
-// reportProgram finds a program, and whether its name tells that it is one.
+// reportProgram reports f as a program, or as a renamed program if its name conceals that it is one.
 func (ins *Inspector) reportProgram(f *file, p *programType, names nameInfo) {
 	renamed := map[Class]Class{DOSProgram: DOSRenamed, WindowsProgram: WindowsRenamed}
 	switch {
@@ -57,8 +57,8 @@ func (ins *Inspector) reportProgram(f *file, p *programType, names nameInfo) {
 	}
 }
 
-// isProgramType reports whether a media type is one of Windows programs. Web shops give it to
-// anything that is to be saved, so it counts only where nothing else tells.
+// isProgramType reports whether mime is a media type for Windows programs. Web shops use these types for any
+// download, so the type is considered only if the name and content are inconclusive.
 func isProgramType(mime string) bool {
 	return slices.Contains([]string{"application/x-msdownload", "application/x-msdos-program", "application/x-dosexec", "application/x-ms-installer",
 		"application/x-exe", "application/exe", "application/x-winexe", "application/vnd.microsoft.portable-executable"}, mime)
@@ -68,7 +68,7 @@ func isHTMLApplication(f *file, n nameInfo) bool {
 	return n.ext == "hta" || f.mime == "application/hta"
 }
 
-// isText reports whether the beginning of a file is one of a text.
+// isText reports whether head has no control characters other than the ones common in text.
 func isText(head []byte) bool {
 	return !slices.ContainsFunc(head, func(c byte) bool {
 		return c < ' ' && c != '\t' && c != '\r' && c != '\n' && c != '\f' && c != 0x1A && c != 0x1B

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// windowsProgram is the least that Windows takes for one of its programs.
+// windowsProgram returns a minimal Windows executable header.
 func windowsProgram() string {
 	head := make([]byte, 0x40, 0x100)
 	copy(head, "MZ\x90\x00")
@@ -19,7 +19,7 @@ func TestProgramIsDetectedByContent(t *testing.T) {
 	dos := "MZ\x90\x00" + strings.Repeat("\x00", 200)
 	jpeg, pdf, plainText := "\xFF\xD8\xFF\xE0 a photograph", "%PDF-1.7", "Dear Piet,\r\n\r\nthe boxes are on their way.\r\n"
 	for _, c := range []struct {
-		names   string // with | between them
+		names   string // separated by |
 		mime    string
 		content string
 		want    string
@@ -38,21 +38,21 @@ func TestProgramIsDetectedByContent(t *testing.T) {
 		{"game.com", "", dos, "dos-programs"},
 		{"game.dat", "", dos, "dos-renamed"},
 
-		// Of these the name is all there is.
+		// These are detected by name.
 		{"clean.bat", "", "del *.tmp\r\n", "dos-programs"},
 		{"clean.bat.txt", "", "del *.tmp\r\n", ""},
 		{"script.js", "", "var a = 1", "windows-programs"},
 		{"order.pdf.js", "", "var a = 1", "windows-renamed"},
 		{"link.url", "", "[InternetShortcut]\r\nURL=http://shop.example/", "windows-programs"},
 
-		// And of these a few words tell.
+		// These are detected by their first words.
 		{"notes.bak", "", "@echo off\r\ndel *.tmp\r\n", "dos-renamed"},
 		{"notes.txt", "", "\r\n@ECHO OFF\r\n", "dos-renamed"},
 		{"notes.txt", "", "rem clean up\r\n@echo off\r\n", "dos-renamed"},
 		{"notes.txt", "", "Windows Registry Editor Version 5.00\r\n", "windows-renamed"},
 		{"notes.txt", "", "\xFF\xFEW\x00i\x00n\x00d\x00o\x00w\x00s\x00 \x00R\x00e\x00g\x00i\x00s\x00t\x00r\x00y\x00 \x00E\x00d\x00i\x00t\x00o\x00r\x00 \x00V\x00e\x00r\x00s\x00i\x00o\x00n\x00", "windows-renamed"},
 
-		// People really send these.
+		// These occur in real mail.
 		{"photo.jpg", "image/jpeg", jpeg, ""},
 		{"Order from shop.example.com", "message/rfc822", plainText, ""},
 		{"www.shop.com", "text/html", "plain words", ""},
@@ -61,12 +61,12 @@ func TestProgramIsDetectedByContent(t *testing.T) {
 		{"MZ-12.txt", "", "MZ is how the names of our boxes begin, and there are many of them in this list. MZ 1, MZ 2, MZ 3", ""},
 		{"remarks.txt", "", "rem: call Piet", ""},
 		{"letter.txt", "", plainText, ""},
-		{"invoice.exe", "", jpeg, ""}, // no Windows runs it
+		{"invoice.exe", "", jpeg, ""}, // Windows cannot run it
 		{"order.js", "", "GIF89a=1;run()", "windows-programs"},
 		{"order.bat", "", "%PDF-1.7\r\ndel *.*", "dos-programs"},
 		{"order.hta", "", "GIF89a<script>", "html-applications"},
 
-		// The type counts where nothing else tells: web shops send anything so.
+		// The media type is only a last resort, because web shops use it for any download.
 		{"invoice.pdf", "application/x-msdownload", pdf, ""},
 		{"list.csv", "application/x-msdownload", "a;b;c", ""},
 		{"data.bin", "application/x-msdownload", "\x01\x02\x03", "programs-in-documents"},

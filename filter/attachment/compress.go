@@ -8,7 +8,7 @@ import (
 	"io"
 )
 
-// inspectGzip unpacks the file in one.
+// inspectGzip inspects the content of a gzip file.
 func (ins *Inspector) inspectGzip(f *file) error {
 	src := &offsetReader{r: f.r}
 	z, err := gzip.NewReader(src)
@@ -16,7 +16,7 @@ func (ins *Inspector) inspectGzip(f *file) error {
 		return err
 	}
 	name := unpackedName(f.name())
-	if isProgramName(z.Name) { // some programs give it this one
+	if isProgramName(z.Name) { // some archivers extract under the name in the header
 		name = z.Name
 	}
 	if err := ins.inspectNested(f, name, -1, z); err != nil {
@@ -26,14 +26,15 @@ func (ins *Inspector) inspectGzip(f *file) error {
 	if err != nil || len(rest) < 4 {
 		return asLimitError(err)
 	}
-	size := int64(binary.LittleEndian.Uint32(rest[len(rest)-4:]))                                // RFC 1952, section 2.3.1: without what is above 4 GiB
-	if size > ins.limits.Bytes-ins.declared || repetitiveBytes(rest)*minRepetitiveRatio > size { // or else it is something that a mail program has added
+	size := int64(binary.LittleEndian.Uint32(rest[len(rest)-4:])) // size modulo 4 GiB (RFC 1952, section 2.3.1)
+	// An implausible size may be forged, or be text appended by a mail client. Decompress to measure the real size.
+	if size > ins.limits.Bytes-ins.declared || repetitiveBytes(rest)*minRepetitiveRatio > size {
 		return asLimitError(ins.discard(z))
 	}
 	return ins.addDeclaredSize(size)
 }
 
-// inspectBzip2 unpacks the file in one.
+// inspectBzip2 inspects the content of a bzip2 file.
 func (ins *Inspector) inspectBzip2(f *file) error {
 	src := &offsetReader{r: f.r}
 	if err := ins.inspectNested(f, unpackedName(f.name()), -1, bzip2.NewReader(src)); err != nil {
@@ -46,7 +47,7 @@ func (ins *Inspector) inspectBzip2(f *file) error {
 	return ins.addDeclaredSize(countShortBzip2Blocks(rest) * maxBzip2BlockOutput)
 }
 
-// inspectXZ unpacks the file in one.
+// inspectXZ inspects the content of an xz file.
 func (ins *Inspector) inspectXZ(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -62,7 +63,7 @@ func (ins *Inspector) inspectXZ(f *file) error {
 	return ins.inspectNested(f, unpackedName(f.name()), r.size(), r)
 }
 
-// unpackedName is what a program calls the file in a packed one.
+// unpackedName returns the name that an archiver gives a compressed file when it decompresses it.
 func unpackedName(name string) string {
 	rest, ext := cutExt(name)
 	switch ext {
@@ -76,10 +77,10 @@ func unpackedName(name string) string {
 	return name
 }
 
-// offsetReader is packed content that is read as far as is needed, and then held.
+// offsetReader counts the compressed bytes read from r, so that bufferRest can find the remainder.
 type offsetReader struct {
 	r io.Reader
-	n int64 // up to here
+	n int64 // bytes read so far
 }
 
 func (r *offsetReader) Read(b []byte) (int, error) {
@@ -88,11 +89,11 @@ func (r *offsetReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// bufferRest holds what nobody has read up to now. It can be unpacked all the same.
+// bufferRest buffers and returns the unread part of src. A decompressor can continue to read from src afterward.
 func (ins *Inspector) bufferRest(f *file, src *offsetReader) ([]byte, error) {
 	if m, ok := src.r.(*memReader); ok {
 		rest := m.content[min(src.n, int64(len(m.content))):]
-		return rest, nil // the same that is still read from m
+		return rest, nil // no copy is needed; src keeps reading from m
 	}
 	f.r, f.size = src.r, max(f.size-src.n, 0)
 	rest, err := ins.readAll(f)
@@ -100,12 +101,12 @@ func (ins *Inspector) bufferRest(f *file, src *offsetReader) ([]byte, error) {
 	return rest, err
 }
 
-// minRepetitiveRatio is how much flat content of Deflate grows at least: a reference to 258 bytes takes no
-// more than 32 bits there.
+// minRepetitiveRatio is the minimum expansion ratio of repetitive Deflate data, in which a 258-byte match takes at
+// most 32 bits.
 const minRepetitiveRatio = 64
 
-// repetitiveBytes is about how many bytes of what Deflate has packed are the same few again and again. So
-// looks what unpacks to hundreds of times its size, and hardly anything else does. Few samples tell.
+// repetitiveBytes estimates, from a few samples, how many bytes of a Deflate stream consist of only a few distinct
+// values. Such regions are typical of data that expands several hundred times, and rare otherwise.
 func repetitiveBytes(compressed []byte) (out int64) {
 	const stride, sampleSize, maxDistinct = 4 << 10, 64, 24
 	for ; len(compressed) >= sampleSize; compressed = compressed[min(stride, len(compressed)):] {
@@ -125,19 +126,20 @@ func repetitiveBytes(compressed []byte) (out int64) {
 }
 
 const (
-	// maxBzip2BlockOutput is to how much a block of bzip2 unpacks: 900,000 bytes, of which 5 stand for 255.
+	// maxBzip2BlockOutput is the maximum decompressed size of a bzip2 block. A block holds 900,000 run-length
+	// encoded bytes, and 5 of these can encode 255.
 	maxBzip2BlockOutput = 900_000 / 5 * 255
 
-	// shortBzip2BlockSize is shorter, in bytes, than any block of what people pack.
+	// shortBzip2BlockSize is a compressed size in bytes below that of any full block of ordinary data.
 	shortBzip2BlockSize = 1000
 )
 
-// countShortBzip2Blocks counts blocks that are too short to be anything but long runs of the same. Blocks begin
-// at any bit with the same 48 of them.
+// countShortBzip2Blocks counts the blocks that are so short that they can only encode long runs. Each block starts
+// with the same 48-bit magic number, at any bit offset.
 func countShortBzip2Blocks(compressed []byte) (runs int64) {
 	const magic = 0x314159265359
 	for shift := range 8 {
-		// The bytes that are the same wherever a block begins at this bit.
+		// Search for the whole bytes that the magic number covers at this bit offset.
 		var shifted [8]byte
 		binary.BigEndian.PutUint64(shifted[:], magic<<(16-shift))
 		pattern := shifted[1:6]

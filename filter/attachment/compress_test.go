@@ -59,7 +59,7 @@ func TestBenignCompressedFilesAreClean(t *testing.T) {
 	wantFindings(t, "photos.tgz", makeGzip(t, makeTar(t, testFile{"a.jpg", fakeJPEG(50_000)}, testFile{"b.jpg", fakeJPEG(50_000)})))
 }
 
-// Mail programs add lines, which then stand where gzip has the length.
+// Mail clients may append text to a file, which then takes the place of the size in the gzip trailer.
 func TestGzipTrailingDataIsNotItsSize(t *testing.T) {
 	wantFindings(t, "text.gz", makeGzip(t, fakeJPEG(100_000)[20:])+"\r\n-- \r\nsent by a mail program")
 }
@@ -95,7 +95,7 @@ func TestCompressionBombsAreUnreadable(t *testing.T) {
 	wantBombStopped(t, "tar.tgz", makeGzip(t, makeTar(t, testFile{"a.txt", "text"})+zeros), sizeLimitText)
 	wantBombStopped(t, "zeros.xz", makeXZ(t, zeros), sizeLimitText)
 
-	// 45 million zeros are a block of 32 bytes.
+	// This 32-byte block decompresses to 45 million zero bytes.
 	block := "\x31\x41\x59\x26\x53\x59\x0e\x09\xe2\xdf\x01\x5f\x8e\x40\x00\xc0\x00\x00\x08\x20\x00\x30\x80\x4d\x46\x42\xa0\x25\xa9\x0a\x80\x97"
 	wantBombStopped(t, "zeros.bz2", "BZh9"+strings.Repeat(block, 1000), sizeLimitText)
 }
@@ -117,7 +117,7 @@ func TestFilesInATarArchiveAreFoundWhoeverMadeIt(t *testing.T) {
 		}
 	}
 	old := []byte(makeTar(t, testFile{"setup.exe", exe}))
-	clear(old[257:265]) // before 1988 there was no mark
+	clear(old[257:265]) // archives from before 1988 have no magic number
 	sum := 0
 	for i, b := range old[:512] {
 		if i < 148 || i >= 156 {
@@ -133,7 +133,7 @@ func TestFilesInATarArchiveAreFoundWhoeverMadeIt(t *testing.T) {
 }
 
 func TestSparseTarEntryHitsSizeLimit(t *testing.T) {
-	head := make([]byte, 512) // of GNU: a file that is one hole
+	head := make([]byte, 512) // header of a GNU sparse file that is a single hole
 	copy(head, "hole")
 	copy(head[100:], "0000644\x000000000\x000000000\x0000000000000\x0000000000000\x00        S")
 	copy(head[257:], "ustar  \x00")
@@ -146,7 +146,7 @@ func TestSparseTarEntryHitsSizeLimit(t *testing.T) {
 	wantBombStopped(t, "sparse.tar", string(head)+strings.Repeat("\x00", 1024), sizeLimitText)
 }
 
-// exeBzip2 is exe as bzip2 packs it, for which Go has no writer.
+// exeBzip2 is exe compressed with bzip2, for which Go has no writer.
 const exeBzip2 = "\x42\x5A\x68\x39\x31\x41\x59\x26\x53\x59\x1E\xAC\x71\x01\x00\x00\x38\x4F\x00\x60\x00\x01\x00\x42\x02\x40\x10\x0E\x00\xA0\x00\x31\x03\x40\xD0\x0A\x54\x9A\x0D\x1A\x79\x8E\x7A\xE1\x7D\x42\xC7\x7A\xCE\x75\xA2\x2D\x91\x6C\x8B\x64\x5F\x8B\xB9\x22\x9C\x28\x48\x0F\x56\x38\x80\x80"
 
 func FuzzXZ(f *testing.F) {

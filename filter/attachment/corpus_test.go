@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// corpus is what testdata/documents/README.md tells of each file, in classes.
+// corpus holds the expected classes for each file described in testdata/documents/README.md.
 var corpus = map[string][]Class{
 	// With macros.
 	"SimpleMacro.doc":           {OldMacros},
 	"SimpleMacro.xls":           {OldMacros},
 	"SimpleMacro.ppt":           {OldMacros},
 	"SimpleMacro.vsd":           {OldMacros},
-	"60284.xls":                 {OldMacros, AutoMacros}, // nobody can read what its module does
+	"60284.xls":                 {OldMacros, AutoMacros}, // its module's source is unreadable
 	"SimpleMacro.docm":          {NewMacros},
 	"SimpleMacro.xlsm":          {NewMacros},
 	"testVarious.xlsb":          {NewMacros},
@@ -25,7 +25,7 @@ var corpus = map[string][]Class{
 	"testODTMacro.odt":          {NewMacros, SuspiciousMacros}, // Shell("calc.exe")
 	"testODTMacro.fodt":         {NewMacros, SuspiciousMacros},
 
-	// They look like it, and have none.
+	// Without macros, although some appear to have them.
 	"testEXCEL_macro_enabled_template.xltm": nil,
 	"62629_target.xlsm":                     nil,
 	"HeaderWithMacros.doc":                  nil,
@@ -61,7 +61,7 @@ var corpus = map[string][]Class{
 	"rar5-subdirs.rar":    nil,
 }
 
-// inspectBytes is all that is found in one attachment.
+// inspectBytes classifies and inspects one attachment, and returns all findings.
 func inspectBytes(name string, content []byte) []Finding {
 	a := Attachment{Names: []string{name}}
 	findings, needsInspection := Classify(a, content[:min(len(content), HeadSize)])
@@ -73,7 +73,7 @@ func inspectBytes(name string, content []byte) []Finding {
 	return append(findings, ins.Findings()...)
 }
 
-// findingClasses are those of findings, in order, without doubles.
+// findingClasses returns the distinct classes of findings, sorted.
 func findingClasses(findings []Finding) (out []Class) {
 	for _, f := range findings {
 		if !slices.Contains(out, f.Class) {

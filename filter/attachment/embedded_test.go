@@ -14,12 +14,12 @@ import (
 
 func le32(n int) string { return string(binary.LittleEndian.AppendUint32(nil, uint32(n))) }
 
-// tnefAttribute is an attribute of an attachment, with a sum that is wrong, as gateways leave it.
+// tnefAttribute encodes an attachment attribute with a wrong checksum, as gateways produce.
 func tnefAttribute(id int, value string) string {
 	return "\x02" + le32(id) + le32(len(value)) + value + "\x00\x00"
 }
 
-// mapiProperty is a text among the properties of an attachment.
+// mapiProperty encodes a variable-length MAPI property of an attachment.
 func mapiProperty(kind, id int, value string) string {
 	return le32(kind|id<<16) + le32(1) + le32(len(value)) + value + strings.Repeat("\x00", (4-len(value)%4)%4)
 }
@@ -49,7 +49,7 @@ func TestAWinmailDatThatIsCutOffIsReadAsFarAsItGoes(t *testing.T) {
 	wantClasses(t, "winmail.dat", makeTNEF()+"\x00\x00\x00")
 }
 
-// makeRTFObject is an object as OLE 1.0 writes it, in hex.
+// makeRTFObject returns a hex-encoded OLE 1.0 object.
 func makeRTFObject(class, native string) string {
 	return hex.EncodeToString([]byte(le32(0x501) + le32(2) + le32(len(class)+1) + class + "\x00" + le32(0) + le32(0) + le32(len(native)) + native))
 }
@@ -116,8 +116,8 @@ func TestFilesInPDFDocumentsAreFound(t *testing.T) {
 	wantClasses(t, "invoice.pdf", marked, "invoice.pdf › a.exe programs-in-documents")
 }
 
-// TestAPDFDocumentIsEncryptedIfItAsksForAPassword reads documents of all ways to encrypt, which qpdf has
-// made. Each has the file start.bat in it.
+// The test documents were generated with qpdf, and cover each encryption revision with and without a user password.
+// Each embeds the file start.bat.
 func TestAPDFDocumentIsEncryptedIfItAsksForAPassword(t *testing.T) {
 	for _, revision := range []string{"r2", "r3", "r4", "r5", "r6"} {
 		for name, want := range map[string]string{"open": "a.pdf › start.bat programs-in-documents", "closed": "a.pdf encrypted-files"} {

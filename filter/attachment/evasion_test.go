@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Programs unpack what has a type that they do not know as a plain file (POSIX, ustar: typeflag).
+// Archivers extract an entry of unknown type as a regular file (POSIX ustar, typeflag).
 func TestTarEntryOfUnknownTypeIsInspected(t *testing.T) {
 	for _, typeflag := range []byte("DMVZ") {
 		var out bytes.Buffer
@@ -30,7 +30,8 @@ func TestTarEntryOfUnknownTypeIsInspected(t *testing.T) {
 	}
 }
 
-// A customer who lets scripts in would get a hidden program behind a hundred of them.
+// If scripts could use up maxFindings, a customer who allows scripts would receive a disguised program that follows
+// them.
 func TestManyFindingsOfOneClassHideNoOther(t *testing.T) {
 	files := make([]testFile, 2*maxFindings)
 	for i := range files {
@@ -57,14 +58,14 @@ func TestTemplatesOfWebPagesAreNoBatchFiles(t *testing.T) {
 	}
 }
 
-// 7-Zip, which opens all that is called an archive, looks for where one begins.
+// 7-Zip opens files with any archive extension, and searches them for the start of an archive.
 func TestAppendedArchiveIsFoundUnderAnyArchiveExtension(t *testing.T) {
 	for _, name := range []string{"invoice.gz", "invoice.tgz", "invoice.cab", "invoice.tar"} {
 		wantFindings(t, name, strings.Repeat("\x01\x02more", 9)+makeZip(t, testFile{"setup.exe", exe}), name+" › setup.exe is a Windows program [windows-programs]")
 	}
 }
 
-// An archive with one large file takes room for both, and people send such.
+// Archives that contain one large file are common, and inspecting one buffers both the archive and the file.
 func TestLargeNestedArchiveIsInspected(t *testing.T) {
 	tier.NoRace(t)
 	limits := DefaultLimits()
@@ -85,7 +86,7 @@ func TestLargeNestedArchiveIsInspected(t *testing.T) {
 	}
 }
 
-// Who opens invoice.zip starts a program for archives, and that finds the one behind the document.
+// Opening invoice.zip starts an archiver, which finds the archive even if a document precedes it.
 func TestNoOtherBeginningHidesAnArchive(t *testing.T) {
 	for _, prefix := range []string{"%PDF-1.4\n", "<html></html>", "From: a@b.example\nMessage-ID: <1>\nSubject: x\n\nhello\n", "{\\rtf1 hello}", "\x89PNG\r\n\x1A\n"} {
 		wantFindings(t, "invoice.zip", prefix+makeZip(t, testFile{"setup.exe", exe}), "invoice.zip › setup.exe is a Windows program [windows-programs]")

@@ -8,8 +8,8 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// The records of a workbook that matter here ([MS-XLS] 2.3,
-// learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xls). Excel 5 and 95 have the same.
+// The workbook record types used here ([MS-XLS] 2.3,
+// learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xls). They are the same in Excel 5 and 95.
 const (
 	recordFormula     = 0x0006
 	recordEOF         = 0x000A
@@ -20,27 +20,28 @@ const (
 	recordBOF         = 0x0809
 )
 
-// What a sheet is, as the record that names it says, and as its own first record says.
+// Sheet types, as given in the BoundSheet record and in the sheet's own BOF record.
 const (
 	sheetTypeMacro  = 1
-	sheetTypeModule = 6 // VBA of Excel 5 and 95
+	sheetTypeModule = 6 // VBA module in Excel 5 and 95
 
 	bofTypeMacro  = 0x0040
 	bofTypeModule = 0x0006
 )
 
-// workbook reads the records of one.
+// workbook holds the state of the inspection of a binary Excel workbook.
 type workbook struct {
 	d             *oleDocument
 	r             io.ReaderAt
-	encrypted     bool // what most records hold is encrypted, but neither their kinds nor VBA
-	needsPassword bool // the same, with a password that one has to know
+	encrypted     bool // most record contents are encrypted, but record types and VBA are not
+	needsPassword bool // encrypted with a password other than excelDefaultPassword
 	isBIFF5       bool // Excel 5 or 95
-	macroSheets   int  // sheets
+	macroSheets   int  // number of sheets that contain macros
 	autoRun       *indicator
 }
 
-// inspectExcel looks for what a workbook has beside VBA: sheets that are macros.
+// inspectExcel scans a workbook stream for macro sheets and encryption. VBA projects are stored outside this
+// stream.
 func (d *oleDocument) inspectExcel(e *cfbEntry) error {
 	w := &workbook{d: d, r: d.cf.readerAt(e)}
 	r := w.recordsAt(0)
@@ -76,7 +77,8 @@ func (d *oleDocument) inspectExcel(e *cfbEntry) error {
 	return r.limitErr
 }
 
-// inspectSheet looks at one that a record names. It is code if it holds formulas, for these are what runs.
+// inspectSheet inspects the sheet that the BoundSheet record b refers to. A macro sheet is counted only if it has
+// formulas, because they are its executable code.
 func (w *workbook) inspectSheet(b []byte) error {
 	if len(b) < 6 {
 		return nil
@@ -115,11 +117,12 @@ func (w *workbook) inspectSheet(b []byte) error {
 	return r.limitErr
 }
 
-// xlmFunctions are the numbers of those in the table of signs (Ftab there).
+// xlmFunctions maps Excel 4 function numbers (Ftab in [MS-XLS]) to keys of formulaIndicators.
 var xlmFunctions = map[uint16]string{110: "exec", 137: "fwriteln", 138: "fwrite", 149: "register", 150: "call"}
 
-// matchBinaryFormula is the first sign in a formula; nil: there is none. It looks for the bytes of a call, a
-// kind and a number, with the count of arguments between them if that may vary. Text does not look so.
+// matchBinaryFormula returns the first indicator in a binary formula, or nil if there is none. It searches for the
+// byte pattern of a function call: the token type, an argument count if the function is variadic, and the function
+// number. Text does not match this pattern.
 func matchBinaryFormula(formula []byte) *indicator {
 	for i := range len(formula) - 2 {
 		number := formula[i+1:]
@@ -139,7 +142,8 @@ func matchBinaryFormula(formula []byte) *indicator {
 	return nil
 }
 
-// definedName is the name that a record gives to cells, in small letters.
+// definedName returns the auto-run name that the defined-name record b declares, in lower case, or "" for any other
+// name.
 func (w *workbook) definedName(b []byte) string {
 	if len(b) < 16 {
 		return ""
@@ -149,7 +153,7 @@ func (w *workbook) definedName(b []byte) string {
 	if !w.isBIFF5 {
 		wide, name = name[0]&1 != 0, name[1:]
 	}
-	if flags&0x20 != 0 { // a built-in one: a number
+	if flags&0x20 != 0 { // a built-in name is stored as a number
 		return map[byte]string{1: "auto_open", 2: "auto_close", 10: "auto_activate", 11: "auto_deactivate"}[name[0]]
 	}
 	text := string(name[:min(length, len(name))])
@@ -159,7 +163,7 @@ func (w *workbook) definedName(b []byte) string {
 	return autoRunPrefix(strings.ToLower(text))
 }
 
-// autoRunPrefix is the one with which a name begins. Excel does not mind what follows.
+// autoRunPrefix returns the auto-run name that name starts with, or "" if there is none. Excel ignores any suffix.
 func autoRunPrefix(name string) string {
 	for _, prefix := range []string{"auto_open", "auto_close", "auto_activate", "auto_deactivate"} {
 		if strings.HasPrefix(name, prefix) {
@@ -169,19 +173,19 @@ func autoRunPrefix(name string) string {
 	return ""
 }
 
-// biffReader are those of a workbook, from a place on.
+// biffReader iterates over the records of a workbook, starting at an offset.
 type biffReader struct {
 	w        *workbook
 	offset   int64
 	kind     int
 	size     int
 	count    int
-	limitErr error // a limit
+	limitErr error // the limitError that ended the iteration, if any
 }
 
 func (w *workbook) recordsAt(off int64) *biffReader { return &biffReader{w: w, offset: off} }
 
-// next goes to the next one, if there is one.
+// next advances to the next record. It returns false at the end of the stream or if a limit is exceeded.
 func (r *biffReader) next() bool {
 	if r.count++; r.count%1000 == 0 {
 		if r.limitErr = r.w.d.ins.checkLimits(); r.limitErr != nil {
@@ -197,7 +201,7 @@ func (r *biffReader) next() bool {
 	return true
 }
 
-// content is that of the record; what is not there is zero.
+// content returns the data of the current record, padded with zeros if the stream is truncated.
 func (r *biffReader) content() []byte {
 	b := make([]byte, r.size)
 	_, _ = r.w.r.ReadAt(b, r.offset-int64(r.size))

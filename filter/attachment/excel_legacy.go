@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// Excel opens sheets that are no compound files, too, and these may be macros: those of Excel 2 to 4,
-// and SYLK, a text. Old programs write both, as reports.
+// Excel also opens two formats that are not compound files and can contain macros: the BIFF sheets of Excel 2 to 4,
+// and the text format SYLK. Old applications still export reports in both.
 
-// isBIFF reports whether a file begins as the sheets of Excel 2 to 4 do, or as later ones that
-// somebody took out of their compound file.
+// isBIFF reports whether f starts like an Excel 2 to 4 sheet, or like a later workbook stream extracted from its
+// compound file.
 func isBIFF(f *file) bool {
 	return hasMagic("\x09\x00\x04\x00", "\x09\x02\x06\x00", "\x09\x04\x06\x00", "\x09\x08\x08\x00", "\x09\x08\x10\x00")(f)
 }
 
-// inspectBIFF looks for formulas in sheets that say that they are macros.
+// inspectBIFF reports the macro sheets in a BIFF file that contain formulas.
 func (ins *Inspector) inspectBIFF(f *file) error {
 	content, err := ins.readAll(f)
 	if err != nil {
@@ -25,7 +25,7 @@ func (ins *Inspector) inspectBIFF(f *file) error {
 	w := &workbook{d: &oleDocument{ins: ins, f: f}, r: bytes.NewReader(content)}
 	inMacroSheet := false
 	for r := w.recordsAt(0); r.next(); {
-		switch r.kind &^ 0x0E00 { // Excel 3 and 4 have numbers of their own for the same
+		switch r.kind &^ 0x0E00 { // mask the version bits that Excel 3 and 4 add to record types
 		case recordBOF &^ 0x0E00:
 			b := r.content()
 			inMacroSheet = len(b) >= 4 && binary.LittleEndian.Uint16(b[2:]) == bofTypeMacro
@@ -43,11 +43,11 @@ func (ins *Inspector) inspectBIFF(f *file) error {
 	return ins.checkLimits()
 }
 
-// isSYLK reports whether a file may be one. So may be a table of addresses (ID;PLZ;…); it has no
-// lines that make it a macro.
+// isSYLK reports whether f may be a SYLK file. An address list with the header "ID;PLZ;…" also matches, but has no
+// macro records.
 func isSYLK(f *file) bool { return hasMagic("ID;P")(f) }
 
-// inspectSYLK looks for the lines of a macro sheet: an option, and cells with expressions
+// inspectSYLK reports a SYLK file that has both the macro sheet option and cells with expressions
 // (outflank.nl/upload/sylksum.txt).
 func (ins *Inspector) inspectSYLK(f *file) error {
 	content, err := ins.readAll(f)
@@ -81,5 +81,5 @@ func (ins *Inspector) inspectSYLK(f *file) error {
 	return ins.checkLimits()
 }
 
-// maxSYLKLine is how much of a line is looked at. Excel takes 260 letters.
+// maxSYLKLine limits the bytes examined in each line. Excel accepts 260 characters.
 const maxSYLKLine = 4096

@@ -7,7 +7,8 @@ import (
 
 func biffRecord(kind int, content string) string { return u16(kind) + u16(len(content)) + content }
 
-// makeWorkbook has one sheet of a kind, and a name for cells.
+// makeWorkbook returns a workbook stream with one sheet of the given type. globals are additional workbook records,
+// such as a defined name.
 func makeWorkbook(version, kind, bofType int, cells string, globals ...string) string {
 	head := biffRecord(recordBOF, u16(version)+u16(5)+strings.Repeat("\x00", 12)) + strings.Join(globals, "")
 	name := "\x00Macro1"
@@ -15,14 +16,14 @@ func makeWorkbook(version, kind, bofType int, cells string, globals ...string) s
 		name = "Macro1"
 	}
 	boundSheet := func(off int) string {
-		return biffRecord(recordBoundSheet, u32(off)+"\x02"+string(rune(kind))+"\x06"+name) // hidden from users, too
+		return biffRecord(recordBoundSheet, u32(off)+"\x02"+string(rune(kind))+"\x06"+name) // a hidden sheet
 	}
 	end := biffRecord(recordEOF, "")
 	off := len(head + boundSheet(0) + end)
 	return head + boundSheet(off) + end + biffRecord(recordBOF, u16(version)+u16(bofType)+strings.Repeat("\x00", 12)) + cells + end
 }
 
-// autoOpenRecord is the built-in name of cells that run when a workbook is opened.
+// autoOpenRecord defines the built-in name Auto_Open, whose cells run when the workbook is opened.
 var autoOpenRecord = biffRecord(recordDefinedName, u16(0x20)+"\x00\x01"+strings.Repeat("\x00", 10)+"\x00\x01")
 
 func TestSheetsThatAreMacrosAreFound(t *testing.T) {

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// file is one that is looked at: an attachment, or what lies in one.
+// file is a file under inspection: an attachment, or a file nested in one.
 type file struct {
-	names    []string // under which it may be saved, the likeliest first
-	mime     string   // media type, of an attachment
-	parent   *file    // nil: the message
+	names    []string // names under which it may be saved, most likely first
+	mime     string   // declared media type; set only for attachments
+	parent   *file    // enclosing file; nil for an attachment of the message itself
 	depth    int
 	typ      *fileType
 	head     []byte
-	size     int64 // what others say; never trusted
+	size     int64 // declared size; untrusted
 	r        io.Reader
 	buffered int64
 }
 
-// headSize is how much of a file says what it is.
+// headSize is the number of leading bytes used to detect the type of a file.
 const headSize = 4 << 10
 
-// readHead reads the beginning of a file. Afterwards f.r gives all of it, with the error that ended it.
+// readHead fills f.head. If it succeeds, f.r still yields the whole content from the start.
 func (f *file) readHead() (err error) {
 	if m, ok := f.r.(*memReader); ok {
 		n := min(len(m.content), headSize)
@@ -44,7 +44,7 @@ func (f *file) readHead() (err error) {
 	return err
 }
 
-// name is the likeliest one; empty: it has none.
+// name returns the most likely name of f, or "" if it has none.
 func (f *file) name() string {
 	if len(f.names) == 0 {
 		return ""
@@ -52,7 +52,7 @@ func (f *file) name() string {
 	return f.names[0]
 }
 
-// path names the file and those that it lies in.
+// path returns the display names of the enclosing files, outermost first, followed by that of f.
 func (f *file) path() (out []string) {
 	for ; f != nil; f = f.parent {
 		name := displayName(f.name())
@@ -65,7 +65,7 @@ func (f *file) path() (out []string) {
 	return out
 }
 
-// inDocument reports whether the file lies in a document, however deep.
+// inDocument reports whether f is nested in a document at any depth.
 func (f *file) inDocument() bool {
 	for f = f.parent; f != nil; f = f.parent {
 		if f.typ != nil && f.typ.document {
@@ -75,21 +75,23 @@ func (f *file) inDocument() bool {
 	return false
 }
 
-// What those who open files say of them. Any other error means that the file is damaged.
+// errEncrypted is returned by a parser for a file that requires a password. Any error other than this one and the
+// error types below means that the file is damaged.
 var errEncrypted = errors.New("it is encrypted")
 
-// unreadableError is why nobody can look into a file that is neither encrypted nor damaged.
+// unreadableError explains why a file that is neither encrypted nor damaged cannot be inspected.
 type unreadableError string
 
 func (e unreadableError) Error() string { return string(e) }
 
-// fileLimitError is a closed whose cause is a limit on one file. Other files are still inspected.
+// fileLimitError is an unreadableError caused by a limit on one file. Other files are still inspected.
 type fileLimitError string
 
 func (e fileLimitError) Error() string { return string(e) }
 func (e fileLimitError) Unwrap() error { return unreadableError(e) }
 
-// readAtMost reads all of r. If there are more than most bytes, it returns the first ones and an exceeded.
+// readAtMost reads all of r. If there are more than limit bytes, it returns the first limit bytes and a
+// fileLimitError.
 func readAtMost(r io.Reader, limit int64) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if int64(len(data)) > limit {
@@ -98,12 +100,13 @@ func readAtMost(r io.Reader, limit int64) ([]byte, error) {
 	return data, err
 }
 
-// limitError is a limit of the whole look. Whoever gets it from a method of Look passes it on at once.
+// limitError reports that a limit on the whole message was exceeded. A caller that receives one from an Inspector
+// method must return it immediately.
 type limitError string
 
 func (e limitError) Error() string { return string(e) }
 
-// inspectContent looks into a file. Its error is a limit; whatever else is wrong has been noted.
+// inspectContent runs the parser for the type of f. It returns nil or a limitError; other errors become findings.
 func (ins *Inspector) inspectContent(f *file) error {
 	if ins.limitErr != nil {
 		ins.reportLimit(f, "was not opened because "+ins.limitErr.Error())
@@ -117,7 +120,8 @@ func (ins *Inspector) inspectContent(f *file) error {
 	return ins.reportError(f, err)
 }
 
-// reportError notes why a file could not be read. What it returns is a limit.
+// reportError turns an error from reading f into a finding. It returns the error if it is a limitError, and nil
+// otherwise.
 func (ins *Inspector) reportError(f *file, err error) error {
 	var limitErr limitError
 	var unreadable unreadableError
@@ -144,7 +148,8 @@ func (ins *Inspector) reportError(f *file, err error) error {
 	return nil
 }
 
-// inspectWithRecover bears what libraries do with files that nobody has tried on them.
+// inspectWithRecover runs the parser for f and converts a panic into an error, because libraries may panic on
+// unexpected input.
 func (ins *Inspector) inspectWithRecover(f *file) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -154,8 +159,8 @@ func (ins *Inspector) inspectWithRecover(f *file) (err error) {
 	return f.typ.inspect(ins, f)
 }
 
-// inspectNested looks at a file that lies in f, and into it. size is what f says of its length; below 0:
-// nothing. Its error is a limit, and is passed on at once.
+// inspectNested classifies and inspects a file contained in f. size is its declared size, or negative if unknown.
+// The error is nil or a limitError, which the caller must return immediately.
 func (ins *Inspector) inspectNested(f *file, name string, size int64, r io.Reader) error {
 	var a Attachment
 	if name != "" {
@@ -164,7 +169,7 @@ func (ins *Inspector) inspectNested(f *file, name string, size int64, r io.Reade
 	return ins.inspectNestedAttachment(f, a, size, r)
 }
 
-// inspectNestedAttachment is inner for a file of which f says more than a name.
+// inspectNestedAttachment is like inspectNested, for a file that may have several names and a media type.
 func (ins *Inspector) inspectNestedAttachment(f *file, a Attachment, size int64, r io.Reader) error {
 	if ins.limitErr != nil {
 		return ins.limitErr
@@ -189,7 +194,7 @@ func (ins *Inspector) inspectNestedAttachment(f *file, a Attachment, size int64,
 	return ins.inspectContent(child)
 }
 
-// memReader is content that somebody holds already, so that whoever needs all of it need not copy it.
+// memReader reads content that is already in memory. It lets readAll return the content without copying it.
 type memReader struct {
 	meteredReader
 	content []byte
@@ -201,7 +206,7 @@ func (ins *Inspector) newMemReader(content []byte) *memReader {
 
 const errTruncated = unreadableError("it is truncated")
 
-// meteredReader reads what is unpacked, up to the limits.
+// meteredReader counts decompressed bytes toward Limits.Bytes, and checks the limits before each read.
 type meteredReader struct {
 	ins *Inspector
 	r   io.Reader
@@ -214,12 +219,13 @@ func (m *meteredReader) Read(b []byte) (int, error) {
 	n, err := m.r.Read(b)
 	m.ins.bytes += int64(n)
 	if err == io.ErrUnexpectedEOF {
-		err = errTruncated // else peek takes it for the end of a short file
+		err = errTruncated // otherwise readHead and peek would mistake it for the end of a short file
 	}
 	return n, err
 }
 
-// checkLimits says whether the look may go on. What takes long without reading asks it now and then.
+// checkLimits returns a limitError if the size or time limit is exceeded. Long-running code that does not read from
+// a meteredReader must call it periodically.
 func (ins *Inspector) checkLimits() error {
 	switch {
 	case ins.bytes > ins.limits.Bytes:
@@ -230,19 +236,22 @@ func (ins *Inspector) checkLimits() error {
 	return nil
 }
 
-// maxPrealloc is what is made ready for a file of which others say that it is that long.
+// maxPrealloc limits the buffer that is preallocated from the declared size of a nested file.
 const maxPrealloc = 4 << 20
 
-// readAll holds the whole content in memory until the file is left. Who opens a file takes this, or
-// reads f.r once. An attachment itself leaves the room to what lies in it: its sender has sent each
-// byte, and a presentation in a ZIP file is as large as that.
+// readAll returns the whole content of f, which counts toward Limits.Memory until release is called. A parser
+// either calls readAll or reads f.r once.
+//
+// A top-level attachment is checked against the limit separately, which leaves the whole budget to its nested
+// files. The sender had to transmit every byte of it, and a nested file, such as a zipped presentation, can be just
+// as large.
 func (ins *Inspector) readAll(f *file) ([]byte, error) {
 	if m, ok := f.r.(*memReader); ok {
 		ins.bytes += int64(len(m.content))
 		return m.content, ins.checkLimits()
 	}
 	capacity := max(f.size, headSize) + 1
-	if f.parent != nil { // a stranger says so
+	if f.parent != nil { // the size of a nested file is untrusted
 		capacity = min(capacity, maxPrealloc)
 	}
 	out := make([]byte, 0, capacity)
@@ -268,15 +277,15 @@ func (ins *Inspector) readAll(f *file) ([]byte, error) {
 	}
 }
 
-// release gives back the room that all has taken.
+// release returns the memory that readAll charged for f to the budget.
 func (ins *Inspector) release(f *file) {
 	if f.parent != nil {
 		ins.buffered -= f.buffered
 	}
 }
 
-// discard reads what is left of a stream. Who unpacks what stands before something else, or may be
-// without end, does it with this, for what libraries skip counts towards no limit.
+// discard reads r to its end and counts the bytes toward the limits. Use it to skip decompressed data that precedes
+// another member or may be endless. Data that a library skips internally is not counted.
 func (ins *Inspector) discard(r io.Reader) error {
 	_, err := io.Copy(io.Discard, &meteredReader{ins, r})
 	return err

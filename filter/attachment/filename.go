@@ -7,16 +7,16 @@ import (
 	"unicode"
 )
 
-// nameInfo is what a file's names tell. If they say different things, what runs counts: nobody knows
-// which of them a program takes.
+// nameInfo summarizes the names of a file. If they disagree, an executable name takes precedence, because any of
+// them may be the one a mail client uses.
 type nameInfo struct {
-	ext      string       // of the likeliest name, in small letters
-	program  *programType // that a name promises
+	ext      string       // extension of the most likely name, in lower case
+	program  *programType // program type implied by any of the names; nil if there is none
 	classID  string
-	disguise string // how a name hides that it is one of a program
+	disguise string // describes how a name conceals the program; empty if it does not
 }
 
-// minPaddingSpaces is a row of spaces behind which people do not see how a name ends.
+// minPaddingSpaces is the number of consecutive spaces in a name that is considered to hide its extension.
 const minPaddingSpaces = 8
 
 var classIDPattern = regexp.MustCompile(`(?i)\.\{[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\}$`)
@@ -30,7 +30,7 @@ func analyzeNames(f *file) (info nameInfo) {
 			}
 			return r
 		}, name)
-		// Windows leaves out dots and spaces at the end.
+		// Windows strips trailing dots and spaces.
 		clean = strings.TrimRight(clean, ". \t")
 		clean = clean[strings.LastIndexAny(clean, `/\`)+1:]
 		if info.classID == "" {
@@ -42,7 +42,7 @@ func analyzeNames(f *file) (info nameInfo) {
 		}
 		p := programByExt(ext)
 		if p == nil {
-			if !strings.Contains(name, "=?") && !strings.Contains(name, "''") { // else it is one of the others, as it stands in the header
+			if !strings.Contains(name, "=?") && !strings.Contains(name, "''") { // skip the undecoded form of another name
 				harmless++
 			}
 			continue
@@ -64,7 +64,7 @@ func analyzeNames(f *file) (info nameInfo) {
 	return info
 }
 
-// cutExt cuts the extension off a name, and gives it in small letters.
+// cutExt splits name at its last dot, and returns the extension in lower case.
 func cutExt(name string) (rest, ext string) {
 	i := strings.LastIndexByte(name, '.')
 	if i < 0 {
@@ -73,12 +73,12 @@ func cutExt(name string) (rest, ext string) {
 	return name[:i], strings.ToLower(strings.TrimSpace(name[i+1:]))
 }
 
-// decoyExts are what names of programs pretend.
+// decoyExts lists the harmless extensions that disguised programs imitate, as in "invoice.pdf.exe".
 var decoyExts = strings.Fields("pdf doc docx docm dot dotx rtf txt odt xls xlsx xlsm xlsb csv ods ppt pptx pps ppsx odp jpg jpeg png gif bmp tif tiff heic webp " +
 	"mp3 mp4 mov avi wav zip rar 7z htm html xml eml msg vcf ics")
 
-// isInvisible are characters that nobody sees, or that change how others are shown.
+// isInvisible reports whether r is unprintable or changes how other characters are displayed.
 func isInvisible(r rune) bool { return !unicode.IsPrint(r) || isBidiControl(r) }
 
-// isBidiControl are those that turn the direction of writing.
+// isBidiControl reports whether r is a Unicode control character that changes the text direction.
 func isBidiControl(r rune) bool { return r >= 0x202A && r <= 0x202E || r >= 0x2066 && r <= 0x2069 }

@@ -5,20 +5,20 @@ import (
 	"strings"
 )
 
-// fileType is what a file turns out to be.
+// fileType describes how to detect and inspect a file format.
 type fileType struct {
-	name     string // in words
+	name     string // used in the descriptions of findings
 	match    func(*file) bool
-	inspect  func(*Inspector, *file) error // nil: nothing can be in it
-	document bool                          // people read or fill it in: a program inside is no part of it
-	safe     bool                          // no program runs it, whatever it is called
+	inspect  func(*Inspector, *file) error // nil if the format has no content to inspect
+	document bool                          // a document for reading or filling in, which should contain no programs
+	safe     bool                          // the format is not executable under any name
 }
 
-// typeNamedArchive is the kind of what only its name calls an archive.
+// typeNamedArchive is the name of the fileType for files with an archive extension but no archive signature.
 const typeNamedArchive = "file with an archive extension"
 
-// fileTypes are all that are known, in the order in which they are asked for. What the beginning
-// tells comes before what only the name says.
+// fileTypes returns the known file types in the order in which they are tried. Detection by signature generally
+// precedes detection by name.
 func fileTypes() []fileType {
 	return []fileType{
 		{name: "ZIP file", match: hasMagic("PK\x03\x04", "PK\x05\x06", "PK\x07\x08", "PK00PK\x03\x04"), inspect: (*Inspector).inspectZip},
@@ -45,14 +45,14 @@ func fileTypes() []fileType {
 		{name: "uuencoded file", match: isUUEncoded, inspect: (*Inspector).inspectUUEncoded},
 		{name: "message", match: isMessage, inspect: (*Inspector).inspectMessage},
 		{name: "web page", match: isHTML, inspect: (*Inspector).inspectHTML},
-		{name: "archive", match: mayHideArchive, inspect: (*Inspector).inspectHiddenArchive}, // by its name alone
+		{name: "archive", match: mayHideArchive, inspect: (*Inspector).inspectHiddenArchive}, // no signature
 
 		{name: "picture", safe: true, match: hasMagic("\xFF\xD8\xFF", "\x89PNG\r\n", "GIF87a", "GIF89a", "II*\x00", "MM\x00*", "\x00\x00\x01\x00", "8BPS")},
 		{name: "audio or video file", safe: true, match: isMedia},
 	}
 }
 
-// detectType is what a file is; nil: nothing of which more is to be said.
+// detectType returns the first file type that matches f, or nil if there is none.
 func detectType(f *file) *fileType {
 	for _, typ := range fileTypes() {
 		if typ.match(f) {
@@ -77,7 +77,8 @@ func isMedia(f *file) bool {
 	return hasMagic("RIFF", "ID3", "OggS", "fLaC", "\x1A\x45\xDF\xA3")(f) || len(f.head) > 12 && string(f.head[4:8]) == "ftyp"
 }
 
-// headText is how a text begins, without what may stand before it, as ASCII in small letters.
+// headText returns up to limit bytes from the start of f as lower-case text, without a byte order mark or leading
+// white space. UTF-16 is reduced to ASCII.
 func (f *file) headText(limit int) string {
 	head := f.head[:min(len(f.head), limit)]
 	if bytes.HasPrefix(head, []byte("\xFF\xFE")) || bytes.HasPrefix(head, []byte("\xFE\xFF")) { // UTF-16

@@ -2,16 +2,17 @@ package attachment
 
 import "slices"
 
-// UninspectedFinding is what is found in an attachment that could not be opened, for a reason such as "cannot
-// be looked into: it takes more than 2s".
+// UninspectedFinding returns the finding for an attachment that could not be inspected. reason is its description,
+// such as "cannot be inspected: inspection takes more than 2s".
 func UninspectedFinding(a Attachment, reason string) Finding {
 	return Finding{Path: (&file{names: a.Names}).path(), Class: Unreadable, Description: sanitizeText(reason, maxDescriptionLen), Limit: true}
 }
 
-// SanitizeFindings gives of the findings that a process tells which has read strangers' files what a Look could
-// have found: of known classes, in short texts.
+// SanitizeFindings restricts findings to what an Inspector could have produced: a bounded number, known classes,
+// and short printable texts. It is for the output of a worker process, which is untrusted after parsing untrusted
+// files.
 func SanitizeFindings(findings []Finding) (out []Finding) {
-	const ellipsisLen = 2 * len("…") // what was left out is marked
+	const ellipsisLen = 2 * len("…") // allow for the ellipses in already truncated texts
 	for _, f := range findings[:min(len(findings), maxFindings+len(Classes()))] {
 		if !slices.Contains(Classes(), f.Class) || len(f.Path) == 0 {
 			continue
@@ -25,5 +26,5 @@ func SanitizeFindings(findings []Finding) (out []Finding) {
 	return out
 }
 
-// maxPathDepth is how many names of a path are believed; Usual has fewer.
+// maxPathDepth limits the names accepted in a Finding.Path. It exceeds the depth in DefaultLimits.
 const maxPathDepth = 20

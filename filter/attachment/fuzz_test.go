@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// fuzzInspector gives whatever comes to a reader: it may find nothing, but neither panic nor go on for ever.
+// fuzzInspector fuzzes a parser. It need not find anything, but must not panic, hang or leak buffered bytes.
 func fuzzInspector(f *testing.F, inspect func(*Inspector, *file) error, seeds ...string) {
 	for _, s := range seeds {
 		f.Add([]byte(s))

@@ -8,21 +8,21 @@ import (
 	"unicode/utf16"
 )
 
-// This file reads CD images (ECMA-119; numbers below are its sections), which Windows opens like a
-// folder. Most of them have their tree of folders twice, the second time with long names (Joliet).
+// This file reads ISO 9660 CD images, which Windows opens like a folder. Section numbers refer to ECMA-119. Most
+// images have two directory trees, the second with long names (Joliet).
 
 const (
 	isoSectorSize       = 2048
-	isoDescriptorOffset = 16 * isoSectorSize // descriptor
+	isoDescriptorOffset = 16 * isoSectorSize // offset of the first volume descriptor
 )
 
-// isoTree is one of the trees.
+// isoTree is one directory tree of a CD image.
 type isoTree struct {
-	root   []byte // the record of its root
-	joliet bool   // names in UTF-16
+	root   []byte // directory record of the root
+	joliet bool   // names are in UTF-16
 }
 
-// isoEntry is a file or folder.
+// isoEntry is a file or directory in a CD image.
 type isoEntry struct {
 	name   string
 	offset int64
@@ -30,12 +30,12 @@ type isoEntry struct {
 	isDir  bool
 }
 
-// isISO reports whether the beginning of an image is one of a CD.
+// isISO reports whether head is the start of an ISO 9660 image.
 func isISO(head []byte) bool {
 	return len(head) >= isoDescriptorOffset+6 && string(head[isoDescriptorOffset+1:isoDescriptorOffset+6]) == "CD001"
 }
 
-// inspectISO looks into the image of a CD.
+// inspectISO inspects the files in a CD image.
 func (ins *Inspector) inspectISO(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -46,7 +46,7 @@ func (ins *Inspector) inspectISO(f *file) error {
 		return errors.New("no directories found")
 	}
 	a := &archive{ins: ins, f: f}
-	seen := map[int64]int{} // the tree that has shown a file or folder, by its place
+	seen := map[int64]int{} // maps the offset of each visited entry to the index of its tree
 	for i, t := range trees {
 		if err := a.walkISO(data, t, i, seen); err != nil {
 			return err
@@ -58,17 +58,18 @@ func (ins *Inspector) inspectISO(f *file) error {
 	return nil
 }
 
-// findISOTrees finds the trees, that with long names first. other: there is one of another kind.
+// findISOTrees returns the directory trees of an image, with the Joliet tree first. hasUDF reports whether the
+// image also has a UDF file system.
 func findISOTrees(data []byte) (trees []isoTree, hasUDF bool) {
 	for off := isoDescriptorOffset; off+isoSectorSize <= len(data); off += isoSectorSize {
 		d := data[off : off+isoSectorSize]
 		switch id := string(d[1:6]); {
-		case id == "NSR02" || id == "NSR03": // ECMA-167
+		case id == "NSR02" || id == "NSR03": // UDF (ECMA-167)
 			return trees, true
 		case id == "BEA01" || id == "TEA01" || id == "BOOT2":
 		case id != "CD001":
 			return trees, hasUDF
-		case d[0] == 1: // 8.4
+		case d[0] == 1: // primary volume descriptor (8.4)
 			trees = append(trees, isoTree{root: d[156:190]})
 		case d[0] == 2 && bytes.HasPrefix(d[88:], []byte("%/")):
 			trees = append([]isoTree{{root: d[156:190], joliet: true}}, trees...)
@@ -77,7 +78,7 @@ func findISOTrees(data []byte) (trees []isoTree, hasUDF bool) {
 	return trees, hasUDF
 }
 
-// walkISO looks at what lies in a tree, but for files that another tree has shown.
+// walkISO inspects the files in a directory tree, except the ones already visited in another tree.
 func (a *archive) walkISO(data []byte, t isoTree, treeIndex int, seen map[int64]int) error {
 	queue := []isoEntry{parseISORecord(t.root, t.joliet)}
 	for len(queue) > 0 {
@@ -105,7 +106,7 @@ func (a *archive) walkISO(data []byte, t isoTree, treeIndex int, seen map[int64]
 	return nil
 }
 
-// parseISODir reads the records of a folder. None goes over the end of a sector (6.8.1.1).
+// parseISODir parses the records of a directory. A record never crosses a sector boundary (6.8.1.1).
 func parseISODir(dir []byte, joliet bool) (out []isoEntry) {
 	for off := 0; off < len(dir); {
 		size := int(dir[off])
@@ -113,7 +114,7 @@ func parseISODir(dir []byte, joliet bool) (out []isoEntry) {
 			off = (off/isoSectorSize + 1) * isoSectorSize
 			continue
 		}
-		if r := dir[off : off+size]; r[32] != 1 || r[33] > 1 { // else itself, or what it lies in
+		if r := dir[off : off+size]; r[32] != 1 || r[33] > 1 { // skip "." and ".."
 			out = append(out, parseISORecord(r, joliet))
 		}
 		off += size
@@ -121,7 +122,7 @@ func parseISODir(dir []byte, joliet bool) (out []isoEntry) {
 	return out
 }
 
-// parseISORecord reads one of at least 34 bytes (9.1).
+// parseISORecord parses a directory record (9.1). r must have at least 34 bytes.
 func parseISORecord(r []byte, joliet bool) isoEntry {
 	e := isoEntry{
 		offset: (int64(binary.LittleEndian.Uint32(r[2:])) + int64(r[1])) * isoSectorSize,
@@ -138,8 +139,8 @@ func parseISORecord(r []byte, joliet bool) isoEntry {
 	} else {
 		e.name = decodeFileName(name)
 	}
-	e.name, _, _ = strings.Cut(e.name, ";") // the version
-	if r[32] == 1 && r[33] == 0 {           // the root
+	e.name, _, _ = strings.Cut(e.name, ";") // strip the version number
+	if r[32] == 1 && r[33] == 0 {           // the root directory
 		e.name = ""
 	}
 	return e

@@ -7,7 +7,7 @@ import (
 	"unicode/utf16"
 )
 
-// makeISO is one of a CD with all files in a folder "docs". long: it has long names as well.
+// makeISO returns a CD image with all files in the directory "docs". If joliet is set, it also has long names.
 func makeISO(joliet bool, files ...testFile) string {
 	image := make([]byte, 20*isoSectorSize)
 	put := func(sector int, content string) { copy(image[sector*isoSectorSize:], content) }

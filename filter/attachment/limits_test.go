@@ -9,7 +9,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// vbaBomb is packed source of which each 6 bytes become 4096: a line's end, again and again.
+// vbaBomb returns compressed VBA source in which each 6-byte chunk expands to 4096 newlines.
 func vbaBomb(chunks int) string {
 	return compressVBA("Attribute VB_Name = \"M\"\n") + strings.Repeat("\x03\xB0\x02\n\xFC\x0F", chunks)
 }
@@ -32,8 +32,7 @@ func TestSourceThatExpandsWithoutEndIsNeverClean(t *testing.T) {
 	}
 }
 
-// TestSlowParsersCheckTimeLimit has files that are much work for their size. Time passes here each
-// time that somebody asks for it.
+// These files are expensive to parse for their size. The fake CPU clock advances each time it is read.
 func TestSlowParsersCheckTimeLimit(t *testing.T) {
 	bof := biffRecord(recordBOF, u16(0x600)+u16(5)+strings.Repeat("\x00", 12))
 	for name, streams := range map[string]map[string]string{
@@ -48,7 +47,7 @@ func TestSlowParsersCheckTimeLimit(t *testing.T) {
 			limits.Time, limits.CPUTime = 100, func() time.Duration { calls++; return calls }
 			ins := NewInspector(limits)
 			content := cfbBuilder{streams: streams}.bytes()
-			ins.Inspect(Attachment{Names: []string{"a"}}, 0, bytes.NewReader(content)) // a large one may take longer
+			ins.Inspect(Attachment{Names: []string{"a"}}, 0, bytes.NewReader(content)) // size 0 adds no ExtraTime
 			if ins.limitErr == nil || len(ins.findings) == 0 || ins.findings[0].Class != Unreadable {
 				t.Errorf("asked %d times and found %q", calls, sortedFindings(ins.findings))
 			}
@@ -56,7 +55,7 @@ func TestSlowParsersCheckTimeLimit(t *testing.T) {
 	}
 }
 
-// An archive of 36 MB with tables, which a message may have, takes longer than any small file may.
+// A legitimate 36 MB archive of spreadsheets takes longer than the time limit for a small file.
 func TestALargeAttachmentMayTakeLongerThanASmallOne(t *testing.T) {
 	content := makeZip(t, testFile{"a.txt", "hello"})
 	for size, want := range map[int64]int{int64(len(content)): 1, 48 << 20: 0} {
@@ -84,7 +83,7 @@ func FuzzCompound(f *testing.F) {
 		for _, inspect := range []func(*Inspector, *file) error{(*Inspector).inspectOLE, (*Inspector).inspectBIFF, (*Inspector).inspectSYLK} {
 			ins := NewInspector(Limits{Depth: 4, Files: 100, Bytes: 16 << 20, Memory: 16 << 20})
 			file := &file{names: []string{"a.doc"}, size: int64(len(content)), r: bytes.NewReader(content)}
-			_ = inspect(ins, file) // without the net for panics
+			_ = inspect(ins, file) // bypasses inspectWithRecover, so panics fail the test
 			if ins.buffered > file.buffered {
 				t.Errorf("%d buffered bytes leaked", ins.buffered-file.buffered)
 			}

@@ -8,25 +8,25 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// indicator is a word that tells what a macro does.
+// indicator is a keyword that reveals a behavior of a macro.
 type indicator struct {
 	class     Class
 	behavior  string
-	keyword   string // as people write it; "_Layout" is the end of a name
+	keyword   string // in its usual spelling; a leading "_" marks a name suffix, as in "_Layout"
 	scope     indicatorScope
-	reference string // who says so
+	reference string // documentation of the keyword, or refNone
 }
 
-// indicatorScope is where a word counts.
+// indicatorScope specifies where in a macro a keyword is matched.
 type indicatorScope int
 
 const (
-	scopeProcedure         indicatorScope = iota // of a procedure
-	scopeProcedureOrModule                       // the same, or of a module with a procedure Main
-	scopeCode                                    // outside strings, and not behind a dot
-	scopeMember                                  // outside strings
-	scopeAnywhere                                // also in strings
-	scopeFormula                                 // a function of Excel 4
+	scopeProcedure         indicatorScope = iota // as a procedure name
+	scopeProcedureOrModule                       // as a procedure name, or as the name of a module with a procedure Main
+	scopeCode                                    // outside string literals, and not after a dot
+	scopeMember                                  // outside string literals
+	scopeAnywhere                                // anywhere, including string literals
+	scopeFormula                                 // as an Excel 4 macro function
 )
 
 const (
@@ -40,7 +40,7 @@ const (
 	runsOnNew         = "runs when a new document is created from this one"
 	runsOnStartOrExit = "runs when the application starts or exits"
 	runsOnDisplay     = "runs when the document is displayed"
-	runsOnRecalc      = "runs when a sheet is recalculated" // as Excel does when it opens one that holds the time
+	runsOnRecalc      = "runs when a sheet is recalculated" // which happens on opening if the sheet uses the current time
 
 	writesFiles    = "writes or deletes files"
 	accessesFiles  = "accesses files"
@@ -48,8 +48,8 @@ const (
 	startsPrograms = "starts programs"
 )
 
-// indicators are all of them. What honest order forms do as well is not here: CreateObject, GetObject,
-// SaveAs, Environ, Declare.
+// indicators lists all macro indicators. It omits keywords that legitimate order forms also use: CreateObject,
+// GetObject, SaveAs, Environ and Declare.
 var indicators = []indicator{
 	{AutoMacros, runsOnOpen, "AutoOpen", scopeProcedureOrModule, refVBA + "word/concepts/customizing-word/auto-macros"},
 	{AutoMacros, runsOnClose, "AutoClose", scopeProcedureOrModule, refVBA + "word/concepts/customizing-word/auto-macros"},
@@ -60,7 +60,7 @@ var indicators = []indicator{
 	{AutoMacros, runsOnClose, "Document_Close", scopeProcedure, refVBA + "api/word.document.close(even)"},
 	{AutoMacros, runsOnNew, "Document_New", scopeProcedure, refVBA + "api/word.document.new"},
 
-	// Excel, and PowerPoint's add-ins (powerpoint/concepts/auto-macros there).
+	// Excel, and PowerPoint add-ins (see powerpoint/concepts/auto-macros under refVBA).
 	{AutoMacros, runsOnOpen, "Auto_Open", scopeProcedure, refVBA + "api/excel.workbook.runautomacros"},
 	{AutoMacros, runsOnClose, "Auto_Close", scopeProcedure, refVBA + "api/excel.workbook.runautomacros"},
 	{AutoMacros, runsOnDisplay, "Auto_Activate", scopeProcedure, refVBA + "api/excel.workbook.runautomacros"},
@@ -81,7 +81,7 @@ var indicators = []indicator{
 	{AutoMacros, runsOnNew, "Document_DocumentCreated", scopeProcedure, refVBA + "api/visio.document.documentcreated"},
 	{AutoMacros, runsOnClose, "Document_BeforeDocumentClose", scopeProcedure, refVBA + "api/visio.document.beforedocumentclose"},
 
-	// Controls that lie on a page. Their other events wait for somebody who clicks or types.
+	// Events of controls embedded in a page. Their other events require a click or keystroke.
 	{AutoMacros, runsOnDisplay, "_Layout", scopeProcedure, refVBALanguage + "layout-event"},
 	{AutoMacros, runsOnDisplay, "_Painted", scopeProcedure, refNone},
 	{AutoMacros, runsOnDisplay, "_Painting", scopeProcedure, refNone},
@@ -101,7 +101,7 @@ var indicators = []indicator{
 	{SuspiciousMacros, copiesMacros, "VBComponents", scopeMember, refNone},
 	{SuspiciousMacros, copiesMacros, "CodeModule", scopeMember, refNone},
 	{SuspiciousMacros, copiesMacros, "OrganizerCopy", scopeMember, refVBA + "api/word.application.organizercopy"},
-	{SuspiciousMacros, copiesMacros, "MacroCopy", scopeMember, refNone}, // of WordBasic
+	{SuspiciousMacros, copiesMacros, "MacroCopy", scopeMember, refNone}, // WordBasic
 	{SuspiciousMacros, copiesMacros, "StartupPath", scopeMember, refVBA + "api/excel.application.startuppath"},
 	{SuspiciousMacros, copiesMacros, "XLSTART", scopeAnywhere, refNone},
 
@@ -119,7 +119,8 @@ var indicators = []indicator{
 	{SuspiciousMacros, writesFiles, "FWRITELN", scopeFormula, refExcel4},
 }
 
-// statementPatterns are how a line looks in which an everyday word is one of those above.
+// statementPatterns holds, for each keyword that is also a common word, the pattern that a line must match for the
+// keyword to count.
 var statementPatterns = map[string]*regexp.Regexp{
 	"Open":  regexp.MustCompile(`\bopen\b.*\bfor\s+(output|append)\b`),
 	"Put":   regexp.MustCompile(`\bput\s*#?\s*\w+\s*,.*,`),
@@ -127,7 +128,7 @@ var statementPatterns = map[string]*regexp.Regexp{
 	"Shell": regexp.MustCompile(`\bshell\b\s*[("\w]`),
 }
 
-// Where to look signs up, by their words in small letters.
+// Subsets of indicators by scope. The maps are keyed by the lower-case keyword.
 var (
 	autoRunIndicators = indexIndicators(scopeProcedure, scopeProcedureOrModule)
 	callIndicators    = indexIndicators(scopeCode, scopeMember, scopeAnywhere)
@@ -145,7 +146,8 @@ func indexIndicators(scopes ...indicatorScope) map[string]*indicator {
 	return out
 }
 
-// matchAutoRun is the sign in the name of a procedure, which is in small letters; nil: there is none.
+// matchAutoRun returns the auto-run indicator for a procedure name, or nil if there is none. procedure must be in
+// lower case.
 func matchAutoRun(module, procedure string) *indicator {
 	if ind := autoRunIndicators[procedure]; ind != nil {
 		return ind
@@ -159,10 +161,10 @@ func matchAutoRun(module, procedure string) *indicator {
 	return nil
 }
 
-// matchCall is the first sign in a line of code; nil: there is none.
+// matchCall returns the first indicator in a line of code, or nil if there is none.
 func matchCall(line vba.Line) *indicator {
-	code, prevStart := line.Code, 0 // where the word before begins
-	var rejected []*indicator       // everyday words that mean nothing in this line
+	code, prevStart := line.Code, 0 // prevStart is the offset of the previous word
+	var rejected []*indicator       // keywords whose statement pattern does not match this line
 	for start := 0; start < len(code); start++ {
 		if !isIdentChar(code[start]) {
 			continue
@@ -174,7 +176,7 @@ func matchCall(line vba.Line) *indicator {
 		member := start > 0 && code[start-1] == '.'
 		ind := callIndicators[code[start:end]]
 		if member && ind == nil {
-			ind = callIndicators[code[prevStart:end]] // such as adodb.stream
+			ind = callIndicators[code[prevStart:end]] // a qualified name such as adodb.stream
 		}
 		if ind != nil && !(ind.scope == scopeCode && member && code[prevStart:start] != "vba.") && !slices.Contains(rejected, ind) {
 			if pattern := statementPatterns[ind.keyword]; pattern == nil || pattern.MatchString(code) {

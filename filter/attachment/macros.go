@@ -10,18 +10,18 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// macroSummary are those of one document.
+// macroSummary accumulates what is found in the macros of one document.
 type macroSummary struct {
-	modules    int    // that hold code
-	unreadable string // what of them cannot be read, though it runs
+	modules    int    // number of modules that contain code
+	unreadable string // describes macro code that can run but cannot be read; empty if there is none
 	indicators map[Class]string
 }
 
-// maxSourceSize is how much source of one project is read.
+// maxSourceSize limits the bytes of source code read from one VBA project.
 const maxSourceSize = 16 << 20
 
-// inspectVBA finds the macros (VBA) in a compound file that is a part of owner, or owner itself.
-// c is OldMacros or NewMacros, by owner's format.
+// inspectVBA reports the VBA macros in a compound file that is owner or one of its parts. c is OldMacros or
+// NewMacros, depending on the format of owner.
 func (ins *Inspector) inspectVBA(owner *file, c Class, compound []byte) error {
 	cf, err := parseCFB(compound)
 	if err != nil {
@@ -36,7 +36,7 @@ func (ins *Inspector) inspectVBA(owner *file, c Class, compound []byte) error {
 	return err
 }
 
-// inspectMacroSource finds the macros in the text of one module that belongs to owner.
+// inspectMacroSource reports the macros in the source text of one of owner's modules.
 func (ins *Inspector) inspectMacroSource(owner *file, c Class, module, text string) {
 	var m macroSummary
 	if ins.scanModule(&m, module, text); m.modules == 0 {
@@ -46,7 +46,7 @@ func (ins *Inspector) inspectMacroSource(owner *file, c Class, module, text stri
 	ins.reportIndicators(owner, &m)
 }
 
-// reportMacros notes what was found in all modules of a document.
+// reportMacros adds the findings for all macros of a document.
 func (ins *Inspector) reportMacros(owner *file, c Class, m *macroSummary) {
 	switch {
 	case m.modules == 1:
@@ -70,7 +70,7 @@ func (ins *Inspector) reportIndicators(owner *file, m *macroSummary) {
 	}
 }
 
-// readProjects reads all projects of a compound file. Their storages are named VBA, wherever they are.
+// readProjects scans all VBA projects in a compound file. A project is a storage named VBA at any depth.
 func (ins *Inspector) readProjects(cf *cfbFile, m *macroSummary) error {
 	return cf.root.walk(func(e *cfbEntry) error {
 		if !e.isStorage || !strings.EqualFold(e.name, "VBA") {
@@ -80,7 +80,8 @@ func (ins *Inspector) readProjects(cf *cfbFile, m *macroSummary) error {
 	})
 }
 
-// readProject reads one. What its list of modules does not name is searched for source all the same.
+// readProject scans the modules of one VBA project. Streams missing from the module list are also searched for
+// source code.
 func (ins *Inspector) readProject(cf *cfbFile, storage *cfbEntry, m *macroSummary) error {
 	modules, err := ins.listModules(cf, storage)
 	if asLimitError(err) != nil {
@@ -110,7 +111,7 @@ func (ins *Inspector) readProject(cf *cfbFile, storage *cfbEntry, m *macroSummar
 		if errors.Is(err, vba.ErrTooLong) {
 			return fileLimitError(fmt.Sprintf("its macro source code is larger than %d MiB", maxSourceSize>>20))
 		}
-		if err != nil || isBlank(text) { // Office runs the compiled code that stands beside it
+		if err != nil || isBlank(text) { // Office still runs the module's compiled code
 			m.unreadable = "the source of " + displayName(module.Name)
 		}
 		if err := ins.checkLimits(); err != nil {
@@ -120,7 +121,7 @@ func (ins *Inspector) readProject(cf *cfbFile, storage *cfbEntry, m *macroSummar
 	return nil
 }
 
-// listModules are the modules that a project names, by their streams in small letters.
+// listModules returns the modules listed in a project's dir stream, keyed by their lower-case stream name.
 func (ins *Inspector) listModules(cf *cfbFile, storage *cfbEntry) (map[string]vba.Module, error) {
 	out := map[string]vba.Module{}
 	dir := storage.find("dir")
@@ -141,7 +142,7 @@ func (ins *Inspector) listModules(cf *cfbFile, storage *cfbEntry) (map[string]vb
 
 func isBlank(text []byte) bool { return len(bytes.Trim(text, " \t\r\n\x00")) == 0 }
 
-// readStream reads one of a compound file, as far as there is something, and no more than source may have.
+// readStream returns the readable part of a stream, up to maxSourceSize bytes. The error is nil or a limitError.
 func (ins *Inspector) readStream(cf *cfbFile, e *cfbEntry) ([]byte, error) {
 	out, err := io.ReadAll(&meteredReader{ins, io.LimitReader(cf.open(e), maxSourceSize)})
 	if asLimitError(err) != nil {
@@ -150,7 +151,7 @@ func (ins *Inspector) readStream(cf *cfbFile, e *cfbEntry) ([]byte, error) {
 	return out, nil
 }
 
-// scanModule looks for signs in the source of a module. It breaks off when the look has no room any more.
+// scanModule scans the source of a module for indicators. It stops early if a limit is exceeded.
 func (ins *Inspector) scanModule(m *macroSummary, module, text string) {
 	hasCode, autoRun, lines := false, (*indicator)(nil), 0
 	for line := range vba.Lines(text) {
@@ -163,7 +164,7 @@ func (ins *Inspector) scanModule(m *macroSummary, module, text string) {
 		hasCode = true
 		if m.indicators[AutoMacros] == "" {
 			for statement := range strings.SplitSeq(line.Code, ":") {
-				if autoRun != nil && !isProcedureEnd(statement) { // else Office has written the frame, and nobody anything into it
+				if autoRun != nil && !isProcedureEnd(statement) { // ignore the empty stubs that Office generates
 					m.addIndicator(autoRun, module)
 				}
 				autoRun = nil
@@ -183,7 +184,7 @@ func (ins *Inspector) scanModule(m *macroSummary, module, text string) {
 	}
 }
 
-// procedureName is the name of the procedure that begins with a statement; empty: none does.
+// procedureName returns the name of the procedure that statement declares, or "" if it declares none.
 func procedureName(statement string) string {
 	for {
 		word, rest := cutWord(statement)
@@ -206,7 +207,7 @@ func isProcedureEnd(statement string) bool {
 	return end == "end" && (keyword == "sub" || keyword == "function")
 }
 
-// cutWord cuts the first word off.
+// cutWord splits code after its leading identifier, skipping any blanks before it.
 func cutWord(code string) (word, rest string) {
 	code = strings.TrimLeft(code, " \t")
 	end := 0
@@ -216,7 +217,7 @@ func cutWord(code string) (word, rest string) {
 	return code[:end], code[end:]
 }
 
-// addIndicator notes the first sign of each class.
+// addIndicator records ind if it is the first indicator of its class.
 func (m *macroSummary) addIndicator(ind *indicator, module string) {
 	if m.indicators == nil {
 		m.indicators = map[Class]string{}

@@ -21,7 +21,7 @@ func readTestdata(t testing.TB, name string) []byte {
 	return content
 }
 
-// readPart is a part of a document of 2007 or later.
+// readPart returns a part of an Office Open XML test document.
 func readPart(t testing.TB, name, part string) []byte {
 	t.Helper()
 	z, err := zip.NewReader(bytes.NewReader(readTestdata(t, name)), int64(len(readTestdata(t, name))))
@@ -45,7 +45,7 @@ func TestProjectsOfOtherDocumentsAreRead(t *testing.T) {
 		"SimpleMacro.xlsm xl/vbaProject.bin":          {NewMacros},
 		"testVarious.xlsb xl/vbaProject.bin":          {NewMacros},
 		"ExcelWithAttachments.xlsm xl/vbaProject.bin": {NewMacros},
-		"62629_target.xlsm xl/vbaProject.bin":         nil, // seven modules, and not a line of code
+		"62629_target.xlsm xl/vbaProject.bin":         nil, // seven modules without any code
 	} {
 		document, part, _ := strings.Cut(name, " ")
 		ins := NewInspector(DefaultLimits())
@@ -58,7 +58,7 @@ func TestProjectsOfOtherDocumentsAreRead(t *testing.T) {
 	}
 }
 
-// compressVBA is text as Office packs it, but for the packing.
+// compressVBA encodes text as a VBA compressed container, using only literals.
 func compressVBA(text string) string {
 	out := "\x01"
 	for len(text) > 0 {
@@ -72,10 +72,10 @@ func compressVBA(text string) string {
 	return out
 }
 
-// compiledCode stands before the source of a module.
+// compiledCode is a placeholder for the compiled code that precedes a module's source.
 const compiledCode = "\x01\x16compiled code"
 
-// makeVBAProject is one of VBA with these modules, in a storage.
+// makeVBAProject returns the streams of a VBA storage with the given modules.
 func makeVBAProject(modules map[string]string) map[string]string {
 	out := map[string]string{"VBA/_VBA_PROJECT": "\xCC\x61"}
 	list := u16(3) + u32(2) + u16(1252) + u16(9) + u32(4) + "\x01\x00\x00\x00\x02\x00"
@@ -121,7 +121,7 @@ func TestMacroIndicatorsAreReported(t *testing.T) {
 		{"x = Shell(\"calc\")", "", "has a macro that starts programs: Shell in Module1"},
 		{"CreateObject(\"WScript.Shell\").Run x", "", "has a macro that starts programs: WScript.Shell in Module1"},
 
-		// What honest order forms do.
+		// Calls that legitimate order forms use.
 		{"Set o = CreateObject(\"Outlook.Application\")\nActiveWorkbook.SaveAs f\nu = Environ(\"USERNAME\")", "", ""},
 	} {
 		for _, end := range []string{"\n", "\r\n", "\r"} {

@@ -12,7 +12,7 @@ import (
 
 var errNoParts = errors.New("no readable parts")
 
-// isMessage reports whether a file is a message, or a web page in the form of one.
+// isMessage reports whether f is a mail message or an MHTML web archive.
 func isMessage(f *file) bool {
 	if isSignedData(f.head) {
 		return true
@@ -31,7 +31,7 @@ func isMessage(f *file) bool {
 		}
 		name, value, isField := strings.Cut(line, ":")
 		switch {
-		case first && strings.HasPrefix(line, "From ") && isField: // of a mailbox file, with the time
+		case first && strings.HasPrefix(line, "From ") && isField: // mbox separator line with a time
 		case !first && (line[0] == ' ' || line[0] == '\t'):
 		case !isField || strings.ContainsAny(name, " \t\"'<>(){}[],;/\\"):
 			return false
@@ -44,8 +44,8 @@ func isMessage(f *file) bool {
 	return score >= minScore
 }
 
-// headerWeight says how much a field tells that a text is a message. Notes and letters have From, To and
-// Subject, too.
+// headerWeight returns how strongly a lower-case header field name suggests that a text is a mail message. From, To
+// and Subject are weak evidence, because memos use them too.
 func headerWeight(field string) int {
 	switch field {
 	case "received", "return-path", "message-id", "mime-version", "delivered-to", "dkim-signature", "authentication-results", "x-mozilla-status",
@@ -61,11 +61,12 @@ func headerWeight(field string) int {
 	return 0
 }
 
-// maxReparseSize is how long a message may be that is read in two ways, for it is held in memory meanwhile.
+// maxReparseSize limits the size of an ambiguous message that is parsed a second time, which requires keeping it in
+// memory.
 const maxReparseSize = 24 << 20
 
-// inspectMessage looks at a message that is a file, as the server looks at those that it takes. Mail that is
-// encrypted for its recipient (S/MIME, PGP) is what both sides want, and no finding.
+// inspectMessage inspects an attached message in the same way as the server inspects received mail. End-to-end
+// encryption (S/MIME or PGP) is not a finding, because both sender and recipient intend it.
 func (ins *Inspector) inspectMessage(f *file) error {
 	if isSignedData(f.head) {
 		r, err := signedContent(f.r)
@@ -75,7 +76,7 @@ func (ins *Inspector) inspectMessage(f *file) error {
 		f.r = r
 	}
 	r := bufio.NewReader(f.r)
-	for { // programs skip empty lines before a header
+	for { // mail clients skip blank lines before the header
 		c, err := r.Peek(1)
 		if err != nil || !strings.Contains(" \t\r\n", string(c)) {
 			break
@@ -99,7 +100,7 @@ func (ins *Inspector) inspectMessage(f *file) error {
 	return err
 }
 
-// inspectMIMEParts looks at the files in a message.
+// inspectMIMEParts inspects the attachments in a MIME message, and returns the anomalies found while parsing it.
 func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode) (mimeparse.Anomalies, error) {
 	m, hasContent := mimeparse.Open(r, mode), false
 	for p := m.Next(); p != nil; p = m.Next() {
@@ -115,7 +116,7 @@ func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode
 			return 0, err
 		}
 	}
-	if m.Err() == nil && m.Anomalies().Unreadable() && hasContent { // else it is the header alone, which reports of failed mail have
+	if m.Err() == nil && m.Anomalies().Unreadable() && hasContent { // bounces often contain only a header
 		const reason = "its MIME parts cannot be parsed"
 		if m.Anomalies().Uninspected() {
 			return m.Anomalies(), fileLimitError(reason)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// makeActiveMime packs a compound file as Word does.
+// makeActiveMime wraps a compound file in the ActiveMime format, as Word does.
 func makeActiveMime(t testing.TB, compound []byte) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -56,7 +56,7 @@ func TestWhatIsAttachedToAMessageIsFound(t *testing.T) {
 }
 
 func TestAMessageThatProgramsReadInTwoWaysIsReadInBoth(t *testing.T) {
-	ambiguous := "Content-Type: text/plain\r\n" + makeMessage("setup.exe", setupExe) // which of the types counts?
+	ambiguous := "Content-Type: text/plain\r\n" + makeMessage("setup.exe", setupExe) // two conflicting Content-Type headers
 	wantClasses(t, "a.eml", ambiguous, "a.eml › setup.exe windows-programs")
 	wantClasses(t, "a.eml", strings.Replace(makeMessage("setup.exe", setupExe), "\r\n\r\n", "\r\nContent-Type: text/plain\r\n\r\n", 1), "a.eml › setup.exe windows-programs")
 }
@@ -68,7 +68,7 @@ func TestAReportWithTheHeaderOfAMessageAloneIsClean(t *testing.T) {
 	wantClasses(t, "a.eml", header+"\r\n\r\nwhere is it?\r\n", "a.eml unreadable-files")
 }
 
-// der is a value with its tag, as in ASN.1.
+// der encodes an ASN.1 value with the given tag.
 func der(tag byte, content string) string {
 	n := len(content)
 	return string([]byte{tag, 0x83, byte(n >> 16), byte(n >> 8), byte(n)}) + content

@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// excelDefaultPassword is with what Excel encrypts workbooks that are protected against changes only. It
-// opens them without a question ([MS-XLS] 2.4.191).
+// excelDefaultPassword is the password with which Excel encrypts workbooks that are only write-protected. Excel
+// opens them without prompting ([MS-XLS] 2.4.191).
 const excelDefaultPassword = "VelvetSweatshop"
 
-// verifyPassword reports whether a workbook opens with a password, by what its record FilePass says
-// ([MS-XLS] 2.4.117, [MS-OFFCRYPTO] 2.3).
+// verifyPassword reports whether password matches the verifier in the FilePass record b ([MS-XLS] 2.4.117,
+// [MS-OFFCRYPTO] 2.3).
 func verifyPassword(password string, b []byte) bool {
 	uint16At := func(off int) int { return int(binary.LittleEndian.Uint16(b[off:])) }
 	switch {
-	case len(b) == 4: // of Excel 5 and 95
+	case len(b) == 4: // Excel 5 and 95
 		return uint16At(2) == xorVerifier(password)
 	case len(b) < 6:
 		return false
@@ -42,11 +42,12 @@ func asciiToUTF16(s string) []byte {
 	return []byte(strings.Join(strings.Split(s, ""), "\x00") + "\x00")
 }
 
-// cryptoHeaderOffset is what stands before the header of the younger encryption, which tells its own length.
+// cryptoHeaderOffset is the offset of the RC4 CryptoAPI encryption header in a FilePass record. The four bytes
+// before it hold the header's length.
 const cryptoHeaderOffset = 14
 
-// encryptionVerifier is what follows that header: the salt behind its length, then a verifier and its hash,
-// encrypted. nil: it is cut off.
+// encryptionVerifier returns the part of a FilePass record after the encryption header: the length-prefixed salt,
+// the encrypted verifier and its encrypted hash. It returns nil if the record is truncated.
 func encryptionVerifier(b []byte) []byte {
 	if len(b) < cryptoHeaderOffset {
 		return nil
@@ -58,7 +59,8 @@ func encryptionVerifier(b []byte) []byte {
 	return b[size+cryptoHeaderOffset:]
 }
 
-// deriveBlockKey is the key of a block ([MS-OFFCRYPTO] 2.3.5.2); nil: it is encrypted in another way.
+// deriveBlockKey derives the RC4 key for a block from a password and the FilePass record b ([MS-OFFCRYPTO]
+// 2.3.5.2). It returns nil if the record describes another kind of encryption.
 func deriveBlockKey(password string, b []byte, block uint32) []byte {
 	verifier := encryptionVerifier(b)
 	if verifier == nil {
@@ -80,7 +82,7 @@ func deriveBlockKey(password string, b []byte, block uint32) []byte {
 	return key
 }
 
-// xorVerifier is what the oldest encryption keeps of a password ([MS-OFFCRYPTO] 2.3.7.1).
+// xorVerifier returns the password verifier for XOR obfuscation, the oldest method ([MS-OFFCRYPTO] 2.3.7.1).
 func xorVerifier(password string) int {
 	v := 0
 	for i := len(password); i >= 0; i-- {
@@ -93,11 +95,12 @@ func xorVerifier(password string) int {
 	return v ^ 0xCE4B
 }
 
-// verifyRC4Password tries a password on a verifier and its hash, encrypted one behind the other (2.3.6 there).
+// verifyRC4Password checks a password against verifier, which holds the encrypted verifier followed by its
+// encrypted hash ([MS-OFFCRYPTO] 2.3.6).
 func verifyRC4Password(password, salt, verifier []byte) bool {
 	hash := md5.Sum(password)
 	hash = md5.Sum(bytes.Repeat(append(hash[:5:5], salt...), 16))
-	hash = md5.Sum(append(hash[:5:5], 0, 0, 0, 0)) // of the first block
+	hash = md5.Sum(append(hash[:5:5], 0, 0, 0, 0)) // key for block 0
 	out := decryptRC4(hash[:], verifier)
 	hash = md5.Sum(out[:16])
 	return bytes.Equal(hash[:], out[16:])

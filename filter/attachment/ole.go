@@ -8,31 +8,31 @@ import (
 	"strings"
 )
 
-// oleDocument is one in a compound file. A file may hold several: each embedded one has a storage that
-// looks as the whole file does.
+// oleDocument is a document in a compound file. A file may contain several, because each embedded document is a
+// storage with the same layout as the root.
 type oleDocument struct {
 	ins     *Inspector
 	f       *file
 	cf      *cfbFile
-	storage *cfbEntry // its storage
+	storage *cfbEntry // the storage that holds the document
 	macros  macroSummary
-	errs    []error // why some of it cannot be read
+	errs    []error // errors from parts that could not be read
 }
 
-// oleFormat is a kind of document, told by the stream that each of them has.
+// oleFormat is a document format, identified by a stream that all its documents have.
 type oleFormat struct {
 	stream  string
 	name    string
-	inspect func(*oleDocument, *cfbEntry) error // its error is a limit, errEncrypted, or why it cannot be read
+	inspect func(*oleDocument, *cfbEntry) error // returns a limitError, errEncrypted or a read error; may be nil
 }
 
 func oleFormats() []oleFormat {
 	return []oleFormat{
-		{"EncryptedPackage", "encrypted document", (*oleDocument).reportEncrypted}, // of 2007 or later
+		{"EncryptedPackage", "encrypted document", (*oleDocument).reportEncrypted}, // Office 2007 or later
 		{"\tDRMContent", "encrypted document", (*oleDocument).reportEncrypted},
 		{"WordDocument", "Word document", (*oleDocument).inspectWord},
 		{"Workbook", "Excel workbook", (*oleDocument).inspectExcel},
-		{"Book", "Excel workbook", (*oleDocument).inspectExcel}, // of Excel 5 and 95
+		{"Book", "Excel workbook", (*oleDocument).inspectExcel}, // Excel 5 and 95
 		{"PowerPoint Document", "PowerPoint presentation", (*oleDocument).inspectPowerPoint},
 		{"Current User", "PowerPoint presentation", (*oleDocument).inspectCurrentUser},
 		{"VisioDocument", "Visio drawing", (*oleDocument).inspectVisio},
@@ -41,7 +41,7 @@ func oleFormats() []oleFormat {
 	}
 }
 
-// detectOLEFormat is that of the document which a storage is; nil: it is none.
+// detectOLEFormat returns the format of the document in storage e, or nil if e is not a known document.
 func detectOLEFormat(e *cfbEntry) *oleFormat {
 	for _, candidate := range oleFormats() {
 		if e.find(candidate.stream) != nil {
@@ -51,7 +51,7 @@ func detectOLEFormat(e *cfbEntry) *oleFormat {
 	return nil
 }
 
-// inspectOLE looks at a document of Office before 2007, and at whatever else is kept as they are.
+// inspectOLE inspects a compound file, such as an Office document from before 2007.
 func (ins *Inspector) inspectOLE(f *file) error {
 	content, err := ins.readAll(f)
 	if err != nil {
@@ -69,8 +69,8 @@ func (ins *Inspector) inspectOLE(f *file) error {
 	return ins.inspectOLEDocument(f, cf, cf.root)
 }
 
-// installerByClassID is the program that a class id stands for; nil: none. Windows Installer has three:
-// packages, patches, and transforms.
+// installerByClassID returns the installer program type if id is the CLSID of a Windows Installer package, patch or
+// transform, and nil otherwise.
 func installerByClassID(id string) *programType {
 	if strings.HasSuffix(id, "\x10\x0C\x00\x00\x00\x00\x00\xC0\x00\x00\x00\x00\x00\x00\x46") && strings.Contains("\x82\x84\x86", id[:1]) {
 		return programByExt("msi")
@@ -78,7 +78,7 @@ func installerByClassID(id string) *programType {
 	return nil
 }
 
-// inspectOLEDocument looks at the one that a storage is.
+// inspectOLEDocument inspects the document in storage e.
 func (ins *Inspector) inspectOLEDocument(f *file, cf *cfbFile, e *cfbEntry) error {
 	if err := ins.checkLimits(); err != nil {
 		return err
@@ -86,12 +86,12 @@ func (ins *Inspector) inspectOLEDocument(f *file, cf *cfbFile, e *cfbEntry) erro
 	d := &oleDocument{ins: ins, f: f, cf: cf, storage: e}
 	format, class := detectOLEFormat(e), OldMacros
 	if format == nil && e.find("VBA") != nil {
-		class = NewMacros // the macros of a document of 2007 or later, on their own
+		class = NewMacros // a standalone VBA project from Office 2007 or later
 	}
 	if format != nil && format.stream == msgPropertiesStream {
-		f.typ = &fileType{name: "Outlook message"} // what lies in it is attached
+		f.typ = &fileType{name: "Outlook message"} // not a document: nested files are attachments
 	}
-	defer ins.reportMacros(f, class, &d.macros) // also if a limit ends the look
+	defer ins.reportMacros(f, class, &d.macros) // even if a limit ends the inspection
 	for _, candidate := range oleFormats() {
 		if main := e.find(candidate.stream); main != nil && candidate.inspect != nil {
 			if err := d.recordError(candidate.inspect(d, main)); err != nil {
@@ -108,7 +108,8 @@ func (ins *Inspector) inspectOLEDocument(f *file, cf *cfbFile, e *cfbEntry) erro
 	return errors.Join(d.errs...)
 }
 
-// recordError remembers why something cannot be read, and lets the look go on. What it returns is a limit.
+// recordError saves a read error so that the inspection can continue. It returns err if that is a limitError, and
+// nil otherwise.
 func (d *oleDocument) recordError(err error) error {
 	if asLimitError(err) != nil {
 		return err
@@ -121,7 +122,7 @@ func (d *oleDocument) recordError(err error) error {
 
 func (d *oleDocument) reportEncrypted(*cfbEntry) error { return errEncrypted }
 
-// inspectStorage looks at what lies in a storage of a document: macros, objects, other documents.
+// inspectStorage inspects the macros, objects and embedded documents in a storage.
 func (d *oleDocument) inspectStorage(e *cfbEntry) error {
 	for _, child := range e.children {
 		var err error
@@ -146,7 +147,8 @@ func (d *oleDocument) inspectStorage(e *cfbEntry) error {
 	return nil
 }
 
-// inspectNestedOLE looks at a compound file in the main stream of a document: its macros, or an object.
+// inspectNestedOLE inspects a compound file stored in a document's main stream. It holds either the document's
+// macros or an embedded object.
 func (d *oleDocument) inspectNestedOLE(content []byte) error {
 	cf, err := parseCFB(content)
 	if err != nil {
@@ -165,7 +167,8 @@ func (d *oleDocument) inspectNestedOLE(content []byte) error {
 	return d.inspectEmbedded(cf, cf.root, name)
 }
 
-// inspectEmbedded looks at a document that a storage of this one is, or of another compound file in it.
+// inspectEmbedded inspects the embedded document in storage e of cf, which is d's own compound file or one nested
+// in it.
 func (d *oleDocument) inspectEmbedded(cf *cfbFile, e *cfbEntry, name string) error {
 	ins := d.ins
 	child := &file{names: []string{name}, parent: d.f, depth: d.f.depth + 1, typ: &fileType{name: "Office document", document: true}}
@@ -178,8 +181,8 @@ func (d *oleDocument) inspectEmbedded(cf *cfbFile, e *cfbEntry, name string) err
 	return ins.reportError(child, ins.inspectOLEDocument(child, cf, e))
 }
 
-// inspectOle10Native looks at a file that was put into a document as it is (Ole10Native). Before its content stand
-// its length and, if it is a package, the names that it had.
+// inspectOle10Native inspects a file embedded verbatim in an Ole10Native stream. The content is preceded by its
+// length and, in a package, by the file's original names.
 func (d *oleDocument) inspectOle10Native(e *cfbEntry) error {
 	r := d.cf.open(e)
 	head := make([]byte, headSize)
@@ -195,11 +198,11 @@ func (d *oleDocument) inspectOle10Native(e *cfbEntry) error {
 	return d.ins.inspectNested(d.f, name, e.size-int64(off), r)
 }
 
-// parsePackageHeader is the name of a file in an Ole10Native stream, and where its content begins.
+// parsePackageHeader returns the name of the file in an Ole10Native stream and the offset of its content.
 //
-// learn.microsoft.com/en-us/openspecs/windows_protocols/ms-oleds has no more than the length; what
-// Windows' packager writes behind it is a number, two names, two numbers, another name with its
-// length, and the length of the content.
+// learn.microsoft.com/en-us/openspecs/windows_protocols/ms-oleds specifies only the leading length. The Windows
+// Object Packager follows it with a number, two names, two numbers, a length-prefixed third name, and the length of
+// the content.
 func parsePackageHeader(head []byte) (name string, off int) {
 	const rawOffset = 4
 	if len(head) < 6 || binary.LittleEndian.Uint16(head[4:]) != 2 {
@@ -222,7 +225,7 @@ func parsePackageHeader(head []byte) (name string, off int) {
 	names := analyzeNames(&file{names: []string{label, srcPath, command}})
 	for _, candidate := range []string{command, srcPath, label} {
 		if _, ext := cutExt(candidate); names.program != nil && programByExt(ext) != nil {
-			label = candidate // which of them Windows goes by depends on its age
+			label = candidate // the name that Windows uses depends on its version
 		}
 	}
 	return label[strings.LastIndexAny(label, `/\`)+1:], len(head) - len(rest) + 8 + length + 4

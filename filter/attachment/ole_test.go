@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 )
 
-// sortedFindings are findings as a customer reads them, in order.
+// sortedFindings formats each finding as its path, description and class, and sorts the result.
 func sortedFindings(findings []Finding) (out []string) {
 	for _, f := range findings {
 		out = append(out, strings.Join(f.Path, " > ")+" "+f.Description+" ["+string(f.Class)+"]")
@@ -28,7 +28,7 @@ func wantUnordered(t *testing.T, name string, content []byte, want ...string) {
 	}
 }
 
-// withStreams are streams in a storage beside others.
+// withStreams returns a copy of streams with the extra streams added under the path prefix storage.
 func withStreams(streams map[string]string, storage string, extra map[string]string) map[string]string {
 	out := maps.Clone(streams)
 	if out == nil {
@@ -50,10 +50,10 @@ func utf16String(s string) (out string) {
 	return out
 }
 
-// peStub is one for Windows, as far as anybody looks.
+// peStub is just enough of a Windows executable to be detected.
 var peStub = "MZ" + strings.Repeat("\x00", 58) + u32(64) + "PE\x00\x00" + strings.Repeat("\x00", 200)
 
-// makeOle10Native is a file as Windows' packager puts it into a document.
+// makeOle10Native returns the stream in which the Windows Object Packager embeds a file.
 func makeOle10Native(name, content string) string {
 	body := u16(2) + name + "\x00C:\\from\\" + name + "\x00" + u32(0x30000) + u32(len(name)+9) + "C:\\temp\\" + name + "\x00" + u32(len(content)) + content
 	return u32(len(body)) + body
@@ -93,12 +93,12 @@ func TestAnInstallerIsAProgram(t *testing.T) {
 	}
 	for _, f := range findings {
 		if f.Description != findings[0].Description {
-			t.Errorf("the name and the content say different things: %v", sortedFindings(findings)) // whoever reads it sees both
+			t.Errorf("the name and the content say different things: %v", sortedFindings(findings)) // the user sees both
 		}
 	}
 }
 
-// msgAttachment is a file in a message of Outlook.
+// msgAttachment returns the streams of an attachment in an Outlook message.
 func msgAttachment(number, name, content string) map[string]string {
 	storage := "__attach_version1.0_#0000000" + number + "/"
 	return map[string]string{storage + "__properties_version1.0": strings.Repeat("\x00", 8), storage + "__substg1.0_3704001F": utf16String("SHORT~1.BIN"),

@@ -9,11 +9,12 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// oneNoteFileGUID begins a file in a section, with its length and 12 bytes behind it (FileDataStoreObject,
-// [MS-ONESTORE] 2.6.13, learn.microsoft.com/en-us/openspecs/office_file_formats/ms-onestore).
+// oneNoteFileGUID marks an embedded file in a OneNote section. It is followed by the file's length, 12 more bytes
+// and the content (FileDataStoreObject, [MS-ONESTORE] 2.6.13,
+// learn.microsoft.com/en-us/openspecs/office_file_formats/ms-onestore).
 const oneNoteFileGUID = "\xE7\x16\xE3\xBD\x65\x26\x11\x45\xA4\xC4\x8D\x4D\x0B\x7A\x9E\xAC"
 
-// inspectOneNote looks at the files in a section of a notebook.
+// inspectOneNote inspects the files embedded in a OneNote section.
 func (ins *Inspector) inspectOneNote(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -38,7 +39,8 @@ func (ins *Inspector) inspectOneNote(f *file) error {
 		files = append(files, rest[:length])
 		rest = rest[length:]
 	}
-	// Which name belongs to which file stands elsewhere. Each says what it is without the other.
+	// The mapping from names to files is stored elsewhere and not parsed. Unless there is exactly one of each,
+	// names and contents are classified separately.
 	paired := len(names) == 1 && len(files) == 1
 	for _, content := range files {
 		name := ""
@@ -63,14 +65,15 @@ func (ins *Inspector) inspectOneNote(f *file) error {
 	return nil
 }
 
-// oneNoteNameProperty is the property EmbeddedFileName ([MS-ONE] 2.1.12), whose value is a text in UTF-16 behind
-// its length.
+// oneNoteNameProperty is the ID of the EmbeddedFileName property ([MS-ONE] 2.1.12), whose value is a
+// length-prefixed UTF-16 string.
 const oneNoteNameProperty = "\x9C\x1D\x00\x1C"
 
-// maxOneNoteNames is how often a section may name files. It keeps old versions of its pages.
+// maxOneNoteNames limits the file name properties in a section. Names recur, because a section keeps old versions
+// of each page.
 const maxOneNoteNames = 10_000
 
-// oneNoteFileNames are the names of files in a section.
+// oneNoteFileNames returns the distinct names of the files embedded in a section.
 func oneNoteFileNames(data []byte) (names []string) {
 	rest := data
 	for range maxOneNoteNames {
@@ -87,8 +90,9 @@ func oneNoteFileNames(data []byte) (names []string) {
 	return names
 }
 
-// oneNotePropertyValue finds the value of a property in its set: their number, their ids, and their values in the
-// same order ([MS-ONESTORE] 2.6.7). before ends with the ids of those before it.
+// oneNotePropertyValue returns the string value of a property, or "" if it cannot be located. before and after are
+// the data on either side of the property's ID. A property set consists of a count, the IDs, and the values in the
+// same order ([MS-ONESTORE] 2.6.7).
 func oneNotePropertyValue(before, after []byte) string {
 	for index := range 64 {
 		off := len(before) - 4*index - 2
@@ -119,17 +123,17 @@ func oneNotePropertyValue(before, after []byte) string {
 	return ""
 }
 
-// oneNotePropertySize is how long the value of a property is among the others ([MS-ONESTORE] 2.6.6); below 0:
-// nobody can say.
+// oneNotePropertySize returns the size of the property value at the start of values ([MS-ONESTORE] 2.6.6), or -1 if
+// it is unknown.
 func oneNotePropertySize(id uint32, values []byte) int {
 	switch id >> 26 & 0x1F {
-	case 1, 2, 8, 10, 12: // none, or with the ids of objects
+	case 1, 2, 8, 10, 12: // no value, or a value stored with the object IDs
 		return 0
 	case 3:
 		return 1
 	case 4:
 		return 2
-	case 5, 9, 11, 13: // a number, or how many ids of objects there are
+	case 5, 9, 11, 13: // a 32-bit number, or a count of object IDs
 		return 4
 	case 6:
 		return 8

@@ -12,7 +12,7 @@ import (
 	"unicode/utf16"
 )
 
-// inspectOOXML looks at a document of Office 2007 or later.
+// inspectOOXML inspects an Office Open XML document (Office 2007 or later).
 func (ins *Inspector) inspectOOXML(f *file, parts []documentPart) error {
 	o := &ooxmlDocument{ins: ins, f: f}
 	for _, p := range parts {
@@ -28,21 +28,22 @@ func (ins *Inspector) inspectOOXML(f *file, parts []documentPart) error {
 	return o.finish()
 }
 
-// ooxmlDocument are the parts of one document, in whatever order. What they hold counts: programs find
-// macros by the relations between parts, so names and types may say what they like.
+// ooxmlDocument accumulates the results for the parts of one document, which may come in any order. Parts are
+// identified by their content where possible. Office locates macros through relationships between parts, so names
+// and content types are unreliable.
 type ooxmlDocument struct {
 	ins            *Inspector
 	f              *file
 	hasMacroSheets bool // Excel 4 macros
-	autoRun        bool // a name makes such a sheet run by itself
-	onLoad         bool // the ribbon calls a macro as soon as it is shown
+	autoRun        bool // a defined name makes a macro sheet run automatically
+	onLoad         bool // the ribbon calls a macro when it loads
 	macros         macroSummary
-	err            error // why a part cannot be read
+	err            error // error from a part that could not be read
 
-	workbookLimitErr error // the workbook exceeds maxWorkbookSize, so starts may be wrong
+	workbookLimitErr error // the workbook exceeds maxWorkbookSize, so autoRun may be wrong
 }
 
-// recordError remembers why a part cannot be read, and lets the look go on. What it returns is a limit.
+// recordError saves the error from a part so that the inspection can continue. It returns nil or a limitError.
 func (o *ooxmlDocument) recordError(err error) error {
 	if errors.As(err, new(fileLimitError)) { // reported at once, so that another part's error cannot hide it
 		return o.ins.reportError(o.f, err)
@@ -69,7 +70,7 @@ func (o *ooxmlDocument) inspectPart(name string, size int64, r io.Reader) error 
 	case string(head[:n]) == oleMagic:
 		return o.inspectVBA(r)
 	case bytes.HasPrefix(head, []byte("MZ")), bytes.HasPrefix(head, []byte("PK\x03\x04")), isProgramName(name):
-		return o.ins.inspectNested(o.f, path.Base(name), size, r) // no part is one, so somebody has hidden it
+		return o.ins.inspectNested(o.f, path.Base(name), size, r) // not a regular part, so it was hidden here
 	case strings.Contains(lowerName, "/macrosheets/"):
 		return o.inspectMacroSheet(lowerName, r)
 	case strings.HasPrefix(lowerName, "/xl/workbook."):
@@ -84,7 +85,7 @@ func (o *ooxmlDocument) inspectPart(name string, size int64, r io.Reader) error 
 
 const oleMagic = "\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1"
 
-// inspectVBA looks at a compound file that is a part: macros, or the state of a control.
+// inspectVBA inspects a part that is a compound file, which holds either macros or the state of a control.
 func (o *ooxmlDocument) inspectVBA(r io.Reader) error {
 	child := &file{parent: o.f, r: r}
 	defer o.ins.release(child)
@@ -95,8 +96,8 @@ func (o *ooxmlDocument) inspectVBA(r io.Reader) error {
 	return o.ins.inspectVBA(o.f, NewMacros, data)
 }
 
-// inspectMacroSheet looks for formulas on a sheet of Excel 4 macros. An empty one counts as well: Excel makes
-// none of its own accord, and what runs may be written into it later.
+// inspectMacroSheet scans the formulas of an Excel 4 macro sheet. Even an empty sheet is reported, because Excel
+// never creates one automatically and code can be written into it later.
 func (o *ooxmlDocument) inspectMacroSheet(name string, r io.Reader) error {
 	if strings.HasSuffix(name, ".rels") {
 		return nil
@@ -128,7 +129,7 @@ func (o *ooxmlDocument) addIndicator(ind *indicator) {
 	}
 }
 
-// matchFormula is the first function in a formula that is a sign; nil: there is none.
+// matchFormula returns the indicator for the first suspicious function in a formula, or nil if there is none.
 func matchFormula(formula string) *indicator {
 	for {
 		before, after, ok := strings.Cut(formula, "(")
@@ -143,9 +144,9 @@ func matchFormula(formula string) *indicator {
 	}
 }
 
-// inspectBinarySheet looks for cells with a formula in an .xlsb: BrtFmlaString, BrtFmlaNum, BrtFmlaBool and
-// BrtFmlaError. A record has its kind in one or two bytes and its length in one to four, of seven bits
-// each ([MS-XLSB] 2.1.4 and 2.3.2, learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xlsb).
+// inspectBinarySheet scans the formula cells of an .xlsb sheet: BrtFmlaString, BrtFmlaNum, BrtFmlaBool and
+// BrtFmlaError. A record starts with its type in one or two bytes and its length in one to four bytes, with seven
+// bits per byte ([MS-XLSB] 2.1.4 and 2.3.2, learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xlsb).
 func (o *ooxmlDocument) inspectBinarySheet(b *bufio.Reader) error {
 	for {
 		kind, err := readVarint(b, 2)
@@ -183,11 +184,11 @@ func readVarint(r io.ByteReader, maxBytes int) (n int, err error) {
 	return n, nil
 }
 
-// maxWorkbookSize is how much of a workbook's list of sheets and names is read.
+// maxWorkbookSize limits the bytes read from the workbook part, which lists the sheets and defined names.
 const maxWorkbookSize = 4 << 20
 
-// inspectDefinedNames looks for a defined name that makes Excel run a macro sheet, such as _xlnm.Auto_Open. In an
-// .xlsb it stands in UTF-16.
+// inspectDefinedNames searches the workbook part for a defined name that makes Excel run a macro sheet, such as
+// _xlnm.Auto_Open. An .xlsb file stores the name in UTF-16.
 func (o *ooxmlDocument) inspectDefinedNames(r io.Reader) error {
 	text, err := readAtMost(r, maxWorkbookSize)
 	if errors.As(err, new(fileLimitError)) {
@@ -202,7 +203,7 @@ func (o *ooxmlDocument) inspectDefinedNames(r io.Reader) error {
 	return nil
 }
 
-// encodeUTF16 is a text in UTF-16, as Windows keeps it.
+// encodeUTF16 encodes s as little-endian UTF-16.
 func encodeUTF16(s string) (out []byte) {
 	for _, unit := range utf16.Encode([]rune(s)) {
 		out = binary.LittleEndian.AppendUint16(out, unit)
@@ -210,9 +211,9 @@ func encodeUTF16(s string) (out []byte) {
 	return out
 }
 
-// checkTemplate judges where a document has its template. From one on the web, Word loads macros when it
-// opens the document. Honest documents have one on a share of their author, which nobody else reaches,
-// or without macros (.dotx) in a library of SharePoint.
+// checkTemplate reports a document whose template is on the web, because Word loads the template's macros when it
+// opens the document. Two legitimate cases are not reported: a template on the author's file share, which
+// recipients cannot reach, and a macro-free .dotx template, as in a SharePoint library.
 func (ins *Inspector) checkTemplate(f *file, target string) {
 	target = strings.ToLower(strings.TrimSpace(target))
 	if strings.HasPrefix(target, "http") && !strings.HasSuffix(target, ".dotx") {
@@ -220,7 +221,7 @@ func (ins *Inspector) checkTemplate(f *file, target string) {
 	}
 }
 
-// inspectSettings looks for the template of a document.
+// inspectSettings checks the attached template in the relationships of a document's settings.
 func (o *ooxmlDocument) inspectSettings(x *xmlScanner) error {
 	for x.next() {
 		if x.name != "Relationship" || !strings.HasSuffix(x.attribute("Type"), "/attachedTemplate") {
@@ -231,7 +232,7 @@ func (o *ooxmlDocument) inspectSettings(x *xmlScanner) error {
 	return x.err
 }
 
-// inspectRibbon looks at the buttons that a document adds to its program.
+// inspectRibbon checks a document's ribbon customization for an onLoad callback.
 func (o *ooxmlDocument) inspectRibbon(x *xmlScanner) error {
 	for x.next() {
 		if x.name == "customUI" {
@@ -242,7 +243,7 @@ func (o *ooxmlDocument) inspectRibbon(x *xmlScanner) error {
 	return x.err
 }
 
-// finish says what all parts together tell.
+// finish reports the findings that depend on several parts, and returns any saved error.
 func (o *ooxmlDocument) finish() error {
 	if o.hasMacroSheets {
 		o.ins.report(o.f, NewMacros, "has Excel 4 macros")
@@ -260,9 +261,9 @@ func (o *ooxmlDocument) finish() error {
 	return o.err
 }
 
-// documentPart is a file in a ZIP file that is a document.
+// documentPart is a member of a ZIP-based document.
 type documentPart struct {
 	name string
-	size int64 // as the ZIP file says
+	size int64 // size declared in the ZIP file
 	open func() (io.ReadCloser, error)
 }

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// inspectODF looks at a document of LibreOffice or OpenOffice, as a ZIP file.
+// inspectODF inspects a ZIP-based OpenDocument file, as written by LibreOffice or OpenOffice.
 func (ins *Inspector) inspectODF(f *file, parts []documentPart) error {
 	o := &odfDocument{ins: ins, f: f, encrypted: map[string]bool{}}
-	for _, p := range parts { // first, for it says what nobody can read
+	for _, p := range parts { // read the manifest first, because it lists the encrypted parts
 		if p.name == "META-INF/manifest.xml" {
 			if err := o.readManifest(p); err != nil {
 				return err
@@ -33,17 +33,17 @@ func (ins *Inspector) inspectODF(f *file, parts []documentPart) error {
 	return o.finish()
 }
 
-// odfDocument are the parts of one document.
+// odfDocument accumulates the results for the parts of one OpenDocument file.
 type odfDocument struct {
 	ins       *Inspector
 	f         *file
-	encrypted map[string]bool // modules of macros that are encrypted
-	autoRun   bool            // an event of the document runs a macro
+	encrypted map[string]bool // paths of the encrypted macro modules
+	autoRun   bool            // a document event runs a macro
 	err       error
 }
 
-// readManifest reads which parts are encrypted: those with an element encryption-data (OpenDocument 1.2,
-// part 3, 3.4.1, docs.oasis-open.org/office/v1.2).
+// readManifest finds the encrypted parts, which have an encryption-data element (OpenDocument 1.2, part 3, 3.4.1,
+// docs.oasis-open.org/office/v1.2). It returns errEncrypted if any of them is not a Basic module.
 func (o *odfDocument) readManifest(p documentPart) error {
 	r, err := p.open()
 	if err != nil {
@@ -64,7 +64,7 @@ func (o *odfDocument) readManifest(p documentPart) error {
 	return x.err
 }
 
-// inspectPart looks at one of them. Those of a document in the document stand in a folder of their own.
+// inspectPart inspects one part. The parts of an embedded document are in a subdirectory.
 func (o *odfDocument) inspectPart(p documentPart) error {
 	folder, name := "", p.name
 	for _, prefix := range []string{"Basic/", "Scripts/"} {
@@ -107,7 +107,7 @@ func (o *odfDocument) inspectPart(p documentPart) error {
 	return o.ins.inspectNested(o.f, base, p.size, io.MultiReader(bytes.NewReader(head[:n]), r))
 }
 
-// inspectBasic reads the modules in a part, or in a document of one file.
+// inspectBasic inspects the Basic modules in an XML part.
 func (ins *Inspector) inspectBasic(f *file, x *xmlScanner) error {
 	for x.next() {
 		if x.name == "module" {
@@ -119,16 +119,16 @@ func (ins *Inspector) inspectBasic(f *file, x *xmlScanner) error {
 	return x.err
 }
 
-// inspectBasicModule reads the source that follows a tag.
+// inspectBasicModule inspects the Basic source text that follows the current tag.
 func (ins *Inspector) inspectBasicModule(f *file, x *xmlScanner, name string) error {
 	text, err := x.readText(maxSourceSize)
 	ins.inspectMacroSource(f, NewMacros, name, text)
 	return err
 }
 
-// inspectScript looks at a macro in another language than Basic.
+// inspectScript inspects a macro in a language other than Basic.
 func (o *odfDocument) inspectScript(name string, r io.Reader) error {
-	if name == "parcel-descriptor.xml" { // the list of what is there
+	if name == "parcel-descriptor.xml" { // only lists the scripts
 		return nil
 	}
 	text, err := readAtMost(r, maxSourceSize)
@@ -139,9 +139,9 @@ func (o *odfDocument) inspectScript(name string, r io.Reader) error {
 	return err
 }
 
-// hasAutoRunEvent reports whether something that happens to a document by itself runs a macro. Events of the
-// whole document stand before its text (OpenDocument 1.2, part 1, 3.12); their names are from there
-// and from LibreOffice (api.libreoffice.org, GlobalEventBroadcaster).
+// hasAutoRunEvent reports whether a macro is bound to a document event that needs no user action. Document-level
+// event listeners precede the body (OpenDocument 1.2, part 1, 3.12). The event names come from that standard and
+// from LibreOffice (api.libreoffice.org, GlobalEventBroadcaster).
 func hasAutoRunEvent(x *xmlScanner) (bool, error) {
 	for x.next() {
 		switch x.name {
@@ -161,9 +161,9 @@ func isAutoRunEvent(x *xmlScanner) bool {
 		"office:prepare-unload", "on-load", "on-new", "on-unload", "on-focus"}, x.attribute("event-name"))
 }
 
-// finish says what all parts together tell.
+// finish reports the findings that depend on several parts, and returns any saved error.
 func (o *odfDocument) finish() error {
-	if len(o.encrypted) > 0 { // the document opens without a password, and its macros run without one
+	if len(o.encrypted) > 0 { // the document still opens and runs these macros without a password
 		o.ins.report(o.f, NewMacros, "has password-protected macros")
 	}
 	if o.autoRun && o.ins.hasFinding(o.f, NewMacros) {

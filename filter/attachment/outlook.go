@@ -6,12 +6,12 @@ import (
 	"bsmtpd/filter/attachment/vba"
 )
 
-// msgPropertiesStream is one that each message of Outlook has ([MS-OXMSG] 2.1,
+// msgPropertiesStream is the name of a stream that every Outlook message has ([MS-OXMSG] 2.1,
 // learn.microsoft.com/en-us/openspecs/exchange_server_protocols/ms-oxmsg).
 const msgPropertiesStream = "__properties_version1.0"
 
-// The properties of an attachment that matter here ([MS-OXPROPS]): where its name may stand, the
-// best first, and its content.
+// msgNameProperties lists the IDs of the properties that may hold an attachment's name, in order of preference
+// ([MS-OXPROPS]). The constants below name the entries that hold its content.
 var msgNameProperties = []string{"3707", "3704", "3001"}
 
 const (
@@ -19,7 +19,7 @@ const (
 	msgAttachStorage    = "__substg1.0_3701000D"
 )
 
-// inspectMSGAttachment looks at one of a message: a file, another message, or an object.
+// inspectMSGAttachment inspects an attachment of an Outlook message: a file, another message, or an OLE object.
 func (d *oleDocument) inspectMSGAttachment(e *cfbEntry) error {
 	name := ""
 	for _, property := range msgNameProperties {
@@ -39,10 +39,10 @@ func (d *oleDocument) inspectMSGAttachment(e *cfbEntry) error {
 	return nil
 }
 
-// stringProperty is a property of that kind; empty: there is none.
+// stringProperty returns the value of a string property in storage e, or "" if there is none.
 func (d *oleDocument) stringProperty(e *cfbEntry, property string) string {
 	if child := e.find("__substg1.0_" + property + "001F"); child != nil {
-		b, _ := d.ins.readStream(d.cf, child) // a limit comes again at once
+		b, _ := d.ins.readStream(d.cf, child) // the next read returns any limitError again
 		return vba.DecodeUTF16(b)
 	}
 	if child := e.find("__substg1.0_" + property + "001E"); child != nil {

@@ -16,8 +16,9 @@ import (
 	"unicode/utf16"
 )
 
-// isPDF reports whether a file is one. Readers take it if it begins anywhere in the first 1024 bytes
-// (PDF Reference 1.7, appendix H, note 13); so may a script, or a message, which others run or read.
+// isPDF reports whether f is a PDF document. Viewers accept the signature anywhere in the first 1024 bytes (PDF
+// Reference 1.7, appendix H, note 13). A script or message may contain it there too, so a signature that is not at
+// the start counts only with the extension .pdf.
 func isPDF(f *file) bool {
 	if hasMagic("%PDF")(f) {
 		return true
@@ -26,8 +27,8 @@ func isPDF(f *file) bool {
 	return names.ext == "pdf" && names.program == nil && bytes.Contains(f.head[:min(len(f.head), 1024)], []byte("%PDF-"))
 }
 
-// inspectPDF looks at the files in a PDF document, such as the XML of an invoice. Their streams always stand
-// in the document as they are; what names them may be packed with other objects.
+// inspectPDF inspects the files embedded in a PDF document, such as the XML of an invoice. Their streams are always
+// top-level objects, but the dictionaries that name them may be compressed in object streams.
 func (ins *Inspector) inspectPDF(f *file) error {
 	if _, ok := f.r.(*memReader); !ok && ins.buffered+f.size > ins.limits.Memory {
 		return scanLargePDF(f.r)
@@ -60,10 +61,10 @@ func (ins *Inspector) inspectPDF(f *file) error {
 	return nil
 }
 
-// scanLargePDF looks at a document for which there is no room, such as the one file in a large archive. Hardly
-// any has more in it than pages.
+// scanLargePDF scans a document that does not fit in the memory limit, such as the only file in a large archive. It
+// returns a fileLimitError only if the document has embedded files or encryption, which is rare.
 func scanLargePDF(r io.Reader) error {
-	const overlap = 40 // bytes that a word may need to be seen whole
+	const overlap = 40 // bytes kept between reads, so that no keyword is split
 	buf, kept := make([]byte, 64<<10), 0
 	for {
 		n, err := r.Read(buf[kept:])
@@ -83,27 +84,27 @@ func scanLargePDF(r io.Reader) error {
 
 var pdfEmbedOrEncryptPattern = regexp.MustCompile(`/E(?:mbeddedFile[^s]|F\s*<<|ncrypt\s)`)
 
-// pdfDocument is one whose files are looked for.
+// pdfDocument holds the state of the search for embedded files in a PDF document.
 type pdfDocument struct {
 	ins   *Inspector
 	f     *file
 	data  []byte
-	enc   *pdfEncryption // nil: it is not encrypted
-	names map[int]string // of files, by the number of the object that holds them
+	enc   *pdfEncryption // nil if the document is not encrypted
+	names map[int]string // file names, by the object number of their stream
 }
 
-// pdfObjectID is that of an object: its number, and its generation.
+// pdfObjectID identifies a PDF object by its object number and generation number.
 type pdfObjectID struct{ number, generation int }
 
-// pdfStream is an object with content.
+// pdfStream is a PDF stream object.
 type pdfStream struct {
 	pdfObjectID
-	dict []byte // its dictionary
+	dict []byte // the stream dictionary
 	raw  []byte
-	end  int // where it ends in the document
+	end  int // offset of the end of raw in the document
 }
 
-// embeddedFiles finds the streams that hold a file, and their names.
+// embeddedFiles returns the streams of the embedded files, and records their names in d.names.
 func (d *pdfDocument) embeddedFiles() (out []pdfStream, err error) {
 	seen := map[int]bool{}
 	err = d.forEachStream("/EmbeddedFile", func(s pdfStream) {
@@ -122,7 +123,7 @@ func (d *pdfDocument) embeddedFiles() (out []pdfStream, err error) {
 			}
 		})
 	}
-	for _, number := range slices.Sorted(maps.Keys(d.names)) { // those that do not say what they are
+	for _, number := range slices.Sorted(maps.Keys(d.names)) { // add named streams that lack the /EmbeddedFile type
 		if err != nil || seen[number] {
 			continue
 		}
@@ -138,11 +139,12 @@ func (d *pdfDocument) embeddedFiles() (out []pdfStream, err error) {
 	return out, err
 }
 
-// forEachStream finds those with a word in their dictionary. Its error is a limit.
+// forEachStream calls fn for each stream whose dictionary contains keyword. The error is nil or a limitError.
 func (d *pdfDocument) forEachStream(keyword string, fn func(pdfStream)) error {
-	end := 0 // of the last one: in it may stand anything
+	end := 0 // end of the previous stream, whose data may contain false matches
 	for off := range indexAll(d.data, keyword) {
-		if after := d.data[off+len(keyword):]; off < end || len(after) > 0 && after[0] == 's' { // the list of files
+		// Skip matches inside the previous stream, and /EmbeddedFiles, which is the list of files.
+		if after := d.data[off+len(keyword):]; off < end || len(after) > 0 && after[0] == 's' {
 			continue
 		}
 		if err := d.ins.checkLimits(); err != nil {
@@ -156,19 +158,20 @@ func (d *pdfDocument) forEachStream(keyword string, fn func(pdfStream)) error {
 	return nil
 }
 
-// maxPDFNames is how many files a document may name.
+// maxPDFNames limits the number of file names in a document.
 const maxPDFNames = 1000
 
-// maxObjectStreamSize is how much is read of objects that are packed together.
+// maxObjectStreamSize limits the decompressed bytes read from an object stream.
 const maxObjectStreamSize = 4 << 20
 
-// pdfFileRefPattern is what says in which object a file stands.
+// pdfFileRefPattern matches the reference from a file specification to the stream of its embedded file.
 var pdfFileRefPattern = regexp.MustCompile(`/EF\s*<<\s*/U?F\s+(\d+)\s+\d+\s+R`)
 
-// pdfFileNamePattern is its name, as a text or in hex. The one in Unicode is the last that counts.
+// pdfFileNamePattern matches a file name as a literal or hexadecimal string. The Unicode name /UF takes precedence
+// over /F.
 var pdfFileNamePattern = regexp.MustCompile(`/(UF|F)\s*(?:\(((?:\\.|[^\\)])*)\)|<([0-9A-Fa-f\s]*)>)`)
 
-// readNames reads those that stand in a text.
+// readNames adds the names of the file specifications in text to d.names.
 func (d *pdfDocument) readNames(text []byte, enc *pdfEncryption) {
 	for off := range indexAll(text, "/EF") {
 		m := pdfFileRefPattern.FindSubmatch(text[off:min(len(text), off+100)])
@@ -190,7 +193,7 @@ func (d *pdfDocument) readNames(text []byte, enc *pdfEncryption) {
 	}
 }
 
-// indexAll are where a word stands in a text.
+// indexAll returns an iterator over the offsets of keyword in text.
 func indexAll(text []byte, keyword string) func(func(int) bool) {
 	return func(yield func(int) bool) {
 		for off := 0; ; off += len(keyword) {
@@ -205,10 +208,10 @@ func indexAll(text []byte, keyword string) func(func(int) bool) {
 	}
 }
 
-// maxPDFDictSize is how far a dictionary is looked for to both sides.
+// maxPDFDictSize limits the search for a dictionary's delimiters, in bytes in each direction.
 const maxPDFDictSize = 8 << 10
 
-// pdfDictBounds is the one that a place lies in, without its brackets.
+// pdfDictBounds returns the bounds of the dictionary that contains offset off, excluding its delimiters.
 func pdfDictBounds(text []byte, off int) (from, to int) {
 	depth := 0
 	for from = off; from >= 2 && from > off-maxPDFDictSize; from-- {
@@ -245,7 +248,8 @@ func pdfDictEnd(text []byte, off int) int {
 
 var pdfObjectHeaderPattern = regexp.MustCompile(`(\d+)\s+(\d+)\s+obj\s*<<$`)
 
-// pdfObjectIDBefore is that of the object whose dictionary begins there.
+// pdfObjectIDBefore returns the ID of the object whose dictionary content starts at from, or the zero ID if there
+// is none.
 func pdfObjectIDBefore(text []byte, from int) (out pdfObjectID) {
 	if m := pdfObjectHeaderPattern.FindSubmatch(text[max(0, from-40):from]); m != nil {
 		out.number, _ = strconv.Atoi(string(m[1]))
@@ -254,7 +258,7 @@ func pdfObjectIDBefore(text []byte, from int) (out pdfObjectID) {
 	return out
 }
 
-// pdfStreamAt is the object in whose dictionary a place lies.
+// pdfStreamAt returns the stream whose dictionary contains offset off.
 func pdfStreamAt(text []byte, off int) (s pdfStream, ok bool) {
 	from, to := pdfDictBounds(text, off)
 	s.pdfObjectID, s.dict = pdfObjectIDBefore(text, from), text[from:to]
@@ -283,7 +287,7 @@ var (
 	pdfFilterPattern = regexp.MustCompile(`/Filter\s*(\[[^\]]*\]|/\w+)`)
 )
 
-// open unpacks a stream.
+// open returns a reader for the decrypted and decoded content of s.
 func (s *pdfStream) open(enc *pdfEncryption) (io.Reader, error) {
 	r := enc.decryptStream(s.pdfObjectID, bytes.NewReader(s.raw))
 	m := pdfFilterPattern.FindSubmatch(s.dict)
@@ -311,7 +315,7 @@ func (s *pdfStream) open(enc *pdfEncryption) (io.Reader, error) {
 	return r, nil
 }
 
-// lenientZlibReader bears what PDF readers bear: a wrong sum, and a stream without an end.
+// lenientZlibReader ignores a wrong checksum and a truncated stream, as PDF viewers do.
 type lenientZlibReader struct{ r io.Reader }
 
 func (z lenientZlibReader) Read(b []byte) (int, error) {
@@ -322,7 +326,7 @@ func (z lenientZlibReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// decodePDFText is a text, in UTF-16 if it begins with a mark that says so.
+// decodePDFText decodes a PDF text string, which is UTF-16 if it starts with a byte order mark.
 func decodePDFText(text []byte) string {
 	if !bytes.HasPrefix(text, []byte("\xFE\xFF")) {
 		return decodeCString(text)
@@ -334,7 +338,8 @@ func decodePDFText(text []byte) string {
 	return string(utf16.Decode(units))
 }
 
-// decodePDFString is a string as it was meant (PDF Reference 1.7, 3.2.3).
+// decodePDFString decodes a hexadecimal string or, if hexText is nil, the escapes in a literal string (PDF
+// Reference 1.7, 3.2.3).
 func decodePDFString(literal, hexText []byte) (out []byte) {
 	if hexText != nil {
 		digits := strings.Join(strings.Fields(string(hexText)), "")

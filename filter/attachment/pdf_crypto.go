@@ -14,8 +14,8 @@ import (
 	"strconv"
 )
 
-// Most encrypted PDF documents open without a password: they only forbid printing or copying. Readers
-// try the empty one, and so do we (ISO 32000-1, 7.6.3; ISO 32000-2, 7.6.4, for the later kinds).
+// Most encrypted PDF documents open without a password and only restrict printing or copying. Like PDF viewers,
+// this file tries the empty password (ISO 32000-1, 7.6.3; ISO 32000-2, 7.6.4, for the later revisions).
 
 var (
 	pdfEncryptPattern       = regexp.MustCompile(`/Encrypt\s*(?:(\d+)\s+(\d+)\s+R|<<)`)
@@ -25,7 +25,7 @@ var (
 	pdfPlainMetadataPattern = regexp.MustCompile(`/EncryptMetadata\s+false`)
 )
 
-// pdfEncryption is what a document says of its passwords.
+// pdfEncryption holds the parameters from a document's encryption dictionary.
 type pdfEncryption struct {
 	revision, bits int
 	permissions    uint32
@@ -34,14 +34,15 @@ type pdfEncryption struct {
 	id             []byte
 	plainMetadata  bool
 	aes            bool
-	fileKey        []byte // the key of all content; nil: nobody can read it without a password
+	fileKey        []byte // file encryption key; nil if a password or certificate is required
 }
 
-// findPDFEncryption is how a document is encrypted; nil: it is not.
+// findPDFEncryption returns the encryption parameters of a document, or nil if it has no usable encryption
+// dictionary.
 func findPDFEncryption(data []byte) *pdfEncryption {
 	off := -1
 	for pos := range indexAll(data, "/Encrypt") {
-		if pdfEncryptPattern.Match(data[pos:min(len(data), pos+64)]) { // no other word that begins like it
+		if pdfEncryptPattern.Match(data[pos:min(len(data), pos+64)]) { // skip longer names with this prefix
 			off = pos
 		}
 	}
@@ -53,21 +54,21 @@ func findPDFEncryption(data []byte) *pdfEncryption {
 	if m[2] >= 0 {
 		head := string(data[off+m[2]:off+m[3]]) + " " + string(data[off+m[4]:off+m[5]]) + " obj"
 		i := bytes.LastIndex(data, []byte(head))
-		for i > 0 && data[i-1] >= '0' && data[i-1] <= '9' { // of object 145, not 45
+		for i > 0 && data[i-1] >= '0' && data[i-1] <= '9' { // "145 0 obj" is not "45 0 obj"
 			i = bytes.LastIndex(data[:i], []byte(head))
 		}
 		if i < 0 {
-			return nil // it says that it is encrypted, and not how: no reader opens it
+			return nil // the dictionary is missing, so no viewer can open the document
 		}
 		begin = i + len(head)
 	}
 	dict := data[begin:min(len(data), begin+maxPDFDictSize)]
 	if !bytes.Contains(dict, []byte("/Standard")) {
-		return &pdfEncryption{} // for the owner of a certificate
+		return &pdfEncryption{} // encrypted for the holder of a certificate
 	}
 	enc := parsePDFEncryption(dict)
 	if len(enc.user) < 32 || len(enc.owner) < 32 {
-		return nil // it does not say how, either
+		return nil // the dictionary is incomplete
 	}
 	if m := pdfIDPattern.FindSubmatch(data[max(0, off-maxPDFDictSize):min(len(data), off+maxPDFDictSize)]); m != nil {
 		enc.id = decodePDFString(m[1], m[2])
@@ -83,7 +84,8 @@ func parsePDFEncryption(dict []byte) *pdfEncryption {
 	for _, m := range pdfEncryptNumberPattern.FindAllSubmatch(dict, -1) {
 		n, _ := strconv.ParseInt(string(m[2]), 10, 64)
 		key := string(m[1])
-		if _, ok := numbers[key]; !ok && (key != "Length" || n >= 40) { // a shorter one is that of a filter, in bytes
+		// A Length below 40 belongs to a crypt filter and is in bytes, so skip it.
+		if _, ok := numbers[key]; !ok && (key != "Length" || n >= 40) {
 			numbers[key] = n
 		}
 	}
@@ -103,7 +105,7 @@ func parsePDFEncryption(dict []byte) *pdfEncryption {
 		owner: strs["O"], user: strs["U"], userKey: strs["UE"], aes: bytes.Contains(dict, []byte("/AESV")), plainMetadata: pdfPlainMetadataPattern.Match(dict)}
 }
 
-// pdfPasswordPadding stands for what a password lacks of 32 bytes.
+// pdfPasswordPadding is the standard string that pads a password to 32 bytes.
 const pdfPasswordPadding = "\x28\xBF\x4E\x5E\x4E\x75\x8A\x41\x64\x00\x4E\x56\xFF\xFA\x01\x08\x2E\x2E\x00\xB6\xD0\x68\x3E\x80\x2F\x0C\xA9\xFE\x64\x53\x69\x7A"
 
 // hasEmptyPassword reports whether the empty password opens the document.
@@ -130,7 +132,7 @@ func (p *pdfEncryption) hasEmptyPassword() bool {
 	return bytes.Equal(data, p.user[:16])
 }
 
-// hash is that of the empty password with some salt, since revision 5.
+// hash returns the salted hash of the empty password for revision 5 or later.
 func (p *pdfEncryption) hash(salt []byte) []byte {
 	sum := sha256.Sum256(salt)
 	if p.revision == 5 {
@@ -139,7 +141,8 @@ func (p *pdfEncryption) hash(salt []byte) []byte {
 	return pdfHashR6(sum[:])
 }
 
-// deriveFileKey is that of the empty password (algorithm 2), since revision 5 encrypted with it (algorithm 2.A).
+// deriveFileKey returns the file key for the empty password. Up to revision 4 the key is derived from the password
+// (algorithm 2). From revision 5 on it is decrypted with the password (algorithm 2.A).
 func (p *pdfEncryption) deriveFileKey() []byte {
 	if p.revision >= 5 {
 		out := bytes.Clone(p.userKey[:32])
@@ -175,7 +178,7 @@ func pdfRC4(key, data []byte) []byte {
 	return out
 }
 
-// pdfHashR6 is what revision 6 makes of the first hash, for the empty password (algorithm 2.B).
+// pdfHashR6 computes the revision 6 hash of the empty password from the initial SHA-256 digest (algorithm 2.B).
 func pdfHashR6(sum []byte) []byte {
 	for round := 0; ; round++ {
 		data := bytes.Repeat(sum, 64)
@@ -205,7 +208,7 @@ func pdfHashR6(sum []byte) []byte {
 	}
 }
 
-// objectKey is that of one object (algorithm 1).
+// objectKey returns the encryption key for one object (algorithm 1).
 func (p *pdfEncryption) objectKey(o pdfObjectID) []byte {
 	if p.revision >= 5 {
 		return p.fileKey
@@ -218,7 +221,7 @@ func (p *pdfEncryption) objectKey(o pdfObjectID) []byte {
 	return sum[:min(len(sum), len(p.fileKey)+5)]
 }
 
-// decryptStream decrypts the content of an object.
+// decryptStream returns a reader that decrypts the stream of object o. If p is nil, it returns r.
 func (p *pdfEncryption) decryptStream(o pdfObjectID, r io.Reader) io.Reader {
 	if p == nil {
 		return r
@@ -237,7 +240,7 @@ func (p *pdfEncryption) decryptStream(o pdfObjectID, r io.Reader) io.Reader {
 	return cipher.StreamReader{S: c, R: r}
 }
 
-// decryptString decrypts one that stands in an object.
+// decryptString decrypts a string in object o. If p is nil, it returns data.
 func (p *pdfEncryption) decryptString(o pdfObjectID, data []byte) []byte {
 	if p == nil {
 		return data
@@ -246,14 +249,14 @@ func (p *pdfEncryption) decryptString(o pdfObjectID, data []byte) []byte {
 	return out
 }
 
-// cbcReader decrypts AES whose first block says how to begin. At the end stand up to 16 bytes that fill the
-// last block, each with their number.
+// cbcReader decrypts AES-CBC data whose first block is the IV. It removes the final padding of up to 16 bytes, each
+// of which holds the padding length.
 type cbcReader struct {
 	r     io.Reader
 	block cipher.Block
 	mode  cipher.BlockMode
-	next  []byte // was read, and may be the last
-	out   []byte // was decrypted, and not given yet
+	next  []byte // ciphertext read ahead, to detect the last block
+	out   []byte // plaintext not yet returned
 }
 
 func (c *cbcReader) Read(p []byte) (int, error) {
@@ -283,7 +286,7 @@ func (c *cbcReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fill reads what comes next, in whole blocks.
+// fill reads more ciphertext into c.next, in whole blocks.
 func (c *cbcReader) fill() {
 	next := make([]byte, headSize)
 	n, _ := io.ReadFull(c.r, next)

@@ -7,7 +7,7 @@ import (
 	"io"
 )
 
-// pptEncryptedToken stands in the stream "Current User" of an encrypted presentation ([MS-PPT] 2.3.2,
+// pptEncryptedToken is the header token in the "Current User" stream of an encrypted presentation ([MS-PPT] 2.3.2,
 // learn.microsoft.com/en-us/openspecs/office_file_formats/ms-ppt).
 const pptEncryptedToken = 0xF3D1C4DF
 
@@ -24,9 +24,9 @@ func (d *oleDocument) inspectCurrentUser(e *cfbEntry) error {
 	return d.inspectEncryptedPPT(main, int64(binary.LittleEndian.Uint32(head[16:])), pptDefaultPassword)
 }
 
-// inspectPowerPoint looks for the compound files in a presentation: its macros, and documents in it. Each is
-// the content of a record (ExOleObjStg and VbaProjectStg, 2.10.34 there). They are searched for
-// instead of listed, for the list may leave out what PowerPoint finds.
+// inspectPowerPoint inspects the compound files in a presentation, which hold its macros and embedded documents.
+// Each is the content of an ExOleObjStg or VbaProjectStg record ([MS-PPT] 2.10.34). It scans the stream for these
+// records, because the presentation's own list may omit records that PowerPoint still finds.
 func (d *oleDocument) inspectPowerPoint(e *cfbEntry) error {
 	v := d.cf.readerAt(e)
 	const step = 64 << 10
@@ -55,7 +55,8 @@ func (d *oleDocument) inspectPowerPoint(e *cfbEntry) error {
 
 const pptRecordHeaderSize = 8
 
-// inspectPPTObject looks at what may be a record with a compound file.
+// inspectPPTObject inspects the candidate record at offset off, if it contains a compound file. head is the start
+// of the record.
 func (d *oleDocument) inspectPPTObject(v io.ReaderAt, off int64, head []byte) error {
 	if len(head) < pptRecordHeaderSize+6 {
 		return nil
@@ -63,7 +64,7 @@ func (d *oleDocument) inspectPPTObject(v io.ReaderAt, off int64, head []byte) er
 	length, content := int64(binary.LittleEndian.Uint32(head[4:])), head[pptRecordHeaderSize:]
 	var r io.Reader = io.NewSectionReader(v, off+pptRecordHeaderSize, length)
 	switch {
-	case head[0] == 0x10 && content[4] == 0x78: // packed, behind its length and two bytes of zlib
+	case head[0] == 0x10 && content[4] == 0x78: // compressed: skip the length and the 2-byte zlib header
 		r = lenientEOFReader{flate.NewReader(io.NewSectionReader(v, off+pptRecordHeaderSize+6, length-6))}
 	case head[0] != 0 || !bytes.HasPrefix(content, []byte(cfbSignature[:4])):
 		return nil
@@ -77,8 +78,8 @@ func (d *oleDocument) inspectPPTObject(v io.ReaderAt, off int64, head []byte) er
 	return d.inspectNestedOLE(data)
 }
 
-// lenientEOFReader reads what may end too early: PowerPoint for Mac leaves out the last bytes. If more is
-// missing, what is inside tells.
+// lenientEOFReader treats an unexpected EOF as the regular end, because PowerPoint for Mac omits the last bytes of
+// compressed data. If more is missing, parsing the content detects it.
 type lenientEOFReader struct{ r io.Reader }
 
 func (r lenientEOFReader) Read(b []byte) (int, error) {

@@ -8,37 +8,38 @@ import (
 	"slices"
 )
 
-// pptDefaultPassword is with what PowerPoint 2003 and 2007 encrypted presentations that only their author
-// may change. They open without a question ([MS-OFFCRYPTO] 2.4.2.3).
+// pptDefaultPassword is the password with which PowerPoint 2003 and 2007 encrypt write-protected presentations.
+// They open without a prompt ([MS-OFFCRYPTO] 2.4.2.3).
 const pptDefaultPassword = "/01Hannes Ruescher/01"
 
-// The records of an encrypted presentation that are not encrypted themselves, and those that matter
-// here of the others ([MS-PPT] 2.13.24).
+// Record types ([MS-PPT] 2.13.24) and limits for an encrypted presentation. Of these records, only recordOLEObject
+// is encrypted.
 const (
-	recordUserEdit         = 0x0FF5 // the last change, which tells of the one before
-	recordPersistDirectory = 0x1772 // where the parts are that it has changed
+	recordUserEdit         = 0x0FF5 // describes one edit and points to the previous one
+	recordPersistDirectory = 0x1772 // lists the offsets of the parts that an edit changed
 	recordCryptSession     = 0x2F14
 	recordOLEObject        = 0x1011
 	maxPPTEdits            = 1000
 	maxPPTParts            = 100_000
 )
 
-// encryptedPPT is an encrypted presentation.
+// encryptedPPT holds the state for reading an encrypted presentation.
 type encryptedPPT struct {
 	d              *oleDocument
 	r              *cfbReaderAt
-	offsets        map[uint32]int64 // of its parts, by their numbers
-	cryptSessionID uint32           // the part that says how it is encrypted
+	offsets        map[uint32]int64 // offset of each part, by persist ID
+	cryptSessionID uint32           // persist ID of the encryption parameters
 }
 
-// inspectEncryptedPPT looks into an encrypted presentation, if it has that password. edit is where its last change stands.
+// inspectEncryptedPPT decrypts and inspects a presentation. It returns errEncrypted if password is wrong.
+// editOffset is the offset of the latest user edit record.
 func (d *oleDocument) inspectEncryptedPPT(main *cfbEntry, editOffset int64, password string) error {
 	p := &encryptedPPT{d: d, r: d.cf.readerAt(main), offsets: map[uint32]int64{}}
 	if err := p.readPersistDirectory(editOffset); err != nil {
 		return err
 	}
 	kind, cryptInfo := p.readRecord(p.offsets[p.cryptSessionID], 4096)
-	cryptInfo = append([]byte{1, 0}, cryptInfo...) // so begins what Excel writes
+	cryptInfo = append([]byte{1, 0}, cryptInfo...) // add the prefix of an Excel FilePass record
 	if kind != recordCryptSession || !verifyPassword(password, cryptInfo) {
 		return errEncrypted
 	}
@@ -50,7 +51,7 @@ func (d *oleDocument) inspectEncryptedPPT(main *cfbEntry, editOffset int64, pass
 	return d.ins.checkLimits()
 }
 
-// readRecord reads one that is not encrypted, up to so many bytes.
+// readRecord returns the type and up to limit bytes of the unencrypted record at off.
 func (p *encryptedPPT) readRecord(off int64, limit uint32) (kind int, content []byte) {
 	var head [pptRecordHeaderSize]byte
 	if n, _ := p.r.ReadAt(head[:], off); n < len(head) {
@@ -61,7 +62,8 @@ func (p *encryptedPPT) readRecord(off int64, limit uint32) (kind int, content []
 	return int(binary.LittleEndian.Uint16(head[2:])), content[:n]
 }
 
-// readPersistDirectory goes back through the changes. What the last one says of a part counts.
+// readPersistDirectory fills p.offsets by following the edits from newest to oldest. The newest offset of each part
+// is kept.
 func (p *encryptedPPT) readPersistDirectory(editOffset int64) error {
 	for range maxPPTEdits {
 		kind, userEdit := p.readRecord(editOffset, 64)
@@ -75,7 +77,7 @@ func (p *encryptedPPT) readPersistDirectory(editOffset int64) error {
 		if kind != recordPersistDirectory {
 			return errCorruptCFB
 		}
-		for len(list) >= 4 { // a first number and how many follow it, then their places
+		for len(list) >= 4 { // each entry has a first ID and a count, followed by that many offsets
 			first, count := binary.LittleEndian.Uint32(list)&0xFFFFF, binary.LittleEndian.Uint32(list)>>20
 			for list = list[4:]; count > 0 && len(list) >= 4; first, count, list = first+1, count-1, list[4:] {
 				if _, ok := p.offsets[first]; !ok {
@@ -95,7 +97,7 @@ func (p *encryptedPPT) readPersistDirectory(editOffset int64) error {
 	return fileLimitError("it has too many revisions")
 }
 
-// inspectPart looks at one that may be an object or the macros.
+// inspectPart decrypts and inspects part n, if it is an embedded object or the VBA project.
 func (p *encryptedPPT) inspectPart(n uint32, key []byte) error {
 	var head [pptRecordHeaderSize]byte
 	if n, _ := p.r.ReadAt(head[:], p.offsets[n]); n < len(head) {

@@ -44,7 +44,7 @@ func TestAPresentationWithAKnownPasswordIsDecrypted(t *testing.T) {
 	}
 }
 
-// makeEncryptedPPT has one part, a compound file, encrypted with a password.
+// makeEncryptedPPT returns the streams of an encrypted presentation whose only part is the given compound file.
 func makeEncryptedPPT(password, compound string) map[string]string {
 	cryptInfo := u16(2) + u16(2) + u32(4) + u32(32) + strings.Repeat("\x00", 16) + u32(128) + strings.Repeat("\x00", 12)
 	cryptInfo += u32(16) + strings.Repeat("s", 16)

@@ -7,17 +7,18 @@ import (
 	"strings"
 )
 
-// programType is a kind of file that Windows runs.
+// programType describes a type of file that Windows executes.
 type programType struct {
 	class      Class
 	desc       string
-	ext        string // one that it has
-	anyContent bool   // it runs whatever it begins with
+	ext        string // one of its extensions
+	anyContent bool   // the extension alone makes it run, regardless of its first bytes
 }
 
-// programByExt is the kind that an extension stands for; nil: none that runs. The list is what Outlook
-// has blocked since 2003 (office.microsoft.com/en-au/help/HA011402971033.aspx), without what needs a
-// program that no Windows of today has, and with what came later.
+// programByExt returns the program type for a lower-case extension, or nil if the extension is not executable. The
+// list is based on the extensions that Outlook has blocked since 2003
+// (office.microsoft.com/en-au/help/HA011402971033.aspx). It omits types that current Windows versions cannot run,
+// and adds newer ones.
 func programByExt(ext string) *programType {
 	desc, class, anyContent := "", WindowsProgram, true
 	switch ext {
@@ -53,8 +54,8 @@ func programByExt(ext string) *programType {
 	return &programType{class, desc, ext, anyContent}
 }
 
-// detectProgram says what Windows would run, by what the file is; nil: nothing. Where the beginning does
-// not tell, the names do.
+// detectProgram returns the program type that the first bytes of f indicate, or nil if there is none. In that case,
+// classify falls back to the file's names.
 func detectProgram(f *file) *programType {
 	head := f.head
 	switch {
@@ -67,7 +68,7 @@ func detectProgram(f *file) *programType {
 	}
 	text := f.headText(512)
 	switch {
-	case strings.HasPrefix(text, "x5o!p%@ap"): // EICAR's test file is a program, too
+	case strings.HasPrefix(text, "x5o!p%@ap"): // the EICAR test file is a DOS program
 		return programByExt("com")
 	case batchPattern.MatchString(text):
 		return programByExt("bat")
@@ -79,19 +80,18 @@ func detectProgram(f *file) *programType {
 	return nil
 }
 
-// batchPattern is how batch files begin that nobody has named so. Templates of web pages and style sheets
-// begin with @if and @for, too, but go on in another way.
+// batchPattern matches the start of a batch file, to detect it under another name. Web page templates and style
+// sheets can also start with @if or @for, but continue differently.
 var batchPattern = regexp.MustCompile(`^(@?echo off\b|@(echo|rem|cls|set|setlocal|cd|start|call|powershell|cmd|title|chcp)\b|` +
 	`@if\s+(/i\s+)?(not\s+)?(exist\b|defined\b|errorlevel\b|cmdextversion\b|["%\[])|@for\s+[/%]|(rem|::)[^\n]*\n\s*@?echo off\b)`)
 
-// classifyMZ tells a Windows program from one for DOS: the former names, 0x3C bytes from its
-// beginning, where its own header stands
-// (learn.microsoft.com/en-us/windows/win32/debug/pe-format).
+// classifyMZ distinguishes a Windows executable from a DOS executable. A Windows executable stores the offset of
+// its own header at 0x3C (learn.microsoft.com/en-us/windows/win32/debug/pe-format).
 func classifyMZ(head []byte) *programType {
 	if len(head) >= 0x40 {
 		off := int64(binary.LittleEndian.Uint32(head[0x3C:]))
 		if off >= int64(len(head)) && off < maxDOSStubSize {
-			return programByExt("exe") // behind what we see of it; no DOS program names such a place
+			return programByExt("exe") // the header is beyond head; DOS programs have no such offset
 		}
 		if off+2 <= int64(len(head)) {
 			switch string(head[off : off+2]) {
@@ -103,5 +103,5 @@ func classifyMZ(head []byte) *programType {
 	return programByExt("com")
 }
 
-// maxDOSStubSize is how far behind the beginning the header of a Windows program may stand.
+// maxDOSStubSize is the limit for a plausible offset of the header of a Windows executable.
 const maxDOSStubSize = 64 << 10

@@ -7,7 +7,7 @@ import (
 	"github.com/nwaples/rardecode/v2"
 )
 
-// inspectRAR looks into a RAR archive.
+// inspectRAR inspects the files in a RAR archive.
 func (ins *Inspector) inspectRAR(f *file) error {
 	r, err := rardecode.NewReader(f.r, rardecode.MaxDictionarySize(maxDictionary), rardecode.SkipCheck)
 	if err != nil {
@@ -29,7 +29,7 @@ func (ins *Inspector) inspectRAR(f *file) error {
 			err = a.reportUnreadable(h.Name, errEncrypted)
 		default:
 			err = a.inspectMember(h.Name, h.UnPackedSize, rarMemberReader{r})
-			if err == nil && h.Solid { // else the library steps over what is packed
+			if err == nil && h.Solid { // the library skips other members without decompressing them
 				err = asLimitError(ins.discard(rarMemberReader{r}))
 			}
 		}
@@ -39,7 +39,7 @@ func (ins *Inspector) inspectRAR(f *file) error {
 	}
 }
 
-// rarMemberReader is a file in a RAR archive, with errors that are understood here.
+// rarMemberReader reads a member of a RAR archive and translates errors with mapRARError.
 type rarMemberReader struct{ r io.Reader }
 
 func (m rarMemberReader) Read(b []byte) (int, error) {
@@ -50,7 +50,7 @@ func (m rarMemberReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// mapRARError says what an error of the library means.
+// mapRARError translates an error from rardecode into one of this package's errors.
 func mapRARError(err error) error {
 	isAny := func(targets ...error) bool {
 		for _, e := range targets {

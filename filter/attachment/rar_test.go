@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// rarBlock is a header of RAR 5 (rarlab.com/technote.htm) and what follows it.
+// rarBlock returns a RAR 5 block header (rarlab.com/technote.htm) followed by data.
 func rarBlock(kind, flags uint64, fields, data string) string {
 	body := binary.AppendUvarint(nil, kind)
 	body = binary.AppendUvarint(body, flags)
@@ -19,7 +19,8 @@ func rarBlock(kind, flags uint64, fields, data string) string {
 	return string(binary.LittleEndian.AppendUint32(nil, crc32.ChecksumIEEE(sized))) + string(sized) + data
 }
 
-// rarFile is one that is packed as how says: version, solid, method, dictionary.
+// rarFile returns a file block. compression encodes the version, the solid flag, the method and the dictionary
+// size.
 func rarFile(name, data string, compression uint64, size int) string {
 	fields := binary.AppendUvarint(nil, 0) // flags
 	fields = binary.AppendUvarint(fields, uint64(size))
@@ -32,8 +33,8 @@ func rarFile(name, data string, compression uint64, size int) string {
 
 const (
 	rarMagic        = "Rar!\x1A\x07\x01\x00"
-	rarSingleVolume = "\x00" // an archive in one file
-	rarMultiVolume  = "\x01" // the first of several
+	rarSingleVolume = "\x00" // archive flags of a single-volume archive
+	rarMultiVolume  = "\x01" // archive flags of the first of several volumes
 )
 
 var rarEnd = rarBlock(5, 0, "\x00", "")

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// inspectRTF looks at the objects in an RTF document, which stand there in hex, and at its template.
+// inspectRTF inspects the hex-encoded objects in an RTF document, and checks its template.
 func (ins *Inspector) inspectRTF(f *file) error {
 	s := newRTFScanner(f.r)
 	for s.next() {
@@ -24,9 +24,9 @@ func (ins *Inspector) inspectRTF(f *file) error {
 	return s.err
 }
 
-// inspectOLE1Object looks at one as OLE 1.0 wrote it ([MS-OLEDS] 2.2.4 and 2.2.5,
-// learn.microsoft.com/en-us/openspecs/windows_protocols/ms-oleds): a version, a kind, three names,
-// each with its length, and the length of the content.
+// inspectOLE1Object inspects an embedded object in OLE 1.0 format ([MS-OLEDS] 2.2.4 and 2.2.5,
+// learn.microsoft.com/en-us/openspecs/windows_protocols/ms-oleds). Its header has a version, a format ID, three
+// length-prefixed names, and the length of the content.
 func (ins *Inspector) inspectOLE1Object(f *file, r io.Reader) error {
 	b := bufio.NewReaderSize(&meteredReader{ins, r}, headSize)
 	head, err := b.Peek(headSize)
@@ -50,12 +50,13 @@ func (ins *Inspector) inspectOLE1Object(f *file, r io.Reader) error {
 	}
 	size := int64(fields.next())
 	off := len(head) - len(fields.b)
-	if i := bytes.Index(head, []byte(oleMagic)); i >= 0 && (len(fields.b) == 0 || i < off) { // the header is a wrong one, and Word bears it
+	// Word tolerates a malformed header, so search for the compound file signature.
+	if i := bytes.Index(head, []byte(oleMagic)); i >= 0 && (len(fields.b) == 0 || i < off) {
 		off, size, class = i, -1, ""
 	}
 	name := ""
 	if strings.EqualFold(class, "Package") {
-		// The same as in an Ole10Native stream, behind its length.
+		// The content has the layout of an Ole10Native stream without the leading length.
 		sizePrefix := binary.LittleEndian.AppendUint32(nil, uint32(size))
 		var dataOff int
 		name, dataOff = parsePackageHeader(append(sizePrefix, head[off:]...))
@@ -68,16 +69,16 @@ func (ins *Inspector) inspectOLE1Object(f *file, r io.Reader) error {
 	return ins.inspectNested(f, name, size, b)
 }
 
-// rtfScanner reads RTF as far as objects need it.
+// rtfScanner parses just enough RTF to find embedded objects and the template.
 type rtfScanner struct {
 	r        *bufio.Reader
-	template string // was found instead of an object
+	template string // set if next stopped at a template instead of an object
 	err      error
 }
 
 func newRTFScanner(r io.Reader) *rtfScanner { return &rtfScanner{r: bufio.NewReaderSize(r, 32<<10)} }
 
-// next goes behind the next \objdata, or a template.
+// next advances past the next \objdata or \template control word, and reports whether there was one.
 func (s *rtfScanner) next() bool {
 	for {
 		_, err := s.r.ReadSlice('\\')
@@ -107,7 +108,7 @@ func (s *rtfScanner) next() bool {
 	}
 }
 
-// maxTemplateLen is how much of the name of a template is read.
+// maxTemplateLen limits the bytes read from the name of a template.
 const maxTemplateLen = 300
 
 func (s *rtfScanner) setErr(err error) bool {
@@ -117,11 +118,11 @@ func (s *rtfScanner) setErr(err error) bool {
 	return false
 }
 
-// maxControlWordLen is how long a control word is at most (RTF specification 1.9.1, "Control Word").
+// maxControlWordLen is the maximum length of a control word (RTF specification 1.9.1, "Control Word").
 const maxControlWordLen = 32
 
-// readControlWord reads a control word behind its \, with its number and the space that ends it. Empty: it is a
-// single character.
+// readControlWord reads the control word after a backslash, including its numeric parameter and delimiting space.
+// word is empty for a single-character control symbol.
 func (s *rtfScanner) readControlWord() (word string, number int, err error) {
 	text, err := s.r.Peek(2*maxControlWordLen + 2)
 	if len(text) == 0 {
@@ -153,13 +154,13 @@ func (s *rtfScanner) readControlWord() (word string, number int, err error) {
 	return word, number, err
 }
 
-// hexReader gives the content of an object, up to the end of its group.
+// hexReader decodes the hex data of an RTF object, up to the end of the enclosing group.
 type hexReader struct {
 	s            *rtfScanner
-	depth        int  // of groups
-	skipDepth    int  // the depth at which a group began that is no part of it; 0: none
-	binRemaining int  // bytes that follow as they are
-	hasHigh      bool // a digit was read
+	depth        int  // nesting depth of groups
+	skipDepth    int  // depth of the \* group being skipped; 0 if there is none
+	binRemaining int  // raw bytes left from a \bin control word
+	hasHigh      bool // high holds the first digit of a byte
 	high         byte
 }
 
@@ -209,7 +210,7 @@ func (h *hexReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// hexDigit is above 15 for what is none.
+// hexDigit returns the value of a hexadecimal digit, or 16 if c is not one.
 func hexDigit(c byte) byte {
 	switch {
 	case c >= '0' && c <= '9':

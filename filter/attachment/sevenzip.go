@@ -8,7 +8,7 @@ import (
 	"github.com/bodgit/sevenzip"
 )
 
-// inspectSevenZip looks into a 7z archive.
+// inspectSevenZip inspects the files in a 7z archive.
 func (ins *Inspector) inspectSevenZip(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -30,7 +30,7 @@ func (ins *Inspector) inspectSevenZipData(f *file, data []byte) error {
 		return err
 	}
 	a := &archive{ins: ins, f: f}
-	remaining := make([]int, len(head.folders)) // files in each folder that are to come
+	remaining := make([]int, len(head.folders)) // number of files left in each folder
 	for _, member := range r.File {
 		if member.UncompressedSize > 0 {
 			remaining[member.Stream]++
@@ -57,7 +57,7 @@ func (ins *Inspector) inspectSevenZipData(f *file, data []byte) error {
 	return nil
 }
 
-// checkSupported is why a folder is not unpacked.
+// checkSupported returns an error if the folder is encrypted, needs too much memory or uses an unsupported method.
 func (f *sevenZipFolder) checkSupported() error {
 	switch {
 	case f.encrypted:
@@ -70,7 +70,8 @@ func (f *sevenZipFolder) checkSupported() error {
 	return nil
 }
 
-// inspectSevenZipMember looks at one file. more: others are unpacked from the same stream behind it.
+// inspectSevenZipMember inspects one file. If drain is set, it also reads the file to its end, because more files
+// follow in the same compressed stream.
 func (a *archive) inspectSevenZipMember(member *sevenzip.File, drain bool) error {
 	r, err := member.Open()
 	if err != nil {
@@ -80,7 +81,7 @@ func (a *archive) inspectSevenZipMember(member *sevenzip.File, drain bool) error
 	if err := a.inspectMember(member.Name, int64(min(member.UncompressedSize, 1<<62)), r); err != nil || !drain {
 		return err
 	}
-	return asLimitError(a.ins.discard(r)) // else the next one says that the stream is damaged
+	return asLimitError(a.ins.discard(r)) // other errors are reported for the next member
 }
 
 func (ins *Inspector) fileCountError() limitError {

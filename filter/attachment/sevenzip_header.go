@@ -11,29 +11,29 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// This file reads the header of a 7z archive as far as it tells what unpacking will cost. The
-// library believes each number in it, and tries passwords as long as the archive says. The format
-// is told in DOC/7zFormat.txt of the LZMA SDK (7-zip.org/sdk.html), methods in DOC/Methods.txt.
+// This file parses enough of a 7z header to determine the cost of extraction in advance. The sevenzip library
+// trusts every number in the header, and runs key derivation for as many rounds as the archive specifies. The
+// format is described in DOC/7zFormat.txt of the LZMA SDK (7-zip.org/sdk.html), and the methods in DOC/Methods.txt.
 
-// sevenZipFolder is a row of files that are packed together.
+// sevenZipFolder is a sequence of files that are compressed together.
 type sevenZipFolder struct {
 	encrypted     bool
-	unknownMethod string // that is not known here
+	unknownMethod string // ID of an unsupported method, in hex; empty if there is none
 	dictSize      uint64
-	size          uint64   // unpacked
-	sizes         []uint64 // after each step of unpacking
+	size          uint64   // decompressed size
+	sizes         []uint64 // size of each coder output
 	coders        []sevenZipCoder
-	packedStreams int // streams that it is unpacked from
+	packedStreams int // number of compressed input streams
 }
 
-// sevenZipCoder is one step of unpacking.
+// sevenZipCoder is one decoding step of a folder.
 type sevenZipCoder struct {
 	id      string
 	props   []byte
 	in, out int
 }
 
-// sevenZipHeader is what is known of an archive before it is opened.
+// sevenZipHeader holds the header data that is checked before the library opens an archive.
 type sevenZipHeader struct {
 	folders []sevenZipFolder
 	files   int
@@ -44,13 +44,13 @@ const (
 	sevenZipLZMA  = "\x03\x01\x01"
 	sevenZipLZMA2 = "\x21"
 
-	maxSevenZipHeaderSize = 8 << 20 // unpacked
-	maxSevenZipCount      = 100_000 // of anything
+	maxSevenZipHeaderSize = 8 << 20 // decompressed bytes
+	maxSevenZipCount      = 100_000 // limit on every count in the header
 )
 
 var errCorruptSevenZip = errors.New("corrupt 7z header")
 
-// findSevenZipHeader is where the header stands, behind 32 bytes that say so.
+// findSevenZipHeader returns the archive's header, which the 32-byte signature header points to.
 func findSevenZipHeader(data []byte) ([]byte, error) {
 	const start = 32
 	if len(data) < start {
@@ -64,10 +64,11 @@ func findSevenZipHeader(data []byte) ([]byte, error) {
 	return data[start+off : start+off+size], nil
 }
 
-// readSevenZipHeader reads the header of a whole archive. errEncrypted: even names are.
+// readSevenZipHeader parses the header of the archive in data. It returns errEncrypted if the header, with the file
+// names, is encrypted.
 func readSevenZipHeader(data []byte) (h sevenZipHeader, err error) {
 	head, err := findSevenZipHeader(data)
-	if err != nil || len(head) == 0 { // no files
+	if err != nil || len(head) == 0 { // an empty archive has no header
 		return h, err
 	}
 	if head[0] == 0x17 {
@@ -90,7 +91,7 @@ func readSevenZipHeader(data []byte) (h sevenZipHeader, err error) {
 	return h, p.err()
 }
 
-// unpackSevenZipHeader unpacks a header that is packed itself, which is usual.
+// unpackSevenZipHeader decompresses an encoded header, which most archives have.
 func unpackSevenZipHeader(data, info []byte) ([]byte, error) {
 	p := &sevenZipParser{rest: info}
 	off, folders := p.readStreamsInfo()
@@ -115,7 +116,7 @@ func unpackSevenZipHeader(data, info []byte) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, int64(f.size)))
 }
 
-// sevenZipParser reads a header. What is behind its end, or cannot be, makes it bad.
+// sevenZipParser parses a 7z header. It sets invalid if it reads past the end or finds an invalid value.
 type sevenZipParser struct {
 	rest    []byte
 	invalid bool
@@ -145,7 +146,8 @@ func (p *sevenZipParser) readByte() byte {
 	return 0
 }
 
-// readNumber reads one of 1 to 9 bytes: as many bits as the first begins with tell how many follow it.
+// readNumber reads a variable-length number of 1 to 9 bytes. The number of leading one bits in the first byte is
+// the number of bytes that follow.
 func (p *sevenZipParser) readNumber() (out uint64) {
 	first := p.readByte()
 	extra := bits.LeadingZeros8(^first)
@@ -158,7 +160,7 @@ func (p *sevenZipParser) readNumber() (out uint64) {
 	return out
 }
 
-// readCount reads how many of something there are.
+// readCount reads a number that must not exceed maxSevenZipCount.
 func (p *sevenZipParser) readCount() int {
 	n := p.readNumber()
 	if n > maxSevenZipCount {
@@ -168,7 +170,7 @@ func (p *sevenZipParser) readCount() int {
 	return int(n)
 }
 
-// skipDigests skips checksums.
+// skipDigests skips the checksums of n streams.
 func (p *sevenZipParser) skipDigests(n int) {
 	if p.readByte() == 0 {
 		defined := 0
@@ -180,7 +182,7 @@ func (p *sevenZipParser) skipDigests(n int) {
 	p.readBytes(4 * n)
 }
 
-// readStreamsInfo reads what is packed, from where on, and how.
+// readStreamsInfo parses a StreamsInfo structure, and returns the offset of the compressed data and the folders.
 func (p *sevenZipParser) readStreamsInfo() (off uint64, folders []sevenZipFolder) {
 	id := p.readByte()
 	if id == 0x06 {
@@ -220,7 +222,7 @@ func (p *sevenZipParser) readPackInfo() (off uint64) {
 func (p *sevenZipParser) readFolders() (out []sevenZipFolder) {
 	p.invalid = p.invalid || p.readByte() != 0x0B
 	n := p.readCount()
-	p.invalid = p.invalid || p.readByte() != 0 // elsewhere
+	p.invalid = p.invalid || p.readByte() != 0 // external folder data is not supported
 	for i := 0; i < n && !p.invalid; i++ {
 		out = append(out, p.readFolder())
 	}
@@ -243,9 +245,9 @@ func (p *sevenZipParser) readFolders() (out []sevenZipFolder) {
 	return out
 }
 
-// readFolder reads how one is unpacked.
+// readFolder parses the coders of one folder.
 func (p *sevenZipParser) readFolder() (f sevenZipFolder) {
-	const maxCoders = 32 // steps, and what goes into them; 7-Zip reads no more either
+	const maxCoders = 32 // limit on coders and their streams, as in 7-Zip
 	numIn, numOut := 0, 0
 	n := p.readCount()
 	p.invalid = p.invalid || n == 0 || n > maxCoders
@@ -274,7 +276,7 @@ func (p *sevenZipParser) readFolder() (f sevenZipFolder) {
 	return f
 }
 
-// addCoder notes what a step means for the folder.
+// addCoder adds c to the folder, and records its encryption, dictionary size or unsupported method.
 func (f *sevenZipFolder) addCoder(c sevenZipCoder) {
 	f.coders = append(f.coders, c)
 	switch {
@@ -284,14 +286,14 @@ func (f *sevenZipFolder) addCoder(c sevenZipCoder) {
 		f.dictSize = max(f.dictSize, uint64(binary.LittleEndian.Uint32(c.props[1:])))
 	case c.id == sevenZipLZMA2 && len(c.props) == 1 && c.props[0] <= 40:
 		f.dictSize = max(f.dictSize, uint64(2|c.props[0]&1)<<(c.props[0]/2+11))
-	case c.id == "\x03\x04\x01" && len(c.props) == 5: // PPMd: the size of its model
+	case c.id == "\x03\x04\x01" && len(c.props) == 5: // PPMd, whose properties hold the model size
 		f.dictSize = max(f.dictSize, uint64(binary.LittleEndian.Uint32(c.props[1:])))
 	case !isSupportedSevenZipMethod(c.id):
 		f.unknownMethod = fmt.Sprintf("%X", c.id)
 	}
 }
 
-// isSupportedSevenZipMethod reports whether the library unpacks a method.
+// isSupportedSevenZipMethod reports whether the sevenzip library can decode the method with this ID.
 func isSupportedSevenZipMethod(id string) bool {
 	switch id {
 	case "\x00", "\x03", "\x0A", sevenZipLZMA, sevenZipLZMA2, "\x03\x04\x01",
@@ -302,7 +304,7 @@ func isSupportedSevenZipMethod(id string) bool {
 	return false
 }
 
-// skipSubStreamsInfo reads how many files each folder has, and how long they are.
+// skipSubStreamsInfo skips the number, sizes and checksums of the files in each folder.
 func (p *sevenZipParser) skipSubStreamsInfo(folders int) {
 	id, files, sizes := p.readByte(), folders, 0
 	if id == 0x0D {

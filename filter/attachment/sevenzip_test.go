@@ -16,10 +16,10 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// makeSevenZip is a 7z archive whose files are packed together, with a method that has these properties.
-// content is what they are when it has done its work.
+// makeSevenZip returns a solid 7z archive that uses the given method and properties. content is the already
+// compressed data of the files.
 func makeSevenZip(method, props, content string, files ...testFile) string {
-	number := func(n int) string { // in its longest form
+	number := func(n int) string { // always uses the 9-byte encoding
 		return "\xFF" + string(binary.LittleEndian.AppendUint64(nil, uint64(n)))
 	}
 	size, names, sizes := 0, "", ""
@@ -45,7 +45,7 @@ func makeSevenZip(method, props, content string, files ...testFile) string {
 	return wrapSevenZip(content, head)
 }
 
-// wrapSevenZip puts a header behind content, and before it where that stands.
+// wrapSevenZip returns an archive that consists of the signature header, content and the header head.
 func wrapSevenZip(content, head string) string {
 	le := binary.LittleEndian
 	start := le.AppendUint64(nil, uint64(len(content)))
@@ -54,7 +54,7 @@ func wrapSevenZip(content, head string) string {
 	return "7z\xBC\xAF\x27\x1C\x00\x04" + string(le.AppendUint32(nil, crc32.ChecksumIEEE(start))) + string(start) + content + head
 }
 
-// compressLZMA is content as LZMA packs it, and its properties.
+// compressLZMA compresses content, and returns the LZMA properties and the raw stream.
 func compressLZMA(t testing.TB, content string) (props, compressed string) {
 	t.Helper()
 	var out bytes.Buffer
@@ -83,7 +83,7 @@ func TestAProgramInA7zArchiveIsFound(t *testing.T) {
 }
 
 func TestAnEncrypted7zArchiveIsNotTried(t *testing.T) {
-	// Trying a password would take until the end of the world: 2 to the power of 62 rounds.
+	// Trying a password would never finish, because the key derivation has 2^62 rounds.
 	encrypted := makeSevenZip(sevenZipAES, "\x3E", "secret", testFile{"a.txt", "secre"}, testFile{"setup.exe", "t"})
 	wantFindings(t, "locked.7z", encrypted, "locked.7z › a.txt is encrypted [encrypted-files]", "locked.7z › setup.exe"+programFinding)
 }
@@ -99,7 +99,7 @@ func Test7zBombsAreUnreadable(t *testing.T) {
 	props, packedZeros := compressLZMA(t, zeros)
 	wantBombStopped(t, "zeros.7z", makeSevenZip(sevenZipLZMA, props, packedZeros, testFile{"a.txt", zeros}), sizeLimitText)
 
-	// A header of a few bytes that speaks of four billion streams.
+	// A tiny header that declares four billion streams.
 	wantBombStopped(t, "streams.7z", wrapSevenZip("", "\x01\x04\x06\x00\xF0\xFF\xFF\xFF\xFF\x0A\x01"), "this 7z archive is damaged")
 	wantBombStopped(t, "files.7z", wrapSevenZip("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged")
 }

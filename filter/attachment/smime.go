@@ -7,28 +7,30 @@ import (
 	"io"
 )
 
-// oidSignedData is the type of what is signed, and may have its content with it (RFC 5652, 5.1).
+// oidSignedData is the DER-encoded OID of the CMS signed-data content type, which may encapsulate the signed
+// content (RFC 5652, 5.1).
 const oidSignedData = "\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x07\x02"
 
-// isSignedData reports whether a file is one of S/MIME that is signed, such as smime.p7m.
+// isSignedData reports whether head is the start of S/MIME signed data, such as an smime.p7m file.
 func isSignedData(head []byte) bool {
 	return len(head) > 0 && head[0] == tagSequence && bytes.Contains(head[:min(len(head), 20)], []byte(oidSignedData))
 }
 
-// Tags of ASN.1 (X.690, 8).
+// ASN.1 tags (X.690, 8).
 const (
 	tagEnd                    = 0x00
 	tagOctetString            = 0x04
-	tagConstructedOctetString = 0x24 // several pieces of one string
+	tagConstructedOctetString = 0x24 // a string split into segments
 	tagOID                    = 0x06
 	tagSequence               = 0x30
 	tagContext0               = 0xA0
 )
 
-// signedContent is the mail that somebody has signed; nil: it is elsewhere.
+// signedContent returns a reader for the content encapsulated in signed data, or nil if the signature is detached.
 func signedContent(r io.Reader) (io.Reader, error) {
 	b := &berReader{r: bufio.NewReader(r)}
-	// The sequences around it, its type, a version, names of digests, and the content's own type.
+	// Descend into the enclosing structures, skipping the content type, the version, the digest algorithms and the
+	// encapsulated content type.
 	for _, step := range []struct{ descend bool }{{true}, {false}, {true}, {true}, {false}, {false}, {true}, {false}} {
 		_, length, err := b.readHeader()
 		if err == nil && !step.descend {
@@ -45,13 +47,13 @@ func signedContent(r io.Reader) (io.Reader, error) {
 	return b, nil
 }
 
-// berReader reads what is encoded as BER or DER, and as a reader the strings that follow.
+// berReader parses BER or DER. Its Read method returns the concatenated octet strings at the current position.
 type berReader struct {
 	r         *bufio.Reader
-	remaining int // bytes of this string
+	remaining int // unread bytes of the current octet string
 }
 
-// readHeader reads what stands before a value. length below 0: it has an end instead.
+// readHeader reads the tag and length of a value. length is -1 for the indefinite form.
 func (b *berReader) readHeader() (tag byte, length int, err error) {
 	if tag, err = b.r.ReadByte(); err != nil {
 		return 0, 0, err
@@ -75,7 +77,7 @@ func (b *berReader) readHeader() (tag byte, length int, err error) {
 	return tag, length, nil
 }
 
-// skip skips a value whose head was read.
+// skip skips the content of a value whose header has been read.
 func (b *berReader) skip(length, depth int) error {
 	if length >= 0 {
 		_, err := b.r.Discard(length)
@@ -101,7 +103,7 @@ func (b *berReader) Read(p []byte) (int, error) {
 			return 0, err
 		case tag == tagOctetString && length >= 0:
 			b.remaining = length
-		case tag != tagConstructedOctetString && tag != tagEnd: // certificates
+		case tag != tagConstructedOctetString && tag != tagEnd: // the content has ended; certificates follow
 			return 0, io.EOF
 		}
 	}

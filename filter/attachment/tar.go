@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// isTar reports whether a file begins with the header of a tar archive. Old ones have no mark there,
-// but all have a checksum: the sum of all bytes, as if itself were spaces.
+// isTar reports whether f starts with a tar header. Old archives have no magic number, so it verifies the checksum:
+// the sum of all header bytes, with the checksum field counted as spaces.
 func isTar(f *file) bool {
 	const headerSize, sumOffset = 512, 148
 	if len(f.head) < headerSize {
@@ -27,7 +27,7 @@ func isTar(f *file) bool {
 	return computed == stored
 }
 
-// inspectTar looks into a tar archive.
+// inspectTar inspects the files in a tar archive.
 func (ins *Inspector) inspectTar(f *file) error {
 	a := &archive{ins: ins, f: f}
 	r := tar.NewReader(f.r)
@@ -42,7 +42,7 @@ func (ins *Inspector) inspectTar(f *file) error {
 		if err != nil {
 			return err
 		}
-		switch h.Typeflag { // of any other type, also one that nobody knows, it is unpacked as a plain file
+		switch h.Typeflag { // archivers extract all other types, even unknown ones, as regular files
 		case tar.TypeLink, tar.TypeSymlink, tar.TypeChar, tar.TypeBlock, tar.TypeDir, tar.TypeFifo, tar.TypeXGlobalHeader:
 			continue
 		}

@@ -12,26 +12,26 @@ import (
 
 func isTNEF(f *file) bool { return hasMagic("\x78\x9F\x3E\x22")(f) }
 
-// What stands in a winmail.dat that matters here ([MS-OXTNEF] 2.1.3.4,
+// The TNEF (winmail.dat) attributes used here ([MS-OXTNEF] 2.1.3.4,
 // learn.microsoft.com/en-us/openspecs/exchange_server_protocols/ms-oxtnef).
 const (
-	tnefRendData   = 0x00069002 // of an attachment: attAttachRenddata
+	tnefRendData   = 0x00069002 // attAttachRenddata, which starts an attachment
 	tnefTitle      = 0x00018010
 	tnefData       = 0x0006800F
 	tnefProperties = 0x00069005 // attAttachment
-	tnefHeaderSize = 1 + 4 + 4  // whose, which, and how long
+	tnefHeaderSize = 1 + 4 + 4  // level, ID and length of an attribute
 )
 
-// tnefAttachment is an attachment.
+// tnefAttachment is an attachment in a TNEF file.
 type tnefAttachment struct {
 	title       string
-	names       []string // better ones
-	displayName string   // what people see, which need not be a name
+	names       []string // file names from MAPI properties, preferred to title
+	displayName string   // label shown to the user; not necessarily a file name
 	data        []byte
 }
 
-// inspectTNEF looks into what Outlook packs attachments in. Gateways cut it off, and change it without a new
-// sum, so whatever is there counts.
+// inspectTNEF inspects the attachments in an Outlook TNEF file (winmail.dat). It tolerates truncation and ignores
+// checksums, because gateways truncate these files and modify them without updating the checksums.
 func (ins *Inspector) inspectTNEF(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -42,7 +42,7 @@ func (ins *Inspector) inspectTNEF(f *file) error {
 	}
 	var att *tnefAttachment
 	for rest := data[6:]; len(rest) >= tnefHeaderSize; {
-		if rest[0] != 1 && rest[0] != 2 { // the message, or one of its attachments
+		if rest[0] != 1 && rest[0] != 2 { // the level must be message (1) or attachment (2)
 			if err := ins.inspectTNEFAttachment(f, att); err != nil {
 				return err
 			}
@@ -51,7 +51,7 @@ func (ins *Inspector) inspectTNEF(f *file) error {
 		id, length := binary.LittleEndian.Uint32(rest[1:]), int(binary.LittleEndian.Uint32(rest[5:]))
 		rest = rest[tnefHeaderSize:]
 		value := rest[:min(length, len(rest))]
-		rest = rest[min(length+2, len(rest)):] // a sum stands behind it
+		rest = rest[min(length+2, len(rest)):] // also skip the checksum
 		if id == tnefRendData {
 			if err := ins.inspectTNEFAttachment(f, att); err != nil {
 				return err
@@ -73,7 +73,7 @@ func (ins *Inspector) inspectTNEF(f *file) error {
 	return ins.inspectTNEFAttachment(f, att)
 }
 
-// inspectTNEFAttachment looks at an attachment.
+// inspectTNEFAttachment inspects t, unless it is nil or empty.
 func (ins *Inspector) inspectTNEFAttachment(f *file, t *tnefAttachment) error {
 	if t == nil || len(t.data) == 0 {
 		return nil
@@ -91,7 +91,7 @@ func (ins *Inspector) inspectTNEFAttachment(f *file, t *tnefAttachment) error {
 	return ins.inspectNestedAttachment(f, Attachment{Names: names}, int64(len(t.data)), ins.newMemReader(t.data))
 }
 
-// decodeCString is a text that ends with a zero.
+// decodeCString decodes a NUL-terminated string as UTF-8 if it is valid, and as Latin-1 otherwise.
 func decodeCString(b []byte) string {
 	b, _, _ = bytes.Cut(b, []byte{0})
 	if utf8.Valid(b) {
@@ -104,7 +104,7 @@ func decodeCString(b []byte) string {
 	return out.String()
 }
 
-// Properties of an attachment ([MS-OXPROPS]): its names, the best first, and its content.
+// MAPI property IDs of an attachment ([MS-OXPROPS]): its names in order of preference, and its content.
 const (
 	propertyLongName    = 0x3707
 	propertyName        = 0x3704
@@ -112,15 +112,15 @@ const (
 	propertyData        = 0x3701
 )
 
-// parseProperties reads a list of them ([MS-OXTNEF] 2.1.3.4 and 2.1.3.5): what they are, and values whose
-// length is a multiple of four.
+// parseProperties extracts the names and content of t from a MAPI property list ([MS-OXTNEF] 2.1.3.4 and 2.1.3.5).
+// Each property has a type, an ID, and values padded to a multiple of four bytes.
 func (t *tnefAttachment) parseProperties(b []byte) {
 	r := &uint32Reader{b: b}
 	strs := map[uint16]string{}
 	for count := r.next(); count > 0 && len(r.b) > 0; count-- {
 		head := r.next()
 		kind, id := uint16(head), uint16(head>>16)
-		if id >= 0x8000 { // it has a name
+		if id >= 0x8000 { // a named property
 			r.readPadded(16)
 			if r.next() == 1 {
 				r.readPadded(r.next())
@@ -133,7 +133,7 @@ func (t *tnefAttachment) parseProperties(b []byte) {
 		kind &^= 0x1000
 		size, fixed := mapiTypeSize(kind)
 		if !fixed && size == 0 {
-			return // of a kind that nobody knows, so the next cannot be found
+			return // unknown type, so the next property cannot be located
 		}
 		if multiValued || !fixed {
 			values = r.next()
@@ -145,7 +145,7 @@ func (t *tnefAttachment) parseProperties(b []byte) {
 			}
 			value := r.readPadded(r.next())
 			switch {
-			case id == propertyData && kind == 0x0D && len(value) > 16: // behind the id of its interface: a message, or an object
+			case id == propertyData && kind == 0x0D && len(value) > 16: // a message or object after an interface ID
 				t.data = value[16:]
 			case id == propertyData && kind != 0x0D && len(t.data) == 0:
 				t.data = value
@@ -164,10 +164,11 @@ func (t *tnefAttachment) parseProperties(b []byte) {
 	t.displayName = strs[propertyDisplayName]
 }
 
-// mapiTypeSize is how long values of a kind are ([MS-OXCDATA] 2.11.1); not fixed: a length stands before them.
+// mapiTypeSize returns the size of a value of a MAPI type ([MS-OXCDATA] 2.11.1). fixed is false if values are
+// length-prefixed. size is 0 for an unknown type.
 func mapiTypeSize(kind uint16) (size uint32, fixed bool) {
 	switch kind {
-	case 0x02, 0x03, 0x04, 0x0A, 0x0B: // short ones are filled up
+	case 0x02, 0x03, 0x04, 0x0A, 0x0B: // shorter values are padded
 		return 4, true
 	case 0x05, 0x06, 0x07, 0x14, 0x40:
 		return 8, true
@@ -179,7 +180,7 @@ func mapiTypeSize(kind uint16) (size uint32, fixed bool) {
 	return 0, false
 }
 
-// uint32Reader reads numbers of 32 bits, and what has a length. Behind its end all is zero.
+// uint32Reader reads little-endian 32-bit numbers and padded byte strings. Past the end, it returns zero values.
 type uint32Reader struct{ b []byte }
 
 func (r *uint32Reader) next() uint32 {
@@ -192,7 +193,7 @@ func (r *uint32Reader) next() uint32 {
 	return n
 }
 
-// readPadded takes so many bytes, and what fills them up to a multiple of four.
+// readPadded returns the next length bytes, and skips the padding to a multiple of four.
 func (r *uint32Reader) readPadded(length uint32) []byte {
 	n := min(int(length), len(r.b))
 	out := r.b[:n]

@@ -6,32 +6,32 @@ import (
 	"io"
 )
 
-// The stream of a Visio drawing is a tree of blocks, most of them packed. A list of some kind holds
-// the pieces of a compound file: an object, or the macros.
+// The stream of a Visio drawing is a tree of blocks, most of them compressed. A list of type visioOLEList holds the
+// fragments of a compound file, which is an embedded object or the macros.
 //
-// Nobody has published this format. What stands here is what the sources of libvisio
-// (VSDDocumentStructure.h, VSDInternalStream.cpp) and Apache POI (hdgf) tell, and the test documents.
+// The format is unpublished. This file is based on the sources of libvisio (VSDDocumentStructure.h,
+// VSDInternalStream.cpp) and Apache POI (hdgf), and on the test documents.
 const (
-	visioTrailerOffset = 0x24 // where the stream tells of the first block
-	visioPointerSize   = 18   // bytes that tell of a block: its kind, a number, offset, length, and form
+	visioTrailerOffset = 0x24 // offset of the pointer to the root block
+	visioPointerSize   = 18   // size of a block pointer: type, a number, offset, length and format
 	visioOLEList       = 0x0D
 	visioOLEData       = 0x1F
 
 	maxVisioBlocks    = 100_000
 	maxVisioDepth     = 20
-	maxVisioListSize  = 2 << 20  // bytes
-	maxVisioBlockSize = 32 << 20 // of one with content
+	maxVisioListSize  = 2 << 20  // bytes in a list block
+	maxVisioBlockSize = 32 << 20 // bytes in a data block
 )
 
-// visioParser reads a drawing.
+// visioParser walks the block tree of a Visio drawing.
 type visioParser struct {
 	d          *oleDocument
 	r          *cfbReaderAt
-	seen       map[uint32]bool // lists, by their offsets
-	blocksLeft int             // blocks
+	seen       map[uint32]bool // offsets of the lists already visited
+	blocksLeft int             // counts down from maxVisioBlocks
 }
 
-// inspectVisio looks for the macros and objects of a drawing.
+// inspectVisio inspects the macros and embedded objects of a Visio drawing.
 func (d *oleDocument) inspectVisio(e *cfbEntry) error {
 	v := &visioParser{d: d, r: d.cf.readerAt(e), seen: map[uint32]bool{}, blocksLeft: maxVisioBlocks}
 	first := make([]byte, visioPointerSize)
@@ -41,7 +41,8 @@ func (d *oleDocument) inspectVisio(e *cfbEntry) error {
 	return v.walkList(first, 0)
 }
 
-// readBlock is what a pointer points to, unpacked, and where its content begins.
+// readBlock returns the decompressed block that pointer refers to. shift is the offset of the payload within
+// content.
 func (v *visioParser) readBlock(pointer []byte, limit int) (content []byte, shift int, err error) {
 	offset, length, format := binary.LittleEndian.Uint32(pointer[8:]), binary.LittleEndian.Uint32(pointer[12:]), pointer[16]
 	r := &meteredReader{v.d.ins, io.NewSectionReader(v.r, int64(offset), min(int64(length), int64(limit)+1))}
@@ -58,7 +59,7 @@ func (v *visioParser) readBlock(pointer []byte, limit int) (content []byte, shif
 	return content, shift, v.d.ins.checkLimits()
 }
 
-// walkList goes through the blocks that one tells of.
+// walkList inspects the blocks in the list that pointer refers to.
 func (v *visioParser) walkList(pointer []byte, depth int) error {
 	offset := binary.LittleEndian.Uint32(pointer[8:])
 	if v.seen[offset] {
@@ -72,7 +73,7 @@ func (v *visioParser) walkList(pointer []byte, depth int) error {
 	if err != nil || len(b) < shift+4 {
 		return v.d.recordError(err)
 	}
-	off := int64(binary.LittleEndian.Uint32(b[shift:])) + int64(shift) - 4 // a size, a count, and a number stand before the pointers
+	off := int64(binary.LittleEndian.Uint32(b[shift:])) + int64(shift) - 4 // a size, a count and another number precede the pointers
 	if off < 0 || off+12 > int64(len(b)) {
 		return nil
 	}
@@ -105,7 +106,7 @@ func (v *visioParser) walkList(pointer []byte, depth int) error {
 	return v.d.recordError(v.d.inspectNestedOLE(oleData))
 }
 
-// inspectPage looks for the objects that stand among the shapes of a page, in one piece.
+// inspectPage inspects the compound files that are stored contiguously among the shapes of a page.
 func (v *visioParser) inspectPage(pointer []byte) error {
 	b, _, err := v.readBlock(pointer, maxVisioBlockSize)
 	for err == nil {
@@ -121,8 +122,9 @@ func (v *visioParser) inspectPage(pointer []byte) error {
 	return err
 }
 
-// decompressVisio unpacks a block: a byte of flags, then eight items, each a byte or two that tell where
-// in the last 4096 bytes something stood, and how long it was. It stops behind so many bytes.
+// decompressVisio decompresses a block. Each flag byte is followed by eight items. An item is either a literal
+// byte, or two bytes with the position and length of a match in the last 4096 bytes. Decompression stops soon after
+// the output exceeds limit bytes.
 func decompressVisio(compressed []byte, limit int) (out []byte) {
 	const window = 4096
 	for len(compressed) > 0 && len(out) <= limit {

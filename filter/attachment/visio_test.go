@@ -8,9 +8,9 @@ import (
 func TestPackedBlocksOfDrawingsAreUnpacked(t *testing.T) {
 	for compressed, want := range map[string]string{
 		"\xFFabcdefgh\x01i": "abcdefghi",
-		"\x07abc\xEE\xF3":   "abcabcabc",          // 3 back, 6 long: it copies what it writes
-		"\x01a\x10\x00":     "a" + "\x00\x00\x00", // before the beginning stand zeros
-		"\x01a\xEE":         "a",                  // cut off
+		"\x07abc\xEE\xF3":   "abcabcabc",          // an overlapping match with distance 3 and length 6
+		"\x01a\x10\x00":     "a" + "\x00\x00\x00", // the window initially holds zeros
+		"\x01a\xEE":         "a",                  // truncated
 		"\x01a\xEE\xFF":     strings.Repeat("a", 19),
 	} {
 		if got := decompressVisio([]byte(compressed), 1000); string(got) != want {
@@ -22,7 +22,7 @@ func TestPackedBlocksOfDrawingsAreUnpacked(t *testing.T) {
 	}
 }
 
-// makeVisio has one list of two pieces, in which a compound file stands.
+// makeVisio returns a Visio stream with one list of the given type, which holds content in two fragments.
 func makeVisio(content string, kind int) string {
 	pointer := func(kind, offset, length, form int) string {
 		return u32(kind) + u32(0) + u32(offset) + u32(length) + u16(form)

@@ -5,7 +5,8 @@ import (
 	"io"
 )
 
-// inspectWord looks at the head of a Word document ([MS-DOC] 2.5.1). Its VBA macros stand in a storage.
+// inspectWord checks the header of a Word document ([MS-DOC] 2.5.1) for encryption and WordBasic macros. VBA macros
+// are in a separate storage.
 func (d *oleDocument) inspectWord(e *cfbEntry) error {
 	head := make([]byte, word6CommandsOffset+8)
 	n, _ := io.ReadFull(d.cf.open(e), head)
@@ -22,13 +23,13 @@ func (d *oleDocument) inspectWord(e *cfbEntry) error {
 }
 
 const (
-	word97Version       = 0xC1  // version of Word 97
-	word6CommandsOffset = 0x118 // where the head of Word 6 and 95 tells where the commands stand, and their length
+	word97Version       = 0xC1  // file format version of Word 97
+	word6CommandsOffset = 0x118 // location of the command table's offset and length in a Word 6 or 95 header
 )
 
-// inspectWordBasic finds the macros of Word 6 and 95, which are listed among the commands of a document:
-// 0xFF, then lists that begin with their kind and length. That of macros is the first, and of kind 1
-// (as github.com/Cisco-Talos/clamav reads them, libclamav/vba_extract.c).
+// inspectWordBasic counts the macros of a Word 6 or 95 document, which are listed in its command table. The table
+// consists of 0xFF followed by lists, each starting with its type and length. The macro list comes first and has
+// type 1. This follows libclamav/vba_extract.c in github.com/Cisco-Talos/clamav.
 func (d *oleDocument) inspectWordBasic(e *cfbEntry, head []byte) error {
 	off, size := int64(binary.LittleEndian.Uint32(head[word6CommandsOffset:])), binary.LittleEndian.Uint32(head[word6CommandsOffset+4:])
 	if size == 0 {
@@ -39,7 +40,7 @@ func (d *oleDocument) inspectWordBasic(e *cfbEntry, head []byte) error {
 		return err
 	}
 	list := make([]byte, 4)
-	if n, _ := io.ReadFull(r, list); n < 2 { // an empty list has two
+	if n, _ := io.ReadFull(r, list); n < 2 { // even an empty table has two bytes
 		return errCorruptCFB
 	}
 	if n := int(binary.LittleEndian.Uint16(list[2:])); list[0] == 0xFF && list[1] == 1 && n > 0 {

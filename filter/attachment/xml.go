@@ -17,8 +17,8 @@ func isXML(f *file) bool {
 	return false
 }
 
-// inspectXML looks at what is XML from its first byte on: documents in one file, and invoices with files in
-// them. All others have nothing that is looked for.
+// inspectXML inspects a plain XML file. It handles flat office documents and invoices with embedded files. Other
+// XML produces no findings.
 func (ins *Inspector) inspectXML(f *file) error {
 	x := newXMLScanner(f.r)
 	d := &flatDocument{ins: ins, f: f, x: x, ooxml: ooxmlDocument{ins: ins, f: f}}
@@ -39,25 +39,25 @@ func (ins *Inspector) inspectXML(f *file) error {
 	return d.ooxml.finish()
 }
 
-// flatDocument is a document in one XML file.
+// flatDocument holds the state of the inspection of a document stored as a single XML file.
 type flatDocument struct {
 	ins        *Inspector
 	f          *file
 	x          *xmlScanner
 	root       string
-	partName   string        // name of the part that is read, in Word's and PowerPoint's flat form
-	ooxml      ooxmlDocument // of that form
-	moduleName string        // of the module that is read, in OpenDocument's
+	partName   string        // current part of a flat Word or PowerPoint document
+	ooxml      ooxmlDocument // results for those parts
+	moduleName string        // current module of a flat OpenDocument file
 	autoRun    bool
 }
 
-// inspectElement looks at the one that begins.
+// inspectElement inspects the element whose start tag the scanner has just read.
 func (d *flatDocument) inspectElement() error {
 	x := d.x
 	switch x.name {
 	case "binData", "VBProjectData": // Word 2003, Visio 2003
 		return d.ins.inspectNested(d.f, x.attribute("name"), -1, x.base64Reader())
-	case "EmbeddedDocumentBinaryObject", "AttachmentBinaryObject": // UBL, and UN/CEFACT's invoices
+	case "EmbeddedDocumentBinaryObject", "AttachmentBinaryObject": // UBL and UN/CEFACT invoices
 		return d.ins.inspectNested(d.f, x.attribute("filename"), -1, x.base64Reader())
 	case "binary-data":
 		return d.ins.inspectNested(d.f, "", -1, x.base64Reader())
@@ -82,8 +82,8 @@ func (d *flatDocument) inspectElement() error {
 	return nil
 }
 
-// inspectActiveMime looks into a file in which Word keeps what has no place in HTML or XML, such as macros. A
-// short header, which differs, and a compound file that zlib has packed.
+// inspectActiveMime inspects an ActiveMime file, in which Word stores data such as macros when it saves a document
+// as HTML or XML. The file has a short variable header followed by a zlib-compressed compound file.
 func (ins *Inspector) inspectActiveMime(f *file) error {
 	head := make([]byte, headSize)
 	n, err := io.ReadFull(f.r, head)
@@ -92,7 +92,7 @@ func (ins *Inspector) inspectActiveMime(f *file) error {
 	}
 	head = head[:n]
 	for off := len("ActiveMime"); off+2 < len(head); off++ {
-		if head[off] != 0x78 || (int(head[off])<<8|int(head[off+1]))%31 != 0 { // RFC 1950, 2.2
+		if head[off] != 0x78 || (int(head[off])<<8|int(head[off+1]))%31 != 0 { // zlib header (RFC 1950, 2.2)
 			continue
 		}
 		magic := make([]byte, len(oleMagic))

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// wantClasses looks at a file, and compares what is found with lines such as "a.zip › setup.exe windows-programs".
+// wantClasses inspects a file and compares the findings with lines such as "a.zip › setup.exe windows-programs".
 func wantClasses(t *testing.T, name, content string, want ...string) {
 	t.Helper()
 	var got []string
@@ -24,7 +24,7 @@ func wantClasses(t *testing.T, name, content string, want ...string) {
 	}
 }
 
-// zipFromPairs is a document of the parts that follow, each with its name before it.
+// zipFromPairs returns a ZIP file built from alternating member names and contents.
 func zipFromPairs(t testing.TB, parts ...string) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -46,7 +46,7 @@ func makeOOXML(t testing.TB, parts ...string) string {
 	return zipFromPairs(t, append([]string{"[Content_Types].xml", "<Types/>", "_rels/.rels", "<Relationships/>"}, parts...)...)
 }
 
-// setupExe is as much of one for Windows as it takes.
+// setupExe is just enough of a Windows executable to be detected.
 const setupExe = "MZ\x90\x00" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" +
 	"\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x40\x00\x00\x00PE\x00\x00"
 
@@ -83,7 +83,7 @@ func TestASheetOfExcel4MacrosIsFoundAlsoEmpty(t *testing.T) {
 
 	wantClasses(t, "a.xlsm", makeOOXML(t, "xl/macrosheets/sheet1.xml", strings.Replace(formula, "HALT()", `IF(A2,EXEC(&quot;calc&quot;))`, 1)), "a.xlsm new-macros", "a.xlsm suspicious-macros")
 
-	// In binary: the beginning of a sheet, and a cell with a formula.
+	// In the binary format: a begin-sheet record and a formula cell.
 	cell := "\x81\x01\x00" + "\x09\x08\x00\x00\x00\x00\x00\x00\x00\x00"
 	wantClasses(t, "a.xlsb", makeOOXML(t, "xl/workbook.bin", string(encodeUTF16("_xlnm.Auto_Open")), "xl/macrosheets/sheet1.bin", cell), "a.xlsb auto-macros", "a.xlsb new-macros")
 	wantClasses(t, "a.xlsb", makeOOXML(t, "xl/macrosheets/sheet1.bin", "\x81\x01\x01\x09\x82\x01\x00"), "a.xlsb new-macros")
@@ -91,7 +91,7 @@ func TestASheetOfExcel4MacrosIsFoundAlsoEmpty(t *testing.T) {
 
 func TestAProgramInADocumentIsFoundWhereverItLies(t *testing.T) {
 	wantClasses(t, "a.docx", makeOOXML(t, "word/embeddings/setup.exe", setupExe), "a.docx › setup.exe programs-in-documents")
-	wantClasses(t, "a.zip", makeOOXML(t, "order.js", "var a = 1"), "a.zip › order.js programs-in-documents") // and no document at all
+	wantClasses(t, "a.zip", makeOOXML(t, "order.js", "var a = 1"), "a.zip › order.js programs-in-documents") // only imitates a document
 	wantClasses(t, "a.docx", makeOOXML(t, "word/theme/theme1.xml", setupExe), "a.docx › theme1.xml programs-in-documents")
 	wantClasses(t, "a.odt", makeODF(t, "Object 1", setupExe), "a.odt › Object 1 programs-in-documents")
 }

@@ -13,18 +13,18 @@ import (
 	"unicode/utf8"
 )
 
-// xmlScanner reads XML tag by tag, and never gives up: documents that programs open need not be well
-// formed. Text costs next to nothing unless it is asked for.
+// xmlScanner iterates over the start tags of an XML document. It never fails on a syntax error, because
+// applications also open malformed documents. Character data is skipped cheaply unless the caller reads it.
 type xmlScanner struct {
 	r           *bufio.Reader
-	name        string // of the element that begins, without its namespace; see known
-	attrs       []byte // valid until the next tag
+	name        string // local name of the current element; see internName
+	attrs       []byte // raw attributes; valid until the next tag
 	selfClosing bool   // <name/>
-	err         error  // of the reader
-	tagBuf      []byte // memory for tags in several pieces
+	err         error  // read error other than io.EOF
+	tagBuf      []byte // buffer for a tag that takes several reads
 }
 
-// maxTagSize is how much of a tag is read. Drawings have whole pictures in one.
+// maxTagSize limits the bytes read from one tag. Drawings can have whole images in a tag.
 const maxTagSize = 32 << 10
 
 func newXMLScanner(r io.Reader) *xmlScanner {
@@ -39,7 +39,7 @@ func newXMLScanner(r io.Reader) *xmlScanner {
 	return &xmlScanner{r: b}
 }
 
-// next goes to the next element that begins. False: there is none.
+// next advances to the next start tag, and reports whether there is one.
 func (x *xmlScanner) next() bool {
 	for x.skipTo('<') {
 		c, err := x.r.ReadByte()
@@ -65,7 +65,7 @@ func (x *xmlScanner) setErr(err error) bool {
 	return false
 }
 
-// skipTo goes behind the next c.
+// skipTo advances past the next occurrence of c, and reports whether there is one.
 func (x *xmlScanner) skipTo(c byte) bool {
 	for {
 		_, err := x.r.ReadSlice(c)
@@ -78,12 +78,12 @@ func (x *xmlScanner) skipTo(c byte) bool {
 	}
 }
 
-// skipComment skips one, for there may be tags in it.
+// skipComment skips a comment after "<!", so that tags inside it are ignored.
 func (x *xmlScanner) skipComment() {
 	if head, _ := x.r.Peek(2); string(head) != "--" {
 		return
 	}
-	for tail := ""; ; { // a slice that is full may end between the dashes
+	for tail := ""; ; { // a full buffer may split the closing "-->"
 		text, err := x.r.ReadSlice('>')
 		if bytes.HasSuffix(text, []byte("-->")) || len(text) < 3 && strings.HasSuffix(tail+string(text), "-->") {
 			return
@@ -97,11 +97,11 @@ func (x *xmlScanner) skipComment() {
 	}
 }
 
-// readTag reads the one that begins here.
+// readTag reads the start tag at the current position.
 func (x *xmlScanner) readTag() bool {
 	text, err := x.r.ReadSlice('>')
 	quote := openQuoteAfter(text, 0)
-	if err == nil && quote != 0 { // this > belongs to a value
+	if err == nil && quote != 0 { // the > is inside an attribute value
 		x.tagBuf = append(x.tagBuf[:0], text...)
 		for err == nil && quote != 0 && len(x.tagBuf) < maxTagSize {
 			text, err = x.r.ReadSlice('>')
@@ -130,7 +130,7 @@ func (x *xmlScanner) readTag() bool {
 	return true
 }
 
-// internName is the name of an element that somebody here asks for. All others are the same, and cost nothing.
+// internName returns name as a string if this package uses the element, and "?" otherwise. It does not allocate.
 func internName(name []byte) string {
 	for _, known := range [...]string{"binData", "VBProjectData", "EmbeddedDocumentBinaryObject", "AttachmentBinaryObject", "binary-data", "part", "binaryData",
 		"customUI", "document", "module", "source-code", "event-listener", "body", "file-entry", "encryption-data", "Relationship", "f"} {
@@ -141,7 +141,8 @@ func internName(name []byte) string {
 	return "?"
 }
 
-// openQuoteAfter is the quotation mark that is open behind a text, if quote is open before it; 0: none.
+// openQuoteAfter returns the quote character that is open at the end of text, given the one open at its start. 0
+// means that none is open.
 func openQuoteAfter(text []byte, quote byte) byte {
 	for _, c := range text {
 		switch {
@@ -154,7 +155,7 @@ func openQuoteAfter(text []byte, quote byte) byte {
 	return quote
 }
 
-// attribute is a value of the tag, whatever its namespace; empty: it has none.
+// attribute returns the value of the current tag's attribute with the given local name, or "" if there is none.
 func (x *xmlScanner) attribute(name string) string {
 	for rest := x.attrs; ; {
 		i := bytes.IndexByte(rest, '=')
@@ -177,7 +178,8 @@ func (x *xmlScanner) attribute(name string) string {
 	}
 }
 
-// readText is what stands between the tag and the next one, as people read it.
+// readText returns the unescaped text between the current tag and the next. It returns a fileLimitError if the text
+// exceeds limit bytes.
 func (x *xmlScanner) readText(limit int64) (string, error) {
 	if x.selfClosing {
 		return "", nil
@@ -189,7 +191,7 @@ func (x *xmlScanner) readText(limit int64) (string, error) {
 	return html.UnescapeString(string(raw)), err
 }
 
-// base64Reader is the same, if it is a file in base64.
+// base64Reader returns a reader that decodes the base64 text between the current tag and the next.
 func (x *xmlScanner) base64Reader() io.Reader {
 	if x.selfClosing {
 		return strings.NewReader("")
@@ -197,7 +199,7 @@ func (x *xmlScanner) base64Reader() io.Reader {
 	return base64.NewDecoder(base64.RawStdEncoding, &base64Filter{r: &charDataReader{x: x}})
 }
 
-// charDataReader reads the text up to the next tag.
+// charDataReader reads the character data up to the next tag, including CDATA sections.
 type charDataReader struct {
 	x       *xmlScanner
 	inCDATA bool
@@ -229,7 +231,7 @@ func (c *charDataReader) Read(b []byte) (int, error) {
 		if n < 0 {
 			n = len(text)
 		}
-		if n == 0 { // ] in a section
+		if n == 0 { // a ] inside a CDATA section
 			if head, _ := c.x.r.Peek(3); string(head) == "]]>" {
 				_, _ = c.x.r.Discard(3)
 				c.inCDATA = false
@@ -248,7 +250,8 @@ func (c *charDataReader) Read(b []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// base64Filter leaves of a text what is base64. Some programs write the ends of lines as &#13;.
+// base64Filter drops entities and all characters outside the base64 alphabet. Some applications write line endings
+// as &#13;.
 type base64Filter struct {
 	r        io.Reader
 	inEntity bool
@@ -275,12 +278,12 @@ func (f *base64Filter) Read(b []byte) (int, error) {
 	}
 }
 
-// utf16Reader gives UTF-16 as UTF-8.
+// utf16Reader converts UTF-16 to UTF-8.
 type utf16Reader struct {
 	r     io.Reader
 	order binary.ByteOrder
-	raw   []byte // was read, and not decoded yet
-	out   []byte // was decoded, and not given yet
+	raw   []byte // input not yet decoded
+	out   []byte // output not yet returned
 	err   error
 }
 

@@ -9,22 +9,21 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// This file reads the container of xz, which tells how long everything is, and needs no more memory
-// than the content is long. The format: tukaani.org/xz/xz-file-format.txt; numbers below are its
-// sections.
+// This file parses the xz container, which yields the size of each block in advance. The dictionary then never
+// needs to be larger than the content. Section numbers refer to tukaani.org/xz/xz-file-format.txt.
 
 const xzMagic = "\xFD7zXZ\x00"
 
 var errCorruptXZ = errors.New("corrupt xz file")
 
-// xzBlock is a piece that is unpacked by itself.
+// xzBlock is an independently compressed block of an xz file.
 type xzBlock struct {
 	compressed []byte
 	dictSize   uint64
 	size       int64
 }
 
-// xzReader unpacks one after the other.
+// xzReader decompresses the blocks of an xz file in order.
 type xzReader struct {
 	blocks []xzBlock
 	r      io.Reader
@@ -35,7 +34,7 @@ func newXZReader(data []byte) (*xzReader, error) {
 	for bytes.HasPrefix(data, []byte(xzMagic)) && len(data) > 12 {
 		checkSize := xzCheckSize(data[7])
 		data = data[12:]
-		for len(data) > 0 && data[0] != 0 { // 0: the list of blocks
+		for len(data) > 0 && data[0] != 0 { // a zero byte starts the index
 			b, rest, err := readXZBlock(data, checkSize)
 			if err != nil {
 				return nil, err
@@ -43,7 +42,7 @@ func newXZReader(data []byte) (*xzReader, error) {
 			x.blocks = append(x.blocks, b)
 			data = rest
 		}
-		next := bytes.Index(data, []byte(xzMagic)) // files may follow each other
+		next := bytes.Index(data, []byte(xzMagic)) // streams may be concatenated
 		if next < 0 {
 			break
 		}
@@ -55,7 +54,7 @@ func newXZReader(data []byte) (*xzReader, error) {
 	return x, nil
 }
 
-// xzCheckSize is how long the checksums are (2.1.1.2).
+// xzCheckSize returns the size in bytes of a block checksum of the given type (2.1.1.2).
 func xzCheckSize(kind byte) int {
 	if kind &= 0xF; kind == 0 {
 		return 0
@@ -63,7 +62,7 @@ func xzCheckSize(kind byte) int {
 	return 4 << ((kind - 1) / 3)
 }
 
-// readXZBlock reads where a block ends, without unpacking it.
+// readXZBlock parses the block at the start of data without decompressing it, and returns the data after it.
 func readXZBlock(data []byte, checkSize int) (b xzBlock, rest []byte, err error) {
 	headerLen := (int(data[0]) + 1) * 4
 	if headerLen > len(data) {
@@ -71,7 +70,7 @@ func readXZBlock(data []byte, checkSize int) (b xzBlock, rest []byte, err error)
 	}
 	r := &varintReader{data[2:headerLen]}
 	flags := data[1]
-	for _, bit := range []byte{0x40, 0x80} { // sizes, which the pieces tell as well
+	for _, bit := range []byte{0x40, 0x80} { // skip the optional sizes, which lzma2Size computes
 		if flags&bit != 0 {
 			r.next()
 		}
@@ -88,7 +87,7 @@ func readXZBlock(data []byte, checkSize int) (b xzBlock, rest []byte, err error)
 	return b, data[min(end, len(data)):], nil
 }
 
-// lzma2Size walks through the pieces of LZMA2: where they end, and how long they are unpacked.
+// lzma2Size walks the chunk headers of an LZMA2 stream, and returns its compressed and decompressed sizes.
 func lzma2Size(data []byte) (end int, size int64) {
 	for end < len(data) {
 		chunk := data[end:]
@@ -96,14 +95,14 @@ func lzma2Size(data []byte) (end int, size int64) {
 		switch {
 		case control == 0:
 			return end + 1, size
-		case control < 0x80 && len(chunk) >= 3: // not packed
+		case control < 0x80 && len(chunk) >= 3: // uncompressed chunk
 			n := int(binary.BigEndian.Uint16(chunk[1:])) + 1
 			size += int64(n)
 			end += 3 + n
 		case control >= 0x80 && len(chunk) >= 6:
 			size += int64(control&0x1F)<<16 + int64(binary.BigEndian.Uint16(chunk[1:])) + 1
 			end += 5 + int(binary.BigEndian.Uint16(chunk[3:])) + 1
-			if control >= 0xC0 { // how it is packed changes
+			if control >= 0xC0 { // a properties byte follows
 				end++
 			}
 		default:
@@ -113,7 +112,7 @@ func lzma2Size(data []byte) (end int, size int64) {
 	return len(data), size
 }
 
-// varintReader reads numbers of 7 bits a byte (1.2).
+// varintReader reads variable-length integers with 7 bits per byte (1.2).
 type varintReader struct{ rest []byte }
 
 func (r *varintReader) next() uint64 {

@@ -14,7 +14,7 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
-// inspectZip looks into a ZIP file, which may be a document.
+// inspectZip inspects a ZIP file, which may be an archive or a document.
 func (ins *Inspector) inspectZip(f *file) error {
 	data, err := ins.readAll(f)
 	if err != nil {
@@ -64,13 +64,13 @@ func (z *zipIndex) has(name string) bool {
 	})
 }
 
-// isOpenDocument reports whether the first part says so.
+// isOpenDocument reports whether the mimetype member declares an OpenDocument type.
 func (z *zipIndex) isOpenDocument() bool {
 	i := slices.IndexFunc(z.members, func(m zipMember) bool { return m.name == "mimetype" })
 	return i >= 0 && bytes.HasPrefix(z.members[i].compressed, []byte("application/vnd.oasis.opendocument"))
 }
 
-// documentParts are the files of a document.
+// documentParts returns the members of a ZIP-based document.
 func (ins *Inspector) documentParts(z *zipIndex) (out []documentPart) {
 	for _, m := range z.members {
 		if m.isDir() || m.unlisted && z.intact && !ins.isReadable(m) {
@@ -90,9 +90,9 @@ func (ins *Inspector) documentParts(z *zipIndex) (out []documentPart) {
 	return out
 }
 
-// inspectZipMember looks at one file.
+// inspectZipMember inspects one member of a ZIP archive.
 func (a *archive) inspectZipMember(z *zipIndex, m zipMember) error {
-	if m.isDir() || m.unlisted && z.intact && !a.ins.isReadable(m) { // remains of something else
+	if m.isDir() || m.unlisted && z.intact && !a.ins.isReadable(m) { // a directory, or leftover data
 		return nil
 	}
 	r, err := m.open(&a.inflater)
@@ -116,7 +116,8 @@ func (m *zipMember) isDir() bool {
 	return strings.HasSuffix(m.name, "/") && len(m.compressed) == 0
 }
 
-// isReadable reports whether a file begins as one that can be unpacked.
+// isReadable reports whether m appears to be a real member: its start decompresses, or it is encrypted or uses an
+// unsupported method.
 func (ins *Inspector) isReadable(m zipMember) bool {
 	r, err := m.open(&inflater{})
 	if err != nil {
@@ -127,12 +128,12 @@ func (ins *Inspector) isReadable(m zipMember) bool {
 	return err == nil || err == io.EOF || err == io.ErrUnexpectedEOF
 }
 
-// understatesSize reports whether a file is much longer than its header says.
+// understatesSize reports whether m appears to decompress to much more than its declared size.
 func (m *zipMember) understatesSize() bool {
 	return m.method == 8 && repetitiveBytes(m.compressed)*minRepetitiveRatio > max(m.size, headSize)
 }
 
-// inflater unpacks one file after the other with the same memory.
+// inflater reuses one Deflate decompressor for successive files.
 type inflater struct{ r io.ReadCloser }
 
 func (i *inflater) open(compressed io.Reader) (io.Reader, error) {
@@ -143,7 +144,7 @@ func (i *inflater) open(compressed io.Reader) (io.Reader, error) {
 	return i.r, i.r.(flate.Resetter).Reset(compressed, nil)
 }
 
-// open unpacks a file. What with has unpacked before can no longer be read.
+// open returns a reader for the decompressed content of m. It may invalidate the previous reader obtained from inf.
 func (m *zipMember) open(inf *inflater) (io.Reader, error) {
 	switch {
 	case m.compressed == nil:
@@ -152,7 +153,7 @@ func (m *zipMember) open(inf *inflater) (io.Reader, error) {
 		return nil, errEncrypted
 	}
 	r := bytes.NewReader(m.compressed)
-	switch m.method { // 4.4.5
+	switch m.method { // APPNOTE.TXT 4.4.5
 	case 0:
 		return r, nil
 	case 8:
@@ -171,7 +172,8 @@ func (m *zipMember) open(inf *inflater) (io.Reader, error) {
 	return nil, unreadableError("its compression (" + method + ") is not supported")
 }
 
-// openLZMA unpacks what begins with a version, the length of the properties, and these (5.8.8).
+// openLZMA opens an LZMA member, whose data starts with a version, the length of the properties, and the properties
+// (APPNOTE.TXT 5.8.8).
 func (m *zipMember) openLZMA() (io.Reader, error) {
 	if len(m.compressed) < 9 || m.compressed[2] != 5 {
 		return nil, errors.New("corrupt LZMA header")
@@ -180,7 +182,7 @@ func (m *zipMember) openLZMA() (io.Reader, error) {
 		return nil, errDictionaryTooLarge
 	}
 	size := uint64(m.size)
-	if m.flags&2 != 0 { // it has a mark at its end
+	if m.flags&2 != 0 { // the stream has an end marker
 		size = 1<<64 - 1
 	}
 	head := binary.LittleEndian.AppendUint64(bytes.Clone(m.compressed[4:9]), size)

@@ -7,32 +7,32 @@ import (
 	"strings"
 )
 
-// This file finds what is in a ZIP file, whoever reads it. There is a directory at its end, and a
-// header before each file. Most programs go by the first, some by the second, and what they say
-// need not be the same. The format: APPNOTE.TXT, pkware.cachefly.net/webdocs/casestudies/APPNOTE.TXT;
-// numbers below are its sections.
+// This file finds every member that any application might extract from a ZIP file. A ZIP file has a central
+// directory at its end and a local header before each member. Most applications use the central directory, some use
+// the local headers, and the two can disagree. Section numbers refer to APPNOTE.TXT,
+// pkware.cachefly.net/webdocs/casestudies/APPNOTE.TXT.
 
-// zipMember is a file in a ZIP file, as one of its headers tells.
+// zipMember is a file in a ZIP file, as described by its central directory entry or its local header.
 type zipMember struct {
 	name       string
 	flags      uint16
 	method     uint16
 	crc        uint32
-	size       int64  // unpacked, as the header says
-	compressed []byte // up to the end of the ZIP file, where no header tells its length
-	offset     int    // where its own header begins
-	unlisted   bool   // the directory does not name it
+	size       int64  // declared uncompressed size
+	compressed []byte // extends to the end of the ZIP file if the length is unknown
+	offset     int    // offset of the local header
+	unlisted   bool   // missing from the central directory, or described differently there
 }
 
-// zipIndex is all that is in a ZIP file.
+// zipIndex lists all members of a ZIP file.
 type zipIndex struct {
 	data       []byte
 	members    []zipMember
-	intact     bool // it has a directory, and each file stands where that says
-	split      bool // others belong to it
-	overLimit  bool // there is more than anybody may look at
+	intact     bool // there is a central directory, and all its entries point to valid members
+	split      bool // the file is one volume of a split archive
+	overLimit  bool // there are more than maxMembers members
 	maxMembers int
-	usedRanges [][2]int // from where to where headers and files stand
+	usedRanges [][2]int // byte ranges covered by the central directory and its members
 }
 
 const (
@@ -42,19 +42,19 @@ const (
 	zipEnd64Sig     = "PK\x06\x06"
 	zipLocator64Sig = "PK\x06\x07"
 
-	// Sizes of headers without what varies.
+	// Sizes of the fixed parts of the headers.
 	zipLocalSize     = 30
 	zipDirectorySize = 46
 	zipEndSize       = 22
 
-	zipFlagEncrypted  = 1 << 0 // flags, 4.4.4
-	zipFlagDescriptor = 1 << 3 // sizes stand behind the file
+	zipFlagEncrypted  = 1 << 0 // general purpose flags (4.4.4)
+	zipFlagDescriptor = 1 << 3 // the sizes are in a data descriptor after the content
 )
 
-// indexZip finds at most so many files.
+// indexZip finds up to maxMembers members in a ZIP file.
 func indexZip(data []byte, maxMembers int) *zipIndex {
 	z := &zipIndex{data: data, maxMembers: maxMembers}
-	z.split = bytes.HasPrefix(data, []byte("PK\x07\x08")) && !bytes.Contains(data, []byte(zipEndSig)) // 8.5.4
+	z.split = bytes.HasPrefix(data, []byte("PK\x07\x08")) && !bytes.Contains(data, []byte(zipEndSig)) // spanning marker (8.5.4)
 	z.readDirectory()
 	z.findUnlisted()
 	return z
@@ -66,7 +66,7 @@ func (z *zipIndex) add(m zipMember) {
 	}
 }
 
-// readDirectory reads the one to which the last end record points.
+// readDirectory reads the central directory that the last end-of-directory record points to.
 func (z *zipIndex) readDirectory() {
 	end := bytes.LastIndex(z.data, []byte(zipEndSig))
 	if end < 0 || len(z.data)-end < zipEndSize {
@@ -78,14 +78,14 @@ func (z *zipIndex) readDirectory() {
 	size := int64(binary.LittleEndian.Uint32(z.data[end+12:]))
 	off := int64(binary.LittleEndian.Uint32(z.data[end+16:]))
 	dirEnd := end
-	if locator := end - 20; locator >= 0 && string(z.data[locator:locator+4]) == zipLocator64Sig { // 4.3.15
+	if locator := end - 20; locator >= 0 && string(z.data[locator:locator+4]) == zipLocator64Sig { // Zip64 (4.3.15)
 		if e := bytes.LastIndex(z.data[:locator], []byte(zipEnd64Sig)); e >= 0 && locator-e >= 56 {
 			dirEnd = e
 			size = int64(binary.LittleEndian.Uint64(z.data[e+40:]))
 			off = int64(binary.LittleEndian.Uint64(z.data[e+48:]))
 		}
 	}
-	// What stands before the first file moves all others.
+	// Data prepended to the archive shifts all offsets.
 	baseOffset := 0
 	start := int64(dirEnd) - size
 	if start >= 0 && start <= int64(dirEnd) && z.hasSigAt(int(start), zipDirectorySig) && off <= start {
@@ -110,8 +110,8 @@ func (z *zipIndex) hasSigAt(off int, sig string) bool {
 	return off >= 0 && off <= len(z.data) && bytes.HasPrefix(z.data[off:], []byte(sig))
 }
 
-// readDirEntry reads one of the directory, and the header that it names. It returns where the next one
-// stands, or -1.
+// readDirEntry reads the central directory entry at pos and its local header. It returns the offset of the next
+// entry, or -1 if the entry is truncated.
 func (z *zipIndex) readDirEntry(pos, baseOffset int) int {
 	h := z.data[pos:]
 	if len(h) < zipDirectorySize {
@@ -130,7 +130,7 @@ func (z *zipIndex) readDirEntry(pos, baseOffset int) int {
 	m.size = sizes[0]
 	off := sizes[2] + int64(baseOffset)
 	if off < 0 || off > int64(len(z.data)) || !z.hasSigAt(int(off), zipLocalSig) {
-		off = sizes[2] // a program that does not count what stands before
+		off = sizes[2] // retry without adjusting for prepended data
 	}
 	if off < 0 || off > int64(len(z.data)) {
 		off = int64(len(z.data))
@@ -139,7 +139,8 @@ func (z *zipIndex) readDirEntry(pos, baseOffset int) int {
 	return pos + next
 }
 
-// addListed adds a file that the directory names, and once more if its own header says something else.
+// addListed adds a member from the central directory. If its local header disagrees, that version is added as a
+// second member.
 func (z *zipIndex) addListed(m zipMember, off int, compressedLen int64) {
 	m.offset = off
 	local, length, dataOff := z.readLocalHeader(off)
@@ -167,14 +168,14 @@ func (z *zipIndex) addListed(m zipMember, off int, compressedLen int64) {
 	}
 }
 
-// isProgramName reports whether a name promises a program.
+// isProgramName reports whether name has an executable extension or ends in a class ID.
 func isProgramName(name string) bool {
 	n := analyzeNames(&file{names: []string{name}})
 	return n.program != nil || n.classID != ""
 }
 
-// readLocalHeader reads the header before a file. length: how long it says that the packed file is; begin:
-// where that begins, or -1.
+// readLocalHeader parses the local header at off. length is the declared compressed size. dataOff is the offset of
+// the member's data, or -1 if there is no valid header.
 func (z *zipIndex) readLocalHeader(off int) (m zipMember, length int64, dataOff int) {
 	if !z.hasSigAt(off, zipLocalSig) || len(z.data)-off < zipLocalSize {
 		return m, 0, -1
@@ -198,7 +199,8 @@ func (z *zipIndex) readLocalHeader(off int) (m zipMember, length int64, dataOff 
 	return m, sizes[1], dataOff
 }
 
-// findUnlisted finds files that the directory does not name, or all if there is none.
+// findUnlisted adds the members that are missing from the central directory. If there is no directory, these are
+// all members.
 func (z *zipIndex) findUnlisted() {
 	slices.SortFunc(z.usedRanges, func(a, b [2]int) int { return a[0] - b[0] })
 	pos := 0
@@ -211,7 +213,7 @@ func (z *zipIndex) findUnlisted() {
 	z.scanGap(pos, len(z.data))
 }
 
-// scanGap finds them between two places.
+// scanGap adds the members whose headers start between the offsets pos and end.
 func (z *zipIndex) scanGap(pos, end int) {
 	for pos < end && !z.overLimit {
 		next := bytes.Index(z.data[pos:end], []byte("PK"))
@@ -219,7 +221,7 @@ func (z *zipIndex) scanGap(pos, end int) {
 			return
 		}
 		pos += next
-		if z.hasSigAt(pos, zipDirectorySig) && z.intact { // another directory
+		if z.hasSigAt(pos, zipDirectorySig) && z.intact { // an entry of a second central directory
 			if next := z.readDirEntry(pos, 0); next > 0 {
 				pos = next
 				continue
@@ -239,7 +241,7 @@ func (z *zipIndex) scanGap(pos, end int) {
 	}
 }
 
-// applyZip64Sizes replaces sizes that did not fit (4.5.3).
+// applyZip64Sizes replaces each 0xFFFFFFFF in sizes with its value from the Zip64 extra field (4.5.3).
 func applyZip64Sizes(extra []byte, sizes []int64) {
 	field := zipExtraField(extra, 0x0001)
 	for i, s := range sizes {
@@ -250,7 +252,7 @@ func applyZip64Sizes(extra []byte, sizes []int64) {
 	}
 }
 
-// zipExtraField is one of the fields of a header that not all have (4.5.1).
+// zipExtraField returns the data of the extra field with the given ID (4.5.1), or nil if there is none.
 func zipExtraField(extra []byte, id uint16) []byte {
 	for len(extra) >= 4 {
 		size := int(binary.LittleEndian.Uint16(extra[2:]))
@@ -265,10 +267,11 @@ func zipExtraField(extra []byte, id uint16) []byte {
 	return nil
 }
 
-// zipName is a file's name. It may have two, of which that of a program counts (4.6.9).
+// zipName returns the name of a member. The Unicode path extra field (4.6.9) may hold a second name, in which case
+// an executable name takes precedence.
 func zipName(raw, extra []byte) string {
 	name := decodeFileName(raw)
-	if prefix, _, ok := strings.Cut(name, "\x00"); ok && isProgramName(prefix) { // some programs stop there
+	if prefix, _, ok := strings.Cut(name, "\x00"); ok && isProgramName(prefix) { // some archivers stop at a NUL
 		name = prefix
 	}
 	if unicodePath := zipExtraField(extra, 0x7075); len(unicodePath) > 5 && (name == "" || isProgramName(string(unicodePath[5:]))) {

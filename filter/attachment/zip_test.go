@@ -42,7 +42,8 @@ func TestBenignZIPFilesAreClean(t *testing.T) {
 	wantFindings(t, "page.zip", "<html>This file is no longer there.</html>")
 }
 
-// A ZIP file has two lists of its files. Mail scanners have read one, and customers' programs the other.
+// A ZIP file lists its members in both the central directory and the local headers. A scanner that reads only one
+// list can miss a file that the recipient's archiver extracts.
 func TestAFileThatOnlyOneListOfAZIPFileNamesIsFound(t *testing.T) {
 	clean, dirty := makeRawZip(zipFile{name: "a.txt", content: "text"}), makeRawZip(zipFile{name: "setup.exe", content: exe})
 	wantFindings(t, "headers.zip", dirty.locals+clean.assemble(), "headers.zip › setup.exe"+programFinding)
@@ -55,7 +56,7 @@ func TestAFileThatOnlyOneListOfAZIPFileNamesIsFound(t *testing.T) {
 	if got := findingClasses(inspectBytes("names.zip", []byte(other.assemble()))); !containsAll(got, WindowsProgram) {
 		t.Errorf("names differ: %v", got)
 	}
-	// A second directory, which some take: its comment ends with the first.
+	// Two concatenated archives have two central directories, and archivers differ in which one they use.
 	second := clean.assemble() + dirty.assemble()
 	wantFindings(t, "second.zip", second, "second.zip › setup.exe"+programFinding)
 }
@@ -126,7 +127,7 @@ func TestZIPNameCharsetsAreDecoded(t *testing.T) {
 	wantFindings(t, "nul.zip", makeRawZip(zipFile{name: "setup.exe\x00.txt", content: exe}).assemble(), "nul.zip › setup.exe"+programFinding)
 }
 
-// People put a ZIP file into another one, which does not get shorter by that.
+// A ZIP file nested in another does not compress further, so it is often stored uncompressed.
 func TestAZIPFileInAZIPFileIsNotCopied(t *testing.T) {
 	inner := makeRawZip(zipFile{name: "photo.jpg", content: fakeJPEG(100) + strings.Repeat("photo", 8<<20)}, zipFile{name: "setup.exe", content: exe}).assemble()
 	wantFindings(t, "outer.zip", makeRawZip(zipFile{name: "inner.zip", content: inner}).assemble(), "outer.zip › inner.zip › setup.exe"+programFinding)
@@ -156,7 +157,7 @@ func TestZIPBombsAreUnreadable(t *testing.T) {
 	inside := zipFile{name: "lie.gz", content: gz[:len(gz)-4] + "\x01\x00\x00\x00"}
 	wantBombStopped(t, "gz.zip", makeRawZip(inside).assemble(), sizeLimitText)
 
-	// All members of the directory have the same content.
+	// All directory entries point to the same data.
 	same := makeRawZip(zipFile{name: "a", content: deflateZeros(t, 1<<20), method: 8, size: 1 << 20})
 	same.directory = strings.Repeat(same.directory, 40)
 	same.files = 40
@@ -173,17 +174,17 @@ func TestZIPBombsAreUnreadable(t *testing.T) {
 	wantBombStopped(t, "many.zip", full.assemble(), "the message has more than 10000 files")
 }
 
-// zipFile is one that a test puts into a ZIP file, as nobody else would.
+// zipFile describes a member for makeRawZip, which can write headers that no regular archiver would.
 type zipFile struct {
 	name      string
-	localName string // name in its own header; empty: the same
-	content   string // packed
+	localName string // name in the local header; defaults to name
+	content   string // already compressed
 	method    uint16
 	flags     uint16
-	size      int // unpacked; 0: as packed
+	size      int // declared uncompressed size; defaults to len(content)
 }
 
-// zipParts are the pieces of a ZIP file.
+// zipParts holds the local entries and the central directory of a ZIP file.
 type zipParts struct {
 	locals, directory string
 	files             int
@@ -215,7 +216,7 @@ func makeRawZip(files ...zipFile) (out zipParts) {
 	return out
 }
 
-// assemble is the ZIP file.
+// assemble returns the complete ZIP file.
 func (z zipParts) assemble() string {
 	le := binary.LittleEndian
 	end := le.AppendUint16([]byte("PK\x05\x06\x00\x00\x00\x00"), uint16(z.files))
@@ -225,7 +226,7 @@ func (z zipParts) assemble() string {
 	return z.locals + z.directory + string(end) + "\x00\x00"
 }
 
-// deflateZeros are so many zeros.
+// deflateZeros returns a raw Deflate stream of size zero bytes.
 func deflateZeros(t testing.TB, size int64) string {
 	t.Helper()
 	var out bytes.Buffer

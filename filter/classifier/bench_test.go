@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// BenchmarkClassify tells what a message costs; mimeparse.Summarize is not in it.
+// BenchmarkClassify measures the cost of classifying a message, excluding mimeparse.Summarize.
 func BenchmarkClassify(b *testing.B) {
 	prose := strings.Repeat("We could meet on Monday, if you have the drawings ready; otherwise Peter sends them to the workshop, "+
 		"and I call you about the price of the second machine. ", 100)
@@ -42,7 +42,7 @@ func benchClassify(b *testing.B, msg *mimeparse.Summary, store TokenStore) {
 	}
 }
 
-// FuzzClassify holds that nothing breaks the classifier, and that it says the same each time.
+// FuzzClassify checks that the classifier accepts any input and is deterministic.
 func FuzzClassify(f *testing.F) {
 	f.Add("From: a@b\nSubject: =?utf-8?q?=C3?= [x] Re: 100%\n\nhttp://1.2.3.4/%41 v1agra $5 £6 \xe2\x80\x99 \xc3\x84 日本 a@b !!!")
 	f.Add("Content-Type: text/html\n\n<a href='http://a.example/x'>http://b.example</a><form action=x><img src=y>")

@@ -1,11 +1,11 @@
-// Package classifier says how much a message looks like unwanted mail, by its words, header and build.
+// Package classifier scores how likely a message is to be spam, based on its words, header and structure.
 //
-// What it knows from the first start is the base, a linear model of words, pairs of words and
-// shapes. What customers and operators teach comes on top: counts, which package filter/learned
-// keeps for all nodes. Judge puts both together:
+// The built-in base [Model] is a linear model of words, word pairs and structural traits, and needs no training.
+// Training by customers and operators adds a [Count] for each token. Package filter/learned replicates these
+// counts, and the classifier reads them through a [TokenStore]. [Classify] combines both into a [Result]:
 //
-//	verdict := classifier.Classify(&view, taught) // taught may be nil
-//	lesson := classifier.Tokens(&view)         // add 1 to the spam or ham of each, or subtract it
+//	result := classifier.Classify(&summary, store) // store may be nil
+//	tokens := classifier.Tokens(&summary)          // to train, add 1 to each token's spam or ham count
 package classifier
 
 import (
@@ -14,21 +14,22 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Result is what the classifier says about a message.
+// Result is the classification of a message.
 type Result struct {
-	// Score is above 0 for a message that looks unwanted. Most lie between -2 and 2.
+	// Score is positive for a message that appears to be spam. Most scores are between -2 and 2.
 	Score float64
-	// Reasons are the strongest ones for that side, in words for people.
+	// Reasons describes the strongest evidence for the verdict, for display.
 	Reasons []string
 }
 
-// IsSpam says that the message looks unwanted.
+// IsSpam reports whether the message is classified as spam.
 func (r Result) IsSpam() bool { return r.Score > 0 }
 
-// Classify looks at a message. Taught may be nil: then the base judges alone.
+// Classify scores a message with the base model and the trained counts in store. If store is nil, it uses only the
+// base model.
 func Classify(msg *mimeparse.Summary, store TokenStore) Result { return Base().Classify(msg, store) }
 
-// Classify is Judge with another model than the base.
+// Classify is like the function Classify, but uses m instead of the base model.
 func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 	e := extractor{model: m}
 	e.extract(msg)
@@ -41,17 +42,18 @@ func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 	return Result{Score: score, Reasons: e.reasons(score > 0, similarity, tokenScore)}
 }
 
-// unknownTextDiscount is what speaks for a message of which the base knows hardly a word: a line between people, or a
-// language that it was not taught. Its shape alone says little, and nobody misses an unwanted one as much.
+// unknownTextDiscount returns the amount subtracted from the score of a message with few words known to the model,
+// such as a short personal note or text in another language. Structural traits alone are weak evidence, and a false
+// positive costs more than missed spam.
 func unknownTextDiscount(known int) float64 { return 0.6 * max(0, 1-float64(known)/12) }
 
-// Feature is a word, a pair of words or a shape.
+// Feature is a word, a word pair or a trait of a message.
 type Feature struct {
-	ID   uint64 // below Shapes for a shape
-	Text string // for people; may be empty
+	ID   uint64 // below NumTraits for a trait
+	Text string // for display; may be empty
 }
 
-// Features returns what a model goes by, for who makes one. Some stand there several times.
+// Features returns the features of a message, for training a model. The result may contain duplicates.
 func Features(msg *mimeparse.Summary) []Feature {
 	var features []Feature
 	e := extractor{features: &features}
@@ -59,33 +61,33 @@ func Features(msg *mimeparse.Summary) []Feature {
 	return features
 }
 
-// extractor gathers what a message is judged by.
+// extractor extracts the features and tokens of a message, and sums the features' weights.
 type extractor struct {
 	model    Model
-	features *[]Feature // takes all features, where somebody makes a model
+	features *[]Feature // if not nil, collects the features instead of scoring them
 
-	seenWords  [tableSlots / 64]uint64 // words of the model that were met
-	wordSum    int                     // of their weights
-	knownWords int                     // how many
+	seenWords  [tableSlots / 64]uint64 // bitmap of the model slots already counted
+	wordSum    int                     // sum of the weights of the counted words
+	knownWords int                     // number of counted words
 	seenTraits [NumTraits]bool
-	traitSum   int // the sum of their weights
+	traitSum   int // sum of the weights of the seen traits
 	top        topReasons
 
 	numWords, numQuoted, numChars, numUpper int
-	prev, prev2                             uint64 // the words before
-	prevOffset                              int    // where the last one stands; -1: it is of a class
+	prev, prev2                             uint64 // hashes of the previous two words
+	prevOffset                              int    // offset of the previous word; -1 if it was replaced by a class
 	subject, domain                         string
 	tokens                                  tokenSet
 }
 
-// extract reads all of a message.
+// extract processes the subject, text parts and structure of a message.
 func (e *extractor) extract(msg *mimeparse.Summary) {
 	e.subject = strings.TrimSpace(msg.Header.Decoded("Subject"))
 	e.tokenize(sectionSubject, stripListTag(e.subject))
 	longest := 0
 	for i := range msg.Texts {
 		t := &msg.Texts[i]
-		// The same stands there as plain text and as HTML: one of them is enough.
+		// Skip an HTML part that probably repeats the plain text.
 		if i > 0 && t.HTML && len(t.Text) < 2*longest {
 			continue
 		}
@@ -97,10 +99,10 @@ func (e *extractor) extract(msg *mimeparse.Summary) {
 	e.addStructureTraits(msg)
 }
 
-// addFeature takes a word, and the pair that it makes with the one before. Class: it stands for
-// others of its kind.
+// addFeature adds the word text[start:end] with hash h, and the pair that it forms with the previous word. isClass
+// means that h is the hash of a word class, not of the word itself.
 func (e *extractor) addFeature(sec section, h uint64, text string, start, end int, isClass bool) {
-	h |= 1 << 63 // no shape has such a number
+	h |= 1 << 63 // distinguishes word hashes from trait IDs
 	if isClass {
 		e.addWeight(h, "")
 		start = -1
@@ -129,7 +131,7 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 	e.prev2, e.prev, e.prevOffset = e.prev, h, start
 }
 
-// addWeight asks the model about a word, once.
+// addWeight adds the model's weight for a word or pair, at most once per message.
 func (e *extractor) addWeight(h uint64, text string) {
 	if e.features != nil {
 		*e.features = append(*e.features, Feature{h, text})
@@ -145,7 +147,7 @@ func (e *extractor) addWeight(h uint64, text string) {
 	e.top.addWord(w, text)
 }
 
-// addTrait notes a shape, once.
+// addTrait adds the weight of t if present is true, at most once per message.
 func (e *extractor) addTrait(t trait, present bool) {
 	if !present || e.seenTraits[t] {
 		return
@@ -162,8 +164,8 @@ func (e *extractor) addTrait(t trait, present bool) {
 	}
 }
 
-// leadText returns the first words of a text, by which people decide whether to read on. They count
-// once more, as words of their own.
+// leadText returns the first words of a text, from which readers decide whether to continue. These words are
+// counted a second time, as separate features.
 func leadText(text string) string {
 	const limit = 200
 	if len(text) <= limit {
@@ -175,7 +177,7 @@ func leadText(text string) string {
 	return text[:limit]
 }
 
-// stripListTag leaves out what mailing lists put before a subject.
+// stripListTag removes a mailing list tag such as "[list]" from the start of a subject.
 func stripListTag(s string) string {
 	if start := strings.IndexByte(s, '['); start >= 0 && start < 10 {
 		if end := strings.IndexByte(s, ']'); end > start && end < start+30 {
@@ -185,12 +187,11 @@ func stripListTag(s string) string {
 	return s
 }
 
-// maxFooter is how long the footer of a mailing list may be.
+// maxFooter is the maximum length in bytes of a mailing list footer.
 const maxFooter = 800
 
-// stripListFooter leaves out what a mailing list adds behind a line across the page: it says
-// nothing about the message. It is never more than half of the text, so that nobody hides a
-// message there.
+// stripListFooter removes a mailing list footer that follows a separator line, because it is unrelated to the
+// message. It never removes more than half of the text, so that a spammer cannot hide the message in a footer.
 func stripListFooter(text string) string {
 	from := len(text) - min(len(text)/2, maxFooter)
 	for {

@@ -17,10 +17,10 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// sample is a message as text.
+// sample is a raw message from a test corpus.
 type sample struct{ folder, name, text string }
 
-// loadSamples reads an archive of judged mail.
+// loadSamples reads an archive of labeled mail.
 func loadSamples(tb testing.TB, name string) []sample {
 	tb.Helper()
 	f, err := os.Open(external.Path(tb, "corpus/judged/"+name))
@@ -61,7 +61,7 @@ func summarize(tb testing.TB, text string) *mimeparse.Summary {
 	return &v
 }
 
-// TestBaseModelAccuracy measures with mail that the base was not taught with.
+// TestBaseModelAccuracy measures accuracy on mail that was not used to train the base model.
 func TestBaseModelAccuracy(t *testing.T) {
 	tier.NoRace(t)
 	corpus := loadSamples(t, "check.tar.gz")
@@ -86,7 +86,7 @@ func TestBaseModelAccuracy(t *testing.T) {
 	compareBogofilter(t, corpus)
 }
 
-// compareBogofilter logs what it makes of the same mail, if it is there.
+// compareBogofilter logs the results of bogofilter for the same corpus, if it is installed.
 func compareBogofilter(t *testing.T, corpus []sample) {
 	if tier.Pick(true, true, false) {
 		return // the comparison asserts nothing, so only the long tier pays for it
@@ -109,7 +109,7 @@ func compareBogofilter(t *testing.T, corpus []sample) {
 		cmd := exec.Command(program, append([]string{"-C", "-d", home, "-b"}, args...)...)
 		cmd.Stdin = strings.NewReader(names)
 		out, err := cmd.Output()
-		if err != nil && cmd.ProcessState.ExitCode() > 2 { // up to 2 it is a verdict
+		if err != nil && cmd.ProcessState.ExitCode() > 2 { // exit codes up to 2 are verdicts
 			t.Fatalf("%v: %v", cmd, err)
 		}
 		return strings.Count(string(out), "X-Bogosity: Spam")
@@ -127,8 +127,8 @@ func compareBogofilter(t *testing.T, corpus []sample) {
 	t.Logf("bogofilter  %9d %9d %9d", run(inFolders(corpus, "spam"), "-v"), run(inFolders(corpus, "ham"), "-v"), run(inFolders(corpus, "hard"), "-v"))
 }
 
-// A line between people says nothing that the base was taught: that is no sign of unwanted mail, and what
-// else may speak against it, as a program that writes no Message-ID, is not enough.
+// A short personal note has few words that the base model recognizes. That must not indicate spam, even together
+// with other weak evidence such as a missing Message-ID.
 func TestShortMessageIsHam(t *testing.T) {
 	for _, text := range []string{"Beste Kees, kun je me morgen bellen?\r\nGroeten, Anna", "test", "hello", "ok, see you at 12", "Kan het ook om half drie?",
 		"Geachte heer, bijgaand de factuur van november.", "Guten Tag, anbei das Angebot. Mit freundlichen Grüßen", "Liggen onder de mat."} {
@@ -141,8 +141,8 @@ func TestShortMessageIsHam(t *testing.T) {
 	}
 }
 
-// businessSamples are ordinary ones, as small companies and their customers write them; the base was not taught with
-// these. See train/business_mail.txt for the form of the file.
+// businessSamples returns typical mail between small companies and their customers, which was not used to train the
+// base model. See train/business_mail.txt for the file format.
 func businessSamples(tb testing.TB) (corpus []sample) {
 	tb.Helper()
 	text, err := os.ReadFile("testdata/business_mail.txt")
@@ -157,7 +157,8 @@ func businessSamples(tb testing.TB) (corpus []sample) {
 	return corpus
 }
 
-// Companies write of invoices, offers, prices and payments all day. Nobody may miss such a letter because of its words.
+// Business mail routinely mentions invoices, offers, prices and payments. These words must not cause false
+// positives.
 func TestBusinessMailIsHam(t *testing.T) {
 	for _, s := range businessSamples(t) {
 		if v := Classify(summarize(t, s.text), nil); v.IsSpam() {

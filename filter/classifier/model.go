@@ -5,28 +5,31 @@ import (
 	"math"
 )
 
-// The base is what the classifier knows before anybody has taught it: `go run
-// ./filter/classifier/train FILE…` makes it. base.md tells of what.
+// baseModel is the encoded built-in model, which applies before any training. See base.md for its training data. To
+// regenerate it, run:
+//
+//	go run ./filter/classifier/train FILE…
 //
 //go:embed base.model
 var baseModel string
 
-// Model is what was learned of many messages: a weight for each shape, and a table of words.
+// Model is a linear model with a weight for each trait and a hash table of word weights.
 //
-// The file has 2 bytes for each shape and 4 for each slot of the table, the least significant
-// first: 8 bits are the weight, 24 are of the hash and tell words apart that share a slot.
+// The encoding has 2 bytes for each trait and 4 bytes for each table slot, both little-endian. A slot holds an
+// 8-bit weight and 24 bits of the hash, which distinguish words that map to the same slot.
 type Model struct{ table, traits string }
 
 const (
 	tableSlots = 1 << 16
-	weightUnit = 1.0 / 256 // of all weights
+	weightUnit = 1.0 / 256 // score value of a stored weight of 1
 	fileSize   = 2*NumTraits + 4*tableSlots
 )
 
-// Base returns the model that is built in.
+// Base returns the built-in model.
 func Base() Model { return ParseModel(baseModel) }
 
-// ParseModel reads a model. One of another size is of another version, and knows nothing.
+// ParseModel decodes a model. A file of the wrong size is from another version, and yields a model whose weights
+// are all zero.
 func ParseModel(file string) Model {
 	if len(file) != fileSize {
 		file = string(make([]byte, fileSize))
@@ -38,7 +41,7 @@ func (m Model) traitWeight(t trait) int {
 	return int(int16(uint16(m.traits[2*t]) | uint16(m.traits[2*t+1])<<8))
 }
 
-// lookup returns the weight of a word and its slot, and 0 for one that nobody knows.
+// lookup returns the weight and table slot for a word hash. The weight is 0 for an unknown word.
 func (m Model) lookup(h uint64) (weight, slot int) {
 	for i := int(h % tableSlots); ; i = (i + 1) % tableSlots {
 		e := m.table[4*i : 4*i+4]
@@ -52,14 +55,14 @@ func (m Model) lookup(h uint64) (weight, slot int) {
 	}
 }
 
-// Weight is what a feature says: above 0 for unwanted mail.
+// Weight is the weight of a feature. A positive value indicates spam.
 type Weight struct {
 	Feature uint64
 	Value   float64
 }
 
-// EncodeModel writes a model. Features with the least to say are left out if there are too many;
-// the order decides between equals.
+// EncodeModel encodes weights for ParseModel. Once the table is three-quarters full, the remaining words are
+// dropped, so weights should be ordered strongest first.
 func EncodeModel(weights []Weight) string {
 	file := make([]byte, fileSize)
 	table := file[2*NumTraits:]
@@ -86,6 +89,6 @@ func EncodeModel(weights []Weight) string {
 	return string(file)
 }
 
-// Scale is what the words of a message count, of which so many are known: more words say more,
-// but not as much more as there are.
+// Scale returns the factor applied to the summed word weights of a message with known words in the model. It makes
+// the score grow less than linearly with the number of words.
 func Scale(known int) float64 { return 5 / math.Sqrt(float64(known)+25) }

@@ -5,19 +5,19 @@ import (
 	"strings"
 )
 
-// How many reasons are told of each kind.
+// Limits on the words and traits listed in Result.Reasons.
 const (
 	maxWordReasons  = 4
 	maxTraitReasons = 3
 )
 
-// reason is a word or shape and what it says.
+// reason is a word or trait with the absolute value of its weight.
 type reason struct {
 	weight int
 	text   string
 }
 
-// topReasons keeps the strongest reasons for either side.
+// topReasons keeps the strongest reasons for ham (index 0) and for spam (index 1).
 type topReasons struct {
 	words  [2][maxWordReasons]reason
 	traits [2][maxTraitReasons]reason
@@ -36,7 +36,7 @@ func (t *topReasons) addWord(weight int, text string) {
 		return
 	}
 	for _, r := range list {
-		if strings.EqualFold(r.text, text) { // it stood at another place, too
+		if strings.EqualFold(r.text, text) { // already listed from another section
 			return
 		}
 	}
@@ -47,7 +47,7 @@ func (t *topReasons) addTrait(weight int, text string) {
 	insertReason(t.traits[classIndex(weight)][:], reason{max(weight, -weight), text})
 }
 
-// insertReason puts a reason where it belongs in a list, the strongest first.
+// insertReason inserts r into a list sorted by descending weight, and drops the weakest entry.
 func insertReason(list []reason, r reason) {
 	for i := range list {
 		if list[i].weight < r.weight {
@@ -56,7 +56,7 @@ func insertReason(list []reason, r reason) {
 	}
 }
 
-// reasons tells why: what was taught first, then words, then shapes.
+// reasons returns the reasons for the verdict: matches with trained mail first, then words, then traits.
 func (e *extractor) reasons(spam bool, similarity, tokenScore float64) []string {
 	reasons := make([]string, 0, 3+maxTraitReasons)
 	label, class := "wanted", 0

@@ -2,20 +2,21 @@ package classifier
 
 import "strings"
 
-// MaxWords is how many words of a message are read, all its texts together.
+// MaxWords limits the body words read from a message, across all its text parts.
 const MaxWords = 1500
 
-// maxWordLen is how long a word may be, in bytes. What is longer is no word of a language.
+// maxWordLen is the maximum length of a word in bytes. Longer strings are not treated as natural-language words.
 const maxWordLen = 24
 
-// section says where a word stood. The same word means something else in a subject.
+// section identifies the part of a message in which a word occurs. The same word is a different feature in each
+// section.
 type section uint64
 
-// The places. Each begins the hashes of its words.
+// The sections. Each value is the seed for the hashes of its words.
 const (
 	sectionBody    section = 0xcbf29ce484222325
 	sectionSubject section = 0x9ae16a3b2f90404f
-	sectionLead    section = 0x3949c7dec6a0a6e5 // of a text
+	sectionLead    section = 0x3949c7dec6a0a6e5 // the start of a text; see leadText
 	sectionLink    section = 0xc949c7dec6a0a6e5
 )
 
@@ -24,8 +25,8 @@ const (
 	goldenRatio = 0x9e3779b97f4a7c15
 )
 
-// The classes of what is no word. What a number, link or address is exactly tells nothing that
-// holds for the next message.
+// Word classes. Numbers, links, addresses and the like are replaced by their class, because their exact value does
+// not generalize to other messages.
 const (
 	classLink = iota + 1
 	classAddress
@@ -33,28 +34,29 @@ const (
 	classPercentage
 	classAlphanumeric
 	classExclamation
-	classNumber // and its length, up to 5
+	classNumber // plus the number of digits, up to 5
 )
 
-// classHash hashes a class.
+// classHash returns the feature hash of a word class in this section.
 func (sec section) classHash(class int) uint64 { return mix(uint64(sec) + uint64(class)*goldenRatio) }
 
-// mix spreads what differs in few bits over all of them.
+// mix scrambles h so that a difference in a few bits affects all bits.
 func mix(h uint64) uint64 {
 	h ^= h >> 32
 	h *= goldenRatio
 	return h ^ h>>29
 }
 
-// kinds of bytes.
+// Kinds of bytes in charKinds.
 const (
 	charAlpha = 1 << iota
 	charDigit
-	charCJK       // the first byte of a character of a language that puts no spaces between words
-	charSeparator // ends a chunk
+	charCJK       // first byte of a character in a script without spaces between words
+	charSeparator // ends a chunk; see tokenizeChunk
 )
 
-// charKinds and lower are tables of what would be many comparisons for each byte.
+// charKinds and lowerTable map each byte to its kind and its lower-case form, which saves many comparisons per
+// byte.
 var charKinds, lowerTable = func() (k, l [256]byte) {
 	for c := range 256 {
 		l[c] = byte(c)
@@ -78,7 +80,7 @@ var charKinds, lowerTable = func() (k, l [256]byte) {
 	return k, l
 }()
 
-// tokenize reads the words of a text.
+// tokenize adds the words of text as features. In the body, it skips quoted lines.
 func (e *extractor) tokenize(sec section, text string) {
 	e.prev, e.prev2 = 0, 0
 	for i := 0; i < len(text); {
@@ -121,12 +123,12 @@ func (e *extractor) tokenize(sec section, text string) {
 	}
 }
 
-// tokenizeChunk reads the words between two blanks.
+// tokenizeChunk adds the words in text[i:end], a chunk without separators.
 func (e *extractor) tokenizeChunk(sec section, text string, i, end int) {
 	for i < end {
 		c := text[i]
 		kind := charKinds[c]
-		if kind == 0 || c == 0xE2 && i+1 < end && text[i+1] == 0x80 { // typographic signs
+		if kind == 0 || c == 0xE2 && i+1 < end && text[i+1] == 0x80 { // ASCII or typographic punctuation
 			switch {
 			case c == '!':
 				e.addFeature(sec, sec.classHash(classExclamation), text, i, i+1, true)
@@ -157,7 +159,7 @@ func (e *extractor) tokenizeChunk(sec section, text string, i, end int) {
 				digits++
 			}
 			l := lowerTable[c]
-			if 0x80 <= c && c <= 0x9E && text[i-min(i, 1)] == 0xC3 { // À to Þ
+			if 0x80 <= c && c <= 0x9E && text[i-min(i, 1)] == 0xC3 { // convert À through Þ to lower case
 				l += 0x20
 			}
 			h = (h ^ uint64(l)) * fnvPrime
@@ -167,7 +169,7 @@ func (e *extractor) tokenizeChunk(sec section, text string, i, end int) {
 	}
 }
 
-// addWord tells the classes of words apart.
+// addWord adds a word as a feature. A price, percentage, number or alphanumeric code is replaced by its class.
 func (e *extractor) addWord(sec section, text string, start, end, digits int, h uint64) {
 	n, class := end-start, 0
 	switch {
@@ -191,12 +193,12 @@ func (e *extractor) addWord(sec section, text string, start, end, digits int, h 
 	e.addFeature(sec, h, text, start, end, class > 0)
 }
 
-// hasCurrencySuffix says whether text ends with the sign of a currency.
+// hasCurrencySuffix reports whether text ends with a currency symbol.
 func hasCurrencySuffix(text string) bool {
 	return text[len(text)-1] == '$' || strings.HasSuffix(text, "€") || strings.HasSuffix(text, "£")
 }
 
-// countUpper counts letters.
+// countUpper adds word to the counts of upper-case and total characters.
 func (e *extractor) countUpper(word string) {
 	for i := range len(word) {
 		if 'A' <= word[i] && word[i] <= 'Z' {

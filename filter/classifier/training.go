@@ -7,33 +7,34 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// A Mark is one of the things by which a message is known again. A lesson is all marks of a
-// message: whoever teaches adds 1 to the spam or ham of each, and who takes it back subtracts 1.
-// filter/learned sees to it that a message counts once, from whichever nodes lessons come.
+// A token is a hash by which a trained message is recognized. A training sample consists of all tokens of a
+// message. Training adds 1 to the spam or ham count of each token, and undoing it subtracts 1. Package
+// filter/learned ensures that a message counts once, whichever nodes submit it.
 //
-// The marks of a message are few, whatever its size: of its words and of its phrases (three
-// words that follow each other) those with the smallest hashes. What two messages have in common
-// is then found among their marks, too.
+// A message has at most MaxTokens tokens regardless of its size, because only the words and phrases (three
+// consecutive words) with the smallest hashes are kept. With this MinHash selection, similar messages still share
+// tokens.
 const (
 	MaxTokens = 3 + maxHostTokens + 2*maxWordTokens
 
 	maxHostTokens = 6
-	maxWordTokens = 48 // and as many phrases
+	maxWordTokens = 48 // also the limit for phrase tokens
 )
 
-// totalToken is a mark of all messages: it counts them.
+// totalToken is a token of every message, so its Count is the number of trained messages.
 const totalToken = 1
 
-// Count is how many messages with a mark were taught.
+// Count is the number of messages with a token that were trained as spam and as ham.
 type Count struct{ Spam, Ham uint32 }
 
-// TokenStore knows what customers and operators have taught.
+// TokenStore provides the token counts from training by customers and operators.
 type TokenStore interface {
-	// Counts fills counts, which are as many as the marks. Most marks are of nobody: 0, 0.
+	// Counts sets counts[i] to the count of tokens[i]. The slices have the same length. Most tokens are unknown and
+	// have a zero Count.
 	Counts(tokens []uint64, counts []Count)
 }
 
-// Tokens returns the marks of a message, at most MaxTokens, to be taught or taken back.
+// Tokens returns the tokens of a message, at most MaxTokens, for training or for undoing it.
 func Tokens(msg *mimeparse.Summary) []uint64 {
 	e := extractor{model: Base()}
 	e.extract(msg)
@@ -41,7 +42,7 @@ func Tokens(msg *mimeparse.Summary) []uint64 {
 	return tokens
 }
 
-// tokenSet gathers the marks of a message.
+// tokenSet collects the tokens of a message.
 type tokenSet struct {
 	sender, subject uint64
 	hosts           [maxHostTokens]uint64
@@ -49,7 +50,7 @@ type tokenSet struct {
 	words, phrases  minHashes
 }
 
-// minHashes keeps the smallest different hashes of those that it is given, in order.
+// minHashes keeps the smallest distinct hashes added to it, in ascending order.
 type minHashes struct {
 	n      int
 	hashes [maxWordTokens]uint64
@@ -89,8 +90,8 @@ func hashString(sec section, s string) uint64 {
 	return mix(h)
 }
 
-// list returns all marks: first those of every message, of the sender and of the subject, then
-// hosts and words, then phrases, the first of which is at the given index.
+// list returns all tokens in this order: totalToken, sender, subject, link hosts, words and phrases. firstPhrase is
+// the index of the first phrase.
 func (ts *tokenSet) list() (tokens []uint64, firstPhrase int) {
 	tokens = make([]uint64, 0, MaxTokens)
 	tokens = append(tokens, totalToken, ts.sender, ts.subject)
@@ -100,17 +101,17 @@ func (ts *tokenSet) list() (tokens []uint64, firstPhrase int) {
 	return append(tokens, ts.phrases.hashes[:ts.phrases.n]...), firstPhrase
 }
 
-// What lessons can do to a score. A message without any lies between -2 and 2 as a rule.
+// Parameters for the effect of training on a score. Without training, most scores are between -2 and 2.
 const (
-	maxSimilarityScore = 2.5 // nearly the same message was taught
-	maxWordScore       = 1.0 // its words are those of what was taught
-	maxHeaderScore     = 0.3 // its sender or subject was taught
-	halfWeightSamples  = 30  // messages of each kind, until words say half of what they can
-	minPhrases         = 8   // phrases of a message, for how alike it is
+	maxSimilarityScore = 2.5 // for a near duplicate of a trained message
+	maxWordScore       = 1.0 // for words typical of trained messages
+	maxHeaderScore     = 0.3 // for a trained sender, and again for a trained subject
+	halfWeightSamples  = 30  // samples of each class at which words reach half their weight
+	minPhrases         = 8   // minimum divisor when averaging over phrases or words
 )
 
-// score is what lessons say about a message: how alike it is to one of them, and what its
-// words say.
+// score returns the contributions of training to the score. similarity measures the resemblance to a trained
+// message. tokenScore is based on the words, link hosts, sender and subject.
 func (ts *tokenSet) score(store TokenStore) (similarity, tokenScore float64) {
 	list, firstPhrase := ts.list()
 	counts := make([]Count, len(list))
@@ -120,7 +121,8 @@ func (ts *tokenSet) score(store TokenStore) (similarity, tokenScore float64) {
 		return 0, 0
 	}
 
-	// One lesson is enough to know a message again, by its phrases: others have few of them.
+	// A single sample is enough to recognize a message by its phrases, because unrelated messages share few of
+	// them.
 	overlap := 0.0
 	for _, c := range counts[firstPhrase:] {
 		overlap += c.vote(0)
@@ -128,8 +130,8 @@ func (ts *tokenSet) score(store TokenStore) (similarity, tokenScore float64) {
 	overlap /= float64(max(len(counts)-firstPhrase, minPhrases))
 	similarity = math.Copysign(maxSimilarityScore*min(1, max(0, math.Abs(overlap)-0.2)/0.4), overlap)
 
-	// Words tell something only when both kinds were taught. Otherwise all words of a language
-	// would speak against it because somebody has taught ten unwanted messages in it.
+	// Words count only if both spam and ham have been trained. Otherwise, ten spam samples in one language would
+	// make all words of that language indicate spam.
 	if firstPhrase > 3 {
 		sum := 0.0
 		for _, c := range counts[3:firstPhrase] {
@@ -141,8 +143,8 @@ func (ts *tokenSet) score(store TokenStore) (similarity, tokenScore float64) {
 	return similarity, tokenScore + maxHeaderScore*(counts[1].vote(2)+counts[2].vote(2))
 }
 
-// vote is 1 if all messages with the mark were spam, and -1 if all were ham. Doubt is how many
-// others might have been neither.
+// vote returns a value from 1, if all messages with the token were spam, to -1, if all were ham. smoothing is a
+// number of additional neutral messages, which pulls the result toward 0.
 func (c Count) vote(smoothing float64) float64 {
 	if c.Spam == 0 && c.Ham == 0 {
 		return 0
@@ -151,8 +153,8 @@ func (c Count) vote(smoothing float64) float64 {
 	return (s - h) / (s + h + smoothing)
 }
 
-// logRatio is the logarithm of how much more often the mark stands in spam than in ham. Before there
-// are messages, it is thought to be as frequent in both.
+// logRatio returns the logarithm of the ratio of the token's frequency in spam to its frequency in ham. The prior
+// assumes that both frequencies are equal.
 func (c Count) logRatio(total Count) float64 {
 	if c.Spam == 0 && c.Ham == 0 {
 		return 0

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// memStore keeps lessons as filter/learned does: sums, in whatever order.
+// memStore is an in-memory TokenStore. Like filter/learned, it keeps sums that are independent of the training
+// order.
 type memStore map[uint64]Count
 
 func (m memStore) Counts(tokens []uint64, counts []Count) {
@@ -26,7 +27,7 @@ func (m memStore) train(msg *mimeparse.Summary, spam, ham int) {
 	}
 }
 
-// The words of a business and of its customers' unwanted mail. No model knows them.
+// Vocabularies for synthetic business mail and spam. The base model was not trained on them.
 var (
 	officeWords = strings.Fields("rechnung lieferung termin besprechung angebot vertrag werkstatt montag kollege bericht entwurf zeichnung " +
 		"maschine auftrag lager versand muster planung urlaub protokoll änderung freigabe baustelle fenster")
@@ -35,7 +36,7 @@ var (
 	commonWords = strings.Fields("und der die das ist nicht mit von haben werden sich auch für einen wir können bitte noch nach über heute wenn dann")
 )
 
-// randomMessage makes up a letter: half of it are words that all have.
+// randomMessage returns a message whose words alternate between commonWords and theme.
 func randomMessage(tb testing.TB, rng *rand.Rand, theme []string) *mimeparse.Summary {
 	tb.Helper()
 	var text []string
@@ -115,7 +116,7 @@ func TestFewMislabeledSamplesDoNoHarm(t *testing.T) {
 	}
 }
 
-// Most people only say what they do not want. Their language must not suffer from it.
+// Most users report only spam. That must not penalize other mail in the same language.
 func TestUnwantedMailInALanguageDoesNotSpoilTheLanguage(t *testing.T) {
 	rng, m := newRNG(), memStore{}
 	for range 300 {

@@ -7,20 +7,20 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// trait is a trait of how a message is built. The numbers are those of the model: who adds or
-// moves one has to teach the base again.
+// trait is a structural feature of a message. Its value is an index into the model, so adding or reordering traits
+// requires retraining the base model.
 type trait int
 
-// The shapes. Those with a number have several, by size.
+// The traits. Each name that starts with "num" is the first in a range of size buckets.
 const (
-	bias         trait = iota // every message has it: where the score begins
-	htmlOnly                  // no plain text beside the HTML
+	bias         trait = iota // present in every message; the intercept of the score
+	htmlOnly                  // HTML without a plain text part
 	plainAndHTML              // plain text and HTML
 	fewWords
-	encodedText // base64 for what could be read as it is
+	encodedText // a text part is base64-encoded
 	hiddenText
-	quotedLines   // lines of another message
-	hasReferences // names the message that it answers
+	quotedLines   // the text quotes another message
+	hasReferences // has an In-Reply-To or References header
 	subjectRe
 	fakeReply
 	noSender
@@ -69,12 +69,12 @@ const (
 	numLinks  = numImages + 6
 	numUpper  = numLinks + 6
 	numWords  = numUpper + 10
-	NumTraits = 112 // room for more
+	NumTraits = 112 // includes spare slots
 
-	BiasFeature = uint64(bias) // for who makes a model
+	BiasFeature = uint64(bias) // Feature.ID of the bias, for training a model
 )
 
-// traitDescriptions say what a help desk reads. What has none speaks for nobody.
+// traitDescriptions holds the texts shown to support staff. A trait without one is never listed as a reason.
 var traitDescriptions = [NumTraits]string{
 	htmlOnly: "HTML only", encodedText: "base64-encoded text", hiddenText: "hidden text", fakeReply: "fake reply",
 	noSender: "no sender", senderDigits: "many digits in sender's address", senderNameAddress: "sender's display name is a different address",
@@ -88,10 +88,10 @@ var traitDescriptions = [NumTraits]string{
 	numUpper + 5: "many capital letters", numUpper + 6: "many capital letters", numUpper + 7: "many capital letters", numUpper + 8: "mostly capital letters", numUpper + 9: "mostly capital letters",
 }
 
-// sizeBucket gives the number of a size: each is twice the one before.
+// sizeBucket returns the power-of-two bucket of n, at most limit.
 func sizeBucket(n, limit int) trait { return trait(min(bits.Len(uint(n)), limit)) }
 
-// addStructureTraits looks at all that is no word.
+// addStructureTraits adds the traits of a message's MIME structure, text statistics, header and links.
 func (e *extractor) addStructureTraits(msg *mimeparse.Summary) {
 	e.addTrait(bias, true)
 	plain, html, encoded, hidden := 0, 0, false, false
@@ -237,7 +237,7 @@ func (e *extractor) addLinkTraits(msg *mimeparse.Summary) {
 	e.addTrait(numLinks+sizeBucket(links, 5), true)
 }
 
-// maxLinks is how many links of a message are looked at.
+// maxLinks limits the links examined in a message.
 const maxLinks = 40
 
 func contains(list []string, s string) bool {
@@ -249,7 +249,7 @@ func contains(list []string, s string) bool {
 	return false
 }
 
-// urlHost returns the host of a URL in lower case, and nothing where there is none.
+// urlHost returns the host of a URL in lower case, or "" if there is none.
 func urlHost(url string) string {
 	i := strings.Index(url, "://")
 	if i < 0 || i > 10 {
@@ -264,7 +264,8 @@ func urlHost(url string) string {
 	return strings.ToLower(url)
 }
 
-// sameBaseDomain says whether two hosts have the same last two labels, as a rule the same owner.
+// sameBaseDomain reports whether two host names have the same last two labels, which usually implies the same
+// owner.
 func sameBaseDomain(a, b string) bool { return baseDomain(a) == baseDomain(b) }
 
 func baseDomain(host string) string {
@@ -286,7 +287,8 @@ func countKind(s string, kind byte) int {
 	return n
 }
 
-// isValidDate: "Mon, 2 Jan 2006 15:04:05 -0700 (X)", with a zone that exists.
+// isValidDate reports whether s roughly has the form "Mon, 2 Jan 2006 15:04:05 -0700 (X)" with a plausible time
+// zone.
 func isValidDate(s string) bool {
 	if len(s) < 26 || s[3] != ',' {
 		return false

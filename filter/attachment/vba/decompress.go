@@ -1,4 +1,6 @@
-// Package vba reads the source of macros as Office keeps it: packed, in the streams of a project.
+// Package vba extracts VBA macro source code from the compressed streams of an Office project. [ParseModules] lists
+// each [Module] of a project, [ExtractSource] decompresses its source, and [Lines] splits the source into [Line]
+// values.
 //
 // The format is [MS-OVBA], learn.microsoft.com/en-us/openspecs/office_file_formats/ms-ovba.
 package vba
@@ -9,23 +11,24 @@ import (
 	"errors"
 )
 
-// What may be wrong with packed text. What came before it is given all the same.
+// Decompression errors. They are returned together with the text decompressed so far.
 var (
 	ErrDamaged = errors.New("corrupt compressed source")
 	ErrTooLong = errors.New("the source is too long")
 )
 
-// chunkSize is how much a chunk unpacks to, at most.
+// chunkSize is the maximum decompressed size of a chunk.
 const chunkSize = 4096
 
-// Decompress unpacks a "compressed container" (2.4.1 there), up to so many bytes.
+// Decompress decompresses a compressed container ([MS-OVBA] 2.4.1). It returns ErrTooLong if the output exceeds
+// limit bytes.
 func Decompress(compressed []byte, limit int) (out []byte, err error) {
 	if len(compressed) == 0 || compressed[0] != 1 {
 		return nil, ErrDamaged
 	}
 	rest := compressed[1:]
 	for len(rest) > 0 {
-		if isAllZero(rest) { // what some programs leave behind the end
+		if isAllZero(rest) { // some applications append zero padding
 			return out, nil
 		}
 		if len(rest) < 2 {
@@ -56,7 +59,7 @@ func Decompress(compressed []byte, limit int) (out []byte, err error) {
 
 func isAllZero(b []byte) bool { return len(bytes.TrimLeft(b, "\x00")) == 0 }
 
-// decompressChunk appends what a chunk holds. Its references reach back to its own beginning only.
+// decompressChunk appends the decompressed chunk to out. Copy tokens may refer only to output of the same chunk.
 func decompressChunk(out, chunk []byte) ([]byte, error) {
 	start := len(out)
 	for len(chunk) > 0 {
@@ -75,7 +78,7 @@ func decompressChunk(out, chunk []byte) ([]byte, error) {
 				if distance > len(out)-start {
 					return out, ErrDamaged
 				}
-				for range length { // one by one: a run is copied from what it writes
+				for range length { // copy byte by byte, because the ranges may overlap
 					out = append(out, out[len(out)-distance])
 				}
 			}
@@ -87,8 +90,8 @@ func decompressChunk(out, chunk []byte) ([]byte, error) {
 	return out, nil
 }
 
-// decodeCopyToken tells how far back to go and how many bytes to copy. How many bits each of them has
-// depends on what the chunk has put out up to here (2.4.1.3.19.1 there).
+// decodeCopyToken returns the distance and length of a match. How the token's bits are divided between them depends
+// on written, the chunk's output size so far ([MS-OVBA] 2.4.1.3.19.1).
 func decodeCopyToken(token uint16, written int) (distance, length int) {
 	bits := 4
 	for 1<<bits < written {

@@ -5,19 +5,19 @@ import (
 	"strings"
 )
 
-// Line is one of source, with those that it goes on in, in small letters.
+// Line is a logical line of source code, joined with its continuation lines and converted to lower case.
 type Line struct {
-	Code    string // without comments; "" stands for each string
-	Strings string // what they hold, with a space behind each
+	Code    string // the code without comments, with each string literal replaced by ""
+	Strings string // the contents of the string literals, each followed by a space
 }
 
-// maxLine is far more than VBA takes; what is longer counts as several.
+// maxLine is the length at which a line is split. It is far more than VBA allows.
 const maxLine = 64 << 10
 
-// Lines gives those of a module that are neither empty nor comments.
+// Lines returns an iterator over the logical lines of a module, skipping blank lines and comments.
 func Lines(text string) iter.Seq[Line] {
 	return func(yield func(Line) bool) {
-		var continued []byte // lines that go on in this one
+		var continued []byte // preceding lines that ended with a continuation mark
 		for len(text) > 0 {
 			var line string
 			if line, text = cutLine(text); line == "" && len(continued) == 0 {
@@ -38,7 +38,7 @@ func Lines(text string) iter.Seq[Line] {
 	}
 }
 
-// cutLine cuts the first line off. CR, LF and both end one.
+// cutLine splits text after its first line, which ends with CR, LF or CRLF.
 func cutLine(text string) (line, rest string) {
 	for i := range min(len(text), maxLine) {
 		switch {
@@ -85,7 +85,7 @@ func isRemark(text string) bool {
 	return ok && (rest == "" || rest[0] == ' ' || rest[0] == '\t')
 }
 
-// toLowerASCII changes the letters of ASCII alone: nobody knows in which code page the others are.
+// toLowerASCII converts only ASCII characters to lower case, because the code page of the others is unknown.
 func toLowerASCII(text string) string {
 	for i := range len(text) {
 		if text[i] >= 'A' && text[i] <= 'Z' {

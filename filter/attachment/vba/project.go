@@ -7,17 +7,17 @@ import (
 	"unicode/utf16"
 )
 
-// Module is one of a project's.
+// Module describes a module of a VBA project.
 type Module struct {
 	Name   string
-	Stream string // in which it stands
-	Offset int    // in that, of the packed source; compiled code stands before it
+	Stream string // name of the stream that holds the module
+	Offset int    // offset of the compressed source in the stream, after the compiled code
 }
 
-// maxModules is far more than Office bears.
+// maxModules limits the modules in a project. It is far more than Office supports.
 const maxModules = 10_000
 
-// The records of a dir stream that tell where the source is (2.3.4.2 there).
+// The types of the dir stream records needed to locate the source ([MS-OVBA] 2.3.4.2).
 const (
 	recordVersion       = 0x0009
 	recordEnd           = 0x0010
@@ -31,7 +31,8 @@ const (
 
 var errCorruptDir = errors.New("corrupt module list")
 
-// ParseModules reads the unpacked dir stream of a project. With an error it gives those before the damage.
+// ParseModules parses the decompressed dir stream of a project. If the stream is damaged, it returns an error and
+// the modules before the damage.
 func ParseModules(dir []byte) (out []Module, err error) {
 	var m Module
 	for len(dir) >= 6 {
@@ -40,7 +41,7 @@ func ParseModules(dir []byte) (out []Module, err error) {
 			return out, nil
 		}
 		if id == recordVersion {
-			size = 6 // and says 4
+			size = 6 // this record declares 4 bytes but has 6
 		}
 		if size > int64(len(dir)-6) {
 			return out, errCorruptDir
@@ -72,7 +73,7 @@ func ParseModules(dir []byte) (out []Module, err error) {
 	return out, errCorruptDir
 }
 
-// DecodeUTF16 is text in UTF-16, up to its end or the first zero.
+// DecodeUTF16 decodes little-endian UTF-16, stopping at the first NUL.
 func DecodeUTF16(b []byte) string {
 	units := make([]uint16, 0, len(b)/2)
 	for ; len(b) >= 2; b = b[2:] {
@@ -85,7 +86,8 @@ func DecodeUTF16(b []byte) string {
 	return string(utf16.Decode(units))
 }
 
-// ExtractSource is the source of a module in its stream. Where the offset is wrong, it is searched for.
+// ExtractSource decompresses up to limit bytes of source from a module stream. If there is no valid source at
+// offset, it searches the stream with FindSource.
 func ExtractSource(stream []byte, offset, limit int) ([]byte, error) {
 	if offset >= 0 && offset < len(stream) {
 		if text, err := Decompress(stream[offset:], limit); err == nil && len(text) > 0 {
@@ -99,8 +101,8 @@ func ExtractSource(stream []byte, offset, limit int) ([]byte, error) {
 	return Decompress(stream[off:], limit)
 }
 
-// FindSource is where packed source begins in a stream of which nobody tells; below 0: nowhere. All source
-// begins with the word Attribute, of which the packed form has eight letters in a row.
+// FindSource returns the offset of the compressed source in a module stream, or -1 if it is not found. All source
+// starts with the word Attribute, whose first eight characters appear literally in the compressed form.
 func FindSource(stream []byte) int {
 	from := 0
 	for {

@@ -13,7 +13,7 @@ func TestPackedTextIsUnpacked(t *testing.T) {
 	for compressed, want := range map[string]string{
 		"012FB000236161616263646582660070616768696A013808616B6C00306D6E6F700671027004107273747576107778797A003C": "#aaabcdefaaaaghijaaaaaklaaamnopqaaaaaaaaaaaarstuvwxyzaaa",
 		"0127B000417474726962757400652056425F4E616D0065203D202261220D800A61626364656606F0000D0A":                 "Attribute VB_Name = \"a\"\r\nabcdefAttribute\r\n",
-		"01023061626300000000": "abc", // not packed, with zeros behind it
+		"01023061626300000000": "abc", // an uncompressed chunk followed by zero padding
 	} {
 		b, err := hex.DecodeString(compressed)
 		if err != nil {
@@ -42,21 +42,21 @@ func TestDamagedTextIsReadUpToTheDamage(t *testing.T) {
 }
 
 func TestTextThatExpandsWithoutEndIsCutOff(t *testing.T) {
-	chunk := "\x03\xB0\x02a\xFC\x0F" // one byte, and a reference that repeats it 4095 times
+	chunk := "\x03\xB0\x02a\xFC\x0F" // one literal and a copy token that repeats it 4095 times
 	got, err := Decompress([]byte("\x01"+strings.Repeat(chunk, 100_000)), 1<<20)
 	if !errors.Is(err, ErrTooLong) || len(got) != 1<<20 {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
 
-// dirRecord is a record of a dir stream.
+// dirRecord encodes a record of a dir stream.
 func dirRecord(id uint16, content string) string {
 	b := binary.LittleEndian.AppendUint16(nil, id)
 	return string(binary.LittleEndian.AppendUint32(b, uint32(len(content)))) + content
 }
 
 func TestModulesAreListedInAnyOrderOfTheirRecords(t *testing.T) {
-	version := "\x09\x00\x04\x00\x00\x00" + "\x01\x00\x00\x00\x02\x00" // says 4, and has 6
+	version := "\x09\x00\x04\x00\x00\x00" + "\x01\x00\x00\x00\x02\x00" // declares 4 bytes but has 6
 	list := dirRecord(3, "\xE4\x04") + version +
 		dirRecord(recordName, "M?") + dirRecord(recordNameUnicode, "M\x00\x16\x04") + dirRecord(recordStream, "S1") + dirRecord(0x7777, "new") + dirRecord(recordOffset, "\x10\x00\x00\x00") + dirRecord(recordModuleEnd, "") +
 		dirRecord(recordOffset, "\x20\x00\x00\x00") + dirRecord(recordStreamUnicode, "S\x002\x00") + dirRecord(recordName, "Two") + dirRecord(recordModuleEnd, "")

@@ -24,7 +24,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// TestMain is a cell, too, where a pool has started this program again.
+// TestMain runs as a worker if a pool has re-executed the test binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == host.WorkerFlag {
 		os.Exit(runWorker())
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 func runWorker() int {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 	server, before := os.Getppid(), allowedOperations()
-	refused := sandbox.ConfineWorker(4 * HardMemoryLimit) // the race detector needs several times what the program does
+	refused := sandbox.ConfineWorker(4 * HardMemoryLimit) // the race detector multiplies memory use
 	limits := attachment.DefaultLimits()
 	limits.Time /= 10
 	err := serve(Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != server }}, limits,
@@ -48,7 +48,7 @@ func runWorker() int {
 	return 0
 }
 
-// faultyInspect is what libraries do with files of these names.
+// faultyInspect simulates library faults or checks the sandbox, depending on the file name.
 func faultyInspect(ins *attachment.Inspector, a attachment.Attachment, size int64, r io.Reader, before []string) {
 	switch a.Names[0] {
 	case "crash.zip":
@@ -73,7 +73,7 @@ func faultyInspect(ins *attachment.Inspector, a attachment.Attachment, size int6
 	ins.Inspect(a, size, r)
 }
 
-// allowedOperations gives what this process can still do beside reading and writing what is open.
+// allowedOperations tries several operations that the sandbox must block, and returns the ones that succeed.
 func allowedOperations() (out []string) {
 	if f, err := os.Open("/dev/null"); err == nil {
 		out = append(out, "open a file")
@@ -107,7 +107,7 @@ func newFixture(t testing.TB, size int) *fixture {
 	return fx
 }
 
-// damagedZip is what package attachment finds in a ZIP file that is none.
+// damagedZip returns a file with a ZIP signature that package attachment reports as damaged.
 func damagedZip(name string) File {
 	return newFile(name, "PK\x03\x04 and then something else")
 }
@@ -116,7 +116,7 @@ func newFile(name, content string) File {
 	return File{Attachment: attachment.Attachment{Names: []string{name}, Type: "application/zip"}, Size: int64(len(content)), Content: strings.NewReader(content)}
 }
 
-// inspectFiles gives what is found in files of these names, each as "name: what".
+// inspectFiles inspects damaged ZIP files with the given names, and returns each finding as "name: description".
 func (fx *fixture) inspectFiles(ctx context.Context, names ...string) ([]string, error) {
 	report, err := fx.Inspect(ctx, func(inspect func(File) error) error {
 		for _, name := range names {

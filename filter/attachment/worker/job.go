@@ -11,30 +11,30 @@ import (
 	"bsmtpd/filter/attachment"
 )
 
-// jobTimeout is how long a message may keep a cell, by the clock. Files are bounded by the time of a
-// processor: this is for a machine on which nothing goes on, and then the message is not at fault.
+// jobTimeout limits the wall-clock time for which one message may occupy a worker. Files are limited by CPU time,
+// so this timeout indicates a stalled machine and is not attributed to the message.
 const jobTimeout = 3 * time.Minute
 
-// What a message may cost in cells that die at its files.
+// Limits on the worker crashes that one message may cause.
 const (
-	maxCrashes        = 6 // then the rest of its files stays closed
-	maxCrashesPerFile = 2 // then this one does
+	maxCrashes        = 6 // after this many, the remaining files are reported as unreadable
+	maxCrashesPerFile = 2 // after this many, the file is reported as unreadable
 )
 
 var errTimeout = fmt.Errorf("attachment inspection worker timed out after %s", jobTimeout)
 
 var errCrashed = errors.New("attachment inspection worker exited unexpectedly")
 
-// process is a cell as the server sees it.
+// process is the server's handle for a worker process.
 type process struct {
 	io.ReadWriteCloser
 	r          *bufio.Reader
 	buf        []byte
 	messages   int
-	peakMemory int64 // most that the last message used
+	peakMemory int64 // peak memory use for the last message, in bytes
 }
 
-// startProcess starts a cell and waits until it says hello.
+// startProcess starts a worker process and waits for its hello frame.
 func startProcess(ctx context.Context, start func() (io.ReadWriteCloser, error)) (*process, hello, error) {
 	var h hello
 	rw, err := start()
@@ -50,13 +50,13 @@ func startProcess(ctx context.Context, start func() (io.ReadWriteCloser, error))
 	return proc, h, nil
 }
 
-// inspect has a file looked into.
+// inspect sends f to the worker and returns the result. first marks the first file of a message.
 func (proc *process) inspect(f File, first bool) (res fileResult, err error) {
 	err = writeJSON(proc, frameFile, fileHeader{truncateAttachment(f.Attachment), f.Size, first})
 	if err == nil {
 		err = writeContent(proc, f.Content, proc.buf)
 	}
-	// If not all was taken, there may be an answer that says why.
+	// Read even after a failed write, because the worker may have sent a result with its reason for exiting.
 	rerr := readJSON(proc.r, frameResult, &res)
 	if rerr == nil && res.ExitReason != "" {
 		err = nil
@@ -64,34 +64,34 @@ func (proc *process) inspect(f File, first bool) (res fileResult, err error) {
 	return res, errors.Join(err, rerr)
 }
 
-// job is one message's.
+// job holds the state of the inspection of one message.
 type job struct {
 	pool           *Pool
 	ctx            context.Context
-	cancel         context.CancelFunc // nil: it is not its turn yet
-	proc           *process           // nil: none
-	stopKill       func() bool        // the cell does not end with ctx any more; false: it has
+	cancel         context.CancelFunc // nil until the job has acquired a pool slot
+	proc           *process           // nil if the job has no worker
+	stopKill       func() bool        // keeps ctx from killing the worker; returns false if it is too late
 	unavailableErr error
-	fileCrashes    map[int]int // of cells, by the file at which they were
-	crashes        int         // all of them
-	lastCrashFile  int         // the file at which the last one was
+	fileCrashes    map[int]int // number of worker crashes, by file index
+	crashes        int         // total number of worker crashes
+	lastCrashFile  int         // index of the file that caused the last crash
 
-	// Of one attempt.
+	// The fields below are reset for each attempt.
 	files      int
 	report     Report
-	exitReason string // why nothing more is opened
-	crashed    bool   // the cell has died
+	exitReason string // why the worker exited; once set, no more files are opened
+	crashed    bool   // the worker has crashed
 }
 
-// attempt has the files looked into, as far as one cell comes. again: it has died, and is not the
-// last one that the message may have.
+// attempt inspects the files from the beginning, until all are done or the worker crashes. retry is true after a
+// crash.
 func (j *job) attempt(walk func(inspect func(File) error) error) (retry bool, err error) {
 	j.files, j.report, j.exitReason, j.crashed = 0, Report{}, "", false
 	err = walk(j.inspect)
 	return j.crashed, err
 }
 
-// inspect looks into one file.
+// inspect inspects the next file of the message and adds its findings to j.report.
 func (j *job) inspect(f File) error {
 	n := j.files
 	j.files++
@@ -128,8 +128,8 @@ func (j *job) reportUninspected(f File, reason string) {
 	j.report.Findings = append(j.report.Findings, attachment.UninspectedFinding(f.Attachment, reason))
 }
 
-// acquire waits for a turn and gets a cell, if the message has none. After a death it is a new one:
-// of others nobody knows whether they live.
+// acquire waits for a pool slot and obtains a worker, unless the job already has one. After a crash it starts a new
+// worker, because the idle ones may have died too.
 func (j *job) acquire() (err error) {
 	if j.proc != nil {
 		return nil
@@ -156,7 +156,8 @@ func (j *job) acquire() (err error) {
 	return nil
 }
 
-// handleCrash tells a cell that has died at a file from one that was ended because nobody waits for it.
+// handleCrash handles a worker failure at file n. It counts and logs a crash, unless the worker was killed because
+// the job was canceled or timed out.
 func (j *job) handleCrash(n int, f File, err error) error {
 	exitErr := j.closeProcess()
 	if j.ctx.Err() != nil {
@@ -170,7 +171,7 @@ func (j *job) handleCrash(n int, f File, err error) error {
 	return errCrashed
 }
 
-// closeProcess ends the cell, and tells how it ended.
+// closeProcess terminates the job's worker and returns its exit error.
 func (j *job) closeProcess() error {
 	proc := j.proc
 	j.proc = nil
@@ -178,7 +179,7 @@ func (j *job) closeProcess() error {
 	return proc.Close()
 }
 
-// release gives the cell and the turn back.
+// release returns the job's worker and slot to the pool.
 func (j *job) release() {
 	if j.cancel == nil {
 		return

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// childPIDs are the processes that this one has started and that still run, or are zombies.
+// childPIDs returns the IDs of this process's children, including zombies.
 func childPIDs(t testing.TB) (pids []int) {
 	t.Helper()
 	paths, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -25,7 +25,7 @@ func childPIDs(t testing.TB) (pids []int) {
 		t.Fatal(err)
 	}
 	for _, name := range paths {
-		text, _ := os.ReadFile(name) // it may have ended
+		text, _ := os.ReadFile(name) // the process may have exited
 		var pid, parent int
 		var state string
 		fmt.Sscan(string(text), &pid)
@@ -63,7 +63,8 @@ func TestKilledWorkersHideNoFile(t *testing.T) {
 				for _, f := range report.Findings {
 					findings = append(findings, f.Path[0])
 				}
-				if err != nil && strings.Contains(err.Error(), "start attachment inspection worker") { // it was killed before it had begun: the message is deferred
+				// If a worker is killed during startup, the message is deferred.
+				if err != nil && strings.Contains(err.Error(), "start attachment inspection worker") {
 					continue
 				}
 				if err != nil || !slices.Equal(findings, names) {

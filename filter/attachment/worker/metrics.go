@@ -6,6 +6,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
+// poolMetrics holds the Prometheus counters of a Pool.
 type poolMetrics struct {
 	crashes       prometheus.Counter
 	startFailures prometheus.Counter

@@ -1,5 +1,7 @@
-// Package worker looks into strangers' files (filter/attachment) in a few lasting processes of this
-// program, which have neither files nor sockets, and end when they take too much memory or time.
+// Package worker runs filter/attachment on untrusted files in a few long-lived child processes of this program.
+// These workers cannot open files or sockets, and exit if they use too much memory or CPU time.
+//
+// In the server, a [Pool] sends each [File] of a message to a worker and returns a [Report]. A worker runs [Serve].
 package worker
 
 import (
@@ -17,64 +19,64 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// File is an attachment that is to be looked into.
+// File is an attachment to inspect.
 type File struct {
 	attachment.Attachment
-	Size    int64 // at most about so many bytes
+	Size    int64 // approximate upper bound on the size in bytes
 	Content io.Reader
 }
 
-// Report is what was found in the files of one message.
+// Report is the result of inspecting the files of one message.
 type Report struct {
 	Findings   []attachment.Finding
-	CPUTime    time.Duration // of a processor
-	PeakMemory int64         // most that was used at a time, in bytes
+	CPUTime    time.Duration // CPU time used by the worker
+	PeakMemory int64         // peak memory use of the worker, in bytes
 }
 
-// ErrUnavailable: on this machine no process could be started yet that looks into files. Whoever asks
-// again later may find that it works.
+// ErrUnavailable indicates that the pool has never been able to start a worker process. A later call may still
+// succeed.
 var ErrUnavailable = errors.New("cannot start an attachment inspection worker")
 
 var errClosed = errors.New("the server is shutting down")
 
-// A cell is replaced after so many messages, or after one that needed so much memory.
+// A worker is replaced after maxMessages messages, or after a message that needed more than maxReuseMemory bytes.
 const (
 	maxMessages    = 5000
 	maxReuseMemory = 128 << 20
 )
 
-// Pool has the processes.
+// Pool manages a bounded set of worker processes.
 type Pool struct {
 	start   func() (io.ReadWriteCloser, error)
 	log     *slog.Logger
 	metrics *poolMetrics
 	size    int64
-	slots   *semaphore.Weighted // in the order in which messages come
+	slots   *semaphore.Weighted // one slot per worker, granted in order of arrival
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 
-	mu          sync.Mutex // guards what follows
-	idle        []*process // the last one is taken first, so that the others can be swapped out
-	everStarted bool       // a cell has said hello
-	warned      bool       // what of its confinement the system refuses
+	mu          sync.Mutex // guards the fields below
+	idle        []*process // reused last in, first out, so that the others can be swapped out
+	everStarted bool       // a worker has started successfully
+	warned      bool       // suppresses repeated log messages about sandbox and start failures
 }
 
-// New makes a pool of at most so many. start begins one; nil: files are looked at in this process,
-// without a bound.
+// New returns a pool of at most size workers, which it starts by calling start. If start is nil, files are
+// inspected in the calling process, without isolation or a time limit.
 func New(start func() (io.ReadWriteCloser, error), size int) *Pool {
 	p := &Pool{start: start, size: int64(size), slots: semaphore.NewWeighted(int64(size))}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p.Instrument(slog.New(slog.DiscardHandler), metric.New())
 }
 
-// Instrument says where the log and the figures go. It is called once, before anything else.
+// Instrument sets the pool's logger and metrics registry, and returns p. Call it once, before any other method.
 func (p *Pool) Instrument(log *slog.Logger, r *metric.Registry) *Pool {
 	p.log, p.metrics = log, newPoolMetrics(r)
 	return p
 }
 
-// Prestart starts a first cell and keeps it, so that the log says early if this machine has a reason
-// against it.
+// Prestart starts one worker and leaves it idle, so that any problem with starting or sandboxing workers is logged
+// early.
 func (p *Pool) Prestart(ctx context.Context) {
 	if p.start == nil || p.slots.Acquire(ctx, 1) != nil {
 		return
@@ -86,8 +88,9 @@ func (p *Pool) Prestart(ctx context.Context) {
 	}
 }
 
-// Inspect looks into the files that walk gives to look, one by one. walk is called again, from its
-// beginning, when a process has died; an error of look ends it. An error: nobody can look now.
+// Inspect inspects the files of one message. walk must call inspect for each file in turn, and stop if it returns
+// an error. After a worker crash, walk is called again and must restart from the first file. An error means that
+// inspection is currently not possible.
 func (p *Pool) Inspect(ctx context.Context, walk func(inspect func(File) error) error) (Report, error) {
 	if p.start == nil {
 		return inspectInProcess(walk)
@@ -114,10 +117,10 @@ func inspectInProcess(walk func(inspect func(File) error) error) (Report, error)
 	return Report{Findings: ins.Findings()}, err
 }
 
-// Close ends the processes, and waits for those who have one.
+// Close terminates the workers and waits for running inspections to release them.
 func (p *Pool) Close() {
 	p.cancel(errClosed)
-	p.slots.Acquire(context.Background(), p.size) // all of them: nobody looks any more
+	p.slots.Acquire(context.Background(), p.size) // holding all slots means that no job is running
 	defer p.slots.Release(p.size)
 	for _, proc := range p.idle {
 		proc.Close()
@@ -125,7 +128,7 @@ func (p *Pool) Close() {
 	p.idle = nil
 }
 
-// get gives a cell to whoever has a turn. fresh: a new one.
+// get returns an idle worker or starts one. If fresh is set, it always starts one. The caller must hold a slot.
 func (p *Pool) get(ctx context.Context, fresh bool) (*process, error) {
 	if ctx.Err() != nil || p.ctx.Err() != nil {
 		return nil, errors.Join(context.Cause(ctx), context.Cause(p.ctx))
@@ -163,7 +166,7 @@ func (p *Pool) get(ctx context.Context, fresh bool) (*process, error) {
 	return nil, fmt.Errorf("start attachment inspection worker: %w", err)
 }
 
-// put takes back a cell that works.
+// put returns a healthy worker to the pool, or terminates it if it is due for replacement.
 func (p *Pool) put(proc *process) {
 	if proc.messages >= maxMessages || proc.peakMemory > maxReuseMemory {
 		proc.Close()

@@ -82,7 +82,7 @@ func TestErrUnavailableOnlyIfNoWorkerEverStarted(t *testing.T) {
 		t.Errorf("the log tells it %d times", n)
 	}
 	fx.start = realStart
-	fx.wantFindings([]string{"endless.zip"}, "endless.zip: cannot be inspected: inspection takes more than 200ms") // this cell ends
+	fx.wantFindings([]string{"endless.zip"}, "endless.zip: cannot be inspected: inspection takes more than 200ms") // the worker exits
 	fx.start = func() (io.ReadWriteCloser, error) { return nil, errors.New("no memory") }
 	if _, err := fx.inspectFiles(t.Context(), "one.zip"); err == nil || errors.Is(err, ErrUnavailable) {
 		t.Errorf("the error is %v", err)
@@ -102,7 +102,7 @@ func TestWorkerFindingsAreSanitized(t *testing.T) {
 	}
 }
 
-// BenchmarkAnInvoice is what a cell costs beside its work: a file of 200 kB, which is damaged.
+// BenchmarkAnInvoice measures the overhead of using a worker process, with a damaged file of 200 kB.
 func BenchmarkAnInvoice(b *testing.B) {
 	fx := newFixture(b, 1)
 	content := strings.Repeat("PK\x03\x04 invoice", 200_000/12)

@@ -11,50 +11,50 @@ import (
 	"bsmtpd/filter/attachment"
 )
 
-// A cell and the server speak in frames: a byte that says what it is, three for the length of the
-// content, the content. The cell begins with a hello. For each file it gets a header, its content
-// in pieces, and its end; then it answers.
+// The server and a worker exchange frames. A frame has a one-byte type, a three-byte payload length and the
+// payload. The worker starts with a hello frame. For each file, the server sends a header, the content in chunks
+// and an end frame, and the worker replies with a result.
 const (
-	frameHello     = 'H' // hello
-	frameFile      = 'F' // header
+	frameHello     = 'H' // carries a hello
+	frameFile      = 'F' // carries a fileHeader
 	frameChunk     = 'P'
 	frameEnd       = 'E'
-	frameReadError = 'B' // an end behind which there would be more, which could not be read
-	frameResult    = 'A' // answer
+	frameReadError = 'B' // replaces frameEnd if the server could not read the whole file
+	frameResult    = 'A' // carries a fileResult
 )
 
 const (
 	frameHeaderSize = 4
 	maxChunkSize    = 64 << 10
-	maxJSONSize     = 1 << 20 // of JSON
+	maxJSONSize     = 1 << 20 // limit on a JSON payload, in bytes
 )
 
-// hello is what a cell says first.
+// hello is the first message that a worker sends.
 type hello struct {
-	SandboxFailures []string `json:"refused"` // of its confinement, by the system
+	SandboxFailures []string `json:"refused"` // sandbox restrictions that the system refused to apply
 }
 
-// fileHeader is what is said of a file before its content.
+// fileHeader is the metadata that precedes the content of a file.
 type fileHeader struct {
 	attachment.Attachment
 	Size  int64 `json:"size"`
-	First bool  `json:"first"` // of its message
+	First bool  `json:"first"` // the file is the first of its message
 }
 
-// fileResult is what a cell says of a file.
+// fileResult is a worker's reply for one file.
 type fileResult struct {
 	Findings   []attachment.Finding `json:"found"`
-	CPUTime    int64                `json:"spent"`  // processor time for the message up to here, in ns
-	PeakMemory int64                `json:"memory"` // most that was used for it at a time, in bytes
-	ExitReason string               `json:"ends"`   // why the cell opens nothing more, and ends; empty: it does not
+	CPUTime    int64                `json:"spent"`  // CPU time used for the message so far, in nanoseconds
+	PeakMemory int64                `json:"memory"` // peak memory use for the message, in bytes
+	ExitReason string               `json:"ends"`   // why the worker is exiting; empty if it continues
 }
 
-// putFrameHeader makes the beginning of a frame with n bytes of content.
+// putFrameHeader writes to b the header of a frame with an n-byte payload.
 func putFrameHeader(b []byte, kind byte, n int) {
 	binary.LittleEndian.PutUint32(b, uint32(kind)|uint32(n)<<8)
 }
 
-// readFrameHeader reads the beginning of a frame.
+// readFrameHeader reads a frame header, using b as a buffer, and returns the frame type and payload length.
 func readFrameHeader(r io.Reader, b []byte) (kind byte, n int, err error) {
 	if _, err := io.ReadFull(r, b[:frameHeaderSize]); err != nil {
 		return 0, 0, err
@@ -63,7 +63,7 @@ func readFrameHeader(r io.Reader, b []byte) (kind byte, n int, err error) {
 	return byte(head), int(head >> 8), nil
 }
 
-// writeJSON sends a frame with JSON.
+// writeJSON writes a frame with v as its JSON payload.
 func writeJSON(w io.Writer, kind byte, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -78,7 +78,7 @@ func writeJSON(w io.Writer, kind byte, v any) error {
 	return err
 }
 
-// readJSON reads a frame with JSON that must be of this kind.
+// readJSON reads a frame, which must be of the given kind, and decodes its JSON payload into v.
 func readJSON(r io.Reader, kind byte, v any) error {
 	got, n, err := readFrameHeader(r, make([]byte, frameHeaderSize))
 	if err != nil {
@@ -94,7 +94,8 @@ func readJSON(r io.Reader, kind byte, v any) error {
 	return json.Unmarshal(data, v)
 }
 
-// writeContent sends what a file has in it, and its end. buf has room for a head and maxChunkSize.
+// writeContent writes content as chunk frames followed by an end frame. buf must be large enough for maxChunkSize
+// bytes and two frame headers.
 func writeContent(w io.Writer, content io.Reader, buf []byte) error {
 	for {
 		n, err := io.ReadFull(content, buf[frameHeaderSize:frameHeaderSize+maxChunkSize])
@@ -115,15 +116,15 @@ func writeContent(w io.Writer, content io.Reader, buf []byte) error {
 	}
 }
 
-// errIncomplete is what a cell meets where the server could not read on.
+// errIncomplete is returned by contentReader if the server could not read the whole file.
 var errIncomplete = errors.New("cannot read the entire file")
 
-// contentReader is a file as a cell reads it.
+// contentReader reads the content of one file from its frames, in the worker.
 type contentReader struct {
 	r         io.Reader
 	head      [frameHeaderSize]byte
-	remaining int   // of the piece
-	err       error // behind it: io.EOF or errIncomplete, or why the server cannot be heard
+	remaining int   // unread bytes of the current chunk
+	err       error // returned after the last chunk: io.EOF, errIncomplete or errDisconnected
 }
 
 // Read implements io.Reader.
@@ -153,16 +154,17 @@ func (c *contentReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// errDisconnected: what comes is no content of a file.
+// errDisconnected indicates that reading from the server failed or produced an unexpected frame.
 var errDisconnected = errors.New("lost connection to the server process")
 
-// What is told of a file's names. Their ends say more than their middles.
+// Limits on the file names sent to a worker. A long name keeps nameEndLen bytes at each end, because the middle
+// matters least.
 const (
 	maxNames   = 16
 	nameEndLen = 1 << 10
 )
 
-// truncateAttachment bounds what a header says.
+// truncateAttachment limits the number and length of the strings in a, for use in a fileHeader.
 func truncateAttachment(a attachment.Attachment) attachment.Attachment {
 	out := attachment.Attachment{Type: truncateMiddle(a.Type)}
 	for _, name := range a.Names[:min(len(a.Names), maxNames)] {

@@ -14,36 +14,37 @@ import (
 	"bsmtpd/filter/attachment"
 )
 
-// Most of a cell's memory. Libraries take it without asking package attachment's limits.
+// Memory limits of a worker process. They are needed because allocations in libraries are not covered by
+// attachment.Limits.
 const (
-	softMemoryLimit = 192 << 20 // from here on Go works hard to stay below
-	maxMemory       = 256 << 20 // a file that needs more is Closed
-	HardMemoryLimit = 384 << 20 // the system gives no more: the process ends
+	softMemoryLimit = 192 << 20 // soft limit for the garbage collector
+	maxMemory       = 256 << 20 // a file that needs more is reported as unreadable
+	HardMemoryLimit = 384 << 20 // enforced by the operating system; the process dies
 )
 
-// What a cell does beside the files.
+// Parameters of a worker's watchdog and idle timer.
 const (
 	watchdogInterval = 20 * time.Millisecond
 	idleDelay        = 500 * time.Millisecond
-	maxIdleMemory    = 24 << 20 // an idle cell that has more gives it back
+	maxIdleMemory    = 24 << 20 // above this, an idle worker returns memory to the system
 )
 
-// Process is what a cell knows of the process that it is.
+// Process provides Serve with access to the worker process that it runs in.
 type Process struct {
-	In              io.ReadCloser // from the server
+	In              io.ReadCloser // frames from the server
 	Out             io.Writer
-	SandboxFailures []string             // of its confinement, by the system
-	CPUTime         func() time.Duration // of the processor, since it began
-	ParentExited    func() bool          // the server has ended
+	SandboxFailures []string             // sandbox restrictions that the system refused to apply
+	CPUTime         func() time.Duration // returns the CPU time used since the process started
+	ParentExited    func() bool          // reports whether the server has exited
 }
 
-// Serve looks into files until there is no input any more, or until a file has taken too much. The
-// process must end then: some library may still be at that file.
+// Serve inspects files until the input ends or a file exceeds the memory or time limit. The process must then exit,
+// because a library may still be processing that file.
 func Serve(p Process) error {
 	return serve(p, attachment.DefaultLimits(), (*attachment.Inspector).Inspect)
 }
 
-// inspectFunc is package attachment's, but in tests.
+// inspectFunc is the type of attachment.Inspector.Inspect, which tests replace.
 type inspectFunc func(*attachment.Inspector, attachment.Attachment, int64, io.Reader)
 
 func serve(p Process, limits attachment.Limits, inspect inspectFunc) error {
@@ -58,23 +59,23 @@ func serve(p Process, limits attachment.Limits, inspect inspectFunc) error {
 	return <-w.done
 }
 
-// worker looks into the files of one message after the other.
+// worker is the state of a worker process, which inspects one message at a time.
 type worker struct {
 	p         Process
 	inspect   inspectFunc
 	in        *bufio.Reader
 	limits    attachment.Limits
-	inspector *attachment.Inspector // at the message
-	reported  int                   // of its findings
-	watchdog  *time.Timer           // calls watch
+	inspector *attachment.Inspector // for the current message
+	reported  int                   // number of the inspector's findings already sent
+	watchdog  *time.Timer           // calls enforceLimits
 	done      chan error
 
-	mu         sync.Mutex  // guards what follows, and p.Out
-	current    *fileHeader // the file that is looked into; nil: none
+	mu         sync.Mutex  // guards the fields below and p.Out
+	current    *fileHeader // the file being inspected; nil if there is none
 	cpuStart   time.Duration
-	cpuLimit   time.Duration        // that the message may take
-	peakMemory int64                // most that the message has used
-	findings   []attachment.Finding // in the file, as far as is known
+	cpuLimit   time.Duration        // CPU time allowed for the current message
+	peakMemory int64                // peak memory use for the current message
+	findings   []attachment.Finding // findings for the current file so far
 }
 
 func (w *worker) stop(err error) {
@@ -107,7 +108,7 @@ func (w *worker) run() error {
 	}
 }
 
-// handleFile looks into a file, reads it to its end, and answers.
+// handleFile inspects a file, drains its remaining content, and sends the result.
 func (w *worker) handleFile(h *fileHeader) error {
 	if h.First || w.inspector == nil {
 		w.startMessage()
@@ -127,7 +128,7 @@ func (w *worker) handleFile(h *fileHeader) error {
 	w.saveFindings()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.current == nil { // watch has answered
+	if w.current == nil { // enforceLimits has already sent a result
 		return errDisconnected
 	}
 	w.current = nil
@@ -135,7 +136,7 @@ func (w *worker) handleFile(h *fileHeader) error {
 	return w.sendResult(w.findings, "")
 }
 
-// startMessage begins a message.
+// startMessage resets the inspector and the resource accounting for a new message.
 func (w *worker) startMessage() {
 	w.mu.Lock()
 	w.cpuStart, w.cpuLimit, w.peakMemory = w.p.CPUTime(), w.limits.Time, 0
@@ -150,8 +151,8 @@ func (w *worker) startMessage() {
 
 func (w *worker) cpuUsed() time.Duration { return w.p.CPUTime() - w.cpuStart }
 
-// saveFindings keeps what was found for the case that the file must be given up. inside calls it, by the
-// limit for time, whenever it reads.
+// saveFindings saves the current file's findings, so that enforceLimits can send them if it aborts the file. The
+// inspector calls it through Limits.CPUTime on every read.
 func (w *worker) saveFindings() {
 	if findings := w.inspector.Findings()[w.reported:]; len(findings) != len(w.findings) {
 		w.mu.Lock()
@@ -160,13 +161,14 @@ func (w *worker) saveFindings() {
 	}
 }
 
-// sendResult says what was found; w.mu is held.
+// sendResult sends the result for the current file. w.mu must be held.
 func (w *worker) sendResult(findings []attachment.Finding, exitReason string) error {
 	w.peakMemory = max(w.peakMemory, memoryInUse())
 	return writeJSON(w.p.Out, frameResult, fileResult{Findings: findings, CPUTime: int64(w.cpuUsed()), PeakMemory: w.peakMemory, ExitReason: exitReason})
 }
 
-// enforceLimits looks now and then whether a file takes too much. If so it answers for it, and ends all.
+// enforceLimits runs periodically during an inspection. If the memory or time limit is exceeded, it sends the
+// file's result and stops the worker. It also stops the worker if the server has exited.
 func (w *worker) enforceLimits() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -182,7 +184,7 @@ func (w *worker) enforceLimits() {
 	switch {
 	case memory > maxMemory:
 		reason = fmt.Sprintf("inspection requires more than %d MiB of memory", maxMemory>>20)
-	case w.cpuUsed() > w.cpuLimit*3/2: // inside, which ends most looks in good order, was not asked
+	case w.cpuUsed() > w.cpuLimit*3/2: // the inspector normally stops at cpuLimit, but has not checked it
 		reason = fmt.Sprintf("inspection takes more than %s", w.cpuLimit.Round(time.Second/10))
 	default:
 		w.watchdog.Reset(watchdogInterval)
@@ -190,11 +192,11 @@ func (w *worker) enforceLimits() {
 	}
 	findings := append(slices.Clip(w.findings), attachment.UninspectedFinding(w.current.Attachment, "cannot be inspected: "+reason))
 	w.current = nil
-	w.p.In.Close() // the server may be writing still; now it reads
+	w.p.In.Close() // unblocks the server if it is still writing, so that it reads the result
 	w.stop(w.sendResult(findings, reason))
 }
 
-// memoryInUse is what Go has from the system.
+// memoryInUse returns the bytes that the Go runtime has obtained from the system and not released.
 func memoryInUse() int64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)
