@@ -132,10 +132,10 @@ func (m *model) recordResult(it Item, to RecipientResult, stale bool) bool {
 	case Sent:
 		delete(m.locations, to.Address)
 		if to.Relayed && m.rcpts[to.Address].Notify.OnSuccess() && !m.nullSender[it.ID] {
-			m.locations[to.Address] = location{"owed", it}
+			m.locations[to.Address] = location{"dsn", it}
 		}
 	}
-	return m.locations[to.Address].kind == "owed"
+	return m.locations[to.Address].kind == "dsn"
 }
 
 func (m *model) finish(t *rapid.T) {
@@ -397,7 +397,7 @@ func (m *model) discardDSN(t *rapid.T) {
 		}
 		return
 	}
-	key := draw(t, "owed", keys...)
+	key := draw(t, "dsn", keys...)
 	m.mustApply(func(txn *Txn) error { return DiscardDSN{Key: key, Reason: "r"}.Apply(txn) })
 	for _, to := range dsns[key].To {
 		delete(m.locations, to.Address)

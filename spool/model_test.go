@@ -126,7 +126,7 @@ func (m *model) verify(t *rapid.T) {
 	}
 	for k, dsn := range r.dsns {
 		for _, to := range dsn.To {
-			put(to.Address, location{"owed", Item{k.Queue, k.ID}})
+			put(to.Address, location{"dsn", Item{k.Queue, k.ID}})
 		}
 		if b := m.readBody(dsn.Body); b != m.content[k.ID] {
 			t.Errorf("the body of the bounce %v has changed", k)
@@ -205,7 +205,7 @@ func (m *model) items(kind string, q QueueName) (out []Item) {
 // leaves the spool.
 func (m *model) failRecipient(a mail.Address, it Item) {
 	if !m.nullSender[it.ID] && m.rcpts[a].Notify.OnFailure() {
-		m.locations[a] = location{"owed", it}
+		m.locations[a] = location{"dsn", it}
 	} else {
 		delete(m.locations, a)
 	}
@@ -252,7 +252,7 @@ func (m *model) enqueue(t *rapid.T) {
 	}
 	var settles []mail.Address
 	if dsns := slices.SortedFunc(maps.Keys(m.readState().dsns), func(a, b DSNKey) int { return int(a.Seq) - int(b.Seq) }); len(dsns) > 0 && rapid.Bool().Draw(t, "is a bounce") {
-		key := draw(t, "owed", dsns...)
+		key := draw(t, "dsn", dsns...)
 		c.SettlesDSN, c.Envelope.From = &key, mail.Null
 		for _, to := range m.readState().dsns[key].To {
 			settles = append(settles, to.Address)

@@ -121,7 +121,7 @@ func (s *script) mail(args directiveArgs) proposal {
 		must(err)
 		i := slices.IndexFunc(pending, func(o spool.PendingDSN) bool { return o.Key.ID == s.ids[n-1] })
 		if i < 0 {
-			args.d.Fatalf(args.t, "nothing is owed for m%d", n)
+			args.d.Fatalf(args.t, "no DSN is pending for m%d", n)
 		}
 		c.SettlesDSN = &pending[i].Key
 	}

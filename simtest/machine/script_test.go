@@ -54,7 +54,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		u, err := quota.Get(s.store, mail.Login(d.CmdArgs[0].Key))
 		must(err)
 		return fmt.Sprintf("%d bytes in %d messages", u.Bytes, u.Messages)
-	case "owed":
+	case "dsn":
 		return s.formatPendingDSNs()
 	case "schedule":
 		return s.formatSchedule()
@@ -93,7 +93,7 @@ func (s *script) submit(p proposal) string {
 	}
 	text := fmt.Sprintf("entry %d: %s", len(s.log), s.formatReply(r))
 	for _, e := range effects {
-		kind := []string{"due", "owed", "stop", "resumed"}[e.Kind]
+		kind := []string{"due", "dsn", "stop", "resumed"}[e.Kind]
 		text += fmt.Sprintf("\n%s %s %s", kind, e.Queue, e.Cause)
 		if e.Kind == spool.EffectDue {
 			s.plan.Add(s.clock, delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: s.clock})
