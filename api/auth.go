@@ -76,14 +76,15 @@ func parseTokens(data []byte) ([]token, error) {
 			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, fields[1])
 		}
 		// The error does not quote the field, which may be a token pasted by mistake.
-		if k, err := hex.Decode(t.digest[:], []byte(fields[2])); len(fields[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
+		digest, err := hex.DecodeString(fields[2])
+		if err != nil || len(digest) != sha256.Size {
 			return nil, fmt.Errorf("line %d: the third field is not a SHA-256 digest of 64 hexadecimal digits", n)
 		}
+		copy(t.digest[:], digest)
 		if len(fields) == 4 && t.scope == endpoint.ScopeMetrics {
 			return nil, fmt.Errorf("line %d: a metrics token cannot be restricted to an account; remove the fourth field", n)
 		}
 		if len(fields) == 4 {
-			var err error
 			if t.account, err = mail.ParseLogin(fields[3]); err != nil {
 				return nil, fmt.Errorf("line %d: the fourth field is not a valid account login", n)
 			}

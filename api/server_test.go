@@ -106,6 +106,7 @@ func TestATokenFileMustBeUnderstood(t *testing.T) {
 		`scope "root"`:        "portal root " + digest("x"),
 		"not a SHA-256":       "portal admin secret",
 		"64 hexadecimal digi": "portal admin " + strings.Repeat("z", 64),
+		"the third field":     "portal admin " + strings.Repeat("a", 128), // SHA-512
 	} {
 		err := fx.setTokens("# first", line)
 		if err == nil || !strings.Contains(err.Error(), word) || !strings.Contains(err.Error(), "line 2") {
