@@ -88,7 +88,9 @@ func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
 	if time.Now().Before(ip.listsCheckedAt.Add(dnsblInterval)) {
 		return
 	}
+	m.mu.Lock() // SetConfig copies *ip
 	ip.listsCheckedAt = time.Now()
+	m.mu.Unlock()
 	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
 	lists, complete := m.deps.Blocklists(lookupCtx, ip.Addr)
 	cancel()
