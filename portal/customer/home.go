@@ -24,7 +24,6 @@ type homePage struct {
 	Quarantined int64 // number of quarantined messages
 	Info        wire.AccountInfo
 	Mailbox     string // text that gives the address of a mailbox-only account without domains
-	Waits       bool   // an immediate retry may help
 }
 
 // QuotaKey returns the catalog key of the storage heading. Its 80% threshold matches the quota warning of the API's
