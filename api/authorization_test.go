@@ -137,7 +137,7 @@ var (
 )
 
 // An entry in accountRequests for a renamed or unregistered operation would silently test nothing.
-func TestAllCallsThatAreAskedForAreThere(t *testing.T) {
+func TestAccountRequestsNameRegisteredOperations(t *testing.T) {
 	tier.LongUnderRace(t)
 	registered := map[string]bool{}
 	for _, op := range newFixture(t).operations() {
@@ -343,7 +343,7 @@ func (fx *fixture) startSession(token string, owner users.Principal) users.Sessi
 		fx.must(nil, err)
 		s.OwnerCreated = a.Created
 		if owner.Account() != "" {
-			s.PasswordSetAt, err = identity.PasswordSetAt(fx.server.deps.Node.Secrets(), login, a.Created)
+			s.PasswordSetAt, err = identity.PasswordSetAt(fx.server.deps.Node.Credentials(), login, a.Created)
 			fx.must(nil, err)
 		}
 	}
@@ -389,7 +389,7 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 // Every operation is tested with every role. Account-restricted callers may use only those in accountRequests, and
 // no response or error may contain the other account's data. That account's resources, even corrupt ones, must be
 // indistinguishable from missing ones and remain unchanged.
-func TestNobodySeesWhatIsAnothers(t *testing.T) {
+func TestAccountIsolation(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, op := range newFixture(t).operations() {
 		t.Run(op.ID, func(t *testing.T) {

@@ -154,7 +154,7 @@ func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
 	if err := identity.CheckEnabled(a); err != nil {
 		return err
 	}
-	passwordSetAt, err := identity.PasswordSetAt(s.deps.Node.Secrets(), login, a.Created)
+	passwordSetAt, err := identity.PasswordSetAt(s.deps.Node.Credentials(), login, a.Created)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ type fakeDNSWatch struct{ fx *fixture }
 
 func (fakeDNSWatch) DisabledReason() string                 { return "" }
 func (fakeDNSWatch) ResolverProblem(context.Context) string { return "" }
-func (fakeDNSWatch) Rules() findings.Settings               { return findings.Settings{} }
+func (fakeDNSWatch) NoticeSettings() findings.Settings      { return findings.Settings{} }
 func (dw fakeDNSWatch) Findings() findings.Reader           { return findings.Reader{R: dw.fx.store} }
 
 func (dw fakeDNSWatch) CheckDomain(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {

@@ -113,7 +113,7 @@ func (auth fakeAuthenticator) Authenticate(ctx context.Context, name, password s
 		return credentials.Grant{}, err
 	}
 	grant := credentials.Grant{Client: identified, AccountCreated: a.Created}
-	if grant.SetAt, err = identity.PasswordSetAt(auth.fx.server.deps.Node.Secrets(), identified.Login, a.Created); grant.SetAt == 0 {
+	if grant.SetAt, err = identity.PasswordSetAt(auth.fx.server.deps.Node.Credentials(), identified.Login, a.Created); grant.SetAt == 0 {
 		grant.RadiusPassword = credentials.Cleartext(password)
 	}
 	return grant, err

@@ -217,7 +217,7 @@ func (fx *fixture) RemoveSecret(_ context.Context, c credentials.Remove) error {
 	return fx.apply(func(txn *spool.Txn) error { return c.Apply(txn.Tx) })
 }
 
-func (fx *fixture) Secrets() credentials.Reader { return credentials.Reader{R: fx.store} }
+func (fx *fixture) Credentials() credentials.Reader { return credentials.Reader{R: fx.store} }
 
 func (fx *fixture) PutDKIM(_ context.Context, c relay.PutDKIM) (selector string, err error) {
 	return selector, fx.apply(func(txn *spool.Txn) error { selector, err = c.Apply(txn.Tx, txn.Now); return err })

@@ -82,7 +82,7 @@ func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
 type openAPIDocument struct{ json, yaml []byte }
 
 func newOpenAPIDocument(a huma.API) openAPIDocument {
-	describeRows(a.OpenAPI())
+	describeJSONLines(a.OpenAPI())
 	js, err := a.OpenAPI().MarshalJSON()
 	if err != nil {
 		panic("api: cannot generate the OpenAPI document: " + err.Error())

@@ -9,18 +9,18 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// rows lists the element types of JSON Lines responses. Operation summaries refer to them by name.
-var rows = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
+// jsonLinesTypes lists the element types of JSON Lines responses. Operation summaries refer to them by name.
+var jsonLinesTypes = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
 	wire.ListEntry{}, wire.Mirror{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
 	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
 
 var rowTypePattern = regexp.MustCompile(`JSON lines of (\w+)`)
 
-// describeRows adds the element schema of each JSON Lines response to the OpenAPI document. huma cannot derive the
+// describeJSONLines adds the element schema of each JSON Lines response to the OpenAPI document. huma cannot derive the
 // schema of a stream.
-func describeRows(doc *huma.OpenAPI) {
+func describeJSONLines(doc *huma.OpenAPI) {
 	types := map[string]reflect.Type{}
-	for _, r := range rows {
+	for _, r := range jsonLinesTypes {
 		types[reflect.TypeOf(r).Name()] = reflect.TypeOf(r)
 	}
 	for _, path := range doc.Paths {

@@ -111,7 +111,7 @@ func TestWaitingMailIsPaginated(t *testing.T) {
 }
 
 // An attempt to reach a dead server hangs for minutes. The queue must not appear healthy meanwhile.
-func TestAnAttemptAtWorkDoesNotHideThatTheServerIsDead(t *testing.T) {
+func TestRunningAttemptDoesNotHideDeadServer(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 100, 3*time.Hour)

@@ -15,7 +15,7 @@ func (fx *fixture) hashOf(name string) string {
 	if err != nil {
 		fx.t.Fatal(err)
 	}
-	s, err := fx.Secrets().Secret(c)
+	s, err := fx.Credentials().Secret(c)
 	if err != nil || s == nil {
 		return ""
 	}

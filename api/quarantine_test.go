@@ -263,7 +263,7 @@ func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ dir
 
 // One of two recipients has a forward. The released message reaches both destinations and counts once. While a node
 // is at an older protocol version, it goes to the customer's own server.
-func TestReleasedMailIsForwardedForWhomThatIsSo(t *testing.T) {
+func TestReleasedMailFollowsForwards(t *testing.T) {
 	fx := newFixture(t)
 	fx.setDeps(func(d *Deps) { d.Forwarding = fakeForwarding{} })
 	fx.addAccount("jansen")

@@ -51,7 +51,7 @@ func (fx *fixture) isLoggedIn(c *client.Client) bool {
 	return err == nil
 }
 
-func TestASessionEndsWithWhatItStandsOn(t *testing.T) {
+func TestSessionEndsWhenItsCredentialChanges(t *testing.T) {
 	yes := true
 	for name, c := range map[string]struct {
 		login, password string
@@ -93,7 +93,7 @@ func TestASessionEndsWithWhatItStandsOn(t *testing.T) {
 	}
 }
 
-func TestATokenThatIsNoneLetsNobodyIn(t *testing.T) {
+func TestInvalidSessionTokensAreRejected(t *testing.T) {
 	fx := newFixture(t)
 	fx.addUser("marloes", "operator")
 	in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword})
@@ -447,7 +447,7 @@ func TestAPasswordChangeNeedsTheOldPassword(t *testing.T) {
 	wantKind(t, err, mail.Invalid, wire.WrongOld)
 }
 
-func TestNoSecretStandsInTheLog(t *testing.T) {
+func TestSecretsAreNotLogged(t *testing.T) {
 	fx := newFixture(t)
 	var out strings.Builder
 	fx.server.log = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -128,7 +128,7 @@ func TestAFolderIsListedAndSearchedInPages(t *testing.T) {
 	}
 }
 
-func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
+func TestWebmailReadSlotsAreSharedFairly(t *testing.T) {
 	fx := newFixture(t)
 	fx.enableWebmail()
 	for _, login := range []string{"jansen", "bakker"} {

@@ -72,7 +72,7 @@ func isValidAt(cert *x509.Certificate, t time.Time) bool {
 func (n *membershipReconciler) recordReplacedCert(id *pki.Identity) error {
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
-	if !ok || view.fromPeersFile || n.recordedCert == id || !id.Cert().NotAfter.After(m.NotAfter.Std()) {
+	if !ok || view.fromPeerList || n.recordedCert == id || !id.Cert().NotAfter.After(m.NotAfter.Std()) {
 		return nil
 	}
 	if err := n.recordCert(id); err != nil {
@@ -221,7 +221,7 @@ func (n *Node) checkCanRotate() error {
 // while the state store is behind the peers file, because the store may then hold an earlier CA.
 func (n *membershipReconciler) hasOutdatedCA(id *pki.Identity) bool {
 	caPEM, ok, err := n.Membership().Authority()
-	if err != nil || !ok || n.view.Load().fromPeersFile {
+	if err != nil || !ok || n.view.Load().fromPeerList {
 		return false
 	}
 	ca, err := pki.ParseAuthority(caPEM, n.identity.Cluster)

@@ -102,7 +102,7 @@ func expireHistory(t testing.TB, n *Node) error {
 	return err
 }
 
-func TestDamagedHistoryIsDroppedByWhoeverFindsIt(t *testing.T) {
+func TestDamagedHistoryIsDroppedOnAnyRead(t *testing.T) {
 	for name, find := range map[string]func(fx *fixture){
 		"a command": func(fx *fixture) {
 			fx.start(false)

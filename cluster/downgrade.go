@@ -49,7 +49,7 @@ func (n *Node) Downgrade(ctx context.Context, by string) (records int, err error
 				return records, err
 			}
 			changed += res.Changed
-			c.By, c.AfterLogin, c.AfterMessage, more = "", res.LastLogin, res.LastCopy, res.More
+			c.By, c.AfterLogin, c.AfterMessage, more = "", res.LastLogin, res.LastMessage, res.More
 		}
 		if records += changed; pass > 0 && changed == 0 {
 			return records, nil

@@ -41,7 +41,7 @@ var randSeed atomic.Uint64
 func (fx *fixture) startWith(files vfs.FS, keyring atrest.Keyring) error {
 	h, o := fx.options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
-	o.Keyring, o.SimulatedTime, o.Heartbeat, o.MemTableBytes, o.CacheBytes = keyring, true, time.Second, 256<<10, 1<<20
+	o.Keyring, o.SimulatedTime, o.StandaloneElectionTimeout, o.MemTableBytes, o.CacheBytes = keyring, true, time.Second, 256<<10, 1<<20
 	n, err := Open(h, o)
 	if err != nil {
 		return err

@@ -69,7 +69,7 @@ func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
 func (p *pair) startLeader() {
 	p.t.Helper()
 	h, o := p.options(false)
-	o.transport, o.Heartbeat, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // generous for a busy machine
+	o.transport, o.StandaloneElectionTimeout, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // generous for a busy machine
 	if p.dropResponse != nil {
 		o.transport = &lossyTransport{InmemTransport: p.leaderTrans, p: p}
 	}
@@ -146,7 +146,7 @@ func (f *follower) join(p *pair) {
 	}
 	o.Node = f.name
 	_, f.trans = raft.NewInmemTransportWithTimeout(raft.ServerAddress(f.name), raftTimeout)
-	o.transport, o.Heartbeat = f.trans, p.election
+	o.transport, o.StandaloneElectionTimeout = f.trans, p.election
 	f.trans.Connect("n1", p.leaderTrans)
 	n, err := Open(h, o)
 	if err != nil {

@@ -88,8 +88,8 @@ func (n *proposer) markLagging() {
 	}
 }
 
-// catchUpLoop clears the lagging flag once a barrier completes within half of ApplyTimeout.
-func (n *proposer) catchUpLoop() {
+// lagLoop clears the lagging flag once a barrier completes within half of ApplyTimeout.
+func (n *proposer) lagLoop() {
 	for {
 		select {
 		case <-n.stop:

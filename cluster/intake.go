@@ -58,7 +58,7 @@ func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrore
 	var unsupported string
 	switch {
 	case len(marks) > 0:
-		command = func() any { return machine.EnqueueWithRules{Message: c, Marks: marks} }
+		command = func() any { return machine.EnqueueWithRules{Message: c, Matches: marks} }
 		kind, unsupported = mail.Limit, "system maintenance in progress; try again later"
 	case len(c.Copies) > 0:
 		command = func() any { return c }

@@ -19,14 +19,14 @@ import (
 // memberView is an in-memory copy of the membership for callers that must not block. It is built from the member
 // records, or from a peer list if that is newer.
 type memberView struct {
-	peers         *datadir.Peers
-	fromPeersFile bool // built from the peers file or a peer's list, not from the records
-	members       []membership.Member
-	byName        map[string]membership.Member
-	revoked       pki.RevokedFunc
-	removed       bool     // this node has been removed from the cluster
-	partial       bool     // a member record does not decode, so members may be incomplete
-	damaged       []string // members whose records do not decode
+	peers        *datadir.Peers
+	fromPeerList bool // built from the peers file or a peer's list, not from the records
+	members      []membership.Member
+	byName       map[string]membership.Member
+	revoked      pki.RevokedFunc
+	removed      bool     // this node has been removed from the cluster
+	partial      bool     // a member record does not decode, so members may be incomplete
+	damaged      []string // members whose records do not decode
 }
 
 func (v *memberView) address(node string) (string, bool) {
@@ -36,7 +36,7 @@ func (v *memberView) address(node string) (string, bool) {
 
 // members is the component of a Node that tracks the cluster's members and their addresses.
 type members struct {
-	*network
+	*rpcClient
 	certs          certHolder
 	view           atomic.Pointer[memberView]
 	savedPeers     atomic.Pointer[datadir.Peers] // contents of the peers file; nil if there is none
@@ -64,7 +64,7 @@ func (n *members) IsRemoved() bool { return n.view.Load().removed }
 // previous view.
 func (n *members) loadMembers(applied uint64) {
 	old := n.view.Load()
-	if old.fromPeersFile && old.peers.Applied > applied {
+	if old.fromPeerList && old.peers.Applied > applied {
 		return
 	}
 	if p := n.savedPeers.Load(); p != nil && p.Applied > applied {
@@ -142,13 +142,13 @@ func (n *members) recheckLoop() {
 		if n.link == nil || host.Sleep(n.ctx, disconnectDelay) != nil {
 			continue
 		}
-		n.link.Recheck()
+		n.link.DisconnectUnauthorized()
 	}
 }
 
 // viewFromPeers returns the membership that a peers file records.
 func viewFromPeers(p *datadir.Peers) *memberView {
-	v := &memberView{byName: map[string]membership.Member{}, revoked: pki.RevokedSet(p.Removed, p.Revoked), peers: p, fromPeersFile: true}
+	v := &memberView{byName: map[string]membership.Member{}, revoked: pki.RevokedSet(p.Removed, p.Revoked), peers: p, fromPeerList: true}
 	for _, m := range p.Members {
 		v.members = append(v.members, membership.Member{Node: m.Node, Address: m.Address, Key: m.Key})
 		v.byName[m.Node] = v.members[len(v.members)-1]
@@ -159,7 +159,7 @@ func viewFromPeers(p *datadir.Peers) *memberView {
 // isSuperseded reports whether v comes from a peer list that the member records as of entry applied have caught up
 // with.
 func (v *memberView) isSuperseded(applied uint64) bool {
-	return v.fromPeersFile && applied >= v.peers.Applied
+	return v.fromPeerList && applied >= v.peers.Applied
 }
 
 // loadPeers reads the peers file, if there is one. A damaged file is not fatal, because the member records replace

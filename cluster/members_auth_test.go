@@ -141,7 +141,7 @@ func TestMemberRefreshKeepsCurrentView(t *testing.T) {
 		t.Fatalf("the leader's book is of entry %d, the other's of %d", from, to)
 	}
 	l.refreshMembers()
-	if b := l.view.Load(); b.fromPeersFile || b.byName[f.name].Version != "test" {
+	if b := l.view.Load(); b.fromPeerList || b.byName[f.name].Version != "test" {
 		t.Errorf("the leader goes by %+v", b)
 	}
 }

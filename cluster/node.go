@@ -78,17 +78,17 @@ type Options struct {
 	// Sandbox returns the sandbox restrictions of this process, for SelfStatus.
 	Sandbox func() *host.SandboxStatus
 
-	ApplyTimeout  time.Duration // how long a command may wait to be committed; default 10 s
-	Heartbeat     time.Duration // election timeout of a standalone node; default 50 ms
-	SnapshotBytes int64         // log bytes between snapshots; default 64 MiB
-	LogBytes      int64         // log size to keep, at most 1/8 of the disk (bodies.go); default 1 GiB
-	MaxLogAge     time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
-	SegmentBytes  int           // size of a log segment; default from raftlog.SegmentBytes
-	CacheBytes    int64         // see kv.Options
-	MemTableBytes uint64
-	OpenFiles     int              // see kv.Options
-	SimulatedTime bool             // the node runs in a simulation with a fake clock
-	Wall          func() time.Time // wall clock, which tests can skew; default is the system clock
+	ApplyTimeout              time.Duration // how long a command may wait to be committed; default 10 s
+	StandaloneElectionTimeout time.Duration // election timeout of a standalone node; default 50 ms
+	SnapshotBytes             int64         // log bytes between snapshots; default 64 MiB
+	LogBytes                  int64         // log size to keep, at most 1/8 of the disk (bodies.go); default 1 GiB
+	MaxLogAge                 time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
+	SegmentBytes              int           // size of a log segment; default from raftlog.SegmentBytes
+	CacheBytes                int64         // see kv.Options
+	MemTableBytes             uint64
+	OpenFiles                 int              // see kv.Options
+	SimulatedTime             bool             // the node runs in a simulation with a fake clock
+	Wall                      func() time.Time // wall clock, which tests can skew; default is the system clock
 
 	Log      *slog.Logger
 	Registry *metric.Registry
@@ -119,7 +119,7 @@ type Node struct {
 	store                // Raft log and state store
 	bodies               // message bodies in the log
 	encryption           // encryption at rest
-	network              // RPCs to peers
+	rpcClient            // RPCs to peers
 	members              // membership and addresses
 	leaderState          // Raft and leadership
 	clockSync            // cluster time
@@ -146,8 +146,8 @@ func (o Options) withDefaults() Options {
 	if o.ApplyTimeout == 0 {
 		o.ApplyTimeout = 10 * time.Second
 	}
-	if o.Heartbeat == 0 {
-		o.Heartbeat = 50 * time.Millisecond
+	if o.StandaloneElectionTimeout == 0 {
+		o.StandaloneElectionTimeout = 50 * time.Millisecond
 	}
 	if o.ElectionTimeout == 0 {
 		o.ElectionTimeout = 750 * time.Millisecond
@@ -210,7 +210,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.leadershipLoop)
 	n.wg.Go(n.reconcileLoop)
 	n.wg.Go(n.recheckLoop)
-	n.wg.Go(n.catchUpLoop)
+	n.wg.Go(n.lagLoop)
 	n.wg.Go(n.reclaimLoop)
 	n.wg.Go(n.rekeyLoop)
 	n.wg.Go(n.damageLoop)
@@ -265,8 +265,8 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.store.base, n.stateLock = &n.base, make(chan struct{}, 1)
 	n.bodies.store, n.reclaimWake, n.rekeyRequests = &n.store, make(chan struct{}, 1), make(chan chan error)
 	n.encryption.bodies, n.keyStoreLock, n.rekeyWake = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
-	n.network.store = &n.store
-	n.members.network, n.reconcileWake, n.recheckWake, n.unknownPeers.refreshWake = &n.network, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	n.rpcClient.store = &n.store
+	n.members.rpcClient, n.reconcileWake, n.recheckWake, n.unknownPeers.refreshWake = &n.rpcClient, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	n.view.Store(&memberView{peers: &datadir.Peers{}})
 	n.leaderState.members, n.departure = &n.members, departure{leaving: make(chan struct{}), quorumLost: make(chan struct{})}
 	n.clockSync.leaderState = &n.leaderState

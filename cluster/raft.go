@@ -72,7 +72,7 @@ func (n *Node) raftConfig() *raft.Config {
 	conf.ShutdownOnRemove = false // otherwise Raft would shut down on a leader that is demoted
 	conf.CommitTimeout = standaloneCommitTimeout
 	// A standalone node needs no other votes, so a short timeout makes it the leader at once.
-	timeout := n.opts.Heartbeat
+	timeout := n.opts.StandaloneElectionTimeout
 	if n.link != nil {
 		timeout, conf.CommitTimeout = n.opts.ElectionTimeout, commitTimeout
 		if n.opts.SimulatedTime { // otherwise a simulation would spend its time on empty requests

@@ -131,13 +131,13 @@ func (n *membershipReconciler) publishSelf() error {
 	m, ok := view.byName[n.opts.Node]
 	self := n.selfMember()
 	switch {
-	case !ok || view.fromPeersFile:
+	case !ok || view.fromPeerList:
 	case m.Protocol == self.Protocol:
 		n.protocolPublished = true
 	case n.protocolPublished: // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}
-	if !ok || view.fromPeersFile || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
+	if !ok || view.fromPeerList || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
 		return nil
 	}
 	_, err := command.Propose(n.ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: self.Address, Site: self.Site, Learner: self.Learner, Version: self.Version, Protocol: self.Protocol})
@@ -151,7 +151,7 @@ func (n *membershipReconciler) reconcileRaftConfig() error {
 		return err
 	}
 	conf, view := f.Configuration(), n.view.Load()
-	if len(view.members) == 0 || view.fromPeersFile { // wait for the member records to catch up
+	if len(view.members) == 0 || view.fromPeerList { // wait for the member records to catch up
 		return nil
 	}
 	suffrages := map[string]raft.ServerSuffrage{}

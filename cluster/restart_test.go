@@ -43,7 +43,7 @@ func (fx *fixture) firstIndex() uint64 {
 
 // Snapshots truncate the log. After a power cut, the state store and the remaining log together restore the
 // complete state.
-func TestTheLogIsCutAndARestartHasEverything(t *testing.T) {
+func TestRestartAfterTruncationKeepsState(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
 	bodies := map[mail.ID]string{}

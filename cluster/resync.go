@@ -155,7 +155,7 @@ func (n *Node) resyncLoop() {
 
 func (n *Node) finishResync() error {
 	n.stateLock <- struct{}{}
-	if view := n.view.Load(); view.fromPeersFile { // its index may be that of the old log, which the new one need not reach soon
+	if view := n.view.Load(); view.fromPeerList { // its index may be that of the old log, which the new one need not reach soon
 		p := *view.peers
 		p.Applied = 0
 		n.savedPeers.Store(&p)

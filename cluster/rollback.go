@@ -94,7 +94,7 @@ func (n *logGuard) rollbackCheckLoop() {
 		if n.isMissingEntries() {
 			pause = rollbackCheckRetry
 		}
-		if view := n.view.Load(); !view.fromPeersFile && !view.partial {
+		if view := n.view.Load(); !view.fromPeerList && !view.partial {
 			n.peerLogs.retain(func(node string) bool { _, ok := view.address(node); return ok })
 		}
 		if err := n.savePeerLogs(); err != nil {

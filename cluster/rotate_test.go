@@ -82,7 +82,7 @@ func TestRotateCAWhileClusterRuns(t *testing.T) {
 }
 
 // An older build authenticates peers only by the CA, so it would reject all of them after a rotation.
-func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
+func TestOldProtocolVersionBlocksCARotation(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
 	l := tc.leader()
 	tc.waitInitialized(l)

@@ -27,8 +27,8 @@ const (
 	maxResponseBytes = 64 << 10 // limit on a response body
 )
 
-// network is the component of a Node that sends RPCs to peers.
-type network struct {
+// rpcClient is the component of a Node that sends RPCs to peers.
+type rpcClient struct {
 	*store
 	link *link.Link // nil on a standalone node
 }
@@ -67,7 +67,7 @@ func (n *Node) handler() http.Handler {
 
 // Client returns the HTTP client for RPCs to peers, or nil on a standalone node. The host of a URL is the peer's
 // node name. Each request needs a deadline.
-func (n *network) Client() *http.Client {
+func (n *rpcClient) Client() *http.Client {
 	if n.link == nil {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (n *network) Client() *http.Client {
 // callPeer sends an RPC to a peer and decodes a JSON response of at most limit bytes. A non-nil request is sent as
 // JSON with POST; otherwise the method is GET. An error of kind Conflict means that the peer rejected the request.
 // NotFound means that the peer's build does not support the RPC.
-func (n *network) callPeer(ctx context.Context, node, path string, request, response any, limit int64) error {
+func (n *rpcClient) callPeer(ctx context.Context, node, path string, request, response any, limit int64) error {
 	method, body := http.MethodGet, io.Reader(nil)
 	if request != nil {
 		data, err := json.Marshal(request)
@@ -108,7 +108,7 @@ func (n *network) callPeer(ctx context.Context, node, path string, request, resp
 }
 
 // Addr returns the address of the cluster port, or nil on a standalone node.
-func (n *network) Addr() net.Addr {
+func (n *rpcClient) Addr() net.Addr {
 	if n.link == nil {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (n *network) Addr() net.Addr {
 }
 
 // fetchStatus fetches a peer's SelfStatus.
-func (n *network) fetchStatus(ctx context.Context, node string) (s SelfStatus, err error) {
+func (n *rpcClient) fetchStatus(ctx context.Context, node string) (s SelfStatus, err error) {
 	if n.link == nil {
 		return s, mail.Fail(mail.Unavailable, "this node has no cluster port")
 	}

@@ -78,7 +78,7 @@ func (f *noMetaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 }
 
 // A failed log truncation is a fatal disk error, like a failed write.
-func TestALogThatCannotBeCutStopsTheNode(t *testing.T) {
+func TestTruncationFailureStopsNode(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &noMetaFS{}

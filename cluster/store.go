@@ -106,8 +106,8 @@ func (n *store) Policy() policy.Reader { return policy.Reader{R: n.db} }
 // Relay returns a reader for customers' outbound mail settings and limits.
 func (n *store) Relay() relay.Reader { return relay.Reader{R: n.db} }
 
-// Secrets returns a reader for customers' credentials.
-func (n *store) Secrets() credentials.Reader { return credentials.Reader{R: n.db} }
+// Credentials returns a reader for customers' credentials.
+func (n *store) Credentials() credentials.Reader { return credentials.Reader{R: n.db} }
 
 // Users returns a reader for portal users and their sessions.
 func (n *store) Users() users.Reader { return users.Reader{R: n.db} }

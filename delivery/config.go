@@ -96,7 +96,7 @@ func (c Config) Check() error {
 	if _, err := smtpclient.ParseSources(c.SourceAddresses); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := smtpclient.ParseNetworks(c.OwnNetworks); err != nil {
+	if _, err := smtpclient.ParseOwnNetworks(c.OwnNetworks); err != nil {
 		errs = append(errs, err)
 	}
 	if _, err := c.resolverAddrs(); err != nil {

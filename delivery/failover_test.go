@@ -225,7 +225,7 @@ func TestTriggerDoesNotAbortSlowTransfer(t *testing.T) {
 
 // Unsent data of an aborted connection must be discarded. Otherwise it could arrive in addition to the copy sent on
 // the next connection.
-func TestWhatIsGivenUpDoesNotArriveLater(t *testing.T) {
+func TestAbortDiscardsUnsentData(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var mails atomic.Int32
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, script: func(_ *mxConn, line string) (string, bool) {

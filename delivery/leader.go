@@ -268,7 +268,7 @@ func (p *Pusher) handleRemoteEvent(ev remoteEvent) {
 		p.plan.MarkStarted(ev.queue)
 	case ev.err == nil:
 		p.metrics.assigned.WithLabelValues("ended").Inc()
-		p.finishRemote(ev.queue, session.Result{Queue: ev.queue, Retry: ev.report.Retry, Next: ev.report.Next, Cause: ev.report.Cause, ClaimedByOther: ev.report.ClaimedByOther, Idle: ev.report.Idle, Feedback: ev.report.Feedback})
+		p.finishRemote(ev.queue, session.Result{Queue: ev.queue, Retry: ev.report.Retry, Next: ev.report.Next, Cause: ev.report.Cause, StillClaimed: ev.report.StillClaimed, Idle: ev.report.Idle, Feedback: ev.report.Feedback})
 	case errors.Is(ev.err, ErrNotStarted):
 		p.metrics.assigned.WithLabelValues("refused").Inc()
 		rs.backoffUntil[s.node] = now.Add(nodeBackoff(ev.err))

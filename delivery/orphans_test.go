@@ -40,7 +40,7 @@ func TestAQueueOfADeadNodeIsPushedByAnotherAtOnce(t *testing.T) {
 }
 
 // A node without a leader starts no message after 15 s, stops writing after 25 s, and loses its claim after 30 s.
-func TestASilentNodeGivesUpBeforeItsQueueIsAnothers(t *testing.T) {
+func TestPartitionedNodeStopsBeforeTakeover(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		m := startPushOn(f, "n2", 10, 4*time.Second)
 		n2 := f.nodes["n2"]
@@ -79,7 +79,7 @@ func TestANodeThatAnswersKeepsItsQueues(t *testing.T) {
 }
 
 // The claim was committed but its response was lost, so no session holds it.
-func TestAClaimThatNobodyHasIsEnded(t *testing.T) {
+func TestOrphanedClaimIsReleased(t *testing.T) {
 	claim := func(f *fixture, node string) {
 		f.t.Helper()
 		f.pusher.Pause(true)

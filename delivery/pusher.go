@@ -175,7 +175,7 @@ func (p *Pusher) SetConfig(cfg Config) {
 		limit = rate.Limit(cfg.Bandwidth)
 	}
 	p.limiter.SetLimit(limit)
-	ownNetworks, _ := smtpclient.ParseNetworks(cfg.OwnNetworks) // validated by Check
+	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks) // validated by Check
 	replyRules, _ := providers.New(cfg.ReplyRules)
 	p.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
 	p.dialWaiters.setLimit(cfg.MaxConnecting)
@@ -263,7 +263,7 @@ func (p *Pusher) handleStarted(q spool.QueueName) {
 func (p *Pusher) finishLocal(res session.Result) {
 	if s := p.sessions[res.Queue]; s != nil {
 		for _, req := range s.assignments {
-			req.report <- Report{Retry: res.Retry, Next: res.Next, Cause: res.Cause, ClaimedByOther: res.ClaimedByOther, Idle: res.Idle, Feedback: res.Feedback}
+			req.report <- Report{Retry: res.Retry, Next: res.Next, Cause: res.Cause, StillClaimed: res.StillClaimed, Idle: res.Idle, Feedback: res.Feedback}
 		}
 	}
 	delete(p.sessions, res.Queue)
@@ -289,7 +289,7 @@ func (p *Pusher) finishSession(res session.Result) {
 	if res.Next != 0 {
 		p.scanAt = earlier(p.scanAt, p.systemTime(res.Next))
 	}
-	if res.ClaimedByOther && p.watchClaim(res.Queue, now) {
+	if res.StillClaimed && p.watchClaim(res.Queue, now) {
 		return
 	}
 	if pendingCause == spool.CauseNone {

@@ -28,9 +28,9 @@ type Report struct {
 	Next  mail.Time   `json:"next,omitempty"`  // when the queue is next due; 0 if unknown
 	Cause spool.Cause `json:"cause,omitempty"`
 
-	// ClaimedByOther means that the queue is still claimed, by another session or because this session's end could
+	// StillClaimed means that the queue is still claimed, by another session or because this session's end could
 	// not be recorded.
-	ClaimedByOther bool `json:"claimed,omitempty"`
+	StillClaimed bool `json:"claimed,omitempty"`
 
 	Idle     bool                 `json:"idle,omitempty"` // the session had no results; see idleBackoff
 	Feedback session.DestFeedback `json:"met,omitzero"`

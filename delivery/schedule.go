@@ -54,9 +54,9 @@ func (p *Pusher) leaderStep(ctx context.Context, now time.Time) {
 			p.dispatch(ctx, it)
 		}
 	}
-	crowded := p.plan.HasBacklog()
-	p.hadBacklog = p.hadBacklog || crowded
-	p.backlog.Store(crowded)
+	backlog := p.plan.HasBacklog()
+	p.hadBacklog = p.hadBacklog || backlog
+	p.backlog.Store(backlog)
 }
 
 // updateLimits sets the plan's limits from the settings, the usable nodes and the pacer.

@@ -136,7 +136,7 @@ func TestWrongHostThatDefersIsReported(t *testing.T) {
 
 // Once a server has accepted mail for the domain, a mistyped address bounces immediately. Before that it waits for
 // the grace period, because the server may have no users yet.
-func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
+func TestTypoBouncesOnceServerHasAcceptedMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("info", "postmaster")
@@ -244,7 +244,7 @@ func TestUnknownUsersOnTwoServersReportNoProblem(t *testing.T) {
 }
 
 // A customer is online for an hour a day and gets only spam for nonexistent users. It must not fill the queue.
-func TestMadeUpNamesDoNotFillTheMailboxOfWhoIsRarelyOnline(t *testing.T) {
+func TestJunkDoesNotFillQueueOfRarelyOnlineCustomer(t *testing.T) {
 	tier.NoRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var offline atomic.Bool
@@ -298,7 +298,7 @@ func TestTypoBouncesAlthoughServerDisconnects(t *testing.T) {
 }
 
 // Three messages for one full mailbox must not be taken for a server without users.
-func TestAFullMailboxIsKnown(t *testing.T) {
+func TestFullMailboxIsNotUnknownUser(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(_ *mxConn, line string) (string, bool) {
 			return "552 5.2.2 mailbox full", strings.HasPrefix(line, "RCPT") && strings.Contains(line, "<piet@")
@@ -527,7 +527,7 @@ func TestOneDeferredMessageReportsNoProblem(t *testing.T) {
 
 // Domino rejects a sender's domain at MAIL without a reason. The postmaster probe uses the null sender, which
 // distinguishes that from a server that rejects all mail.
-func TestAnUnclearRefusalOfASenderIsAskedAbout(t *testing.T) {
+func TestUnexplainedSenderRejectionIsProbed(t *testing.T) {
 	for _, all := range []bool{true, false} {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 			m.script = func(c *mxConn, line string) (string, bool) {
@@ -709,7 +709,7 @@ func TestResultsAreRecordedBeforeProblemIsCleared(t *testing.T) {
 
 // A server with a failed user database defers all mail for hours and then rejects every user. Deferrals must not
 // count as rejections, and an attempt with many recipients counts only once.
-func TestTriesAreThoseThatWereRefused(t *testing.T) {
+func TestDeferralsDoNotCountAsRejections(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var phase atomic.Int32
 		m.script = func(c *mxConn, line string) (string, bool) {

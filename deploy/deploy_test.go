@@ -244,7 +244,7 @@ func checkExampleConfig(t *testing.T) {
 }
 
 // The settings in all deployment files load as they would in the program.
-func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
+func TestDeploymentSettingsAreValid(t *testing.T) {
 	checkExampleConfig(t)
 	objects := kubernetesObjects(t)
 	text, _ := objects["ConfigMap bsmtpd"].lookup("data").(map[string]any)["bsmtpd.yaml"].(string)
@@ -307,7 +307,7 @@ func TestServiceUnitAllowsAttachmentWorkers(t *testing.T) {
 }
 
 // The Dockerfile uses the Go version from go.mod and keeps the data directory in a volume.
-func TestTheImageIsBuiltAsTheModuleWantsAndKeepsItsDataInAVolume(t *testing.T) {
+func TestDockerfileMatchesGoModAndUsesVolume(t *testing.T) {
 	docker, err := os.ReadFile("Dockerfile")
 	if err != nil {
 		t.Fatal(err)

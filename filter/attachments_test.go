@@ -51,8 +51,8 @@ func TestExecutableIsQuarantinedAndNamed(t *testing.T) {
 			t.Errorf("it went to %s", c.queue)
 		}
 		for _, want := range []string{"photo.jpg is a Windows program with a misleading name [windows-renamed]", "setup.exe is a Windows program [windows-programs]"} {
-			if !strings.Contains(c.part.Reason, want) {
-				t.Errorf("the history says %q, and not %q", c.part.Reason, want)
+			if !strings.Contains(c.decision.Reason, want) {
+				t.Errorf("the history says %q, and not %q", c.decision.Reason, want)
 			}
 		}
 	})

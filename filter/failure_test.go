@@ -41,8 +41,8 @@ func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 			if name == "a boundary that never comes" || name == "for some programs a text" {
 				want = history.Tag
 			}
-			if c := fx.takeOne(); c.part.Verdict != want || !strings.Contains(c.part.Reason, "cannot parse the MIME structure") || !strings.HasSuffix(c.data, msg) {
-				t.Errorf("%s: %+v", name, c.part)
+			if c := fx.takeOne(); c.decision.Verdict != want || !strings.Contains(c.decision.Reason, "cannot parse the MIME structure") || !strings.HasSuffix(c.data, msg) {
+				t.Errorf("%s: %+v", name, c.decision)
 			}
 		}
 		fx.setPolicy("jansen", "unscanned=quarantine")
@@ -61,15 +61,15 @@ func TestStagePanicDoesNotBlockMail(t *testing.T) {
 		fx.addCustomer("smit", false)
 		fx.sendExpect(externalIP, anna, "From: x@panic.example\r\nSubject: x\r\n\r\n", []string{jansen[0], "x@smit.example"}, "250")
 		all := fx.takeCopies()
-		if len(all) != 2 || all[0].part.Verdict != history.Quarantine || !strings.HasPrefix(all[0].part.Reason, "internal filter error (proof)") || all[1].part.Verdict != history.Accept {
+		if len(all) != 2 || all[0].decision.Verdict != history.Quarantine || !strings.HasPrefix(all[0].decision.Reason, "internal filter error (proof)") || all[1].decision.Verdict != history.Accept {
 			t.Errorf("%+v", all)
 		}
 		if n := fx.counterValue("filter_panics_total", ""); n != 1 || !strings.Contains(fx.log.text(), "a bug in the way of _dmarc.panic.example") {
 			t.Errorf("%v are counted, and the log has %s", n, fx.log.text())
 		}
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Accept {
-			t.Errorf("the next one: %+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept {
+			t.Errorf("the next one: %+v", c.decision)
 		}
 	})
 }
@@ -96,8 +96,8 @@ func TestMisbehavingScanners(t *testing.T) {
 			fx.net.handle("rspamd:11333", handler)
 			time.Sleep(time.Minute) // let a health check succeed
 			fx.sendExpect(externalIP, anna, msg, jansen, "250")
-			if c := fx.takeOne(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "not scanned by rspamd") {
-				t.Errorf("%s: %+v", name, c.part)
+			if c := fx.takeOne(); c.decision.Verdict != history.Tag || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
+				t.Errorf("%s: %+v", name, c.decision)
 			}
 		}
 	})
@@ -121,8 +121,8 @@ func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 		}
 		fx.takeCopies()
 		fx.sendExpect(externalIP, anna, poison, jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Quarantine || !strings.Contains(c.part.Reason, "not scanned by clamd") {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Quarantine || !strings.Contains(c.decision.Reason, "not scanned by clamd") {
+			t.Errorf("%+v", c.decision)
 		}
 	})
 }
@@ -196,8 +196,8 @@ func TestALargeMessageCostsLittleMemory(t *testing.T) {
 		if r := c.readReply(); !strings.HasPrefix(r, "250") {
 			t.Fatal(r)
 		}
-		if c := fx.takeOne(); c.part.Verdict != history.Accept || read < pieces*len(piece) {
-			t.Errorf("%+v, and the scanner has read %d bytes", c.part, read)
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept || read < pieces*len(piece) {
+			t.Errorf("%+v, and the scanner has read %d bytes", c.decision, read)
 		}
 	})
 	close(stop)
@@ -248,8 +248,8 @@ func TestEnvelopeCheckPanicDoesNotBlockMail(t *testing.T) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
 		fx.addCustomer("jansen", true, "greylist=on")
 		fx.sendExpect(externalIP, "x@panic.example", sampleMessage, jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Quarantine || fx.counterValue("filter_panics_total", "") < 2 {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Quarantine || fx.counterValue("filter_panics_total", "") < 2 {
+			t.Errorf("%+v", c.decision)
 		}
 	})
 }

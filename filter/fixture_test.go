@@ -72,11 +72,11 @@ type fixture struct {
 
 // storedCopy is one queue's copy of a message, as it will be pushed.
 type storedCopy struct {
-	queue spool.QueueName
-	to    []mail.Recipient
-	data  string
-	part  history.Decision
-	copy  spool.Copy
+	queue    spool.QueueName
+	to       []mail.Recipient
+	data     string
+	decision history.Decision
+	copy     spool.Copy
 }
 
 type syncBuffer struct {
@@ -228,8 +228,8 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 			if fx.keepBodies {
 				c.data = a.Copies[i].PrependHeaders + data.String()[a.Copies[i].SkipBytes:]
 			}
-			c.part, c.copy = hist.Decisions[i], a.Copies[i]
-			fx.assertKnownCause(c.part.Verdict, c.part.Reason, "")
+			c.decision, c.copy = hist.Decisions[i], a.Copies[i]
+			fx.assertKnownCause(c.decision.Verdict, c.decision.Reason, "")
 		}
 		fx.copies = append(fx.copies, c)
 	}

@@ -29,7 +29,7 @@ func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 func (fx *fixture) addForwards(all ...string) {
 	fx.t.Helper()
 	fx.apply(func(tx kv.Tx) error {
-		_, err := relay.PutKey{Secret: []byte("sixteen characters")}.Apply(tx, fx.now())
+		_, err := relay.PutSRSKey{Secret: []byte("sixteen characters")}.Apply(tx, fx.now())
 		for _, text := range all {
 			from, rest, _ := strings.Cut(text, " > ")
 			c := relay.PutForward{From: mail.Address(from), MaxForwards: 10, By: "op"}

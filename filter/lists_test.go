@@ -111,8 +111,8 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 		fx.setPolicy("jansen", "greylist=off")
 		fx.takeCopies()
 		fx.sendExpect(externalIP, "jan@friend.example", fx.signDKIM("friend.example", spam), jansen, "250")
-		if c := fx.takeOne(); c.queue != spool.AccountQueue("jansen") || c.part.Verdict != history.Accept {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.queue != spool.AccountQueue("jansen") || c.decision.Verdict != history.Accept {
+			t.Errorf("%+v", c.decision)
 		}
 
 		// For a forged sender, the DNSBLs apply again.
@@ -190,8 +190,8 @@ func TestListsMatchFromHeader(t *testing.T) {
 
 		// A post by a blocked author must not get the recipient unsubscribed from a mailing list.
 		fx.sendExpect(externalIP, sender, newsletter("0", "List-Post: <mailto:friends@sender.example>\r\n"), jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Tag || !strings.HasPrefix(c.part.Reason, "block entry for shop.example") {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Tag || !strings.HasPrefix(c.decision.Reason, "block entry for shop.example") {
+			t.Errorf("%+v", c.decision)
 		}
 		fx.sendExpect(externalIP, sender, newsletter("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
@@ -205,8 +205,8 @@ func TestListsMatchFromHeader(t *testing.T) {
 		const other = "bounce-17@other.example"
 		fx.sendExpect(externalIP, other, newsletter("14", ""), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		fx.sendExpect(externalIP, other, fx.signDKIM("shop.example", newsletter("14", "")), jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Accept {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept {
+			t.Errorf("%+v", c.decision)
 		}
 		time.Sleep(24 * time.Hour) // let cached DNS answers expire
 		fx.dns.update(func() { fx.dns.hangOn = "_domainkey" })
@@ -235,8 +235,8 @@ func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		from("250")
 		for _, c := range fx.takeCopies() {
-			if c.part.Verdict != history.Accept {
-				t.Errorf("%+v", c.part)
+			if c.decision.Verdict != history.Accept {
+				t.Errorf("%+v", c.decision)
 			}
 		}
 	})
@@ -251,8 +251,8 @@ func TestAllowlistAcceptsDKIMDespiteBrokenSPF(t *testing.T) {
 		fx.dns.update(func() { fx.dns.txt["friend.example"] = "v=spf1 ip4:203.0.113.7 nonsense:x -all" })
 		fx.sendExpect(externalIP, "jan@friend.example", messageWithScore("14"), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		fx.sendExpect(externalIP, "jan@friend.example", fx.signDKIM("friend.example", messageWithScore("14")), jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Accept || !strings.Contains(c.data, "spf=permerror") {
-			t.Errorf("%+v\n%s", c.part, c.data)
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept || !strings.Contains(c.data, "spf=permerror") {
+			t.Errorf("%+v\n%s", c.decision, c.data)
 		}
 	})
 }

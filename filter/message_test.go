@@ -78,8 +78,8 @@ func TestMailForSeveralCustomersIsRefusedOnlyIfAllWouldRefuseIt(t *testing.T) {
 		}{{spool.QuarantineQueue("jansen"), history.Quarantine, true}, {spool.QuarantineQueue("devries"), history.Quarantine, true},
 			{spool.AccountQueue("mild"), history.Tag, true}, {spool.AccountQueue("smit"), history.Accept, false}}
 		for i, c := range fx.takeCopies() {
-			if c.queue != want[i].queue || c.part.Verdict != want[i].verdict || strings.Contains(c.data, "X-Spam-Flag: YES\r\n") != want[i].flag {
-				t.Errorf("%s has %+v:\n%s", c.queue, c.part, c.data)
+			if c.queue != want[i].queue || c.decision.Verdict != want[i].verdict || strings.Contains(c.data, "X-Spam-Flag: YES\r\n") != want[i].flag {
+				t.Errorf("%s has %+v:\n%s", c.queue, c.decision, c.data)
 			}
 		}
 	})
@@ -95,14 +95,14 @@ func TestComplaintsAreNotRefusedForWhatTheyQuote(t *testing.T) {
 		fx.sendExpect(externalIP, anna, messageWithScore("14"), jansen, "550 5.7.1")
 		fx.sendExpect(externalIP, anna, messageWithScore("14"), abuse, "250")
 		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") {
-			t.Errorf("%s: %+v", c.queue, c.part)
+			t.Errorf("%s: %+v", c.queue, c.decision)
 		}
 		quoted := "Subject: this came from you\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: message/rfc822\r\n\r\n" +
 			"Subject: invoice\r\nContent-Type: application/octet-stream; name=invoice.bat\r\n\r\n@echo off\r\n--b--\r\n"
 		fx.sendExpect(externalIP, anna, quoted, jansen, "550 5.7.1 the recipient does not accept this file type: ")
 		fx.sendExpect(externalIP, anna, quoted, abuse, "250")
-		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") || !strings.Contains(c.part.Reason, "invoice.bat") {
-			t.Errorf("%s: %+v", c.queue, c.part)
+		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") || !strings.Contains(c.decision.Reason, "invoice.bat") {
+			t.Errorf("%s: %+v", c.queue, c.decision)
 		}
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "world.example"})
 		fx.sendExpect(externalIP, anna, sampleMessage, abuse, "550 5.7.1 mail is not accepted from world.example")
@@ -224,13 +224,13 @@ func TestSpoofedAuthor(t *testing.T) {
 		fx.takeCopies()
 		fx.setPolicy("jansen", "spoofing=on")
 		fx.sendExpect(externalIP, anna, "From: boss@jansen.example\r\n\r\n", jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Tag {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Tag {
+			t.Errorf("%+v", c.decision)
 		}
 		fx.setPolicy("jansen", "spoofing=off")
 		fx.sendExpect(externalIP, anna, "From: boss@jansen.example\r\n\r\n", jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Accept {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept {
+			t.Errorf("%+v", c.decision)
 		}
 	})
 }
@@ -247,8 +247,8 @@ func TestDMARCPolicy(t *testing.T) {
 			t.Helper()
 			time.Sleep(24 * time.Hour) // let cached DNS answers expire
 			fx.sendExpect(externalIP, "bounce@forwarder.example", msg, jansen, "250")
-			if c := fx.takeOne(); c.queue != queue || c.part.Verdict != want || !strings.Contains(c.data, "\r\n\tdmarc="+result) {
-				t.Errorf("%+v in %s:\n%s", c.part, c.queue, c.data)
+			if c := fx.takeOne(); c.queue != queue || c.decision.Verdict != want || !strings.Contains(c.data, "\r\n\tdmarc="+result) {
+				t.Errorf("%+v in %s:\n%s", c.decision, c.queue, c.data)
 			}
 		}
 		inbox := spool.AccountQueue("jansen")
@@ -299,8 +299,8 @@ func TestScannerOutage(t *testing.T) {
 		fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: OK" }))
 		time.Sleep(11 * time.Second)
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
-		if c := fx.takeOne(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "not scanned by rspamd") {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Tag || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
+			t.Errorf("%+v", c.decision)
 		}
 		fx.net.handle("clamd:3310", func(c net.Conn) { // hangs
 			c.Read(make([]byte, 1))
@@ -341,8 +341,8 @@ func TestAllTimeIsGoneAndTheMessageIsNotLost(t *testing.T) {
 		if d := time.Since(start); d > 80*time.Second {
 			t.Errorf("the sender waited for %s", d)
 		}
-		if c := fx.takeOne(); c.part.Verdict != history.Tag {
-			t.Errorf("%+v", c.part)
+		if c := fx.takeOne(); c.decision.Verdict != history.Tag {
+			t.Errorf("%+v", c.decision)
 		}
 		fx.dns.update(func() { fx.dns.hangs = false })
 		time.Sleep(time.Hour)

@@ -76,7 +76,7 @@ func (c *fakeCluster) ProposeCommand(ctx context.Context, req command.Request) (
 	case learned.Learn:
 		return nil, c.Learn(ctx, cmd)
 	case learned.Expire:
-		return c.ExpireMemory(ctx, cmd)
+		return c.Expire(ctx, cmd)
 	}
 	return nil, req.Unsupported()
 }
@@ -93,8 +93,8 @@ func (c *fakeCluster) Learn(_ context.Context, l learned.Learn) error {
 	return c.apply(func(tx kv.Tx) error { return l.Apply(tx, now(), alwaysOwned) })
 }
 
-// ExpireMemory applies a learned.Expire command.
-func (c *fakeCluster) ExpireMemory(_ context.Context, e learned.Expire) (count int, err error) {
+// Expire applies a learned.Expire command.
+func (c *fakeCluster) Expire(_ context.Context, e learned.Expire) (count int, err error) {
 	err = c.apply(func(tx kv.Tx) error { count, err = e.Apply(tx, now()); return err })
 	return count, err
 }
@@ -342,7 +342,7 @@ func TestPrunerProposesOnlyExpiredRecords(t *testing.T) {
 		proposals := 0
 		pruner := Pruner{State: learned.Reader{R: c.db}, Now: now, Proposer: expireFunc(func(e learned.Expire) (int, error) {
 			proposals++
-			return c.ExpireMemory(t.Context(), e)
+			return c.Expire(t.Context(), e)
 		})}
 		prune := func() {
 			t.Helper()
@@ -367,9 +367,9 @@ type expireFunc func(learned.Expire) (int, error)
 func (f expireFunc) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	switch cmd := req.Command().(type) {
 	case learned.Expire:
-		return f.ExpireMemory(ctx, cmd)
+		return f.Expire(ctx, cmd)
 	}
 	return nil, req.Unsupported()
 }
 
-func (f expireFunc) ExpireMemory(_ context.Context, e learned.Expire) (int, error) { return f(e) }
+func (f expireFunc) Expire(_ context.Context, e learned.Expire) (int, error) { return f(e) }

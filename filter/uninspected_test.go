@@ -45,7 +45,7 @@ func TestALimitIsNoWayPastAFileSetting(t *testing.T) {
 		want := func(name, text string, queue spool.QueueName) {
 			fx.sendExpect(externalIP, anna, text, jansen, "250")
 			if c := fx.takeOne(); c.queue != queue {
-				t.Errorf("%s: it went to %s: %s", name, c.queue, c.part.Reason)
+				t.Errorf("%s: it went to %s: %s", name, c.queue, c.decision.Reason)
 			}
 		}
 		fx.setPolicy("jansen", "spam-score=50", "certain-score=60")

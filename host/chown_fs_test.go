@@ -13,7 +13,7 @@ import (
 const lockEnv = "BSMTPD_TEST_LOCK"
 
 // A file that root locks in another user's directory stays locked and is owned by that user.
-func TestALockOfRootHoldsInADirectoryOfAnother(t *testing.T) {
+func TestInheritOwnerKeepsLock(t *testing.T) {
 	if name := os.Getenv(lockEnv); name != "" {
 		if c, err := InheritOwner(System().FS, filepath.Dir(name)).Lock(name); err == nil {
 			c.Close()

@@ -14,11 +14,11 @@ import (
 // recordingNet records the dialed addresses and connects only to 192.0.2.1.
 type recordingNet struct {
 	Net
-	dialled []string
+	dialed []string
 }
 
 func (n *recordingNet) Dial(_ context.Context, _ string, _ netip.Addr, address string) (net.Conn, error) {
-	if n.dialled = append(n.dialled, address); address != "192.0.2.1:3310" {
+	if n.dialed = append(n.dialed, address); address != "192.0.2.1:3310" {
 		return nil, errors.New("connection refused")
 	}
 	c, _ := net.Pipe()
@@ -47,7 +47,7 @@ func TestDialledNamesGoToTheConfiguredResolverBeforeTheSystem(t *testing.T) {
 		n := &recordingNet{}
 		h := Host{Net: n, DNS: system}.WithResolver(configured)
 		_, _ = h.Net.Dial(t.Context(), "tcp", netip.Addr{}, name+":3310")
-		if got := strings.ReplaceAll(strings.Join(n.dialled, " "), ":3310", ""); got != want || h.DNS != DNS(configured) {
+		if got := strings.ReplaceAll(strings.Join(n.dialed, " "), ":3310", ""); got != want || h.DNS != DNS(configured) {
 			t.Errorf("%s: dialled %q, want %q", name, got, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestUnackedBytesAreThoseThatTheOtherSideHasNotTaken(t *testing.T) {
+func TestUnackedCountsSendQueue(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("known on Linux only")
 	}
@@ -54,7 +54,7 @@ func fillSocketBuffers(c net.Conn) (sent int) {
 }
 
 // A message whose end is still in the send queue must not be completed after Abort.
-func TestWhatHasNotArrivedNeverDoesAfterAnAbort(t *testing.T) {
+func TestAbortDiscardsUnsentData(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 
 // SIGHUP may be sent only to reread files that the configuration names. It must not overwrite cluster settings that
 // came from another node's newer configuration.
-func TestTheSettingsOfTheClusterStayWhereNothingHasChanged(t *testing.T) {
+func TestUnchangedReloadKeepsClusterSettings(t *testing.T) {
 	h := host.System()
 	conf, err := config.Load(config.Options{FS: h.FS, DataDir: t.TempDir(), Flags: map[string]string{
 		"smtpd.listen": "127.0.0.1:0", "api.address": "", "login.radius.listen": ""}})

@@ -19,7 +19,7 @@ import (
 
 // tlsPolicyConfig returns the TLS policy settings for outbound mail.
 func tlsPolicyConfig(c *config.Config) resolver.Config {
-	networks, _ := smtpclient.ParseNetworks(c.Delivery.OwnNetworks) // already validated with the configuration
+	networks, _ := smtpclient.ParseOwnNetworks(c.Delivery.OwnNetworks) // already validated with the configuration
 	return resolver.Config{AlwaysTLS: c.Delivery.AlwaysTLS, OwnNetworks: networks, Contact: mail.Address(c.Delivery.TLSReports)}
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // Blocking a sender does not stop their queued mail, so the confirmation must point that mail out.
-func TestWhoIsBlockedMayHaveMailThatWaits(t *testing.T) {
+func TestBlockingASenderReportsQueuedMail(t *testing.T) {
 	responses := defaultResponses()
 	responses["PUT /lists"] = []any{wire.ListDone{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}
 	responses["POST /lists"] = responses["PUT /lists"]

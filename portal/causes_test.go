@@ -12,7 +12,7 @@ import (
 
 // Customers see why mail was filtered in their own language. Every cause needs a catalog text in each language, and
 // every text needs a cause.
-func TestEachCauseHasItsSentence(t *testing.T) {
+func TestEveryCauseHasATranslation(t *testing.T) {
 	for _, lang := range []string{web.English, web.Dutch} {
 		catalog := maps.Clone(i18n.Causes(lang))
 		for _, c := range causes.Causes() {

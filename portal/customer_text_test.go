@@ -50,7 +50,7 @@ func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 }
 
 // A customer who enters their server's private LAN address sees why it cannot be used and what to enter instead.
-func TestARouteThatCannotBeSaysWhatToGiveInstead(t *testing.T) {
+func TestBlockedRouteShowsAdvice(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
 	responses["PUT /accounts/jansen/route"] = wire.RouteTrial{Route: "192.168.1.5:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "address", Verdict: wire.Bad, Found: "is an address within", Advice: "Give the address that"}}}
@@ -122,7 +122,7 @@ func TestStorageHeadingMatchesQuotaUsage(t *testing.T) {
 	}
 }
 
-func TestWhoNeedsNoDomainIsNotAskedForOne(t *testing.T) {
+func TestMailboxOnlyAccountGetsNoDomainPrompt(t *testing.T) {
 	const wantText = "Mail for jansen@provider.example comes into your mailbox."
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/explain"], responses["GET /queues"] = wire.Explain{Checks: []wire.Check{{Name: "domains", Verdict: wire.OK, Says: wantText}}}, []any{}

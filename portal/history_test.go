@@ -14,7 +14,7 @@ import (
 
 // Each greylisted message has ten attempts but is shown as one row. Pages must still be full, and each message must
 // appear on exactly one page.
-func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
+func TestHistoryPagesAreFullDespiteRetries(t *testing.T) {
 	const messages, tries = 120, 10
 	var rows []wire.HistoryRow // newest first
 	for i := range messages * tries {
@@ -76,7 +76,7 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 
 // Mail between customers appears only in the recipient's history. History pages that are empty or show only
 // outbound mail must point that out.
-func TestMailToOtherCustomersIsNotDenied(t *testing.T) {
+func TestHistoryExplainsMailToOtherCustomers(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /history"] = []any{}
 	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, Domains: []wire.Domain{{Name: "jansen.example"}}}

@@ -14,7 +14,7 @@ import (
 var placeholderPattern = regexp.MustCompile(`\{[a-z]+\}`)
 
 // The English and Dutch catalogs must have the same keys and placeholders.
-func TestBothLanguagesSayTheSame(t *testing.T) {
+func TestCatalogsHaveSameKeysAndPlaceholders(t *testing.T) {
 	en, nl := i18n.Parse(englishCatalog), i18n.Parse(dutchCatalog)
 	if a, b := slices.Sorted(maps.Keys(en)), slices.Sorted(maps.Keys(nl)); !slices.Equal(a, b) {
 		t.Fatalf("English has %q\nDutch has %q", strings.Join(a, " "), strings.Join(b, " "))
@@ -30,7 +30,7 @@ func TestBothLanguagesSayTheSame(t *testing.T) {
 }
 
 // If two files defined the same template block, the one parsed last would silently apply to all pages.
-func TestEachBlockStandsInOneFile(t *testing.T) {
+func TestEachBlockIsDefinedOnce(t *testing.T) {
 	define := regexp.MustCompile(`{{define "([^"]+)"`)
 	definedIn := map[string]string{}
 	files, err := fs.Glob(templateFS, "pages/*.html")
@@ -57,7 +57,7 @@ func TestEachBlockStandsInOneFile(t *testing.T) {
 // Browsers and password managers autofill forms that resemble a login. An operator could thus unknowingly give
 // another user the operator's own password. A password field must therefore be required, have an explicit
 // autocomplete attribute, and be in a form that changes nothing else.
-func TestNobodyGetsAPasswordThatABrowserFilledIn(t *testing.T) {
+func TestPasswordFormsAreSafeFromAutofill(t *testing.T) {
 	files, err := fs.Glob(templateFS, "pages/*.html")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no pages", err)

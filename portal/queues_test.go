@@ -16,7 +16,7 @@ import (
 
 // Users paste the displayed commands into a shell, and a page's URL may come from an attacker, so query values must
 // be shell-quoted.
-func TestWhatWasTypedIsOneWordOfACommand(t *testing.T) {
+func TestQueryValuesAreShellQuoted(t *testing.T) {
 	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}, "GET /quarantine": []any{}})
 	typed := url.QueryEscape("x; rm -rf ~ 'y")
 	for _, path := range []string{"/find?q=" + typed, "/quarantine?account=" + typed} {
@@ -26,7 +26,7 @@ func TestWhatWasTypedIsOneWordOfACommand(t *testing.T) {
 	}
 }
 
-func TestWhoChoosesNothingIsLedBackToTheRows(t *testing.T) {
+func TestEmptySelectionRedirectsToQueues(t *testing.T) {
 	fx := newFixture(t, nil)
 	if code, _, h := fx.request("/confirm?do=remove&by=message", nil); code != http.StatusSeeOther || h.Get("Location") != "/queues" || !strings.Contains(h.Get("Set-Cookie"), web.NoteCookie) {
 		t.Error(code, h)

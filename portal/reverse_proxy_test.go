@@ -56,7 +56,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 
 // An unknown API path must return 404. A client that follows redirects would mistake the login page, with status
 // 200, for the response.
-func TestAProgramIsNotLedToALogIn(t *testing.T) {
+func TestUnknownAPIPathDoesNotRedirectToLogin(t *testing.T) {
 	t.Parallel()
 	fx := startNode(t, nil)
 	for _, path := range []string{"/api", "/api/accounts", "/api/v2/accounts"} {

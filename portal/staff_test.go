@@ -306,7 +306,7 @@ func TestAPartnerSeesTheManagedAccount(t *testing.T) {
 
 // Customers copy the source IPs on this page into their firewalls, so announced addresses must appear with their
 // start date.
-func TestACustomerReadsFromWhenAnAddressCounts(t *testing.T) {
+func TestAnnouncedSourceIPShowsStartDate(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /relay/explain"], responses["GET /accounts/*/relay-limits"] = wire.RelayExplain{}, wire.RelayLimits{}
 	responses["GET /delivery/sources"] = wire.Sources{Addresses: []string{"192.0.2.1"}, Ahead: []wire.SourceAhead{{Address: "192.0.2.9", From: "2027-01-15"}, {Address: hostile, From: hostile}}}
@@ -390,7 +390,7 @@ func (e *endlessUpload) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestNobodyFillsTheDiskWithAForm(t *testing.T) {
+func TestFormSizeIsLimited(t *testing.T) {
 	fx := newFixture(t, map[string]any{})
 	for path, limit := range map[string]int{"/login": web.MaxPublicFormBytes, "/link": web.MaxPublicFormBytes, "/my/filter": web.MaxFormBytes} {
 		var e endlessUpload

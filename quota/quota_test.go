@@ -84,7 +84,7 @@ func TestUsageIsSumOfStoredMessages(t *testing.T) {
 	})
 }
 
-func TestALimitIsInclusiveAndALowerOneTakesNothingAway(t *testing.T) {
+func TestFitsUsesInclusiveLimit(t *testing.T) {
 	for _, c := range []struct {
 		stored, size, limit int64
 		want                bool
@@ -98,7 +98,7 @@ func TestALimitIsInclusiveAndALowerOneTakesNothingAway(t *testing.T) {
 	}
 }
 
-func TestADamagedRowIsReported(t *testing.T) {
+func TestDamagedUsageIsReported(t *testing.T) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)

@@ -262,17 +262,17 @@ func (ck *checker) checkUsage() {
 
 // queueTotals returns the total size and the number of a queue's messages. notices is the size in bytes of the
 // messages with a null sender, which include the server's own notifications.
-func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, notices int64) {
+func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, noticeBytes int64) {
 	var err error
 	for m := range ck.cluster.spoolState().Messages(name, 0, &err) {
 		bytes += m.Size
 		messages++
 		if m.From == mail.Null {
-			notices += m.Size
+			noticeBytes += m.Size
 		}
 	}
 	ck.must("read queue "+string(name), err)
-	return bytes, messages, notices
+	return bytes, messages, noticeBytes
 }
 
 // checkOrder verifies that each account's messages get their first delivery attempt in order of acceptance. It

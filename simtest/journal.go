@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// maxJournalLines is the number of recent lines that a journal keeps when it is trimmed.
-const maxJournalLines = 4000
+// keptJournalLines is the number of recent lines that a journal keeps when it is trimmed.
+const keptJournalLines = 4000
 
 // journal records the nodes' log output and the steps of the scenario.
 type journal struct {
 	mu            sync.Mutex // guards the fields below
-	lines         []string   // the most recent lines, up to twice maxJournalLines
+	lines         []string   // the most recent lines, up to twice keptJournalLines
 	attempts      []attempt
 	errorLines    []string // lines logged at error level
 	allowedErrors []string // substrings of expected error lines
@@ -36,8 +36,8 @@ func (j *journal) add(source, text string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.lines = append(j.lines, fmt.Sprintf("%s %-6s %s", formatSimTime(time.Now()), source, text))
-	if len(j.lines) > 2*maxJournalLines {
-		j.lines = append(j.lines[:0], j.lines[maxJournalLines:]...)
+	if len(j.lines) > 2*keptJournalLines {
+		j.lines = append(j.lines[:0], j.lines[keptJournalLines:]...)
 	}
 }
 

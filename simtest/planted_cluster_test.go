@@ -54,7 +54,7 @@ var plantedClusterBugs = []plantedBug{
 const plantedClusterSeeds = 500
 
 // This is the cluster version of TestPlantedBugsAreFound.
-func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
+func TestPlantedBugsAreFoundInACluster(t *testing.T) {
 	tier.Long(t)
 	tier.NoRace(t)
 	for _, bug := range plantedClusterBugs {

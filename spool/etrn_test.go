@@ -92,7 +92,7 @@ func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 }
 
 // The queue is rescheduled if the ATRN client has disconnected by the time the queue is free.
-func TestAQueueThatNobodyTookOverIsTriedAgain(t *testing.T) {
+func TestAbandonedTakeOverReschedulesQueue(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
 	s.StartSession(jansen, CauseNew)

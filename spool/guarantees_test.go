@@ -245,7 +245,7 @@ func TestALoginDuringASessionThatFailsIsTriedAtOnce(t *testing.T) {
 	s.WantNext(jansen, 0, CauseLogin)
 }
 
-func TestALoginOrMailThatMustWaitAMomentStaysALogin(t *testing.T) {
+func TestReservedQueueKeepsLoginCause(t *testing.T) {
 	s := newScenario(t)
 	id := s.Enqueue("jansen")
 	s.StartSession(jansen, CauseTimer)

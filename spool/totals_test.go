@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestTotalsCountWhatWaitsAndPassOverMailboxesForTheOldest(t *testing.T) {
+func TestTotalsIgnoreMailboxesForOldest(t *testing.T) {
 	db, err := kv.Open("db", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)

@@ -92,7 +92,7 @@ func TestPasswordChangeOrRemovalIsImmediate(t *testing.T) {
 }
 
 // A new account that reuses a removed account's login does not inherit its password.
-func TestANewAccountHasNothingOfAnOldOneOfItsName(t *testing.T) {
+func TestRecreatedAccountInheritsNoPassword(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.setPassword("jansen", "goed zo")
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")

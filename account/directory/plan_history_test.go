@@ -9,7 +9,7 @@ import (
 )
 
 // A bill uses the plan that the account had at the end of the month or at its removal, regardless of later changes.
-func TestABillKnowsThePlanOfThen(t *testing.T) {
+func TestPlanHistory(t *testing.T) {
 	fx := newFixture(t)
 	day := func(text string) mail.Time {
 		at, err := time.Parse("2006-01-02", text)

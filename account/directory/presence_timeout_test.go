@@ -106,7 +106,7 @@ func TestALateStopAndAnotherStartOfAnOldSession(t *testing.T) {
 	}
 }
 
-func TestARestartEndsWhatHadNotGrownOldBefore(t *testing.T) {
+func TestRestartKeepsEarlierTimeout(t *testing.T) {
 	fx := newTimeoutFixture(t)
 	fx.start("a")
 	old := fx.now.Add(twoDays)
@@ -141,7 +141,7 @@ func (fx *presenceFixture) wantSetAside(key []byte) {
 	}
 }
 
-func TestADamagedPresenceIsBegunAnew(t *testing.T) {
+func TestCorruptPresenceIsReset(t *testing.T) {
 	fx := newTimeoutFixture(t)
 	fx.start("a")
 	fx.corrupt(presenceKey("jansen"))

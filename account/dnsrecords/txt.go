@@ -52,17 +52,17 @@ func DKIMRecordName(selector, domain string) string { return selector + "._domai
 // Record is a TXT record.
 type Record struct{ Name, Text string }
 
-// Secret is a DKIM private key and its selector.
-type Secret struct {
+// SigningKey is a DKIM private key and its selector.
+type SigningKey struct {
 	Selector string
 	Secret   []byte
 }
 
-// Secrets returns the RSA key of k and, if there is one, its Ed25519 key.
-func Secrets(k *relay.DKIMKey) []Secret {
-	out := []Secret{{k.Selector, k.RSA}}
+// SigningKeys returns the RSA key of k and, if there is one, its Ed25519 key.
+func SigningKeys(k *relay.DKIMKey) []SigningKey {
+	out := []SigningKey{{k.Selector, k.RSA}}
 	if len(k.Ed25519) > 0 {
-		out = append(out, Secret{k.Ed25519Selector(), k.Ed25519})
+		out = append(out, SigningKey{k.Ed25519Selector(), k.Ed25519})
 	}
 	return out
 }
@@ -70,7 +70,7 @@ func Secrets(k *relay.DKIMKey) []Secret {
 // DKIMRecords returns the TXT records to publish for a DKIM key.
 func DKIMRecords(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
 	var out []Record
-	for _, s := range Secrets(k) {
+	for _, s := range SigningKeys(k) {
 		text, err := DKIMRecordText(s.Secret)
 		if err != nil {
 			return nil, fmt.Errorf("DKIM key %s of %s is corrupt; remove it and create a new one: %w", s.Selector, domain, err)

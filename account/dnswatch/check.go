@@ -25,7 +25,7 @@ const (
 
 // recordCheck is the check of one DNS record. evaluate returns the verdict and the found and expected values.
 type recordCheck struct {
-	topic    findings.RecordKind
+	kind     findings.RecordKind
 	name     string
 	evaluate func(context.Context, host.DNS) findings.Finding
 }
@@ -103,7 +103,7 @@ func (env *environment) runChecks(ctx context.Context, checks []recordCheck) (ou
 		if i == 0 || out[0].Verdict != findings.NoAnswer {
 			f = confirmedFinding(ctx, resolvers, c)
 		}
-		f.Kind, f.Name = c.topic, c.name
+		f.Kind, f.Name = c.kind, c.name
 		if out = append(out, f); f.Verdict == findings.NXDomain {
 			break
 		}
@@ -119,7 +119,7 @@ func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) 
 		checkCtx, cancel := context.WithTimeout(ctx, checkTimeout)
 		f := c.evaluate(checkCtx, dns)
 		cancel()
-		f.Kind, f.Found = c.topic, truncateRecords(f.Found)
+		f.Kind, f.Found = c.kind, truncateRecords(f.Found)
 		switch {
 		case f.Verdict.IsUnknown():
 		case first == nil && f.Verdict == findings.OK:

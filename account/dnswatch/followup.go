@@ -20,7 +20,7 @@ func (w *Watcher) followUp(ctx context.Context) (more bool) {
 		w.reportStatus(&findings.Summary{})
 		return false
 	}
-	s, err := w.deps.Findings.Summary(w.deps.Now(), w.Rules(), followUpBatchSize)
+	s, err := w.deps.Findings.Summary(w.deps.Now(), w.NoticeSettings(), followUpBatchSize)
 	if w.logIfFailed(ctx, err, "cannot read DNS monitoring state; will retry") {
 		return false
 	}
@@ -122,7 +122,7 @@ func (w *Watcher) processActive(ctx context.Context, env *environment, old findi
 	}
 	now := w.deps.Now()
 	next.Added = d.Created
-	next = next.AfterCheck(results, now, w.Rules())
+	next = next.AfterCheck(results, now, w.NoticeSettings())
 	c, n := findings.Update{Status: next}, findings.Notice{Status: next}
 	if s != nil {
 		if s, err = w.deps.Findings.RefreshThrottle(*s); err != nil { // an operator can act during the minutes that a batch takes

@@ -53,7 +53,7 @@ func TestADayOfManyDomains(t *testing.T) {
 					peakHeap = max(peakHeap, heap())
 				}
 			}
-			s, err := fx.reader().Summary(now(), fx.watcher.Rules(), 0)
+			s, err := fx.reader().Summary(now(), fx.watcher.NoticeSettings(), 0)
 			if err != nil || !s.Scan.Done || s.Scan.Checked != *domains || notices != wanted || s.States[findings.StateUnknown] != *domains*3/100 {
 				t.Fatalf("day %d: %d notices, %+v, %v", n+1, notices, s, err)
 			}

@@ -113,8 +113,8 @@ func (w *Watcher) SetConfig(c Config, mxHosts []string) {
 // SetLeader sets whether this node is the leader, which runs the background checks.
 func (w *Watcher) SetLeader(isLeader bool) { w.isLeader.Store(isLeader) }
 
-// Rules returns this node's current recheck and notice settings.
-func (w *Watcher) Rules() findings.Settings {
+// NoticeSettings returns this node's current recheck and notice settings.
+func (w *Watcher) NoticeSettings() findings.Settings {
 	cfg := w.settings.Load()
 	return findings.Settings{RecheckAfter: cfg.RecheckInterval, RemindAfter: cfg.RemindAfter, GracePeriod: cfg.Grace, DailyLimit: cfg.MaxDailyNotices}
 }

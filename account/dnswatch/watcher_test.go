@@ -57,7 +57,7 @@ func TestWhatOneTryOrOneResolverFindsIsNoFault(t *testing.T) {
 	})
 }
 
-func TestSilenceIsNeitherRightAgainNorWorthAReminder(t *testing.T) {
+func TestTimeoutCausesNoFixedNoticeOrReminder(t *testing.T) {
 	runScenario(t, func(fx *fixture) {
 		fx.addCustomers("jansen")
 		fx.publish("jansen.example MX", foreignMX)

@@ -93,7 +93,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 			}
 			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size}
 			if meta.Envelope.To = to; len(cmd.Copies) > i {
-				meta.PrependHeaders, meta.Skip = cmd.Copies[i].PrependHeaders, cmd.Copies[i].SkipBytes
+				meta.PrependHeaders, meta.SkipBytes = cmd.Copies[i].PrependHeaders, cmd.Copies[i].SkipBytes
 			}
 			c, result := s.stageOne(ctx, m, &meta, open)
 			s.copies.WithLabelValues(result).Inc()

@@ -183,7 +183,7 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
 	if err != nil {
 		return err
 	}
-	size := meta.Size + int64(len(meta.PrependHeaders)) - meta.Skip
+	size := meta.Size + int64(len(meta.PrependHeaders)) - meta.SkipBytes
 	if len(cmd.Enqueue.Targets) > 0 {
 		if err := j.waitForQuota(ctx, cmd.Enqueue.Targets[0].Queue, size); err != nil {
 			return err
@@ -243,7 +243,7 @@ func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool
 	e := meta.Envelope
 	e.To = nil
 	target := spool.Target{Queue: spool.InboundQueue(login, domain.Kind != directory.KindPush), To: to}
-	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: meta.Size}, Copies: []spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.Skip}}}, nil
+	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: meta.Size}, Copies: []spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.SkipBytes}}}, nil
 }
 
 // waitForQuota waits until a message of the given size can be queued while leaving half of the available quota for

@@ -75,7 +75,7 @@ func (c *Case) assign(now mail.Time, toProvider bool) {
 	if toProvider {
 		days = providerResponseDays
 	}
-	c.AwaitsProvider, c.Due = toProvider, addWorkingDays(now, days)
+	c.AwaitsProvider, c.Due = toProvider, addBusinessDays(now, days)
 	c.RemindAt = c.Due
 }
 

@@ -33,7 +33,7 @@ func (c ProcessDeadlines) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		}
 		for i := range e.Exceptions {
 			if x := &e.Exceptions[i]; isDue(x.RemindAt, now) {
-				x.RemindAt = addWorkingDays(now, 1)
+				x.RemindAt = addBusinessDays(now, 1)
 				e.queueNotice(Notice{Kind: NoticeUndecided, Address: x.Address})
 			}
 		}
@@ -61,7 +61,7 @@ func (e *editor) remind(c *Case) {
 		e.queueNotice(Notice{Kind: NoticeNoResponse, Address: c.Address, Case: c.Number})
 	}
 	e.queueNotice(Notice{Kind: NoticeOverdue, Address: c.Address, Case: c.Number})
-	if c.RemindAt = addWorkingDays(e.now, customerResponseDays); c.AwaitsProvider {
-		c.RemindAt = addWorkingDays(e.now, 1)
+	if c.RemindAt = addBusinessDays(e.now, customerResponseDays); c.AwaitsProvider {
+		c.RemindAt = addBusinessDays(e.now, 1)
 	}
 }

@@ -53,7 +53,7 @@ type Exception struct {
 }
 
 // Due returns the deadline for the decision.
-func (x *Exception) Due() mail.Time { return addWorkingDays(x.RequestedAt, decisionDays) }
+func (x *Exception) Due() mail.Time { return addBusinessDays(x.RequestedAt, decisionDays) }
 
 func (x *Exception) isActive() bool { return x.State == Requested || x.State == Granted }
 
@@ -98,7 +98,7 @@ func (c RequestException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		if err := e.reserveException(c.Address, c.Category); err != nil {
 			return err
 		}
-		e.Exceptions = append(e.Exceptions, Exception{Address: c.Address, Category: c.Category, Justification: c.Justification, RequestedAt: now, RequestedBy: c.By, State: Requested, RemindAt: addWorkingDays(now, 1)})
+		e.Exceptions = append(e.Exceptions, Exception{Address: c.Address, Category: c.Category, Justification: c.Justification, RequestedAt: now, RequestedBy: c.By, State: Requested, RemindAt: addBusinessDays(now, 1)})
 		e.queueNotice(Notice{Kind: NoticeRequested, Address: c.Address})
 		return e.audit(c.By, "request", map[string]any{"address": c.Address, "ground": c.Category}, c.Justification)
 	})

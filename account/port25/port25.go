@@ -130,9 +130,9 @@ func checkText(name, text string, limit int) error {
 
 const day = 24 * time.Hour
 
-// addWorkingDays adds business days (Monday to Friday, UTC) to t, keeping the time of day. If t falls on a weekend,
+// addBusinessDays adds business days (Monday to Friday, UTC) to t, keeping the time of day. If t falls on a weekend,
 // counting starts at 00:00 on Monday.
-func addWorkingDays(t mail.Time, days int) mail.Time {
+func addBusinessDays(t mail.Time, days int) mail.Time {
 	isWeekend := func(t mail.Time) bool {
 		weekday := t.Std().UTC().Weekday()
 		return weekday == time.Saturday || weekday == time.Sunday

@@ -192,7 +192,7 @@ func TestARequestOfFridayIsDueOnTuesdayAndRemindedFromMondayOn(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	f.apply(request(1, Partner))
 	f.wantNotices("requested")
-	if due := f.record().Exceptions[0].Due(); due != f.now.Add(4*day) || addWorkingDays(f.now.Add(day), 2).Std().Format("Mon 15:04") != "Wed 00:00" {
+	if due := f.record().Exceptions[0].Due(); due != f.now.Add(4*day) || addBusinessDays(f.now.Add(day), 2).Std().Format("Mon 15:04") != "Wed 00:00" {
 		t.Fatal(due.Std())
 	}
 	for _, want := range []string{"", "", "undecided", "undecided"} {
@@ -304,7 +304,7 @@ func TestAnAddressThatHasMovedIsNotConnectedTo(t *testing.T) {
 	}
 }
 
-func TestNobodyIsTestedAgainAndAgain(t *testing.T) {
+func TestRelayTestsAreRateLimited(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	routine := StartTest{Login: "jansen", Address: testAddr(1), Token: "x", RoutineInterval: 30 * day}
 	for range maxDailyRequests {
@@ -432,7 +432,7 @@ func TestTheFilterOutlastsDamageAndEndsWithIt(t *testing.T) {
 	}
 }
 
-func TestTwoLossesWithinADayAreOne(t *testing.T) {
+func TestExportShrinkageAccumulatesWithinADay(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	after := func(elapsed time.Duration, lost ...int) string {
 		f.now = f.now.Add(elapsed)

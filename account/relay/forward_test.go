@@ -232,7 +232,7 @@ func TestForwardsAreDeletedWithDomainAndAccount(t *testing.T) {
 
 func TestLongSRSSenderIsStoredUntilExpiry(t *testing.T) {
 	f := newFixture(t)
-	if _, err := (PutKey{Secret: []byte("sixteen characters")}).Apply(f.tx, f.now); err != nil {
+	if _, err := (PutSRSKey{Secret: []byte("sixteen characters")}).Apply(f.tx, f.now); err != nil {
 		t.Fatal(err)
 	}
 	first := f.now
@@ -282,7 +282,7 @@ func TestLongSRSSenderIsStoredUntilExpiry(t *testing.T) {
 func TestSRSKeysOutliveTheirAddresses(t *testing.T) {
 	f := newFixture(t)
 	put := func(after uint32) error {
-		_, err := PutKey{Secret: []byte("sixteen characters"), PrevNumber: after}.Apply(f.tx, f.now)
+		_, err := PutSRSKey{Secret: []byte("sixteen characters"), PrevNumber: after}.Apply(f.tx, f.now)
 		return err
 	}
 	for i, days := range []int{0, 90, 10, 30, 90} {

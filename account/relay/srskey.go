@@ -11,14 +11,14 @@ import (
 // with it can be valid.
 var srsKeyring = keyring.Ring{Prefix: "RK/", Retention: srs.MaxAge}
 
-// PutKey is the command that adds an SRS key, which becomes the signing key.
-type PutKey keyring.Put
+// PutSRSKey is the command that adds an SRS key, which becomes the signing key.
+type PutSRSKey keyring.Put
 
 // Result implements command.WithResult.
-func (PutKey) Result() (_ uint32) { return }
+func (PutSRSKey) Result() (_ uint32) { return }
 
 // Apply stores the key and returns the number assigned to it.
-func (c PutKey) Apply(tx kv.Tx, now mail.Time) (uint32, error) {
+func (c PutSRSKey) Apply(tx kv.Tx, now mail.Time) (uint32, error) {
 	return srsKeyring.Put(tx, now, keyring.Put(c))
 }
 

@@ -130,7 +130,7 @@ func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.
 	if err != nil {
 		return nil, err
 	}
-	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flow()}
+	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flowToWire()}
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}
@@ -150,8 +150,8 @@ func severity(v wire.Verdict) int {
 	return slices.Index([]wire.Verdict{wire.OK, wire.Warn, wire.Bad}, v)
 }
 
-// flow returns the number of incoming and outgoing messages per minute.
-func (h *OverviewHandler) flow() wire.Flow {
+// flowToWire returns the number of incoming and outgoing messages per minute.
+func (h *OverviewHandler) flowToWire() wire.Flow {
 	out := wire.Flow{In: []int64{}, Out: []int64{}}
 	if h.Flow == nil {
 		return out

@@ -51,7 +51,7 @@ func (c *healthChecker) checkDisk(m *wire.ClusterMember) {
 	if free < 0 && m.Node == c.h.NodeName && c.system.disk.Total > 0 {
 		free = c.system.disk.Free
 	}
-	if reason := c.refusalReason(m); reason != "" {
+	if reason := c.lowSpaceReason(m); reason != "" {
 		c.report(name, wire.Bad, "removed", m.Node+" is deferring new mail: disk nearly full", reason+". Sending servers will queue their mail and retry.", c.freeSpaceAdvice(m))
 		return
 	}
@@ -62,9 +62,9 @@ func (c *healthChecker) checkDisk(m *wire.ClusterMember) {
 	c.report(name, wire.Warn, "removed", fmt.Sprintf("Low disk space on %s: %s free", m.Node, mail.Size(free)), "The node stops accepting mail when the disk is nearly full.", c.freeSpaceAdvice(m))
 }
 
-// refusalReason returns why an otherwise healthy node is deferring new mail for lack of disk space, or "" if it is
+// lowSpaceReason returns why an otherwise healthy node is deferring new mail for lack of disk space, or "" if it is
 // not.
-func (c *healthChecker) refusalReason(m *wire.ClusterMember) string {
+func (c *healthChecker) lowSpaceReason(m *wire.ClusterMember) string {
 	if m.Node == c.h.NodeName {
 		if err := c.h.Admit(); mail.KindOf(err) == mail.LowSpace {
 			return err.Error()

@@ -26,7 +26,7 @@ type Monitor interface {
 	ResolverProblem(context.Context) string
 	// CheckDomain checks a domain's DNS records immediately. It returns mail.Unavailable during a resolver problem.
 	CheckDomain(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
-	Rules() findings.Settings
+	NoticeSettings() findings.Settings
 	Findings() findings.Reader
 	Decide(context.Context, findings.Decide) error
 	// RemoveDomain removes a domain from the directory and arranges for its owner to be notified.
@@ -63,7 +63,7 @@ func (h *MonitorHandler) dnsStatus(ctx context.Context, _ *struct{}) (*endpoint.
 	if reason := DisabledReason(h.DNS); reason != "" {
 		return &endpoint.Response[wire.DNSStatus]{Body: wire.DNSStatus{Off: reason}}, nil
 	}
-	summary, err := h.DNS.Findings().Summary(h.Node.Now(), h.DNS.Rules(), 0)
+	summary, err := h.DNS.Findings().Summary(h.Node.Now(), h.DNS.NoticeSettings(), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
 		return h.Streams.Stream(func(func(any) error) error { return nil }), nil
 	}
 	rd := h.DNS.Findings()
-	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
+	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.NoticeSettings())
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 		return &endpoint.Response[wire.DNSDomain]{Body: wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
 	}
 	rd := h.DNS.Findings()
-	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.Rules())
+	summary, err := rd.BaseSummary(h.Node.Now(), h.DNS.NoticeSettings())
 	if err != nil {
 		return nil, err
 	}

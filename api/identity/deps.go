@@ -15,6 +15,6 @@ type Node interface {
 	command.Proposer
 	Policy() policy.Reader
 	Directory() directory.Reader
-	Secrets() credentials.Reader
+	Credentials() credentials.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

@@ -147,7 +147,7 @@ func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.Star
 	}
 	invalid := l == nil || !l.Link || l.Expires <= h.Node.Now()
 	if !invalid && l.Principal.Account() != "" {
-		passwordSetAt, err := PasswordSetAt(h.Node.Secrets(), l.Principal.Account(), l.OwnerCreated)
+		passwordSetAt, err := PasswordSetAt(h.Node.Credentials(), l.Principal.Account(), l.OwnerCreated)
 		if err != nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func (h *PasswordHandler) listPasswords(_ context.Context, in *endpoint.LoginPat
 	}
 	login := acct.Login
 	return h.Streams.Stream(func(emit func(any) error) error {
-		reader := h.Node.Secrets()
+		reader := h.Node.Credentials()
 		var err error
 		for secret := range reader.List(login, &err) {
 			if secret.AccountCreated != acct.Created {

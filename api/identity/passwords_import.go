@@ -120,7 +120,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 	case !line.Expires.IsZero() && !line.Expires.After(imp.h.Node.Now().Std()):
 		return fmt.Errorf("%s: the login expired on %s; remove the line or its expiration date", line.Name, line.Expires.Format(time.DateOnly))
 	}
-	old, err := imp.h.Node.Secrets().Secret(relay.Client{Login: acct.Login})
+	old, err := imp.h.Node.Credentials().Secret(relay.Client{Login: acct.Login})
 	switch {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return err
@@ -169,7 +169,7 @@ func (imp *passwordImporter) commit() error {
 	}
 	if imp.DryRun {
 		for i := range batch {
-			old, err := imp.h.Node.Secrets().Secret(batch[i].Client())
+			old, err := imp.h.Node.Credentials().Secret(batch[i].Client())
 			if err != nil && mail.KindOf(err) != mail.Broken {
 				return err
 			}

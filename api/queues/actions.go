@@ -238,7 +238,7 @@ func (w *actionWorker) selectItems(hits []hit) (out []spool.Item) {
 			fallback = append(fallback, h.item())
 		default:
 			out = append(out, h.item())
-			w.addSize(h)
+			w.countMessage(h)
 		}
 	}
 	if len(out) == 0 && !w.quarantine {
@@ -252,9 +252,9 @@ func (w *actionWorker) selectItems(hits []hit) (out []spool.Item) {
 // meantime.
 const MaxBatchRecipients = 5000
 
-// addSize adds a message's recipients to the batch count. In a dry run, it also adds the message's size to the
+// countMessage adds a message's recipients to the batch count. In a dry run, it also adds the message's size to the
 // progress report.
-func (w *actionWorker) addSize(h *hit) {
+func (w *actionWorker) countMessage(h *hit) {
 	w.recipients += len(h.To)
 	if w.dryRun {
 		w.Bytes += h.Size
@@ -301,7 +301,7 @@ func (w *actionWorker) runByFilter(m *Matcher) error {
 		if !m.isSelected(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.rejectFormer(&h) {
 			continue
 		}
-		w.addSize(&h)
+		w.countMessage(&h)
 		if items = append(items, h.item()); len(items) == spool.MaxItems || w.recipients >= MaxBatchRecipients {
 			if derr := w.applyBatch(items); derr != nil {
 				return derr

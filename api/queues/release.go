@@ -150,7 +150,7 @@ func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d direct
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
 	}
-	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.readHeader(msg))
+	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.peekMessage(msg))
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
@@ -225,9 +225,9 @@ func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forward
 	return nil
 }
 
-// readHeader returns the first maxPeekBytes of a message, which include its header, as a policy.Message that can be
+// peekMessage returns the first maxPeekBytes of a message, which include its header, as a policy.Message that can be
 // opened repeatedly. The result is empty if the message cannot be read.
-func (h *ActionHandler) readHeader(msg *spool.Message) policy.Message {
+func (h *ActionHandler) peekMessage(msg *spool.Message) policy.Message {
 	content, err := h.Node.Spool().Open(msg)
 	if err != nil {
 		return policy.Message{Open: func() io.Reader { return strings.NewReader("") }}

@@ -3,7 +3,7 @@ package wire
 import "testing"
 
 // If a server was down all weekend, a message that has just arrived must not be shown as attempted 150 times.
-func TestAttemptsBeforeAMessageCameAreNotIts(t *testing.T) {
+func TestTriesDistinguishesQueueFailures(t *testing.T) {
 	for _, c := range []struct {
 		attempts, failures int
 		want               string

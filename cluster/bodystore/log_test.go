@@ -61,7 +61,7 @@ func (f fakeLog) GetLog(index uint64, l *raft.Log) error {
 
 // Between the lookup of a chunk record and the read of the log, the segment may be truncated or the node shut down.
 // Neither is damage.
-func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
+func TestTruncatedOrClosedLogIsNotDamage(t *testing.T) {
 	for err, want := range map[error]mail.Kind{os.ErrClosed: mail.NotFound, raft.ErrLogNotFound: mail.NotFound, wal.ErrClosed: mail.Unavailable} {
 		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.DamageError) { t.Errorf("%v is reported as damage: %v", err, d) })
 		if _, got := c.Chunk(body.LogPos{Index: 1, Len: 1}); mail.KindOf(got) != want || kv.IsDamage(got) {

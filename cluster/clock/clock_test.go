@@ -95,7 +95,7 @@ func TestAClockThatIsSetBackOrALittleAhead(t *testing.T) {
 	})
 }
 
-func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
+func TestRestartResumesFromAppliedTime(t *testing.T) {
 	withClock(t, time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
 		wantAhead(t, c, time.Hour)
 		c.Now()

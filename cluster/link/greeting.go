@@ -26,8 +26,8 @@ type hello struct {
 	Probe bool `json:"probe,omitempty"`
 }
 
-// greeting is the response to a hello.
-type greeting struct {
+// helloReply is the response to a hello.
+type helloReply struct {
 	Instance  string     `json:"instance"`
 	Version   string     `json:"version,omitempty"`
 	Rejection string     `json:"refused,omitempty"` // explanation for the operator; empty if accepted
@@ -42,8 +42,8 @@ func (h hello) check() error {
 }
 
 // greet sends the hello and reads the greeting. The error for a rejection includes the peer's text.
-func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error) {
-	var g greeting
+func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (helloReply, error) {
+	var g helloReply
 	if err := writeFrame(rw, hello{Instance: l.instance, Version: l.opts.Version, Probe: probe}, maxGreetingBytes); err != nil {
 		return g, fmt.Errorf("greet node %s: %w", node, host.SimplifyError(err))
 	}
@@ -64,7 +64,7 @@ func (l *Link) answerHello(rw io.ReadWriter, c *conn, rejectErr error) error {
 	if err := readFrame(rw, &h, maxGreetingBytes); err != nil {
 		return fmt.Errorf("greeting of node %s: %w", c.peer.Node, err)
 	}
-	g := greeting{Instance: l.instance, Version: l.opts.Version}
+	g := helloReply{Instance: l.instance, Version: l.opts.Version}
 	c.instance = h.Instance
 	if rejectErr == nil {
 		rejectErr = h.check()

@@ -35,8 +35,8 @@ const (
 	joinProto = "bsmtpd-join/1"
 )
 
-// nodeLine is the simulated network link of each node; see simtest.Link.
-var nodeLine = simtest.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
+// nodeLink is the simulated network link of each node; see simtest.Link.
+var nodeLink = simtest.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
 
 // fixture is a set of nodes on a simulated network or on loopback.
 type fixture struct {
@@ -122,7 +122,7 @@ func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
 		return host.System(), nil, netip.MustParseAddr("127.0.0.1")
 	}
 	m := f.net.AddMachine(addr)
-	f.net.SetLink(addr, nodeLine)
+	f.net.SetLink(addr, nodeLink)
 	return host.Host{Net: m, Rand: func(name string) *rand.Rand { return newRNG(addr.String() + name) }}, m, addr
 }
 

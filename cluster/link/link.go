@@ -188,8 +188,8 @@ func (l *Link) Disconnect(node string) {
 	l.peers.closeIf(func(c *conn) bool { return c.peer.Node == node })
 }
 
-// Recheck closes the connections of all peers that Options.Authorize now rejects.
-func (l *Link) Recheck() {
+// DisconnectUnauthorized closes the connections of all peers that Options.Authorize now rejects.
+func (l *Link) DisconnectUnauthorized() {
 	l.peers.closeIf(func(c *conn) bool { return l.opts.Authorize(c.peer) != nil })
 }
 

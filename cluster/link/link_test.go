@@ -80,7 +80,7 @@ func TestPeerRejections(t *testing.T) {
 	}
 }
 
-func TestAClockOneHourOffIsNoReason(t *testing.T) {
+func TestOneHourClockSkewIsTolerated(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		withFixture(t, func(f *fixture) {
 			a, b := f.start("a"), f.start("b")
@@ -151,7 +151,7 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 		f.mu.Lock()
 		f.revoked[pki.Serial(b.id.Cert())] = true
 		f.mu.Unlock()
-		a.Recheck()
+		a.DisconnectUnauthorized()
 		for i, s := range []io.ReadWriter{fromB, atA, toB, atB} {
 			if _, err := s.Read(make([]byte, 1)); err == nil {
 				t.Errorf("stream %d is open", i)
@@ -242,7 +242,7 @@ func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 		b.machine.Fail(true)
 		b.Close()
 		b.machine = f.net.AddMachine(b.addr)
-		f.net.SetLink(b.addr, nodeLine)
+		f.net.SetLink(b.addr, nodeLink)
 		b.host.Net = b.machine
 		b.host.Rand = f.start("x").host.Rand // a different seed gives it a new instance ID
 		b.run(func(_ *node, o *link.Options) { o.Listen = addr })

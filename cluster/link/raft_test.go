@@ -167,7 +167,7 @@ func TestRaftInABubble(t *testing.T) { withFixture(t, func(f *fixture) { f.runFa
 
 // After many minutes of repeated network partitions and resets, the nodes converge and none exceeds its connection
 // limits.
-func TestRaftThroughCutLines(t *testing.T) {
+func TestRaftSurvivesPartitions(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		all := f.startMembers(time.Second, "a", "b", "c")
 		defer func() {

@@ -109,7 +109,7 @@ var commands = map[Kind]commandSpec{
 	82:                 {1, 6, noCache, handleNoReply[relay.ChangeDKIM](changeDKIM)},
 	83:                 {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},
 	84:                 {1, 6, accountCache, handleNoReply[relay.RemoveForward](removeForward)},
-	85:                 {1, 6, accountCache, onState(relay.PutKey.Apply)},
+	85:                 {1, 6, accountCache, onState(relay.PutSRSKey.Apply)},
 	86:                 {1, 6, noCache, handleNotice[RecordListings]()},
 	90:                 {1, 6, noCache, onSpool(spool.RequestDelivery.Apply)},
 	91:                 {1, 6, noCache, onSpool(spool.TakeOver.Apply)},

@@ -50,7 +50,7 @@ func TestDowngradeConvertsMailboxDomainsAndAuditsThem(t *testing.T) {
 		if !res.More {
 			break
 		}
-		c.AfterLogin, c.AfterMessage = res.LastLogin, res.LastCopy
+		c.AfterLogin, c.AfterMessage = res.LastLogin, res.LastMessage
 	}
 	dir := directory.Reader{R: r.db}
 	if d, err := dir.Domain("c.example"); err != nil || !d.IsPushed() || d.Addresses != nil || hasNewer() {

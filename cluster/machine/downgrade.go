@@ -55,10 +55,10 @@ type Downgrade struct {
 
 // DowngradeResult is the result of one Downgrade step.
 type DowngradeResult struct {
-	Changed   int        // number of records changed
-	LastLogin mail.Login `cbor:"Last"`   // AfterLogin for the next step
-	LastCopy  spool.Item `cbor:"Copies"` // AfterMessage for the next step
-	More      bool       // another step is needed
+	Changed     int        // number of records changed
+	LastLogin   mail.Login `cbor:"Last"`   // AfterLogin for the next step
+	LastMessage spool.Item `cbor:"Copies"` // AfterMessage for the next step
+	More        bool       // another step is needed
 }
 
 func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
@@ -127,7 +127,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 		res.Changed += changed
 	}
 	if res.LastLogin == "" {
-		changed, res.LastCopy, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
+		changed, res.LastMessage, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
 		res.Changed += changed
 	}
 	run(c.Limit, stateStep(spool.DeleteAllDigestPositions))
@@ -136,7 +136,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	run(c.Limit, stateStep(spool.DeleteAllLifetimes))
 	run(c.Limit, stateStep(users.DeletePasskeys))
 	run(c.Limit, stateStep(directory.DeleteAnnouncements))
-	res.More = res.More || res.LastLogin != "" || res.LastCopy != (spool.Item{})
+	res.More = res.More || res.LastLogin != "" || res.LastMessage != (spool.Item{})
 	if !res.More { // run these last, because they scan all domains
 		run(c.Limit, stateStep(directory.ClearRouteSetters))
 		run(c.Limit, stateStep(downgradeCredentials))
@@ -158,7 +158,7 @@ func (m *Machine) NeedsDowngrade(tx kv.Tx) (bool, error) {
 		if err != nil || res.Changed > 0 || !res.More {
 			return res.Changed > 0, err
 		}
-		c.AfterLogin, c.AfterMessage = res.LastLogin, res.LastCopy
+		c.AfterLogin, c.AfterMessage = res.LastLogin, res.LastMessage
 	}
 }
 

@@ -66,7 +66,7 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 		if !res.More {
 			break
 		}
-		c = Downgrade{Limit: 1, AfterLogin: res.LastLogin, AfterMessage: res.LastCopy}
+		c = Downgrade{Limit: 1, AfterLogin: res.LastLogin, AfterMessage: res.LastMessage}
 	}
 	if hasNewer() {
 		t.Errorf("something newer is left after %d parts", steps)

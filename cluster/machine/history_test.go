@@ -211,7 +211,7 @@ func TestDowngradeDeletesHistory(t *testing.T) {
 		t.Error("there is nothing to take back:", err)
 	}
 	for res := (DowngradeResult{More: true}); res.More; {
-		res = f.do(cmd(Downgrade{Limit: 3, AfterLogin: res.LastLogin, AfterMessage: res.LastCopy})).(DowngradeResult)
+		res = f.do(cmd(Downgrade{Limit: 3, AfterLogin: res.LastLogin, AfterMessage: res.LastMessage})).(DowngradeResult)
 	}
 	f.wantHistory(0, "")
 	if hasNewer, err := f.m.NeedsDowngrade(f.db.Begin()); hasNewer || err != nil {
@@ -251,7 +251,7 @@ func TestReusedLoginStartsWithEmptyHistory(t *testing.T) {
 
 // While some member does not support the quarantine, a message is queued as if there were no filter. The caller
 // still gets a result for each original target.
-func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
+func TestUnfilteredMergesQuarantineTargets(t *testing.T) {
 	to := func(a ...mail.Address) (out []mail.Recipient) {
 		for _, addr := range a {
 			out = append(out, mail.Recipient{Address: addr})

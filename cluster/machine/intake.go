@@ -74,11 +74,11 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 }
 
 // evaluateRules adds the holds of the matching rules to msg, and checks their rate limits.
-func (tx *txn) evaluateRules(marks []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
-	ruling, err := rulebook.Evaluate(&tx.Txn, marks, msg)
+func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
+	ruling, err := rulebook.Evaluate(&tx.Txn, matches, msg)
 	for err == nil && ruling.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
-		marks = slices.DeleteFunc(marks, func(mark rulebook.Match) bool { return mark.ID == ruling.ExceededLimit.ID })
-		ruling, err = rulebook.Evaluate(&tx.Txn, marks, msg)
+		matches = slices.DeleteFunc(matches, func(mark rulebook.Match) bool { return mark.ID == ruling.ExceededLimit.ID })
+		ruling, err = rulebook.Evaluate(&tx.Txn, matches, msg)
 	}
 	return ruling, err
 }
@@ -177,7 +177,7 @@ type EnqueueMirrored struct {
 // EnqueueWithRules is like EnqueueMirrored, with the operator rules that match the message.
 type EnqueueWithRules struct {
 	Message EnqueueMirrored  `cbor:"1,keyasint"`
-	Marks   []rulebook.Match `cbor:"2,keyasint"`
+	Matches []rulebook.Match `cbor:"2,keyasint"`
 }
 
 func (c *EnqueueRelayed) message() intake.Message {
@@ -206,7 +206,7 @@ func (tx *txn) enqueueMirrored(c EnqueueMirrored, body []byte) (spool.EnqueueRes
 
 func (tx *txn) enqueueWithRules(c EnqueueWithRules, body []byte) (spool.EnqueueResult, error) {
 	msg := c.Message.message()
-	msg.Rules.Matches = c.Marks
+	msg.Rules.Matches = c.Matches
 	return tx.storeMessage(msg, true, body)
 }
 

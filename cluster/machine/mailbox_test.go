@@ -334,7 +334,7 @@ func TestMovedMultiRecipientMessageIsChargedOnce(t *testing.T) {
 	c.wantUsage(100)
 }
 
-func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {
+func TestMailLeavesWaitingOnlyBetweenPushes(t *testing.T) {
 	c := newIndexedCustomer(t)
 	id := c.receive(testQueue, 10, "x@a", "y@a")
 	push := c.claim()

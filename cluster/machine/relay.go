@@ -88,7 +88,7 @@ func putServer(tx *txn, c relay.PutServer) error {
 func removeServer(tx *txn, c relay.RemoveServer) error {
 	old, err := c.Apply(tx.Tx)
 	if err == nil {
-		err = credentials.DeleteServer(tx.Tx, old.Client())
+		err = credentials.DeleteSendingAccount(tx.Tx, old.Client())
 	}
 	if err != nil {
 		return err

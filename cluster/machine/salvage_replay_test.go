@@ -121,12 +121,12 @@ func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
 		return EnqueueRelayed{Message: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, Submission: sent}
 	}
 	sent := relayed(&relay.Submission{Client: relay.Client{Login: "small"}, Recipients: 1, AccountDomain: "small.example", Plan: relay.Plan{Messages: 1}})
-	withRules := EnqueueWithRules{Message: EnqueueMirrored{Relayed: relayed(nil)}, Marks: []rulebook.Match{{ID: 1, Targets: []int{0}}}}
+	withRules := EnqueueWithRules{Message: EnqueueMirrored{Relayed: relayed(nil)}, Matches: []rulebook.Match{{ID: 1, Targets: []int{0}}}}
 	rule := rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Limit, Rate: 1, Period: time.Hour}, By: "test", Reason: "test"}
 	t.Run("rule beside a hold rule", func(t *testing.T) {
 		const mailbox = "mailbox/small"
 		hold := rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "test", Reason: "test"}
-		both := EnqueueWithRules{Marks: []rulebook.Match{{ID: 1, Targets: []int{0}}, {ID: 2, Targets: []int{0}}}}
+		both := EnqueueWithRules{Matches: []rulebook.Match{{ID: 1, Targets: []int{0}}, {ID: 2, Targets: []int{0}}}}
 		both.Message.Relayed.Message.Enqueue = enqueueFor(mailbox, 1, 0)
 		checkQueue(t, salvageLog(t, []loggedCommand{{rule, ""}, {hold, ""}}, []loggedCommand{{both, "a"}}, []loggedCommand{{both, "b"}}), mailbox, "a held", "b held")
 	})

@@ -390,7 +390,7 @@ func TestTokensAreBounded(t *testing.T) {
 	f.wantError(put(more), mail.Invalid, "is not after the cluster time")
 }
 
-func TestAClusterHasABound(t *testing.T) {
+func TestMemberLimit(t *testing.T) {
 	f := newClusterFixture(t)
 	for i := range MaxMembers - 1 {
 		f.join(fmt.Sprintf("m%d", i))
@@ -468,7 +468,7 @@ func TestInvalidMemberIsRejected(t *testing.T) {
 }
 
 // The common protocol version is that of the oldest member. A node below that version cannot join.
-func TestTheOldestBuildCounts(t *testing.T) {
+func TestCommonProtocolIsTheLowest(t *testing.T) {
 	f := newFixture(t)
 	if protocol, node, err := f.reader().CommonProtocol(7); protocol != 7 || node != "" || err != nil {
 		t.Error(protocol, node, err)

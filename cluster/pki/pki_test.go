@@ -221,7 +221,7 @@ func TestACertificateIsRenewedAtTwoThirds(t *testing.T) {
 
 // After a CA rotation that only one of two nodes has applied, a member is recognized by its key. Other peers are
 // verified against the local CA.
-func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
+func TestSelectCAAfterRotation(t *testing.T) {
 	old, now := newTestCA(t, 1), newTestCA(t, 2)
 	b := newTestIdentity(t, now, "b", 3, day0)
 	chain := []*x509.Certificate{b.Cert(), b.CA}

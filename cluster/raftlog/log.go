@@ -65,7 +65,7 @@ type Log struct {
 	segments *segmentFiler
 	meta     *metaFile
 	marker   *syncMarker
-	recent   entryCache
+	cache    entryCache
 
 	superseded atomic.Pointer[supersededTail] // non-nil only between MarkSuperseded and the next append
 }
@@ -122,7 +122,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	}
 	l.superseded.Store(nil)
 	if !l.opts.SingleNode {
-		l.recent.add(logs)
+		l.cache.add(logs)
 	}
 	l.marker.record(logs[len(logs)-1].Index)
 	l.opts.OnStored(len(logs), time.Since(start))
@@ -149,7 +149,7 @@ func (l *Log) withLock(fn func() error) error {
 
 // remove deletes the entries from first to last, inclusive.
 func (l *Log) remove(first, last uint64) error {
-	l.recent.reset()
+	l.cache.reset()
 	return l.withLock(func() error { return l.WAL.DeleteRange(first, last) })
 }
 

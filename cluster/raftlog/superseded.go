@@ -30,7 +30,7 @@ func (l *Log) MarkSuperseded(index, term uint64) error {
 func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 	s := l.superseded.Load()
 	if s == nil || index < s.index || index > s.last {
-		if l.recent.get(index, dst) {
+		if l.cache.get(index, dst) {
 			return nil
 		}
 		return l.WAL.GetLog(index, dst)

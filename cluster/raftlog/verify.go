@@ -20,7 +20,7 @@ func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 	var checked *Reader
 	var verifiedTo uint64 // last index of the batch most recently verified in checked
 	var file *readWindow  // buffers the file of checked
-	for index := first; index <= last && !l.recent.get(index, new(raft.Log)); index++ {
+	for index := first; index <= last && !l.cache.get(index, new(raft.Log)); index++ {
 		r := l.segments.readerOf(index)
 		if r != nil && r == checked && index <= verifiedTo {
 			continue

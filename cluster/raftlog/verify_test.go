@@ -52,7 +52,7 @@ func TestVerifyAcceptsAnIntactLog(t *testing.T) {
 			if err != nil {
 				f.t.Fatal(err)
 			}
-			f.log.recent.reset()
+			f.log.cache.reset()
 			if bad, err := f.log.Verify(first+rng.Uint64N(f.synced-first+1), f.synced); err != nil {
 				f.t.Fatalf("step %d, entry %d of %d to %d: %v", step, bad, first, f.synced, err)
 			}

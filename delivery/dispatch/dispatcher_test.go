@@ -148,7 +148,7 @@ func TestManySessionsOverOneStream(t *testing.T) {
 	ends.Wait()
 }
 
-func TestAFullNodeSaysSo(t *testing.T) {
+func TestFullNodeRefusesAssignment(t *testing.T) {
 	d, runner, _ := startTwoNodes(t, 1)
 	d.SetLeader(true)
 	waitFor(t, "the line is open", d.isUsable)

@@ -26,7 +26,7 @@ func newForwarder(t *testing.T, a directory.Account) *Forwarder {
 	}
 	t.Cleanup(func() { db.Close() })
 	tx := db.Begin()
-	_, err = relay.PutKey{Secret: bytes.Repeat([]byte("k"), 32)}.Apply(tx, now)
+	_, err = relay.PutSRSKey{Secret: bytes.Repeat([]byte("k"), 32)}.Apply(tx, now)
 	if err == nil {
 		_, err = directory.PutAccounts{Items: []directory.PutAccount{{Account: a}}}.Apply(tx, now)
 	}

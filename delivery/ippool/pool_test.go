@@ -109,7 +109,7 @@ func TestForwardsLeaveFromAddressesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestWhatHasAFaultIsLeftOutButNeverTheLast(t *testing.T) {
+func TestFaultyAddressesAreExcludedUnlessNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		addrs []Address
 		want  string // addresses in use

@@ -319,12 +319,12 @@ func visibleRune(r rune) rune {
 // defangWord brackets the separators in a word that could be a URL, hostname or IP address.
 func defangWord(word string) string {
 	word = strings.ReplaceAll(word, "://", "[:]//")
-	isNumber := strings.Count(word, ".") >= 3 // possibly an IPv4 address
+	maybeIPv4 := strings.Count(word, ".") >= 3 // possibly an IPv4 address
 	var b strings.Builder
 	prev := ' '
 	for i, r := range word {
 		next, _ := utf8.DecodeRuneInString(word[i+utf8.RuneLen(r):])
-		inWord := isWordRune(prev) && isWordRune(next) && (isNumber || !unicode.IsDigit(next))
+		inWord := isWordRune(prev) && isWordRune(next) && (maybeIPv4 || !unicode.IsDigit(next))
 		if prev = r; inWord && strings.ContainsRune(".。．｡", r) {
 			b.WriteString("[.]")
 			continue

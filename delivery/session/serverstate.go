@@ -161,7 +161,7 @@ func (st *serverState) wasProbed(r *refusal) bool {
 func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool) replyclass.Decision {
 	class, decision := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply, AcceptedOthers: st.acceptingServer == r.server}.Classify()
 	switch {
-	case class == replyclass.Message && st.acceptingServer != r.server && st.rejectsEveryMessage(r):
+	case class == replyclass.Message && st.acceptingServer != r.server && st.countMessageRefusal(r):
 		if len(st.pending) >= MaxPendingRefusals {
 			return replyclass.Defer
 		}
@@ -175,9 +175,9 @@ func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool
 	return decision
 }
 
-// rejectsEveryMessage counts a message that was refused for its sender or content, and reports whether
+// countMessageRefusal counts a message that was refused for its sender or content, and reports whether
 // there were so many in a row that this one is deferred.
-func (st *serverState) rejectsEveryMessage(r *refusal) bool {
+func (st *serverState) countMessageRefusal(r *refusal) bool {
 	if m := &r.job.msg; m.ID != st.lastRefusedID {
 		st.lastRefusedID = m.ID
 		st.consecutiveRefused++

@@ -84,13 +84,13 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 
 // Result reports the outcome of a session to the scheduler.
 type Result struct {
-	Queue          spool.QueueName
-	Retry          bool      // the claim request failed or the session panicked
-	Next           mail.Time // when the queue is next due
-	Cause          spool.Cause
-	Idle           bool // the session had neither delivery results nor a failure
-	Feedback       DestFeedback
-	ClaimedByOther bool // the queue is still claimed, by another session or because Finish failed
+	Queue        spool.QueueName
+	Retry        bool      // the claim request failed or the session panicked
+	Next         mail.Time // when the queue is next due
+	Cause        spool.Cause
+	Idle         bool // the session had neither delivery results nor a failure
+	Feedback     DestFeedback
+	StillClaimed bool // the queue is still claimed, by another session or because Finish failed
 }
 
 // recoverPanic recovers from a panic in one of the session's goroutines and aborts only this session. It must be
@@ -136,7 +136,7 @@ func (s *Session) run(reportCtx context.Context) Result {
 	}
 	s.deps.Metrics.claims.WithLabelValues(denialName(res.Denial)).Inc()
 	if res.Denial != spool.Granted {
-		result.ClaimedByOther = res.Denial == spool.AlreadyClaimed
+		result.StillClaimed = res.Denial == spool.AlreadyClaimed
 		return result
 	}
 	s.cause, s.id, s.claimResult = res.Cause, res.Session, res
@@ -300,7 +300,7 @@ func (s *Session) finish(result *Result) {
 	s.deps.Metrics.sessions.WithLabelValues(outcome.String(), s.cause.String()).Inc()
 	res, err := s.reporter.finish(f)
 	if err != nil {
-		result.ClaimedByOther = true
+		result.StillClaimed = true
 		s.deps.Log.Error("cannot record end of delivery session; the queue is retried when its claim expires",
 			"queue", s.queue, "error", err)
 	}

@@ -84,7 +84,7 @@ func makeOneNote(name, content string) string {
 	return "\xE4\x52\x5C\x7B\x8C\xD8\xA7\x4D" + strings.Repeat("\x00", 100) + properties + oneNoteFileGUID + size + strings.Repeat("\x00", 12) + content
 }
 
-func TestFilesInNotesAreFound(t *testing.T) {
+func TestOneNoteFilesAreFound(t *testing.T) {
 	wantClasses(t, "a.one", makeOneNote("invoice.pdf", "%PDF-1.4"))
 	wantClasses(t, "a.one", makeOneNote("start.cmd", "net use"), "a.one › start.cmd programs-in-documents")
 	two := makeOneNote("start.cmd", "net use") + makeOneNote("a.doc", string(readTestdata(t, "SimpleMacro.doc")))

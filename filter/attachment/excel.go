@@ -59,7 +59,7 @@ func (d *oleDocument) inspectExcel(e *cfbEntry) error {
 			}
 		case recordDefinedName:
 			if w.autoRun == nil && !w.encrypted {
-				w.autoRun = matchAutoRun("", w.definedName(r.content()))
+				w.autoRun = matchAutoRun("", w.autoRunName(r.content()))
 			}
 		}
 	}
@@ -142,9 +142,9 @@ func matchBinaryFormula(formula []byte) *indicator {
 	return nil
 }
 
-// definedName returns the auto-run name that the defined-name record b declares, in lower case, or "" for any other
+// autoRunName returns the auto-run name that the defined-name record b declares, in lower case, or "" for any other
 // name.
-func (w *workbook) definedName(b []byte) string {
+func (w *workbook) autoRunName(b []byte) string {
 	if len(b) < 16 {
 		return ""
 	}

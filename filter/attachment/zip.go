@@ -73,7 +73,7 @@ func (z *zipIndex) isOpenDocument() bool {
 // documentParts returns the members of a ZIP-based document.
 func (ins *Inspector) documentParts(z *zipIndex) (out []documentPart) {
 	for _, m := range z.members {
-		if m.isDir() || m.unlisted && z.intact && !ins.isReadable(m) {
+		if m.isDir() || m.unlisted && z.intact && !ins.isPlausibleMember(m) {
 			continue
 		}
 		out = append(out, documentPart{name: m.name, size: m.size, open: func() (io.ReadCloser, error) {
@@ -92,7 +92,7 @@ func (ins *Inspector) documentParts(z *zipIndex) (out []documentPart) {
 
 // inspectZipMember inspects one member of a ZIP archive.
 func (a *archive) inspectZipMember(z *zipIndex, m zipMember) error {
-	if m.isDir() || m.unlisted && z.intact && !a.ins.isReadable(m) { // a directory, or leftover data
+	if m.isDir() || m.unlisted && z.intact && !a.ins.isPlausibleMember(m) { // a directory, or leftover data
 		return nil
 	}
 	r, err := m.open(&a.inflater)
@@ -116,9 +116,9 @@ func (m *zipMember) isDir() bool {
 	return strings.HasSuffix(m.name, "/") && len(m.compressed) == 0
 }
 
-// isReadable reports whether m appears to be a real member: its start decompresses, or it is encrypted or uses an
+// isPlausibleMember reports whether m appears to be a real member: its start decompresses, or it is encrypted or uses an
 // unsupported method.
-func (ins *Inspector) isReadable(m zipMember) bool {
+func (ins *Inspector) isPlausibleMember(m zipMember) bool {
 	r, err := m.open(&inflater{})
 	if err != nil {
 		var unreadable unreadableError

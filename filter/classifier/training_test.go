@@ -117,7 +117,7 @@ func TestFewMislabeledSamplesDoNoHarm(t *testing.T) {
 }
 
 // Most users report only spam. That must not penalize other mail in the same language.
-func TestUnwantedMailInALanguageDoesNotSpoilTheLanguage(t *testing.T) {
+func TestSpamOnlyTrainingDoesNotPenalizeLanguage(t *testing.T) {
 	rng, m := newRNG(), memStore{}
 	for range 300 {
 		m.train(randomMessage(t, rng, casinoWords), 1, 0)

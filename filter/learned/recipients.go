@@ -209,8 +209,8 @@ func verificationKey(login mail.Login, domain mail.Domain, local string) []byte 
 	return recordKey(login, kindVerification, string(domain)+"\x00"+local)
 }
 
-// maxTags limits the list lookups for an address with many plus signs.
-const maxTags = 4
+// maxSubaddressLookups limits the list lookups for an address with many plus signs.
+const maxSubaddressLookups = 4
 
 // Recipient returns the state of an address in an account's domain.
 func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out Recipient, err error) {
@@ -222,7 +222,7 @@ func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out
 		if out.Listed, err = r.isListed(login, domain, local); err != nil {
 			return out, err
 		}
-		for stem, n := local, maxTags; n > 0 && !out.Listed && !out.BaseListed; n-- {
+		for stem, n := local, maxSubaddressLookups; n > 0 && !out.Listed && !out.BaseListed; n-- {
 			if stem = stem[:max(0, strings.LastIndexByte(stem, '+'))]; stem == "" {
 				break
 			}

@@ -69,9 +69,9 @@ type Checker struct {
 	deps   Deps
 	config atomic.Pointer[Config]
 
-	dns           *dnsCache
-	signers       signerCache
-	maskedSenders senderSet
+	dns                  *dnsCache
+	signers              signerCache
+	unknownAuthorSenders senderSet
 }
 
 // New returns a Checker with the given settings.

@@ -213,7 +213,7 @@ func (c *Checker) sign(domain mail.Domain, k *relay.DKIMKey, headers []string, m
 		}
 	}()
 	var writers []io.Writer
-	for _, s := range dnsrecords.Secrets(k) {
+	for _, s := range dnsrecords.SigningKeys(k) {
 		key, err := c.signers.get(s.Secret)
 		if err != nil {
 			return "", err

@@ -33,7 +33,7 @@ func (tx *transaction) checkRcptLimits(_ context.Context, to mail.Address) error
 	if tx.env.From.IsNull() && s.Recipients > 1 {
 		return reject("relay_limit", 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one address; send it separately to the others", "")
 	}
-	if tx.checker.maskedSenders.contains(tx.env) {
+	if tx.checker.unknownAuthorSenders.contains(tx.env) {
 		s.AccountDomain = ""
 	}
 	now := tx.checker.deps.Now()
@@ -60,7 +60,7 @@ func (tx *transaction) checkDataLimits(context.Context) error {
 	}
 	tx.submission = s
 	if s.AccountDomain == "" {
-		tx.checker.maskedSenders.add(tx.env)
+		tx.checker.unknownAuthorSenders.add(tx.env)
 	}
 	return limitError(s.CheckLimits(tx.checker.deps.Relay.R, now, tx.size))
 }
@@ -100,14 +100,14 @@ type senderKey struct {
 }
 
 const (
-	maxMaskedSenders = 10_000        // the set is cleared when full
-	maskedSenderTTL  = 6 * time.Hour // longer than servers' retry intervals
+	maxUnknownAuthorSenders = 10_000        // the set is cleared when full
+	unknownAuthorSenderTTL  = 6 * time.Hour // longer than servers' retry intervals
 )
 
 func (s *senderSet) add(env relay.Envelope) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.added == nil || len(s.added) >= maxMaskedSenders {
+	if s.added == nil || len(s.added) >= maxUnknownAuthorSenders {
 		s.added = map[senderKey]time.Time{}
 	}
 	s.added[senderKey{env.Client.Login, env.From}] = time.Now()
@@ -117,5 +117,5 @@ func (s *senderSet) contains(env relay.Envelope) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	since, ok := s.added[senderKey{env.Client.Login, env.From}]
-	return ok && time.Since(since) < maskedSenderTTL
+	return ok && time.Since(since) < unknownAuthorSenderTTL
 }

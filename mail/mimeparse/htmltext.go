@@ -112,16 +112,16 @@ func (w *htmlWriter) scanAttributes(tag, text []byte) {
 				w.openLink, w.linkStart = len(w.links), len(w.text)
 			}
 		case "style", "hidden":
-			if w.hiddenTag == "" && !isVoid(tag) && (string(key.bytes()) == "hidden" || isHiddenStyle(value)) {
+			if w.hiddenTag == "" && !isVoidOrRoot(tag) && (string(key.bytes()) == "hidden" || isHiddenStyle(value)) {
 				w.hiddenTag, w.hiddenDepth = string(tag), 1
 			}
 		}
 	}
 }
 
-// isVoid reports whether the element has no end tag, or encloses the whole document. Such elements are never
+// isVoidOrRoot reports whether the element has no end tag, or encloses the whole document. Such elements are never
 // treated as hidden.
-func isVoid(tag []byte) bool {
+func isVoidOrRoot(tag []byte) bool {
 	switch string(tag) {
 	case "img", "br", "hr", "input", "meta", "link", "base", "area", "col", "wbr", "body", "html":
 		return true

@@ -26,8 +26,8 @@ func mustParsePrefixes(list ...string) []netip.Prefix {
 	return out
 }
 
-// ParseNetworks parses the own_networks setting. Its errors start with that key.
-func ParseNetworks(list []string) ([]netip.Prefix, error) {
+// ParseOwnNetworks parses the own_networks setting. Its errors start with that key.
+func ParseOwnNetworks(list []string) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, text := range list {
 		p, err := netip.ParsePrefix(text)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestOutboundMailGoesToPublicAddressesOnly(t *testing.T) {
-	own, err := ParseNetworks([]string{"10.1.0.0/16", "192.168.7.25", "fd00:1::/32"})
+	own, err := ParseOwnNetworks([]string{"10.1.0.0/16", "192.168.7.25", "fd00:1::/32"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func TestOutboundMailGoesToPublicAddressesOnly(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "mail.example", "10.1.0.0/33", "fe80::1%eth0"} {
-		if _, err := ParseNetworks([]string{text}); err == nil {
+		if _, err := ParseOwnNetworks([]string{text}); err == nil {
 			t.Errorf("%q is taken for a network", text)
 		}
 	}

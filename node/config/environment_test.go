@@ -20,7 +20,7 @@ func serviceLinks(service, ip string) []string {
 	}
 }
 
-func TestAServiceOfAnyNameStopsNoPod(t *testing.T) {
+func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	for _, service := range []string{"bsmtpd", "bsmtpd-members", "bsmtpd-smtpd", "bsmtpd-delivery-out", "bsmtpd2", "bsmtpd-node-cluster-listen"} {
 		for _, ip := range []string{"10.96.0.7", "fd00::7"} {
 			c, err := Load(Options{Environ: serviceLinks(service, ip)})

@@ -139,7 +139,7 @@ func TestEnvAndFlagErrorsNameTheirSource(t *testing.T) {
 	}
 }
 
-func TestTheDumpIsAFileThatGivesTheSame(t *testing.T) {
+func TestDumpRoundTrip(t *testing.T) {
 	c := Default()
 	c.Node.Name = "123" // must remain a string
 	c.Node.ProviderDomains = []mail.Domain{"example.net"}

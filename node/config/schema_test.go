@@ -187,7 +187,7 @@ func TestDurationsAreWrittenAsTheyAreRead(t *testing.T) {
 	}
 }
 
-func TestAStructThatCannotBeWrittenIsTheAuthorsBug(t *testing.T) {
+func TestInvalidSchemaPanics(t *testing.T) {
 	mustPanic := func(t *testing.T, f func()) {
 		t.Helper()
 		defer func() {

@@ -27,7 +27,7 @@ func (r KeyRotator) RotateFilterKey(ctx context.Context) error {
 // RotateSRSKey rotates the key that signs the SRS sender addresses of forwarded mail, if it is due.
 func (r KeyRotator) RotateSRSKey(ctx context.Context) error {
 	keys, err := r.Cluster.Relay().Keys()
-	return r.rotateIfDue(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutKey(c)); return err })
+	return r.rotateIfDue(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutSRSKey(c)); return err })
 }
 
 // rotateIfDue generates a key and passes it to put if keys is due for rotation. err is the error from reading keys.

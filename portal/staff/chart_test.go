@@ -27,7 +27,7 @@ func TestTheChartOfADay(t *testing.T) {
 }
 
 // Missing data is not drawn as zero: the line starts at the first minute with data.
-func TestAGapIsNoZero(t *testing.T) {
+func TestMissingDataIsNotDrawnAsZero(t *testing.T) {
 	c := newChart(constantFlow(12*60, 5, 5), time.UTC)
 	if c.Gap.IsZero() || !strings.HasPrefix(c.In, "M720,") || len(c.HoverAreas) != 12 || c.Rows[0].Partial {
 		t.Errorf("%+v", c)

@@ -8,7 +8,7 @@ import (
 
 // The source of a complaint starts with its own Received fields. The quoted header that follows identifies the
 // sender of the spam.
-func TestTheSpamInAComplaintIsAskedAboutFirst(t *testing.T) {
+func TestQuotedHeaderIsCheckedFirst(t *testing.T) {
 	text := "Received: from desk by us; 2\nFrom: desk@else.example\n\nStop it!\r\n\r\n> Received: from mx by else; 1\n> Received: from pc\n> \tby us; 0\n> From: x\n>\n> You have won\n"
 	if got := fmt.Sprintf("%q", receivedByBlock(text)); got != `[[" from mx by else; 1" " from pc \tby us; 0"] [" from desk by us; 2"]]` {
 		t.Error(got)

@@ -15,7 +15,7 @@ import (
 
 // If the Queues page ignored a parameter in a link to one customer's mail, it would show all customers' mail, with
 // a button that removes all of it.
-func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
+func TestQueueLinksUseKnownParameters(t *testing.T) {
 	link, action := regexp.MustCompile(`"/queues\?([^"]+)"`), regexp.MustCompile(`{{[^}]*}}`)
 	sources := os.DirFS("..")
 	files, err := fs.Glob(sources, "pages/*.html")
@@ -47,7 +47,7 @@ func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 
 // The buttons must act on exactly the mail that the page shows. If a filter field were lost in the URL or a form,
 // an operator could hold all customers' mail by mistake.
-func TestAFilterIsWholeAgainAfterTheForm(t *testing.T) {
+func TestQueueFilterRoundTrip(t *testing.T) {
 	var f queueFilter
 	value := reflect.ValueOf(&f).Elem()
 	for i := range value.NumField() {

@@ -85,7 +85,7 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.server.readFiles(t.Context(), &progress{})
+	f.server.readFiles(t.Context(), &fileProgress{})
 	if text, err := os.ReadFile(filepath.Join(private, "state", "mail")); err != nil || string(text) != "mail" {
 		t.Errorf("a file elsewhere is gone: %v", err)
 	}

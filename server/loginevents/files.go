@@ -26,10 +26,10 @@ const (
 	fileTimeout  = 10 * time.Second
 )
 
-// progress records how much of a partly processed login file has been committed. It is kept only in memory. After a
+// fileProgress records how much of a partly processed login file has been committed. It is kept only in memory. After a
 // crash the whole file is processed again, which is safe because repeated events are harmless (see
 // directory.Event.Apply).
-type progress struct {
+type fileProgress struct {
 	name    string
 	sum     [sha256.Size]byte
 	applied int // number of events committed
@@ -37,7 +37,7 @@ type progress struct {
 
 // watchFiles processes files in the watched directory until ctx is canceled.
 func (s *Server) watchFiles(ctx context.Context) error {
-	var p progress
+	var p fileProgress
 	host.WatchDir(ctx, s.host.FS, s.dir, s.cfg.Files.RescanInterval, func() { s.readFiles(ctx, &p) }, func(err error) {
 		s.log.Warn("cannot watch the login directory; falling back to polling", "dir", s.dir, "every", s.cfg.Files.RescanInterval, "error", err)
 	})
@@ -46,7 +46,7 @@ func (s *Server) watchFiles(ctx context.Context) error {
 
 // readFiles processes the login files in name order. It stops at a file that cannot be committed or removed, so
 // that later files do not overtake it.
-func (s *Server) readFiles(ctx context.Context, p *progress) {
+func (s *Server) readFiles(ctx context.Context, p *fileProgress) {
 	names, err := s.host.FS.List(s.dir)
 	if err != nil {
 		s.log.Error("cannot read the login directory", "dir", s.dir, "error", err)
@@ -78,7 +78,7 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 
 // readFile submits the events of one file and removes it, or moves it to bad/ if it is invalid. An error means that
 // the file should be retried.
-func (s *Server) readFile(ctx context.Context, p *progress, name string) (err error) {
+func (s *Server) readFile(ctx context.Context, p *fileProgress, name string) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
@@ -101,7 +101,7 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 	}
 	sum := sha256.Sum256(data)
 	if p.name != name || p.sum != sum {
-		*p = progress{name: name, sum: sum}
+		*p = fileProgress{name: name, sum: sum}
 	}
 	for p.applied < len(events) {
 		e := events[p.applied]
@@ -117,7 +117,7 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 	if err := s.host.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("events recorded, but cannot remove the file: %w", err)
 	}
-	*p = progress{}
+	*p = fileProgress{}
 	s.metrics.files.WithLabelValues("done").Inc()
 	return nil
 }

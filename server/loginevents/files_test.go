@@ -165,7 +165,7 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	f.server.readFiles(t.Context(), &progress{})
+	f.server.readFiles(t.Context(), &fileProgress{})
 	if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen"}) {
 		t.Errorf("heard %q", got)
 	}

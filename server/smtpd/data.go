@@ -128,7 +128,7 @@ func (s *session) failData(err error) error {
 	var f *strict.Fault
 	switch {
 	case errors.As(err, &r):
-		s.srv.mailLog.Refused(s.name, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.detail)
+		s.srv.mailLog.Refused(s.clientName, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
 			s.recordMessageRejection(r.Reply, r.detail)
 		}
@@ -136,12 +136,12 @@ func (s *session) failData(err error) error {
 		s.rejectionLogged = true
 		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:
-		s.srv.mailLog.Refused(s.name, "data", s.tx.env.From, s.onlyRecipient(), f.Reply, "")
+		s.srv.mailLog.Refused(s.clientName, "data", s.tx.env.From, s.onlyRecipient(), f.Reply, "")
 		s.recordMessageRejection(f.Reply, "")
 		s.rejectionLogged = true
 	case errors.Is(err, strict.ErrReset):
 	default:
-		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
+		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.clientName, "from", string(s.tx.env.From), "error", err)
 		r := mail.Reply{} // no reply could be sent
 		if f != nil {
 			r = f.Reply
@@ -195,7 +195,7 @@ func (s *session) store() (mail.ID, *rejection) {
 func (s *session) storeFailure(err error) *rejection {
 	r := toRejection(asTemporary(err))
 	if r.reason == reasonInternal || errors.Is(err, context.DeadlineExceeded) {
-		s.srv.log.Error("cannot store message", "client", s.name, "from", string(s.tx.env.From), "error", err)
+		s.srv.log.Error("cannot store message", "client", s.clientName, "from", string(s.tx.env.From), "error", err)
 	}
 	return r
 }
@@ -221,10 +221,10 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 		}
 		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: result.Targets[i : i+1]})
 		for _, r := range m.Targets[i].To {
-			s.srv.mailLog.Refused(s.name, "data", m.Envelope.From, r.Address, rej.Reply, rej.detail)
+			s.srv.mailLog.Refused(s.clientName, "data", m.Envelope.From, r.Address, rej.Reply, rej.detail)
 		}
 	}
 	env := m.Envelope
 	env.To = s.tx.to
-	s.srv.mailLog.Queued(result.ID, s.name, &env, m.Size, queues, strings.Join(reasons, "; "))
+	s.srv.mailLog.Queued(result.ID, s.clientName, &env, m.Size, queues, strings.Join(reasons, "; "))
 }

@@ -38,7 +38,7 @@ func (s *session) customer() mail.Login {
 	}
 	login, err := s.srv.deps.OnDemand.AccountByAddress(s.client)
 	if err != nil {
-		s.srv.log.Error("cannot look up the customer for an IP address", "client", s.name, "error", err)
+		s.srv.log.Error("cannot look up the customer for an IP address", "client", s.clientName, "error", err)
 		return ""
 	}
 	s.ipAccount, s.ipResolved = login, true
@@ -63,9 +63,9 @@ func (s *session) etrn(arg []byte) (strict.Response, bool) {
 	case s.srv.deps.OnDemand == nil:
 		return s.rejectCommand(syntaxError(502, 1, "ETRN not available"))
 	case login == "" && len(s.AuthMechanisms()) > 0:
-		return s.rejectCommand(reject(reasonAuth, 530, mail.Status{5, 7, 0}, "authentication required: "+s.name+" is not a known customer address"))
+		return s.rejectCommand(reject(reasonAuth, 530, mail.Status{5, 7, 0}, "authentication required: "+s.clientName+" is not a known customer address"))
 	case login == "":
-		return s.rejectCommand(syntaxError(502, 1, "ETRN is for customers only, and "+s.name+" is not a known customer address"))
+		return s.rejectCommand(syntaxError(502, 1, "ETRN is for customers only, and "+s.clientName+" is not a known customer address"))
 	case s.tx.open:
 		return s.rejectCommand(badSequence("ETRN not allowed during a mail transaction"))
 	case len(arg) == 0:

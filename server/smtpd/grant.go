@@ -27,7 +27,7 @@ func (s *session) watchGrant(g credentials.Grant) {
 	s.dropGrant()
 	if grants := s.srv.deps.Grants; grants != nil {
 		s.grant.Store(&watchedGrant{g, grants.Watch(s.srv.checkCtx, g, func(err error) {
-			s.srv.log.Info("closing a connection whose credential was revoked", "client", s.name, "login", g.Client.String(), "why", err)
+			s.srv.log.Info("closing a connection whose credential was revoked", "client", s.clientName, "login", g.Client.String(), "why", err)
 			s.conn.Revoke()
 		})})
 	}

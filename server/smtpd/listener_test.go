@@ -13,7 +13,7 @@ import (
 
 // acceptAllHandler is a handler that accepts mail for any domain and runs an arbitrary scan function.
 type acceptAllHandler struct {
-	scan func(context.Context, *message) (string, error) // returns the headers to prepend; nil disables scanning
+	scan func(context.Context, *scannedMessage) (string, error) // returns the headers to prepend; nil disables scanning
 }
 
 var _ handler = acceptAllHandler{}
@@ -31,7 +31,7 @@ func (h acceptAllHandler) data(s *session) (routedMessage, error) {
 	if h.scan == nil || err != nil {
 		return out, err
 	}
-	return out, s.scanMessage(func(ctx context.Context, m *message) error {
+	return out, s.scanMessage(func(ctx context.Context, m *scannedMessage) error {
 		headers, err := h.scan(ctx, m)
 		for range out.targets {
 			out.copies = append(out.copies, spool.Copy{PrependHeaders: headers})

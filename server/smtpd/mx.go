@@ -58,7 +58,7 @@ func (h mxHandler) data(s *session) (routedMessage, error) {
 		return s.tx.routeRecipients(nil)
 	}
 	outcomes := make([]policy.Outcome, len(s.tx.to))
-	err := s.scanMessage(func(ctx context.Context, m *message) error {
+	err := s.scanMessage(func(ctx context.Context, m *scannedMessage) error {
 		return h.filterMessage(ctx, s, policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}, outcomes)
 	})
 	if err != nil {

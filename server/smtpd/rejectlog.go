@@ -85,8 +85,8 @@ func (s *session) logLimited(stage string, from, to mail.Address, r mail.Reply, 
 	s.loggedRejections++
 	switch limit := s.cfg.MaxErrors + s.cfg.MaxRejected; {
 	case s.loggedRejections <= limit:
-		s.srv.mailLog.Refused(s.name, stage, from, to, r, detail)
+		s.srv.mailLog.Refused(s.clientName, stage, from, to, r, detail)
 	case s.loggedRejections == limit+1:
-		s.srv.log.Info("too many rejections on one connection; not logging more until a message is accepted", "client", s.name)
+		s.srv.log.Info("too many rejections on one connection; not logging more until a message is accepted", "client", s.clientName)
 	}
 }

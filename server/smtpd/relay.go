@@ -60,7 +60,7 @@ func (h relayHandler) identify(s *session) (*relay.Client, error) {
 // mail checks the sender, and confirms a permanent rejection after catching up with the cluster. The customer's
 // server may just have been registered or unblocked through another node.
 func (h relayHandler) mail(s *session, env *mail.Envelope) error {
-	return h.mx.confirmRejection(s, s.name, func() error { return h.beginMail(s, env) })
+	return h.mx.confirmRejection(s, s.clientName, func() error { return h.beginMail(s, env) })
 }
 
 func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
@@ -96,7 +96,7 @@ func (h relayHandler) rejectUnauthenticated(s *session) error {
 	if d, err := h.mx.dir.Lookup(probeAddress); err != nil || d.DirectoryEmpty {
 		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later")
 	}
-	return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.name))
+	return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.clientName))
 }
 
 // isOutboundOnly reports whether a customer's message has only remote recipients. Headers in this server's name are
@@ -158,7 +158,7 @@ func (h relayHandler) rcptUnauthenticated(s *session, to mail.Address) (spool.Qu
 		return queue, err
 	}
 	if submitter, serr := h.identify(s); submitter != nil || serr != nil {
-		return "", reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("%s: you were only just recognized as a customer; send the message again", s.name))
+		return "", reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("%s: you were only just recognized as a customer; send the message again", s.clientName))
 	}
 	return queue, err
 }
@@ -177,7 +177,7 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	var result relay.OutboundResult
 	var sender relay.ForwardSender
 	outcomes := make([]policy.Outcome, len(s.tx.to))
-	err := s.scanMessage(func(ctx context.Context, m *message) (err error) {
+	err := s.scanMessage(func(ctx context.Context, m *scannedMessage) (err error) {
 		msg := policy.Message{Open: m.open, Size: m.size, OwnHeaders: 1}
 		if result, err = h.outbound.CheckMessage(ctx, env, msg); err != nil {
 			return err

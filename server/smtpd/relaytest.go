@@ -51,7 +51,7 @@ func (s *session) recordRelayTest() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
 	defer cancel()
 	if err := s.srv.deps.RelayTester.HandleTestMessage(ctx, s.tx.relayTestRcpt); err != nil {
-		s.srv.log.Warn("cannot record open relay test message", "client", s.name, "error", err)
+		s.srv.log.Warn("cannot record open relay test message", "client", s.clientName, "error", err)
 		return s.failData(reject(reasonUnavailable, 451, mail.Status{4, 3, 0}, "cannot record the test now; try again later"))
 	}
 	s.messages++

@@ -19,9 +19,9 @@ const (
 
 // scanMessage calls f with read access to the received message. f must return when its context is canceled, which
 // happens after scanTimeout or at shutdown, but not when the client disconnects.
-func (s *session) scanMessage(f func(context.Context, *message) error) error {
+func (s *session) scanMessage(f func(context.Context, *scannedMessage) error) error {
 	ctx, cancel := context.WithTimeout(s.srv.checkCtx, scanTimeout)
-	m := &message{body: &s.tx.body, size: s.tx.body.size, ctx: ctx}
+	m := &scannedMessage{body: &s.tx.body, size: s.tx.body.size, ctx: ctx}
 	defer func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -30,10 +30,10 @@ func (s *session) scanMessage(f func(context.Context, *message) error) error {
 	return f(ctx, m)
 }
 
-// message gives content checks access to a complete message as it will be stored, including this server's Received
+// scannedMessage gives content checks access to a complete message as it will be stored, including this server's Received
 // header. It can be read repeatedly and concurrently until the scan ends. Later reads fail, because the memory is
 // reused for other mail. Such reads do occur: an HTTP client may keep sending briefly after it has given up.
-type message struct {
+type scannedMessage struct {
 	body *body
 	size int64
 	ctx  context.Context // canceled when the scan ends
@@ -41,11 +41,11 @@ type message struct {
 }
 
 // open returns a new reader positioned at the start of the message.
-func (m *message) open() io.Reader { return &messageReader{m: m} }
+func (m *scannedMessage) open() io.Reader { return &messageReader{m: m} }
 
 // messageReader reads a message, and fails once the scan has ended.
 type messageReader struct {
-	m *message
+	m *scannedMessage
 	r io.Reader // nil before the first read
 }
 

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-type scanFunc = func(context.Context, *message) (string, error)
+type scanFunc = func(context.Context, *scannedMessage) (string, error)
 
 // newScanFixture returns a running fixture whose second listener runs scan. The MX listener scans nothing.
 func newScanFixture(t *testing.T, scan scanFunc) *fixture {
@@ -38,7 +38,7 @@ func TestScanHeadersArePrepended(t *testing.T) {
 	for where, body := range testBodies {
 		t.Run(where, func(t *testing.T) {
 			var seen [4]string
-			f := newScanFixture(t, func(_ context.Context, m *message) (string, error) {
+			f := newScanFixture(t, func(_ context.Context, m *scannedMessage) (string, error) {
 				read := func(i int) {
 					b, err := io.ReadAll(m.open())
 					if err != nil || int64(len(b)) != m.size {
@@ -86,7 +86,7 @@ func TestScanHeadersArePrepended(t *testing.T) {
 func TestScanCanRejectMessage(t *testing.T) {
 	var headers string
 	var scanErr error
-	f := newScanFixture(t, func(context.Context, *message) (string, error) { return headers, scanErr })
+	f := newScanFixture(t, func(context.Context, *scannedMessage) (string, error) { return headers, scanErr })
 	c := f.dialAt(1).hello()
 	defer c.Close()
 	for _, tt := range []struct {
@@ -117,7 +117,7 @@ func TestScanCanRejectMessage(t *testing.T) {
 }
 
 func TestScanPanicEndsOneSession(t *testing.T) {
-	f := newScanFixture(t, func(_ context.Context, m *message) (string, error) {
+	f := newScanFixture(t, func(_ context.Context, m *scannedMessage) (string, error) {
 		if m.size > 1000 {
 			panic("a bug in the rules")
 		}
@@ -180,11 +180,11 @@ func newSimulatedScanFixture(t *testing.T, scan scanFunc) (*fixture, *client) {
 // The timeout applies both to a scan that blocks and to a scan that reads forever.
 func TestScanTimesOut(t *testing.T) {
 	for name, scan := range map[string]scanFunc{
-		"waits": func(ctx context.Context, _ *message) (string, error) {
+		"waits": func(ctx context.Context, _ *scannedMessage) (string, error) {
 			<-ctx.Done()
 			return "", ctx.Err()
 		},
-		"reads": func(_ context.Context, m *message) (string, error) {
+		"reads": func(_ context.Context, m *scannedMessage) (string, error) {
 			for {
 				if _, err := io.Copy(io.Discard, m.open()); err != nil {
 					return "", err
@@ -214,7 +214,7 @@ func TestScanTimesOut(t *testing.T) {
 }
 
 func TestScanOutlivesClientButNotServer(t *testing.T) {
-	scan := func(ctx context.Context, _ *message) (string, error) {
+	scan := func(ctx context.Context, _ *scannedMessage) (string, error) {
 		select {
 		case <-time.After(scanTimeout / 2):
 			return "X-Spam: no\r\n", nil
@@ -253,7 +253,7 @@ func TestScanOutlivesClientButNotServer(t *testing.T) {
 // A message's buffer is reused as soon as the message is stored.
 func TestMessageIsUnreadableAfterScan(t *testing.T) {
 	readers := make(chan [2]io.Reader, 1)
-	f := newScanFixture(t, func(_ context.Context, m *message) (string, error) {
+	f := newScanFixture(t, func(_ context.Context, m *scannedMessage) (string, error) {
 		begun := m.open()
 		_, err := io.CopyN(io.Discard, begun, 10)
 		readers <- [2]io.Reader{begun, m.open()}

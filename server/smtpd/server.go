@@ -346,7 +346,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 		s.rejectConn(c, cfg, client, r.Text)
 		return false
 	}
-	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, name: clientName(client)}
+	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, clientName: clientName(client)}
 	if isInternal {
 		sess.authClient, sess.authOverTLS = &internal.client, true
 	}

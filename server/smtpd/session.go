@@ -34,14 +34,14 @@ type handler interface {
 // session is the state of one SMTP connection. go-smtp calls it for parsed commands, and strict.Conn calls it
 // through strict.Hooks for the rest. Except where noted, only go-smtp's goroutine for the connection uses it.
 type session struct {
-	srv      *Server
-	listener *listener
-	cfg      *settings // the listener's settings when the client connected
-	shared   *settings // see Server.sharedSettings
-	conn     *strict.Conn
-	trace    *smtptrace.Session
-	client   netip.Addr // invalid if the connection has no IP address
-	name     string     // the client's name in logs
+	srv        *Server
+	listener   *listener
+	cfg        *settings // the listener's settings when the client connected
+	shared     *settings // see Server.sharedSettings
+	conn       *strict.Conn
+	trace      *smtptrace.Session
+	client     netip.Addr // invalid if the connection has no IP address
+	clientName string     // the client's name in logs
 
 	helo  string // sanitized HELO or EHLO argument
 	esmtp bool
@@ -154,7 +154,7 @@ func (s *session) recoverPanic(err *error) {
 func (s *session) Panicked(p any, stack []byte) {
 	s.panicked = true
 	s.srv.metrics.panics.Inc()
-	s.srv.log.Error("panic in SMTP session; please report this bug", "client", s.name, "panic", p, "stack", string(stack))
+	s.srv.log.Error("panic in SMTP session; please report this bug", "client", s.clientName, "panic", p, "stack", string(stack))
 }
 
 // replyError records r as the pending rejection and converts it to an error for go-smtp.
@@ -189,7 +189,7 @@ func (s *session) Handshake(err error) {
 		if advice := s.listener.handshakeAdvice(err); advice != "" {
 			err = fmt.Errorf("%w; %s", err, advice)
 		}
-		s.srv.log.Info("TLS handshake failed", "client", s.name, "error", err)
+		s.srv.log.Info("TLS handshake failed", "client", s.clientName, "error", err)
 		return
 	}
 	s.srv.metrics.tls.WithLabelValues("done").Inc()

@@ -21,7 +21,7 @@ func (sim *simulation) check() {
 	sim.model.folders.checkDeleted(sim.node)
 	sim.model.spool.checkUsage(sim.node)
 	sim.model.spool.checkSchedule(sim.node)
-	sim.checkLedger()
+	sim.checkAcknowledged()
 	sim.checkProblems()
 	sim.model.notices.checkDigests(sim.node)
 	sim.model.learned.checkLearned(sim.node)
@@ -120,9 +120,9 @@ func (sim *simulation) checkProblems() {
 	must(err)
 }
 
-// checkLedger checks that every acknowledged copy is accounted for, and that every copy recorded as delivered has
+// checkAcknowledged checks that every acknowledged copy is accounted for, and that every copy recorded as delivered has
 // reached a server (invariant 1).
-func (sim *simulation) checkLedger() {
+func (sim *simulation) checkAcknowledged() {
 	for _, k := range sim.acknowledged {
 		f, known := sim.model.spool.copies[k]
 		switch {
@@ -157,8 +157,8 @@ func (m *spoolModel) checkUsage(node *replica) {
 
 // Allowances, apart from Settings.Retry, for how far ahead a queue's next attempt may be.
 const (
-	quietSlack    = 11_000_000           // in microseconds; slightly more than spool's reserveMicros
-	outboundSlack = 5 * 3600 * 1_000_000 // in microseconds; covers the longest outbound backoff
+	reservationSlack = 11_000_000           // in microseconds; slightly more than spool's reserveMicros
+	outboundSlack    = 5 * 3600 * 1_000_000 // in microseconds; covers the longest outbound backoff
 )
 
 // checkSchedule checks that every queue awaiting delivery has a timely next attempt and exactly one schedule record
@@ -179,7 +179,7 @@ func (m *spoolModel) checkSchedule(node *replica) {
 			fail(6, "queue %s is to be tried at %d, and its rows in the schedule say %v", q.Name, q.Next, at)
 		}
 		until, held := m.holds[q.Name]
-		limit := now + mail.Time(m.maxRetry) + quietSlack
+		limit := now + mail.Time(m.maxRetry) + reservationSlack
 		switch {
 		case q.Messages == 0 || !q.Name.IsPushed():
 			continue

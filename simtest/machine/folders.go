@@ -74,20 +74,20 @@ func (mb *mailboxState) entryByUID(folderID folders.FolderID, uid folders.UID) (
 type folderModel struct {
 	*baseModel
 
-	trash      trashMetadata
-	mailboxes  map[mail.Login]*mailboxState
-	uidCluster string // the cluster that last assigned UIDs
-	leases     map[mail.Login]leaseState
-	deferred   map[spool.QueueName]bool // queues whose claim was denied because of a lease
+	trash         trashMetadata
+	mailboxes     map[mail.Login]*mailboxState
+	uidCluster    string // the cluster that last assigned UIDs
+	leases        map[mail.Login]leaseState
+	deniedByLease map[spool.QueueName]bool // queues whose claim was denied because of a lease
 }
 
 func newFolderModel(base *baseModel) *folderModel {
 	return &folderModel{
-		baseModel: base,
-		trash:     newTrashMetadata(),
-		mailboxes: map[mail.Login]*mailboxState{},
-		leases:    map[mail.Login]leaseState{},
-		deferred:  map[spool.QueueName]bool{},
+		baseModel:     base,
+		trash:         newTrashMetadata(),
+		mailboxes:     map[mail.Login]*mailboxState{},
+		leases:        map[mail.Login]leaseState{},
+		deniedByLease: map[spool.QueueName]bool{},
 	}
 }
 
@@ -138,7 +138,7 @@ func (m *mailboxModel) syncEntries() {
 			}
 		}
 	}
-	maps.DeleteFunc(m.folders.deferred, func(q spool.QueueName, _ bool) bool { return m.spool.queueLen(q) == 0 || m.spool.isHeld(q) })
+	maps.DeleteFunc(m.folders.deniedByLease, func(q spool.QueueName, _ bool) bool { return m.spool.queueLen(q) == 0 || m.spool.isHeld(q) })
 }
 
 // cluster returns the ID of the cluster that assigns UIDs.
@@ -444,7 +444,7 @@ func (m *folderModel) downgrade() {
 		mb.tracking, mb.indexed = false, false
 	}
 	clear(m.leases)
-	clear(m.deferred)
+	clear(m.deniedByLease)
 }
 
 // removeAccount deletes an account's lease, and its folders if they track the spool. Older builds keep the folders,

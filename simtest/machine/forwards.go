@@ -32,7 +32,7 @@ func newForwardModel(base *baseModel) *forwardModel {
 // address and to a customer, who may have a forward too.
 func (g *relayGenerator) forwardCommand() proposal {
 	if g.rng.IntN(4) == 0 {
-		c := relay.PutKey{Secret: bytes.Repeat([]byte{byte(g.seq)}, pick(g.rng, 16, 16, 16, 15))}
+		c := relay.PutSRSKey{Secret: bytes.Repeat([]byte{byte(g.seq)}, pick(g.rng, 16, 16, 16, 15))}
 		if keys := g.forwards.keys; len(keys) > 0 && g.rng.IntN(8) > 0 { // otherwise simulate a concurrently added key
 			c.PrevNumber = keys[0].Number
 		}
@@ -80,7 +80,7 @@ func (m *forwardModel) removeForward(c relay.RemoveForward, err error) {
 	delete(m.byAccount[c.Login], c.From)
 }
 
-func (m *forwardModel) putForwardKey(c relay.PutKey, r machine.Reply) {
+func (m *forwardModel) putForwardKey(c relay.PutSRSKey, r machine.Reply) {
 	newest := uint32(0)
 	if keys := m.keys; len(keys) > 0 {
 		newest = keys[0].Number

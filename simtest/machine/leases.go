@@ -22,7 +22,7 @@ func (m *folderModel) isLeased(q spool.QueueName) bool {
 
 // recordPush records the activity of a delivery session on q, which is new if starting is set.
 func (m *folderModel) recordPush(q spool.QueueName, starting bool) {
-	delete(m.deferred, q)
+	delete(m.deniedByLease, q)
 	if l, ok := m.leases[q.Login()]; ok && q.IsAccount() {
 		l.pushOverlapped, l.pushStarted = true, l.pushStarted || starting
 		m.leases[q.Login()] = l
@@ -94,7 +94,7 @@ func (m *folderModel) checkLeases(node *replica) {
 			fail(2, "the lease of %s is %+v, want %+v", login, l, m.leases[login].Lease)
 		}
 		name := spool.AccountQueue(login)
-		if !m.deferred[name] {
+		if !m.deniedByLease[name] {
 			continue
 		}
 		q, _, err := node.spool().Queue(name)

@@ -17,15 +17,15 @@ import (
 // violation is a failed check. guarantee is the number of the simulation invariant in doc/reference/guarantees.md,
 // or 0 for any other reply or record that differs from the model.
 type violation struct {
-	guarantee int
+	invariant int
 	detail    string
 }
 
-func (v violation) Error() string { return fmt.Sprintf("promise %d: %s", v.guarantee, v.detail) }
+func (v violation) Error() string { return fmt.Sprintf("promise %d: %s", v.invariant, v.detail) }
 
 // fail ends the run by panicking with a violation.
-func fail(guarantee int, format string, args ...any) {
-	panic(violation{guarantee, fmt.Sprintf(format, args...)})
+func fail(invariant int, format string, args ...any) {
+	panic(violation{invariant, fmt.Sprintf(format, args...)})
 }
 
 // baseModel is the state that the feature models share: the time, the settings, the accounts and the domains.

@@ -65,7 +65,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.forwards.putForward(c, r.Err)
 	case relay.RemoveForward:
 		m.forwards.removeForward(c, r.Err)
-	case relay.PutKey:
+	case relay.PutSRSKey:
 		m.forwards.putForwardKey(c, r)
 	case relay.PutDKIM:
 		m.dkim.putDKIM(c, r)

@@ -33,7 +33,7 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 		fail(2, "a claim of %s was answered with %d; expected %d", c.Queue, got.Denial, expected)
 	}
 	if got.Denial != spool.Granted {
-		m.folders.deferred[c.Queue] = got.Denial == spool.Held && m.folders.isLeased(c.Queue)
+		m.folders.deniedByLease[c.Queue] = got.Denial == spool.Held && m.folders.isLeased(c.Queue)
 		return
 	}
 	m.folders.recordPush(c.Queue, !isRenewal || !m.isClaimed(c.Queue))

@@ -36,7 +36,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 					continue
 				}
 				t.Logf("found in run %d: %v", s, err)
-				if v.guarantee == bug.guarantee {
+				if v.invariant == bug.guarantee {
 					return
 				}
 			}

@@ -84,7 +84,7 @@ func (g *ruleGenerator) next() proposal {
 	c := machine.EnqueueWithRules{Message: machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: spool.EnqueueFiltered{Enqueue: enqueue}}}}
 	for _, id := range append(ids, g.rules.lastID+1) {
 		if g.rng.IntN(3) > 0 {
-			c.Marks = append(c.Marks, rulebook.Match{ID: id, Targets: []int{0, g.rng.IntN(3)}})
+			c.Matches = append(c.Matches, rulebook.Match{ID: id, Targets: []int{0, g.rng.IntN(3)}})
 		}
 	}
 	return proposal{c, body}
@@ -209,7 +209,7 @@ func (m *ruleModel) advanceRule(c rulebook.Advance, err error) {
 func (m *screeningModel) enqueueWithRules(index uint64, c machine.EnqueueWithRules, body []byte, r machine.Reply) {
 	e := &c.Message.Relayed.Message.Enqueue
 	var limits []rulebook.ID
-	for _, match := range c.Marks {
+	for _, match := range c.Matches {
 		rule := m.rules.activeRule(match.ID)
 		if rule == nil || rule.Spec.Action != rulebook.Limit {
 			continue
@@ -229,7 +229,7 @@ func (m *screeningModel) enqueueWithRules(index uint64, c machine.EnqueueWithRul
 	for _, id := range limits {
 		m.rules.admitted[id] = append(m.rules.admitted[id], m.now)
 	}
-	for _, match := range c.Marks {
+	for _, match := range c.Matches {
 		for i, t := range e.Targets {
 			rule, msg := m.rules.activeRule(match.ID), m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
 			if rule != nil && msg != nil && slices.Contains(match.Targets, i) && msg.canBeHeldBy(rule) && (t.Queue.IsPushed() || rule.Spec.Action == rulebook.Hold) {

@@ -78,7 +78,7 @@ func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply
 	switch c := p.payload.(type) {
 	case machine.Screened[machine.EnqueueMirrored]:
 		if m.rules.checkUpToDate(c.Rules, r) {
-			m.enqueueWithRules(index, machine.EnqueueWithRules{Message: c.Command, Marks: c.Rules.Matches}, p.body, r)
+			m.enqueueWithRules(index, machine.EnqueueWithRules{Message: c.Command, Matches: c.Rules.Matches}, p.body, r)
 			staged := catalog.StagedCopy{Domain: "anna.example"} // a message without a copy counts as missed
 			if len(c.Command.Copies) > 0 {
 				staged = c.Command.Copies[0]

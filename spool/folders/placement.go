@@ -71,7 +71,7 @@ func ignoreUnusable(err error) error {
 // flag is then cleared, or the next EXPUNGE would delete it again.
 func RestorePlacements(tx *spool.Txn, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
 	u := &update{Txn: tx, login: it.Queue.Login()}
-	if err := u.ensureIndexed(created); err != nil {
+	if err := u.ensureTracked(created); err != nil {
 		return ignoreUnusable(err)
 	}
 	refs, err := u.readRefs(it)
@@ -98,9 +98,9 @@ func RestorePlacements(tx *spool.Txn, it spool.Item, created mail.Time, saved []
 	return u.putRefs(it, refs)
 }
 
-// ensureIndexed creates the folders of an account that has none, for example because it was removed and added
+// ensureTracked creates the folders of an account that has none, for example because it was removed and added
 // again, and makes them track the spool. The next Index command indexes the account's other mail.
-func (u *update) ensureIndexed(created mail.Time) error {
+func (u *update) ensureTracked(created mail.Time) error {
 	k := accountKey(progressPrefix, u.login)
 	if v, err := u.Tx.Get(k); err != nil || v != nil {
 		return err

@@ -181,15 +181,15 @@ func (u *update) syncMessage(it spool.Item, msg *spool.Message) error {
 	if err != nil {
 		return err
 	}
-	var offered []mail.Address
+	var visible []mail.Address
 	if msg != nil {
-		offered = msg.VisibleRecipients()
+		visible = msg.VisibleRecipients()
 	}
 	var newRefs []entryRef
 	for _, ref := range oldRefs {
-		switch i := slices.Index(offered, ref.To); {
+		switch i := slices.Index(visible, ref.To); {
 		case i >= 0:
-			offered = slices.Delete(offered, i, i+1)
+			visible = slices.Delete(visible, i, i+1)
 			ref, err = u.unhideEntry(it, ref)
 			newRefs = append(newRefs, ref)
 		case msg != nil && slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return r.Address == ref.To }):
@@ -202,7 +202,7 @@ func (u *update) syncMessage(it spool.Item, msg *spool.Message) error {
 			return err
 		}
 	}
-	for _, to := range offered {
+	for _, to := range visible {
 		ref, err := u.addEntry(defaultFolder(it), Entry{ID: it.ID, To: to, Date: msg.Arrived})
 		if err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 
 // A customer server must acknowledge a message even if the start of the next one arrives in the same segment, as
 // happens on a saturated link.
-func TestACustomersServerAnswersAMessageBeforeItHasTheNext(t *testing.T) {
+func TestCustomerServerRepliesBeforeNextMessageIsComplete(t *testing.T) {
 	for _, tc := range []struct{ name, complete, partial string }{
 		{"in a body", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 3 LAST\r\nx\r\n", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 1000 LAST\r\nx"},
 		{"in a command", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 3 LAST\r\nx\r\n", "MAIL FR"},

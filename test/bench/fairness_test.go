@@ -78,7 +78,7 @@ func (s *sessionTracker) waitForCount(t *testing.T, ctx context.Context, counts 
 // All customers log in at three real nodes. More than half are in one network, log in first, and have servers that
 // hang. They must occupy only the delivery slots allowed for one network. Meanwhile the other customers must
 // receive their mail, within each node's slot and bandwidth limits.
-func TestAStormKeepsItsLimitsOverThreeNodesAndNobodyStarves(t *testing.T) {
+func TestClusterLoginStormRespectsLimitsWithoutStarvation(t *testing.T) {
 	tier.Integration(t)
 	const sameNetwork, others = 40, 30
 	const busyNetwork = "127.1.0"

@@ -163,16 +163,16 @@ func (s *inboundLoad) stop() error {
 	return <-s.done
 }
 
-// accessServers is the number of simulated access servers that report logins concurrently.
-const accessServers = 256
+// numAccessServers is the number of simulated access servers that report logins concurrently.
+const numAccessServers = 256
 
 // sendLogins reports one login per account, spread evenly over r.duration.
 func (r *stormRun) sendLogins(ctx context.Context) error {
 	start := time.Now()
 	var next atomic.Int64
-	errs := make([]error, accessServers)
+	errs := make([]error, numAccessServers)
 	var wg sync.WaitGroup
-	for w := range accessServers {
+	for w := range numAccessServers {
 		wg.Go(func() {
 			a, err := newAccessServer(r.nodes[w%len(r.nodes)].radius)
 			if err != nil {

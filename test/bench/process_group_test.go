@@ -7,7 +7,7 @@ import (
 )
 
 // Without cgroups, a server's descendants are found through their parent PIDs.
-func TestATreeOfProcessesIsCountedAndEnded(t *testing.T) {
+func TestProcessGroupWithoutCgroup(t *testing.T) {
 	if _, err := readStat(1); err != nil {
 		t.Skipf("no /proc here: %v", err)
 	}

@@ -87,9 +87,9 @@ func (r *remoteDomains) recipient(i int) string {
 	return fmt.Sprintf("user@d%d.world.example", i)
 }
 
-// maxCountedLimit is the highest sending limit that can be configured. Unlike 0 (unlimited), it makes bsmtpd count
+// maxSendingLimit is the highest sending limit that can be configured. Unlike 0 (unlimited), it makes bsmtpd count
 // the messages.
-const maxCountedLimit = 50_000
+const maxSendingLimit = 50_000
 
 // setup returns a server configuration in which the default customer relays to the remote domains. limit is the
 // sending limit in messages per 5 minutes, or 0 for none.
@@ -132,7 +132,7 @@ func relayTo(destinations int) func(context.Context, *bench) error {
 		counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 30_000, 2000)} // a few seconds per server
 		rate := measurement{Name: fmt.Sprintf("relay 4 KiB, 64 sessions, destinations: %d", destinations), Unit: "messages/s", Target: target{TimesPostfix: 4}}
 		cpu := measurement{Name: "CPU time per 1,000 messages", Unit: "s"}
-		err = b.runRounds(ctx, r.setup(maxCountedLimit), func(ctx context.Context, srv server, round int) error {
+		err = b.runRounds(ctx, r.setup(maxSendingLimit), func(ctx context.Context, srv server, round int) error {
 			if _, err := r.send(ctx, srv, 500); err != nil { // warm up
 				return err
 			}

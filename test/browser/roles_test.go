@@ -155,7 +155,7 @@ var matchNothing = regexp.MustCompile(`^$`)
 
 // Users can neither read nor change data beyond their permissions by entering another user's URL or submitting a
 // copied form.
-func TestNobodySeesPagesOfOthers(t *testing.T) {
+func TestUsersCannotAccessOthersPages(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
 		t.Skip("only pictures")

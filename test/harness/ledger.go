@@ -36,9 +36,9 @@ type Delivery struct {
 	At   time.Time // when the end of the message arrived
 	Conn *CustomerConn
 
-	// RecordedAt is the time by which bsmtpd must have recorded the delivery, provided that it kept running. It is
+	// SettleDeadline is the time by which bsmtpd must have recorded the delivery, provided that it kept running. It is
 	// set only during Audit.
-	RecordedAt time.Time
+	SettleDeadline time.Time
 }
 
 // Ledger records, independently of the server, which messages were acknowledged and which were delivered.
@@ -210,7 +210,7 @@ func (a *AuditResult) String() string {
 //
 // For each duplicate, Audit calls explain with the earlier and the later copy. explain returns a short reason, or
 // "" if it has none. A duplicate without a reason is a violation, unless the customer's server aborted the earlier
-// copy's connection before that copy's RecordedAt.
+// copy's connection before that copy's SettleDeadline.
 func (l *Ledger) Audit(explain func(copy, next Delivery) (reason string)) *AuditResult {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -224,9 +224,9 @@ func (l *Ledger) Audit(explain func(copy, next Delivery) (reason string)) *Audit
 		slices.SortStableFunc(copies, func(a, b Delivery) int { return a.Conn.OpenedAt.Compare(b.Conn.OpenedAt) })
 		for i, c := range copies[:len(copies)-1] {
 			next := copies[i+1]
-			c.RecordedAt = l.settleDeadline(c.At)
+			c.SettleDeadline = l.settleDeadline(c.At)
 			reason := explain(c, next)
-			if abortedAt := c.Conn.AbortedAt(); reason == "" && !abortedAt.IsZero() && abortedAt.Before(c.RecordedAt) {
+			if abortedAt := c.Conn.AbortedAt(); reason == "" && !abortedAt.IsZero() && abortedAt.Before(c.SettleDeadline) {
 				reason = "the customer hung up"
 			}
 			if reason == "" {

@@ -7,7 +7,7 @@ import (
 )
 
 // The deadline for recording a delivery depends on how fast the server acknowledged later messages.
-func TestASlowMachineRecordsLater(t *testing.T) {
+func TestSettleDeadlineIsLaterOnSlowMachine(t *testing.T) {
 	at := time.Now().Add(-time.Hour)
 	for name, c := range map[string]struct {
 		interval time.Duration // time between messages

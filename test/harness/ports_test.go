@@ -11,7 +11,7 @@ import (
 
 // Between fork and exec, a child process holds all listeners of this process. Customer.Start must succeed
 // nevertheless.
-func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
+func TestCustomerRestartsDuringForks(t *testing.T) {
 	t.Parallel()
 	c := NewCustomer(NewLedger(), 0, FreeAddr(t, "127.0.0.1"))
 	t.Cleanup(c.Close)

@@ -165,9 +165,9 @@ func verifyUnit(t *testing.T, c *chroot) {
 	}
 }
 
-// TestOtherMailServersKeepTheirNames checks that another package's /usr/sbin/sendmail is preserved, in either
+// TestOtherPackagesKeepTheirSendmail checks that another package's /usr/sbin/sendmail is preserved, in either
 // installation order and after bsmtpd is removed. Postfix installs it as a file, and Exim as a symbolic link.
-func TestOtherMailServersKeepTheirNames(t *testing.T) {
+func TestOtherPackagesKeepTheirSendmail(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	c := newChroot(t)

@@ -95,7 +95,7 @@ func New(t testing.TB, opts Options) *Fixture {
 	n := f.Node
 	deps := mailbox.Deps{Host: f.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Store: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
 		Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
-		Auth: authAdapter{auth.New(defaults.Auth, auth.Deps{Host: f.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
+		Auth: authAdapter{auth.New(defaults.Auth, auth.Deps{Host: f.host, Hostname: Hostname, Secrets: n.Credentials(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
 	if opts.Deps != nil {
 		opts.Deps(&deps)
 	}

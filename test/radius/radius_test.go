@@ -202,7 +202,7 @@ func (h *fakeHook) waitForEvents(t *testing.T, want ...string) {
 }
 
 // A packet without Acct-Status-Type must not block later packets in the detail file.
-func TestAPacketWithoutAStatusHoldsUpNobody(t *testing.T) {
+func TestPacketWithoutStatusDoesNotBlockOthers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	fx := newFixture(t)

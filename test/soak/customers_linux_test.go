@@ -56,9 +56,9 @@ func newCustomers() (all []*customer) {
 }
 
 // cycleLink takes the customer's link up and down according to its access type, until stop is closed.
-func (c *customer) cycleLink(clock scaledClock, r *rand.Rand, stop <-chan struct{}, setLink func(c *customer, up bool)) {
+func (c *customer) cycleLink(clock scaledClock, r *rand.Rand, stop <-chan struct{}, setLink func(c *customer, phases bool)) {
 	setLink(c, true)
-	up, down := map[string][2]time.Duration{
+	phases, down := map[string][2]time.Duration{
 		accessADSL:   {23*time.Hour + 50*time.Minute, 10 * time.Minute},
 		accessISDN:   {20 * time.Minute, 3 * time.Hour},
 		accessDialup: {30 * time.Minute, 11 * time.Hour},
@@ -67,9 +67,9 @@ func (c *customer) cycleLink(clock scaledClock, r *rand.Rand, stop <-chan struct
 		return
 	}
 	for at := clock.now(); ; {
-		d := up[0]
+		d := phases[0]
 		if down {
-			d = up[1]
+			d = phases[1]
 		}
 		// However short the week, each phase lasts at least one real second, so that a delivery is possible.
 		at += max(time.Duration(float64(d)*(0.8+0.4*r.Float64())), clock.toSimulated(time.Second))

@@ -53,8 +53,8 @@ const reportTimeout = time.Minute
 // moment. On a full disk it waits for space, until the server exits or the report times out.
 func (s *server) explainDuplicate(c, next harness.Delivery) string {
 	last := next.At
-	if !s.diskFull && c.RecordedAt.Before(last) {
-		last = c.RecordedAt
+	if !s.diskFull && c.SettleDeadline.Before(last) {
+		last = c.SettleDeadline
 	}
 	for _, exitedAt := range s.exitTimes {
 		// Compare with the start of the connection, because data sent before the exit may be read after it.
@@ -85,7 +85,7 @@ func TestDuplicateNeedsAReason(t *testing.T) {
 		at := time.Now()
 		s := &server{diskFull: c.diskFull, exitTimes: []time.Time{at.Add(-time.Hour), at.Add(c.exited)}}
 		conn := &harness.CustomerConn{OpenedAt: at.Add(-time.Minute)}
-		if reason := s.explainDuplicate(harness.Delivery{At: at, Conn: conn, RecordedAt: at.Add(harness.SettleWindow)}, harness.Delivery{At: at.Add(c.next)}); reason != c.reason {
+		if reason := s.explainDuplicate(harness.Delivery{At: at, Conn: conn, SettleDeadline: at.Add(harness.SettleWindow)}, harness.Delivery{At: at.Add(c.next)}); reason != c.reason {
 			t.Errorf("%s: %q, want %q", name, reason, c.reason)
 		}
 	}

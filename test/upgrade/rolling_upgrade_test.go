@@ -20,7 +20,7 @@ const spamMessage = "From: Winner <a@sender.example>\r\nSubject: You have WON\r\
 
 // The nodes are upgraded from buildPreRelay one at a time under load. Customers' existing data is unchanged
 // afterward, and newer features are refused until all nodes support them.
-func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
+func TestRollingUpgradeFromPreRelayRelease(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	binaryFor(t, buildPreRelay)

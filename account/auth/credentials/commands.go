@@ -164,8 +164,8 @@ func (c Renew) Apply(tx kv.Tx) error {
 	return tx.Set(key(secretPrefix, client), kv.Encode(s))
 }
 
-// DeleteServer deletes the secret of a sending account.
-func DeleteServer(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretPrefix, c)) }
+// DeleteSendingAccount deletes the secret of a sending account.
+func DeleteSendingAccount(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretPrefix, c)) }
 
 // DeleteAccount deletes all secrets of an account and its sending accounts.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {

@@ -288,7 +288,7 @@ func TestSessionLimitEvictsOldest(t *testing.T) {
 }
 
 // An attacker who has the password but not the second factor cannot evict sessions by starting many logins.
-func TestLogInsThatWereOnlyBegunEndNoSession(t *testing.T) {
+func TestPendingLoginsDoNotEvictSessions(t *testing.T) {
 	fx := newFixture(t)
 	p := fx.addUser("marloes", Operator)
 	active, err := fx.logIn(p, nil)

@@ -34,7 +34,7 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("keep: %d is not allowed; use %d to %d", c.MaxEvents, minEventLimit, maxEventLimit))
 	}
 	for _, network := range c.Networks {
-		if _, err := smtpclient.ParseNetworks([]string{network}); err != nil {
+		if _, err := smtpclient.ParseOwnNetworks([]string{network}); err != nil {
 			errs = append(errs, fmt.Errorf("networks: %q is not a network; use a value such as 10.1.2.0/24", network))
 		}
 	}

@@ -36,7 +36,7 @@ const (
 // newTransport returns the transport for webhook requests. It uses no proxy, and it follows no redirects because it
 // is used without an http.Client.
 func (s *Sender) newTransport(c Config) (*http.Transport, error) {
-	allowed, err := smtpclient.ParseNetworks(c.Networks)
+	allowed, err := smtpclient.ParseOwnNetworks(c.Networks)
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ type fixture struct {
 	address    string     // space-separated addresses that every name resolves to
 	respond    func(*http.Request) int
 	requests   []receivedRequest
-	dialled    []string
+	dialed     []string
 	commands   int
 	notices    []events.StopReason
 	proposeErr error // if set, all commands fail with it
@@ -143,7 +143,7 @@ func (f *fixture) Addrs(context.Context, string) (addrs []netip.Addr, _ bool, _ 
 }
 
 func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string) (net.Conn, error) {
-	f.withLock(func() { f.dialled = append(f.dialled, address) })
+	f.withLock(func() { f.dialed = append(f.dialed, address) })
 	client, server := net.Pipe()
 	f.conns <- server
 	return client, nil
@@ -321,8 +321,8 @@ func TestManyEventsShareACommandAndUnwantedOnesArePassed(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		f.publish("anna", events.Login, "")
 		got, _ := f.receivedAfter(3*time.Minute, "anna")
-		if len(got) != 150 || f.commands > 10 || len(f.dialled) != 1 || f.readHook(hook).Position.Number != 301 {
-			t.Errorf("%d requests, %d commands, %d connections; cursor at %d", len(got), f.commands, len(f.dialled), f.readHook(hook).Position.Number)
+		if len(got) != 150 || f.commands > 10 || len(f.dialed) != 1 || f.readHook(hook).Position.Number != 301 {
+			t.Errorf("%d requests, %d commands, %d connections; cursor at %d", len(got), f.commands, len(f.dialed), f.readHook(hook).Position.Number)
 		}
 	})
 }
@@ -410,12 +410,12 @@ func TestDNSAndRedirectsCannotReachInternalAddresses(t *testing.T) {
 			f.must(nil, err)
 			return c
 		}
-		if c := try("10.0.0.1 192.0.2.1 ::ffff:127.0.0.1"); c.Response != errBlockedAddr.Error() || len(f.dialled) > 0 {
-			t.Errorf("%+v, after dialling %v", c, f.dialled)
+		if c := try("10.0.0.1 192.0.2.1 ::ffff:127.0.0.1"); c.Response != errBlockedAddr.Error() || len(f.dialed) > 0 {
+			t.Errorf("%+v, after dialling %v", c, f.dialed)
 		}
 		f.respondWith(307)
-		if c := try("10.0.0.1 198.51.100.7"); c.Succeeded() || len(f.requests) != 1 || !slices.Equal(f.dialled, []string{"198.51.100.7:443"}) {
-			t.Errorf("%+v, after dialling %v for %d requests", c, f.dialled, len(f.requests))
+		if c := try("10.0.0.1 198.51.100.7"); c.Succeeded() || len(f.requests) != 1 || !slices.Equal(f.dialed, []string{"198.51.100.7:443"}) {
+			t.Errorf("%+v, after dialling %v for %d requests", c, f.dialed, len(f.requests))
 		}
 	})
 }

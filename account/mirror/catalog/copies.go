@@ -50,7 +50,7 @@ type Copy struct {
 type Metadata struct {
 	Envelope       mail.Envelope `cbor:"1,keyasint"` // only the recipients in the mirror's domain
 	PrependHeaders string        `cbor:"2,keyasint,omitempty"`
-	Skip           int64         `cbor:"3,keyasint,omitempty"` // PrependHeaders and Skip are as in spool.Message
+	SkipBytes      int64         `cbor:"3,keyasint,omitempty"` // PrependHeaders and Skip are as in spool.Message
 	Size           int64         `cbor:"4,keyasint"`           // bytes of message data, excluding the padding
 }
 

@@ -67,7 +67,7 @@ func (c Config) Check() error {
 	t, r := &c.Test, &c.Radius
 	_, err := mail.ParseDomain(t.Domain)
 	failIf(t.Domain != "" && err != nil, "test.domain", "%v", err)
-	_, err = smtpclient.ParseNetworks(t.Networks)
+	_, err = smtpclient.ParseOwnNetworks(t.Networks)
 	failIf(err != nil, "test.networks", "%v", err)
 	failIf(t.Domain != "" && len(t.Networks) == 0, "test.networks", "list the networks of your customer lines; only servers in your own networks may be tested")
 	_, err = smtpclient.ParseSources(t.Source)

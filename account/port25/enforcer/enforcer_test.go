@@ -38,7 +38,7 @@ type fixture struct {
 	store    *kv.Store
 
 	mu             sync.Mutex // guards the fields below and writes to store
-	dialled        []string
+	dialed         []string
 	hasOldNode     bool // a node does not support the port 25 commands
 	replyNoSession bool // the access server replies that the session does not exist
 }
@@ -46,7 +46,7 @@ type fixture struct {
 func (f *fixture) Dial(_ context.Context, network string, _ netip.Addr, address string) (net.Conn, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.dialled = append(f.dialled, network+" "+address)
+	f.dialed = append(f.dialed, network+" "+address)
 	if !f.replyNoSession {
 		return nil, errors.New("nobody is there")
 	}
@@ -98,10 +98,10 @@ func (f *fixture) wantDialsAfter(elapsed time.Duration, want ...string) {
 	synctest.Wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !slices.Equal(f.dialled, want) {
-		f.t.Errorf("dialled %q, want %q", f.dialled, want)
+	if !slices.Equal(f.dialed, want) {
+		f.t.Errorf("dialled %q, want %q", f.dialed, want)
 	}
-	f.dialled = nil
+	f.dialed = nil
 }
 
 // withFixture runs test with the dial-up account jansen. The account has sessions at nas1 and at an unconfigured

@@ -28,7 +28,7 @@ func (e *Enforcer) CheckTestable(a netip.Addr) error {
 	if c.Domain == "" {
 		return mail.Fail(mail.Conflict, "open relay tests are disabled until the provider sets access.test.domain")
 	}
-	networks, _ := smtpclient.ParseNetworks(c.Networks) // validated by Config.Check
+	networks, _ := smtpclient.ParseOwnNetworks(c.Networks) // validated by Config.Check
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s: it is outside the provider's networks (access.test.networks)", a))
 	}

@@ -136,7 +136,7 @@ func FuzzRecipient(f *testing.F) {
 	})
 }
 
-func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
+func TestClientRejectionIsInconclusiveInRetest(t *testing.T) {
 	for answer, want := range map[[2]string]port25.InconclusiveReason{
 		{"RCPT", "554 5.7.1 <x@tls.example>: Relay access denied"}:      "",
 		{"RCPT", "550 relay not permitted"}:                             "",

@@ -102,8 +102,8 @@ func TestWorkerFindingsAreSanitized(t *testing.T) {
 	}
 }
 
-// BenchmarkAnInvoice measures the overhead of using a worker process, with a damaged file of 200 kB.
-func BenchmarkAnInvoice(b *testing.B) {
+// BenchmarkWorkerOverhead measures the overhead of using a worker process, with a damaged file of 200 kB.
+func BenchmarkWorkerOverhead(b *testing.B) {
 	fx := newFixture(b, 1)
 	content := strings.Repeat("PK\x03\x04 invoice", 200_000/12)
 	b.SetBytes(int64(len(content)))

@@ -103,7 +103,7 @@ func TestForwardedMailIsHeldByTheAddressThatItCameFor(t *testing.T) {
 	}
 }
 
-func TestALimitCountsOnlyThoseWhomTheSenderNames(t *testing.T) {
+func TestLimitIgnoresForwardTargets(t *testing.T) {
 	limit := func(domain string) rulebook.Spec {
 		return rulebook.Spec{Action: rulebook.Limit, Rate: 1, Period: rulebook.MinPeriod, When: rulebook.Conditions{Domain: domain}}
 	}

@@ -105,7 +105,7 @@ func TestNothingMayFollowStartTLS(t *testing.T) {
 }
 
 // Users select SSL/TLS in their mail client but keep port 587. The mistake must be reported immediately.
-func TestTLSAtAPortThatBeginsWithoutItIsNamed(t *testing.T) {
+func TestImplicitTLSOnPlaintextPortIsReported(t *testing.T) {
 	fx := newFixture(t)
 	fx.cfg.TLS = newTLSConfig(t)
 	c := fx.dial(t)

@@ -8,14 +8,14 @@ import (
 	"bsmtpd/mail"
 )
 
-func TestTheLineThatExcelPutsFirstIsNoRecipient(t *testing.T) {
+func TestExcelSepLineIsIgnored(t *testing.T) {
 	found, err := parseRecipients(strings.NewReader("sep=,\r\nname,address\r\nAnna,anna@jansen.example\r\n"), "jansen.example")
 	if err != nil || strings.Join(found.addresses, " ") != "anna@jansen.example" {
 		t.Errorf("found %q, %v", found.addresses, err)
 	}
 }
 
-func TestRecipientsAreWholeWhateverStandsAroundThem(t *testing.T) {
+func TestQuotesAndInvisibleCharactersAreTrimmed(t *testing.T) {
 	const file = "'piet@bücher.example'\u00a0\r\no'brien@bücher.example;\u200eanna@xn--bcher-kva.example\r\nklaas@bücher.example\u00a0\r\n"
 	found, err := parseRecipients(strings.NewReader(file), "xn--bcher-kva.example")
 	if got, want := strings.ReplaceAll(strings.Join(found.addresses, " "), "@xn--bcher-kva.example", ""), "piet o'brien anna klaas"; err != nil || got != want {

@@ -111,7 +111,7 @@ func (d *demo) start() (stop func() error, err error) {
 	go func() { done <- n.Run(ctx) }()
 	d.listenAddrs = n.ListenAddrs()
 	d.narrate("The server is listening for SMTP on %s and RADIUS on %s.", d.listenAddrs["smtpd.listen"][0], d.listenAddrs["login.radius.listen"][0])
-	return func() error { cancel(); return <-done }, d.server.reservePort(d.Host.Rand("demo"))
+	return func() error { cancel(); return <-done }, d.server.choosePort(d.Host.Rand("demo"))
 }
 
 // narrate prints a line of commentary between the steps of the demo.

@@ -24,9 +24,9 @@ type customerServer struct {
 	srv *smtp.Server
 }
 
-// reservePort picks a free port below the ephemeral range and above the range of test/harness, so that the port
+// choosePort picks a free port below the ephemeral range and above the range of test/harness, so that the port
 // stays unused while the server is stopped.
-func (c *customerServer) reservePort(rng *rand.Rand) error {
+func (c *customerServer) choosePort(rng *rand.Rand) error {
 	c.subjects = make(chan string, 100)
 	var err error
 	for range 100 {

@@ -15,7 +15,7 @@ func utf16le(text string) string {
 }
 
 // The same header fields are extracted whatever format a mail client saves the message in.
-func TestASavedMessageIsReadHoweverItWasSaved(t *testing.T) {
+func TestSavedMessageFormats(t *testing.T) {
 	text := "Received: from x\n\tby y\nX-Bsmtpd-Filter: verdict=accept; score=1.0;\n\tkey=1; sig=abc\nFrom: =?utf-8?q?J=C3=B6rg?=\n <jorg@else.example>\n" +
 		"Message-ID: <1@else.example>\nDate: Mon, 2 Nov 2026 10:00:00 +0100\n\nX-Bsmtpd-Filter: in the text\n"
 	for name, file := range map[string]string{

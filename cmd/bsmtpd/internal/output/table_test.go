@@ -42,7 +42,7 @@ func TestNotesBetweenRowsDoNotDisturbTheColumns(t *testing.T) {
 }
 
 // Columns must remain distinguishable on a narrow terminal.
-func TestTheLastColumnIsFoldedToTheScreen(t *testing.T) {
+func TestLastColumnWrapsToTerminalWidth(t *testing.T) {
 	for width, want := range map[int]string{
 		0:   "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which comes again\n2   anna    é\n3   bert\n",
 		200: "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which comes again\n2   anna    é\n3   bert\n",
@@ -94,7 +94,7 @@ func TestLongAddressesAreTruncatedOnANarrowScreen(t *testing.T) {
 }
 
 // In CSV output, untrusted text cannot become a spreadsheet formula, and titles and notes get their own columns.
-func TestATableForASpreadsheet(t *testing.T) {
+func TestCSVTable(t *testing.T) {
 	var b bytes.Buffer
 	tab := NewTable(&b, ">NUMBER", "~THE SERVER'S WORDS")
 	tab.csv = newCSV(&b, []string{">NUMBER", "~LAST SAID"})

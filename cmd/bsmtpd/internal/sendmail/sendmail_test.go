@@ -36,7 +36,7 @@ func runSendmail(t *testing.T, stdin string, args ...string) (envelope maildrop.
 	return envelope, string(body)
 }
 
-func TestSendmailIsCalledInManyWays(t *testing.T) {
+func TestSendmailOptions(t *testing.T) {
 	for _, c := range []struct {
 		args string
 		data string

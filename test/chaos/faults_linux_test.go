@@ -229,7 +229,7 @@ func (fx *fixture) checkUnexpectedExit(target *node, kind string) {
 func (fx *fixture) explainDuplicate(c, next harness.Delivery) string {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
-	from, to := c.At.Add(-time.Second), c.RecordedAt
+	from, to := c.At.Add(-time.Second), c.SettleDeadline
 	if next.At.Before(c.At) { // c was sent first but read last, so its real arrival time is unknown
 		from = c.Conn.OpenedAt
 	}
