@@ -202,7 +202,7 @@ func pdfHashR6(sum []byte) []byte {
 			digest := sha512.Sum512(data)
 			sum = digest[:]
 		}
-		if round >= 63 && int(data[len(data)-1]) <= round-32 {
+		if round >= 63 && int(data[len(data)-1]) <= round-31 { // the standard counts completed rounds: round+1
 			return sum[:32]
 		}
 	}
