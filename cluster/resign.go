@@ -133,7 +133,8 @@ type voterCounts struct {
 	quorum    int // size of a majority of all voters, including this node
 }
 
-// pollVoters fetches the status of the other voters. It returns as soon as a quorum of them is known to be staying.
+// pollVoters fetches the status of the other voters. It returns as soon as the staying ones form a majority of all
+// voters.
 func (n *leaderState) pollVoters(ctx context.Context) (counts voterCounts) {
 	f := n.raft.GetConfiguration()
 	if f.Error() != nil {

@@ -103,7 +103,7 @@ func (n *logGuard) rollbackCheckLoop() {
 	}
 }
 
-// peerLogSummary combines the peerLogReports of several peers.
+// peerLogSummary combines the peerLogReport of each peer.
 type peerLogSummary struct {
 	required      logPosition // position that this node's log must reach
 	term          uint64      // highest term of the peers

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// The tables below list the filter's checks in the order in which they run. Filter.Connect runs earlier, before the
-// SMTP greeting.
+// The tables below list the filter's checks in the order in which they run. Filter.CheckConnection runs earlier,
+// before the SMTP greeting.
 
 // mailChecks run at MAIL.
 var mailChecks = []struct {

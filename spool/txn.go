@@ -206,7 +206,7 @@ func (txn *Txn) insert(msg *Message) error {
 	if q.Messages%MailboxGrowthStep == 0 && q.Name.IsMailbox() {
 		txn.addEffect(EffectMailboxGrowth, q.Name, CauseNone)
 	}
-	if q.isClaimed(txn.Now) { // the running session will deliver the message
+	if q.isClaimed(txn.Now) { // signal the running session; Finish reschedules mail that it misses
 		txn.addEffect(EffectDue, q.Name, CauseNew)
 	} else if !q.Failing {
 		if _, err := txn.makeDue(q, CauseNew); err != nil {

@@ -57,7 +57,7 @@ func TestAppendLineMatchesEncodingJSON(t *testing.T) {
 	}
 }
 
-// ReadLine must give the same result as encoding/json, whatever the destination holds from the previous line.
+// FuzzLine checks that ReadLine agrees with encoding/json, whatever the destination holds from the previous line.
 func FuzzLine(f *testing.F) {
 	for i := range sampleRows {
 		f.Add(stdJSON(f, sampleRows[i]))

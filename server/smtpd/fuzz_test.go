@@ -39,7 +39,7 @@ func FuzzSession(f *testing.F) {
 	})
 }
 
-// isAddressLiteral agrees with netip.ParseAddr once leading zeros are removed.
+// FuzzLiteral checks that isAddressLiteral agrees with netip.ParseAddr once leading zeros are removed.
 func FuzzLiteral(f *testing.F) {
 	for _, s := range []string{"192.0.2.1", "010.001.001.005", "300.1.1.1", "1.1.1", "ipv6:2001:db8::1", "ipv6:::ffff:10.1.1.1", "ipv6:fe80::1%eth0", "ipv6:10.1.1.1", "+1.1.1.1", "1..1.1", "2001:db8::1", "::"} {
 		f.Add(s)

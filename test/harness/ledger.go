@@ -172,7 +172,7 @@ const SettleWindow = 15 * time.Second
 // SettleWindow.
 const settleAcks = 30
 
-// settleDeadline returns Delivery.RecordedAt for a copy that arrived at the given time. The caller must hold l.mu.
+// settleDeadline returns Delivery.SettleDeadline for a copy with the given arrival time. The caller must hold l.mu.
 func (l *Ledger) settleDeadline(at time.Time) time.Time {
 	var acks []time.Time
 	for _, e := range l.entries {
