@@ -47,7 +47,7 @@ func (fx *fixture) quarantine(login string, sum policy.Summary, to ...mail.Addre
 			keys, _ = policy.Reader{R: txn.Tx}.Keys()
 		}
 		sum.At = txn.Now
-		line := sum.Header(keys[0], policy.Identity{MessageID: "<1@else.example>"})
+		line := sum.Header(keys[0], policy.MessageIdentity{MessageID: "<1@else.example>"})
 		if sum.Node == "" {
 			line = ""
 		}

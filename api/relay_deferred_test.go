@@ -18,11 +18,11 @@ import (
 // the deferrals last, and everything except the SMTP reply is translated.
 func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	fx := newHealthyFixture(t)
-	rejection := relay.Rejection{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Count: 3,
+	rejection := relay.RejectionCount{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Count: 3,
 		Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}}
 	recordRejection := func() {
 		noError(t, fx.apply(func(txn *spool.Txn) error {
-			_, err := relay.RecordAbuse{Rejections: []relay.Rejection{rejection}}.Apply(txn.Tx, txn.Now, func(mail.Login) (bool, error) { return true, nil })
+			_, err := relay.RecordAbuse{Rejections: []relay.RejectionCount{rejection}}.Apply(txn.Tx, txn.Now, func(mail.Login) (bool, error) { return true, nil })
 			return err
 		}))
 	}

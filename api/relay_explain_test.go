@@ -39,7 +39,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	// The destination is unreachable, so the message was never tried. Rejections of other messages must not be
 	// attributed to it.
 	noError(t, fx.apply(func(txn *spool.Txn) error {
-		_, err := relay.RecordAbuse{Rejections: []relay.Rejection{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Count: 1,
+		_, err := relay.RecordAbuse{Rejections: []relay.RejectionCount{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Count: 1,
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(txn.Tx, txn.Now, func(mail.Login) (bool, error) { return true, nil })
 		return err
 	}))

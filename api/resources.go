@@ -5,13 +5,13 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"bsmtpd/api/access"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/filtering"
 	"bsmtpd/api/identity"
+	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mirrors"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/queues"
@@ -58,8 +58,8 @@ type resources struct {
 	dkim         sending.DKIMHandler
 	usage        sending.UsageHandler
 	mirrors      mirrors.Handler
-	access       access.Handler
-	logins       access.LoginHandler
+	access       lineaccess.Handler
+	logins       lineaccess.LoginHandler
 	webmail      webmail.Handler
 	explain      diagnose.ExplainHandler
 	advice       diagnose.AdviceHandler
@@ -79,7 +79,7 @@ func (s *Server) connectResources() {
 		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
 	}
 	r.addresses = topology.Addresses{
-		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, Sources: d.PushSourceIPs, SourceIPPool: d.SourceIPPool,
+		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, SourceIPPool: d.SourceIPPool,
 		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
@@ -88,7 +88,7 @@ func (s *Server) connectResources() {
 		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
 	r.trace = nodes.TraceHandler{
-		Node: d.Node, Sessions: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
+		Node: d.Node, Tracer: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
 	r.accounts = accounts.Handler{
 		Node: d.Node, UserStore: d.Users, Orders: d.Orders, Host: d.Host, Log: s.log, Settings: &r.settings,
@@ -168,8 +168,8 @@ func (s *Server) connectResources() {
 	r.mirrors = mirrors.Handler{
 		Node: d.Node, Relay: d.Relay, Mirror: d.Mirror, Streams: &r.streams,
 	}
-	r.access = access.Handler{Node: d.Node, Enforcer: d.Port25, Streams: &r.streams}
-	r.logins = access.LoginHandler{
+	r.access = lineaccess.Handler{Node: d.Node, Enforcer: d.Port25, Streams: &r.streams}
+	r.logins = lineaccess.LoginHandler{
 		Node: d.Node, Log: s.log, DuplicateCount: s.metrics.duplicateLogins, EventCount: s.metrics.logins,
 		Streams: &r.streams, Summarizer: &r.summarizer,
 	}
@@ -179,7 +179,7 @@ func (s *Server) connectResources() {
 	}
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
-		Hostname: d.Hostname, Sources: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
+		Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 	}
 	r.advice = diagnose.AdviceHandler{
@@ -202,10 +202,10 @@ func (s *Server) connectResources() {
 		Search: &r.search,
 	}
 	r.senders = diagnose.SenderHandler{
-		Node: d.Node, Hostname: d.Hostname, Sources: d.PushSourceIPs, Addresses: &r.addresses,
+		Node: d.Node, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Addresses: &r.addresses,
 	}
 	r.routes = diagnose.RouteHandler{
-		Node: d.Node, Host: d.Host, Hostname: d.Hostname, Sources: d.PushSourceIPs, InspectRemote: d.InspectRemote,
+		Node: d.Node, Host: d.Host, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, InspectRemote: d.InspectRemote,
 		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
 	}
 	r.overview.Init()

@@ -4,23 +4,23 @@
 //
 // Sub-packages:
 //
-//	access     port 25 access and login events
-//	accounts   accounts, domains, their settings, import and export, and the audit log
-//	client     Go client
-//	diagnose   status, overview, explanations, setup advice, search and route tests
-//	domaindns  DNS checks and monitoring of customer domains
-//	endpoint   registration, caller identity, authorization rules, errors and streaming, for all handlers
-//	filtering  allow and block lists, operator rules, filter tests and training
-//	identity   portal sessions, users and passwords
-//	mailview   renders and composes messages for webmail
-//	mirrors    encrypted copies of mail
-//	nodes      cluster administration and SMTP session tracing
-//	queues     queues, messages, the quarantine and delivery suspensions
-//	sending    relay servers, forwards, DKIM keys and usage
-//	topology   the provider's MX hosts and source IPs
-//	tracking   message history, event feeds and webhooks
-//	webmail    folders, and reading and sending mail
-//	wire       request and response types, which any package may import
+//	accounts    accounts, domains, their settings, import and export, and the audit log
+//	client      Go client
+//	diagnose    status, overview, explanations, setup advice, search and route tests
+//	domaindns   DNS checks and monitoring of customer domains
+//	endpoint    registration, caller identity, authorization rules, errors and streaming, for all handlers
+//	filtering   allow and block lists, operator rules, filter tests and training
+//	identity    portal sessions, users and passwords
+//	lineaccess  port 25 access and login events
+//	mailview    renders and composes messages for webmail
+//	mirrors     encrypted copies of mail
+//	nodes       cluster administration and SMTP session tracing
+//	queues      queues, messages, the quarantine and delivery suspensions
+//	sending     relay servers, forwards, DKIM keys and usage
+//	topology    the provider's MX hosts and source IPs
+//	tracking    message history, event feeds and webhooks
+//	webmail     folders, and reading and sending mail
+//	wire        request and response types, which any package may import
 package api
 
 import (
@@ -40,13 +40,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"bsmtpd/api/access"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/filtering"
 	"bsmtpd/api/identity"
+	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mirrors"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/queues"
@@ -68,7 +68,7 @@ import (
 
 // Node is the API's interface to the replicated state. Its errors are *mail.Error.
 type Node interface {
-	access.Node
+	lineaccess.Node
 	accounts.Node
 	diagnose.Node
 	domaindns.Node
@@ -92,7 +92,7 @@ type Deps struct {
 	Hasher     identity.PasswordHasher // hashes new passwords
 	Users      identity.UserStore      // portal users and sessions
 	Auth       identity.Authenticator  // verifies portal logins
-	Port25     access.Enforcer         // port 25 access and open relay cases
+	Port25     lineaccess.Enforcer     // port 25 access and open relay cases
 	OIDC       identity.OIDCProvider   // nil disables single sign-on
 	Require2FA func() bool             // reports whether staff must use 2FA; nil means no
 	Orders     accounts.OrderService   // nil disables customer orders

@@ -49,7 +49,7 @@
 //	RPCs between nodes           rpc
 //	membership and addresses     members members_auth members_address join
 //	certificates and the CA      identity certificates
-//	reconciliation and status    reconcile status
+//	reconciliation and status    members_reconcile status
 //	Raft and leadership          raft raft_transport leader leaderless resign
 //	cluster time                 clock_sync
 //	restarts with old data       peer_logs rollback

@@ -52,13 +52,13 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 
 // storeUnscreened proposes the simplest command from before protocol version 14 that has all parts of the message.
 // If a member does not support that command, the message is deferred before its body, which may be large, is read.
-func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrored, marks []rulebook.Match, body io.Reader) (spool.EnqueueResult, error) {
+func (n *proposer) storeUnscreened(ctx context.Context, c machine.EnqueueMirrored, matches []rulebook.Match, body io.Reader) (spool.EnqueueResult, error) {
 	var command func() any
 	var kind mail.Kind
 	var unsupported string
 	switch {
-	case len(marks) > 0:
-		command = func() any { return machine.EnqueueWithRules{Message: c, Matches: marks} }
+	case len(matches) > 0:
+		command = func() any { return machine.EnqueueWithRules{Message: c, Matches: matches} }
 		kind, unsupported = mail.Limit, "system maintenance in progress; try again later"
 	case len(c.Copies) > 0:
 		command = func() any { return c }

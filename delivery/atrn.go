@@ -36,33 +36,33 @@ type atrnRequest struct {
 //
 // Errors are of type *mail.Error. The kind is NotFound if no mail is queued, Conflict if the queue is in use or on
 // hold, or Unavailable.
-func (p *Pusher) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
+func (sch *Scheduler) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
 	req := &atrnRequest{queue: spool.AccountQueue(login), ATRN: session.ATRN{Domains: domains, Conn: make(chan net.Conn, 1)},
 		accepted: make(chan bool, 1), done: make(chan struct{})}
-	if !p.Capacity().Accepting {
+	if !sch.Capacity().Accepting {
 		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")
 	}
-	found, err := p.hasRequestedMail(req)
+	found, err := sch.hasRequestedMail(req)
 	if err != nil {
 		return nil, err
 	}
 	if !found {
 		return nil, mail.Fail(mail.NotFound, "no mail queued")
 	}
-	if req.PrevQueue, _, err = p.State.Queue(req.queue); err != nil {
+	if req.PrevQueue, _, err = sch.State.Queue(req.queue); err != nil {
 		return nil, err
 	}
-	if err := p.takeOver(ctx, req); err != nil {
+	if err := sch.takeOver(ctx, req); err != nil {
 		return nil, err
 	}
-	return func(c net.Conn, stop <-chan struct{}) { p.serveATRN(req, c, stop) }, nil
+	return func(c net.Conn, stop <-chan struct{}) { sch.serveATRN(req, c, stop) }, nil
 }
 
 // hasRequestedMail reports whether the queue has mail for a requested domain. After maxATRNScan messages, it
 // assumes that it does.
-func (p *Pusher) hasRequestedMail(req *atrnRequest) (found bool, err error) {
+func (sch *Scheduler) hasRequestedMail(req *atrnRequest) (found bool, err error) {
 	scanned := 0
-	for m := range p.State.Messages(req.queue, 0, &err) {
+	for m := range sch.State.Messages(req.queue, 0, &err) {
 		if scanned++; scanned > maxATRNScan || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return req.Includes(r.Address.Domain()) }) {
 			return true, nil
 		}
@@ -74,13 +74,13 @@ func (p *Pusher) hasRequestedMail(req *atrnRequest) (found bool, err error) {
 }
 
 // takeOver claims the queue. A session that holds the claim is asked to stop and is given takeOverTimeout to do so.
-func (p *Pusher) takeOver(ctx context.Context, req *atrnRequest) error {
+func (sch *Scheduler) takeOver(ctx context.Context, req *atrnRequest) error {
 	waitCtx, cancel := context.WithTimeout(ctx, takeOverTimeout)
 	defer cancel()
 	for reservedUntil := mail.Time(0); ; {
 		req.RequestedAt = time.Now()
 		callCtx, cancelCall := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
-		res, err := command.Propose(callCtx, p.Spool, spool.TakeOver{Queue: req.queue, Node: p.Self.Node, TTL: p.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
+		res, err := command.Propose(callCtx, sch.Spool, spool.TakeOver{Queue: req.queue, Node: sch.Self.Node, TTL: sch.conf.Load().ClaimTTL, ReservedUntil: reservedUntil})
 		cancelCall()
 		if err != nil {
 			return err
@@ -96,7 +96,7 @@ func (p *Pusher) takeOver(ctx context.Context, req *atrnRequest) error {
 		default:
 			return mail.Fail(mail.NotFound, "no mail queued")
 		}
-		for busy := true; busy; busy = p.isClaimed(req.queue) {
+		for busy := true; busy; busy = sch.isClaimed(req.queue) {
 			if host.Sleep(waitCtx, takeOverPollInterval) != nil {
 				return mail.Fail(mail.Conflict, "your mail is being delivered on another connection; try again in a minute")
 			}
@@ -104,20 +104,20 @@ func (p *Pusher) takeOver(ctx context.Context, req *atrnRequest) error {
 	}
 }
 
-func (p *Pusher) isClaimed(q spool.QueueName) bool {
-	row, _, err := p.State.Queue(q)
-	return err == nil && row.Claim != nil && row.Claim.Until > p.Now()
+func (sch *Scheduler) isClaimed(q spool.QueueName) bool {
+	row, _, err := sch.State.Queue(q)
+	return err == nil && row.Claim != nil && row.Claim.Until > sch.Now()
 }
 
 // serveATRN runs a session over c and waits for it to end. If no session can be started, it releases the claim.
-func (p *Pusher) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
+func (sch *Scheduler) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 	defer c.Close()
 	req.Conn <- c
 	req.stop = stop
 	for deadline := time.Now().Add(takeOverTimeout); time.Now().Before(deadline); time.Sleep(takeOverPollInterval) {
 		select {
-		case p.atrnRequests <- req:
-		case <-*p.stopped.Load():
+		case sch.atrnRequests <- req:
+		case <-*sch.stopped.Load():
 			deadline = time.Time{}
 			continue
 		}
@@ -127,26 +127,26 @@ func (p *Pusher) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 		}
 	}
 	reason := "the node could not deliver over the ATRN connection"
-	if err := p.releaseClaim(context.Background(), req.queue, spool.ActiveClaim{Session: req.Claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, reason); err != nil {
-		p.Log.Warn(reason+", and could not release its claim; the queue is retried when the claim expires", "queue", req.queue, "error", err)
+	if err := sch.releaseClaim(context.Background(), req.queue, spool.ActiveClaim{Session: req.Claim.Session, Since: sch.Now(), Cause: spool.CauseATRN}, reason); err != nil {
+		sch.Log.Warn(reason+", and could not release its claim; the queue is retried when the claim expires", "queue", req.queue, "error", err)
 	}
 }
 
 // handleATRN starts the session for an ATRN request. It declines the request while the queue's previous session on
 // this node is still ending.
-func (p *Pusher) handleATRN(ctx context.Context, req *atrnRequest) {
-	if p.sessions[req.queue] != nil {
+func (sch *Scheduler) handleATRN(ctx context.Context, req *atrnRequest) {
+	if sch.sessions[req.queue] != nil {
 		req.accepted <- false
 		return
 	}
 	req.accepted <- true
-	s := p.newSession(ctx, planItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(p.Directory, req.queue)}}, req)
-	p.wg.Go(func() {
+	s := sch.newSession(ctx, planItem{Queue: req.queue, Cause: spool.CauseATRN, Dest: Destination{Network: routeNetwork(sch.Directory, req.queue)}}, req)
+	sch.wg.Go(func() {
 		select {
 		case <-req.stop:
 			s.Halt()
 		case <-req.done:
 		}
 	})
-	p.runSession(s)
+	sch.runSession(s)
 }

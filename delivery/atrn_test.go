@@ -25,7 +25,7 @@ func (f *fixture) addFirewalledCustomer(m *fakeMX) *fakeMX {
 
 // requestATRN simulates an ATRN request by jansen for the given domains, or for all if there are none. done is
 // closed when the session ends.
-func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan struct{}, err error) {
+func (f *fixture) requestATRN(p *Scheduler, domains ...mail.Domain) (done chan struct{}, err error) {
 	push, err := p.ClaimATRN(context.Background(), "jansen", domains)
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan stru
 func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
-		if _, err := f.requestATRN(f.pusher); mail.KindOf(err) != mail.NotFound {
+		if _, err := f.requestATRN(f.scheduler); mail.KindOf(err) != mail.NotFound {
 			t.Errorf("without mail the client gets %v", err)
 		}
 		for _, body := range []string{"1\r\n", "2\r\n", "3\r\n"} {
@@ -58,7 +58,7 @@ func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 		if q := f.accountQueue("jansen"); !q.Failing {
 			t.Fatalf("the client's server was reached: %+v", q)
 		}
-		done, err := f.requestATRN(f.pusher)
+		done, err := f.requestATRN(f.scheduler)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,10 +85,10 @@ func TestOnlyTheDomainsThatAreAskedForGoOverTheConnection(t *testing.T) {
 		f.enqueueFor("jansen", "both\r\n", "info@shop.example", "info@jansen.example")
 		f.advance(time.Minute)
 		next := f.accountQueue("jansen").Next
-		if _, err := f.requestATRN(f.pusher, "other.example"); mail.KindOf(err) != mail.NotFound {
+		if _, err := f.requestATRN(f.scheduler, "other.example"); mail.KindOf(err) != mail.NotFound {
 			t.Errorf("for a domain without mail the client gets %v", err)
 		}
-		done, err := f.requestATRN(f.pusher, "shop.example")
+		done, err := f.requestATRN(f.scheduler, "shop.example")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
 		f.advance(time.Minute)
 		m.close()
 		before := f.accountQueue("jansen")
-		done, err := f.requestATRN(f.pusher)
+		done, err := f.requestATRN(f.scheduler)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,7 +144,7 @@ func TestATRNTakesOverRunningSession(t *testing.T) {
 			if f.accountQueue("jansen").Claim == nil {
 				t.Fatal("no session is running")
 			}
-			done, err := f.requestATRN(f.nodes[node].Pusher)
+			done, err := f.requestATRN(f.nodes[node].Scheduler)
 			if err != nil {
 				t.Fatalf("%s: %v", node, err)
 			}
@@ -164,7 +164,7 @@ func TestATRNStopsGracefully(t *testing.T) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n")
-		push, err := f.pusher.ClaimATRN(context.Background(), "jansen", nil)
+		push, err := f.scheduler.ClaimATRN(context.Background(), "jansen", nil)
 		if err != nil {
 			t.Fatal(err)
 		}

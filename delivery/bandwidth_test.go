@@ -41,11 +41,11 @@ func (n *memNet) setBandwidth(bitsPerSecond int, roundTrip time.Duration) {
 func (f *fixture) drain(n, size int) time.Duration {
 	f.t.Helper()
 	body := strings.Repeat(strings.Repeat("x", 62)+"\r\n", size/64)
-	f.pusher.Pause(true)
+	f.scheduler.Pause(true)
 	for range n {
 		f.enqueueFor("jansen", body)
 	}
-	f.pusher.Pause(false)
+	f.scheduler.Pause(false)
 	start := time.Now()
 	for f.accountQueue("jansen").Messages > 0 {
 		f.advance(10 * time.Millisecond)

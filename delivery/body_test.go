@@ -25,19 +25,19 @@ func TestBodyThatEndsEarlyCostsOnlyItsOwnMessage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				f.stop()
-				state := &truncatingState{State: f.pusher.State}
-				f.pusher.State = state
+				state := &truncatingState{State: f.scheduler.State}
+				f.scheduler.State = state
 				f.done = make(chan struct{})
 				f.start()
 				f.net.latency = time.Second
 				m := f.addCustomer(&fakeMX{extensions: serverModes[name].extensions})
-				f.pusher.Pause(true)
+				f.scheduler.Pause(true)
 				f.enqueueFor("jansen", "1\r\n")
 				f.enqueueFor("jansen", "2\r\n")
 				bad := f.enqueueFor("jansen", strings.Repeat("x", 300_000)+"\r\n")
 				f.enqueueFor("jansen", "4\r\n")
 				state.truncated = f.messages(customerQueue)[2].Body
-				f.pusher.Pause(false)
+				f.scheduler.Pause(false)
 				f.advance(5 * time.Minute)
 				left := f.wantQueued(customerQueue, 1)
 				if m.bodies() != "1 2 4" || left[0].ID != bad || !strings.Contains(left[0].To[0].LastReply.Text, "is truncated") {
@@ -79,17 +79,17 @@ func (c *countingState) ReadSmall(m *spool.Message) ([]byte, error) {
 func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		state := &countingState{State: f.pusher.State}
-		f.pusher.State = state
+		state := &countingState{State: f.scheduler.State}
+		f.scheduler.State = state
 		f.done = make(chan struct{})
 		f.start()
 		m := f.addCustomer(&fakeMX{extensions: extensionsExcept("CHUNKING"), onData: acceptAfter(10 * time.Second)})
 		f.net.blackhole(customerAddr, true)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 50 {
 			f.enqueueFor("jansen", strings.Repeat("x", 20_000)+"\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		if n := state.bodies.Load(); n != 0 {
 			t.Fatal(n, "bodies were read for a server that does not answer")
@@ -110,11 +110,11 @@ func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 func TestWhatWasReadAheadIsNotBegunAfterAStop(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(10 * time.Second)})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 30 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(5 * time.Second)
 		f.stop()
 		if f.wantDueNow(29); m.bodies() != "x" {
@@ -132,11 +132,11 @@ func TestEachCopyIsSentWithItsOwnHeaders(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, %d bytes", name, size), func(t *testing.T) {
 				withFixture(t, func(t *testing.T, f *fixture) {
 					m := f.addCustomer(&fakeMX{extensions: mode.extensions})
-					f.pusher.Pause(true)
+					f.scheduler.Pause(true)
 					rest := "To: info@jansen.example\r\n\r\n" + strings.Repeat(strings.Repeat("x", 70)+"\r\n", size/72+1)
 					f.copies = []spool.Copy{{PrependHeaders: headers, SkipBytes: int64(len(original))}}
 					f.enqueueFor("jansen", original+rest)
-					f.pusher.Pause(false)
+					f.scheduler.Pause(false)
 					f.advance(time.Minute)
 					f.wantQueued(customerQueue, 0)
 					got := m.received()

@@ -13,7 +13,7 @@ func TestAClockThatWasADayAheadAndWasPutRight(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.clockSkew.Store(int64(24 * time.Hour))
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
-		go f.pusher.NewHousekeeper(f, spool.Reader{R: f.db}).Run(t.Context())
+		go f.scheduler.NewHousekeeper(f, spool.Reader{R: f.db}).Run(t.Context())
 		f.net.blackhole(customerAddr, true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.advance(time.Minute)

@@ -21,7 +21,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// clusterFixture is a fixture with nodes n1 to nN that share one spool. fixture.pusher belongs to n1.
+// clusterFixture is a fixture with nodes n1 to nN that share one spool. fixture.scheduler belongs to n1.
 type clusterFixture struct {
 	*fixture
 	nodes map[string]*testNode
@@ -31,9 +31,9 @@ type clusterFixture struct {
 	claims       map[string]int // number of claims granted to each node
 }
 
-// testNode is a Pusher whose spool commands and RPCs can be made to fail.
+// testNode is a Scheduler whose spool commands and RPCs can be made to fail.
 type testNode struct {
-	*Pusher
+	*Scheduler
 	cluster       *clusterFixture
 	name          string
 	reg           *metric.Registry
@@ -60,12 +60,12 @@ func withCluster(t *testing.T, n int, fn func(t *testing.T, f *clusterFixture), 
 			node := &testNode{cluster: f, name: fmt.Sprintf("n%d", i+1), reg: metric.New(), disconnected: make(chan struct{})}
 			deps := f.deps(node.name, node.reg)
 			deps.Spool, deps.Remote, deps.LeaderContact = node, node, node.leaderContact
-			node.Pusher = New(f.config(opts...), deps)
+			node.Scheduler = New(f.config(opts...), deps)
 			f.nodes[node.name] = node
 			if i == 0 {
-				f.fixture.pusher = node.Pusher
+				f.fixture.scheduler = node.Scheduler
 			} else {
-				f.peers = append(f.peers, node.Pusher)
+				f.peers = append(f.peers, node.Scheduler)
 			}
 		}
 		for _, node := range f.nodes {
@@ -97,7 +97,7 @@ func (n *testNode) run() {
 	n.cancel, n.done = cancel, make(chan struct{})
 	n.dead.Store(false)
 	go func() {
-		n.Pusher.Run(ctx)
+		n.Scheduler.Run(ctx)
 		close(n.done)
 	}()
 }

@@ -32,11 +32,11 @@ func (f *fixture) addRemoteDomains(n int, name string, mxAddrs func(i int) []str
 
 // enqueueEach adds one message to each queue while delivery is paused.
 func (f *fixture) enqueueEach(queues ...spool.QueueName) {
-	f.pusher.Pause(true)
+	f.scheduler.Pause(true)
 	for _, q := range queues {
 		f.enqueue(q, mail.Envelope{From: "sender@example.net"}, "1\r\n", "info@"+string(q.Domain()))
 	}
-	f.pusher.Pause(false)
+	f.scheduler.Pause(false)
 }
 
 func (f *fixture) queueRecord(q spool.QueueName) spool.Queue {
@@ -73,7 +73,7 @@ func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
 				t.Fatalf("%+v", row)
 			}
 		}
-		if dialing, backgroundDialing := f.pusher.dialWaiters.releasedSlots(); dialing+backgroundDialing+len(f.pusher.dialWaiters.waiters) != 0 {
+		if dialing, backgroundDialing := f.scheduler.dialWaiters.releasedSlots(); dialing+backgroundDialing+len(f.scheduler.dialWaiters.waiters) != 0 {
 			t.Errorf("%d and %d sessions still wait", dialing, backgroundDialing)
 		}
 	}, func(c *Config) { c.Sessions, c.MaxConnecting = 10, 30 })

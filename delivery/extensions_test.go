@@ -161,12 +161,12 @@ func TestBodiesArriveAsTheyAre(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.delay = 0
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for _, b := range bodies {
 			f.enqueueFor("jansen", b)
 		}
 		f.enqueueFor("jansen", "no line end at the end")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(5 * time.Minute)
 		f.wantQueued(customerQueue, 0)
 		got := m.received()
@@ -277,7 +277,7 @@ func TestTLSPolicies(t *testing.T) {
 					m.tls = conf
 				}
 				if tc.trusted {
-					f.pusher.Self.Roots = pool
+					f.scheduler.Self.Roots = pool
 				}
 				f.addCustomer(m)
 				f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "192.0.2.10", Port: 25, TLS: tc.policy}})
@@ -347,11 +347,11 @@ func TestDrainIsBoundByBandwidthNotLatency(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				f.net.latency = 100 * time.Millisecond
 				m := f.addCustomer(&fakeMX{extensions: serverModes[name].extensions})
-				f.pusher.Pause(true)
+				f.scheduler.Pause(true)
 				for range 100 {
 					f.enqueueFor("jansen", "x\r\n")
 				}
-				f.pusher.Pause(false)
+				f.scheduler.Pause(false)
 				start := time.Now()
 				for len(f.messages(customerQueue)) > 0 {
 					f.advance(50 * time.Millisecond)

@@ -57,11 +57,11 @@ func TestNextMXIsTriedAfterDeferral(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				first, second := &fakeMX{extensions: extensionsExcept("CHUNKING"), script: script}, &fakeMX{extensions: allExtensions}
 				f.addTwoMXHosts(first, second)
-				f.pusher.Pause(true)
+				f.scheduler.Pause(true)
 				for _, body := range []string{"1\r\n", "2\r\n", "3\r\n"} {
 					f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, body, "info@world.example")
 				}
-				f.pusher.Pause(false)
+				f.scheduler.Pause(false)
 				f.advance(time.Minute)
 				f.wantQueued(failoverQueue, 0)
 				if second.bodies() != "1 2 3" || first.connections() != 1 || second.connections() != 1 {
@@ -84,12 +84,12 @@ func TestALongQueueIsNotShownToAServerThatTakesNothing(t *testing.T) {
 			return "", false
 		}}, &fakeMX{extensions: allExtensions}
 		f.addTwoMXHosts(first, second)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		const messages = 4 * session.MaxDeferredJobs
 		for range messages {
 			f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "info@world.example")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(failoverQueue, 0)
 		if limit := int32(session.MaxDeferredJobs + f.config().WindowMessages); len(second.received()) != messages || rcpts.Load() < session.MaxDeferredJobs || rcpts.Load() > limit {
@@ -111,11 +111,11 @@ func TestExcessRecipientsAreRetriedAmongManyDeferrals(t *testing.T) {
 			return "", false
 		}}
 		f.addTwoMXHosts(first, &fakeMX{extensions: allExtensions, script: replyTo("RCPT", "452 4.3.1 full")})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 3 * session.MaxDeferredJobs / 2 {
 			f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "grey@world.example", "a@world.example", "b@world.example")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(30 * time.Second)
 		n := map[string]int{}
 		for _, m := range first.received() {
@@ -151,10 +151,10 @@ func TestAMessageIsDeferredWhenNoServerTakesIt(t *testing.T) {
 					return "451 4.7.1 greylisted", strings.HasPrefix(line, "RCPT TO:<grey@")
 				}}
 				f.addTwoMXHosts(first, second)
-				f.pusher.Pause(true)
+				f.scheduler.Pause(true)
 				f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "grey@world.example", "info@world.example")
 				f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "2\r\n", "info@world.example")
-				f.pusher.Pause(false)
+				f.scheduler.Pause(false)
 				f.advance(time.Minute)
 				left := f.wantQueued(failoverQueue, 1)
 				want := "451 4.7.1 greylisted"
@@ -164,7 +164,7 @@ func TestAMessageIsDeferredWhenNoServerTakesIt(t *testing.T) {
 				if r := left[0].To; first.bodies() != "1 2" || len(r) != 1 || r[0].LastReply.String() != want || left[0].Attempts != 1 || len(f.pendingDSNs()) != 0 {
 					t.Errorf("%q arrived; left: %+v", first.bodies(), left)
 				}
-				if q, _, _ := f.pusher.State.Queue(failoverQueue); q.Failing || q.LastOutcome != spool.OutcomeDone {
+				if q, _, _ := f.scheduler.State.Queue(failoverQueue); q.Failing || q.LastOutcome != spool.OutcomeDone {
 					t.Errorf("%+v", q)
 				}
 				f.enqueue(failoverQueue, mail.Envelope{From: "sender@example.net"}, "3\r\n", "info@world.example")
@@ -236,10 +236,10 @@ func TestAbortDiscardsUnsentData(t *testing.T) {
 			}
 			return "", false
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", strings.Repeat(strings.Repeat("x", 62)+"\r\n", 3000))
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 0)
 		if n := len(m.received()); n != 2 || m.connections() != 2 {

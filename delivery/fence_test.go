@@ -98,10 +98,10 @@ func TestMailSentBeforeClaimExpiryIsRecorded(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(20 * time.Second)})
 		f.net.setBandwidth(8*10_000, 0) // the body takes two minutes
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", body)
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(10 * time.Second)
 		f.clockSkew.Store(int64(time.Hour))
 		f.advance(45 * time.Second)
@@ -141,10 +141,10 @@ func TestUnreplicatedBodyDoesNotCountAsAttempt(t *testing.T) {
 	missing := &mail.Error{Op: "spool", Kind: mail.Broken, Err: &mail.Error{Op: "read a body", Kind: mail.NotFound, Err: io.EOF}}
 	for _, err := range []error{missing, mail.Fail(mail.Unavailable, "the log is closed")} {
 		withFixture(t, func(t *testing.T, f *fixture) {
-			state := &laggingState{State: f.pusher.State, err: err}
+			state := &laggingState{State: f.scheduler.State, err: err}
 			state.lagging.Store(true)
 			f.stop()
-			f.pusher.State, f.done = state, make(chan struct{})
+			f.scheduler.State, f.done = state, make(chan struct{})
 			f.start()
 			m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}})
 			f.enqueueFor("jansen", "1\r\n")

@@ -35,10 +35,10 @@ func acceptAfter(d time.Duration) func(*mxConn, *receivedMessage) string {
 func TestMailThatTheStoppedSessionHadSeenIsDueAtOnce(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		f.stop()
 		f.wantDueNow(1)
@@ -46,10 +46,10 @@ func TestMailThatTheStoppedSessionHadSeenIsDueAtOnce(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) { // the session stops before its second route
 		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
 		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "192.0.2.20"})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n", "a@branch.example")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		f.stop()
 		f.wantDueNow(1)
@@ -121,10 +121,10 @@ func (l *slowSpool) Finish(ctx context.Context, c spool.Finish) (spool.FinishRes
 func TestStopRecordsWhatWasSentAtTheLastMoment(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		f.pusher.Spool = &slowSpool{f, 2 * time.Second}
+		f.scheduler.Spool = &slowSpool{f, 2 * time.Second}
 		f.done = make(chan struct{})
 		f.start()
-		grace := f.pusher.conf.Load().StopTimeout
+		grace := f.scheduler.conf.Load().StopTimeout
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(grace)})
 		f.enqueueFor("jansen", "1\r\n")
 		f.advance(time.Second)
@@ -153,7 +153,7 @@ func (l *lateMailSpool) Finish(ctx context.Context, c spool.Finish) (spool.Finis
 func TestMailBetweenTheEndOfASessionAndItsRecordIsNotForgotten(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		f.pusher.Spool = &lateMailSpool{fixture: f}
+		f.scheduler.Spool = &lateMailSpool{fixture: f}
 		f.done = make(chan struct{})
 		f.start()
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
@@ -174,11 +174,11 @@ func TestWindowBoundsWhatIsInFlight(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
 				f.net.latency = time.Second // the commands are sent before the first reply arrives
-				f.pusher.Pause(true)
+				f.scheduler.Pause(true)
 				for range 10 {
 					f.enqueueFor("jansen", strings.Repeat("x", 998)+"\r\n")
 				}
-				f.pusher.Pause(false)
+				f.scheduler.Pause(false)
 				f.advance(30 * time.Second)
 				m.mu.Lock()
 				var wire *halfConn

@@ -31,7 +31,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture runs a Pusher against a real spool and a simulated network. Commands are applied directly, without a Raft
+// fixture runs a Scheduler against a real spool and a simulated network. Commands are applied directly, without a Raft
 // log. Its methods are the steps of a test scenario.
 type fixture struct {
 	t   *testing.T
@@ -47,9 +47,9 @@ type fixture struct {
 	spoolErr    error        // if not nil, every command fails with it
 	onCommand   func(command any)
 	statsFunc   func() EnqueueStats // nil if there is no incoming mail
-	pusher      *Pusher
+	scheduler   *Scheduler
 	housekeeper *Housekeeper // may be nil
-	peers       []*Pusher    // the other nodes, if any
+	peers       []*Scheduler // the other nodes, if any
 	copies      []spool.Copy // applied to newly queued messages; nil to store them unchanged
 	cancel      context.CancelFunc
 	done        chan struct{}
@@ -74,13 +74,13 @@ func withFixture(t *testing.T, fn func(t *testing.T, f *fixture), opts ...func(*
 
 func newFixture(t *testing.T, opts ...func(*Config)) *fixture {
 	f := newBareFixture(t)
-	f.pusher = New(f.config(opts...), f.deps("n1", f.reg))
-	f.pusher.Spool = f
+	f.scheduler = New(f.config(opts...), f.deps("n1", f.reg))
+	f.scheduler.Spool = f
 	f.start()
 	return f
 }
 
-// newBareFixture returns a fixture without a Pusher.
+// newBareFixture returns a fixture without a Scheduler.
 func newBareFixture(t *testing.T) *fixture {
 	db, err := kv.Open("/db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: discardLogger{}})
 	if err != nil {
@@ -137,7 +137,7 @@ func (f *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	f.cancel = cancel
 	go func() {
-		f.pusher.Run(ctx)
+		f.scheduler.Run(ctx)
 		close(f.done)
 	}()
 }
@@ -181,7 +181,7 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 		b.Discard()
 	}
 	f.mu.Unlock()
-	for _, p := range append([]*Pusher{f.pusher}, f.peers...) {
+	for _, p := range append([]*Scheduler{f.scheduler}, f.peers...) {
 		for _, e := range tx.Effects {
 			switch e.Kind {
 			case spool.EffectDue:

@@ -28,12 +28,12 @@ func TestARefusalCountsThoughTheServerHangsUpWithIt(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = rejectAndDisconnect
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n", "bad@jansen.example")
 		f.enqueueFor("jansen", "2\r\n")
 		f.enqueueFor("jansen", "3\r\n", "info@jansen.example", "bad@jansen.example", "sales@jansen.example")
 		f.enqueueFor("jansen", "4\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != "2 3 4" || len(m.received()[1].to) != 2 || len(f.pendingDSNs()) != 2 {
@@ -49,11 +49,11 @@ func TestServerThatTakesOneMessageOnEachConnection(t *testing.T) {
 			return "keep and drop"
 		}
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for i := range 8 {
 			f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(2 * time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != "0 1 2 3 4 5 6 7" || m.connections() != 8 {
@@ -69,11 +69,11 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(_ *mxConn, line string) (string, bool) { return "drop", strings.HasPrefix(line, "MAIL") }
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 10 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(19 * time.Minute)
 		f.wantQueued(customerQueue, 10)
 		if q := f.accountQueue("jansen"); m.connections() != session.MaxUnansweredConns || !q.Failing || q.LastOutcome != spool.OutcomeLost {

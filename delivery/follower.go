@@ -20,14 +20,14 @@ type assignmentRequest struct {
 //
 // An error that wraps ErrNotStarted means that no session was started. Its kind is mail.Limit if this node has no
 // free slot.
-func (p *Pusher) Serve(ctx context.Context, a Assignment, onClaim func()) (Report, error) {
-	stopped := p.stopped.Load()
+func (sch *Scheduler) Serve(ctx context.Context, a Assignment, onClaim func()) (Report, error) {
+	stopped := sch.stopped.Load()
 	if stopped == nil {
 		return Report{}, NotStarted(mail.Unavailable, "the node is starting")
 	}
 	req := &assignmentRequest{a, make(chan error, 1), make(chan struct{}), make(chan Report, 1)}
 	select {
-	case p.assignments <- req:
+	case sch.assignments <- req:
 	case <-*stopped:
 		return Report{}, NotStarted(mail.Unavailable, "the node is stopping")
 	case <-ctx.Done():
@@ -51,46 +51,46 @@ func (p *Pusher) Serve(ctx context.Context, a Assignment, onClaim func()) (Repor
 }
 
 // Capacity returns this node's capacity for sessions assigned by the leader.
-func (p *Pusher) Capacity() Capacity {
+func (sch *Scheduler) Capacity() Capacity {
 	accepting := false
-	if stopped := p.stopped.Load(); stopped != nil && !p.paused.Load() {
+	if stopped := sch.stopped.Load(); stopped != nil && !sch.paused.Load() {
 		select {
 		case <-*stopped:
 		default:
 			accepting = true
 		}
 	}
-	dialing, backgroundDialing := p.dialWaiters.releasedSlots()
-	return Capacity{Sessions: p.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting}
+	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
+	return Capacity{Sessions: sch.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting}
 }
 
 // slots returns the current limit on this node's sessions, including sessions that released their slots while
 // connecting.
-func (p *Pusher) slots() int {
-	dialing, _ := p.dialWaiters.releasedSlots()
-	return p.conf.Load().Sessions + dialing
+func (sch *Scheduler) slots() int {
+	dialing, _ := sch.dialWaiters.releasedSlots()
+	return sch.conf.Load().Sessions + dialing
 }
 
 // handleAssignment starts the session that the leader has requested. If this node already has a session for the
 // queue, assigned by a previous leader, the request waits for that session instead.
-func (p *Pusher) handleAssignment(ctx context.Context, req *assignmentRequest) {
-	s := p.sessions[req.Queue]
+func (sch *Scheduler) handleAssignment(ctx context.Context, req *assignmentRequest) {
+	s := sch.sessions[req.Queue]
 	switch {
-	case isLeaderTerm(p.requestedTerm.Load()):
+	case isLeaderTerm(sch.requestedTerm.Load()):
 		req.reply <- NotStarted(mail.Conflict, "this node is the leader and schedules its own deliveries")
 		return
 	case s != nil:
-	case p.paused.Load():
+	case sch.paused.Load():
 		req.reply <- NotStarted(mail.LowSpace, "the node's disk is nearly full")
 		return
-	case len(p.sessions) >= p.slots():
+	case len(sch.sessions) >= sch.slots():
 		req.reply <- NotStarted(mail.Limit, "the node has no free delivery slots")
 		return
 	default:
-		dest, _ := p.destination(req.Queue)
-		s = p.startSession(ctx, planItem{Queue: req.Queue, Cause: req.Cause, Dest: dest, MaxConns: req.MaxConns, SkipReason: req.SkipReason})
+		dest, _ := sch.destination(req.Queue)
+		s = sch.startSession(ctx, planItem{Queue: req.Queue, Cause: req.Cause, Dest: dest, MaxConns: req.MaxConns, SkipReason: req.SkipReason})
 	}
-	p.backlog.Store(req.Backlog)
+	sch.backlog.Store(req.Backlog)
 	req.reply <- nil
 	if s.started {
 		close(req.started)

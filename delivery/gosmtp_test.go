@@ -126,13 +126,13 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 	f := newFixture(t)
 	defer f.close()
 	f.stop()
-	f.pusher = New(testConfig(), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
+	f.scheduler = New(testConfig(), Deps{Host: host.System(), Self: Self{Node: "n1", Identity: smtpclient.Identity{Hostname: "bsmtp.example.net"}}, Spool: f, State: spool.Reader{R: f.db},
 		Directory: f.dir, Settings: spool.DefaultSettings, Log: slog.New(slog.DiscardHandler),
 		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
 	f.done = make(chan struct{})
 	f.start()
 	f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: addr.Addr().String(), Port: addr.Port()}})
-	f.pusher.Pause(true)
+	f.scheduler.Pause(true)
 	var want []string
 	for i := range 120 {
 		body := fmt.Sprintf("%d\r\n.\r\n..\r\n%s\r\n", i, strings.Repeat("line\r\n", i*i))
@@ -150,7 +150,7 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 		}
 		want = append(want, body)
 	}
-	f.pusher.Pause(false)
+	f.scheduler.Pause(false)
 	deadline := time.Now().Add(time.Minute)
 	for len(f.messages(customerQueue)) > 0 && time.Now().Before(deadline) {
 		time.Sleep(5 * time.Millisecond)

@@ -178,11 +178,11 @@ func TestConnectionLostInTheMiddle(t *testing.T) {
 				return "250 2.0.0 ok"
 			}
 			f.addCustomer(m)
-			f.pusher.Pause(true)
+			f.scheduler.Pause(true)
 			for i := range 6 {
 				f.enqueueFor("jansen", string(rune('1'+i))+"\r\n")
 			}
-			f.pusher.Pause(false)
+			f.scheduler.Pause(false)
 			f.advance(time.Minute)
 			left := f.wantQueued(customerQueue, 1)
 			if q := f.accountQueue("jansen"); q.LastOutcome != spool.OutcomeDone || !strings.Contains(q.LastReason, "connection lost") || m.connections() != 2 {
@@ -217,13 +217,13 @@ func TestServerThatEndsConnectionsAfterSomeMessages(t *testing.T) {
 			return "", false
 		}
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		want := ""
 		for i := range 10 {
 			f.enqueueFor("jansen", string(rune('a'+i))+"\r\n")
 			want += string(rune('a'+i)) + " "
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != strings.TrimSpace(want) || m.connections() != 4 {
@@ -243,11 +243,11 @@ func TestServerOutOfStepGetsTheMessageAgain(t *testing.T) {
 			return "", false
 		}
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for i := range 3 {
 			f.enqueueFor("jansen", string(rune('1'+i))+"\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != "1 2 3" || m.connections() != 1 {
@@ -280,11 +280,11 @@ func TestOneBadMessageDoesNotBlockTheQueue(t *testing.T) {
 			}
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "poison\r\n")
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(61 * time.Minute)
 		left := f.wantQueued(customerQueue, 1)
 		if m.bodies() != "1 2" || left[0].Attempts < 3 {
@@ -309,11 +309,11 @@ func TestSessionLimitStartsNewSession(t *testing.T) {
 			time.Sleep(9 * time.Minute)
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 12 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(3 * time.Hour)
 		f.wantQueued(customerQueue, 0)
 		if len(m.received()) != 12 || m.connections() != 2 {

@@ -62,10 +62,10 @@ type task struct {
 }
 
 // NewHousekeeper returns a Housekeeper that shares the settings, clock and metrics of p.
-func (p *Pusher) NewHousekeeper(sp HousekeepingSpool, state HousekeepingState) *Housekeeper {
-	h := &Housekeeper{spool: sp, state: state, settings: p.Settings, now: p.Now, log: p.Log, metrics: p.metrics,
+func (sch *Scheduler) NewHousekeeper(sp HousekeepingSpool, state HousekeepingState) *Housekeeper {
+	h := &Housekeeper{spool: sp, state: state, settings: sch.Settings, now: sch.Now, log: sch.Log, metrics: sch.metrics,
 		activated: make(chan struct{}, 1), resumed: make(chan struct{}, 1), tasksActivated: make(chan struct{}, 1)}
-	h.active.Store(p.Remote == nil)
+	h.active.Store(sch.Remote == nil)
 	return h
 }
 

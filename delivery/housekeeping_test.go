@@ -19,7 +19,7 @@ func TestHousekeeping(t *testing.T) {
 		f.enqueueFor("jansen", "x\r\n")
 		f.advance(time.Minute)
 		f.stop() // stop the scheduler, so that only the housekeeper can make the queue due
-		housekeeper := f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
+		housekeeper := f.scheduler.NewHousekeeper(f, spool.Reader{R: f.db})
 		ctx := t.Context()
 		go housekeeper.Run(ctx)
 		f.advance(time.Second)
@@ -55,7 +55,7 @@ func TestHousekeepingTasksDoNotDelayQueues(t *testing.T) {
 		f.stop()
 		f.done = make(chan struct{})
 		var done atomic.Int64
-		housekeeper := f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
+		housekeeper := f.scheduler.NewHousekeeper(f, spool.Reader{R: f.db})
 		housekeeper.AddTask("slow", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		housekeeper.AddTask("quick", func(context.Context) error { done.Add(1); return nil })
 		housekeeper.SetActive(false)
@@ -81,7 +81,7 @@ func TestHousekeepingTasksDoNotDelayQueues(t *testing.T) {
 func TestLostScheduleRowIsRepaired(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
-		go f.pusher.NewHousekeeper(f, spool.Reader{R: f.db}).Run(t.Context())
+		go f.scheduler.NewHousekeeper(f, spool.Reader{R: f.db}).Run(t.Context())
 		f.net.blackhole(customerAddr, true)
 		f.enqueueFor("jansen", "x\r\n")
 		f.advance(time.Minute)

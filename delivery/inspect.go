@@ -9,12 +9,12 @@ import (
 )
 
 // Inspect connects to the servers for outbound mail to d, as a session would, and reports on each of them.
-func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
-	cfg := p.conf.Load()
-	c := p.smtpClient(cfg)
+func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
+	cfg := sch.conf.Load()
+	c := sch.smtpClient(cfg)
 	c.ConnContext = ctx
-	if p.SourceIPs != nil && cfg.Smarthost == "" {
-		if sourceIP := p.SourceIPs(d); sourceIP != nil {
+	if sch.SourceIPs != nil && cfg.Smarthost == "" {
+		if sourceIP := sch.SourceIPs(d); sourceIP != nil {
 			c.Sources = sourceIP(nil).Sources()
 		}
 	}

@@ -52,7 +52,7 @@ func (f *fixture) outcomes(m *fakeMX, body string) (got map[string]int, bounced 
 func TestUnknownUserRejectedAfterData(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		cache := &fakeRecipientCache{}
-		f.pusher.RecipientCache = cache
+		f.scheduler.RecipientCache = cache
 		m.onData = rejectAfterData(lateRejection)
 		f.addCustomer(m)
 		f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}, Filtered: true})

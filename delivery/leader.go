@@ -70,17 +70,17 @@ func (rs *remoteSessions) remove(q spool.QueueName) {
 	delete(rs.lost, q)
 }
 
-// SetLeader sets whether this node schedules deliveries for the cluster. A Pusher starts as a follower if it has a
+// SetLeader sets whether this node schedules deliveries for the cluster. A Scheduler starts as a follower if it has a
 // Remote, and as the leader otherwise. A follower runs the sessions assigned to it; see Serve. SetLeader never
 // blocks.
-func (p *Pusher) SetLeader(on bool) {
+func (sch *Scheduler) SetLeader(on bool) {
 	for {
-		term := p.requestedTerm.Load()
+		term := sch.requestedTerm.Load()
 		if isLeaderTerm(term) == on {
 			return
 		}
-		if p.requestedTerm.CompareAndSwap(term, term+1) {
-			p.wakeups.signal()
+		if sch.requestedTerm.CompareAndSwap(term, term+1) {
+			sch.wakeups.signal()
 			return
 		}
 	}
@@ -95,93 +95,93 @@ func isLeaderTerm(term uint64) bool { return term%2 == 1 }
 
 // updateTerm starts a new term if SetLeader has changed the role. It discards the plan, which is based on wakeups
 // and state from the previous term. Running sessions continue on all nodes, because they still hold their claims.
-func (p *Pusher) updateTerm(ctx context.Context, now time.Time) {
-	term := p.requestedTerm.Load()
-	if term == p.term {
+func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
+	term := sch.requestedTerm.Load()
+	if term == sch.term {
 		return
 	}
-	p.term = term
-	if p.cancelTerm != nil {
-		p.cancelTerm() // cancels RPCs and lookups, but not sessions
+	sch.term = term
+	if sch.cancelTerm != nil {
+		sch.cancelTerm() // cancels RPCs and lookups, but not sessions
 	}
-	p.termCtx, p.cancelTerm = context.WithCancel(ctx)
-	p.plan = newPlan(p.conf.Load().limits(), p.plan.destLimiter)
-	p.mxCache = newMXCache()
-	p.remotes = newRemoteSessions()
-	p.moreDue, p.hadBacklog = false, false
-	p.backlog.Store(false)
+	sch.termCtx, sch.cancelTerm = context.WithCancel(ctx)
+	sch.plan = newPlan(sch.conf.Load().limits(), sch.plan.destLimiter)
+	sch.mxCache = newMXCache()
+	sch.remotes = newRemoteSessions()
+	sch.moreDue, sch.hadBacklog = false, false
+	sch.backlog.Store(false)
 	if !isLeaderTerm(term) {
-		p.Log.Info("delivery scheduler running as follower", "sessions", len(p.sessions))
+		sch.Log.Info("delivery scheduler running as follower", "sessions", len(sch.sessions))
 		return
 	}
-	for _, s := range p.sessions {
-		p.plan.Adopt(s.item)
+	for _, s := range sch.sessions {
+		sch.plan.Adopt(s.item)
 	}
-	p.adoptClaims(now)
-	p.scanAt = now
-	p.Log.Info("delivery scheduler running as leader", "sessions", len(p.sessions), "elsewhere", len(p.remotes.byQueue))
+	sch.adoptClaims(now)
+	sch.scanAt = now
+	sch.Log.Info("delivery scheduler running as leader", "sessions", len(sch.sessions), "elsewhere", len(sch.remotes.byQueue))
 }
 
 // adoptClaims adds the sessions that a previous leader assigned to other nodes to the plan. They occupy their slots
 // until their claims are released or expire.
-func (p *Pusher) adoptClaims(sysNow time.Time) {
+func (sch *Scheduler) adoptClaims(sysNow time.Time) {
 	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_life may lie
 	// beyond the scanned range. Their slots are then not counted, but the claims remain valid.
-	now := p.Now()
-	end := now.Add(p.conf.Load().ClaimTTL)
-	page, err := p.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, end, scanPageSize)
+	now := sch.Now()
+	end := now.Add(sch.conf.Load().ClaimTTL)
+	page, err := sch.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, end, scanPageSize)
 	for err == nil && len(page) > 0 {
 		for _, d := range page {
-			if p.plan.Contains(d.Queue) {
+			if sch.plan.Contains(d.Queue) {
 				continue
 			}
-			row, ok, err := p.State.Queue(d.Queue)
+			row, ok, err := sch.State.Queue(d.Queue)
 			if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
 				continue // an unreadable record is reported by the queue's next session
 			}
-			p.adoptClaim(d.Queue, row.Claim, sysNow)
+			sch.adoptClaim(d.Queue, row.Claim, sysNow)
 		}
 		if len(page) < scanPageSize {
 			break
 		}
-		page, err = p.State.DueAfter(page[len(page)-1], end, scanPageSize)
+		page, err = sch.State.DueAfter(page[len(page)-1], end, scanPageSize)
 	}
 	if err != nil {
-		p.Log.Error("cannot read delivery schedule; sessions on other nodes are not counted", "error", err)
+		sch.Log.Error("cannot read delivery schedule; sessions on other nodes are not counted", "error", err)
 	}
 }
 
-func (p *Pusher) adoptClaim(q spool.QueueName, c *spool.ActiveClaim, sysNow time.Time) {
-	dest, _ := p.destination(q)
-	p.plan.Adopt(planItem{Queue: q, Cause: c.Cause, Dest: dest})
-	p.remotes.add(q, &remoteSession{node: c.Node, started: true, lostAt: sysNow})
+func (sch *Scheduler) adoptClaim(q spool.QueueName, c *spool.ActiveClaim, sysNow time.Time) {
+	dest, _ := sch.destination(q)
+	sch.plan.Adopt(planItem{Queue: q, Cause: c.Cause, Dest: dest})
+	sch.remotes.add(q, &remoteSession{node: c.Node, started: true, lostAt: sysNow})
 }
 
 // watchClaim tracks the current claim on q as a lost session. It returns false if q has no unexpired claim.
-func (p *Pusher) watchClaim(q spool.QueueName, now mail.Time) bool {
-	row, ok, err := p.State.Queue(q)
+func (sch *Scheduler) watchClaim(q spool.QueueName, now mail.Time) bool {
+	row, ok, err := sch.State.Queue(q)
 	if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
 		return false
 	}
-	p.adoptClaim(q, row.Claim, time.Now())
+	sch.adoptClaim(q, row.Claim, time.Now())
 	return true
 }
 
 // currentLimits returns the limits for the plan, based on the slots of all usable nodes. It also refreshes
 // p.remotes.nodes.
-func (p *Pusher) currentLimits(now time.Time) planLimits {
-	cfg := &p.conf.Load().Config
+func (sch *Scheduler) currentLimits(now time.Time) planLimits {
+	cfg := &sch.conf.Load().Config
 	l := cfg.limits()
-	dialing, backgroundDialing := p.dialWaiters.releasedSlots()
-	if p.Remote == nil {
+	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
+	if sch.Remote == nil {
 		l.Sessions += dialing
 		l.Background += backgroundDialing
 		return l
 	}
-	rs := &p.remotes
-	rs.nodes = append(rs.nodes[:0], nodeLoad{p.Self.Node, cfg.Sessions + dialing, len(p.sessions) + rs.countByNode[p.Self.Node], true})
-	for _, n := range p.Remote.Nodes() {
-		if n.Name == p.Self.Node {
+	rs := &sch.remotes
+	rs.nodes = append(rs.nodes[:0], nodeLoad{sch.Self.Node, cfg.Sessions + dialing, len(sch.sessions) + rs.countByNode[sch.Self.Node], true})
+	for _, n := range sch.Remote.Nodes() {
+		if n.Name == sch.Self.Node {
 			continue
 		}
 		until, inBackoff := rs.backoffUntil[n.Name]
@@ -193,56 +193,56 @@ func (p *Pusher) currentLimits(now time.Time) planLimits {
 		dialing += n.Dialing
 		backgroundDialing += n.BackgroundDialing
 	}
-	l.Sessions = clusterSlots(rs.nodes, len(p.sessions)+len(rs.byQueue))
+	l.Sessions = clusterSlots(rs.nodes, len(sch.sessions)+len(rs.byQueue))
 	l.Background = backgroundShare(l.Sessions-dialing) + backgroundDialing
 	return l
 }
 
 // dispatch starts a session for a queue that the plan has admitted, on the least loaded node.
-func (p *Pusher) dispatch(ctx context.Context, it planItem) {
-	if s := p.sessions[it.Queue]; s != nil { // an ATRN session is already running
-		p.plan.MarkStarted(it.Queue)
+func (sch *Scheduler) dispatch(ctx context.Context, it planItem) {
+	if s := sch.sessions[it.Queue]; s != nil { // an ATRN session is already running
+		sch.plan.MarkStarted(it.Queue)
 		s.Wake()
 		return
 	}
-	if p.Remote == nil {
-		p.startSession(ctx, it)
+	if sch.Remote == nil {
+		sch.startSession(ctx, it)
 		return
 	}
-	rs := &p.remotes
+	rs := &sch.remotes
 	switch i := leastLoaded(rs.nodes); {
 	case i < 0:
-		p.reschedule(it, noSlotRetryDelay)
+		sch.reschedule(it, noSlotRetryDelay)
 	case i == 0:
 		rs.nodes[0].running++
-		p.startSession(ctx, it)
+		sch.startSession(ctx, it)
 	default:
 		rs.nodes[i].running++
-		p.dispatchRemote(it, rs.nodes[i].name)
+		sch.dispatchRemote(it, rs.nodes[i].name)
 	}
 }
 
 // reschedule returns an admitted queue to the waiting list because no session was started for it.
-func (p *Pusher) reschedule(it planItem, delay time.Duration) {
-	now := p.Now()
-	pendingCause := p.plan.Done(it.Queue)
-	p.plan.Add(now, planItem{Queue: it.Queue, Cause: moreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
+func (sch *Scheduler) reschedule(it planItem, delay time.Duration) {
+	now := sch.Now()
+	pendingCause := sch.plan.Done(it.Queue)
+	sch.plan.Add(now, planItem{Queue: it.Queue, Cause: moreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
 // dispatchRemote assigns a queue to another node. The outcome is sent to p.remoteEvents.
-func (p *Pusher) dispatchRemote(it planItem, node string) {
-	p.remotes.add(it.Queue, &remoteSession{node: node})
-	ctx, term := p.termCtx, p.term
+func (sch *Scheduler) dispatchRemote(it planItem, node string) {
+	sch.remotes.add(it.Queue, &remoteSession{node: node})
+	ctx, term := sch.termCtx, sch.term
 	notify := func(ev remoteEvent) {
 		ev.term, ev.queue = term, it.Queue
 		select {
-		case p.remoteEvents <- ev:
+		case sch.remoteEvents <- ev:
 		case <-ctx.Done():
 		}
 	}
-	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: p.backlog.Load(), MaxConns: it.MaxConns, SkipReason: it.SkipReason}
-	p.wg.Go(func() {
-		report, err := p.Remote.Push(ctx, node, a, func() { notify(remoteEvent{started: true}) })
+	a := Assignment{Queue: it.Queue, Cause: it.Cause, Backlog: sch.backlog.Load(), MaxConns: it.MaxConns, SkipReason: it.SkipReason}
+	sch.wg.Go(func() {
+		report, err := sch.Remote.Push(ctx, node, a, func() { notify(remoteEvent{started: true}) })
 		if report.Cause == spool.CauseNone {
 			report.Cause = it.Cause
 		}
@@ -252,32 +252,32 @@ func (p *Pusher) dispatchRemote(it planItem, node string) {
 
 // handleRemoteEvent updates the plan after an event from an RPC to another node. It ignores events from earlier
 // terms.
-func (p *Pusher) handleRemoteEvent(ev remoteEvent) {
-	rs := &p.remotes
-	if ev.term == p.term && ev.queriedNode != "" {
+func (sch *Scheduler) handleRemoteEvent(ev remoteEvent) {
+	rs := &sch.remotes
+	if ev.term == sch.term && ev.queriedNode != "" {
 		delete(rs.querying, ev.queriedNode)
 	}
 	s := rs.byQueue[ev.queue]
-	if ev.term != p.term || s == nil {
+	if ev.term != sch.term || s == nil {
 		return
 	}
 	now := time.Now()
 	switch {
 	case ev.started:
 		s.started = true
-		p.plan.MarkStarted(ev.queue)
+		sch.plan.MarkStarted(ev.queue)
 	case ev.err == nil:
-		p.metrics.assigned.WithLabelValues("ended").Inc()
-		p.finishRemote(ev.queue, session.Result{Queue: ev.queue, Retry: ev.report.Retry, Next: ev.report.Next, Cause: ev.report.Cause, StillClaimed: ev.report.StillClaimed, Idle: ev.report.Idle, Feedback: ev.report.Feedback})
+		sch.metrics.assigned.WithLabelValues("ended").Inc()
+		sch.finishRemote(ev.queue, session.Result{Queue: ev.queue, Retry: ev.report.Retry, Next: ev.report.Next, Cause: ev.report.Cause, StillClaimed: ev.report.StillClaimed, Idle: ev.report.Idle, Feedback: ev.report.Feedback})
 	case errors.Is(ev.err, ErrNotStarted):
-		p.metrics.assigned.WithLabelValues("refused").Inc()
+		sch.metrics.assigned.WithLabelValues("refused").Inc()
 		rs.backoffUntil[s.node] = now.Add(nodeBackoff(ev.err))
 		rs.remove(ev.queue)
-		dest, _ := p.destination(ev.queue)
-		p.reschedule(planItem{Queue: ev.queue, Cause: ev.report.Cause, Dest: dest}, 0)
+		dest, _ := sch.destination(ev.queue)
+		sch.reschedule(planItem{Queue: ev.queue, Cause: ev.report.Cause, Dest: dest}, 0)
 	default:
-		p.metrics.assigned.WithLabelValues("lost").Inc()
-		p.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",
+		sch.metrics.assigned.WithLabelValues("lost").Inc()
+		sch.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",
 			"queue", ev.queue, "at", s.node, "error", ev.err)
 		rs.backoffUntil[s.node] = now.Add(lostNodeBackoff)
 		s.lostAt = now
@@ -294,38 +294,38 @@ func nodeBackoff(err error) time.Duration {
 }
 
 // finishRemote handles the end of a session on another node.
-func (p *Pusher) finishRemote(q spool.QueueName, res session.Result) {
-	p.remotes.remove(q)
-	p.finishSession(res)
+func (sch *Scheduler) finishRemote(q spool.QueueName, res session.Result) {
+	sch.remotes.remove(q)
+	sch.finishSession(res)
 }
 
 // pollLost reads the queue records of lost sessions to detect their end, and starts orphan checks for the remaining
 // claims.
-func (p *Pusher) pollLost(sysNow time.Time) {
-	rs := &p.remotes
+func (sch *Scheduler) pollLost(sysNow time.Time) {
+	rs := &sch.remotes
 	if len(rs.lost) == 0 || sysNow.Before(rs.nextPoll) {
 		return
 	}
 	rs.nextPoll = sysNow.Add(lostPollInterval)
-	now := p.Now()
+	now := sch.Now()
 	claimsByNode := map[string][]queueClaim{}
 	for q, s := range rs.lost {
-		row, ok, err := p.State.Queue(q)
+		row, ok, err := sch.State.Queue(q)
 		if err != nil {
-			p.Log.Error("cannot read queue", "queue", q, "error", err)
+			sch.Log.Error("cannot read queue", "queue", q, "error", err)
 		}
 		switch {
 		case ok && row.Claim != nil && row.Claim.Until > now:
 			s.started = true
-			p.plan.MarkStarted(q)
+			sch.plan.MarkStarted(q)
 			if node := row.Claim.Node; len(claimsByNode[node]) < maxQueuesPerQuery {
 				claimsByNode[node] = append(claimsByNode[node], queueClaim{q, *row.Claim})
 			}
 		case s.started || sysNow.Sub(s.lostAt) >= lostClaimGrace:
-			p.finishRemote(q, session.Result{Queue: q, Next: row.Next, Cause: row.Cause})
+			sch.finishRemote(q, session.Result{Queue: q, Next: row.Next, Cause: row.Cause})
 		}
 	}
 	for node, claims := range claimsByNode {
-		p.startOrphanCheck(node, claims)
+		sch.startOrphanCheck(node, claims)
 	}
 }

@@ -20,30 +20,30 @@ type localSession struct {
 }
 
 // startSession creates and starts a session on this node.
-func (p *Pusher) startSession(ctx context.Context, it planItem) *localSession {
-	s := p.newSession(ctx, it, nil)
-	p.runSession(s)
+func (sch *Scheduler) startSession(ctx context.Context, it planItem) *localSession {
+	s := sch.newSession(ctx, it, nil)
+	sch.runSession(s)
 	return s
 }
 
 // newSession creates a session without starting it. atrn is nil unless the session uses an ATRN connection.
-func (p *Pusher) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
-	cfg := p.conf.Load()
+func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
+	cfg := sch.conf.Load()
 	deps := session.Deps{
-		Node: p.Self.Node, Spool: p.Spool, Mailboxes: p.Mailboxes, State: p.State, Directory: p.Directory,
-		Settings: p.Settings(), Now: p.Now, AppliedTime: p.AppliedTime, LeaderContact: p.LeaderContact, IsSuspended: p.IsSuspended,
-		Slots: p.dialWaiters, Backlog: &p.backlog, Started: p.started,
-		ReplyRules: cfg.replyRules, Complaints: p.complaints, RecipientCache: p.RecipientCache, RecordAbuse: p.RecordAbuse, OnSourceBlock: p.OnSourceBlock,
-		Traces: p.Traces, Log: p.Log, MailLog: p.MailLog, Metrics: p.metrics.session,
+		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, State: sch.State, Directory: sch.Directory,
+		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
+		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started,
+		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, OnSourceBlock: sch.OnSourceBlock,
+		Traces: sch.Traces, Log: sch.Log, MailLog: sch.MailLog, Metrics: sch.metrics.session,
 	}
 	if cfg.Bandwidth > 0 {
-		deps.Limiter = p.limiter
+		deps.Limiter = sch.limiter
 	}
-	smtp := p.smtpClient(cfg)
-	smtp.RouteGuards = p.RouteGuards
+	smtp := sch.smtpClient(cfg)
+	smtp.RouteGuards = sch.RouteGuards
 	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason}
-	if p.SourceIPs != nil && cfg.Smarthost == "" && it.Queue.IsOutbound() {
-		req.SourceIP = p.SourceIPs(it.Queue.Domain())
+	if sch.SourceIPs != nil && cfg.Smarthost == "" && it.Queue.IsOutbound() {
+		req.SourceIP = sch.SourceIPs(it.Queue.Domain())
 	}
 	if atrn != nil {
 		req.ATRN = &atrn.ATRN
@@ -52,20 +52,20 @@ func (p *Pusher) newSession(ctx context.Context, it planItem, atrn *atrnRequest)
 }
 
 // smtpClient returns a client that uses the next source address in the rotation.
-func (p *Pusher) smtpClient(cfg *parsedConfig) smtpclient.Client {
-	return smtpclient.Client{Host: p.Host, Self: &p.Self.Identity, Sources: cfg.sources, OwnNetworks: cfg.ownNetworks, Policies: p.TLSPolicies,
-		SourceIndex: p.sourceRotation.next(), Rand: p.rng,
+func (sch *Scheduler) smtpClient(cfg *parsedConfig) smtpclient.Client {
+	return smtpclient.Client{Host: sch.Host, Self: &sch.Self.Identity, Sources: cfg.sources, OwnNetworks: cfg.ownNetworks, Policies: sch.TLSPolicies,
+		SourceIndex: sch.sourceRotation.next(), Rand: sch.rng,
 		ConnectTimeout: cfg.ConnectTimeout, GreetingTimeout: cfg.GreetingTimeout}
 }
 
-func (p *Pusher) runSession(s *localSession) {
-	p.sessions[s.item.Queue] = s
-	p.wg.Go(func() {
-		result := s.Run(p.reportCtx)
+func (sch *Scheduler) runSession(s *localSession) {
+	sch.sessions[s.item.Queue] = s
+	sch.wg.Go(func() {
+		result := s.Run(sch.reportCtx)
 		if s.atrn != nil {
 			close(s.atrn.done)
 		}
-		p.results <- result
+		sch.results <- result
 	})
 }
 

@@ -40,7 +40,7 @@ func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.R
 // The domain's MX record now points to this server, so following it would bounce the mail.
 func TestQueuedMailForNewMailboxDomainIsStoredLocally(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.pusher.Mailboxes = &flakyMailboxes{fixture: f}
+		f.scheduler.Mailboxes = &flakyMailboxes{fixture: f}
 		f.dns.mx = map[string][]*net.MX{"world.example": {{Host: "bsmtp.example.net.", Pref: 5}}}
 		f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.dir.mu.Lock()

@@ -50,45 +50,45 @@ func newMXCache() mxCache {
 
 // destination returns the destination of q. known is false if an MX lookup is needed. Mail to a smarthost has the
 // zero Destination, which has no connection limit.
-func (p *Pusher) destination(q spool.QueueName) (dest Destination, known bool) {
+func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bool) {
 	if !q.IsOutbound() {
-		return Destination{Network: routeNetwork(p.Directory, q)}, true
+		return Destination{Network: routeNetwork(sch.Directory, q)}, true
 	}
-	if p.conf.Load().Smarthost != "" {
+	if sch.conf.Load().Smarthost != "" {
 		return Destination{}, true
 	}
-	entry, ok := p.mxCache.entries.get(q.Domain())
+	entry, ok := sch.mxCache.entries.get(q.Domain())
 	return Destination{MXSet: entry.mxSet}, ok && time.Since(entry.at) < mxCacheTTL
 }
 
 // queueMXLookup requests an MX lookup, after which the queue is added to the plan. It returns false if too many
 // queues are waiting.
-func (p *Pusher) queueMXLookup(it planItem) bool {
-	c := &p.mxCache
+func (sch *Scheduler) queueMXLookup(it planItem) bool {
+	c := &sch.mxCache
 	if prev, ok := c.pending[it.Queue]; ok {
 		prev.Cause, prev.At = moreUrgent(prev.Cause, it.Cause), min(prev.At, it.At)
 		c.pending[it.Queue] = prev
 		return true
 	}
-	if len(c.pending)+len(p.plan.waiting) >= p.plan.limits.MaxWaiting {
+	if len(c.pending)+len(sch.plan.waiting) >= sch.plan.limits.MaxWaiting {
 		return false
 	}
 	c.pending[it.Queue] = it
 	c.queued = append(c.queued, it.Queue)
-	p.startMXLookups()
+	sch.startMXLookups()
 	return true
 }
 
 // startMXLookups starts queued lookups, up to maxMXLookups at a time.
-func (p *Pusher) startMXLookups() {
-	c := &p.mxCache
+func (sch *Scheduler) startMXLookups() {
+	c := &sch.mxCache
 	for ; c.inFlight < maxMXLookups && len(c.queued) > 0; c.queued = c.queued[1:] {
-		q, term, ctx := c.queued[0], p.term, p.termCtx
+		q, term, ctx := c.queued[0], sch.term, sch.termCtx
 		c.inFlight++
-		p.wg.Go(func() {
-			res := mxResult{queue: q, mxSet: p.lookupMXSet(ctx, q.Domain()), at: time.Now(), term: term}
+		sch.wg.Go(func() {
+			res := mxResult{queue: q, mxSet: sch.lookupMXSet(ctx, q.Domain()), at: time.Now(), term: term}
 			select {
-			case p.mxResults <- res:
+			case sch.mxResults <- res:
 			case <-ctx.Done():
 			}
 		})
@@ -97,17 +97,17 @@ func (p *Pusher) startMXLookups() {
 
 // lookupMXSet returns a name for the set of MX hosts of d, or "" if the lookup fails. All domains of a known
 // provider get the same name.
-func (p *Pusher) lookupMXSet(ctx context.Context, d mail.Domain) string {
+func (sch *Scheduler) lookupMXSet(ctx context.Context, d mail.Domain) string {
 	ctx, cancel := context.WithTimeout(ctx, mxLookupTimeout)
 	defer cancel()
 	if strings.HasPrefix(string(d), "[") {
 		return string(d)
 	}
-	mxs, _, err := p.Host.DNS.MX(ctx, string(d))
+	mxs, _, err := sch.Host.DNS.MX(ctx, string(d))
 	switch {
 	case len(mxs) > 0:
 		best := slices.MinFunc(mxs, func(a, b *net.MX) int { return cmp.Compare(a.Pref, b.Pref) })
-		if r := p.conf.Load().replyRules.Receiver(best.Host); r != "" {
+		if r := sch.conf.Load().replyRules.Receiver(best.Host); r != "" {
 			return providerPrefix + r
 		}
 		return mxSetName(mxs)
@@ -131,9 +131,9 @@ func mxSetName(mxs []*net.MX) string {
 }
 
 // handleMXResult caches the result of a lookup and adds its queue to the plan.
-func (p *Pusher) handleMXResult(res mxResult) {
-	c := &p.mxCache
-	if res.term != p.term {
+func (sch *Scheduler) handleMXResult(res mxResult) {
+	c := &sch.mxCache
+	if res.term != sch.term {
 		return
 	}
 	c.inFlight--
@@ -144,9 +144,9 @@ func (p *Pusher) handleMXResult(res mxResult) {
 	}
 	if ok {
 		it.Dest.MXSet = cmp.Or(res.mxSet, string(res.queue.Domain()))
-		p.addToPlan(p.Now(), it)
+		sch.addToPlan(sch.Now(), it)
 	}
-	p.startMXLookups()
+	sch.startMXLookups()
 }
 
 // networkPrefix returns the IPv4 /24 or IPv6 /64 that contains a. Per-network limits apply to this prefix.

@@ -35,14 +35,14 @@ type idleQuery struct {
 
 // IdleQueues returns the subset of queues that have no session on this node. An earlier claim by this node on such
 // a queue is orphaned: its session has ended or the node has restarted.
-func (p *Pusher) IdleQueues(ctx context.Context, queues []spool.QueueName) ([]spool.QueueName, error) {
-	stopped := p.stopped.Load()
+func (sch *Scheduler) IdleQueues(ctx context.Context, queues []spool.QueueName) ([]spool.QueueName, error) {
+	stopped := sch.stopped.Load()
 	if stopped == nil {
 		return queues, nil // Run has not started, so there are no sessions
 	}
 	q := &idleQuery{queues, make(chan []spool.QueueName, 1)}
 	select {
-	case p.idleQueries <- q:
+	case sch.idleQueries <- q:
 		return <-q.reply, nil
 	case <-*stopped: // sessions may still be finishing gracefully
 		return nil, mail.Fail(mail.Unavailable, "the node is stopping")
@@ -51,10 +51,10 @@ func (p *Pusher) IdleQueues(ctx context.Context, queues []spool.QueueName) ([]sp
 	}
 }
 
-func (p *Pusher) handleIdleQuery(q *idleQuery) {
+func (sch *Scheduler) handleIdleQuery(q *idleQuery) {
 	var out []spool.QueueName
 	for _, name := range q.queues {
-		if p.sessions[name] == nil {
+		if sch.sessions[name] == nil {
 			out = append(out, name)
 		}
 	}
@@ -63,30 +63,30 @@ func (p *Pusher) handleIdleQuery(q *idleQuery) {
 
 // startOrphanCheck asks a node, in the background, which of its claims still have a session, and releases the
 // others. At most one check per node runs at a time.
-func (p *Pusher) startOrphanCheck(node string, claims []queueClaim) {
-	if p.remotes.querying[node] {
+func (sch *Scheduler) startOrphanCheck(node string, claims []queueClaim) {
+	if sch.remotes.querying[node] {
 		return
 	}
-	p.remotes.querying[node] = true
-	ctx, term := p.termCtx, p.term
-	p.wg.Go(func() {
-		p.releaseOrphans(ctx, node, claims)
+	sch.remotes.querying[node] = true
+	ctx, term := sch.termCtx, sch.term
+	sch.wg.Go(func() {
+		sch.releaseOrphans(ctx, node, claims)
 		select {
-		case p.remoteEvents <- remoteEvent{term: term, queriedNode: node}:
+		case sch.remoteEvents <- remoteEvent{term: term, queriedNode: node}:
 		case <-ctx.Done():
 		}
 	})
 }
 
-func (p *Pusher) releaseOrphans(ctx context.Context, node string, claims []queueClaim) {
+func (sch *Scheduler) releaseOrphans(ctx context.Context, node string, claims []queueClaim) {
 	queues := make([]spool.QueueName, len(claims))
 	byQueue := make(map[spool.QueueName]spool.ActiveClaim, len(claims))
 	for i, c := range claims {
 		queues[i], byQueue[c.queue] = c.queue, c.ActiveClaim
 	}
-	orphans, reason, err := p.findOrphans(ctx, node, queues)
+	orphans, reason, err := sch.findOrphans(ctx, node, queues)
 	if err != nil {
-		p.Log.Debug("cannot query active deliveries of node", "node", node, "error", err)
+		sch.Log.Debug("cannot query active deliveries of node", "node", node, "error", err)
 		return
 	}
 	sem := make(chan struct{}, maxConcurrentReleases)
@@ -95,36 +95,36 @@ func (p *Pusher) releaseOrphans(ctx context.Context, node string, claims []queue
 		sem <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-sem }()
-			if err := p.releaseClaim(ctx, q, byQueue[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
-				p.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
+			if err := sch.releaseClaim(ctx, q, byQueue[q], "the delivery session on node "+node+" ended: "+reason); err != nil {
+				sch.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
 				return
 			}
-			p.metrics.orphans.Inc()
-			p.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", reason)
+			sch.metrics.orphans.Inc()
+			sch.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", reason)
 		})
 	}
 	wg.Wait()
 }
 
-func (p *Pusher) findOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error) {
+func (sch *Scheduler) findOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, orphanQueryTimeout)
 	defer cancel()
 	switch {
-	case node == p.Self.Node:
-		orphans, err = p.IdleQueues(ctx, queues)
+	case node == sch.Self.Node:
+		orphans, err = sch.IdleQueues(ctx, queues)
 		return orphans, "it is no longer running", err
-	case p.Remote == nil:
+	case sch.Remote == nil:
 		return nil, "", mail.Fail(mail.Unavailable, "this node is not part of a cluster")
 	}
-	return p.Remote.FindOrphans(ctx, node, queues)
+	return sch.Remote.FindOrphans(ctx, node, queues)
 }
 
 // releaseClaim releases a claim on behalf of its session and makes the queue due. It has no effect if that session
 // no longer holds the claim.
-func (p *Pusher) releaseClaim(ctx context.Context, name spool.QueueName, c spool.ActiveClaim, reason string) error {
+func (sch *Scheduler) releaseClaim(ctx context.Context, name spool.QueueName, c spool.ActiveClaim, reason string) error {
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
-	_, err := p.Spool.Finish(ctx, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
+	_, err := sch.Spool.Finish(ctx, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
 		Cause: c.Cause, LastSeenID: 1, Reason: reason})
 	return err
 }

@@ -82,13 +82,13 @@ func TestANodeThatAnswersKeepsItsQueues(t *testing.T) {
 func TestOrphanedClaimIsReleased(t *testing.T) {
 	claim := func(f *fixture, node string) {
 		f.t.Helper()
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("c1", "1\r\n")
 		r, err := f.Claim(f.t.Context(), spool.Claim{Queue: spool.AccountQueue("c1"), Node: node, TTL: 10 * time.Minute, Cause: spool.CauseNew})
 		if err != nil || r.Denial != spool.Granted {
 			f.t.Fatal(r, err)
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.login("c1")
 		f.advance(5 * time.Second)
 	}
@@ -102,7 +102,7 @@ func TestOrphanedClaimIsReleased(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) { // a single node
 		m := f.serve("192.0.2.1:25", &fakeMX{extensions: allExtensions})
 		f.dir.putAccount("c1", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}})
-		claim(f, f.pusher.Self.Node)
+		claim(f, f.scheduler.Self.Node)
 		if m.bodies() != "1" {
 			t.Fatalf("%q", m.bodies())
 		}

@@ -143,9 +143,9 @@ func TestOneLoginDoesNotWaitForThePace(t *testing.T) {
 		f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.stallEnqueues()
 		f.advance(time.Minute)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		before := time.Now()
 		f.login("jansen")
 		f.advance(0)
@@ -169,7 +169,7 @@ func TestAStormIsServedWholeWhileNewMailIsSlow(t *testing.T) {
 			f.dir.putAccount(mail.Login(fmt.Sprintf("c%d", i)), directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
 		}
 		f.serve(customerAddr, &fakeMX{extensions: allExtensions})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.stallEnqueues()
 		for i := range customers {
 			f.enqueueFor(fmt.Sprintf("c%d", i), "1\r\n")
@@ -180,7 +180,7 @@ func TestAStormIsServedWholeWhileNewMailIsSlow(t *testing.T) {
 				claims++
 			}
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(5 * time.Minute)
 		if n := f.metric("delivery_results_total", "sent"); n != customers || claims != customers {
 			t.Errorf("%d customers: %v messages sent, %d claims", customers, n, claims)

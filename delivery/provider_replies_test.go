@@ -63,7 +63,7 @@ func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var mu sync.Mutex
 		var blocks []session.SourceBlock
-		f.pusher.OnSourceBlock = func(b session.SourceBlock) { mu.Lock(); defer mu.Unlock(); blocks = append(blocks, b) }
+		f.scheduler.OnSourceBlock = func(b session.SourceBlock) { mu.Lock(); defer mu.Unlock(); blocks = append(blocks, b) }
 		m := &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string {
 			return "550 5.7.25 The IP address sending this message does not have a PTR record"
 		}}
@@ -118,7 +118,7 @@ func TestSpamRejectionRecordsAbuse(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var mu sync.Mutex
 		var evidence []relay.Evidence
-		f.pusher.RecordAbuse = func(e relay.Evidence) { mu.Lock(); defer mu.Unlock(); evidence = append(evidence, e) }
+		f.scheduler.RecordAbuse = func(e relay.Evidence) { mu.Lock(); defer mu.Unlock(); evidence = append(evidence, e) }
 		q := f.addGoogleDomains(1, &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string {
 			return "550 5.7.1 Our system has detected that this message is likely unsolicited mail."
 		}})[0]
@@ -153,7 +153,7 @@ func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				var evidence atomic.Int64
-				f.pusher.RecordAbuse = func(relay.Evidence) { evidence.Add(1) }
+				f.scheduler.RecordAbuse = func(relay.Evidence) { evidence.Add(1) }
 				f.dns.mx, f.dns.addrs = map[string][]*net.MX{"world.example": {{Host: c.host + ".", Pref: 1}}}, map[string][]netip.Addr{c.host: addrs("192.0.2.60")}
 				f.serve("192.0.2.60:25", &fakeMX{extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string { return "550 5.7.1 unsolicited mail, identified as spam" }})
 				f.copies = []spool.Copy{{Sender: c.sender}}

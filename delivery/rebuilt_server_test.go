@@ -142,18 +142,18 @@ func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var down, rebuilt atomic.Bool
 		f.stop()
-		f.pusher.State, f.done = slowState{f.pusher.State}, make(chan struct{})
+		f.scheduler.State, f.done = slowState{f.scheduler.State}, make(chan struct{})
 		f.start()
 		f.addTwoRoutes(m, &fakeMX{script: rebuiltServerScript(&down, &rebuilt)})
 		f.advance(48 * time.Hour)
 		rebuilt.Store(true)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "order\r\n", "info@shop.example")
 		f.enqueueNumbered(session.MaxPageMessages)
 		for range 4 {
 			f.enqueueFor("jansen", "order\r\n", "info@shop.example")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Hour)
 		f.wantQueued(customerQueue, 5)
 	})
@@ -191,7 +191,7 @@ func TestInterruptedSessionToNewServerBouncesNothing(t *testing.T) {
 		var stopped atomic.Bool
 		f.rebuildOvernight(m, func(int64) string {
 			if !stopped.Swap(true) {
-				f.pusher.Stop(customerQueue)
+				f.scheduler.Stop(customerQueue)
 				time.Sleep(time.Second)
 			}
 			return ""
@@ -277,9 +277,9 @@ func (r *partialState) Open(m *spool.Message) (io.ReadCloser, error) {
 
 func TestUnreplicatedBodiesDoNotProveNewServer(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
-		state := &partialState{State: f.pusher.State}
+		state := &partialState{State: f.scheduler.State}
 		f.stop()
-		f.pusher.State, f.done = state, make(chan struct{})
+		f.scheduler.State, f.done = state, make(chan struct{})
 		f.start()
 		f.rebuildOvernight(m, func(int64) string { return "" })
 		state.lastAvailable.Store(uint64(f.messages(customerQueue)[0].ID))
@@ -293,7 +293,7 @@ func TestANewServerIsNotJudgedByTheDomainThatItAsksFor(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var down, rebuilt atomic.Bool
 		fetch := func(domains ...mail.Domain) {
-			done, err := f.requestATRN(f.pusher, domains...)
+			done, err := f.requestATRN(f.scheduler, domains...)
 			if err != nil {
 				t.Fatal(err)
 			}

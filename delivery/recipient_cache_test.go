@@ -56,7 +56,7 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				cache := &fakeRecipientCache{}
-				f.pusher.RecipientCache = cache
+				f.scheduler.RecipientCache = cache
 				f.addCustomer(&fakeMX{script: func(_ *mxConn, line string) (string, bool) { r := c.reject(line); return r, r != "" }})
 				f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}, Filtered: c.filtered})
 				f.enqueueFor("jansen", "to one\r\n", "info@jansen.example")
@@ -79,7 +79,7 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 func TestMissingAccountDoesNotUpdateRecipientCache(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		cache := &fakeRecipientCache{}
-		f.pusher.RecipientCache = cache
+		f.scheduler.RecipientCache = cache
 		f.serve(customerAddr, &fakeMX{})
 		f.dir.putDomain("jansen.example", "jansen", directory.Route{Host: "192.0.2.10", Port: 25})
 		f.enqueueFor("jansen", "hello\r\n")

@@ -30,7 +30,7 @@ func TestAQueueLeftByAKilledSessionIsPushedAtOnce(t *testing.T) {
 			}
 			f.done = make(chan struct{})
 			if c.clustered {
-				f.pusher.Remote = unreachableRemote{}
+				f.scheduler.Remote = unreachableRemote{}
 			}
 			f.start()
 			f.advance(time.Second)

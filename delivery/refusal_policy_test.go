@@ -64,11 +64,11 @@ func TestDeferredMessageDoesNotBlockQueue(t *testing.T) {
 			return "550 5.7.23 SPF check failed", strings.HasPrefix(line, "MAIL") && strings.Contains(line, "bank")
 		}
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueue(customerQueue, mail.Envelope{From: "anna@bank.example"}, "kept\r\n", "info@jansen.example")
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.enqueueFor("jansen", "3\r\n")
 		f.advance(time.Minute)

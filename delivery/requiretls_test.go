@@ -17,8 +17,8 @@ import (
 // policy that names them all. Each host has a second address that is unreachable.
 func (f *fixture) addMXHosts(kinds ...string) (servers []*fakeMX) {
 	conf, roots := selfSignedCert(f.t, "*.world.example")
-	f.pusher.Self.Roots = roots
-	f.pusher.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{"*.world.example"}}}
+	f.scheduler.Self.Roots = roots
+	f.scheduler.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{"*.world.example"}}}
 	f.dns.mx, f.dns.addrs = map[string][]*net.MX{}, map[string][]netip.Addr{}
 	for i, kind := range kinds {
 		name, ip := fmt.Sprintf("mx%d.world.example", i), fmt.Sprintf("192.0.2.%d", 10+i)

@@ -21,9 +21,9 @@ func (f *fixture) suspend(s spool.Suspend) {
 // Mail that arrived during the suspension is delivered immediately on resuming, but unreachable servers are not
 // retried early.
 func TestResumedDeliveryGoesAtOnce(t *testing.T) {
-	for _, scope := range []spool.Scope{spool.ScopeAll, spool.Scope(customerQueue)} {
+	for _, scope := range []spool.SuspensionScope{spool.ScopeAll, spool.SuspensionScope(customerQueue)} {
 		withFixture(t, func(t *testing.T, f *fixture) {
-			f.housekeeper = f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
+			f.housekeeper = f.scheduler.NewHousekeeper(f, spool.Reader{R: f.db})
 			go f.housekeeper.Run(t.Context())
 			m := f.addCustomer(&fakeMX{extensions: allExtensions})
 			f.dir.putAccount("offline", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.99")}})

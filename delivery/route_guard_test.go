@@ -28,10 +28,10 @@ func TestACustomersRouteDoesNotShareAnOperatorsConnection(t *testing.T) {
 		f.dir.putDomain("branch.example", "jansen", route)
 		f.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("10.0.0.5", "192.0.2.20")}
 		internal, public := f.serve("10.0.0.5:25", &fakeMX{extensions: allExtensions}), f.serve("192.0.2.20:25", &fakeMX{extensions: allExtensions})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n", "b@branch.example")
 		f.enqueueFor("jansen", "2\r\n", "a@jansen.example")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		if internal.bodies() != "1" || public.bodies() != "2" {
 			t.Fatal(internal.bodies(), "/", public.bodies())

@@ -29,12 +29,12 @@ func TestDomainsWithTheirOwnRoute(t *testing.T) {
 		f.dns.addrs = map[string][]netip.Addr{"mx.branch.example": addrs("192.0.2.20")}
 		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "mx.branch.example", Port: 2525})
 		f.dir.putDomain("away.example", "jansen", directory.Route{Host: "192.0.2.30"}) // refuses connections
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n", "a@jansen.example", "b@branch.example")
 		f.enqueueFor("jansen", "2\r\n", "b@branch.example")
 		f.enqueueFor("jansen", "3\r\n", "a@jansen.example", "c@away.example")
 		f.enqueueFor("jansen", "4\r\n", "a@gone.example")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		left := f.wantQueued(customerQueue, 1)
 		if main.bodies() != "1 3 4" || branch.bodies() != "1 2" || left[0].To[0].Address != "c@away.example" {
@@ -111,7 +111,7 @@ func TestSourceAddressesRotate(t *testing.T) {
 		}
 		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "2001:db8::10"}})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "no source address")
-		if got := fmt.Sprint(f.pusher.Sources()); got != "[203.0.113.1 203.0.113.2]" {
+		if got := fmt.Sprint(f.scheduler.Sources()); got != "[203.0.113.1 203.0.113.2]" {
 			t.Fatal(got)
 		}
 	}, func(c *Config) { c.SourceAddresses = []string{"203.0.113.1", "203.0.113.2"} })

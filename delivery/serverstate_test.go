@@ -230,11 +230,11 @@ func TestUnknownUsersOnTwoServersReportNoProblem(t *testing.T) {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 			m.script = acceptOnly("info", "postmaster")
 			f.addTwoRoutes(m, &fakeMX{script: m.script})
-			f.pusher.Pause(true)
+			f.scheduler.Pause(true)
 			for _, to := range names {
 				f.enqueueFor("jansen", "spam\r\n", to)
 			}
-			f.pusher.Pause(false)
+			f.scheduler.Pause(false)
 			f.advance(time.Hour)
 			if problem := f.problem(customerQueue); problem != nil {
 				t.Fatalf("a healthy server is accused: %+v", problem)
@@ -454,11 +454,11 @@ func TestAServerThatTakesAMessageIsBelieved(t *testing.T) {
 		m.script = acceptOnly("info")
 		f.addCustomer(m)
 		f.markRouteChanged()
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "typo\r\n", "imfo@jansen.example")
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "both\r\n", "imfo@jansen.example", "info@jansen.example")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if len(f.pendingDSNs()) != 2 || m.bodies() != "1 both" || f.problem(customerQueue) != nil {
@@ -594,11 +594,11 @@ func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 		}
 		f.addCustomer(m)
 		f.markRouteChanged()
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for i := range 50 {
 			f.enqueue(customerQueue, mail.Envelope{From: "anna@example.net"}, fmt.Sprintf("%d\r\n", i), "info@jansen.example")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(10 * time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if m.maxOpen < 2 || first.Load() == "" || first.Load() == nil {
@@ -667,10 +667,10 @@ func TestForgedMailReportsNoProblem(t *testing.T) {
 				}
 				return acceptOnly("info")(c, line) // postmaster is rejected too
 			}})
-			f.pusher.Pause(true)
+			f.scheduler.Pause(true)
 			f.enqueue(customerQueue, mail.Envelope{From: from}, "forged\r\n", "info@jansen.example")
 			f.enqueueFor("jansen", "1\r\n")
-			f.pusher.Pause(false)
+			f.scheduler.Pause(false)
 			for range 5 {
 				f.advance(time.Hour)
 				if problem := f.problem(customerQueue); problem != nil {
@@ -765,11 +765,11 @@ func TestServerThatRejectsEveryMessageBouncesFew(t *testing.T) {
 				return "250 2.0.0 ok"
 			}
 			f.addCustomer(m)
-			f.pusher.Pause(true)
+			f.scheduler.Pause(true)
 			for i := range 40 {
 				f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
 			}
-			f.pusher.Pause(false)
+			f.scheduler.Pause(false)
 			f.advance(50 * time.Minute)
 			if n := len(f.pendingDSNs()); n == 0 || n > 10 {
 				t.Fatal(n, "returned")

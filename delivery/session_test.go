@@ -51,12 +51,12 @@ func TestOrderOfArrivalIsKept(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		want := ""
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for i := range 40 {
 			f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
 			want += fmt.Sprintf("%d ", i)
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(10 * time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if got := m.bodies(); got != strings.TrimSpace(want) {
@@ -104,7 +104,7 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 			return "250 2.0.0 ok"
 		}
 		f.addCustomer(m)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n", "bad@jansen.example")
 		f.enqueueFor("jansen", "3\r\n")
@@ -113,7 +113,7 @@ func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 		f.enqueueFor("jansen", "6\r\n", "later@jansen.example", "bad@jansen.example")
 		f.enqueue(customerQueue, mail.Envelope{From: "spammer@example.net"}, "7\r\n", "info@jansen.example")
 		f.enqueueFor("jansen", "8\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		if got := m.bodies(); got != "1 3 4 8" {
 			t.Fatal(got, "\n", m.transcript())

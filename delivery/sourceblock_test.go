@@ -29,8 +29,8 @@ func TestASourceBlockKeepsTheMailAndNamesTheSourceIP(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				var blocked atomic.Pointer[session.SourceBlock]
-				f.pusher.OnSourceBlock = func(b session.SourceBlock) { blocked.Store(&b) }
-				f.pusher.RecordAbuse = func(e relay.Evidence) { t.Errorf("the customer was blamed: %+v", e) }
+				f.scheduler.OnSourceBlock = func(b session.SourceBlock) { blocked.Store(&b) }
+				f.scheduler.RecordAbuse = func(e relay.Evidence) { t.Errorf("the customer was blamed: %+v", e) }
 				f.useIPPool()
 				f.dns.mx = map[string][]*net.MX{"world.example": {{Host: c.host + "."}}}
 				f.dns.addrs = map[string][]netip.Addr{c.host: addrs("192.0.2.60")}

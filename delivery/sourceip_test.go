@@ -14,7 +14,7 @@ import (
 
 // useIPPool sends forwarded mail from 203.0.113.2 and other outbound mail from 203.0.113.1.
 func (f *fixture) useIPPool() {
-	f.pusher.SourceIPs = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
+	f.scheduler.SourceIPs = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
 		return func(s *spool.Sender) smtpclient.SourceIP {
 			if s != nil && s.Forwarded {
 				return smtpclient.SourceIP{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}

@@ -17,7 +17,7 @@ import (
 // staticPolicy is a policy resolver that applies one MTA-STS policy to all servers.
 type staticPolicy struct{ tlspolicy.STSPolicy }
 
-func (s staticPolicy) Resolve(_ context.Context, server tlspolicy.Server) (tlspolicy.HostPolicy, error) {
+func (s staticPolicy) Resolve(_ context.Context, server tlspolicy.MXHost) (tlspolicy.HostPolicy, error) {
 	return tlspolicy.FromSTS(server.Domain, server.Host, &s.STSPolicy), nil
 }
 func (staticPolicy) RecordSession(tlspolicy.SessionResult) {}
@@ -39,7 +39,7 @@ func (f *fixture) enqueueWithTLS(tls mail.TLS, body string) {
 
 func TestPolicyFailureDefersAllButTLSOptionalMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.pusher.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeEnforce, MX: []string{"world.example"}}}
+		f.scheduler.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeEnforce, MX: []string{"world.example"}}}
 		f.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		m := f.serve("192.0.2.10:25", &fakeMX{extensions: allExtensions})
 		f.enqueueWithTLS(mail.TLSAsUsual, "a secret")
@@ -69,7 +69,7 @@ type unfetchablePolicy struct {
 	available atomic.Bool
 }
 
-func (u *unfetchablePolicy) Resolve(ctx context.Context, server tlspolicy.Server) (tlspolicy.HostPolicy, error) {
+func (u *unfetchablePolicy) Resolve(ctx context.Context, server tlspolicy.MXHost) (tlspolicy.HostPolicy, error) {
 	if u.available.Load() {
 		return u.staticPolicy.Resolve(ctx, server)
 	}
@@ -79,10 +79,10 @@ func (u *unfetchablePolicy) Resolve(ctx context.Context, server tlspolicy.Server
 func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		policy := &unfetchablePolicy{staticPolicy: staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{"world.example"}}}}
-		f.pusher.TLSPolicies = policy
+		f.scheduler.TLSPolicies = policy
 		f.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		conf, roots := selfSignedCert(t, "world.example")
-		f.pusher.Self.Roots = roots
+		f.scheduler.Self.Roots = roots
 		f.serve("192.0.2.10:25", &fakeMX{extensions: append(slices.Clone(allExtensions), "REQUIRETLS"), tls: conf})
 		f.enqueueWithTLS(mail.TLSRequired, "a secret")
 		f.advance(time.Minute)
@@ -109,10 +109,10 @@ func TestRequireTLSNeedsCompliantServer(t *testing.T) {
 		{"the certificate is another's", "world.example", "other.example", "the certificate is valid for other.example", append(slices.Clone(allExtensions), "REQUIRETLS")},
 	} {
 		withFixture(t, func(t *testing.T, f *fixture) {
-			f.pusher.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{c.policy}}}
+			f.scheduler.TLSPolicies = staticPolicy{tlspolicy.STSPolicy{Mode: tlspolicy.ModeTesting, MX: []string{c.policy}}}
 			f.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 			conf, roots := selfSignedCert(t, c.certificate)
-			f.pusher.Self.Roots = roots
+			f.scheduler.Self.Roots = roots
 			m := f.serve("192.0.2.10:25", &fakeMX{extensions: c.offers, tls: conf})
 			f.enqueueWithTLS(mail.TLSRequired, "a secret")
 			f.advance(time.Minute)

@@ -43,25 +43,25 @@ func (f *fixture) withUsers(m *fakeMX, users ...string) *userTable {
 
 // fastForward lets a long time pass cheaply: only its last hour has delivery attempts.
 func (f *fixture) fastForward(d time.Duration) {
-	f.pusher.Pause(true)
+	f.scheduler.Pause(true)
 	f.advance(d - time.Hour)
-	f.pusher.Pause(false)
+	f.scheduler.Pause(false)
 	f.advance(time.Hour)
 }
 
 // enqueueBatch queues one message for each recipient, so that a single session finds them all.
 func (f *fixture) enqueueBatch(body string, to ...string) {
-	f.pusher.Pause(true)
+	f.scheduler.Pause(true)
 	for _, a := range to {
 		f.enqueueFor("jansen", body+"\r\n", a)
 	}
-	f.pusher.Pause(false)
+	f.scheduler.Pause(false)
 }
 
 func (f *fixture) restart() {
 	f.stop()
-	f.pusher, f.done = New(f.config(), f.deps("n1", metric.New())), make(chan struct{})
-	f.pusher.Spool = f
+	f.scheduler, f.done = New(f.config(), f.deps("n1", metric.New())), make(chan struct{})
+	f.scheduler.Spool = f
 	f.start()
 }
 
@@ -261,11 +261,11 @@ func TestOtherMailGoesBeforeDeferredJunk(t *testing.T) {
 		m := f.addCustomer(&fakeMX{script: errorLimitScript("451 4.7.0 too many errors")})
 		f.enqueueBatch("junk", junkRecipients(3)...)
 		f.advance(time.Minute)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "real\r\n")
 		f.advance(time.Hour)
 		f.trigger(customerQueue, spool.CauseOperator)
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		if f.advance(time.Minute); m.bodies() != "real" {
 			t.Fatalf("delivered %q", m.bodies())
 		}
@@ -280,10 +280,10 @@ func TestDeferredMailOnASecondRouteIsNotSkipped(t *testing.T) {
 		f.enqueueBatch("old", "anna@jansen.example", "bob@shop.example")
 		f.advance(time.Minute)
 		u.set("anna@jansen.example", "bob@shop.example")
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "new\r\n", "bob@shop.example")
 		f.advance(time.Hour)
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		if f.advance(time.Minute); second.bodies() != "new old" {
 			t.Fatalf("the second route received %q", second.bodies())
 		}
@@ -295,12 +295,12 @@ func TestDeferredMailKeepsItsOrder(t *testing.T) {
 		m := &fakeMX{extensions: allExtensions}
 		u := f.withUsers(m)
 		want := make([]string, session.MaxPostponed+10)
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for i := range want {
 			want[i] = fmt.Sprint(i)
 			f.enqueueFor("jansen", want[i]+"\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		u.set("info@jansen.example")
 		if f.advance(30 * time.Minute); m.bodies() != strings.Join(want, " ") {
@@ -319,7 +319,7 @@ func (unreadableHistory) Acceptance(spool.QueueName, mail.Address, mail.Time) (s
 func TestAnUnreadableHistoryDefers(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		f.pusher.State, f.done = unreadableHistory{f.pusher.State}, make(chan struct{})
+		f.scheduler.State, f.done = unreadableHistory{f.scheduler.State}, make(chan struct{})
 		f.start()
 		f.withUsers(&fakeMX{extensions: allExtensions}, "anna@jansen.example")
 		f.enqueueBatch("new", "anna@jansen.example", "bob@jansen.example")

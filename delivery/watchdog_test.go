@@ -22,12 +22,12 @@ func (s *blockingState) ReadSmall(m *spool.Message) ([]byte, error) {
 func TestWatchdogEndsStalledSession(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		state := &blockingState{f.pusher.State, make(chan struct{})}
-		f.pusher.State, f.done = state, make(chan struct{})
+		state := &blockingState{f.scheduler.State, make(chan struct{})}
+		f.scheduler.State, f.done = state, make(chan struct{})
 		f.start()
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.enqueueFor("jansen", "x\r\n")
-		limit := session.StallTimeout(&f.pusher.conf.Load().session)
+		limit := session.StallTimeout(&f.scheduler.conf.Load().session)
 		f.advance(limit - time.Second)
 		if n := f.metric("delivery_stuck_total"); n != 0 {
 			t.Fatal("too early")

@@ -15,11 +15,11 @@ func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 			}
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 90 {
 			f.enqueueFor("jansen", strings.Repeat("x", 4094)+"\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(5 * time.Second)
 		if n := f.metric("delivery_duplicates_possible_total"); n < 10 || n > 17 {
 			t.Fatal(n, "messages may arrive twice")

@@ -11,7 +11,7 @@ import (
 type observations struct {
 	greylist   map[greylistKey]learned.GreylistEntry
 	recipients map[addressKey]learned.Verification
-	servers    map[domainKey]learned.Server
+	servers    map[domainKey]learned.ServerBehavior
 	counters   map[counterKey]learned.HarvestCounter // counts since the last replication
 	full       bool                                  // counters is full and nothing can be evicted until the next commit
 }
@@ -39,7 +39,7 @@ type counterKey struct {
 }
 
 func newObservations() observations {
-	return observations{greylist: map[greylistKey]learned.GreylistEntry{}, recipients: map[addressKey]learned.Verification{}, servers: map[domainKey]learned.Server{}, counters: map[counterKey]learned.HarvestCounter{}}
+	return observations{greylist: map[greylistKey]learned.GreylistEntry{}, recipients: map[addressKey]learned.Verification{}, servers: map[domainKey]learned.ServerBehavior{}, counters: map[counterKey]learned.HarvestCounter{}}
 }
 
 // size returns the number of pending observations, excluding the counters.

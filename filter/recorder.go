@@ -219,7 +219,7 @@ func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior
 		d.Server, _ = d.Server.Merge(s)
 	}
 	rec.mu.Unlock()
-	if s, changed := d.Server.Merge(learned.Server{Behavior: behavior, Since: now, Last: now, ReplyText: learned.TruncateReply(replyText)}); changed {
+	if s, changed := d.Server.Merge(learned.ServerBehavior{Behavior: behavior, Since: now, Last: now, ReplyText: learned.TruncateReply(replyText)}); changed {
 		rec.record(func(p *observations) { p.servers[key] = s })
 	}
 	return nil

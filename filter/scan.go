@@ -45,7 +45,7 @@ func (sc *messageScan) runStage(name string, run func()) {
 		sc.filter.metrics.stageSeconds.WithLabelValues(name).Add(time.Since(start).Seconds())
 		if p := recover(); p != nil {
 			sc.filter.logPanic(name, p)
-			sc.addFinding(policy.Finding{Stage: name, Class: policy.Unscanned, Hides: policy.HiddenAnything, Note: "internal filter error (" + name + ")"})
+			sc.addFinding(policy.Finding{Stage: name, Class: policy.Unscanned, Hides: policy.HiddenAll, Note: "internal filter error (" + name + ")"})
 		}
 	}()
 	run()
@@ -235,7 +235,7 @@ func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *pol
 	if key != nil {
 		h := sc.view.Header
 		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category}.
-			Header(*key, policy.Identity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
+			Header(*key, policy.MessageIdentity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
 	}
 	if o.Verdict >= policy.Tag {
 		b.WriteString(policy.SpamFlag)

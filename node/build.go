@@ -111,7 +111,7 @@ func (n *Node) buildServices(b *buildState) error {
 	n.historyRetention.Store(int64(c.History.Retention))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Learned: cl.Learned(), Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
+		Learned: cl.Learned(), Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		AppliedTime: cl.AppliedTime,
 		Traces:      n.traces,
 	})
-	n.pusher.Store(n.delivery)
+	n.scheduler.Store(n.delivery)
 }
 
 // buildHousekeeper registers the leader's periodic tasks.

@@ -176,7 +176,7 @@ func (a clusterAdmin) Transfer(ctx context.Context, to string) (string, error) {
 
 // rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
 func (n *Node) rpcHandlers() map[string]http.Handler {
-	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
+	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(handlers, n.traces.Handlers())

@@ -21,7 +21,7 @@ func (n *Node) newETRNService() *etrn.Service {
 	return etrn.New(etrn.Deps{
 		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Spool: n.cluster.Spool(), Queue: n.cluster, Log: n.log, Metrics: n.reg,
 		Push: func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(net.Conn, <-chan struct{}), error) {
-			return n.pusher.Load().ClaimATRN(ctx, login, domains)
+			return n.scheduler.Load().ClaimATRN(ctx, login, domains)
 		},
 	})
 }

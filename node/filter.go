@@ -40,14 +40,14 @@ func (n *Node) routeGuard(ctx context.Context, login mail.Login) (*smtpclient.Ro
 	return n.api.Topology().RouteGuard(ctx, login)
 }
 
-// pusherRef refers to the delivery service for components that are built before it. It holds nil until then.
-type pusherRef struct {
-	atomic.Pointer[delivery.Pusher]
+// schedulerRef refers to the delivery service for components that are built before it. It holds nil until then.
+type schedulerRef struct {
+	atomic.Pointer[delivery.Scheduler]
 }
 
 // sources returns the source IPs of pushes, or nil during startup. Callouts use them too, because customers'
 // servers expect connections from these addresses.
-func (r *pusherRef) sources() *smtpclient.Sources {
+func (r *schedulerRef) sources() *smtpclient.Sources {
 	if p := r.Load(); p != nil {
 		return smtpclient.NewSources(p.Sources())
 	}
@@ -56,7 +56,7 @@ func (r *pusherRef) sources() *smtpclient.Sources {
 
 // sourceIPs returns a copy of the source IPs of pushes, for the status sent to other nodes. It returns nil only
 // during startup.
-func (r *pusherRef) sourceIPs() []netip.Addr {
+func (r *schedulerRef) sourceIPs() []netip.Addr {
 	if p := r.Load(); p != nil {
 		return append([]netip.Addr{}, p.Sources()...)
 	}

@@ -57,7 +57,7 @@ func (n *Node) NotReady() []string {
 
 // startupReason returns the reason that NotReady reports before startup completes and after shutdown.
 func (n *Node) startupReason() string {
-	if n.pusher.Load() != nil { // otherwise the components may not exist yet
+	if n.scheduler.Load() != nil { // otherwise the components may not exist yet
 		if warning, active := n.cluster.RollbackWarning(); active {
 			return "starting; " + warning
 		}

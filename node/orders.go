@@ -22,7 +22,7 @@ type offerCatalog struct {
 func (n *Node) setCatalog(c *config.Config) {
 	catalog := offerCatalog{postmaster: mail.Address(c.SMTPD.Postmaster)}
 	for i := range c.Portal.Offers {
-		catalog.offers = append(catalog.offers, c.Portal.Offers[i].Out())
+		catalog.offers = append(catalog.offers, c.Portal.Offers[i].ToWire())
 	}
 	n.catalog.Store(&catalog)
 }

@@ -17,7 +17,7 @@ func (n *Node) buildMonitors(c *config.Config) {
 	notifier := notice.NewDeliverabilityNotifier(notice.DeliverabilityDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus, Now: cl.Now,
 		Operator: func() notice.Recipients { return n.noticeRouter().ForQueue(n.problemNotifier.Operator(), "") }})
 	n.ipMonitor = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Blocklists: n.filter.LookupDNSBL,
-		DefaultAddrs: n.pusher.sourceIPs, Notify: notifier.NotifySourceBlock, Log: n.log, Metrics: n.reg})
+		DefaultAddrs: n.scheduler.sourceIPs, Notify: notifier.NotifySourceBlock, Log: n.log, Metrics: n.reg})
 	n.customerMonitor = monitor.NewCustomerMonitor(monitor.CustomerDeps{Relay: cl.Relay(), Blocklists: n.filter.LookupDNSBL, RecordAbuse: n.outbound.ReportAbuse,
 		RecordListings: notifier.NotifyListings,
 		Now:            cl.Now, Log: n.log, Clustered: cl.Client() != nil})
@@ -28,7 +28,7 @@ func (n *Node) buildMonitors(c *config.Config) {
 
 // ipPoolStatus returns the status of the source IPs for other nodes, or nil during startup.
 func (n *Node) ipPoolStatus() []ippool.Status {
-	if n.pusher.Load() != nil { // pusher is set after ipMonitor
+	if n.scheduler.Load() != nil { // scheduler is set after ipMonitor
 		return n.ipMonitor.Addresses()
 	}
 	return nil
@@ -41,7 +41,7 @@ func (n *Node) outboundSourceIPs() (out []netip.Addr) {
 		out = append(out, s.Address)
 	}
 	if len(out) == 0 {
-		out = n.pusher.sourceIPs()
+		out = n.scheduler.sourceIPs()
 	}
 	return out
 }

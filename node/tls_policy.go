@@ -25,7 +25,7 @@ func tlsPolicyConfig(c *config.Config) resolver.Config {
 
 // hasSmarthost reports whether all outbound mail is sent through a smarthost.
 func (n *Node) hasSmarthost() bool {
-	if p := n.pusher.Load(); p != nil {
+	if p := n.scheduler.Load(); p != nil {
 		return p.HasSmarthost()
 	}
 	return n.opts.Config.Delivery.Smarthost != ""

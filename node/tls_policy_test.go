@@ -72,7 +72,7 @@ func TestTLSPoliciesUseTheDeliveryResolver(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if _, err := n.tlsPolicies.Resolve(t.Context(), tlspolicy.Server{Domain: "world.example", Host: "mx.world.example", Port: 25, MXSigned: true, AddrSigned: true}); err != nil {
+	if _, err := n.tlsPolicies.Resolve(t.Context(), tlspolicy.MXHost{Domain: "world.example", Host: "mx.world.example", Port: 25, MXSigned: true, AddrSigned: true}); err != nil {
 		t.Error(err)
 	}
 	mu.Lock()

@@ -42,7 +42,7 @@ func checkOffers(offers []Offer) error {
 	return errors.Join(errs...)
 }
 
-// Out converts the offer to its API form.
-func (o *Offer) Out() wire.Offer {
+// ToWire converts the offer to its API form.
+func (o *Offer) ToWire() wire.Offer {
 	return wire.Offer{Name: o.Name, NameNL: o.NameNL, Price: o.Price, PriceNL: o.PriceNL, Plan: o.Plan, Filter: o.Filter, Quota: int64(o.Quota)}
 }

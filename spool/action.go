@@ -197,7 +197,7 @@ func (c HoldQueue) Apply(txn *Txn) error {
 		return err
 	}
 	if c.RecordEnd {
-		if err := txn.holdEnds().recordEnd(Scope(q.Name), q.Hold); err != nil {
+		if err := txn.holdEnds().recordEnd(SuspensionScope(q.Name), q.Hold); err != nil {
 			return err
 		}
 		// A hold that has already expired acts as a release. Otherwise the next attempt would stay scheduled for

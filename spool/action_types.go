@@ -77,11 +77,11 @@ func (c HoldQueue) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 // Suspend is the command that stops delivery for all queues or for one queue. Mail is still accepted and stored. If
 // Resume is set, it lifts the suspension instead.
 type Suspend struct {
-	Scope  Scope     `cbor:"1,keyasint"`
-	Resume bool      `cbor:"2,keyasint,omitempty"`
-	By     string    `cbor:"3,keyasint"`
-	Reason string    `cbor:"4,keyasint,omitempty"`
-	Until  mail.Time `cbor:"5,keyasint,omitempty"`
+	Scope  SuspensionScope `cbor:"1,keyasint"`
+	Resume bool            `cbor:"2,keyasint,omitempty"`
+	By     string          `cbor:"3,keyasint"`
+	Reason string          `cbor:"4,keyasint,omitempty"`
+	Until  mail.Time       `cbor:"5,keyasint,omitempty"`
 
 	RecordEnd bool `cbor:"6,keyasint,omitempty"` // record when the previous suspension ended, for ExpireWithGrace
 }
@@ -96,16 +96,16 @@ func recordEndVersion(recordEnd bool) int {
 	return 1
 }
 
-// Scope is what a suspension covers: "all", or a queue's name.
-type Scope string
+// SuspensionScope is what a suspension covers: "all", or a queue's name.
+type SuspensionScope string
 
 // ScopeAll covers every queue.
-const ScopeAll Scope = "all"
+const ScopeAll SuspensionScope = "all"
 
 // Suspension is a stored suspension of delivery and its scope.
 type Suspension struct {
-	Scope Scope `cbor:"-"`
-	Hold  Hold  `cbor:"1,keyasint"`
+	Scope SuspensionScope `cbor:"-"`
+	Hold  Hold            `cbor:"1,keyasint"`
 }
 
 // DSNKey identifies a PendingDSN.

@@ -54,7 +54,7 @@ func (txn *Txn) holdEnds() holdEnds { return holdEnds{txn.Tx, txn.Now, txn.Setti
 
 // recordEnd records when h, a hold or suspension of scope that is being removed or replaced, was last in force.
 // Builds without ExpireWithGrace do not record this.
-func (e holdEnds) recordEnd(scope Scope, h *Hold) error {
+func (e holdEnds) recordEnd(scope SuspensionScope, h *Hold) error {
 	if h == nil || scope != ScopeAll && !QueueName(scope).IsOutbound() { // only outbound mail is bounced by Expire
 		return nil
 	}
@@ -65,12 +65,12 @@ func (e holdEnds) recordEnd(scope Scope, h *Hold) error {
 	return e.setEnd(scope, max(last, h.lastActive(e.now)))
 }
 
-func (e holdEnds) setEnd(scope Scope, at mail.Time) error {
+func (e holdEnds) setEnd(scope SuspensionScope, at mail.Time) error {
 	return e.tx.Set(holdEndKey(scope), appendU64(nil, uint64(at)))
 }
 
 // lastEnd returns the last recorded end of a hold on scope, or 0 if there is no recent one.
-func (e holdEnds) lastEnd(scope Scope) (mail.Time, error) {
+func (e holdEnds) lastEnd(scope SuspensionScope) (mail.Time, error) {
 	v, err := e.tx.Get(holdEndKey(scope))
 	return decodeHoldEnd(v), err
 }
@@ -85,7 +85,7 @@ func decodeHoldEnd(v []byte) mail.Time {
 // recently.
 func (e holdEnds) lastStopped(q *Queue) (mail.Time, error) {
 	last := q.Hold.lastActive(e.now)
-	for _, scope := range []Scope{ScopeAll, Scope(q.Name)} {
+	for _, scope := range []SuspensionScope{ScopeAll, SuspensionScope(q.Name)} {
 		h, err := Reader{R: e.tx}.suspension(scope)
 		if err != nil {
 			return 0, err
@@ -116,7 +116,7 @@ func (e holdEnds) graceUntil(q *Queue, msg *Message) (mail.Time, error) {
 // drops an expired hold. If this is the first attempt since q was stopped and it is overdue, because all nodes were
 // down or busy, q counts as stopped until now.
 func (e holdEnds) startGrace(q *Queue, renewal bool) error {
-	if err := e.recordEnd(Scope(q.Name), q.Hold); err != nil || renewal {
+	if err := e.recordEnd(SuspensionScope(q.Name), q.Hold); err != nil || renewal {
 		return err
 	}
 	last, err := e.lastStopped(q)
@@ -127,7 +127,7 @@ func (e holdEnds) startGrace(q *Queue, renewal bool) error {
 		if msg.Arrived > last {
 			break // all messages arrived after the hold
 		}
-		return e.setEnd(Scope(q.Name), e.now)
+		return e.setEnd(SuspensionScope(q.Name), e.now)
 	}
 	if isUndecodable(err) {
 		err = nil

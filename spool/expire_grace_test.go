@@ -30,10 +30,10 @@ var stopMethods = map[string]struct{ begin, end func(*Txn, Hold) error }{
 		}},
 	"delivery to its domain is suspended": {
 		func(txn *Txn, h Hold) error {
-			return Suspend{Scope: Scope(outboundQueue), Until: h.Until, RecordEnd: true}.Apply(txn)
+			return Suspend{Scope: SuspensionScope(outboundQueue), Until: h.Until, RecordEnd: true}.Apply(txn)
 		},
 		func(txn *Txn, _ Hold) error {
-			return Suspend{Scope: Scope(outboundQueue), Resume: true, RecordEnd: true}.Apply(txn)
+			return Suspend{Scope: SuspensionScope(outboundQueue), Resume: true, RecordEnd: true}.Apply(txn)
 		}},
 	"its queue is held, by an older build": {
 		func(txn *Txn, h Hold) error { return HoldQueue{Queue: outboundQueue, Until: h.Until}.Apply(txn) },

@@ -114,9 +114,9 @@ func problemKey(q QueueName) []byte { return append([]byte(problemPrefix), q...)
 
 func digestKey(q QueueName) []byte { return append([]byte(digestPrefix), q...) }
 
-func suspendKey(s Scope) []byte { return append([]byte(suspendPrefix), s...) }
+func suspendKey(s SuspensionScope) []byte { return append([]byte(suspendPrefix), s...) }
 
-func holdEndKey(s Scope) []byte { return append([]byte(holdEndPrefix), s...) }
+func holdEndKey(s SuspensionScope) []byte { return append([]byte(holdEndPrefix), s...) }
 
 // cutU64 decodes a big-endian uint64 from the start of b, and returns it and the remaining bytes.
 func cutU64(b []byte) (uint64, []byte, error) {

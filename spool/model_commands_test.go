@@ -48,7 +48,7 @@ func (m *model) claim(t *rapid.T) {
 }
 
 func (m *model) isSuspended(q QueueName) bool {
-	for _, s := range []Scope{ScopeAll, Scope(q)} {
+	for _, s := range []SuspensionScope{ScopeAll, SuspensionScope(q)} {
 		if h, ok := m.suspensions[s]; ok && (h.Until == 0 || h.Until > m.now) {
 			return true
 		}
@@ -366,7 +366,7 @@ func (m *model) holdQueue(t *rapid.T) {
 }
 
 func (m *model) suspend(t *rapid.T) {
-	scopes := []Scope{ScopeAll, "account/a", "out/x.example"}
+	scopes := []SuspensionScope{ScopeAll, "account/a", "out/x.example"}
 	c := Suspend{Scope: draw(t, "scope", scopes...), Resume: rapid.Bool().Draw(t, "resume"), By: "op"}
 	if rapid.Bool().Draw(t, "for a time") {
 		c.Until = m.now.Add(time.Hour)

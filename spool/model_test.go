@@ -45,7 +45,7 @@ type model struct {
 	trashExpiry map[Item]mail.Time
 	claims      map[QueueName]ActiveClaim
 	holds       map[QueueName]Hold
-	suspensions map[Scope]Hold
+	suspensions map[SuspensionScope]Hold
 	staged      map[BodyID]string
 	stageExpiry map[BodyID]mail.Time
 	lastTrigger map[QueueName]mail.Time // the last login that found mail and was not debounced
@@ -95,7 +95,7 @@ func TestCommandsMatchModel(t *testing.T) {
 func newModel(t *rapid.T) *model {
 	return &model{fixture: newFixture(t), t: t, rcpts: map[mail.Address]mail.Recipient{}, nullSender: map[mail.ID]bool{},
 		content: map[mail.ID]string{}, size: map[mail.ID]int64{}, locations: map[mail.Address]location{}, expires: map[Item]mail.Time{},
-		trashExpiry: map[Item]mail.Time{}, claims: map[QueueName]ActiveClaim{}, holds: map[QueueName]Hold{}, suspensions: map[Scope]Hold{},
+		trashExpiry: map[Item]mail.Time{}, claims: map[QueueName]ActiveClaim{}, holds: map[QueueName]Hold{}, suspensions: map[SuspensionScope]Hold{},
 		staged: map[BodyID]string{}, stageExpiry: map[BodyID]mail.Time{}, lastTrigger: map[QueueName]mail.Time{}}
 }
 

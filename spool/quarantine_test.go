@@ -210,7 +210,7 @@ func TestLegacyCommandsRejectQuarantine(t *testing.T) {
 	s := newScenario(t)
 	for what, apply := range map[string]func(*Txn) error{
 		"hold":    func(txn *Txn) error { return HoldQueue{Queue: quarantineQueue, By: "op"}.Apply(txn) },
-		"suspend": func(txn *Txn) error { return Suspend{Scope: Scope(quarantineQueue), By: "op"}.Apply(txn) },
+		"suspend": func(txn *Txn) error { return Suspend{Scope: SuspensionScope(quarantineQueue), By: "op"}.Apply(txn) },
 		"blame":   func(txn *Txn) error { return SetProblem{Queue: quarantineQueue, Rejection: &Rejection{}}.Apply(txn) },
 		"enqueue": func(txn *Txn) error {
 			_, err := txn.Enqueue(Enqueue{Targets: []Target{{Queue: quarantineQueue, To: []mail.Recipient{{Address: "a@b.example"}}}}}, nil)
@@ -292,7 +292,7 @@ func TestDowngradeRemovesHeadersAndQuarantine(t *testing.T) {
 	for k := range s.db.Scan([]byte("m/"+string(quarantineQueue)), kv.PrefixEnd([]byte("m/"+string(quarantineQueue))), new(error)) {
 		t.Errorf("row %q is left", k)
 	}
-	if _, err := s.reader().Verify(func(f Fault) { t.Errorf("%+v", f) }, nil); err != nil {
+	if _, err := s.reader().Verify(func(f Inconsistency) { t.Errorf("%+v", f) }, nil); err != nil {
 		t.Error(err)
 	}
 	if m, ok, _ := s.reader().Message(jansen, plain); !ok || m.Size == 0 {

@@ -252,14 +252,14 @@ func (r Reader) Suspensions() ([]Suspension, error) {
 	var out []Suspension
 	var err error
 	for k, v := range r.R.Scan(lower, upper, &err) {
-		out = append(out, decodeSuspension(Scope(k[len(suspendPrefix):]), v))
+		out = append(out, decodeSuspension(SuspensionScope(k[len(suspendPrefix):]), v))
 	}
 	return out, err
 }
 
 // ActiveSuspension returns the suspension that stops a queue at now, or nil if there is none.
 func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error) {
-	for _, scope := range []Scope{ScopeAll, Scope(queue)} {
+	for _, scope := range []SuspensionScope{ScopeAll, SuspensionScope(queue)} {
 		h, err := r.suspension(scope)
 		if err != nil {
 			return nil, err
@@ -272,7 +272,7 @@ func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, e
 }
 
 // suspension returns the stored suspension of a scope, even if it has expired, or nil if there is none.
-func (r Reader) suspension(scope Scope) (*Hold, error) {
+func (r Reader) suspension(scope SuspensionScope) (*Hold, error) {
 	v, err := r.R.Get(suspendKey(scope))
 	if err != nil || v == nil {
 		return nil, err
@@ -282,7 +282,7 @@ func (r Reader) suspension(scope Scope) (*Hold, error) {
 }
 
 // decodeSuspension decodes a suspension record. It treats an undecodable record as an indefinite suspension.
-func decodeSuspension(scope Scope, v []byte) Suspension {
+func decodeSuspension(scope SuspensionScope, v []byte) Suspension {
 	s := Suspension{Scope: scope}
 	if err := kv.Decode(v, &s.Hold); err != nil {
 		s.Hold = Hold{Reason: "the record of this suspension is damaged; resume delivery if it is no longer needed"}

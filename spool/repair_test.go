@@ -104,8 +104,8 @@ func (d *damagedSpool) runActions() {
 	for _, q := range queueNames {
 		d.mustApply(func(txn *Txn) error { return HoldQueue{Queue: q, By: "op"}.Apply(txn) })
 		d.mustApply(func(txn *Txn) error { return HoldQueue{Queue: q, By: "op", Release: true}.Apply(txn) })
-		d.mustApply(func(txn *Txn) error { return Suspend{Scope: Scope(q), By: "op"}.Apply(txn) })
-		d.mustApply(func(txn *Txn) error { return Suspend{Scope: Scope(q), By: "op", Resume: true}.Apply(txn) })
+		d.mustApply(func(txn *Txn) error { return Suspend{Scope: SuspensionScope(q), By: "op"}.Apply(txn) })
+		d.mustApply(func(txn *Txn) error { return Suspend{Scope: SuspensionScope(q), By: "op", Resume: true}.Apply(txn) })
 	}
 	var err error
 	var dsns []DSNKey
@@ -190,7 +190,7 @@ func (d *damagedSpool) runMaintenance() {
 // checkDrains lifts all queue holds and suspensions, and checks that all mail can then be delivered.
 func (d *damagedSpool) checkDrains(t *rapid.T) {
 	d.mustApply(func(txn *Txn) error { _, err := Sweep{Limit: MaxItems}.Apply(txn); return err })
-	for _, s := range append([]Scope{ScopeAll}, "account/a", "out/x.example") {
+	for _, s := range append([]SuspensionScope{ScopeAll}, "account/a", "out/x.example") {
 		if err := d.apply(func(txn *Txn) error { return Suspend{Scope: s, Resume: true, By: "op"}.Apply(txn) }); err != nil && mail.KindOf(err) != mail.NotFound {
 			t.Fatal(err)
 		}

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// Fault is an inconsistency found by Reader.Verify.
-type Fault struct {
+// Inconsistency is an inconsistency found by Reader.Verify.
+type Inconsistency struct {
 	// Lost means that the fault makes mail undeliverable. Other faults affect only bookkeeping: a sweep or an
 	// operator can repair them, or they merely waste space.
 	Lost bool
@@ -30,7 +30,7 @@ type VerifyResult struct {
 //
 // A damaged file hides records, so Verify may then miss faults or report false ones. The returned error names such
 // files.
-func (r Reader) Verify(fault func(Fault), progress func(records int64), externalRefs ...BodyRefs) (VerifyResult, error) {
+func (r Reader) Verify(fault func(Inconsistency), progress func(records int64), externalRefs ...BodyRefs) (VerifyResult, error) {
 	v := &verifier{Reader: r, fault: fault, progress: progress, externalRefs: externalRefs}
 	err := errors.Join(v.verifyMessages(), v.verifyQueues(), v.verifyIndexes(), v.verifyBodies(maxBodyBatch))
 	return v.result, err
@@ -44,7 +44,7 @@ type BodyRefs func(addRef func(id BodyID, size int64, owner string)) error
 type verifier struct {
 	Reader
 	externalRefs []BodyRefs
-	fault        func(Fault)
+	fault        func(Inconsistency)
 	progress     func(int64)
 	records      int64
 	result       VerifyResult
@@ -54,11 +54,11 @@ type verifier struct {
 const progressInterval = 1000
 
 func (v *verifier) lostf(format string, args ...any) {
-	v.fault(Fault{true, fmt.Sprintf(format, args...)})
+	v.fault(Inconsistency{true, fmt.Sprintf(format, args...)})
 }
 
 func (v *verifier) warnf(format string, args ...any) {
-	v.fault(Fault{false, fmt.Sprintf(format, args...)})
+	v.fault(Inconsistency{false, fmt.Sprintf(format, args...)})
 }
 
 // countRecord counts one record and periodically reports progress.

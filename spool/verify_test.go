@@ -14,7 +14,7 @@ import (
 func (fx *fixture) checkVerify() {
 	fx.Helper()
 	for _, batchSize := range []int{1, maxBodyBatch} {
-		v := &verifier{Reader: fx.reader(), fault: func(f Fault) { fx.Errorf("verify: %s", f.Text) }}
+		v := &verifier{Reader: fx.reader(), fault: func(f Inconsistency) { fx.Errorf("verify: %s", f.Text) }}
 		for _, err := range []error{v.verifyMessages(), v.verifyQueues(), v.verifyIndexes(), v.verifyBodies(batchSize)} {
 			if err != nil {
 				fx.Errorf("verify: %v", err)
@@ -87,7 +87,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 			}
 			fx.mustApply(func(m *Txn) error { c.damage(fx, msg, m.Tx); return nil })
 			found := false
-			_, err = fx.reader().Verify(func(f Fault) {
+			_, err = fx.reader().Verify(func(f Inconsistency) {
 				if strings.Contains(f.Text, c.want) && f.Lost == c.lost {
 					found = true
 				}

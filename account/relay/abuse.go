@@ -15,9 +15,9 @@ const MaxAbuseBatch = 200
 // RecordAbuse is the command that stores the abuse evidence and the rejections that a node has collected for
 // customers' servers.
 type RecordAbuse struct {
-	Observations []Observation `cbor:"1,keyasint,omitempty"`
-	Thresholds   []Threshold   `cbor:"2,keyasint,omitempty"`
-	Rejections   []Rejection   `cbor:"3,keyasint,omitempty"`
+	Observations []Observation    `cbor:"1,keyasint,omitempty"`
+	Thresholds   []Threshold      `cbor:"2,keyasint,omitempty"`
+	Rejections   []RejectionCount `cbor:"3,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
@@ -33,8 +33,8 @@ type Observation struct {
 // that is not known to belong to the customer.
 const UnknownAddressSuffix = ", from an address that is not known as the customer's"
 
-// Rejection records a negative SMTP reply that a client received Count times.
-type Rejection struct {
+// RejectionCount records a negative SMTP reply that a client received Count times.
+type RejectionCount struct {
 	Client Client       `cbor:"1,keyasint"`
 	Reply  mail.Reply   `cbor:"2,keyasint"`
 	From   mail.Address `cbor:"3,keyasint,omitempty"` // sender of the latest rejected message
@@ -96,22 +96,22 @@ func (c RecordAbuse) Apply(tx kv.Tx, now mail.Time, accountExists func(mail.Logi
 
 // save puts r at the front of the account's rejections. Similar replies to the same server are merged into one
 // entry.
-func (r Rejection) save(tx kv.Tx, now mail.Time) error {
+func (r RejectionCount) save(tx kv.Tx, now mail.Time) error {
 	all, err := (Reader{tx}).Rejections(r.Client.Login)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return err
 	}
 	r.At, r.Reply.Text = now, truncate(r.Reply.Text, maxDetailBytes)
-	if i := slices.IndexFunc(all, func(o Rejection) bool { return o.Client == r.Client && o.isSimilar(&r) }); i >= 0 {
+	if i := slices.IndexFunc(all, func(o RejectionCount) bool { return o.Client == r.Client && o.isSimilar(&r) }); i >= 0 {
 		r.Count += all[i].Count
 		all = slices.Delete(all, i, i+1)
 	}
-	all = append([]Rejection{r}, all[:min(len(all), maxRejections-1)]...)
+	all = append([]RejectionCount{r}, all[:min(len(all), maxRejections-1)]...)
 	return tx.Set(accountKey(rejectionPrefix, r.Client.Login), kv.Encode(all))
 }
 
 // isSimilar reports whether the two replies differ at most in the numbers and addresses in their text.
-func (r *Rejection) isSimilar(o *Rejection) bool {
+func (r *RejectionCount) isSimilar(o *RejectionCount) bool {
 	return r.Reply.Code == o.Reply.Code && r.Reply.Status == o.Reply.Status && ReplyPattern(r.Reply.Text) == ReplyPattern(o.Reply.Text)
 }
 
@@ -133,12 +133,12 @@ func ReplyPattern(text string) string {
 }
 
 // Rejections returns the recent rejections of an account's servers, newest first.
-func (r Reader) Rejections(login mail.Login) ([]Rejection, error) {
+func (r Reader) Rejections(login mail.Login) ([]RejectionCount, error) {
 	v, err := r.R.Get(accountKey(rejectionPrefix, login))
 	if err != nil || v == nil {
 		return nil, err
 	}
-	var all []Rejection
+	var all []RejectionCount
 	if err := kv.Decode(v, &all); err != nil {
 		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the rejection records of account %s are damaged: %w", login, err)}
 	}

@@ -35,7 +35,7 @@ type Node interface {
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
-// Enforcer is the part of access.Enforcer that this package uses.
+// Enforcer is the part of lineaccess.Enforcer that this package uses.
 type Enforcer interface {
 	Reader() port25.Reader
 }

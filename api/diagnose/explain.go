@@ -12,10 +12,10 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
-	"bsmtpd/api/access"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
@@ -31,17 +31,17 @@ const maxCheckedDomains = 20
 
 // ExplainHandler explains the state of an account's inbound and outbound mail.
 type ExplainHandler struct {
-	Node         Node
-	Relay        Relay
-	Enforcer     Enforcer
-	Mirror       Mirror
-	DNS          domaindns.Monitor // may be nil
-	Rules        RuleStore         // may be nil
-	Host         host.Host
-	Hostname     string
-	Sources      func() []netip.Addr
-	Admit        func() error
-	ProbeTimeout func() time.Duration
+	Node          Node
+	Relay         Relay
+	Enforcer      Enforcer
+	Mirror        Mirror
+	DNS           domaindns.Monitor // may be nil
+	Rules         RuleStore         // may be nil
+	Host          host.Host
+	Hostname      string
+	PushSourceIPs func() []netip.Addr
+	Admit         func() error
+	ProbeTimeout  func() time.Duration
 
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
@@ -153,7 +153,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 	now, lifetime := endpoint.SessionClock(e.h.Node)
 	e.presence, e.presenceErr = node.Directory().Presence(login, now, lifetime)
 	if e.presenceErr == nil {
-		p := access.PresenceToWire(&e.presence)
+		p := lineaccess.PresenceToWire(&e.presence)
 		e.out.Presence = &p
 	}
 	var limits directory.Limits

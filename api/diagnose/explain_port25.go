@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"bsmtpd/account/port25"
-	"bsmtpd/api/access"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -17,7 +17,7 @@ var blockTexts = map[string]string{"port": "port 25 is blocked", "filter": "the 
 
 // caseCheck returns a failed check that describes an open abuse case.
 func caseCheck(name string, rec *port25.Record, c *port25.Case, now mail.Time) wire.Check {
-	out := access.CaseToWire(rec, c, now)
+	out := lineaccess.CaseToWire(rec, c, now)
 	problem, advice := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
 	if c.HasComplaint {
 		problem, advice = "abuse complaint", "an operator must close the investigation"

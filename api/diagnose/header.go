@@ -16,9 +16,9 @@ import (
 
 // SenderHandler ranks outbound senders, and traces a message to its sender by its headers.
 type SenderHandler struct {
-	Node     Node
-	Hostname string
-	Sources  func() []netip.Addr
+	Node          Node
+	Hostname      string
+	PushSourceIPs func() []netip.Addr
 
 	Addresses *topology.Addresses
 }
@@ -35,7 +35,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	if err != nil {
 		return nil, err
 	}
-	id := policy.Identity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
+	id := policy.MessageIdentity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
 	result, sum := policy.Absent, policy.Summary{}
 	for _, value := range in.Body.Summary { // there may be a forged header as well as the genuine one
 		summary, status := policy.VerifySummary(value, keys, id)
@@ -63,7 +63,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 // describeStatus returns the explanation and the advice for the result of verifying a summary header.
 func (h *SenderHandler) describeStatus(status policy.SummaryStatus) (meaning, advice string) {
 	sources := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
-	if addrs := h.Sources(); len(addrs) > 0 {
+	if addrs := h.PushSourceIPs(); len(addrs) > 0 {
 		var parts []string
 		for _, a := range addrs {
 			parts = append(parts, a.String())

@@ -202,7 +202,7 @@ func (e *outboundExplainer) checkWrongPort() []wire.Check {
 	for entry := range e.rejectedAttempts() {
 		c, registered, err := e.h.Node.Relay().ByAddress(entry.Client)
 		if err != nil || !registered || c.Login != e.acct.Login || strings.Contains(entry.Reply+entry.Reason, notRegisteredText) || !strings.Contains(entry.Reply+entry.Reason, "relay access denied") ||
-			e.wasAcceptedSince(&relay.Rejection{At: entry.At, From: entry.From}) {
+			e.wasAcceptedSince(&relay.RejectionCount{At: entry.At, From: entry.From}) {
 			continue
 		}
 		replyText := entry.Reply
@@ -275,7 +275,7 @@ func (e *outboundExplainer) rejectedAttempts() iter.Seq[*history.Entry] {
 
 // wasAcceptedSince reports whether outbound mail was accepted after a rejection, with the same sender and, if the
 // rejection has one, the same recipient.
-func (e *outboundExplainer) wasAcceptedSince(r *relay.Rejection) bool {
+func (e *outboundExplainer) wasAcceptedSince(r *relay.RejectionCount) bool {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Outbound, Since: r.At, From: history.NewPattern(string(r.From)),
 		Verdicts: 1<<history.Accept | 1<<history.Tag}
 	if r.To != "" {
@@ -286,29 +286,29 @@ func (e *outboundExplainer) wasAcceptedSince(r *relay.Rejection) bool {
 }
 
 // isReputationRestored reports whether the client has become safe again since the rejection.
-func (e *outboundExplainer) isReputationRestored(r *relay.Rejection) bool {
+func (e *outboundExplainer) isReputationRestored(r *relay.RejectionCount) bool {
 	s, err := e.h.Node.Relay().Reputation(r.Client)
 	return err == nil && s != nil && s.StatusAt(e.now) == relay.Safe && s.Since > r.At
 }
 
 // isRetryable reports whether the mail stays queued on the customer's server after a rejection, as it does after a
 // deferral or an authentication failure.
-func isRetryable(r *relay.Rejection) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
+func isRetryable(r *relay.RejectionCount) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
 
 // isAccountLoginFailure reports whether a rejection is a failed login with the account's own username. Several
 // devices may share that name, so mail accepted later does not show that the problem is fixed.
-func isAccountLoginFailure(r *relay.Rejection) bool {
+func isAccountLoginFailure(r *relay.RejectionCount) bool {
 	return r.Client.Server == "" && (r.Reply.Code == 535 || r.Reply.Code == 454)
 }
 
 // isFromUnknownIP reports whether a rejection is a failed login from an unfamiliar IP address, which may not be the
 // customer's.
-func isFromUnknownIP(r *relay.Rejection) bool {
+func isFromUnknownIP(r *relay.RejectionCount) bool {
 	return strings.HasSuffix(r.Reply.Text, relay.UnknownAddressSuffix)
 }
 
 // rejectionAdvice returns the advice for a rejection that this server sent to a customer's server.
-func rejectionAdvice(r *relay.Rejection) string {
+func rejectionAdvice(r *relay.RejectionCount) string {
 	switch s := r.Reply.Status; {
 	case s == mail.Status{4, 1, 2}:
 		return "check the address for typos; if it is correct, the customer's server will retry and succeed once the domain resolves"

@@ -39,7 +39,7 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 	for _, a := range addrs {
 		t.Hosts = append(t.Hosts, a.String())
 	}
-	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.Sources()),
+	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.PushSourceIPs()),
 		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * timeout, GreetingTimeout: 2 * timeout, ConnContext: ctx} // ctx expires before these timeouts
 	remote, banner, err := c.FetchBanner(ctx, t)
 	return probeResult{remote.String(), banner, err}

@@ -27,7 +27,7 @@ type RouteHandler struct {
 	Node          Node
 	Host          host.Host
 	Hostname      string
-	Sources       func() []netip.Addr
+	PushSourceIPs func() []netip.Addr
 	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
 
 	Accounts  *accounts.Handler

@@ -163,7 +163,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	if t.guard != nil {
 		h.Net = t.guard.Wrap(h.Net)
 	}
-	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.Sources()),
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.PushSourceIPs()),
 		ConnectTimeout: routeConnectTimeout, GreetingTimeout: routeReplyTimeout, ConnContext: ctx}
 	conn, failure := c.Connect(ctx, smtpclient.Target{Name: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
 	if failure == nil {

@@ -33,7 +33,7 @@ const (
 // TraceHandler lists and traces live SMTP sessions.
 type TraceHandler struct {
 	Node     Node
-	Sessions Tracer // may be nil
+	Tracer   Tracer // may be nil
 	Log      *slog.Logger
 	NodeName string          // this node's name
 	Stopping <-chan struct{} // closed when the server shuts down
@@ -50,10 +50,10 @@ func (h *TraceHandler) Register(a huma.API) {
 var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")
 
 func (h *TraceHandler) listLive(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Live], error) {
-	if h.Sessions == nil {
+	if h.Tracer == nil {
 		return nil, errNoSessions
 	}
-	return &endpoint.Response[wire.Live]{Body: h.Sessions.Live(ctx)}, nil
+	return &endpoint.Response[wire.Live]{Body: h.Tracer.Live(ctx)}, nil
 }
 
 func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
@@ -70,13 +70,13 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 			return nil, err
 		}
 	}
-	if h.Sessions == nil {
+	if h.Tracer == nil {
 		return nil, errNoSessions
 	}
 	return h.Streams.StreamFlush(func(emit func(any) error, flush func()) error {
 		ctx, cancel := context.WithTimeout(ctx, duration)
 		defer cancel()
-		v, err := h.Sessions.Watch(ctx, filter)
+		v, err := h.Tracer.Watch(ctx, filter)
 		if err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ func (h *TraceHandler) auditTrace(ctx context.Context, filter smtptrace.Filter) 
 	h.Log.Info("SMTP trace started", "by", by, "of", filter.String())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
-	if err := h.Sessions.Audit(ctx, by, filter); err != nil {
+	if err := h.Tracer.Audit(ctx, by, filter); err != nil {
 		h.Log.Warn("cannot record the trace in the audit log", "by", by, "of", filter.String(), "error", err)
 	}
 }

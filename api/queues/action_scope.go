@@ -41,7 +41,7 @@ func newActionScope(c endpoint.Caller, req *wire.Action) (actionScope, error) {
 }
 
 // covers reports whether the action applies to a message that was named by its ID.
-func (a actionScope) covers(h *hit) bool {
+func (a actionScope) covers(h *Hit) bool {
 	if h.state == wire.StateDeleted {
 		return a.onlyDeleted || a.action == spool.ActPurge
 	}
@@ -96,7 +96,7 @@ func (h *ActionHandler) isInactiveOrDomainless(login mail.Login) (bool, error) {
 
 // skipsStored reports whether a bulk action must skip a matching message because it is stored in a mailbox
 // that was not named. It counts the message if the action would have changed it.
-func (a actionScope) skipsStored(m *Matcher, h *hit, counts *wire.MailboxCounts) bool {
+func (a actionScope) skipsStored(m *Matcher, h *Hit, counts *wire.MailboxCounts) bool {
 	if h.state != wire.StateMailbox || m.includeMailboxes {
 		return false
 	}
@@ -122,7 +122,7 @@ func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done 
 }
 
 // warnIfDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
-func (w *actionWorker) warnIfDeleted(hits []hit) {
+func (w *actionWorker) warnIfDeleted(hits []Hit) {
 	for i := range hits {
 		if hits[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
 			w.Warn(hits[i].ID.String() + `: deleted by the customer; to restore it to the mailbox, use "bsmtpd queue requeue --deleted"`)

@@ -22,7 +22,7 @@ import (
 type ActionHandler struct {
 	Node       Node
 	Filter     Filter
-	Forwarding Forwarding
+	Forwarding Forwarder
 	Log        *slog.Logger
 	MailLog    *metric.MailLog  // may be nil
 	NodeName   string           // this node's name
@@ -229,7 +229,7 @@ type actionWorker struct {
 // selectItems returns the copies of a message to act on when the caller gave its ID. A queue action skips
 // quarantined copies unless there are no others. In that case they are returned, and the spool reports which
 // actions are possible.
-func (w *actionWorker) selectItems(hits []hit) (out []spool.Item) {
+func (w *actionWorker) selectItems(hits []Hit) (out []spool.Item) {
 	var fallback []spool.Item
 	for i := range hits {
 		switch h := &hits[i]; {
@@ -254,7 +254,7 @@ const MaxBatchRecipients = 5000
 
 // countMessage adds a message's recipients to the batch count. In a dry run, it also adds the message's size to the
 // progress report.
-func (w *actionWorker) countMessage(h *hit) {
+func (w *actionWorker) countMessage(h *Hit) {
 	w.recipients += len(h.To)
 	if w.dryRun {
 		w.Bytes += h.Size

@@ -34,8 +34,8 @@ type Node interface {
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
-// Forwarding is the part of sending.Forwarder that this package uses.
-type Forwarding interface {
+// Forwarder is the part of sending.Forwarder that this package uses.
+type Forwarder interface {
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 

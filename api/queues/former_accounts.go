@@ -41,7 +41,7 @@ func SenderAccount(dir directory.Reader, m *spool.Message) mail.Login {
 
 // rejectFormer reports whether a requeue must skip a message because that would give it to another
 // customer. It counts the message as failed.
-func (w *actionWorker) rejectFormer(h *hit) bool {
+func (w *actionWorker) rejectFormer(h *Hit) bool {
 	if w.cmd.Action != spool.ActRequeue || w.scope.formerAccount || h.trash == nil || !w.h.Search.isFormer(h.trash) {
 		return false
 	}

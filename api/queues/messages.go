@@ -61,14 +61,14 @@ func (h *MessageHandler) listMessages(ctx context.Context, in *struct {
 	After string `query:"after" doc:"cursor: continue after this item, given as QUEUE:QUEUE_ID"`
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
-	return h.list(ctx, &in.Filter, in.After, in.Limit, func(match *hit) any {
+	return h.list(ctx, &in.Filter, in.After, in.Limit, func(match *Hit) any {
 		row := ToQueueRow(match)
 		return &row
 	})
 }
 
 // list streams the messages that match f, starting after cursor, and applies convert to each.
-func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, cursor string, limit int, convert func(*hit) any) (*huma.StreamResponse, error) {
+func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, cursor string, limit int, convert func(*Hit) any) (*huma.StreamResponse, error) {
 	m, err := h.Search.newMatcher(endpoint.CallerOf(ctx), f, h.Node.Now().Std())
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, cursor string
 	return h.listMatches(m, f, cursor, limit, convert)
 }
 
-func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, limit int, convert func(*hit) any) (*huma.StreamResponse, error) {
+func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, limit int, convert func(*Hit) any) (*huma.StreamResponse, error) {
 	after, err := parseCursor(cursor)
 	if err == nil {
 		err = CheckAccountExists(h.Node.Directory(), f)
@@ -96,7 +96,7 @@ func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, 
 }
 
 // ToQueueRow converts a search result to a wire.QueueRow, which uses the field names of Postfix's postqueue -j.
-func ToQueueRow(h *hit) wire.QueueRow {
+func ToQueueRow(h *Hit) wire.QueueRow {
 	out := wire.QueueRow{
 		QueueName: h.state, QueueID: h.ID.String(), ArrivalTime: h.Arrived.Std().Unix(), MessageSize: h.Size, Sender: string(h.From),
 		Recipients: make([]wire.Recipient, 0, len(h.To)), Account: h.Queue.Login(), Queue: string(h.Queue), Attempts: h.Attempts,
@@ -126,7 +126,7 @@ func ToQueueRow(h *hit) wire.QueueRow {
 	return out
 }
 
-func toMessageInfo(h *hit) wire.MessageInfo {
+func toMessageInfo(h *Hit) wire.MessageInfo {
 	out := wire.MessageInfo{QueueRow: ToQueueRow(h), Arrived: h.Arrived.Std(), EnvID: h.EnvID, UTF8: h.UTF8, EightBit: h.EightBit,
 		Hold: holdToWire(h.Hold), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
 	switch h.Return {
@@ -219,7 +219,7 @@ func (h *MessageHandler) getBody(ctx context.Context, in *struct {
 
 // auditView records in the audit log that a staff user or partner is reading a customer's message. If it fails, the
 // message must not be returned.
-func (h *MessageHandler) auditView(ctx context.Context, hits []hit, headerOnly bool) error {
+func (h *MessageHandler) auditView(ctx context.Context, hits []Hit, headerOnly bool) error {
 	c := endpoint.CallerOf(ctx)
 	if c.Session == nil || c.Session.Principal.User() == "" && c.Session.Principal.OIDCDigest() == "" {
 		return nil

@@ -55,7 +55,7 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	if m.newestFirst = in.Order == "newest"; m.newestFirst && m.queues == nil {
 		return nil, mail.Fail(mail.Invalid, "order: newest requires a single account; specify one")
 	}
-	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *hit) any {
+	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *Hit) any {
 		out := h.quarantinedToWire(c, match)
 		if preview {
 			_ = h.addPreview(&match.Message, out) // an unreadable message is listed without a preview
@@ -74,7 +74,7 @@ func restrictToQuarantine(f *wire.Filter) error {
 	return nil
 }
 
-func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *hit) *wire.Quarantined {
+func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}

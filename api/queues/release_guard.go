@@ -50,7 +50,7 @@ func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (stri
 
 // checkRead returns mail.Denied for the content of a message that the caller may not release, because reading it
 // would be equivalent to releasing it. hits are the copies of the message.
-func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []hit) error {
+func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []Hit) error {
 	isRuleHold := func(h *spool.Hold) bool {
 		return c.Account != "" && rulebook.HoldingRule(h) != 0 && !rulebook.IsUnheldOrSuspended(h)
 	}

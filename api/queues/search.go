@@ -223,15 +223,15 @@ func globMatch(parts []string, s string) bool {
 	return true
 }
 
-// hit is a search result: one copy of a message in a queue or in the trash.
-type hit struct {
+// Hit is a search result: one copy of a message in a queue or in the trash.
+type Hit struct {
 	spool.Message
 	QueueRecord *spool.Queue // nil for a message in the trash
 	trash       *spool.TrashEntry
 	state       string
 }
 
-func (h *hit) item() spool.Item {
+func (h *Hit) item() spool.Item {
 	if h.trash != nil {
 		return spool.Item{Queue: h.trash.Message.Queue, ID: h.ID}
 	}
@@ -283,14 +283,14 @@ func hasRecipient(msg *spool.Message, addr mail.Address) bool {
 type Cursor = spool.Item
 
 // find yields the messages that match m, ordered by queue name and then by arrival.
-func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
+func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 	if wire.InTrash(m.State) {
 		return s.FindTrash(m, after, errp)
 	}
 	suspensions, err := s.Node.Spool().Suspensions()
 	if err != nil {
 		*errp = err
-		return func(func(hit) bool) {}
+		return func(func(Hit) bool) {}
 	}
 	if m.queues == nil && m.State == "" {
 		return s.findInAllQueues(m, after, suspensions, errp)
@@ -298,7 +298,7 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
 	if m.queues == nil && m.State == wire.StateQuarantine {
 		after.Queue = max(after.Queue, FirstQuarantine)
 	}
-	return func(yield func(hit) bool) {
+	return func(yield func(Hit) bool) {
 		for q := range s.queuesToSearch(m, after.Queue, errp) {
 			if q.Messages == 0 || !canHaveState(q.Name, m.State) {
 				continue
@@ -347,7 +347,7 @@ func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) i
 }
 
 // findInQueue yields the matching messages of one queue. It returns false if yield stopped the iteration.
-func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensions Suspensions, errp *error, yield func(hit) bool) bool {
+func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensions Suspensions, errp *error, yield func(Hit) bool) bool {
 	rd := s.Node.Spool()
 	suspended := suspensions.ActiveFor(q.Name, m.now) != nil
 	messages := endpoint.Paginate(endpoint.PageSize, func(last *spool.Message, err *error) iter.Seq[spool.Message] {
@@ -363,7 +363,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) {
 			continue
 		}
-		h := hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}
+		h := Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}
 		if m.State != "" && m.State != h.state {
 			continue
 		}
@@ -376,7 +376,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 
 // findInAllQueues searches all queues except quarantines in a single scan. A separate seek per queue would cost
 // more than reading its few messages.
-func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensions, errp *error) iter.Seq[hit] {
+func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensions, errp *error) iter.Seq[Hit] {
 	rd := s.Node.Spool()
 	messages := endpoint.Paginate(endpoint.PageSize, func(last *spool.Message, err *error) iter.Seq[spool.Message] {
 		if last == nil {
@@ -384,7 +384,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 		}
 		return rd.AllMessages(spool.Item{Queue: last.Queue, ID: last.ID}, err)
 	}, errp)
-	return func(yield func(hit) bool) {
+	return func(yield func(Hit) bool) {
 		var queues *joinCursor[spool.Queue]
 		var q *spool.Queue
 		suspended := false
@@ -415,7 +415,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 				}
 				q, suspended = &record, suspensions.ActiveFor(record.Name, m.now) != nil
 			}
-			if !yield(hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}) {
+			if !yield(Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}) {
 				return
 			}
 		}
@@ -426,14 +426,14 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 func nameBefore(q spool.QueueName) spool.QueueName { return q[:len(q)-1] }
 
 // ByID returns every copy of a message that the caller may see, including copies in the trash.
-func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
+func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]Hit, error) {
 	now := s.Node.Now()
 	rd := s.Node.Spool()
 	queues, err := rd.QueuesContaining(id)
 	if err != nil {
 		return nil, err
 	}
-	var out []hit
+	var out []Hit
 	for _, name := range queues {
 		if !c.CanSeeMailIn(name) {
 			continue
@@ -453,7 +453,7 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, hit{Message: msg, QueueRecord: &q, state: messageState(&msg, &q, suspension != nil, now)})
+		out = append(out, Hit{Message: msg, QueueRecord: &q, state: messageState(&msg, &q, suspension != nil, now)})
 	}
 	if c.Address != "" {
 		return out, nil
@@ -469,7 +469,7 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 
 // Lookup parses a queue ID and returns the result of ByID for the caller. It returns mail.NotFound if there are no
 // copies.
-func (s *Search) Lookup(ctx context.Context, rawID string) ([]hit, error) {
+func (s *Search) Lookup(ctx context.Context, rawID string) ([]Hit, error) {
 	id, err := mail.ParseID(rawID)
 	if err != nil {
 		return nil, endpoint.Invalid(err)

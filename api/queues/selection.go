@@ -51,7 +51,7 @@ func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 
 // isSelected reports whether the action applies to a message that matches the filter. The message must not be
 // excluded and, for an undo, must have been changed by the action being undone.
-func (m *Matcher) isSelected(h *hit) bool {
+func (m *Matcher) isSelected(h *Hit) bool {
 	if m.excluded[h.ID] {
 		return false
 	}
@@ -131,7 +131,7 @@ type selectionBuilder struct {
 	stride  int64
 }
 
-func (sel *selectionBuilder) add(h *hit) {
+func (sel *selectionBuilder) add(h *Hit) {
 	q := sel.byQueue[h.Queue]
 	if q == nil {
 		q = &wire.Chosen{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}

@@ -243,7 +243,7 @@ type Suspensions []spool.Suspension
 // ActiveFor returns the active suspension that applies to a queue, or nil.
 func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspension {
 	for i, r := range s {
-		if (r.Scope == spool.ScopeAll || r.Scope == spool.Scope(q)) && IsHoldActive(&r.Hold, now) {
+		if (r.Scope == spool.ScopeAll || r.Scope == spool.SuspensionScope(q)) && IsHoldActive(&r.Hold, now) {
 			return &s[i]
 		}
 	}

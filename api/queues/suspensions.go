@@ -42,7 +42,7 @@ func (h *SuspensionHandler) listSuspensions(ctx context.Context, _ *struct{}) (*
 	return &endpoint.Response[[]wire.Suspension]{Body: out}, nil
 }
 
-func (h *SuspensionHandler) parseScope(text string) (spool.Scope, error) {
+func (h *SuspensionHandler) parseScope(text string) (spool.SuspensionScope, error) {
 	if text == string(spool.ScopeAll) {
 		return spool.ScopeAll, nil
 	}
@@ -53,7 +53,7 @@ func (h *SuspensionHandler) parseScope(text string) (spool.Scope, error) {
 	if err == nil && !q.IsPushed() {
 		err = mail.Fail(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed")
 	}
-	return spool.Scope(q), err
+	return spool.SuspensionScope(q), err
 }
 
 func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.Suspension }) (*struct{}, error) {

@@ -65,8 +65,8 @@ func deletedDeniedError() error {
 
 // trashHit returns a trash record as a search result. Deleted mail is shown with the
 // mailbox into which it would be restored.
-func trashHit(r *spool.TrashEntry) hit {
-	h := hit{Message: r.Message, trash: r, state: wire.StateTrash}
+func trashHit(r *spool.TrashEntry) Hit {
+	h := Hit{Message: r.Message, trash: r, state: wire.StateTrash}
 	if h.Queue.IsDeleted() {
 		h.Queue, h.state = h.Queue.RestoreTarget(), wire.StateDeleted
 	}
@@ -75,7 +75,7 @@ func trashHit(r *spool.TrashEntry) hit {
 
 // FindTrash yields the removed messages that match m. Depending on m.State and m.IncludeDeleted, it searches the
 // trash, the mail that customers have deleted, or both.
-func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
+func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 	var sources []iter.Seq[spool.TrashEntry]
 	if m.State != wire.StateDeleted {
 		sources = append(sources, s.scanTrash(m.queues, after, errp))
@@ -83,7 +83,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] 
 	if m.State == wire.StateDeleted || m.IncludeDeleted {
 		sources = append(sources, s.scanDeleted(m.queues, after, errp))
 	}
-	return func(yield func(hit) bool) {
+	return func(yield func(Hit) bool) {
 		for _, source := range sources {
 			for r := range source {
 				if m.State == wire.StateReturned && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {

@@ -17,14 +17,14 @@ import (
 
 // Addresses looks up the provider's MX hosts and the IP addresses of all nodes.
 type Addresses struct {
-	Node         Node
-	Host         host.Host
-	NodeName     string // this node's name
-	Hostname     string
-	Sources      func() []netip.Addr
-	SourceIPPool func() []ippool.Status
-	Cluster      Cluster
-	ConfiguredMX func() []string // api.mx_hosts
+	Node          Node
+	Host          host.Host
+	NodeName      string // this node's name
+	Hostname      string
+	PushSourceIPs func() []netip.Addr
+	SourceIPPool  func() []ippool.Status
+	Cluster       Cluster
+	ConfiguredMX  func() []string // api.mx_hosts
 
 	ownCache atomic.Pointer[cachedAddresses]
 }
@@ -62,7 +62,7 @@ func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.
 func (t *Addresses) PushSources(ctx context.Context) (addrs []netip.Addr, missing, unbound []string, err error) {
 	c, err := t.Cluster.State(ctx)
 	if errors.Is(err, nodes.ErrStandalone) {
-		c.Members, err = []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.Sources()...)}}, nil
+		c.Members, err = []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.PushSourceIPs()...)}}, nil
 	}
 	for _, m := range c.Members {
 		switch {

@@ -30,7 +30,7 @@ func PoolToWire(node string, statuses []ippool.Status) (out []wire.PoolAddress) 
 func (t *Addresses) MemberPools(ctx context.Context) ([]wire.ClusterMember, error) {
 	c, err := t.Cluster.State(ctx)
 	if errors.Is(err, nodes.ErrStandalone) {
-		return []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.Sources()...), Pool: PoolToWire(t.NodeName, t.SourceIPPool())}}, nil
+		return []wire.ClusterMember{{Node: t.NodeName, Sources: append([]netip.Addr{}, t.PushSourceIPs()...), Pool: PoolToWire(t.NodeName, t.SourceIPPool())}}, nil
 	}
 	return c.Members, err
 }

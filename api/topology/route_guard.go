@@ -96,7 +96,7 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err err
 	if err != nil && !errors.Is(err, nodes.ErrStandalone) {
 		return nil, fmt.Errorf("cannot determine the provider's own IP addresses: %w", err)
 	}
-	c.Members = append(c.Members, wire.ClusterMember{Sources: t.Sources()})
+	c.Members = append(c.Members, wire.ClusterMember{Sources: t.PushSourceIPs()})
 	for _, a := range t.SourceIPPool() {
 		own = append(own, a.Address)
 	}

@@ -259,7 +259,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	if v.log != nil {
 		reader.Log = bodystore.New(v.log, v.checkRetained(db), nil)
 	}
-	totals, err := reader.Verify(func(f spool.Fault) {
+	totals, err := reader.Verify(func(f spool.Inconsistency) {
 		lost = lost || f.Lost
 		c.addFault(f.Text)
 	}, func(records int64) { v.progress("rows", records) }, catalog.Reader{R: db}.VisitBodyRefs)

@@ -85,7 +85,7 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 	if err != nil || removed != 3 {
 		t.Errorf("%d of 3 quarantined messages are in the trash, %v", removed, err)
 	}
-	if _, err := (spool.Reader{R: r.db}).Verify(func(f spool.Fault) { t.Errorf("%+v", f) }, nil); err != nil {
+	if _, err := (spool.Reader{R: r.db}).Verify(func(f spool.Inconsistency) { t.Errorf("%+v", f) }, nil); err != nil {
 		t.Error(err)
 	}
 }

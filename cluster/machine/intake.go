@@ -16,14 +16,14 @@ import (
 // mirror copies are dropped. c.Rules is used only if applyRules is set.
 func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
 	// 1. Apply the operator rules, which may hold or defer the message.
-	var ruling rulebook.Decision
+	var decision rulebook.Decision
 	if applyRules {
-		if ruling, err = tx.evaluateRules(c.Rules.Matches, &c.Mail); err != nil {
+		if decision, err = tx.evaluateRules(c.Rules.Matches, &c.Mail); err != nil {
 			return out, err
 		}
 	}
-	if ruling.ExceededLimit != nil {
-		if out, err = tx.DeferEnqueue(c.Mail, ruling.ExceededLimit.Reply()); err != nil {
+	if decision.ExceededLimit != nil {
+		if out, err = tx.DeferEnqueue(c.Mail, decision.ExceededLimit.Reply()); err != nil {
 			return out, err
 		}
 		return out, tx.storeMirrorCopies(c.MirrorCopies, &out)
@@ -70,17 +70,17 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	}
 
 	// 7. Count the message for the rules that matched.
-	return out, ruling.RecordMatches(tx.Tx, tx.Now)
+	return out, decision.RecordMatches(tx.Tx, tx.Now)
 }
 
 // evaluateRules adds the holds of the matching rules to msg, and checks their rate limits.
 func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
-	ruling, err := rulebook.Evaluate(&tx.Txn, matches, msg)
-	for err == nil && ruling.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
-		matches = slices.DeleteFunc(matches, func(mark rulebook.Match) bool { return mark.ID == ruling.ExceededLimit.ID })
-		ruling, err = rulebook.Evaluate(&tx.Txn, matches, msg)
+	decision, err := rulebook.Evaluate(&tx.Txn, matches, msg)
+	for err == nil && decision.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
+		matches = slices.DeleteFunc(matches, func(match rulebook.Match) bool { return match.ID == decision.ExceededLimit.ID })
+		decision, err = rulebook.Evaluate(&tx.Txn, matches, msg)
 	}
-	return ruling, err
+	return decision, err
 }
 
 // chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is suspect.

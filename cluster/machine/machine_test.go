@@ -157,7 +157,7 @@ func randomLog(seed uint64, n int) [][]byte {
 		case 12:
 			return cmd(spool.HoldQueue{Queue: queue(), Release: rng.IntN(3) > 0, By: "op"})
 		case 13:
-			return cmd(spool.Suspend{Scope: spool.Scope(queue()), Resume: rng.IntN(3) > 0, By: "op"})
+			return cmd(spool.Suspend{Scope: spool.SuspensionScope(queue()), Resume: rng.IntN(3) > 0, By: "op"})
 		case 14:
 			return cmd(spool.DiscardDSN{Key: spool.DSNKey{ID: randomID(), Queue: queue(), Seq: rng.Uint64N(5)}})
 		case 15:

@@ -35,7 +35,7 @@ func newCustomer(t *testing.T) *customer {
 	f := newFixture(t)
 	c := &customer{fixture: f, Reader: folders.Reader{R: f.db}}
 	t.Cleanup(func() {
-		if _, err := (spool.Reader{R: c.db}).Verify(func(f spool.Fault) { t.Error(f.Text) }, nil); err != nil {
+		if _, err := (spool.Reader{R: c.db}).Verify(func(f spool.Inconsistency) { t.Error(f.Text) }, nil); err != nil {
 			t.Error(err)
 		}
 		if _, err := c.Verify(func(text string) { t.Error(text) }); err != nil {

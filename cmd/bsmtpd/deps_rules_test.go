@@ -97,7 +97,7 @@ const servicePackages = `
 
 // apiPackages are the parts of the service package api.
 const apiPackages = `
-	api/access api/accounts api/diagnose api/domaindns api/endpoint api/filtering api/identity
+	api/lineaccess api/accounts api/diagnose api/domaindns api/endpoint api/filtering api/identity
 	api/mirrors api/nodes api/queues api/sending api/topology api/tracking api/webmail`
 
 // restrictedPackages may be imported only by the importers of their row.

@@ -125,12 +125,12 @@ type Deps struct {
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 }
 
-// Server composes and queues the spool's pending DSNs. Call Run once; Wake, SetLeader and SetConfig may be called
+// Service composes and queues the spool's pending DSNs. Call Run once; Wake, SetLeader and SetConfig may be called
 // at any time.
 //
 // Only the leader sends DSNs. During a leader change, two nodes may process the same record. The sender still gets
 // only one DSN, because the command that queues it also clears the record.
-type Server struct {
+type Service struct {
 	deps    Deps
 	metrics metrics
 	wake    chan struct{}
@@ -154,8 +154,8 @@ type metrics struct {
 }
 
 // New returns a Server. cfg must have passed Check.
-func New(cfg Config, d Deps) *Server {
-	s := &Server{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
+func New(cfg Config, d Deps) *Service {
+	s := &Service{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
 		discarded: d.Metrics.CounterVec("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
@@ -170,7 +170,7 @@ func New(cfg Config, d Deps) *Server {
 
 // SetLeader sets whether this node sends DSNs. A new leader scans the pending DSNs immediately. SetLeader never
 // blocks.
-func (s *Server) SetLeader(on bool) {
+func (s *Service) SetLeader(on bool) {
 	if !s.leader.Swap(on) && on {
 		s.Wake()
 	}
@@ -178,20 +178,20 @@ func (s *Server) SetLeader(on bool) {
 
 // SetConfig changes the settings, starting with the next DSN. Parallel takes effect with the next page. cfg must
 // have passed Check.
-func (s *Server) SetConfig(cfg Config) {
+func (s *Service) SetConfig(cfg Config) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cfg = cfg
 }
 
-func (s *Server) config() Config {
+func (s *Service) config() Config {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cfg
 }
 
 // Wake signals that a DSN is pending. It never blocks.
-func (s *Server) Wake() {
+func (s *Service) Wake() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -199,7 +199,7 @@ func (s *Server) Wake() {
 }
 
 // Run sends DSNs until ctx is done, and then returns nil.
-func (s *Server) Run(ctx context.Context) error {
+func (s *Service) Run(ctx context.Context) error {
 	backoff := minRetryDelay
 	for ctx.Err() == nil {
 		wait := pollInterval
@@ -233,7 +233,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // scan processes all pending DSNs once. unsent is the number that failed and must be retried. coalescing is the
 // number of messages whose DSN is briefly delayed in case more recipients fail.
-func (s *Server) scan(ctx context.Context) (unsent, coalescing int) {
+func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 	now, limit := mail.At(time.Now()), s.config().PerSender
 	s.limiter.beginScan(now)
 	var after spool.DSNKey
@@ -290,7 +290,7 @@ func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.Pe
 
 // applyLimits applies the rate limit and returns the groups to send now. coalescing is the number of groups that
 // must be checked again after coalesceDelay.
-func (s *Server) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, now mail.Time, limit int) (ready [][]spool.PendingDSN, coalescing int) {
+func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, now mail.Time, limit int) (ready [][]spool.PendingDSN, coalescing int) {
 	for _, dsns := range groups {
 		switch s.limiter.decide(dsns, now, limit) {
 		case decisionSend:
@@ -320,7 +320,7 @@ func (s *Server) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, n
 
 // notifyAll concurrently sends one DSN for each group of records and returns the number of failures. nodeDown means
 // that all of them failed because the node is unavailable or low on disk space.
-func (s *Server) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (failed int, nodeDown bool) {
+func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (failed int, nodeDown bool) {
 	errs := make([]error, len(groups))
 	var g errgroup.Group
 	g.SetLimit(max(1, s.config().Parallel))
@@ -352,7 +352,7 @@ func (s *Server) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (fa
 
 // compose composes a DSN, omitting the original message if it is unreadable. A panic is returned as an error for
 // this DSN.
-func (s *Server) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice, err error) {
+func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.metrics.panics.Inc()
@@ -376,7 +376,7 @@ func (s *Server) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice,
 	return n, err
 }
 
-func (s *Server) options(locale mailgen.Locale) Options {
+func (s *Service) options(locale mailgen.Locale) Options {
 	cfg := s.config()
 	if !locale.Valid() {
 		locale = mailgen.Locale(cfg.Locale)
@@ -386,12 +386,12 @@ func (s *Server) options(locale mailgen.Locale) Options {
 }
 
 // ComposeUnqueued composes a DSN for a message that was never queued.
-func (s *Server) ComposeUnqueued(dsn spool.PendingDSN, original io.Reader) (Notice, error) {
+func (s *Service) ComposeUnqueued(dsn spool.PendingDSN, original io.Reader) (Notice, error) {
 	return Compose(dsn, original, s.options(""))
 }
 
 // newBoundary returns a random MIME boundary that the author of the original message cannot predict.
-func (s *Server) newBoundary() string {
+func (s *Service) newBoundary() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return "dsn" + strconv.FormatUint(s.rand.Uint64(), 36) + strconv.FormatUint(s.rand.Uint64(), 36)

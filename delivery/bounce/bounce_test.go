@@ -27,7 +27,7 @@ import (
 // fixture is a Server with an in-memory spool.
 type fixture struct {
 	t      *testing.T
-	server *Server
+	server *Service
 
 	mu        sync.Mutex
 	pending   []spool.PendingDSN

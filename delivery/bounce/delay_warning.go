@@ -66,7 +66,7 @@ func (s *scanState) endScan(now mail.Time, warned int, err error) {
 }
 
 // DelayAfter returns the current Config.DelayAfter.
-func (s *Server) DelayAfter() time.Duration { return s.config().DelayAfter }
+func (s *Service) DelayAfter() time.Duration { return s.config().DelayAfter }
 
 // RunOnce scans for delayed mail if a scan is due. If it is interrupted, the next call does the remaining work.
 func (w *DelayWarner) RunOnce(ctx context.Context) error {

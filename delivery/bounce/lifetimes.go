@@ -92,7 +92,7 @@ type pendingDSNReader interface {
 }
 
 // PerSender returns the current Config.PerSender.
-func (s *Server) PerSender() int { return s.config().PerSender }
+func (s *Service) PerSender() int { return s.config().PerSender }
 
 // bouncePacer expires mail no faster than its DSNs can be sent, because rateLimiter discards an excessive backlog
 // of DSNs. The remaining mail stays queued. A new leader starts with fresh hourly counts, but still takes the

@@ -18,7 +18,7 @@ import (
 // notify sends one DSN for all pending records of a message. After an error they are still pending and must be
 // retried. One command queues the DSN and clears the first record. If the process dies before the others are
 // cleared, their recipients are reported again.
-func (s *Server) notify(ctx context.Context, dsns []spool.PendingDSN) error {
+func (s *Service) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 	dsns, err := s.discardMerged(ctx, dsns)
 	if err != nil || len(dsns) == 0 {
 		return err
@@ -50,7 +50,7 @@ func mergeDSNs(dsns []spool.PendingDSN) spool.PendingDSN {
 	return dsn
 }
 
-func (s *Server) markMerged(dsns []spool.PendingDSN) {
+func (s *Service) markMerged(dsns []spool.PendingDSN) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, dsn := range dsns {
@@ -59,7 +59,7 @@ func (s *Server) markMerged(dsns []spool.PendingDSN) {
 }
 
 // discardMerged clears the records that were already sent as part of another DSN, and returns the others.
-func (s *Server) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (remaining []spool.PendingDSN, err error) {
+func (s *Service) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (remaining []spool.PendingDSN, err error) {
 	for _, dsn := range dsns {
 		s.mu.Lock()
 		merged := s.merged[dsn.Key]
@@ -80,7 +80,7 @@ func (s *Server) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (re
 
 // send composes and queues a DSN, or discards it if it is undeliverable. sent means that this call queued it and
 // cleared dsn.Key.
-func (s *Server) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err error) {
+func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err error) {
 	if dsn.From.IsNull() {
 		return false, s.discard(ctx, dsn, discardPoison, "DSNs are never sent to the null sender")
 	}
@@ -133,7 +133,7 @@ func (s *Server) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err
 
 // withUsage adds the account's storage usage to over-quota replies. The pending record cannot include it, because
 // nodes running older builds must write an identical record.
-func (s *Server) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
+func (s *Service) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
 	isFull := func(r spool.DSNRecipient) bool { return r.Cause == spool.FailQuota }
 	if s.deps.Usage == nil || !slices.ContainsFunc(dsn.To, isFull) {
 		return dsn
@@ -163,7 +163,7 @@ func refusalText(queue spool.QueueName, res spool.EnqueueResult) string {
 	return fmt.Sprintf("queue %s rejected the DSN", queue)
 }
 
-func (s *Server) discard(ctx context.Context, dsn spool.PendingDSN, cause, reason string) error {
+func (s *Service) discard(ctx context.Context, dsn spool.PendingDSN, cause, reason string) error {
 	err := command.Do(ctx, s.deps.Queue, spool.DiscardDSN{Key: dsn.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")})
 	switch {
 	case mail.KindOf(err) == mail.NotFound:

@@ -47,15 +47,15 @@ func (s Server) serveIdleQuery(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	res := idleResponse{Responded: true, Idle: q.Queues}
-	pusher := s.Pusher()
+	scheduler := s.Scheduler()
 	switch {
 	case q.Node != s.Node:
-		if res = (idleResponse{}); pusher != nil && s.Dispatcher() != nil {
+		if res = (idleResponse{}); scheduler != nil && s.Dispatcher() != nil {
 			res = s.Dispatcher().queryIdle(r.Context(), q.Node, q, s.Dispatcher().queryTimeout)
 		}
-	case pusher != nil:
+	case scheduler != nil:
 		var err error
-		if res.Idle, err = pusher.IdleQueues(r.Context(), q.Queues); err != nil {
+		if res.Idle, err = scheduler.IdleQueues(r.Context(), q.Queues); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}

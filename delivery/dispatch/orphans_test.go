@@ -17,7 +17,7 @@ import (
 
 // startingNodeHandler returns the idle query handler of a node that has not started delivering.
 func startingNodeHandler(name string, dispatcher *Dispatcher) http.Handler {
-	srv := Server{Node: name, Pusher: func() *delivery.Pusher { return new(delivery.Pusher) }, Ready: func() bool { return false }, Dispatcher: func() *Dispatcher { return dispatcher }}
+	srv := Server{Node: name, Scheduler: func() *delivery.Scheduler { return new(delivery.Scheduler) }, Ready: func() bool { return false }, Dispatcher: func() *Dispatcher { return dispatcher }}
 	return srv.Handlers()["POST "+idleQueryPath]
 }
 

@@ -9,10 +9,10 @@ import (
 // Server handles the dispatch RPCs from other nodes. Requests may arrive before the node's components have been
 // created.
 type Server struct {
-	Node       string                  // this node's name
-	Pusher     func() *delivery.Pusher // returns nil until the Pusher exists
-	Ready      func() bool             // reports whether the node accepts sessions
-	Dispatcher func() *Dispatcher      // called only once the Pusher exists
+	Node       string                     // this node's name
+	Scheduler  func() *delivery.Scheduler // returns nil until the Scheduler exists
+	Ready      func() bool                // reports whether the node accepts sessions
+	Dispatcher func() *Dispatcher         // called only once the Scheduler exists
 }
 
 // Handlers returns the RPC handlers, keyed by http.ServeMux pattern.
@@ -23,9 +23,9 @@ func (s Server) Handlers() map[string]http.Handler {
 	}
 }
 
-// runner returns the Pusher, or nil if the node does not accept sessions yet.
+// runner returns the Scheduler, or nil if the node does not accept sessions yet.
 func (s Server) runner() sessionRunner {
-	if p := s.Pusher(); p != nil && s.Ready() {
+	if p := s.Scheduler(); p != nil && s.Ready() {
 		return p
 	}
 	return nil

@@ -51,7 +51,7 @@ type sessionRunner interface {
 	Capacity() delivery.Capacity
 }
 
-var _ sessionRunner = (*delivery.Pusher)(nil)
+var _ sessionRunner = (*delivery.Scheduler)(nil)
 
 // streamHandler serves a leader's dispatch stream. runner returns nil while the node is starting.
 type streamHandler struct{ runner func() sessionRunner }

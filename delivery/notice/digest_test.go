@@ -144,7 +144,7 @@ func (f *digestFixture) setLeader(i int) {
 // quarantine puts a message into the quarantine.
 func (f *digestFixture) quarantine(category policy.Category, reason, text string) ours.ID {
 	id := ours.NewID(uint64(len(f.quarantined)+1), 0)
-	line := policy.Summary{Verdict: policy.Quarantine, Category: category, Reason: reason}.Header(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecretBytes)}, policy.Identity{})
+	line := policy.Summary{Verdict: policy.Quarantine, Category: category, Reason: reason}.Header(policy.Key{Secret: bytes.Repeat([]byte("k"), policy.MinSecretBytes)}, policy.MessageIdentity{})
 	now := ours.At(time.Now())
 	f.quarantined = append(f.quarantined, spool.Message{ID: id, Queue: "quarantine/jansen", From: "bounce@bulk.example", To: []spool.Recipient{{Address: "info@jansen.example"}},
 		Arrived: now, Expires: now.Add(30 * 24 * time.Hour), PrependHeaders: line})

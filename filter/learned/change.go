@@ -82,7 +82,7 @@ func (c ChangeRecipients) Apply(tx kv.Tx, now mail.Time, login mail.Login) (res 
 			d.List = ListInfo{}
 		}
 		if c.ForgetAll {
-			d.Server, d.ResetAt = Server{}, now
+			d.Server, d.ResetAt = ServerBehavior{}, now
 		}
 	})
 	if err != nil {

@@ -215,7 +215,7 @@ func TestUnknownRecipientExpiresAfterEightHours(t *testing.T) {
 func TestCatchAllServerIsCachedForHours(t *testing.T) {
 	fx := newFixture(t)
 	record := func(h Behavior) {
-		fx.learn(Learn{Servers: []ServerUpdate{{"jansen", "jansen.example", Server{h, fx.now, fx.now, ""}}}})
+		fx.learn(Learn{Servers: []ServerUpdate{{"jansen", "jansen.example", ServerBehavior{h, fx.now, fx.now, ""}}}})
 	}
 	record(CatchAll)
 	if h := fx.recipient("a@jansen.example").Domain.Server.Behavior; h != CatchAll {

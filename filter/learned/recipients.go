@@ -90,8 +90,8 @@ var behaviorNames = [...]string{"answers", "takes-all", "silent"}
 // String returns the external name of the behavior.
 func (b Behavior) String() string { return behaviorNames[min(int(b), len(behaviorNames)-1)] }
 
-// Server is the cached verification behavior of a domain's server.
-type Server struct {
+// ServerBehavior is the cached verification behavior of a domain's server.
+type ServerBehavior struct {
 	Behavior  Behavior  `cbor:"1,keyasint,omitempty"`
 	Since     mail.Time `cbor:"2,keyasint,omitempty"`
 	Last      mail.Time `cbor:"3,keyasint,omitempty"` // accurate to ten minutes
@@ -99,7 +99,7 @@ type Server struct {
 }
 
 // Expiry returns the time after which the server's behavior must be tested again.
-func (s Server) Expiry() mail.Time {
+func (s ServerBehavior) Expiry() mail.Time {
 	switch s.Behavior {
 	case CatchAll:
 		return s.Last.Add(CatchAllTTL)
@@ -110,7 +110,7 @@ func (s Server) Expiry() mail.Time {
 }
 
 // Merge combines s with a new observation o, and reports whether the change is significant enough to store.
-func (s Server) Merge(o Server) (Server, bool) {
+func (s ServerBehavior) Merge(o ServerBehavior) (ServerBehavior, bool) {
 	if o.Last < s.Last {
 		return s, false
 	}
@@ -123,9 +123,9 @@ func (s Server) Merge(o Server) (Server, bool) {
 
 // Domain is the recipient verification state of a customer's domain.
 type Domain struct {
-	Server  Server    `cbor:"1,keyasint"`
-	List    ListInfo  `cbor:"2,keyasint"`
-	ResetAt mail.Time `cbor:"3,keyasint,omitempty"` // verification results up to this time are ignored
+	Server  ServerBehavior `cbor:"1,keyasint"`
+	List    ListInfo       `cbor:"2,keyasint"`
+	ResetAt mail.Time      `cbor:"3,keyasint,omitempty"` // verification results up to this time are ignored
 }
 
 // ListInfo summarizes the recipient list that a customer maintains for a domain.
@@ -140,7 +140,7 @@ func (d Domain) isValid() bool { return inRange(int64(d.List.Addresses), MaxList
 // withoutExpired returns d with its expired fields cleared.
 func (d Domain) withoutExpired(now mail.Time) Domain {
 	if d.Server.Behavior != Verifies && now >= d.Server.Expiry() {
-		d.Server = Server{}
+		d.Server = ServerBehavior{}
 	}
 	if d.ResetAt != 0 && now >= d.ResetAt.Add(KnownTTL) {
 		d.ResetAt = 0
@@ -194,7 +194,7 @@ func (r Recipient) DiscardBefore(changed mail.Time) Recipient {
 // DiscardBefore drops the server behavior if it predates changed.
 func (d Domain) DiscardBefore(changed mail.Time) Domain {
 	if d.Server.Last < changed {
-		d.Server = Server{}
+		d.Server = ServerBehavior{}
 	}
 	return d
 }
@@ -256,15 +256,15 @@ func (w *writer) updateRecipient(u RecipientUpdate) error {
 
 // ServerUpdate carries the observed behavior of a domain's server.
 type ServerUpdate struct {
-	Login  mail.Login  `cbor:"1,keyasint"`
-	Domain mail.Domain `cbor:"2,keyasint"`
-	Server Server      `cbor:"3,keyasint"`
+	Login  mail.Login     `cbor:"1,keyasint"`
+	Domain mail.Domain    `cbor:"2,keyasint"`
+	Server ServerBehavior `cbor:"3,keyasint"`
 }
 
 func (w *writer) updateServer(u ServerUpdate) error {
 	return w.updateDomain(u.Login, u.Domain, func(d *Domain) {
 		if d.Server, _ = d.Server.Merge(u.Server); d.Server.Behavior == Verifies {
-			d.Server = Server{}
+			d.Server = ServerBehavior{}
 		}
 	})
 }

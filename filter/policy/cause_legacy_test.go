@@ -39,7 +39,7 @@ var rewordedReasons = []struct {
 func TestLegacyAndCurrentReasonsHaveTheSameCause(t *testing.T) {
 	for _, c := range rewordedReasons {
 		for _, reason := range []string{c.legacy, c.current} {
-			header := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, Identity{})
+			header := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
 			stored, _, _, _ := CutSummary(header)
 			if got, fromHeader := CauseOf(reason, ""), CauseOf(stored.Reason, ""); got != c.want || fromHeader != c.want {
 				t.Errorf("%q: cause %q, from the header %q; want %q", reason, got, fromHeader, c.want)
@@ -60,7 +60,7 @@ func TestSpamRejectionHasNoCauseInEitherWording(t *testing.T) {
 // A node must refuse to release a virus even if it does not recognize the reason text.
 func TestVirusReleaseIsBarredRegardlessOfWording(t *testing.T) {
 	for _, reason := range []string{"virus Eicar", "wording of a later release", ""} {
-		header := Summary{Verdict: Quarantine, Category: CategoryVirus, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, Identity{})
+		header := Summary{Verdict: Quarantine, Category: CategoryVirus, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
 		if got, err := (Reader{}).ReleaseRestriction("ann", nil, header, nil); got != RestrictedVirus || err != nil {
 			t.Errorf("%q: barred %q, error %v; want %q", reason, got, err, RestrictedVirus)
 		}

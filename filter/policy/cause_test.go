@@ -19,7 +19,7 @@ func TestTheCauseOutlivesTheHeader(t *testing.T) {
 		"virus free.exe is a program for Windows [windows-programs]": CauseFile,
 		"the word viagra (4.2), a link to example.net (3.0)":         CauseOther,
 	} {
-		field := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, Identity{})
+		field := Summary{Verdict: Quarantine, Reason: reason}.Header(Key{Secret: make([]byte, MinSecretBytes)}, MessageIdentity{})
 		s, _, _, _ := CutSummary(field)
 		if a, b := CauseOf(reason, ""), CauseOf(s.Reason, ""); a != want || b != want {
 			t.Errorf("%q: %q, and %q out of the header; want %q", reason, a, b, want)

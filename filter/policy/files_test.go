@@ -68,7 +68,7 @@ func TestNamesWithAccentsSurviveInTheSummary(t *testing.T) {
 		"請求書 \"2026\".exe is a Windows program [windows-programs]",
 		strings.TrimSpace(strings.Repeat("a long name with an é in it ", 16)),
 	} {
-		line := Summary{Verdict: Quarantine, Category: CategoryFile, Reason: reason}.Header(key, Identity{})
+		line := Summary{Verdict: Quarantine, Category: CategoryFile, Reason: reason}.Header(key, MessageIdentity{})
 		s, _, _, _ := CutSummary(line)
 		if s.Reason != reason {
 			t.Errorf("%q came back as %q of\n%s", reason, s.Reason, line)
@@ -78,7 +78,7 @@ func TestNamesWithAccentsSurviveInTheSummary(t *testing.T) {
 				t.Errorf("a line is %q", l)
 			}
 		}
-		if _, status := VerifySummary(line[len(SummaryHeader)+1:], []Key{key}, Identity{}); status != Genuine {
+		if _, status := VerifySummary(line[len(SummaryHeader)+1:], []Key{key}, MessageIdentity{}); status != Genuine {
 			t.Errorf("%s is %s", line, status)
 		}
 	}

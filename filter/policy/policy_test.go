@@ -89,7 +89,7 @@ func TestTheStrictestFindingDecides(t *testing.T) {
 func TestASummaryIsGenuineForItsOwnMessageOnly(t *testing.T) {
 	old, now := Key{Number: 3, Secret: []byte("sixteen bytes old"), Created: 1}, Key{Number: 4, Secret: []byte("sixteen bytes new"), Created: 2}
 	keys := []Key{now, old}
-	id := Identity{MessageID: "<1@example.net>", Date: "Mon, 5 Jan 2026 08:00:00 +0100", From: "Anna <anna@example.net>"}
+	id := MessageIdentity{MessageID: "<1@example.net>", Date: "Mon, 5 Jan 2026 08:00:00 +0100", From: "Anna <anna@example.net>"}
 	s := Summary{Verdict: Tag, Score: 7.25, Node: "mx1", At: mail.At(time.Unix(1767600000, 0)), Reason: "what (a) \\fool; key=9\r\nX: y", Domain: "jansen.example"}
 	line := s.Header(old, id)
 	if strings.Count(line, "\n") != 3 || !strings.HasSuffix(line, "\r\n") || strings.Contains(line, "\nX:") {
@@ -117,13 +117,13 @@ func FuzzVerifySummary(f *testing.F) {
 	f.Add("verdict=tag; score=1; node=a; time=1; key=1; sig=x", "<1@a>")
 	f.Add("verdict=tag; (why) key=1; sig=x", "")
 	f.Fuzz(func(t *testing.T, value, id string) {
-		if _, status := VerifySummary(value, []Key{key}, Identity{MessageID: id}); status == Genuine {
+		if _, status := VerifySummary(value, []Key{key}, MessageIdentity{MessageID: id}); status == Genuine {
 			t.Fatalf("%q is taken for genuine", value)
 		}
-		line := Summary{Reason: value, Node: id}.Header(key, Identity{From: value})
+		line := Summary{Reason: value, Node: id}.Header(key, MessageIdentity{From: value})
 		if _, v, _ := strings.Cut(line, ":"); strings.Count(line, "\r\n") != strings.Count(line, "\n") {
 			t.Fatalf("a broken line: %q", v)
-		} else if _, status := VerifySummary(v, []Key{key}, Identity{From: value}); status != Genuine {
+		} else if _, status := VerifySummary(v, []Key{key}, MessageIdentity{From: value}); status != Genuine {
 			t.Fatalf("%q is %s", line, status)
 		}
 	})

@@ -37,17 +37,17 @@ type Summary struct {
 	Category Category
 }
 
-// Identity binds a summary to a message. It holds the raw values of headers that mail clients leave unchanged when
+// MessageIdentity binds a summary to a message. It holds the raw values of headers that mail clients leave unchanged when
 // they rewrite a message.
-type Identity struct{ MessageID, Date, From string }
+type MessageIdentity struct{ MessageID, Date, From string }
 
 // IdentityOf returns a message's Identity. getHeader must return the value of the first header with the given name.
-func IdentityOf(getHeader func(name string) string) Identity {
-	return Identity{MessageID: getHeader("Message-ID"), Date: getHeader("Date"), From: getHeader("From")}
+func IdentityOf(getHeader func(name string) string) MessageIdentity {
+	return MessageIdentity{MessageID: getHeader("Message-ID"), Date: getHeader("Date"), From: getHeader("From")}
 }
 
 // Header returns the complete signed header, folded and with its final CRLF.
-func (s Summary) Header(key Key, id Identity) string {
+func (s Summary) Header(key Key, id MessageIdentity) string {
 	pairs := []string{
 		"verdict=" + s.Verdict.String(), "score=" + strconv.FormatFloat(s.Score, 'f', 1, 64), "node=" + sanitizeToken(s.Node),
 		"time=" + strconv.FormatInt(s.At.Std().Unix(), 10),
@@ -67,7 +67,7 @@ func (s Summary) Header(key Key, id Identity) string {
 }
 
 // sign returns the HMAC of the parameters and the message identity. The human-readable comment is not signed.
-func sign(secret []byte, params string, id Identity) string {
+func sign(secret []byte, params string, id MessageIdentity) string {
 	h := hmac.New(sha256.New, secret)
 	for _, part := range []string{params, id.MessageID, id.Date, id.From} {
 		normalized := strings.Join(strings.Fields(part), " ")
@@ -168,7 +168,7 @@ const (
 
 // VerifySummary parses a summary header value and checks that this system signed it for the message with the given
 // identity.
-func VerifySummary(value string, keys []Key, id Identity) (Summary, SummaryStatus) {
+func VerifySummary(value string, keys []Key, id MessageIdentity) (Summary, SummaryStatus) {
 	params, _, number, sig := splitSummary(value)
 	if params == "" {
 		return Summary{}, Absent

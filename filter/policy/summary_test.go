@@ -10,7 +10,7 @@ import (
 // Releasing a message replaces its summary header in place.
 func TestASummaryIsFoundAmongTheFieldsThatWereAdded(t *testing.T) {
 	key := Key{Number: 1, Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}
-	line := Summary{Verdict: Quarantine, Score: 7.5, Node: "n1", At: mail.Time(1e18), Reason: "a.zip › a.exe; key=9"}.Header(key, Identity{})
+	line := Summary{Verdict: Quarantine, Score: 7.5, Node: "n1", At: mail.Time(1e18), Reason: "a.zip › a.exe; key=9"}.Header(key, MessageIdentity{})
 	for _, around := range [][2]string{{"", ""}, {"A: 1\r\n\tb\r\n", "B: 2\r\n\tc\r\n"}, {"", "B: 2\r\n"}, {"A: 1\r\n", ""}} {
 		s, before, after, found := CutSummary(around[0] + line + around[1])
 		if !found || before != around[0] || after != around[1] || s.Reason != "a.zip > a.exe; key=9" || s.Score != 7.5 || s.Verdict != Quarantine || s.Node != "n1" {
@@ -38,7 +38,7 @@ func TestSummaryRecordsCategory(t *testing.T) {
 		{[]Finding{{Class: Forced, Action: Quarantine}}, CategoryRule},
 	} {
 		r := rules.Decide(c.found)
-		line := Summary{Verdict: r.Verdict, Category: r.Category, Domain: "a.example"}.Header(Key{Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}, Identity{})
+		line := Summary{Verdict: r.Verdict, Category: r.Category, Domain: "a.example"}.Header(Key{Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}, MessageIdentity{})
 		if s, _, _, _ := CutSummary(line); s.Category != c.want || s.Domain != "a.example" {
 			t.Errorf("%+v: %+v, want %q", c.found, s, c.want)
 		}
@@ -52,7 +52,7 @@ func TestSummaryRecordsCategory(t *testing.T) {
 // For any input, only the summary that was signed for a message verifies as genuine.
 func FuzzSummary(f *testing.F) {
 	keys := []Key{{Number: 2, Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}}
-	id := Identity{MessageID: "<1@else.example>"}
+	id := MessageIdentity{MessageID: "<1@else.example>"}
 	genuine := Summary{Verdict: Tag, Score: 6, Node: "n1", At: mail.Time(1e18), Reason: "a prize"}.Header(keys[0], id)
 	f.Add(genuine)
 	f.Add("A: 1\r\n" + genuine + "B: 2\r\n")

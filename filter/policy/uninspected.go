@@ -5,10 +5,10 @@ type Hidden uint8
 
 // The members of Hidden.
 const (
-	HiddenFiles    Hidden = 1 << iota // any kind of file or macro
-	HiddenAuthor                      // a spoofed or forged author
-	HiddenVirus                       // a virus
-	HiddenAnything = HiddenFiles | HiddenAuthor | HiddenVirus
+	HiddenFiles  Hidden = 1 << iota // any kind of file or macro
+	HiddenAuthor                    // a spoofed or forged author
+	HiddenVirus                     // a virus
+	HiddenAll    = HiddenFiles | HiddenAuthor | HiddenVirus
 )
 
 // strictest returns the strictest verdict that anything in h could have caused, so that exceeding an inspection

@@ -109,7 +109,7 @@ type server struct {
 	name    string
 	addrs   []netip.Addr
 	policy  *tlspolicy.HostPolicy // nil if no TLS policy lookup applies
-	dnsInfo tlspolicy.Server
+	dnsInfo tlspolicy.MXHost
 }
 
 // tryHosts calls try for each address of each of the target's hosts, in order, until one succeeds.
@@ -189,7 +189,7 @@ func (c *Client) resolveHost(ctx context.Context, t Target, name string) (server
 	if c.Policies == nil || !t.Outbound || t.SkipPolicy || t.Name[0] == '[' {
 		return h, nil
 	}
-	h.dnsInfo = tlspolicy.Server{Domain: t.Name, Host: name, Port: t.Port, MXSigned: t.MXSigned, AddrSigned: signed}
+	h.dnsInfo = tlspolicy.MXHost{Domain: t.Name, Host: name, Port: t.Port, MXSigned: t.MXSigned, AddrSigned: signed}
 	policy, err := c.Policies.Resolve(ctx, h.dnsInfo)
 	if err != nil {
 		return h, err

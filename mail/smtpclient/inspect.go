@@ -85,7 +85,7 @@ type policyRecorder struct {
 	session tlspolicy.SessionResult
 }
 
-func (r *policyRecorder) Resolve(ctx context.Context, s tlspolicy.Server) (tlspolicy.HostPolicy, error) {
+func (r *policyRecorder) Resolve(ctx context.Context, s tlspolicy.MXHost) (tlspolicy.HostPolicy, error) {
 	policy, err := r.PolicyResolver.Resolve(ctx, s)
 	policy.CleartextReason = "" // ignore a cached TLS failure, which may have been fixed
 	if err == nil {

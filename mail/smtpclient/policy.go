@@ -10,7 +10,7 @@ import (
 // PolicyResolver provides the TLS policies of remote domains. It is implemented by resolver.Resolver.
 type PolicyResolver interface {
 	// Resolve returns the policy for one server. After an error, the server must not be used in this attempt.
-	Resolve(context.Context, tlspolicy.Server) (tlspolicy.HostPolicy, error)
+	Resolve(context.Context, tlspolicy.MXHost) (tlspolicy.HostPolicy, error)
 	// RecordSession receives the TLS result of each connection. It must not block.
 	RecordSession(tlspolicy.SessionResult)
 }

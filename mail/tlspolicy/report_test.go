@@ -13,7 +13,7 @@ func TestReportSeparatesPolicyTypes(t *testing.T) {
 	p, _ := ParseSTSPolicy(samplePolicy)
 	record := func(hp HostPolicy, host string, f *Failure, times int) {
 		for range times {
-			stats.Add(&SessionResult{Policy: &hp, Server: Server{Host: host}, Failure: f, Remote: netip.MustParseAddrPort("198.51.100.7:25")})
+			stats.Add(&SessionResult{Policy: &hp, Server: MXHost{Host: host}, Failure: f, Remote: netip.MustParseAddrPort("198.51.100.7:25")})
 		}
 	}
 	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", nil, 3)

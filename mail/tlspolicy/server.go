@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Server describes an MX host of a domain, as resolved from DNS.
-type Server struct {
+// MXHost describes an MX host of a domain, as resolved from DNS.
+type MXHost struct {
 	Domain string // recipient domain
 	Host   string
 	Port   uint16
@@ -19,7 +19,7 @@ type Server struct {
 // SessionResult is the result of TLS negotiation on one connection.
 type SessionResult struct {
 	Policy    *HostPolicy
-	Server    Server
+	Server    MXHost
 	Remote    netip.AddrPort
 	Local     netip.Addr
 	Helo      string   // the name in the server's EHLO reply

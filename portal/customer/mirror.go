@@ -125,7 +125,7 @@ type mirrorResendPage struct {
 	Domain    mail.Domain
 	MirrorURL string
 	Count     wire.MirrorCount
-	Remaining int64
+	Skipped   int64
 	Fields    web.Fields
 }
 
@@ -151,7 +151,7 @@ func resendMirror(req *web.Request) error {
 	case count.Send == 0:
 		return redirectAfterResend(req, count)
 	}
-	p := &mirrorResendPage{Frame: web.Frame{Title: req.Text("mirror.send"), Current: "settings"}, Domain: mirrorDomain(req), MirrorURL: mirrorPath(req), Count: count, Remaining: skippedCount(count), Fields: req.PostedFields()}
+	p := &mirrorResendPage{Frame: web.Frame{Title: req.Text("mirror.send"), Current: "settings"}, Domain: mirrorDomain(req), MirrorURL: mirrorPath(req), Count: count, Skipped: skippedCount(count), Fields: req.PostedFields()}
 	if resend.Password, resend.DryRun = req.Form("password"), false; resend.Password == "" {
 		return req.Render("customer-mirror-send", p)
 	}

@@ -62,9 +62,9 @@ func showSending(req *web.Request) error {
 	return req.Render("customer-sending", p)
 }
 
-// Names reports whether s is a sending account, which logs in with a name and secret instead of being identified by
+// IsSendingAccount reports whether s is a sending account, which logs in with a name and secret instead of being identified by
 // IP address.
-func (p *sendingPage) Names(s wire.RelayServer) bool {
+func (p *sendingPage) IsSendingAccount(s wire.RelayServer) bool {
 	return s.Server != "-" && !strings.ContainsAny(s.Server, ".:")
 }
 

@@ -52,9 +52,9 @@ func (f folderView) IsWaiting() bool { return f.Use == wire.UseWaiting }
 // delivery to the customer's server.
 func (f folderView) ConfirmsDelete() bool { return f.IsWaiting() || f.Use == wire.UseTrash }
 
-// IsCustom reports whether the folder holds messages that the customer wrote, that is, whether it is Sent or
+// IsSentOrDrafts reports whether the folder holds messages that the customer wrote, that is, whether it is Sent or
 // Drafts.
-func (f folderView) IsCustom() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
+func (f folderView) IsSentOrDrafts() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
 
 // folderNav is the folder list and storage usage shown on the folder and message pages.
 type folderNav struct {

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// messageAction describes an action on messages. Customer, Sender and Mistake are texts for the confirmation page:
+// messageAction describes an action on messages. Customer, Sender and Undo are texts for the confirmation page:
 // the effects on the customer and the sender, and how to recover from a mistake.
 type messageAction struct {
 	Action     string
@@ -27,23 +27,23 @@ type messageAction struct {
 	Removed    bool // the action applies to removed messages
 	Customer   string
 	Sender     string
-	Mistake    string
+	Undo       string
 	undoAction string // the action that reverses this one, if any
 }
 
 var messageActions = map[string]messageAction{
 	"hold": {Verb: "Hold", Done: "put on hold", undoAction: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
-		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Mistake: "You can release the messages at any time."},
+		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Undo: "You can release the messages at any time."},
 	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately. A hold on a whole queue stays in place.",
-		Sender: "Not notified.", Mistake: "You can hold the messages again while they are still queued."},
+		Sender: "Not notified.", Undo: "You can hold the messages again while they are still queued."},
 	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
-		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Mistake: "You can restore the messages within {time}, but the bounces will already have been sent."},
+		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Undo: "You can restore the messages within {time}, but the bounces will already have been sent."},
 	"remove": {Verb: "Remove", Done: "removed", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
-		Sender: "Not notified. To notify them, bounce the messages instead.", Mistake: "You can restore the messages within {time}. They use disk space until then."},
+		Sender: "Not notified. To notify them, bounce the messages instead.", Undo: "You can restore the messages within {time}. They use disk space until then."},
 	"requeue": {Verb: "Restore", Done: "restored", Removed: true, Customer: "Delivery is attempted immediately. Held messages stay on hold, and stored mail returns to its folder.",
-		Sender: "Not notified, even if they received a bounce earlier.", Mistake: "You can remove the messages again while they are still queued."},
+		Sender: "Not notified, even if they received a bounce earlier.", Undo: "You can remove the messages again while they are still queued."},
 	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "These messages will never be delivered.",
-		Sender: "Not notified.", Mistake: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
+		Sender: "Not notified.", Undo: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
 }
 
 // undoHint returns the advice on undoing the action, given how long removed mail is retained.
@@ -51,7 +51,7 @@ func (a *messageAction) undoHint(retention time.Duration) string {
 	if retention == 0 && a.undoAction == "requeue" {
 		return "The messages cannot be restored, because removed mail is not retained (spool.trash_life)."
 	}
-	return strings.ReplaceAll(a.Mistake, "{time}", fmt.Sprintf("%.4g hours", retention.Hours()))
+	return strings.ReplaceAll(a.Undo, "{time}", fmt.Sprintf("%.4g hours", retention.Hours()))
 }
 
 // selection is an action and the messages that the user selected for it. The confirmation page fixes the selection
@@ -250,7 +250,7 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 	}
 	s.At = sel.At
 	p.messageAction, p.Selection, p.Hidden, p.ByID = messageActions[s.Action], sel, s.hiddenFields(), len(s.IDs) > 0
-	p.Action, p.Mistake = s.Action, p.undoHint(time.Duration(sel.Kept)*time.Second)
+	p.Action, p.Undo = s.Action, p.undoHint(time.Duration(sel.Kept)*time.Second)
 	p.Title, p.Current = p.Verb+"?", "queues"
 	p.Description, p.Command = s.describe()
 	if u, err := url.Parse(p.Back); err != nil || u.Path == "" || u.Path == "/confirm" {

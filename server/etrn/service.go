@@ -30,7 +30,7 @@ type QueueReader interface {
 }
 
 // PushFunc claims an account's queue for ATRN. It returns a function that delivers the mail for domains, or all
-// mail if domains is nil, over the customer's connection. delivery.Pusher.ClaimATRN is a PushFunc.
+// mail if domains is nil, over the customer's connection. delivery.Scheduler.ClaimATRN is a PushFunc.
 type PushFunc func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error)
 
 // Deps holds the dependencies of a Service.

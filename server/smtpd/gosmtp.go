@@ -17,27 +17,27 @@ import (
 // extensions add more, such as 500 for ORCPT (RFC 3461).
 const maxCommandBytes = 4096
 
-// engine is the go-smtp server that all listeners share. It acts as go-smtp's net.Listener, and supplies admitted
+// goSMTPServer is the go-smtp server that all listeners share. It acts as go-smtp's net.Listener, and supplies admitted
 // connections wrapped in a strict.Conn.
-type engine struct {
+type goSMTPServer struct {
 	srv   *smtp.Server
 	conns chan net.Conn
 	done  chan struct{}
 	once  sync.Once
 }
 
-var _ net.Listener = (*engine)(nil)
+var _ net.Listener = (*goSMTPServer)(nil)
 
-// newEngine returns an engine with go-smtp's own limits disabled, because strict.Conn enforces them.
-func newEngine(hostname string, log *slog.Logger, m *metrics) *engine {
-	e := &engine{conns: make(chan net.Conn), done: make(chan struct{})}
+// newGoSMTPServer returns an engine with go-smtp's own limits disabled, because strict.Conn enforces them.
+func newGoSMTPServer(hostname string, log *slog.Logger, m *metrics) *goSMTPServer {
+	e := &goSMTPServer{conns: make(chan net.Conn), done: make(chan struct{})}
 	e.srv = smtp.NewServer(smtp.BackendFunc(newSession))
 	e.srv.Domain = hostname
 	e.srv.MaxLineLength = 0
 	e.srv.EnableSMTPUTF8, e.srv.EnableDSN = true, true
 	e.srv.EnableREQUIRETLS = true  // only for parsing; strict.Conn advertises it (see session.setRequireTLS)
 	e.srv.AllowInsecureAuth = true // TLS is hidden from go-smtp; see session.AuthMechanisms
-	e.srv.ErrorLog = engineLog{log, m}
+	e.srv.ErrorLog = goSMTPLog{log, m}
 	return e
 }
 
@@ -50,10 +50,10 @@ func newSession(c *smtp.Conn) (smtp.Session, error) {
 }
 
 // serve runs go-smtp until Close is called.
-func (e *engine) serve() { e.srv.Serve(e) }
+func (e *goSMTPServer) serve() { e.srv.Serve(e) }
 
 // handOff passes a connection to go-smtp. It returns false if the engine is closed.
-func (e *engine) handOff(c net.Conn) bool {
+func (e *goSMTPServer) handOff(c net.Conn) bool {
 	select {
 	case e.conns <- c:
 		return true
@@ -63,7 +63,7 @@ func (e *engine) handOff(c net.Conn) bool {
 }
 
 // Accept implements net.Listener for go-smtp.
-func (e *engine) Accept() (net.Conn, error) {
+func (e *goSMTPServer) Accept() (net.Conn, error) {
 	select {
 	case c := <-e.conns:
 		return c, nil
@@ -73,13 +73,13 @@ func (e *engine) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (e *engine) Close() error {
+func (e *goSMTPServer) Close() error {
 	e.once.Do(func() { close(e.done) })
 	return nil
 }
 
 // Addr implements net.Listener.
-func (e *engine) Addr() net.Addr { return &net.TCPAddr{} }
+func (e *goSMTPServer) Addr() net.Addr { return &net.TCPAddr{} }
 
 // sessionConn is the connection passed to go-smtp. Closing it ends the session.
 type sessionConn struct {
@@ -93,15 +93,15 @@ func (c *sessionConn) Close() error {
 	return err
 }
 
-// engineLog logs go-smtp's errors and counts panics in go-smtp's own code. Sessions recover their own panics.
-type engineLog struct {
+// goSMTPLog logs go-smtp's errors and counts panics in go-smtp's own code. Sessions recover their own panics.
+type goSMTPLog struct {
 	log     *slog.Logger
 	metrics *metrics
 }
 
-var _ smtp.Logger = engineLog{}
+var _ smtp.Logger = goSMTPLog{}
 
-func (l engineLog) Printf(format string, args ...any) {
+func (l goSMTPLog) Printf(format string, args ...any) {
 	if strings.HasPrefix(format, "panic") {
 		l.metrics.panics.Inc()
 		l.log.Error("panic in SMTP session; please report this bug", "go-smtp", fmt.Sprintf(format, args...))
@@ -110,7 +110,7 @@ func (l engineLog) Printf(format string, args ...any) {
 	l.log.Info("go-smtp", "says", fmt.Sprintf(format, args...))
 }
 
-func (l engineLog) Println(args ...any) { l.Printf("%s", fmt.Sprintln(args...)) }
+func (l goSMTPLog) Println(args ...any) { l.Printf("%s", fmt.Sprintln(args...)) }
 
 // replyOverrides returns replacements for some of go-smtp's replies. 502 is only for unimplemented commands (RFC
 // 5321 section 4.2.3), unknown parameters need 555 (section 4.1.1.11), and 250 replies should not echo client

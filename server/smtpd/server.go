@@ -107,7 +107,7 @@ type Server struct {
 	metrics *metrics
 	bodies  bodyPool
 	pool    strict.BufferPool
-	engine  *engine
+	goSMTP  *goSMTPServer
 	limiter connLimiter
 	connLog connLogLimiter
 
@@ -143,7 +143,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		func() float64 { return float64(s.limiter.count()) },
 		func() float64 { return float64(s.bodies.totalBytes()) })
 	s.bodies.metrics = s.metrics
-	s.engine = newEngine(s.sharedSettings().Hostname, deps.Log, s.metrics)
+	s.goSMTP = newGoSMTPServer(s.sharedSettings().Hostname, deps.Log, s.metrics)
 	return s, nil
 }
 
@@ -214,10 +214,10 @@ func (s *Server) closeListeners() {
 // finish. After that it cancels running checks, waits at most enqueue_timeout for messages being stored, and
 // returns.
 func (s *Server) Run(ctx context.Context) error {
-	var engine sync.WaitGroup
-	engine.Go(s.engine.serve)
-	defer engine.Wait()
-	defer s.engine.Close()
+	var serving sync.WaitGroup
+	serving.Go(s.goSMTP.serve)
+	defer serving.Wait()
+	defer s.goSMTP.Close()
 	for _, l := range s.listeners {
 		for _, p := range l.sockets {
 			s.running.Go(func() { s.acceptLoop(ctx, l, p) })
@@ -372,7 +372,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	if isInternal || s.checkPregreet(sess) {
 		s.running.Add(1)
 		sess.idleSince.Store(time.Now().UnixNano())
-		if handedOff = s.engine.handOff(&sessionConn{sess.conn, sess}); !handedOff {
+		if handedOff = s.goSMTP.handOff(&sessionConn{sess.conn, sess}); !handedOff {
 			s.running.Done()
 		}
 	}

@@ -166,6 +166,6 @@ func (m *folderModel) checkFolders(node *replica) {
 func (sim *simulation) verify() {
 	_, err := folders.Reader{R: sim.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = sim.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: sim.node.store}.VisitBodyRefs)
+	_, err = sim.node.spool().Verify(func(f spool.Inconsistency) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: sim.node.store}.VisitBodyRefs)
 	must(err)
 }

@@ -56,7 +56,7 @@ func (g *graceModel) update(m *spoolModel) {
 		}
 		until, exists := m.holds[q]
 		stop(until, exists)
-		for _, scope := range []spool.Scope{spool.ScopeAll, spool.Scope(q)} {
+		for _, scope := range []spool.SuspensionScope{spool.ScopeAll, spool.SuspensionScope(q)} {
 			until, exists := m.suspensions[scope]
 			stop(until, exists)
 		}

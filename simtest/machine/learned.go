@@ -126,7 +126,7 @@ func (g *filterGenerator) learnedCommand() proposal {
 	return proposal{payload: learned.Learn{
 		Greylist:   []learned.GreylistUpdate{{Login: login, Sender: sender, Entry: learned.Greylist(g.clock, greylisted).Entry}},
 		Recipients: []learned.RecipientUpdate{{Login: login, Domain: domain, Local: local, Verification: verification}},
-		Servers:    []learned.ServerUpdate{{Login: login, Domain: domain, Server: learned.Server{Behavior: learned.Behavior(g.rng.IntN(3)), Since: g.clock, Last: g.clock}}},
+		Servers:    []learned.ServerUpdate{{Login: login, Domain: domain, Server: learned.ServerBehavior{Behavior: learned.Behavior(g.rng.IntN(3)), Since: g.clock, Last: g.clock}}},
 		Harvest:    []learned.HarvestUpdate{{Key: "192.0.2.0/24", Unknown: 3}, {Login: login, Key: string(domain), Known: 2}},
 		Samples:    []learned.Sample{g.trainingSample(pick(g.rng, "", login))},
 	}}

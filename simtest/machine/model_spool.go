@@ -96,7 +96,7 @@ type spoolModel struct {
 	bounced       map[copyKey]bool // copies that are in the trash because they bounced
 	claims        map[spool.QueueName]spool.ActiveClaim
 	holds         map[spool.QueueName]mail.Time // expiry of each queue hold; 0 means indefinite
-	suspensions   map[spool.Scope]mail.Time
+	suspensions   map[spool.SuspensionScope]mail.Time
 	staged        map[spool.BodyID]*stagedBody
 	pendingDSNs   map[spool.DSNKey]pendingDSN // only DSNs that were read for Enqueue.SettlesDSN or DiscardDSN
 	debounceStart map[mail.Login]mail.Time    // when a login last triggered delivery
@@ -120,7 +120,7 @@ func newSpoolModel(base *baseModel, rules *ruleModel, folderState *folderModel) 
 		bounced:       map[copyKey]bool{},
 		claims:        map[spool.QueueName]spool.ActiveClaim{},
 		holds:         map[spool.QueueName]mail.Time{},
-		suspensions:   map[spool.Scope]mail.Time{},
+		suspensions:   map[spool.SuspensionScope]mail.Time{},
 		staged:        map[spool.BodyID]*stagedBody{},
 		pendingDSNs:   map[spool.DSNKey]pendingDSN{},
 		debounceStart: map[mail.Login]mail.Time{},
@@ -141,7 +141,7 @@ func (m *spoolModel) isHeld(q spool.QueueName) bool {
 }
 
 func (m *spoolModel) isSuspended(q spool.QueueName) bool {
-	for _, s := range []spool.Scope{spool.ScopeAll, spool.Scope(q)} {
+	for _, s := range []spool.SuspensionScope{spool.ScopeAll, spool.SuspensionScope(q)} {
 		if until, ok := m.suspensions[s]; ok && (until == 0 || until > m.now) {
 			return true
 		}

@@ -395,7 +395,7 @@ func (e *environment) isUpgraded() bool { return e.seq > 20 }
 
 // releaseAll lifts all holds and suspensions. It does not requeue removed mail.
 func (sim *simulation) releaseAll() {
-	for _, s := range []spool.Scope{spool.ScopeAll, "account/anna", "out/x.example"} {
+	for _, s := range []spool.SuspensionScope{spool.ScopeAll, "account/anna", "out/x.example"} {
 		sim.submit(proposal{payload: spool.Suspend{Scope: s, Resume: true, By: "op"}})
 	}
 	for _, q := range queues {

@@ -34,7 +34,7 @@ type Collector struct {
 
 	mu           sync.Mutex // guards the fields below; never held while blocking
 	observations map[relay.Evidence]int
-	rejections   map[rejectionKey]*relay.Rejection
+	rejections   map[rejectionKey]*relay.RejectionCount
 }
 
 // rejectionKey groups similar rejections, which are counted together.
@@ -46,7 +46,7 @@ type rejectionKey struct {
 
 // NewCollector returns a Collector. It accepts reports even before Run is called.
 func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registry) *Collector {
-	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.Rejection{},
+	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.RejectionCount{},
 		evidence: r.CounterVec("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients), burst or block-list.", "offence"),
 	}
@@ -70,11 +70,11 @@ func (c *Collector) ReportRejection(client relay.Client, r mail.Reply, from, to 
 	c.mu.Lock()
 	rej := c.rejections[k]
 	if rej == nil && len(c.rejections) < maxPending {
-		rej = &relay.Rejection{}
+		rej = &relay.RejectionCount{}
 		c.rejections[k] = rej
 	}
 	if rej != nil {
-		*rej = relay.Rejection{Client: client, Reply: r, From: from, To: to, Count: rej.Count + 1}
+		*rej = relay.RejectionCount{Client: client, Reply: r, From: from, To: to, Count: rej.Count + 1}
 	}
 	c.mu.Unlock()
 	c.signal()

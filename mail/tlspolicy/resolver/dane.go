@@ -11,7 +11,7 @@ import (
 // resolveDANE looks up a server's TLSA records (RFC 7672 section 2.2). It queries them only if the MX and address
 // records are DNSSEC-validated: otherwise they prove nothing, and many name servers of unsigned zones fail such
 // queries. A failed lookup may be an attack, so it returns an error and the server is not used in this attempt.
-func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy tlspolicy.HostPolicy, found bool, err error) {
+func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.MXHost) (policy tlspolicy.HostPolicy, found bool, err error) {
 	dns, ok := r.deps.Host.DNS.(host.DANEResolver)
 	if !ok || !s.MXSigned {
 		return policy, false, nil

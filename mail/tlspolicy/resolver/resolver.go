@@ -95,7 +95,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 // Resolve implements smtpclient.PolicyResolver. If the server has TLSA records, MTA-STS is not consulted: "senders
 // who implement MTA-STS validation MUST NOT allow MTA-STS Policy validation to override a failing DANE validation"
 // (RFC 8461 section 2).
-func (r *Resolver) Resolve(ctx context.Context, s tlspolicy.Server) (tlspolicy.HostPolicy, error) {
+func (r *Resolver) Resolve(ctx context.Context, s tlspolicy.MXHost) (tlspolicy.HostPolicy, error) {
 	policy, found, err := r.resolveDANE(ctx, s)
 	if err != nil {
 		r.metrics.connections.WithLabelValues(string(tlspolicy.KindDANE), "unknown").Inc()

@@ -1,6 +1,6 @@
-// Package access serves the API for customers' access lines: port 25 blocking (Handler) and login events
+// Package lineaccess serves the API for customers' access lines: port 25 blocking (Handler) and login events
 // (LoginHandler).
-package access
+package lineaccess
 
 import (
 	"context"

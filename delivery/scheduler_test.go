@@ -59,11 +59,11 @@ func TestResultsAreReportedInBatchesAndInOrder(t *testing.T) {
 			}
 		}
 		f.addCustomer(&fakeMX{extensions: []string{"PIPELINING"}, delay: 10 * time.Millisecond})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 30 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		for i := 1; i < len(ids); i++ {
@@ -85,11 +85,11 @@ func TestHeldAndPostponedMessagesArePassedOver(t *testing.T) {
 			}
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		held := f.enqueueFor("jansen", "held\r\n")
 		f.act(spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: customerQueue, ID: held}}, By: "op", Reason: "look"})
 		f.enqueueFor("jansen", "later\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		f.enqueueFor("jansen", "new\r\n")
 		f.advance(time.Second)
@@ -114,11 +114,11 @@ func TestOperatorsChangeEndsTheSession(t *testing.T) {
 			time.Sleep(time.Minute)
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n")
 		third := f.enqueueFor("jansen", "3\r\n")
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		remove := spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: customerQueue, ID: third}}, By: "op"}
 		if got := f.act(remove); len(got.Busy) != 1 {
@@ -143,11 +143,11 @@ func TestSuspendingAllDeliveryEndsEverySessionAfterTheMessageInFlight(t *testing
 			time.Sleep(time.Minute)
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 3 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		stop := spool.Suspend{Scope: spool.ScopeAll, By: "op"}
 		if err := f.apply(stop, func(m *spool.Txn) error { return stop.Apply(m) }); err != nil {
@@ -182,11 +182,11 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 3 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		steal := func(m *spool.Txn) error { // as if this node had been suspended until its claim expired
 			if _, err := (spool.Finish{Queue: customerQueue, Session: f.accountQueue("jansen").Claim.Session, Outcome: spool.OutcomeDone, LastSeenID: 1}).Apply(m); err != nil {
@@ -275,10 +275,10 @@ func (f *fixture) setSpoolError(err error) {
 func TestClaimThatIsNotCommittedIsAskedForAgain(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{extensions: allExtensions})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "x\r\n")
 		f.setSpoolError(mail.Fail(mail.Unavailable, "no leader"))
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(12 * time.Second)
 		f.setSpoolError(nil)
 		f.advance(5 * time.Second)
@@ -293,11 +293,11 @@ func TestGracefulStop(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			return "250 ok"
 		}})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 3 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		start := time.Now()
 		f.stop()
@@ -336,13 +336,13 @@ func TestStopDoesNotWaitForEver(t *testing.T) {
 func TestPauseStopsPushing(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "x\r\n")
 		f.advance(time.Hour)
 		if len(m.received()) != 0 {
 			t.Fatal("pushed")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 0)
 	})
@@ -361,7 +361,7 @@ func TestLostHintsLoseNothing(t *testing.T) {
 			f.serve(a.String()+":25", &fakeMX{extensions: allExtensions})
 			f.enqueueFor(login, "x\r\n")
 		}
-		f.pusher.wakeups.drain()
+		f.scheduler.wakeups.drain()
 		f.done = make(chan struct{})
 		f.start()
 		f.advance(5 * time.Minute)
@@ -423,9 +423,9 @@ func (b *failingState) Open(m *spool.Message) (io.ReadCloser, error) {
 func TestPanicEndsOneSessionOnly(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		state := &failingState{State: f.pusher.State}
+		state := &failingState{State: f.scheduler.State}
 		state.panics.Store(true)
-		f.pusher.State = state
+		f.scheduler.State = state
 		f.done = make(chan struct{})
 		f.start()
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
@@ -444,8 +444,8 @@ func TestPanicEndsOneSessionOnly(t *testing.T) {
 func TestBodyThatCannotBeReadDefersItsMessageOnly(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		state := &failingState{State: f.pusher.State, bodyErr: errors.New("a bad sector")}
-		f.pusher.State = state
+		state := &failingState{State: f.scheduler.State, bodyErr: errors.New("a bad sector")}
+		f.scheduler.State = state
 		f.done = make(chan struct{})
 		f.start()
 		f.addCustomer(&fakeMX{extensions: allExtensions})
@@ -461,11 +461,11 @@ func TestBodyThatCannotBeReadDefersItsMessageOnly(t *testing.T) {
 func TestSeveralConnectionsShareAQueue(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, delay: 100 * time.Millisecond})
-		f.pusher.Pause(true)
+		f.scheduler.Pause(true)
 		for range 40 {
 			f.enqueueFor("jansen", "x\r\n")
 		}
-		f.pusher.Pause(false)
+		f.scheduler.Pause(false)
 		f.advance(10 * time.Second)
 		f.wantQueued(customerQueue, 0)
 		if len(m.received()) != 40 || m.connections() != 4 {

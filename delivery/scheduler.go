@@ -12,7 +12,7 @@
 //	notice          all other generated mail, and the choice of its recipients
 //	session         delivers the messages of one queue by SMTP
 //
-// Pusher is the scheduler (pusher.go, schedule.go). Its loop takes due queues from a Plan (plan.go) and starts a
+// Scheduler is the scheduler (scheduler.go, loop.go). Its loop takes due queues from a Plan (plan.go) and starts a
 // session.Session for each (local_session.go). Housekeeper runs the periodic sweeps and expiry (housekeeping.go).
 //
 // In a cluster, the leader schedules for all nodes (leader.go) and assigns sessions to followers through a Remote
@@ -56,7 +56,7 @@ type Self struct {
 	smtpclient.Identity
 }
 
-// Deps are the dependencies of a Pusher.
+// Deps are the dependencies of a Scheduler.
 type Deps struct {
 	Host         host.Host
 	Self         Self
@@ -90,8 +90,8 @@ type Deps struct {
 // the source IP for each sender, or nil to use Config.SourceAddresses for all mail.
 type SourceIPFunc func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP
 
-// Pusher schedules and runs the SMTP delivery sessions of a node, both to customers' servers and to remote domains.
-type Pusher struct {
+// Scheduler schedules and runs the SMTP delivery sessions of a node, both to customers' servers and to remote domains.
+type Scheduler struct {
 	Deps
 	metrics        *metrics
 	rng            *smtpclient.LockedRand
@@ -140,15 +140,15 @@ type parsedConfig struct {
 	replyRules  *providers.Table
 }
 
-// New returns a Pusher. cfg must have passed Check.
-func New(cfg Config, d Deps) *Pusher {
+// New returns a Scheduler. cfg must have passed Check.
+func New(cfg Config, d Deps) *Scheduler {
 	if d.Now == nil {
 		d.Now = func() mail.Time { return mail.At(time.Now()) }
 	}
 	if d.AppliedTime == nil {
 		d.AppliedTime = d.Now
 	}
-	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), rng: smtpclient.NewLockedRand(d.Host.Rand("delivery")),
+	p := &Scheduler{Deps: d, metrics: newMetrics(d.Metrics), rng: smtpclient.NewLockedRand(d.Host.Rand("delivery")),
 		limiter: rate.NewLimiter(rate.Inf, session.BandwidthBurst), wakeups: newWakeupQueue(maxWakeups),
 		sessions: map[spool.QueueName]*localSession{}, results: make(chan session.Result, 64),
 		started: make(chan spool.QueueName, 64), assignments: make(chan *assignmentRequest), idleQueries: make(chan *idleQuery), atrnRequests: make(chan *atrnRequest),
@@ -165,7 +165,7 @@ func New(cfg Config, d Deps) *Pusher {
 }
 
 // SetConfig changes the settings. Running sessions keep their old settings.
-func (p *Pusher) SetConfig(cfg Config) {
+func (sch *Scheduler) SetConfig(cfg Config) {
 	src, err := smtpclient.ParseSources(cfg.SourceAddresses)
 	if err != nil {
 		src = nil // unreachable if cfg has passed Check
@@ -174,84 +174,84 @@ func (p *Pusher) SetConfig(cfg Config) {
 	if cfg.Bandwidth > 0 {
 		limit = rate.Limit(cfg.Bandwidth)
 	}
-	p.limiter.SetLimit(limit)
+	sch.limiter.SetLimit(limit)
 	ownNetworks, _ := smtpclient.ParseOwnNetworks(cfg.OwnNetworks) // validated by Check
 	replyRules, _ := providers.New(cfg.ReplyRules)
-	p.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
-	p.dialWaiters.setLimit(cfg.MaxConnecting)
-	p.wakeups.signal()
+	sch.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
+	sch.dialWaiters.setLimit(cfg.MaxConnecting)
+	sch.wakeups.signal()
 }
 
 // Sources returns the configured source IPs. If there are none, the system chooses the source address.
-func (p *Pusher) Sources() []netip.Addr { return p.conf.Load().sources.All() }
+func (sch *Scheduler) Sources() []netip.Addr { return sch.conf.Load().sources.All() }
 
 // HasSmarthost reports whether all outbound mail is sent to a smarthost.
-func (p *Pusher) HasSmarthost() bool { return p.conf.Load().Smarthost != "" }
+func (sch *Scheduler) HasSmarthost() bool { return sch.conf.Load().Smarthost != "" }
 
 // Wake notifies the scheduler that a queue is due or has new mail. It never blocks.
-func (p *Pusher) Wake(queue spool.QueueName, cause spool.Cause) { p.wakeups.add(queue, cause) }
+func (sch *Scheduler) Wake(queue spool.QueueName, cause spool.Cause) { sch.wakeups.add(queue, cause) }
 
 // Stop asks the session of a queue, if there is one, to end after the messages in flight. The name spool.ScopeAll
 // stops every session. Stop never blocks.
-func (p *Pusher) Stop(queue spool.QueueName) { p.wakeups.addStop(queue) }
+func (sch *Scheduler) Stop(queue spool.QueueName) { sch.wakeups.addStop(queue) }
 
 // Pause stops or resumes starting sessions. It is used while the spool cannot record delivery results. Running
 // sessions end after the messages in flight.
-func (p *Pusher) Pause(on bool) {
-	if p.paused.Swap(on) != on {
-		p.wakeups.signal()
+func (sch *Scheduler) Pause(on bool) {
+	if sch.paused.Swap(on) != on {
+		sch.wakeups.signal()
 	}
 }
 
 // Run runs the scheduler loop until ctx is done. It then waits up to Config.StopTimeout for the messages in flight.
-func (p *Pusher) Run(ctx context.Context) error {
+func (sch *Scheduler) Run(ctx context.Context) error {
 	connCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var cancelReports context.CancelFunc
-	p.reportCtx, cancelReports = context.WithCancel(context.WithoutCancel(ctx))
+	sch.reportCtx, cancelReports = context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelReports()
-	p.recoverClaims(ctx)
-	if p.Remote != nil {
-		p.term = noTerm
+	sch.recoverClaims(ctx)
+	if sch.Remote != nil {
+		sch.term = noTerm
 	}
-	p.termCtx, p.cancelTerm = context.WithCancel(connCtx)
+	sch.termCtx, sch.cancelTerm = context.WithCancel(connCtx)
 	stopped := make(chan struct{})
-	p.stopped.Store(&stopped)
+	sch.stopped.Store(&stopped)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
-		p.step(connCtx)
-		timer.Reset(time.Until(p.nextStepAt()))
+		sch.step(connCtx)
+		timer.Reset(time.Until(sch.nextStepAt()))
 		select {
 		case <-ctx.Done():
-		case <-p.wakeups.ready:
+		case <-sch.wakeups.ready:
 		case <-timer.C:
-		case res := <-p.results:
-			p.finishLocal(res)
-		case q := <-p.started:
-			p.handleStarted(q)
-		case ev := <-p.remoteEvents:
-			p.handleRemoteEvent(ev)
-		case s := <-p.mxResults:
-			p.handleMXResult(s)
-		case req := <-p.assignments:
-			p.handleAssignment(connCtx, req)
-		case q := <-p.idleQueries:
-			p.handleIdleQuery(q)
-		case req := <-p.atrnRequests:
-			p.handleATRN(connCtx, req)
+		case res := <-sch.results:
+			sch.finishLocal(res)
+		case q := <-sch.started:
+			sch.handleStarted(q)
+		case ev := <-sch.remoteEvents:
+			sch.handleRemoteEvent(ev)
+		case s := <-sch.mxResults:
+			sch.handleMXResult(s)
+		case req := <-sch.assignments:
+			sch.handleAssignment(connCtx, req)
+		case q := <-sch.idleQueries:
+			sch.handleIdleQuery(q)
+		case req := <-sch.atrnRequests:
+			sch.handleATRN(connCtx, req)
 		}
 	}
 	close(stopped)
-	p.shutdown(cancel, cancelReports)
+	sch.shutdown(cancel, cancelReports)
 	return nil
 }
 
 // handleStarted records that the claim of a local session was granted or denied, and notifies the waiting
 // assignments.
-func (p *Pusher) handleStarted(q spool.QueueName) {
-	p.plan.MarkStarted(q)
-	if s := p.sessions[q]; s != nil && !s.started {
+func (sch *Scheduler) handleStarted(q spool.QueueName) {
+	sch.plan.MarkStarted(q)
+	if s := sch.sessions[q]; s != nil && !s.started {
 		s.started = true
 		for _, req := range s.assignments {
 			close(req.started)
@@ -260,73 +260,73 @@ func (p *Pusher) handleStarted(q spool.QueueName) {
 }
 
 // finishLocal handles the end of a session on this node.
-func (p *Pusher) finishLocal(res session.Result) {
-	if s := p.sessions[res.Queue]; s != nil {
+func (sch *Scheduler) finishLocal(res session.Result) {
+	if s := sch.sessions[res.Queue]; s != nil {
 		for _, req := range s.assignments {
 			req.report <- Report{Retry: res.Retry, Next: res.Next, Cause: res.Cause, StillClaimed: res.StillClaimed, Idle: res.Idle, Feedback: res.Feedback}
 		}
 	}
-	delete(p.sessions, res.Queue)
-	if isLeaderTerm(p.term) {
-		p.finishSession(res)
+	delete(sch.sessions, res.Queue)
+	if isLeaderTerm(sch.term) {
+		sch.finishSession(res)
 	}
 }
 
 // finishSession updates the plan after a session has ended on any node. If the queue was triggered during the
 // session, it checks the queue record before rescheduling, because the session may have handled that mail.
-func (p *Pusher) finishSession(res session.Result) {
-	now := p.Now()
-	for _, q := range p.plan.ApplyFeedback(res.Queue, now, res.Feedback) {
-		p.schedule(now, planItem{Queue: q, Cause: spool.CauseTimer, At: now})
+func (sch *Scheduler) finishSession(res session.Result) {
+	now := sch.Now()
+	for _, q := range sch.plan.ApplyFeedback(res.Queue, now, res.Feedback) {
+		sch.schedule(now, planItem{Queue: q, Cause: spool.CauseTimer, At: now})
 	}
-	pendingCause := p.plan.Done(res.Queue)
-	p.idleBackoff.record(res.Queue, res.Idle, now)
+	pendingCause := sch.plan.Done(res.Queue)
+	sch.idleBackoff.record(res.Queue, res.Idle, now)
 	if res.Retry {
-		dest, _ := p.destination(res.Queue)
-		p.plan.Add(now, planItem{Queue: res.Queue, Cause: moreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
+		dest, _ := sch.destination(res.Queue)
+		sch.plan.Add(now, planItem{Queue: res.Queue, Cause: moreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
 		return
 	}
 	if res.Next != 0 {
-		p.scanAt = earlier(p.scanAt, p.systemTime(res.Next))
+		sch.scanAt = earlier(sch.scanAt, sch.systemTime(res.Next))
 	}
-	if res.StillClaimed && p.watchClaim(res.Queue, now) {
+	if res.StillClaimed && sch.watchClaim(res.Queue, now) {
 		return
 	}
 	if pendingCause == spool.CauseNone {
 		return
 	}
-	row, ok, err := p.State.Queue(res.Queue)
+	row, ok, err := sch.State.Queue(res.Queue)
 	if err == nil && ok && row.Next != 0 && row.Next <= now {
-		p.schedule(now, planItem{Queue: res.Queue, Cause: moreUrgent(row.Cause, pendingCause), At: row.Next})
+		sch.schedule(now, planItem{Queue: res.Queue, Cause: moreUrgent(row.Cause, pendingCause), At: row.Next})
 	}
 }
 
 // shutdown halts all sessions and aborts them after StopTimeout. It allows extra time to record their results,
 // because unrecorded deliveries are repeated after the restart.
-func (p *Pusher) shutdown(cancel, cancelReports context.CancelFunc) {
-	for _, s := range p.sessions {
+func (sch *Scheduler) shutdown(cancel, cancelReports context.CancelFunc) {
+	for _, s := range sch.sessions {
 		s.Halt()
 	}
-	timeout := p.conf.Load().StopTimeout
+	timeout := sch.conf.Load().StopTimeout
 	connTimer := time.AfterFunc(timeout, cancel)
 	defer connTimer.Stop()
 	reportTimer := time.AfterFunc(timeout+finalReportTimeout, cancelReports)
 	defer reportTimer.Stop()
-	for len(p.sessions) > 0 {
+	for len(sch.sessions) > 0 {
 		select {
-		case res := <-p.results:
-			p.finishLocal(res)
-		case <-p.started:
+		case res := <-sch.results:
+			sch.finishLocal(res)
+		case <-sch.started:
 		}
 	}
-	if p.cancelTerm != nil {
-		p.cancelTerm()
-		p.cancelTerm = nil
+	if sch.cancelTerm != nil {
+		sch.cancelTerm()
+		sch.cancelTerm = nil
 	}
-	p.wg.Wait()
+	sch.wg.Wait()
 }
 
 // Advice returns advice for the sender about a remote server's rejection, or "" if no provider rule has any.
-func (p *Pusher) Advice(host string, reply mail.Reply) string {
-	return p.conf.Load().replyRules.Match(host, reply).Advice
+func (sch *Scheduler) Advice(host string, reply mail.Reply) string {
+	return sch.conf.Load().replyRules.Match(host, reply).Advice
 }

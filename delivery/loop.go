@@ -1,0 +1,203 @@
+package delivery
+
+import (
+	"context"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file holds one iteration of the scheduler loop: it finds the due queues and computes when to run again.
+
+// step runs one iteration of the scheduler loop.
+func (sch *Scheduler) step(ctx context.Context) {
+	now := time.Now()
+	for more := true; more; {
+		select {
+		case e := <-sch.results:
+			sch.finishLocal(e)
+		case q := <-sch.started:
+			sch.handleStarted(q)
+		case n := <-sch.remoteEvents:
+			sch.handleRemoteEvent(n)
+		case s := <-sch.mxResults:
+			sch.handleMXResult(s)
+		default:
+			more = false
+		}
+	}
+	sch.updateTerm(ctx, now)
+	sch.handleWakeups(now)
+	if sch.paused.Load() {
+		for _, s := range sch.sessions {
+			s.Halt()
+		}
+	}
+	if isLeaderTerm(sch.term) {
+		sch.leaderStep(ctx, now)
+	}
+	sch.metrics.waiting.Set(float64(len(sch.plan.waiting)))
+	sch.metrics.running.Set(float64(len(sch.sessions)))
+	sch.metrics.runningRemote.Set(float64(len(sch.remotes.byQueue)))
+}
+
+// leaderStep polls lost sessions, scans for due queues if needed, and dispatches the queues that the plan admits.
+func (sch *Scheduler) leaderStep(ctx context.Context, now time.Time) {
+	sch.pollLost(now)
+	sch.updateLimits(now)
+	if !sch.paused.Load() {
+		if !now.Before(sch.scanAt) || sch.moreDue && len(sch.plan.waiting) < lowWater {
+			sch.scanDue(now)
+		}
+		for _, it := range sch.plan.Next(sch.Now()) {
+			sch.dispatch(ctx, it)
+		}
+	}
+	backlog := sch.plan.HasBacklog()
+	sch.hadBacklog = sch.hadBacklog || backlog
+	sch.backlog.Store(backlog)
+}
+
+// updateLimits sets the plan's limits from the settings, the usable nodes and the pacer.
+func (sch *Scheduler) updateLimits(now time.Time) {
+	l := sch.currentLimits(now)
+	if sch.EnqueueStats != nil {
+		sch.pacer.maxLimit = l.Sessions
+		if !now.Before(sch.pacer.nextUpdate()) {
+			sch.pacer.update(now, sch.EnqueueStats(), sch.hadBacklog)
+			sch.hadBacklog = false
+			sch.plan.ResetAdmissions()
+		}
+		l.Starting, l.Admissions = sch.pacer.maxStarting(), sch.pacer.maxAdmissions()
+		sch.metrics.startingLimit.Set(float64(l.Starting))
+	}
+	sch.plan.SetLimits(l)
+}
+
+func (sch *Scheduler) nextStepAt() time.Time {
+	if !isLeaderTerm(sch.term) {
+		return time.Now().Add(scanInterval)
+	}
+	at := sch.scanAt
+	if sch.paused.Load() {
+		at = time.Now().Add(scanInterval)
+	}
+	if len(sch.remotes.lost) > 0 {
+		at = earlier(at, sch.remotes.nextPoll)
+	}
+	if sch.paused.Load() {
+		return at
+	}
+	if sch.plan.IsThrottled() {
+		at = earlier(at, sch.pacer.nextUpdate())
+	}
+	if w := sch.plan.NextTime(sch.Now()); w != 0 {
+		at = earlier(at, sch.systemTime(w))
+	}
+	return at
+}
+
+// systemTime converts a time on the Deps.Now clock to the system clock.
+func (sch *Scheduler) systemTime(t mail.Time) time.Time { return time.Now().Add(t.Sub(sch.Now())) }
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func (sch *Scheduler) handleWakeups(sysNow time.Time) {
+	now := sch.Now()
+	wakeups, stops, overflow := sch.wakeups.drain()
+	for _, w := range wakeups {
+		if s := sch.sessions[w.queue]; s != nil {
+			s.Wake()
+			if w.cause < spool.CauseNew {
+				s.AbortStalled()
+			}
+		}
+		if isLeaderTerm(sch.term) {
+			sch.schedule(now, planItem{Queue: w.queue, Cause: w.cause, At: now})
+		}
+	}
+	for _, q := range stops {
+		if q == spool.QueueName(spool.ScopeAll) { // all delivery is suspended
+			for _, s := range sch.sessions {
+				s.Halt()
+			}
+		} else if s := sch.sessions[q]; s != nil {
+			s.Halt()
+		}
+	}
+	if overflow {
+		sch.scanAt = sysNow
+	}
+}
+
+// schedule adds a queue to the plan, after an MX lookup if one is needed. It returns false if the waiting list is
+// full.
+func (sch *Scheduler) schedule(now mail.Time, it planItem) bool {
+	if !sch.plan.Contains(it.Queue) {
+		var known bool
+		if it.Dest, known = sch.destination(it.Queue); !known {
+			return sch.queueMXLookup(it)
+		}
+	}
+	return sch.addToPlan(now, it)
+}
+
+// addToPlan adds a queue to the plan, subject to its idle backoff. It returns false if the waiting list is full.
+func (sch *Scheduler) addToPlan(now mail.Time, it planItem) bool {
+	it.At = sch.idleBackoff.notBefore(it)
+	if sch.plan.Add(now, it) {
+		return true
+	}
+	sch.metrics.overflow.Inc()
+	sch.moreDue = true
+	return false
+}
+
+// scanDue schedules the queues that are due according to the spool, which is authoritative; wakeups are only hints.
+// Queues that are already waiting or running do not count toward maxAddedPerScan, so the scan reaches the queues
+// after them.
+func (sch *Scheduler) scanDue(sysNow time.Time) {
+	now := sch.Now()
+	sch.moreDue = false
+	sch.scanAt = sysNow.Add(scanInterval)
+	added := 0
+	page, err := sch.State.Due(now, scanPageSize)
+	for err == nil && len(page) > 0 {
+		for _, d := range page {
+			if _, resolving := sch.mxCache.pending[d.Queue]; resolving || sch.plan.Contains(d.Queue) {
+				continue
+			}
+			if added++; !sch.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
+				return // the waiting list is full; a later scan adds the rest
+			}
+		}
+		if len(page) < scanPageSize {
+			break
+		}
+		if added >= maxAddedPerScan {
+			sch.moreDue = true
+			return
+		}
+		page, err = sch.State.DueAfter(page[len(page)-1], now, scanPageSize)
+	}
+	if err == nil {
+		// Scan again when the next queue becomes due.
+		page, err = sch.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, now.Add(scanInterval), 1)
+		if err == nil && len(page) > 0 {
+			sch.scanAt = sysNow.Add(page[0].At.Sub(now))
+		}
+	}
+	if err != nil {
+		sch.Log.Error("cannot read delivery schedule", "error", err)
+		sch.scanAt = sysNow.Add(claimRetryDelay)
+	}
+}
+
+// maxQueueName sorts after every queue's name.
+const maxQueueName = spool.QueueName("\xff")
