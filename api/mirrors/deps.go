@@ -1,4 +1,5 @@
-// Package mirrors serves the API for mirrors, which are encrypted copies of a domain's mail.
+// Package mirrors serves the API for mirrors, which are encrypted copies of a domain's mail. [Handler] implements
+// its endpoints.
 package mirrors
 
 import (

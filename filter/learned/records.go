@@ -20,7 +20,7 @@ import (
 //
 //	F/<login>\0g<sender>              GreylistEntry; shared: a domain that passed for any account
 //	F/<login>\0h<domain>              HarvestCounter; shared: h<network>
-//	F/<login>\0d<domain>              Domain: server behavior, list summary and reset time
+//	F/<login>\0d<domain>              Domain: how its server answers callouts, and the size of its recipient list
 //	F/<login>\0a<domain>\0<local>     Verification
 //	F/<login>\0r<domain>\0<local>     a block of the recipient list, starting at this local part
 //	F/<login>\0w<feature, 8 bytes>    a token: spam count, ham count and day last trained, as uvarints

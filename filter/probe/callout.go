@@ -131,7 +131,7 @@ type callout struct {
 	login     mail.Login
 	to        mail.Address
 	start     time.Time
-	keepUntil time.Time     // expiry of a late result, zero otherwise; guarded by Verifier.mu
+	keepUntil time.Time     // expiry of a result that came after its caller timed out, else zero; guarded by Verifier.mu
 	done      chan struct{} // closed when result is set
 	result    Result
 }

@@ -8,9 +8,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// A summary is one record that holds the searchable fields of about a thousand consecutive attempts. It is read in
-// a tenth of the time that their records take, and only the records of possible matches are then fetched. The
-// attempt records remain authoritative, and are scanned directly where a summary is missing or damaged.
+// A summary is one record that holds the searchable fields of about a thousand consecutive attempts (inbound SMTP
+// transactions). It is read in a tenth of the time that their records take, and only the records of possible
+// matches are then fetched. The attempt records remain authoritative, and are scanned directly where a summary is
+// missing or damaged.
 //
 // About one attempt in a thousand triggers a summary. It is selected by a hash of its ID, so no counter is needed.
 // A summary omits the newest attempts, most of which are still being delivered, and extends back to the previous

@@ -1,4 +1,5 @@
-// Package manual reads the project's Markdown pages for the tests that compare them with the code.
+// Package manual reads the project's Markdown pages for the tests that compare them with the code. A [Block] is
+// one code block of a page.
 package manual
 
 import (
