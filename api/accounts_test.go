@@ -49,7 +49,7 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 		t.Fatal(err)
 	}
 	if left, err := fx.admin.Suspensions(fx.ctx()); err != nil || len(left) != 0 {
-		t.Errorf("the login's next owner would inherit pending mail: %+v, %v", left, err)
+		t.Errorf("the login's next owner would inherit a suspension: %+v, %v", left, err)
 	}
 	_, err = fx.admin.Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "there is no account jansen")

@@ -53,7 +53,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 		}
 	}
 	if strings.Contains(got, "X-Spam-Flag") {
-		t.Error("it tells of marks, and the customer has no filter")
+		t.Error("the advice mentions X-Spam-Flag although the customer has no filter")
 	}
 
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filtered: &yes, Locale: (*string)(&nl)}))

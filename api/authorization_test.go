@@ -453,7 +453,7 @@ func (fx *fixture) checkNoLeak(r role, op operation, input string, other resourc
 	unknown := resourceOwner{"nobody", "nobody.example", mail.NewID(1<<40, 0).String()}
 	code, otherBody := fx.requestAs(r, op, input, other)
 	if strings.Contains(ownBody+otherBody, zebra) {
-		fx.t.Errorf("%s asks with %q and learns of the other: %s\n%s", r.name, input, ownBody, otherBody)
+		fx.t.Errorf("%s requests %q and sees another account's data: %s\n%s", r.name, input, ownBody, otherBody)
 	}
 	unknownCode, unknownBody := fx.requestAs(r, op, input, unknown)
 	if named := other.expand(op.path+input) != op.path+input; named && (code != unknownCode || strings.ReplaceAll(otherBody, other.id, unknown.id) != unknownBody) {
@@ -489,7 +489,7 @@ func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
 			}
 		}
 		if own != want || own == "" {
-			t.Errorf("%s: the customer gets\n%s\nof\n%s", path, own, all)
+			t.Errorf("%s: the customer gets\n%s\nunrestricted response:\n%s", path, own, all)
 		}
 	}
 	// Outbound queues belong to no account.

@@ -88,7 +88,7 @@ func TestAPartnerSeesOnlyTheHostOfAWebhook(t *testing.T) {
 	fx.must(nil, err)
 	for _, h := range []wire.Webhook{one, collect(t, acme.Webhooks(fx.ctx(), "jansen"))[0]} {
 		if h.URL != "https://jansen.example" || h.Calls[0].Status != 404 || h.Calls[0].Words != "" {
-			t.Errorf("the customer sees %+v", h)
+			t.Errorf("the partner sees %+v", h)
 		}
 	}
 }

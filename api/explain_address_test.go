@@ -42,15 +42,15 @@ func TestExplainReportsARejectedRecipient(t *testing.T) {
 		t.Errorf("%+v\n%s\n%s", c, e.Says, hit)
 	}
 	if e, hit := explain("info@jansen.example"); e.Verdict != wire.OK || hit != "receives mail for info@jansen.example" {
-		t.Errorf("the customer's colleague: %s, %s", e.Summary, hit)
+		t.Errorf("another recipient in the domain: %s, %s", e.Summary, hit)
 	}
 	noError(t, fx.admin.PutForward(fx.ctx(), "kees@jansen.example", wire.PutForward{To: []mail.Address{"kees@home.example"}}))
 	if e, hit := explain("kees@jansen.example"); e.Verdict != wire.OK || strings.Contains(hit, "rejected") {
-		t.Errorf("the customer's mail goes on, and their server need not know them: %s, %s", e.Summary, hit)
+		t.Errorf("forwarded address that the server does not know: %s, %s", e.Summary, hit)
 	}
 	noError(t, fx.admin.RemoveForward(fx.ctx(), "kees@jansen.example"))
 	cacheRecipient(learned.Known)
 	if e, _ := explain("kees@jansen.example"); e.Verdict != wire.OK {
-		t.Errorf("the customer's server knows them by now: %s", e.Summary)
+		t.Errorf("after the recipient became known: %s", e.Summary)
 	}
 }

@@ -38,7 +38,7 @@ func (fx *fixture) wantCustomerText(name string, verdict wire.Verdict) {
 					fx.t.Errorf("%s %s has no sentence of its own", name, verdict)
 				}
 				if verdict == wire.Bad && c.Do == "" {
-					fx.t.Errorf("%s: the customer does not learn what to do", name)
+					fx.t.Errorf("%s: no advice for the customer", name)
 				}
 			}
 		}

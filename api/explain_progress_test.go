@@ -54,7 +54,7 @@ func TestExplainDistinguishesSlowFromDeadServers(t *testing.T) {
 		t.Errorf("it said: %s", got)
 	}
 	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.HeldMessages != 2 || s.Held != 0 || s.Active != 1 {
-		t.Errorf("two are held individually: %+v, %v", s, err)
+		t.Errorf("want two individually held messages: %+v, %v", s, err)
 	}
 	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{}))
 	if s, err := fx.admin.Status(fx.ctx()); err != nil || s.HeldMessages != 4 || s.Held != 1 {

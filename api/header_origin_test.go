@@ -45,8 +45,8 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 		{"with its recipient", []string{theirs, ours(0, "\r\n\tfor <to2@else.example>")}, sent[2], "customer jansen sent"},
 		{"without", []string{theirs, ours(1, "")}, sent[1], "customer jansen sent"},
 		{"with another written over it", []string{ours(1, " for <x@y>")}, sent[1], "customer jansen sent"},
-		{"sent by the customer's server itself", []string{"from pc ([192.0.2.11]) by mx.else.example; Sat, 19 Dec 2026 23:04:05 +0000"}, "", "an IP address of customer pietersen"},
-		{"past us, while the customer sends by us, too", []string{strings.Replace(ours(1, ""), "mx1.provider", "mx.else", 1)}, "", "an IP address of customer jansen"},
+		{"sent directly by the customer's server", []string{"from pc ([192.0.2.11]) by mx.else.example; Sat, 19 Dec 2026 23:04:05 +0000"}, "", "an IP address of customer pietersen"},
+		{"sent directly by a customer who also uses the relay", []string{strings.Replace(ours(1, ""), "mx1.provider", "mx.else", 1)}, "", "an IP address of customer jansen"},
 		{"not ours", []string{theirs}, "", "did not pass through our servers"},
 		{"of another day", []string{strings.Replace(ours(0, ""), "19 Dec", "18 Dec", 1)}, "", "an IP address of customer jansen"},
 	} {

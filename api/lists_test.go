@@ -65,7 +65,7 @@ func TestMailIsFoundByClientAddress(t *testing.T) {
 	}
 	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: ids[:1]}, nil))
 	if got := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Whom: "192.0.2.1", State: wire.StateTrash}, client.Page{})); len(got) != 1 || got[0].QueueID != ids[0] {
-		t.Errorf("the customer's removed entries: %+v", got)
+		t.Errorf("removed messages from the client address: %+v", got)
 	}
 	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "requeue", IDs: ids[:1]}, nil))
 	page, err := fx.admin.Waiting(fx.ctx(), wire.QueuesView{By: "client", Sort: "name", Limit: 10})

@@ -100,7 +100,7 @@ func TestALoginEventIsRecordedAndShown(t *testing.T) {
 		t.Fatal(got)
 	}
 	if r, err = fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop", NAS: "nas1", Session: "2"}); err != nil || r.Queued != 1 || r.Triggered {
-		t.Errorf("account removed with one message queued: %+v %v", r, err)
+		t.Errorf("stop event with one message queued: %+v %v", r, err)
 	}
 	_, err = fx.admin.Login(fx.ctx(), "nobody")
 	wantKind(t, err, mail.NotFound, "no login event")
@@ -119,7 +119,7 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 	}
 	const invalid = `{"login":"jan jansen","event":"start","address":"","nas":"nas1","session":"s1"}`
 	if code, text := post("", invalid); code != 422 || !strings.Contains(text, `\"jan jansen\" contains invalid character`) {
-		t.Errorf("a program received %d %s", code, text)
+		t.Errorf("an API client received %d %s", code, text)
 	}
 	if code, text := post("accounting", invalid); code != 200 || !strings.Contains(text, `"unknown":true`) {
 		t.Errorf("FreeRADIUS received %d %s", code, text)

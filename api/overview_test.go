@@ -35,7 +35,7 @@ func TestOverview(t *testing.T) {
 	fx := newFixture(t)
 	o, err := fx.admin.Overview(fx.ctx())
 	if err != nil || len(overviewProblems(o)) > 0 || o.Waiting.Messages != 0 || len(o.Members) != 1 || !o.Members[0].Ready {
-		t.Fatalf("an idle fixture: %+v %v", o, err)
+		t.Fatalf("overview of an idle node: %+v %v", o, err)
 	}
 	for _, login := range []string{"jansen", "smit", "bakker", "visser", "mulder"} {
 		fx.addAccount(login)

@@ -119,7 +119,7 @@ func TestAnAssertionIsValidOnceAndForItsChallenge(t *testing.T) {
 	q, err := marloes.NewPasskey(fx.ctx())
 	fx.must(nil, err)
 	if len(q.Have) != 1 || string(q.Have[0]) != string(d.ID) {
-		t.Errorf("the browser does not learn which she has: %x", q.Have)
+		t.Errorf("the existing passkey is not listed for the browser: %x", q.Have)
 	}
 	wantKind(t, pieter.PutPasskey(fx.ctx(), device{harness.NewPasskey(portalURL, q.Host), nil}.register("hers", q.Challenge)), mail.Denied, "")
 	_, err = fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge))

@@ -35,13 +35,13 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 				return c
 			}
 		}
-		t.Fatal("refusals are not checked")
+		t.Fatal("the rejection check is missing")
 		return wire.Check{}
 	}
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Warn || !strings.Contains(c.Says, "Uw server bewaart de berichten") || !strings.HasPrefix(c.Do, "U hoeft niets te doen") ||
 		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "received this reply") {
-		t.Errorf("while it goes on the customer sees: %+v", c)
+		t.Errorf("while mail is being deferred: %+v", c)
 	}
 	noError(t, fx.apply(func(txn *spool.Txn) error {
 		id := txn.NewID()
@@ -49,12 +49,12 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 		return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: rejection.From, To: []mail.Address{rejection.To}})
 	}))
 	if c := rejectionCheck(); c.Verdict != wire.OK || c.Said != "" {
-		t.Errorf("the message was taken, and the customer sees: %+v", c)
+		t.Errorf("after the message was accepted: %+v", c)
 	}
 	fx.clockOffset = time.Minute
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Warn {
-		t.Errorf("it begins anew, and the customer sees: %+v", c)
+		t.Errorf("after a new deferral: %+v", c)
 	}
 	rejection.Reply = mail.Reply{Code: 450, Status: mail.Status{4, 1, 2}, Text: "<anna@wrold.example>: domain wrold.example does not exist according to DNS; check the spelling"}
 	rejection.To = "anna@wrold.example"
@@ -67,7 +67,7 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	fx.clockOffset += time.Minute
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Bad || !strings.Contains(c.Says, "onjuist wachtwoord") || !strings.Contains(c.Found, "jansen/exchange received this reply 3 times") || !strings.Contains(c.Advice, "relay server password jansen exchange") {
-		t.Errorf("the customer's server has a wrong password, and the customer sees: %+v", c)
+		t.Errorf("with a wrong password: %+v", c)
 	}
 	rejection.Client.Server = "" // a phone with the account's login, while other devices can send
 	for _, c := range []struct {

@@ -85,16 +85,16 @@ func TestExplainReportsAServerThatRelaysViaTheMX(t *testing.T) {
 		return e.Summary
 	}
 	if got := refused("192.0.2.11"); !strings.Contains(got, "192.0.2.11") || !strings.Contains(got, "bsmtpd relay server add jansen 192.0.2.11") {
-		t.Errorf("of the customer's line, where no server is registered: %s", got)
+		t.Errorf("unregistered customer IP address: %s", got)
 	}
 	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
 	if got := refused("198.51.100.7"); strings.Contains(got, "relay access denied") { // an external sender forges the customer's address
-		t.Errorf("of an external sender: %s", got)
+		t.Errorf("external sender: %s", got)
 	}
 	if e, err := fx.admin.ExplainRelay(fx.ctx(), "192.0.2.11"); err != nil || e.Account != "jansen" {
-		t.Errorf("of an address of the customer's line, where no server is registered: %+v, %v", e, err)
+		t.Errorf("lookup by unregistered customer IP address: %+v, %v", e, err)
 	}
 	if got := refused("192.0.2.10"); !strings.Contains(got, "relay access denied") || !strings.Contains(got, "usually 587") {
-		t.Errorf("of the customer's server: %s", got)
+		t.Errorf("registered server: %s", got)
 	}
 }

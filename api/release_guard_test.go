@@ -54,10 +54,10 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		id := fx.quarantine("jansen", c.sum, c.to...)
 		rows, err := jansen.Quarantined(fx.ctx(), id)
 		if err != nil || len(rows) != 1 || (rows[0].Barred == "") != (c.wantText == "") || !strings.Contains(rows[0].Barred, c.wantText) {
-			t.Errorf("%s: the client is shown %+v, %v", c.name, rows, err)
+			t.Errorf("%s: the customer sees %+v, %v", c.name, rows, err)
 		}
 		if rows, err := fx.admin.Quarantined(fx.ctx(), id); err != nil || rows[0].Barred != "" {
-			t.Errorf("%s: the client's provider is shown %+v, %v", c.name, rows, err)
+			t.Errorf("%s: the operator sees %+v, %v", c.name, rows, err)
 		}
 		var errs string
 		p, err := jansen.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", IDs: []string{id}, Learn: true}, func(p wire.Progress) { errs += strings.Join(p.Errors, "") })
@@ -66,7 +66,7 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		}
 	}
 	if n := len(fx.filter.samples); n != 3 {
-		t.Errorf("%d lessons were taught from 3 messages that the client has released", n)
+		t.Errorf("got %d training samples from 3 released messages", n)
 	}
 
 	// A bulk release skips the barred messages, and a dry run reports the same counts.
@@ -78,10 +78,10 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		}
 	}
 	if p, err := jansen.ActOnQuarantine(fx.ctx(), wire.Action{Action: "remove", All: true, DryRun: true}, nil); err != nil || p.Done != 5 {
-		t.Errorf("the client may remove all: %+v, %v", p, err)
+		t.Errorf("remove all as the customer: %+v, %v", p, err)
 	}
 	if p, err := fx.admin.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", All: true}, nil); err != nil || p.Done != 5 || p.Barred != 0 {
-		t.Errorf("the client's provider releases all: %+v, %v", p, err)
+		t.Errorf("release all as the operator: %+v, %v", p, err)
 	}
 }
 

@@ -157,10 +157,10 @@ func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 		t.Errorf("the server has connected to %s", fx.net.dialled)
 	}
 	if _, text := putRoute(`{"route":"192.168.1.5:2525","locale":"nl"}`); !strings.Contains(text, "192.168.1.5 is een intern IP-adres") || !strings.Contains(text, "openbare IP-adres (192.0.2.10) in en stuur poort 2525 in uw router door") {
-		t.Errorf("the customer does not learn why, or what to give instead: %s", text)
+		t.Errorf("the error lacks the reason or the suggested address: %s", text)
 	}
 	if code, text := putRoute(`{"route":"198.51.100.8","anyway":true}`); code != 403 {
-		t.Errorf("the customer takes a route that leads nowhere: %d %s", code, text)
+		t.Errorf("forcing an unreachable route as the customer: %d %s", code, text)
 	}
 	if code, text := putRoute(`{"route":"mail.jansen.example"}`); code != 200 || !strings.Contains(text, `"taken":true`) {
 		t.Errorf("the customer's own server: %d %s", code, text)
@@ -169,7 +169,7 @@ func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 		putRoute(`{"route":"mail.jansen.example","dry_run":true}`)
 	}
 	if code, text := putRoute(`{"route":"mail.jansen.example","dry_run":true}`); code != 429 || !strings.Contains(text, "try again in") {
-		t.Errorf("the customer tries for ever: %d %s", code, text)
+		t.Errorf("route tests are not rate limited: %d %s", code, text)
 	}
 }
 

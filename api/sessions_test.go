@@ -126,15 +126,15 @@ func TestLoginDoesNotRevealWhichNamesExist(t *testing.T) {
 		errs = append(errs, err.Error())
 	}
 	if len(slices.Compact(errs)) != 1 {
-		t.Errorf("unauthenticated clients get %q", errs)
+		t.Errorf("login errors differ: %q", errs)
 	}
 	for _, to := range []string{"jansen", "info@jansen.example", "nobody", "nobody@else.example", "<"} {
 		if err := fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: to}); err != nil {
-			t.Errorf("a notice to %s: %v", to, err)
+			t.Errorf("SendLink(%s): %v", to, err)
 		}
 	}
 	if len(fx.links) != 1 || !strings.HasPrefix(fx.links[0], "info@jansen.example /link?t=session_") {
-		t.Errorf("notices went out: %s", fx.links)
+		t.Errorf("links sent: %s", fx.links)
 	}
 	fx.noticeErr = mail.Fail(mail.Conflict, "no links")
 	for _, to := range []string{"info@jansen.example", "nobody"} {
@@ -163,7 +163,7 @@ func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
 		return out
 	}
 	if got := customers(); got != "bakker jansen " {
-		t.Errorf("the customer has %s", got)
+		t.Errorf("the partner's customers: %s", got)
 	}
 	if _, err := acme.For("jansen").Account(fx.ctx(), "jansen"); err != nil {
 		t.Error(err)
@@ -181,7 +181,7 @@ func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
 	_, err = acme.For("jansen").Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "no customer jansen")
 	if got := customers(); got != "bakker " {
-		t.Errorf("the customer keeps %s", got)
+		t.Errorf("the partner's remaining customers: %s", got)
 	}
 	noError(t, fx.admin.RemovePerson(fx.ctx(), "other", ""))
 	fx.addUser("other", "partner")
@@ -228,7 +228,7 @@ func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
 		return out
 	}
 	if got := list(info); !slices.Equal(got, []string{both + " info@jansen.example", mine + " info@jansen.example"}) {
-		t.Errorf("the customer sees %q", got)
+		t.Errorf("the reader sees %q", got)
 	}
 	_, err := info.Quarantined(fx.ctx(), boss)
 	_, nothing := info.Quarantined(fx.ctx(), mail.NewID(1<<40, 0).String())
@@ -241,16 +241,16 @@ func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
 		return int64(p.Done)
 	}
 	if n := act("remove", both, boss); n != 0 {
-		t.Errorf("the customer removes %d of what others get", n)
+		t.Errorf("the reader removed %d messages of other recipients", n)
 	}
 	if n := act("release", both, boss); n != 1 {
-		t.Errorf("the customer releases %d", n)
+		t.Errorf("the reader released %d messages, want 1", n)
 	}
 	if got := list(fx.admin); !slices.Equal(got, []string{both + " boss@jansen.example", boss + " boss@jansen.example", mine + " info@jansen.example"}) {
 		t.Errorf("what is left: %q", got)
 	}
 	if n := act("remove", mine); n != 1 {
-		t.Errorf("the customer removes %d of their own", n)
+		t.Errorf("the reader removed %d of their own messages, want 1", n)
 	}
 }
 
@@ -278,7 +278,7 @@ func TestASecondFactor(t *testing.T) {
 	}
 	link := half()
 	if fx.isLoggedIn(fx.clientWithToken(link)) {
-		t.Error("a password alone lets the customer in")
+		t.Error("login succeeded without the second factor")
 	}
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "wrong"})
 	wantKind(t, err, mail.Denied, "code")
@@ -379,7 +379,7 @@ func TestAClosedAccountGetsNoLink(t *testing.T) {
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "jansen"}))
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "info@jansen.example"}))
 	if len(fx.links) != 0 {
-		t.Errorf("notices went out: %q", fx.links)
+		t.Errorf("links sent: %q", fx.links)
 	}
 }
 
@@ -468,6 +468,6 @@ func TestSecretsAreNotLogged(t *testing.T) {
 		}
 	}
 	if !strings.Contains(out.String(), "logged in") {
-		t.Errorf("no user was logged in: %s", out.String())
+		t.Errorf("the login was not logged: %s", out.String())
 	}
 }

@@ -57,7 +57,7 @@ func TestReplicaMismatchIsReported(t *testing.T) {
 	write(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
 	wantWarning(compare(), "node "+mismatched.name+" differs from the majority")
 	if w := strings.Join(tc.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
-		t.Errorf("an operator gets %q", w)
+		t.Errorf("warnings = %q", w)
 	}
 
 	write(func(tx kv.Tx) error { return tx.Set([]byte("A/jansen"), lost) })

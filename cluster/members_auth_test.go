@@ -88,11 +88,11 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	removed.Close()
 
 	for name, id := range map[string]*pki.Identity{
-		"its old certificate":                          old,
-		"one with a new name":                          forgeIdentity(t, pem, cluster, "n77"),
-		"one with the name of the removed node":        forgeIdentity(t, pem, cluster, removed.name),
-		"one with the name of a member":                forgeIdentity(t, pem, cluster, off.name),
-		"one with the name of the node the peer calls": forgeIdentity(t, pem, cluster, l.name),
+		"its old certificate":                   old,
+		"one with a new name":                   forgeIdentity(t, pem, cluster, "n77"),
+		"one with the name of the removed node": forgeIdentity(t, pem, cluster, removed.name),
+		"one with the name of a member":         forgeIdentity(t, pem, cluster, off.name),
+		"one with the name of the dialed node":  forgeIdentity(t, pem, cluster, l.name),
 	} {
 		client := openImpostor(t, id, "", l.address).Client()
 		_, term := l.leaderAndTerm()
@@ -112,19 +112,19 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 				t.Errorf("with %s the leader answers %s", name, resp.Status)
 			}
 			if r := (*pki.AuthError)(nil); err != nil && !errors.As(err, &r) {
-				t.Errorf("with %s the peer is not told why: %v", name, err)
+				t.Errorf("with %s: got %v, want an AuthError", name, err)
 			}
 		}
 	}
 	if a, err := l.Directory().Account("stranger"); a != nil || err != nil {
-		t.Error("an unknown peer has made an account", err)
+		t.Error("an unknown peer created an account", err)
 	}
 
 	off.Node.Close()
 	openImpostor(t, forgeIdentity(t, pem, cluster, off.name), off.address, l.address)
 	for range 3 {
 		if got, err := l.fetchStatus(t.Context(), off.name); err == nil {
-			t.Errorf("the leader takes an unknown peer for %s: %+v", off.name, got)
+			t.Errorf("the leader accepted an impostor as %s: %+v", off.name, got)
 		}
 	}
 }

@@ -281,6 +281,6 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 	fx.wantVerified()
 	h, o := offlineOptions(fx.disk, "/data", "n1")
 	if id, _, err := datadir.LoadIdentity(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
-		t.Errorf("what the filter writes would appear in a directory of form %d, %v", id.Format, err)
+		t.Errorf("the data directory was not upgraded for filter records: format %d, %v", id.Format, err)
 	}
 }

@@ -67,7 +67,7 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 	release()
 	tc.waitConverged()
 	if m := f.countMessages(t, "account/jansen"); m != 20 {
-		t.Errorf("%d of 20 messages are there", m)
+		t.Errorf("found %d of 20 messages", m)
 	}
 	tc.eventually("it says that it has all again", func() error {
 		if warning, ongoing := f.RollbackWarning(); ongoing || !strings.Contains(warning, "recovered the missing entries from its peers") {

@@ -304,10 +304,10 @@ func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 		t.Fatal(err)
 	}
 	off.Node = n
-	tc.eventually("it learns that it was removed", func() error {
+	tc.eventually("the node detects its removal", func() error {
 		var r *pki.AuthError
 		if _, err := off.fetchStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
-			return fmt.Errorf("it gets: %v", err)
+			return fmt.Errorf("got %v, want a revocation error", err)
 		}
 		return nil
 	})

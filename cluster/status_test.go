@@ -18,7 +18,7 @@ func TestStatusIncludesPeerWarnings(t *testing.T) {
 		}
 		for _, m := range all {
 			if !slices.Contains(m.Self.Warnings, m.Node+": a restart would fail") {
-				t.Errorf("%s learns of %s: %q", name, m.Node, m.Self.Warnings)
+				t.Errorf("%s reports these warnings for %s: %q", name, m.Node, m.Self.Warnings)
 			}
 		}
 	}

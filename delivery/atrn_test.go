@@ -56,7 +56,7 @@ func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 		}
 		f.advance(time.Minute)
 		if q := f.accountQueue("jansen"); !q.Failing {
-			t.Fatalf("the client's server was reached: %+v", q)
+			t.Fatalf("the firewalled server was reached: %+v", q)
 		}
 		done, err := f.requestATRN(f.scheduler)
 		if err != nil {
@@ -67,7 +67,7 @@ func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 			t.Errorf("the client got %q over %d connections", m.bodies(), m.connections())
 		}
 		if strings.Contains(m.transcript(), "BDAT") {
-			t.Error("the client got chunks, of which fetchmail passes on whole lines only")
+			t.Error("BDAT was used, but fetchmail forwards only whole lines")
 		}
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 0)
@@ -125,7 +125,7 @@ func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
 			t.Errorf("the message was tried: %+v", left[0])
 		}
 		if len(f.pendingDSNs()) != 0 {
-			t.Error("its sender is notified")
+			t.Error("unexpected pending DSN")
 		}
 	})
 }

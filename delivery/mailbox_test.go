@@ -57,7 +57,7 @@ func TestQueuedMailForNewMailboxDomainIsStoredLocally(t *testing.T) {
 			t.Errorf("the mailbox has %+v with %q: %v", stored, data, err)
 		}
 		if len(f.pendingDSNs()) > 0 || len(f.net.dialled()) > 0 {
-			t.Errorf("pending DSNs are %+v, and dialled %v", f.pendingDSNs(), f.net.dialled())
+			t.Errorf("pending DSNs %+v, dialed %v", f.pendingDSNs(), f.net.dialled())
 		}
 	})
 }

@@ -118,7 +118,7 @@ func TestFullListRefuses(t *testing.T) {
 		t.Fatal("want two to fit")
 	}
 	if !p.Add(planStart, dueItem("a", 10)) {
-		t.Fatal("an already waiting queue needs no slot")
+		t.Fatal("Add rejected a queue that is already waiting")
 	}
 }
 
@@ -290,7 +290,7 @@ func TestPlanHasBacklogWhileADueQueueWaits(t *testing.T) {
 	}
 	p.Done(spool.AccountQueue("a"))
 	if p.Next(planStart); p.HasBacklog() {
-		t.Fatal("at capacity with no waiters")
+		t.Fatal("HasBacklog is true although no queue is waiting")
 	}
 }
 

@@ -147,8 +147,8 @@ func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 	}{
 		{"a large receiver", "aspmx.l.google.com", jansen, "info@jansen.example", 20},
 		{"anybody", "mx.world.example", jansen, "info@jansen.example", maxComplaintsPerNetwork},
-		{"what the customer forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
-		{"what the customer returns", "aspmx.l.google.com", jansen, mail.Null, 0},
+		{"forwarded mail", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
+		{"bounces from the customer", "aspmx.l.google.com", jansen, mail.Null, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {

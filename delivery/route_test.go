@@ -130,7 +130,7 @@ func (f *fixture) sendOutbound(domain, reply string) {
 		f.wantQueued(spool.OutboundQueue(mail.Domain(domain)), 0)
 	default:
 		q, _, _ := spool.Reader{R: f.db}.Queue(spool.OutboundQueue(mail.Domain(domain)))
-		f.t.Fatalf("pending DSNs %+v, last words %q", o, q.LastReason)
+		f.t.Fatalf("pending DSNs %+v, last reason %q", o, q.LastReason)
 	}
 }
 

@@ -92,10 +92,10 @@ func TestWrongHostBouncesNothing(t *testing.T) {
 		f.advance(3 * time.Hour)
 		f.wantQueued(customerQueue, 60)
 		if transcript := m.transcript(); len(f.pendingDSNs()) != 0 || strings.Contains(transcript, "BDAT") || strings.Contains(transcript, "DATA") {
-			t.Fatalf("%d returned; the server received:\n%.1000s", len(f.pendingDSNs()), transcript)
+			t.Fatalf("%d bounced; the server received:\n%.1000s", len(f.pendingDSNs()), transcript)
 		}
 		if problem := f.problem(customerQueue); problem == nil || replyclass.Class(problem.Rejection.Category) != replyclass.RelayDenied || problem.Rejection.Reply.Code != 550 {
-			t.Fatalf("it is not reported: %+v", problem)
+			t.Fatalf("problem = %+v, want relay denied with 550", problem)
 		}
 		fixed.Store(true)
 		f.markRouteChanged()
@@ -123,7 +123,7 @@ func TestWrongHostThatDefersIsReported(t *testing.T) {
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 2)
 		if problem := f.problem(customerQueue); problem == nil || replyclass.Class(problem.Rejection.Category) != replyclass.RelayDenied || problem.Rejection.Reply.Code != 454 {
-			t.Fatalf("it is not reported: %+v", problem)
+			t.Fatalf("problem = %+v, want relay denied with 454", problem)
 		}
 		fixed.Store(true)
 		f.advance(time.Hour)

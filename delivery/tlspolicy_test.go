@@ -105,7 +105,7 @@ func TestRequireTLSNeedsCompliantServer(t *testing.T) {
 	}{
 		{"all is well", "world.example", "world.example", "", append(slices.Clone(allExtensions), "REQUIRETLS")},
 		{"the next step is not promised", "world.example", "world.example", "does not support REQUIRETLS", allExtensions},
-		{"server owner unknown", "other.example", "world.example", "not validated by DNSSEC or an MTA-STS policy", append(slices.Clone(allExtensions), "REQUIRETLS")},
+		{"MX host not validated", "other.example", "world.example", "not validated by DNSSEC or an MTA-STS policy", append(slices.Clone(allExtensions), "REQUIRETLS")},
 		{"the certificate is another's", "world.example", "other.example", "the certificate is valid for other.example", append(slices.Clone(allExtensions), "REQUIRETLS")},
 	} {
 		withFixture(t, func(t *testing.T, f *fixture) {

@@ -34,7 +34,7 @@ func TestWatchdogEndsStalledSession(t *testing.T) {
 		}
 		f.advance(2 * time.Second)
 		if n := f.metric("delivery_stuck_total"); n != 1 {
-			t.Fatal("it is not reported")
+			t.Fatal("delivery_stuck_total did not count the stalled session")
 		}
 		close(state.release)
 		f.advance(time.Second)

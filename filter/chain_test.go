@@ -217,7 +217,7 @@ func TestReloadDuringLookupInvalidatesRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err := f.rulesFor(jansen); err != nil || r.Spam != policy.Reject {
-		t.Errorf("after the reload the customer's spam is still to be %s: %v", r.Spam, err)
+		t.Errorf("spam action after reload = %s, want reject: %v", r.Spam, err)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestMailComesWhileSettingsChange(t *testing.T) {
 		all.Go(func() {
 			for range 30 {
 				if f.CheckConnection(sampleClient.Addr.Addr()) != nil {
-					t.Error("the sender is refused")
+					t.Error("the connection was rejected")
 				}
 				runChain(t, f, receivedMessage(signed))
 			}
@@ -339,11 +339,11 @@ func TestADomainCanDoWithoutTheFilter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o := runChain(t, f, receivedMessage(signed)); o.Verdict != policy.Accept || o.PrependHeaders != "" {
-		t.Errorf("it was checked: %+v", o)
+		t.Errorf("the message was filtered: %+v", o)
 	}
 	other := jansen
 	other.Domain = &directory.Domain{Name: "other.example", Login: "jansen"}
 	if r, err := f.rulesFor(other); err != nil || r.Off {
-		t.Errorf("the customer's other domain is without it, too: %v", err)
+		t.Errorf("the filter is also off for the customer's other domain: %v", err)
 	}
 }

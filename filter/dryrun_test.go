@@ -172,10 +172,10 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 		t.Errorf("a customer without the filter: %+v", got)
 	}
 	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{To: "x@else.example"}, messageOf(savedMessage)); mail.KindOf(err) != mail.NotFound {
-		t.Errorf("for an external sender: %v", err)
+		t.Errorf("external recipient: %v", err)
 	}
 	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{}, messageOf("To: x@else.example\r\n\r\n")); mail.KindOf(err) != mail.Invalid {
-		t.Errorf("for an unknown recipient: %v", err)
+		t.Errorf("no local recipient in the headers: %v", err)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestForgedSenderGetsNoBackscatter(t *testing.T) {
 		fx.addCustomer("piet", false)
 		fx.sendExpect(externalIP, "piet@piet.example", sampleMessage, jansen, "250")
 		if c := fx.takeOne(); !strings.Contains(string(c.copy.From), "=office.example=boss@") {
-			t.Errorf("what an external sender sends as a customer leaves in the name of %s", c.copy.From)
+			t.Errorf("mail with a forged customer sender is forwarded with sender %s", c.copy.From)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestMailThatComesBackStaysWithItsCustomer(t *testing.T) {
 		}
 		fx.sendExpect(externalIP, anna, looped, []string{"info@piet.example"}, "250")
 		if got := destinations(fx.takeCopies()); got != "out/else.example piet@else.example" {
-			t.Errorf("for another address it goes to %s", got)
+			t.Errorf("mail for another address is routed to %s", got)
 		}
 		// Each outbound copy is attributed to a single customer.
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example", "info@piet.example", "x@piet.example"}, "452 4.5.3", "250")

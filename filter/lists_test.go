@@ -52,7 +52,7 @@ func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 			t.Errorf("the sender waited for %s", d)
 		}
 		if n := fx.counterValue("dnsbl_answers_total", "silent"); n == 0 {
-			t.Error("it is not reported that the lists are silent")
+			t.Error("unanswered DNSBL queries were not counted")
 		}
 		fx.dns.update(func() { fx.dns.hangs = false })
 	})

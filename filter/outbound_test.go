@@ -87,7 +87,7 @@ func TestScannersReceiveAuthenticatedUser(t *testing.T) {
 		fx.scanOutbound(sampleMessage)
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example"}, "250")
 		if want := []string{"jansen", ""}; !slices.Equal(user, want) {
-			t.Errorf("the engine was notified of the users %q, want %q", user, want)
+			t.Errorf("the scanner received users %q, want %q", user, want)
 		}
 	})
 }

@@ -157,7 +157,7 @@ func TestGreylistingWorksWithoutLeader(t *testing.T) {
 		c.setError(mail.Fail(mail.Unavailable, "no leader"))
 		first := now()
 		if g := c.greylist(rec, "bank.example"); g.Pass {
-			t.Error("an external sender passes")
+			t.Error("an unknown sender passed greylisting")
 		}
 		time.Sleep(6 * time.Minute)
 		if g := c.greylist(rec, "bank.example"); !g.Pass || g.Entry.FirstSeen != first {
@@ -257,7 +257,7 @@ func TestKnownRecipientCountsAreNotReplicated(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		other := c.newRecorder() // as on another node
 		if detected, _, err := other.DetectHarvest(client, "jansen", "jansen.example"); err != nil || !detected {
-			t.Error("not replicated", err)
+			t.Error("another node did not detect the harvesting:", err)
 		}
 		if !isHarvesting() || c.commandCount() != 1 {
 			t.Errorf("told %d times", c.commandCount())

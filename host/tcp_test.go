@@ -35,7 +35,7 @@ func TestUnackedCountsSendQueue(t *testing.T) {
 	}
 	fillSocketBuffers(c)
 	if Unacked(c) == 0 {
-		t.Error("data the peer cannot buffer does not count")
+		t.Error("Unacked = 0 although the peer's buffer is full")
 	}
 }
 

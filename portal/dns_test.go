@@ -36,7 +36,7 @@ func TestACustomerSeesDNSMonitoringFindings(t *testing.T) {
 	responses["GET /accounts/*/explain"] = wire.Explain{Domains: []wire.DomainCheck{{Domain: "jansen.example"}}}
 	responses["GET /queues"], responses["GET /relay/explain"] = []any{}, wire.RelayExplain{}
 	if _, text, _ = fx.request("/my/", nil); !strings.Contains(text, "The DNS records for jansen.example need updating") {
-		t.Errorf("the user's first page says that all is well: %s", text)
+		t.Errorf("the overview lacks the DNS warning: %s", text)
 	}
 }
 

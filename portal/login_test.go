@@ -29,7 +29,7 @@ func TestLoginReturnsToTheRequestedPage(t *testing.T) {
 	fx.must(nil, fx.admin.EndSessions(t.Context(), "", "person/marloes"))
 	b.get("/people/marloes").wantPage("/login", "Your session has expired")
 	if next := b.url.Query().Get("next"); next != "/people/marloes" {
-		t.Errorf("the user goes on at %q", next)
+		t.Errorf("next = %q", next)
 	}
 	b.logIn("marloes", marloes).wantPage("/", "Find a message")
 	// A second login in the same browser ends the first session.

@@ -196,7 +196,7 @@ func (b *browser) wantPage(path string, texts ...string) *browser {
 	b.t.Helper()
 	text := spacePattern.ReplaceAllString(tagPattern.ReplaceAllString(b.body, ""), " ")
 	if b.url.Path != path {
-		b.t.Fatalf("the user is at %s (%d), not at %s: %s", b.url, b.code, path, text)
+		b.t.Fatalf("the browser is at %s (%d), want %s: %s", b.url, b.code, path, text)
 	}
 	for _, w := range texts {
 		if !strings.Contains(text, w) {

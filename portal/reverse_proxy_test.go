@@ -42,7 +42,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	// After an expired session, the login returns to the referring page.
 	resp, _ = post("/my/settings", nil, "Origin", "https://mail.provider.example", "Referer", "https://mail.provider.example/my/history?text=a")
 	if next := resp.Header.Get("Location"); next != "/login?next=%2Fmy%2Fhistory%3Ftext%3Da" {
-		t.Errorf("the user is led to %s", next)
+		t.Errorf("redirected to %s", next)
 	}
 
 	resp, text = post("/login", login, "Origin", "https://pages.provider.example")

@@ -212,7 +212,7 @@ func TestOutboundProblemsAppearInTheOverview(t *testing.T) {
 	fx.role, fx.account = "customer", "jansen"
 	code, page, _ := fx.request("/my/", nil)
 	if code != http.StatusOK || strings.Contains(page, "No problems found") || strings.Contains(page, "delivered normally") || !strings.Contains(page, strings.TrimSuffix(wantText, ".")) {
-		t.Errorf("%d: the user sees\n%s", code, page)
+		t.Errorf("status %d, page:\n%s", code, page)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestStaffForms(t *testing.T) {
 	}
 	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Detail: `contact: address "piet" has no @`}
 	if _, text, _ := fx.request("/customers/new", url.Values{"login": {"piet"}, "contact": {"piet"}}); !strings.Contains(text, `<span class="error" id="contact-hint">`) {
-		t.Error("the contact error is shown elsewhere:", text)
+		t.Error("the error is not shown at the contact field:", text)
 	}
 	fx.role = "helpdesk"
 	fx.mutations = nil

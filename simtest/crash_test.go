@@ -129,7 +129,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 			t.Errorf("the stop took %s", took)
 		}
 		if n := len(s.Deliveries()); n == 0 || n == len(messages) {
-			t.Fatalf("%d messages had come; the push should have been running", n)
+			t.Fatalf("%d messages delivered; want a push in progress", n)
 		}
 		w.Sleep(time.Minute)
 		w.Start()

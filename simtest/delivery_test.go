@@ -57,12 +57,12 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 		w.Sleep(time.Hour)
 		got := s.MessageNumbers()
 		if len(got) != 4 || w.QueueLen("account/jansen") != 1 {
-			t.Errorf("messages %v came, %d wait", got, w.QueueLen("account/jansen"))
+			t.Errorf("delivered messages %v, %d still queued", got, w.QueueLen("account/jansen"))
 		}
 		s.setPoisonMessage(0)
 		w.Sleep(21 * time.Minute)
 		if n := w.QueueLen("account/jansen"); n != 0 {
-			t.Errorf("%d messages wait", n)
+			t.Errorf("%d messages are still queued", n)
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestALargeMessagePassesASlowLine(t *testing.T) {
 				msg := w.NewMessage(3_000_000, "jansen")
 				w.must("post", w.Send(msg))
 				if !msg.IsAccepted() {
-					t.Fatalf("the message was not taken: %s", msg.LastReply())
+					t.Fatalf("the message was not accepted: %s", msg.LastReply())
 				}
 				w.Sleep(55 * time.Minute)
 				w.WantDelivered("jansen", msg)
@@ -142,12 +142,12 @@ func TestAPushResumesAfterAPowerFailure(t *testing.T) {
 		w.nas.Login("jansen")
 		w.Sleep(5 * time.Second)
 		if n := len(s.Deliveries()); n == 0 || n == len(messages) {
-			t.Fatalf("%d messages had come; the push should have been running", n)
+			t.Fatalf("%d messages delivered; want a push in progress", n)
 		}
 		w.Restart()
 		w.Sleep(30 * time.Second)
 		if n := w.QueueLen("account/jansen"); n != 0 {
-			t.Errorf("%d messages still wait half a minute after the node is back", n)
+			t.Errorf("%d messages are still queued 30 seconds after the restart", n)
 		}
 	})
 }
@@ -296,7 +296,7 @@ func TestRemovedMailCanBeRequeued(t *testing.T) {
 		got := w.Server("jansen").MessageNumbers()
 		slices.Sort(got)
 		if !slices.Equal(got, []int{1, 2, 3}) {
-			t.Errorf("the messages %v came", got)
+			t.Errorf("delivered messages %v, want [1 2 3]", got)
 		}
 	})
 }

@@ -36,15 +36,15 @@ func (w *World) digests(q spool.QueueName) (out []string) {
 	state := w.cluster.spoolState()
 	for m := range state.Messages(q, 0, &err) {
 		r, oerr := state.Open(&m)
-		w.must("open a notice", oerr)
+		w.must("open a digest", oerr)
 		data, rerr := io.ReadAll(r)
-		w.must("read a notice", rerr)
+		w.must("read a digest", rerr)
 		r.Close()
 		if strings.Contains(string(data), "Quarantine digest for") {
 			out = append(out, string(data))
 		}
 	}
-	w.must("read the notices", err)
+	w.must("list the digests", err)
 	return out
 }
 
@@ -71,7 +71,7 @@ func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 				w.quarantine("pietersen", "offer")
 				w.sleepUntilClock("06:58")
 				if n := len(w.digests("mailbox/jansen")); n != 0 {
-					t.Fatalf("%d notices in the night", n)
+					t.Fatalf("%d digests were sent too early", n)
 				}
 				w.CrashAfter(1 + steps)
 				w.sleepUntilClock("07:06")
@@ -79,15 +79,15 @@ func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 				w.sleepUntilClock("09:00")
 				digests := w.digests("mailbox/jansen")
 				if len(digests) != 1 || strings.Count(digests[0], "* offer") != 3 {
-					t.Errorf("jansen has %d notices: %q", len(digests), digests)
+					t.Errorf("jansen has %d digests: %q", len(digests), digests)
 				}
 				for login, want := range map[mail.Login]bool{"jansen": true, "pietersen": true} {
 					if d, err := w.cluster.spoolState().DigestPosition(spool.QuarantineQueue(login)); err != nil || (d.UpTo != 0) != want {
-						t.Errorf("%s was notified up to %s, %v", login, d.UpTo, err)
+						t.Errorf("digest position of %s = %s, %v", login, d.UpTo, err)
 					}
 				}
 				if n := len(w.digests("mailbox/pietersen")); n != 0 {
-					t.Errorf("pietersen has a contact, and %d notices in the customer's mailbox", n)
+					t.Errorf("pietersen has a contact address, but %d digests went to the mailbox", n)
 				}
 			})
 		})
@@ -111,7 +111,7 @@ func TestANewLeaderSendsNoDuplicateDigest(t *testing.T) {
 			w.Sleep(time.Minute)
 		}
 		if digests := w.digests("mailbox/jansen"); len(digests) != 1 {
-			t.Errorf("jansen has %d notices", len(digests))
+			t.Errorf("jansen has %d digests, want 1", len(digests))
 		}
 	})
 }

@@ -21,7 +21,7 @@ func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 		w.Sleep(time.Minute)
 		msg := w.TrySendMail(1)[0]
 		if !strings.HasPrefix(msg.LastReply(), "452 4.3.1") || !strings.Contains(msg.LastReply(), "low on disk space") {
-			t.Errorf("the message was answered %q", msg.LastReply())
+			t.Errorf("reply = %q", msg.LastReply())
 		}
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
@@ -50,7 +50,7 @@ func TestADiskThatIsFullStopsTheWork(t *testing.T) {
 		w.Sleep(time.Minute)
 		msg := w.TrySendMail(1)[0]
 		if !strings.HasPrefix(msg.LastReply(), "421 4.3.2") || !strings.Contains(msg.LastReply(), "out of space") {
-			t.Errorf("the message was answered %q", msg.LastReply())
+			t.Errorf("reply = %q", msg.LastReply())
 		}
 		if reason := strings.Join(w.cluster.Instance().NotReady(), ", "); !strings.Contains(reason, "out of space") {
 			t.Errorf("the node is ready: %q", reason)

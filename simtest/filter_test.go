@@ -26,7 +26,7 @@ func (w *World) sendUntilAccepted(interval time.Duration, maxTries int, messages
 			return tries
 		}
 		if tries == maxTries {
-			w.Fatalf("%d messages are not taken after %d tries: %s", len(pending), tries, pending[0].LastReply())
+			w.Fatalf("%d messages were not accepted after %d attempts: %s", len(pending), tries, pending[0].LastReply())
 		}
 		if tries > 0 {
 			w.Sleep(interval)

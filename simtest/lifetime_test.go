@@ -39,7 +39,7 @@ func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 			w.Sleep(d)
 			got := senderMX.Deliveries()
 			if n := w.QueueLen("account/jansen"); n != queued || len(got) != len(dsns) {
-				t.Fatalf("%s: %d messages wait and the sender has %d notices; it must be %d and %d", w.Now(), n, len(got), queued, len(dsns))
+				t.Fatalf("%s: %d messages queued and %d DSNs received, want %d and %d", w.Now(), n, len(got), queued, len(dsns))
 			}
 			for i, want := range dsns {
 				if !strings.Contains(string(got[i].Data), want) {

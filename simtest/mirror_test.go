@@ -106,7 +106,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		w.mustResend(backup, wire.MirrorCount{Send: 17, Waiting: 1})
 		w.Sleep(10 * time.Second)
 		if m := w.getMirror(); m.Sending.State != wire.SendingRuns || m.Sending.Done < 4 || m.Sending.Done > 5 {
-			w.Errorf("while the customer's server is away: %+v", m.Sending)
+			w.Errorf("while the customer's server is offline: %+v", m.Sending)
 		}
 		w.must("post", w.Send(w.NewMessage(300_000, "jansen"))) // quota is left for new mail
 		w.SetOnline("jansen")
@@ -114,13 +114,13 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		w.Sleep(time.Minute)
 		after := s.Deliveries()
 		if len(before) != 19 || len(after) != 21 {
-			w.Fatalf("the customer had %d messages, and has %d", len(before), len(after))
+			w.Fatalf("%d messages before and %d after the resend, want 19 and 21", len(before), len(after))
 		}
 		for _, original := range before {
 			if !slices.ContainsFunc(after, func(resent Delivery) bool {
 				return resent.From == original.From && resent.To == original.To && bytes.Equal(resent.Data, original.Data)
 			}) {
-				w.Errorf("message %d is not as it was", original.Number)
+				w.Errorf("message %d is missing or changed after the resend", original.Number)
 			}
 		}
 		if got, err := w.tryResend(wire.SendMirror{Password: mirrorPassword, Since: backup, Until: backup.Add(14 * time.Hour)}); err != nil || got != (wire.MirrorCount{SentBefore: 17}) {
@@ -373,7 +373,7 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 			if !slices.ContainsFunc(e.Checks, func(c wire.Check) bool {
 				return c.Name == "mirror" && strings.Contains(c.Says, "is not copying your mail")
 			}) {
-				w.Errorf("the customer received %+v", e.Checks)
+				w.Errorf("checks lack the mirror warning: %+v", e.Checks)
 			}
 			return err
 		})
@@ -456,7 +456,7 @@ func TestResendWaitsForQuotaAndLeavesSomeForNewMail(t *testing.T) {
 		w.Sleep(time.Minute)
 		late := w.NewMessage(30_000, "jansen")
 		if w.must("post", w.Send(late)); !late.IsAccepted() {
-			w.Errorf("new mail gets %s", late.LastReply())
+			w.Errorf("new mail was not accepted: %s", late.LastReply())
 		}
 		w.SetOnline("jansen")
 		w.Sleep(6 * time.Minute)

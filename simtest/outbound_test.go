@@ -25,7 +25,7 @@ func (w *World) causeBounce() *Message {
 	msg := w.NewMessage(smallMessageSize, "nobody@jansen.example")
 	w.must("post", w.Send(msg))
 	if !msg.IsAccepted() {
-		w.Fatalf("the message was not taken: %s", msg.LastReply())
+		w.Fatalf("the message was not accepted: %s", msg.LastReply())
 	}
 	return msg
 }
@@ -176,7 +176,7 @@ func TestARouteLoopIsDetected(t *testing.T) {
 		msg := w.SendMail(1)[0]
 		w.Sleep(time.Hour)
 		if n := w.QueueLen("account/jansen"); n != 1 {
-			t.Errorf("%d messages wait", n)
+			t.Errorf("%d messages are queued, want 1", n)
 		}
 		if q := w.Queue("jansen"); !strings.Contains(q.LastReason, "loops back") || q.LastOutcome != spool.OutcomeFailed {
 			t.Errorf("the queue says %s, %q", q.LastOutcome, q.LastReason)

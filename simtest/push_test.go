@@ -43,7 +43,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 			w.Sleep(6 * time.Hour)
 		}
 		if n := w.QueueLen("account/jansen"); n != int64(8*daysOffline) {
-			t.Fatalf("%d messages wait after %d days", n, daysOffline)
+			t.Fatalf("%d messages are queued after %d days", n, daysOffline)
 		}
 		w.SetOnline("jansen")
 		w.Sleep(21 * time.Minute)
@@ -73,7 +73,7 @@ func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 		w.Sleep(20*time.Minute + time.Second)
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
-			t.Errorf("the message went for %q", q.LastCause)
+			t.Errorf("delivery cause = %q, want the timer", q.LastCause)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 		w.SleepUntil(5*time.Minute, "the sweep", func() bool { return w.QueueLen("account/jansen") == 0 })
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseSweep {
-			t.Errorf("the messages went for %q", q.LastCause)
+			t.Errorf("delivery cause = %q, want the sweep", q.LastCause)
 		}
 		if n, repaired := w.cluster.Metric("delivery_sweeps_total"), w.cluster.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
 			t.Errorf("%v sweeps, %v repairs; expected that of the start, and one that repaired", n, repaired)
@@ -223,7 +223,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.Sleep(20 * time.Minute)
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
-			t.Errorf("the message went for %q", q.LastCause)
+			t.Errorf("delivery cause = %q, want the timer", q.LastCause)
 		}
 		w.SetOffline("jansen")
 		more := w.SendMail(1)
@@ -398,7 +398,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 		w.nas.Login("jansen")
 		w.Sleep(6 * time.Second)
 		if n := len(s.Deliveries()); n == 0 || n == 20 {
-			t.Fatalf("%d messages have come; the push should be running", n)
+			t.Fatalf("%d messages delivered; want a push in progress", n)
 		}
 		var ids []mail.ID
 		for _, msg := range messages {
@@ -408,7 +408,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 		got := len(s.Deliveries())
 		w.Sleep(time.Hour)
 		if n := len(s.Deliveries()); n != got {
-			t.Errorf("%d messages came after they were removed", n-got)
+			t.Errorf("%d messages were delivered after their removal", n-got)
 		}
 		if n := w.QueueLen("account/jansen"); n != 0 {
 			t.Errorf("%d messages are still queued", n)

@@ -47,7 +47,7 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 		u, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
 		w.must("read the usage", err)
 		if int(u.Messages) != accepted || u.Bytes > quota || quota-u.Bytes > int64(smallestRejected)+1000 {
-			t.Errorf("%d messages taken, usage %+v of %d, and a message of %d bytes was refused", accepted, u, quota, smallestRejected)
+			t.Errorf("%d messages accepted, usage %+v of %d, and a message of %d bytes was rejected", accepted, u, quota, smallestRejected)
 		}
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
@@ -56,7 +56,7 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 			t.Errorf("an empty account is charged %+v", u)
 		}
 		if n := len(w.Server("jansen").Deliveries()); n != accepted {
-			t.Errorf("%d of %d messages came", n, accepted)
+			t.Errorf("%d of %d messages were delivered", n, accepted)
 		}
 	})
 }
@@ -71,7 +71,7 @@ func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 		second := w.NewMessage(2000, "jansen")
 		w.must("post", w.Send(first, second))
 		if !first.IsAccepted() || !strings.HasPrefix(second.LastReply(), "552 5.2.2") || !strings.Contains(second.LastReply(), "mailbox full") {
-			t.Errorf("the messages were answered %q and %q", first.LastReply(), second.LastReply())
+			t.Errorf("replies = %q and %q", first.LastReply(), second.LastReply())
 		}
 		size := int64(0)
 		for m := range w.cluster.messages() {
@@ -97,7 +97,7 @@ func TestAnOverQuotaRecipientBounces(t *testing.T) {
 		msg := w.NewMessage(3000, "jansen", "pietersen")
 		w.must("post", w.Send(msg))
 		if !msg.IsAccepted() {
-			t.Fatalf("the message was not taken: %s", msg.LastReply())
+			t.Fatalf("the message was not accepted: %s", msg.LastReply())
 		}
 		w.Sleep(time.Second)
 		if n := w.QueueLen("out/" + senderDomain); n != 1 {
@@ -124,7 +124,7 @@ func TestMailboxAndQueueShareTheQuota(t *testing.T) {
 		toQueue := w.NewMessage(3000, "jansen")
 		w.must("post", w.Send(toMailbox, toQueue))
 		if !toMailbox.IsAccepted() || !strings.HasPrefix(toQueue.LastReply(), "552 5.2.2") {
-			t.Errorf("the messages were answered %q and %q", toMailbox.LastReply(), toQueue.LastReply())
+			t.Errorf("replies = %q and %q", toMailbox.LastReply(), toQueue.LastReply())
 		}
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")

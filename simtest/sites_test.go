@@ -161,7 +161,7 @@ func TestASiteIsLost(t *testing.T) {
 			t.Errorf("mail was taken again after %s; an election begins after %s to %s", longest, election, 2*election)
 		}
 		if len(duringOutage.latencies) != 100 || duringOutage.unknownOutcomes > 0 {
-			t.Errorf("of 100 messages %d were taken, and %d were answered 451", len(duringOutage.latencies), duringOutage.unknownOutcomes)
+			t.Errorf("%d of 100 messages were accepted, and %d got 451", len(duringOutage.latencies), duringOutage.unknownOutcomes)
 		}
 		measure("without the site", other, "at the other site")
 

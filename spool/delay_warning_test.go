@@ -43,7 +43,7 @@ func TestDelayWarningIsSentOnce(t *testing.T) {
 	s.Advance(10 * time.Minute)
 	s.AttemptUnreachable(outboundQueue)
 	if found, warned := s.warnDelayed(); !slices.Equal(found, []mail.ID{id}) || warned != 1 {
-		t.Fatalf("%v are late, the senders of %d are notified", found, warned)
+		t.Fatalf("delayed messages %v, %d warnings", found, warned)
 	}
 	dsns := s.pendingDSNs()
 	if len(dsns) != 1 || len(dsns[0].To) != 1 {
@@ -51,7 +51,7 @@ func TestDelayWarningIsSentOnce(t *testing.T) {
 	}
 	to, sent := dsns[0].To[0], s.now.Add(-4*time.Hour)
 	if to.Action != NotifyDelayed || to.Reply.Text != "words" || to.LastAttempt != s.now || to.RetryUntil != sent.Add(s.settings.OutboundLifetime) {
-		t.Errorf("the sender gets %+v", to)
+		t.Errorf("DSN recipient = %+v", to)
 	}
 	if found, _ := s.warnDelayed(); len(found) != 0 {
 		t.Errorf("%v are late once more", found)
@@ -89,10 +89,10 @@ func TestDelayWarningOnlyWhenRequested(t *testing.T) {
 	s.Advance(5 * time.Hour)
 	found, warned := s.warnDelayed()
 	if !slices.Equal(found, []mail.ID{one}) || warned != 1 {
-		t.Fatalf("%v are late, the senders of %d are notified; want %v", found, warned, one)
+		t.Fatalf("delayed messages %v, %d warnings; want %v", found, warned, one)
 	}
 	if to := s.pendingDSNs()[0].To; len(to) != 2 || to[0].Address != "rr@example.org" || to[1].Address != "rrr@example.org" {
-		t.Errorf("the sender learns of %+v", to)
+		t.Errorf("DSN recipients = %+v", to)
 	}
 }
 
@@ -105,7 +105,7 @@ func TestNoDelayWarningAfterDelivery(t *testing.T) {
 	s.EndSession(outboundQueue, OutcomeDone, func(f *Finish) { f.Sent, f.LastSeenID = 1, last })
 	for _, c := range []WarnDelayed{{Warn: []Item{{Queue: outboundQueue, ID: id}}}, {Suppress: []Item{{Queue: outboundQueue, ID: id}}}} {
 		if n := mustResult(s.fixture, func(txn *Txn) (int, error) { return c.Apply(txn) }); n != 0 || len(s.pendingDSNs()) != 0 {
-			t.Errorf("%d are notified", n)
+			t.Errorf("%d delay warnings after delivery", n)
 		}
 	}
 }
@@ -136,6 +136,6 @@ func TestADamagedMessageHidesNoOtherThatIsLate(t *testing.T) {
 	s.mustApply(func(txn *Txn) error { return txn.Tx.Set(messageKey(outboundQueue, damaged), []byte("damaged")) })
 	s.Advance(5 * time.Hour)
 	if found, warned := s.warnDelayed(); !slices.Equal(found, late) || warned != 2 {
-		t.Errorf("%v are late, and the senders of %d are notified; want %v", found, warned, late)
+		t.Errorf("delayed messages %v, %d warnings; want %v", found, warned, late)
 	}
 }

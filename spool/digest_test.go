@@ -25,7 +25,7 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 	first, second := quarantine(), quarantine()
 	if _, err := s.digest(0, second, outboundQueue); err != nil || s.queue(outboundQueue).Messages != 1 {
-		t.Fatalf("no notification is sent: %v", err)
+		t.Fatalf("no digest was queued: %v", err)
 	}
 	if d, err := s.reader().DigestPosition(quarantineQueue); err != nil || d != (DigestPosition{UpTo: second, At: s.now}) {
 		t.Fatalf("%+v, %v", d, err)
@@ -37,7 +37,7 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 	third := quarantine()
 	if _, err := s.digest(second, third, outboundQueue); err != nil || s.queue(outboundQueue).Messages != 2 {
-		t.Fatalf("no notification is sent for the third message: %v", err)
+		t.Fatalf("no digest was queued for the third message: %v", err)
 	}
 }
 
@@ -54,13 +54,13 @@ func TestDigestValidation(t *testing.T) {
 		}
 	}
 	if d, _ := s.reader().DigestPosition(quarantineQueue); d != (DigestPosition{}) {
-		t.Errorf("a notification was sent: %+v", d)
+		t.Errorf("an invalid command advanced the digest position: %+v", d)
 	}
 	if got, err := s.digest(0, 7); err != nil || got.ID != 0 {
-		t.Errorf("what needs no notice: %+v, %v", got, err)
+		t.Errorf("advancing the position without a digest: %+v, %v", got, err)
 	}
 	if d, _ := s.reader().DigestPosition(quarantineQueue); d.UpTo != 7 {
-		t.Errorf("it is checked again and again: %+v", d)
+		t.Errorf("the digest position did not advance: %+v", d)
 	}
 }
 

@@ -17,13 +17,13 @@ func (s *scenario) requestDelivery(q QueueName, c Cause) RequestResult {
 func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
 	s := newScenario(t)
 	if got := s.requestDelivery(jansen, CauseETRN); got.Denial != Empty {
-		t.Errorf("without mail the client gets %+v", got)
+		t.Errorf("request for an empty queue: %+v", got)
 	}
 	s.Enqueue("jansen")
 	s.AttemptOffline("jansen")
 	s.Advance(5 * time.Minute)
 	if got := s.requestDelivery(jansen, CauseETRN); got.Coalesced || got.Messages != 1 {
-		t.Errorf("the first time the client gets %+v", got)
+		t.Errorf("first request: %+v", got)
 	}
 	s.WantNext(jansen, 0, CauseETRN)
 
@@ -33,7 +33,7 @@ func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
 	s.Advance(20 * time.Second) // the customer's server is now up
 	for range 3 {
 		if got := s.requestDelivery(jansen, CauseWakeup); !got.Coalesced {
-			t.Errorf("within the minute the client gets %+v", got)
+			t.Errorf("repeated request within a minute: %+v", got)
 		}
 		s.WantNext(jansen, 40*time.Second, CauseWakeup)
 	}
@@ -72,7 +72,7 @@ func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 	stopRequested()
 	first := takeOver(0)
 	if first.Denial != AlreadyClaimed || !stopRequested() {
-		t.Fatalf("while a session is running the client gets %+v, or it was not asked to end", first)
+		t.Fatalf("takeover during a session = %+v, want AlreadyClaimed and a stop request", first)
 	}
 	s.Advance(time.Second)
 	s.EndSession(jansen, OutcomeNothingSent)
@@ -80,14 +80,14 @@ func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 		t.Errorf("another session began in between: %d", d)
 	}
 	if got := takeOver(0); got.Denial != Held {
-		t.Errorf("a client that has not waited for it gets %+v", got)
+		t.Errorf("takeover by a client that was not waiting: %+v", got)
 	}
 	got := takeOver(first.Until)
 	if got.Denial != Granted || got.Cause != CauseATRN {
-		t.Fatalf("the client gets %+v", got)
+		t.Fatalf("takeover by the waiting client: %+v", got)
 	}
 	if again := takeOver(0); again.Denial != AlreadyClaimed || stopRequested() {
-		t.Errorf("the client's second connection gets %+v, or ends the first", again)
+		t.Errorf("second takeover = %+v, want AlreadyClaimed and no stop request", again)
 	}
 }
 

@@ -73,18 +73,18 @@ func TestMailInHeldQueueDoesNotExpire(t *testing.T) {
 						s.mustApply(func(txn *Txn) error { return stop.end(txn, Hold{}) })
 					}
 					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
-						t.Errorf("%s for %s (timed: %v, checked: %v): it goes back before anybody has tried it", name, held, timed, polled)
+						t.Errorf("%s for %s (timed: %v, polled: %v): bounced without a delivery attempt", name, held, timed, polled)
 						continue
 					}
 					s.AttemptUnreachable(outboundQueue)
 					end := max(arrived.Add(s.settings.OutboundLifetime), s.now.Add(24*time.Hour))
 					s.Advance(end.Sub(s.now) - time.Minute)
 					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
-						t.Errorf("%s for %s (timed: %v, checked: %v): it goes back before it was tried for a day", name, held, timed, polled)
+						t.Errorf("%s for %s (timed: %v, polled: %v): bounced before a day of retries", name, held, timed, polled)
 					}
 					s.Advance(time.Minute)
 					if s.expireWithGrace(); s.queue(outboundQueue).Messages != 0 || len(s.pendingDSNs()) != 1 {
-						t.Errorf("%s for %s (timed: %v, checked: %v): it has no end", name, held, timed, polled)
+						t.Errorf("%s for %s (timed: %v, polled: %v): did not expire", name, held, timed, polled)
 					}
 				}
 			}

@@ -412,7 +412,7 @@ func TestMailDoesNotExpireWhileClaimed(t *testing.T) {
 		return mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 500}.Apply(txn) }).Messages
 	}
 	if n := expire(); n != 0 || s.queue(outboundQueue).Messages != 1 {
-		t.Errorf("%d messages were given up under a session running", n)
+		t.Errorf("%d messages expired during an active session", n)
 	}
 	s.Advance(3 * time.Minute) // the claim has expired
 	if n := expire(); n != 1 {

@@ -182,7 +182,7 @@ func (fx *fixture) checkQueues(r *state) {
 			fx.Errorf("message %v is queued without recipients", it)
 		}
 		if _, ok := r.queues[it.Queue]; !ok {
-			fx.Errorf("message %v appears in a queue without a row", it)
+			fx.Errorf("message %v is in a queue that has no record", it)
 		}
 	}
 	for name, q := range r.queues {
@@ -244,7 +244,7 @@ func (fx *fixture) checkIndexes(r *state) {
 	}
 	for it := range r.idIndex {
 		if _, ok := r.messages[it]; !ok {
-			fx.Errorf("the index says that message %v appears there; it does not", it)
+			fx.Errorf("the ID index lists nonexistent message %v", it)
 		}
 	}
 	for it := range r.expiry {

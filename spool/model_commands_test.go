@@ -203,7 +203,7 @@ func (m *model) login(t *rapid.T) {
 		t.Fatalf("a login of %s: debounced %v; the last one that found mail was %v ago", name, debounced, m.now.Sub(last))
 	}
 	if messages != before.Messages {
-		t.Fatalf("a login of %s is notified of %d messages, there are %d", name, messages, before.Messages)
+		t.Fatalf("a login of %s reports %d messages, want %d", name, messages, before.Messages)
 	}
 	if !debounced && messages > before.Held && (m.isClaimed(name) || !m.isHeld(name)) {
 		m.lastTrigger[name] = m.now
@@ -313,7 +313,7 @@ func (m *model) act(t *rapid.T) {
 	for _, it := range c.Items[:len(c.Items)-1] {
 		needsIdle := c.Action == ActHold || c.Action == ActBounce || c.Action == ActRemove
 		if busy := slices.Contains(out.Busy, it); busy != (needsIdle && m.isClaimed(it.Queue)) {
-			t.Fatalf("%s of %v: busy %v, and a session is running: %v", c.Action, it, busy, m.isClaimed(it.Queue))
+			t.Fatalf("%s of %v: busy %v, claimed %v", c.Action, it, busy, m.isClaimed(it.Queue))
 		} else if busy {
 			if q := m.queue(it.Queue); q.ReservedUntil <= m.now {
 				t.Fatalf("a session of %s is to end for the operator, and the next may begin at once", it.Queue)
@@ -393,7 +393,7 @@ func (m *model) discardDSN(t *rapid.T) {
 	if len(keys) == 0 {
 		err := m.apply(func(txn *Txn) error { return DiscardDSN{Key: DSNKey{ID: 1, Queue: "account/a", Seq: 1}}.Apply(txn) })
 		if mail.KindOf(err) != mail.NotFound {
-			t.Fatalf("waiving what is not pending: %v", err)
+			t.Fatalf("discarding a nonexistent DSN: %v", err)
 		}
 		return
 	}

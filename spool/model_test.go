@@ -132,7 +132,7 @@ func (m *model) verify(t *rapid.T) {
 			t.Errorf("the body of the bounce %v has changed", k)
 		}
 		if dsn.From.IsNull() {
-			t.Errorf("a pending DSN has no recipient: %v", k)
+			t.Errorf("a DSN is pending for the null sender: %v", k)
 		}
 	}
 	for it, entry := range r.trash {

@@ -38,7 +38,7 @@ func TestProblemIsNotifiedOnce(t *testing.T) {
 	s.setProblem(jansen, &relayDenied)
 	first, _ := s.problem(jansen)
 	if err := s.notifyProblems(jansen); err != nil || s.queue(outboundQueue).Messages != 1 {
-		t.Fatalf("no notification is sent: %v", err)
+		t.Fatalf("no notice was queued: %v", err)
 	}
 	for range 3 {
 		s.Advance(time.Hour)

@@ -90,7 +90,7 @@ func TestQuarantineHasOwnLimitAndRetention(t *testing.T) {
 	s.Advance(25 * time.Hour)
 	done := mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 	if q, _, err := s.reader().Queue(quarantineQueue); done.Quarantined != 3 || done.Messages != 0 || q.Messages != 0 || err != nil || len(s.pendingDSNs()) != 0 {
-		t.Errorf("after its time: %+v, queue %+v, %v, pending DSNs %v", done, q, err, s.pendingDSNs())
+		t.Errorf("after the retention period: %+v, queue %+v, %v, pending DSNs %v", done, q, err, s.pendingDSNs())
 	}
 }
 
@@ -261,7 +261,7 @@ func TestRequeuedQuarantinedMailStaysForADay(t *testing.T) {
 		mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 	}
 	if _, ok, err := s.reader().Message(it.Queue, it.ID); !ok || err != nil {
-		t.Errorf("the restored message was gone before it could be viewed: %v", err)
+		t.Errorf("the requeued message expired too early: %v", err)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
 	}
 	for _, r := range s.trash() {
 		if id := r.Message.ID; id == both.ID || id == bounced || r.Message.Queue != jansen {
-			t.Errorf("%s appears in the trash of %s, and in the queue", id, r.Message.Queue)
+			t.Errorf("%s is both in the trash of %s and in the queue", id, r.Message.Queue)
 		}
 		if a := s.requeue(r.Message.ID); a.Done != 1 {
 			t.Errorf("%+v", a)

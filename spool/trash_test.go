@@ -93,7 +93,7 @@ func TestFailureDSNIsSentOnce(t *testing.T) {
 	s.requeue(id)
 	s.rejectRecipients(id, "anna@x.example")
 	if dsns := s.pendingDSNs(); len(dsns) != 0 || len(s.trash()) != 1 {
-		t.Fatalf("pending DSNs again: %+v", dsns)
+		t.Fatalf("duplicate pending DSNs: %+v", dsns)
 	}
 	if s.requeue(id); s.AttemptOnline("jansen") != 1 {
 		t.Fatal("it was not delivered in the end")

@@ -112,7 +112,7 @@ func TestScram(t *testing.T) {
 			return strings.SplitN(f.runExchange(f.auth, "SCRAM-SHA-256", "n,,n="+name+",r=abc"), ",", 2)[1]
 		}
 		if a, b := salt("nobody"), salt("nobody"); a != b || a == salt("somebody") {
-			t.Errorf("salts of unknown users: %s, %s; of a known user: %s", a, b, salt("somebody"))
+			t.Errorf("salts of one unknown user: %s, %s; of another: %s", a, b, salt("somebody"))
 		}
 	})
 }

@@ -88,7 +88,7 @@ func TestEachCustomerIsNotifiedOnceDespiteRetries(t *testing.T) {
 	fx.mustPutAccount("dirk", contact)
 	fx.mustPutAccount("emma")
 	if n, skipped, err := fx.reader().CountAudience(); n != 2 || skipped != (SkipCounts{NoContact: 2, Inactive: 1}) || err != nil {
-		t.Errorf("%d customers will get a notice, %+v not; %v", n, skipped, err)
+		t.Errorf("%d customers will get a notice, skipped %+v; %v", n, skipped, err)
 	}
 	if err := fx.announce(Announce{Addresses: []netip.Addr{sourceIPv4, sourceIPv6}, From: midnight("2027-02-01"), Customers: 2, By: "op"}); err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestNoticeWithWithdrawnAddressIsNotSent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := fx.update(func(tx kv.Tx) error { return c.Apply(tx, fx.now, true) }); mail.KindOf(err) != mail.NotFound {
-		t.Errorf("a notice about both: %v", err)
+		t.Errorf("sending a notice that lists a withdrawn address: %v", err)
 	}
 	if all := fx.announcements(); len(all) != 1 || len(all[0].Addresses) != 1 || all[0].Addresses[0] != sourceIPv6 {
 		t.Errorf("the other one is announced no more: %+v", all)

@@ -57,7 +57,7 @@ func TestADayOfManyDomains(t *testing.T) {
 			if err != nil || !s.Scan.Done || s.Scan.Checked != *domains || notices != wanted || s.States[findings.StateUnknown] != *domains*3/100 {
 				t.Fatalf("day %d: %d notices, %+v, %v", n+1, notices, s, err)
 			}
-			t.Logf("day %d: round of %v; %d questions, %.1f a second in the busiest minute; %d notices; %d commands of %d KiB; a heap of %d KiB at most",
+			t.Logf("day %d: scan took %v; %d queries, %.1f per second in the busiest minute; %d notices; %d commands of %d KiB; peak heap %d KiB",
 				n+1, s.Scan.LastCompleted.Sub(s.Scan.Started).Round(time.Minute), queries()-startQueries, float64(peakQueries)/60, notices, fx.commands.Load(), fx.logBytes.Load()>>10, peakHeap>>10)
 			if limit := int64(*domains/scanBatchSize + 2); n > 0 && fx.commands.Load() > limit {
 				t.Errorf("%d commands on a day without a change; the round needs %d", fx.commands.Load(), limit)

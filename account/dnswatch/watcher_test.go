@@ -134,7 +134,7 @@ func TestSeparateNoticesCountTowardDailyLimit(t *testing.T) {
 			sent += len(fx.collectNotices(time.Hour))
 		}
 		if sent != 3 {
-			t.Errorf("%d notices have left", sent)
+			t.Errorf("sent %d notices, want 3", sent)
 		}
 		fx.wantWarning("DNS notifications for 2 domains are on hold")
 		fx.wantNotices(day, "c000003.example change", "c000004.example change")

@@ -204,7 +204,7 @@ func TestARequestOfFridayIsDueOnTuesdayAndRemindedFromMondayOn(t *testing.T) {
 	f.wantNotices("refused")
 	var err error
 	for range f.ActiveRecords("", &err) {
-		t.Error("nothing waits, and the port 25 record is busy")
+		t.Error("the port 25 record is active although nothing is pending")
 	}
 }
 
@@ -260,7 +260,7 @@ func TestUnblockNeedsRejectionAndEmptiedQueue(t *testing.T) {
 	f.apply(ReportTest{Token: f.startTest(true), AcceptedForms: []int{4}}) // perhaps accepted by a local catch-all
 	f.wantError(ConfirmRelay{old, 3}, mail.NotFound)
 	if f.advance(arrivalTimeout - time.Second); !f.isBlocked() {
-		t.Fatal("the message was not awaited")
+		t.Fatal("unblocked before the test message timed out")
 	}
 	if f.advance(time.Second); f.isBlocked() {
 		t.Fatal("the server is closed, and stays blocked")

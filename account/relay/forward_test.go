@@ -223,10 +223,10 @@ func TestForwardsAreDeletedWithDomainAndAccount(t *testing.T) {
 		return n
 	}
 	if err := DeleteDomain(f.tx, "jansen", "jansen.example"); err != nil || countForwards("jansen") != 1 {
-		t.Errorf("when the customer's domain has gone, jansen has %d forwards (%v), want that of their mailbox", countForwards("jansen"), err)
+		t.Errorf("after deleting the domain, jansen has %d forwards (%v), want only the mailbox forward", countForwards("jansen"), err)
 	}
 	if err := PurgeAccount(f.tx, "jansen"); err != nil || countForwards("jansen") != 0 || countForwards("piet") != 1 {
-		t.Errorf("when jansen has gone the customer has %d forwards, and piet %d (%v)", countForwards("jansen"), countForwards("piet"), err)
+		t.Errorf("after purging jansen: jansen has %d forwards, piet has %d (%v)", countForwards("jansen"), countForwards("piet"), err)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestSPFProblemIsNotifiedAtMostWeekly(t *testing.T) {
 			t.Fatal(cerr)
 		}
 		if changed := err == nil; changed != step.changed || notify != step.notify || err != nil && mail.KindOf(err) != mail.NotFound {
-			t.Errorf("step %d: it is news: %t, the customer received: %t; %v", i, changed, notify, err)
+			t.Errorf("step %d: changed %t, notify %t; %v", i, changed, notify, err)
 		}
 	}
 }

@@ -26,6 +26,6 @@ func TestAdviceListsReachableMailboxPorts(t *testing.T) {
 		}
 	}
 	if got := formatPorts(nil, []net.Addr{tcpAddr("192.0.2.1", 143)}, false); fmt.Sprint(got) != "[143]" {
-		t.Errorf("without a certificate the customer received %q", got)
+		t.Errorf("ports without a certificate = %q", got)
 	}
 }

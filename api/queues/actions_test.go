@@ -34,7 +34,7 @@ func TestWaitingActionReportsReason(t *testing.T) {
 		return err
 	})
 	if got := h.describeActiveDelivery(items); got != "" {
-		t.Errorf("no sender is running, but got %q", got)
+		t.Errorf("no delivery is active, but got %q", got)
 	}
 	node.apply(t, func(txn *spool.Txn) error {
 		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: txn.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(txn)

@@ -227,7 +227,7 @@ func TestOnlyRotationReplacesAMissingKey(t *testing.T) {
 	must(t, err)
 	for _, keyring := range []Keyring{newKeyring(2), {Keys: newKeyring(2).Keys, DecryptOnly: true}} {
 		if _, err := s.Apply(keyring, false, noop); mail.KindOf(err) != mail.Conflict {
-			t.Errorf("a reload with a leftover key: %v", err)
+			t.Errorf("reload with an unrelated key: %v", err)
 		}
 		must(t, checkUnlock(disk, newKeyring(1), want))
 	}

@@ -100,7 +100,7 @@ func TestRestartResumesFromAppliedTime(t *testing.T) {
 		wantAhead(t, c, time.Hour)
 		c.Now()
 		if !strings.Contains(log.String(), "ahead of the wall clock") {
-			t.Error("no notification was sent")
+			t.Error("no warning was logged")
 		}
 		time.Sleep(64 * time.Minute)
 		wantAhead(t, c, 59*time.Minute)
@@ -122,7 +122,7 @@ func TestAnEntryFromTheFutureTakesTheClockAlong(t *testing.T) {
 		c.AdvanceTo(mail.At(time.Now().Add(2 * time.Hour)))
 		wantAhead(t, c, 2*time.Hour)
 		if !strings.Contains(log.String(), "has a timestamp far ahead") {
-			t.Error("no notification was sent")
+			t.Error("no warning was logged")
 		}
 	})
 }
@@ -165,7 +165,7 @@ func TestAClockThatMostNodesContradictIsNotFollowed(t *testing.T) {
 		time.Sleep(time.Hour) // longer than jumpConfirmDelay
 		wantAhead(t, c, 0)
 		if !bytes.Contains(log.Bytes(), []byte("wall clock differs from the majority")) {
-			t.Error("no notification was sent")
+			t.Error("no warning was logged")
 		}
 		w.setSkew(0) // the clock is corrected, and the peers are sampled again
 		wantAhead(t, c, 0)

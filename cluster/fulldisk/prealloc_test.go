@@ -47,6 +47,6 @@ func TestManifestIsRewrittenAfterFailedSync(t *testing.T) {
 	}
 	l.retrier, f.failures = nil, 2
 	if err := l.Sync(); !errors.Is(err, syscall.ENOSPC) {
-		t.Fatal("reported immediately while opening the node:", err)
+		t.Fatal("want immediate ENOSPC while the node is opening, got:", err)
 	}
 }

@@ -72,7 +72,7 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 		t.Errorf("something newer is left after %d parts", steps)
 	}
 	if d, err := (spool.Reader{R: r.db}).DigestPosition("quarantine/anna"); err != nil || d.UpTo != 0 {
-		t.Errorf("the older build would leave behind what anna received: %+v, %v", d, err)
+		t.Errorf("the downgrade left anna's digest position behind: %+v, %v", d, err)
 	}
 	if all, err := (directory.Reader{R: r.db}).Announcements(); err != nil || len(all) != 0 {
 		t.Errorf("addresses are still announced: %+v, %v", all, err)

@@ -26,7 +26,7 @@ func TestPushWaitsForLeaseToEnd(t *testing.T) {
 	}
 	x := folders.Copy{ID: id, To: "x@a", Queued: true}
 	if taken := c.mustApply(folders.ReleaseLease{Login: "a", Collected: []folders.Copy{x, x}}); taken != 1 || c.claim().Denial != spool.Held {
-		t.Errorf("%d were taken, or the lease has ended before its last part", taken)
+		t.Errorf("%d copies were removed, or the lease ended before the last batch", taken)
 	}
 	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Lease.Session})
 	if q, _, _ := (spool.Reader{R: c.db}).Queue(testQueue); q.Next != c.at || !c.hasEffect(spool.EffectDue) || c.claim().Denial != spool.Granted {
@@ -48,7 +48,7 @@ func TestLeaseLastsUntilClientIsIdleOrStale(t *testing.T) {
 		t.Error("a silent client keeps the mail")
 	}
 	if c.mustApply(folders.ReleaseLease{Login: "a", Session: first.Lease.Session}); c.acquireLease().Granted {
-		t.Error("the first client has ended the lease of the second")
+		t.Error("the first client released the second client's lease")
 	}
 	if !c.mustApply(folders.AcquireLease{Login: "a", Node: "n", StaleSession: second.Lease.Session}).(folders.LeaseResult).Granted {
 		t.Error("a session that is over keeps the mail")
@@ -82,15 +82,15 @@ func TestAClientWaitsForAPushOrDoesWithoutTheQueue(t *testing.T) {
 	push := c.claim()
 	lease := c.acquireLease()
 	if !lease.Delivering || !c.hasEffect(spool.EffectStop) || !c.renewLease(lease, 0).Delivering {
-		t.Errorf("beside a push the client gets %+v", lease)
+		t.Errorf("lease during a push: %+v", lease)
 	}
 	c.finish(push, id, "x@a")
 	if got := c.renewLease(lease, 0); !got.Granted || got.Delivering || c.claim().Denial != spool.Held {
-		t.Errorf("after it the client gets %+v", got)
+		t.Errorf("lease after the push: %+v", got)
 	}
 	c.mustApply(folders.RenewLease{Login: "a", Session: lease.Lease.Session, ReleaseQueue: true})
 	if !c.hasEffect(spool.EffectDue) || c.renewLease(lease, 0).Lease.CoversQueue || c.claim().Denial != spool.Granted {
-		t.Error("the client holds the queue without needing it")
+		t.Error("the lease still covers the queue after ReleaseQueue")
 	}
 }
 

@@ -147,14 +147,14 @@ func (c *customer) wantFolders(want, subscribed string) {
 		}
 	}
 	if strings.Join(names, " ") != want || strings.Join(b.Subscribed, " ") != subscribed {
-		c.t.Errorf("the customer has %q, and subscribes to %q; want %q and %q", names, b.Subscribed, want, subscribed)
+		c.t.Errorf("folders %q, subscriptions %q; want %q and %q", names, b.Subscribed, want, subscribed)
 	}
 }
 
 func (c *customer) wantUsage(bytes int64) {
 	c.t.Helper()
 	if u, err := quota.Get(c.db, "a"); err != nil || u.Bytes != bytes {
-		c.t.Errorf("the customer uses %+v, %v; want %d bytes", u, err, bytes)
+		c.t.Errorf("usage = %+v, %v; want %d bytes", u, err, bytes)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestFoldersShowWhatWasThereAndWhatComesAndGoes(t *testing.T) {
 	c.wantEntries(folders.Waiting, "1:x@a 2:y@a")
 	before := c.folder(folders.Waiting).ChangeSeq
 	if c.finish(c.claim(), id, "y@a"); !c.hasEffect(spool.EffectFolders) {
-		t.Error("no notification is sent that a message has left")
+		t.Error("no EffectFolders after a message left the folder")
 	}
 	c.wantEntries(folders.Waiting, "1:x@a")
 	if f := c.folder(folders.Waiting); !slices.Equal(f.ChangedSince(before), []folders.UIDRange{{From: 2, To: 2}}) {
@@ -318,7 +318,7 @@ func TestMoveOutOfWaitingIgnoresQuota(t *testing.T) {
 	c.mustApply(folders.Transfer{Selection: selection(folders.Waiting, 2), To: archive, Move: true})
 	c.wantEntries(archive, "1:x@a 2:y@a")
 	if c.wantUsage(900); c.claim().Denial != spool.Empty {
-		t.Error("what the customer has moved is pushed")
+		t.Error("moved messages are still queued for delivery")
 	}
 }
 
@@ -349,7 +349,7 @@ func TestMailLeavesWaitingOnlyBetweenPushes(t *testing.T) {
 		}
 	}
 	if c.finish(push, id, "x@a"); c.claim().Denial != spool.Held {
-		t.Error("the next push comes before the customer has asked again")
+		t.Error("the next push can start before the client retries")
 	}
 	if done := c.mustApply(move).(folders.EditResult); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.DestUIDs, []folders.UID{1}) {
 		t.Errorf("after the push: %+v", done)
@@ -450,7 +450,7 @@ func TestReusedLoginInheritsNoFolders(t *testing.T) {
 			c.mustApply(Downgrade{Limit: DowngradeBatch})
 		}
 		if c.mustApply(directory.RemoveAccount{Login: "a", By: "op"}); !downgrade && len(c.records("C")) != 1 {
-			t.Errorf("the customer leaves %q", c.records("C"))
+			t.Errorf("records left after removing the account: %q", c.records("C"))
 		}
 		c.do(accountCmd("a", 1000))
 		c.indexFolders("first")

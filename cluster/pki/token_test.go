@@ -43,16 +43,16 @@ func TestGarbageIsNoToken(t *testing.T) {
 	tok, _ := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	text := tok.Text()
 	for name, test := range map[string]struct{ text, wantText string }{
-		"empty":         {" ", "is empty"},
-		"a word":        {"secret", "does not begin with"},
-		"the next form": {"bsmtpd2_AAAA", "has an unsupported format"},
-		"cut off":       {text[:len(text)-4], "truncated"},
-		"one character": {text[:20] + flip(text[20]) + text[21:], "checksum"},
-		"spaces inside": {text[:30] + " " + text[30:], "is mistyped"},
-		"a broken line": {text[:30] + "\n" + text[30:], "is mistyped"},
-		"too long":      {text + strings.Repeat("A", 400), "is too long"},
-		"a bad cluster": {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "has invalid contents"},
-		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxUnixSeconds+1, 0))}.Text(), "has invalid contents"},
+		"empty":                 {" ", "is empty"},
+		"a word":                {"secret", "does not begin with"},
+		"the next form":         {"bsmtpd2_AAAA", "has an unsupported format"},
+		"cut off":               {text[:len(text)-4], "truncated"},
+		"one character changed": {text[:20] + flip(text[20]) + text[21:], "checksum"},
+		"spaces inside":         {text[:30] + " " + text[30:], "is mistyped"},
+		"a broken line":         {text[:30] + "\n" + text[30:], "is mistyped"},
+		"too long":              {text + strings.Repeat("A", 400), "is too long"},
+		"a bad cluster":         {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "has invalid contents"},
+		"for ever":              {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxUnixSeconds+1, 0))}.Text(), "has invalid contents"},
 	} {
 		_, err := ParseToken(test.text)
 		wantReason(t, err, BadToken, test.wantText)

@@ -70,7 +70,7 @@ func TestNewestSnapshotsAreKept(t *testing.T) {
 		t.Errorf("%v are kept, %v", metas, err)
 	}
 	if _, _, err := s.Open(metas[0].ID); err == nil {
-		t.Error("state is sent without a local source")
+		t.Error("Open succeeded without a state source")
 	}
 }
 

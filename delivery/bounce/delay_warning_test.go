@@ -90,7 +90,7 @@ func TestDelayWarningsAreLimitedPerSender(t *testing.T) {
 		t.Errorf("told are %s, %d are not", got, s.suppressed)
 	}
 	if s.scans != 30 {
-		t.Errorf("all mail was checked %d times in five hours; every ten minutes is enough", s.scans)
+		t.Errorf("%d scans in five hours, want one every ten minutes", s.scans)
 	}
 	age = 0
 	s.add(1, "piet@klant.example")

@@ -77,7 +77,7 @@ func TestExpiredMailBouncesWithinDSNRateLimit(t *testing.T) {
 		s.pending = nil
 	}
 	if s.bounced["news@example.org"] != 40 || s.bounced[""] != 200 || s.bounced["els@example.org"] != 2 {
-		t.Errorf("in two hours went back: %v", s.bounced)
+		t.Errorf("bounces per sender after two hours: %v", s.bounced)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestNewLeaderCountsPendingDSNs(t *testing.T) {
 		s.newLeader(t)()
 	}
 	if s.bounced["news@example.org"] != 20 || s.bounced["films@example.org"] != 2 {
-		t.Errorf("no warning was sent; bounced: %v", s.bounced)
+		t.Errorf("bounces per sender: %v", s.bounced)
 	}
 }
 

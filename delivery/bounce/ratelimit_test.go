@@ -62,7 +62,7 @@ func TestOneMessageMakesOneNotification(t *testing.T) {
 		synctest.Wait()
 		els, piet := f.sentTo("els@example.org"), f.sentTo("piet@example.org")
 		if len(els) != 1 || len(piet) != 1 || f.NumPending() != 0 {
-			t.Fatalf("els was notified %d times, piet %d times, %d rows are left", len(els), len(piet), f.NumPending())
+			t.Fatalf("els was notified %d times, piet %d times; %d DSNs are still pending", len(els), len(piet), f.NumPending())
 		}
 		for _, c := range append(customers, "jansen") {
 			if !strings.Contains(els[0], "Final-Recipient: rfc822;info@"+c+".example\r\n") {

@@ -71,13 +71,13 @@ func TestANodeWithoutALeaderGivesUpBeforeOthersTakeOver(t *testing.T) {
 	for _, p := range []ElectionTimeout{0, ElectionTimeout(defaultElectionTimeout), ElectionTimeout(4 * defaultElectionTimeout)} {
 		expiry := p.scale(orphanedAfter)
 		if got := p.LeaderContact(expiry - expiry/10); got != session.ContactLost {
-			t.Errorf("timeout %v: %v shortly before its claims are over", time.Duration(p), got)
+			t.Errorf("timeout %v: %v shortly before claims expire", time.Duration(p), got)
 		}
 		if got := p.LeaderContact(expiry / 2); got != session.ContactStale {
-			t.Errorf("timeout %v: %v at half that time", time.Duration(p), got)
+			t.Errorf("timeout %v: %v at half the expiry time", time.Duration(p), got)
 		}
 		if got := p.LeaderContact(expiry / 4); got != session.ContactOK {
-			t.Errorf("timeout %v: %v at a quarter of it", time.Duration(p), got)
+			t.Errorf("timeout %v: %v at a quarter of the expiry time", time.Duration(p), got)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func (f *announceFixture) commit(_ context.Context, c directory.AdvanceAnnouncem
 		return out, before
 	}
 	if notice.Size != int64(len(body)) {
-		f.t.Errorf("the notice has %d bytes and is said to have %d", len(body), notice.Size)
+		f.t.Errorf("the notice has %d bytes, but Size is %d", len(body), notice.Size)
 	}
 	notified := len(notice.Targets) > 0
 	if err := f.update(func(tx kv.Tx) error { return c.Apply(tx, f.now, notified) }); err != nil {

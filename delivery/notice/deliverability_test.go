@@ -60,7 +60,7 @@ func TestSPFNoticeIncludesRecordToPublish(t *testing.T) {
 		t.Errorf("the record is no line that can be copied: %v\n%s", err, last)
 	}
 	if o.notices = o.notices[:2]; o.notices[1] != "" {
-		t.Errorf("that the record is right needs no notice: %q", o.notices)
+		t.Errorf("unexpected notice for a correct record: %q", o.notices)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestBlocklistNotices(t *testing.T) {
 			}
 		}
 		if err := n.NotifyListings(t.Context(), relay.Client{Login: "jansen", Server: "192.0.2.10"}, nil); err != nil || o.notices[2] != "" || len(o.recorded) != 2 {
-			t.Errorf("that a server was taken off needs no notice: %q, %v", o.notices[2], err)
+			t.Errorf("want no notice after delisting: %q, %v", o.notices[2], err)
 		}
 	}
 }

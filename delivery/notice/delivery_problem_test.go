@@ -186,7 +186,7 @@ func TestUnreachableOperatorIsLogged(t *testing.T) {
 			f.addProblem("account/jansen", replyclass.RelayDenied)
 			f.advance(time.Hour)
 			if logged := strings.Contains(f.log.String(), "smtpd.postmaster not notified"); len(f.notices) != 1 || logged != noOperator {
-				t.Errorf("unread %v: %d notices; the log:\n%s", noOperator, len(f.notices), &f.log)
+				t.Errorf("noOperator=%v: %d notices; log:\n%s", noOperator, len(f.notices), &f.log)
 			}
 		})
 	}

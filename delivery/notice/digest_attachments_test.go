@@ -25,7 +25,7 @@ func TestDigestListsAttachmentsAndReleaseRestrictions(t *testing.T) {
 			for word, n := range map[string]int{"RISKY ATTACHMENTS (1)": 1, "CAUTION (1)": 1, "SPAM (1)": 1, "Reason: bon.7z › café[.]exe is a Windows program [windows-programs]": 1,
 				command: map[bool]int{true: 0, false: 1}[strict], restricted: map[bool]int{true: 0, false: 1}[strict]} {
 				if got := strings.Count(text, word); got != n {
-					t.Errorf("strict %v: %q appears there %d times, want %d:\n%s", strict, word, got, n, text)
+					t.Errorf("strict %v: %q appears %d times, want %d:\n%s", strict, word, got, n, text)
 				}
 			}
 		})

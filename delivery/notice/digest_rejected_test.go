@@ -70,7 +70,7 @@ func TestDigestOmitsDetailsAfterRejection(t *testing.T) {
 				t.Errorf("%s\n%s", subject, text)
 			}
 			if !strings.Contains(f.log.String(), "554 5.7.1 this is spam") {
-				t.Errorf("the operator does not learn of it:\n%s", &f.log)
+				t.Errorf("the rejection was not logged:\n%s", &f.log)
 			}
 
 			f.trash = f.trash[:1] // the rejected digest has expired from the trash

@@ -169,7 +169,7 @@ func (f *digestFixture) advanceTo(clock string) {
 func (f *digestFixture) wantDigests(n int, when string) {
 	f.Helper()
 	if len(f.digests) != n {
-		f.Fatalf("%s: %d notices, want %d\n%s", when, len(f.digests), n, &f.log)
+		f.Fatalf("%s: %d digests, want %d\n%s", when, len(f.digests), n, &f.log)
 	}
 }
 
@@ -234,12 +234,12 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			f.advanceTo("06:59")
 			f.wantDigests(0, "before the time of day")
 			if age := f.pendingAge(1); age < 20*3600 {
-				t.Errorf("a digest has been pending for %v s", age)
+				t.Errorf("pending age = %v s, want at least 20 hours", age)
 			}
 			f.advanceTo("07:10")
 			f.wantDigests(1, "in the morning")
 			if age := f.pendingAge(0); age != 0 {
-				t.Errorf("the customer has just been notified, and waits for %v s", age)
+				t.Errorf("pending age right after the digest = %v s, want 0", age)
 			}
 			f.quarantine(policy.CategorySpam, "", invoice)
 			f.advanceTo("06:59")
@@ -260,7 +260,7 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", reason,
 				"Dear Jansen, please find it on https[:]//friend[.]example/7", id.String(), "bsmtpd quarantine release ID", "09:15", "help@provider.example"} {
 				if !strings.Contains(strings.ReplaceAll(text, "[8.0]", "(8.0)"), want) && !strings.Contains(text, strings.ReplaceAll(want, "(8.0)", "'8.0'")) {
-					t.Errorf("%s: the notice does not say %q", l, want)
+					t.Errorf("%s: the digest lacks %q", l, want)
 				}
 			}
 			if !strings.Contains(subject, "jansen") || !strings.Contains(subject, "1") {
@@ -335,7 +335,7 @@ func TestDigestOfManyMessagesIsShort(t *testing.T) {
 		at := -1
 		for _, want := range []string{"CAUTION (10)", "number 9003.", "number 8003.", "number 3.", "SPAM (9990)", "number 9999.", "number 9998.", "number 9980."} {
 			if i := strings.Index(text, want); i <= at {
-				t.Errorf("%q is misplaced", want)
+				t.Errorf("%q is missing or out of order", want)
 			} else {
 				at = i
 			}
@@ -355,18 +355,18 @@ func TestNoDigestIfDisabledOrWithoutRecipient(t *testing.T) {
 		f.advanceTo("07:10")
 		f.wantDigests(0, "the customer opted out")
 		if age := f.pendingAge(0); age != 0 {
-			t.Errorf("the customer waits for %v s", age)
+			t.Errorf("pending age = %v s, want 0", age)
 		}
 		f.disabled, f.noRecipient = false, true
 		f.advanceTo("07:10")
 		f.wantDigests(0, "the customer has no address")
 		if age := f.pendingAge(0); age < 24*3600 || !strings.Contains(f.log.String(), "set a contact address for the account") {
-			t.Errorf("it is not reported: %v s\n%s", age, &f.log)
+			t.Errorf("the missing address is not reported: pending age %v s\n%s", age, &f.log)
 		}
 		f.noRecipient = false
 		delete(f.bodies, f.quarantined[0].ID) // simulate a damaged body
 		f.advanceTo("07:20")
-		f.wantDigests(1, "the customer has one again")
+		f.wantDigests(1, "the customer has an address again")
 	})
 }
 
@@ -405,7 +405,7 @@ func TestUntrustedTextIsDefanged(t *testing.T) {
 		}
 		for _, want := range []string{"{account} https[:]//evil[.]example", "{id}", "Preview: Click", "Preview: The boundary never comes.", "(no subject)"} {
 			if !strings.Contains(text, want) {
-				t.Errorf("the notice does not say %q:\n%s", want, text)
+				t.Errorf("the digest lacks %q:\n%s", want, text)
 			}
 		}
 	})

@@ -131,7 +131,7 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 		f.setCommitErr(nil)
 		f.advance(time.Hour)
 		if len(f.notices) != 4 {
-			t.Errorf("%d notices after a fault", len(f.notices))
+			t.Errorf("%d notices after a failed commit, want 4", len(f.notices))
 		}
 	})
 }

@@ -54,7 +54,7 @@ func TestOneSampleCatchesNearDuplicate(t *testing.T) {
 	rng, m := newRNG(), memStore{}
 	msg := randomMessage(t, rng, officeWords)
 	if res := Classify(msg, m); res.IsSpam() {
-		t.Fatalf("an ordinary message is unwanted before anything was taught: %+v", res)
+		t.Fatalf("ham is classified as spam before training: %+v", res)
 	}
 	m.train(msg, 1, 0)
 	other := *msg
@@ -67,7 +67,7 @@ func TestOneSampleCatchesNearDuplicate(t *testing.T) {
 	}
 	for range 50 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("one lesson spoils other messages: %+v", res)
+			t.Fatalf("one training sample causes a false positive: %+v", res)
 		}
 	}
 	m.train(msg, -1, 0)
@@ -94,7 +94,7 @@ func TestTrainingShiftsScoresOfSimilarMail(t *testing.T) {
 			falsePositives++
 		}
 	}
-	t.Logf("of 100 unwanted messages %d are marked, of 100 wanted %d; scores moved by %.2f", caught, falsePositives, scoreShift/100)
+	t.Logf("marked %d of 100 spam and %d of 100 ham messages; scores moved by %.2f", caught, falsePositives, scoreShift/100)
 	if scoreShift/100 < 0.7 || falsePositives > 0 {
 		t.Error("lessons hardly count, or hit the wrong ones")
 	}
@@ -111,7 +111,7 @@ func TestFewMislabeledSamplesDoNoHarm(t *testing.T) {
 	}
 	for range 100 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("ten wrong lessons among 200 make a message unwanted: %+v", res)
+			t.Fatalf("ten mislabeled samples among 200 cause a false positive: %+v", res)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestSpamOnlyTrainingDoesNotPenalizeLanguage(t *testing.T) {
 	}
 	for range 100 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("a message is unwanted for the words of its language: %+v", res)
+			t.Fatalf("a message is classified as spam because of its language: %+v", res)
 		}
 	}
 }

@@ -127,7 +127,7 @@ func TestNewSenderPassesAfterDelayAndStaysKnown(t *testing.T) {
 	}
 	fx.advance(time.Minute)
 	if res := fx.greylist("jansen", SenderKeyOf("", netip.MustParseAddr("192.0.2.99"))); !res.Pass || res.Entry.FirstSeen != monday {
-		t.Fatalf("the sender's neighbour, after five minutes: %+v", res)
+		t.Fatalf("another address in the same network, after five minutes: %+v", res)
 	}
 	for range 4 { // each message extends the lifetime
 		fx.advance(59 * 24 * time.Hour)

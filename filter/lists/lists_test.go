@@ -148,7 +148,7 @@ func TestAuthDomainMustBeSenderDomainOrParent(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	if q.AuthDomains = []mail.Domain{"example.net"}; !Lookup(l, nil, q).Allowed() {
-		t.Error("the sender's signature is worth nothing")
+		t.Error("a sender authenticated by the parent domain is not allowed")
 	}
 }
 
@@ -223,7 +223,7 @@ func TestAListIsFull(t *testing.T) {
 		t.Errorf("%+v", res)
 	}
 	if res := fx.put(Item{Entry: allow("s1@example.net").ownedBy("jansen", "")})[0]; res.Err() != nil {
-		t.Errorf("a change needs no capacity: %v", res.Err())
+		t.Errorf("updating an entry in a full list: %v", res.Err())
 	}
 	if res := fx.put(Item{Entry: block("more@example.net").ownedBy("piet", "")})[0]; res.Err() != nil {
 		t.Errorf("another's list: %v", res.Err())

@@ -29,7 +29,7 @@ func TestMailIsSignedWhenTheRecordIsLive(t *testing.T) {
 		fx := newFixture(t)
 		records := fx.addKey("jansen", "jansen.example", true)
 		if out := fx.mustSend(testMessage); strings.Contains(out, "DKIM-Signature") {
-			t.Fatalf("this signature cannot be verified yet:\n%s", out)
+			t.Fatalf("signed before the DNS record was published:\n%s", out)
 		}
 		fx.publish(records)
 		time.Sleep(2 * time.Minute)
@@ -41,7 +41,7 @@ func TestMailIsSignedWhenTheRecordIsLive(t *testing.T) {
 		fx.dns.update(func() { fx.dns.down = true })
 		time.Sleep(time.Hour)
 		if out := fx.mustSend(testMessage); !strings.HasPrefix(out, "DKIM-Signature") {
-			t.Errorf("a key that has signed does not sign anymore:\n%s", out)
+			t.Errorf("signing stopped during a DNS outage:\n%s", out)
 		}
 	})
 }
@@ -177,7 +177,7 @@ func TestTheSignatureOfAnOddMessageFitsInFrontOfIt(t *testing.T) {
 	text := strings.Repeat("References: <x>\r\n", 5000) + testMessage
 	out := fx.mustSend(text)
 	if got := verifyDKIM(fx, out); got["jansen.example bsmtp1"] != msgauth.Pass || len(out)-len(text) > 8<<10 {
-		t.Errorf("%d bytes are prepended, and a receiver finds %v", len(out)-len(text), got)
+		t.Errorf("%d bytes were prepended; verification results: %v", len(out)-len(text), got)
 	}
 }
 

@@ -56,7 +56,7 @@ func TestMailToNonexistentDomainIsDeferred(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		if got := fx.rcptReply("b@exmaple.example"); got != "" {
-			t.Errorf("a repaired domain gets no mail: %s", got)
+			t.Errorf("mail is still deferred after the domain was fixed: %s", got)
 		}
 	})
 }

@@ -134,7 +134,7 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 		t.Errorf("a message was refused before it was known to whom it goes: %v", err)
 	}
 	if err := checker.CheckRecipient(t.Context(), env, "friend@world.example"); err == nil {
-		t.Error("it is sent to a remote domain")
+		t.Error("a remote recipient was accepted over the limit")
 	}
 }
 

@@ -48,7 +48,7 @@ func TestSendingCustomerIsNotifiedOfBadSPF(t *testing.T) {
 			DNSWatchEnabled: func() bool { return time.Since(start) < 24*time.Hour },
 			RecordStatus: func(_ context.Context, login mail.Login, domain mail.Domain, advice string) error {
 				if time.Since(start) < 24*time.Hour {
-					t.Errorf("while dnswatch writes the notices, %s received %q", login, advice)
+					t.Errorf("status recorded for %s while dnswatch is enabled: %q", login, advice)
 				}
 				notices = append(notices, string(login)+": "+advice)
 				fx.apply(func(tx kv.Tx) error {

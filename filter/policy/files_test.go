@@ -34,10 +34,10 @@ func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 			t.Errorf("%v: %s, %q; want %s, %q", c.findings, r.Verdict, r.Reason, c.want, c.reason)
 		}
 		if r.Verdict != Reject && r.Reply.Code != 0 {
-			t.Errorf("%v: not rejected, and the sender gets %s", c.findings, r.Reply)
+			t.Errorf("%v: not rejected, but the reply is %s", c.findings, r.Reply)
 		}
 		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+c.reason {
-			t.Errorf("its sender gets %q", r.Reply)
+			t.Errorf("reply = %q", r.Reply)
 		}
 	}
 }

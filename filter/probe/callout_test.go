@@ -224,7 +224,7 @@ func TestInconclusiveServers(t *testing.T) {
 		"it refuses the empty sender": {&fakeServer{mailReply: "550 5.7.1 No bounces here", rcpt: acceptOnly(unknownUser)}, Blocked, "No bounces here"},
 		"it is not there":             {&fakeServer{down: true}, Unavailable, ""},
 		"it greets with a refusal":    {&fakeServer{banner: "554 5.7.1 You are on a block list"}, Blocked, "You are on a block list"},
-		"the sender's mailbox is full": {&fakeServer{rcpt: func(local string) string {
+		"the recipient's mailbox is full": {&fakeServer{rcpt: func(local string) string {
 			if local == "piet" {
 				return "552 5.2.2 Mailbox full"
 			}

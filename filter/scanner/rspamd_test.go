@@ -61,7 +61,7 @@ func TestRspamdRequestHeaders(t *testing.T) {
 	}
 	fx.Scanners()[0].Scan(t.Context(), bulk, newMessage(testMessage))
 	if header.Get("From") != "<>" || header["Hostname"] != nil || header["Ip"] != nil || header["User"] != nil || len(header["Rcpt"]) != maxRspamdRcpts {
-		t.Errorf("with many recipients it receives %v", header)
+		t.Errorf("request headers with many recipients: %v", header)
 	}
 }
 

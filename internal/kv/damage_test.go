@@ -131,7 +131,7 @@ func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
 				t.Errorf("the last row up to a bad one: %v", err)
 			}
 			if reports == 0 {
-				t.Error("no notification was sent")
+				t.Error("the damage was not reported")
 			}
 		})
 	}

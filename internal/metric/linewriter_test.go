@@ -118,7 +118,7 @@ func TestErrReportsFailedWrite(t *testing.T) {
 		fmt.Fprintln(l, "lost")
 		synctest.Wait()
 		if l.Err() == nil {
-			t.Error("lost lines cannot be reported")
+			t.Error("Err() = nil after a failed write")
 		}
 		time.Sleep(minWriteInterval)
 		w.err = nil
@@ -145,7 +145,7 @@ func TestStalledOutputDropsLines(t *testing.T) {
 			t.Errorf("a thousand lines took %s", elapsed)
 		}
 		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has been blocked for") {
-			t.Errorf("cannot report: %v", err)
+			t.Errorf("Err() = %v, want a blocked-output error", err)
 		}
 		close(g.open)
 		time.Sleep(2 * minWriteInterval)

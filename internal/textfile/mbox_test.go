@@ -38,8 +38,8 @@ func TestMessagesReadsSavedFormats(t *testing.T) {
 		"with the line of mbox":   {"From anna@example.net Mon Jan  5 08:00:00 2026\n" + unix, []string{testMessage}},
 		"a mailbox": {"From a Mon Jan  5 08:00:00 2026\n" + unix + ">From there\nFrom now on, 12 things\n\nFrom b Mon Jan  5 08:00:00 2026\n" + unix,
 			[]string{testMessage + "From there\r\nFrom now on, 12 things\r\n\r\n", testMessage}},
-		"a message that quotes one": {testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n", []string{testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n"}},
-		"without an end":            {"Subject: x", []string{"Subject: x"}},
+		"a quoted mbox separator": {testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n", []string{testMessage + "\r\nFrom a Mon Jan  5 08:00:00 2026\r\n>From\r\n"}},
+		"without an end":          {"Subject: x", []string{"Subject: x"}},
 	} {
 		var got []string
 		for text, err := range Messages(strings.NewReader(c.file), 1000) {

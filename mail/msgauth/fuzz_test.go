@@ -74,7 +74,7 @@ func FuzzMessage(f *testing.F) {
 		p := v.Verify(t.Context(), Message{Open: message(m + good).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(author)}})
 		checkResultsHeader(t, p)
 		if p.ARC.Result == Pass {
-			t.Errorf("%q was never sealed", m)
+			t.Errorf("ARC passed for unsealed message %q", m)
 		}
 		dmarcPassDomains(results)
 		v.IsForged([]byte("Authentication-Results:" + results))

@@ -77,9 +77,9 @@ func TestOnlySealersOnOurListCanVouch(t *testing.T) {
 		{"a list that saw another sender pass", []string{"list.example dmarc=pass header.from=shop.example"}, false},
 		{"a list that quotes", []string{`list.example x=y reason="; dmarc=pass header.from=bank.example"`}, false},
 		{"two that we know", []string{"list.example " + passResults, "relay.example dmarc=fail header.from=bank.example"}, true},
-		{"an untrusted sealer behind them", []string{"list.example " + passResults, "evil.example arc=pass"}, false},
-		{"an untrusted sealer before them", []string{"evil.example " + passResults, "list.example dmarc=fail header.from=bank.example"}, false},
-		{"an untrusted sealer before one who saw it pass", []string{"evil.example x=y", "list.example " + passResults}, true},
+		{"an untrusted sealer after a trusted one", []string{"list.example " + passResults, "evil.example arc=pass"}, false},
+		{"an untrusted sealer before a trusted one", []string{"evil.example " + passResults, "list.example dmarc=fail header.from=bank.example"}, false},
+		{"an untrusted sealer before a trusted one that saw a pass", []string{"evil.example x=y", "list.example " + passResults}, true},
 	} {
 		m := messageFrom("boss@bank.example")
 		for _, hop := range c.hops {

@@ -20,7 +20,7 @@ func TestRelayDeniedIsDetectedWithAnyCode(t *testing.T) {
 		"452 4.3.1 out of memory":                                                                            false,
 	} {
 		if got := IsRelayDenied(parseReply(t, text)); got != want {
-			t.Errorf("%s\n\tclassified as wrong host: %v", text, got)
+			t.Errorf("%s\n\tIsRelayDenied = %v", text, got)
 		}
 	}
 }

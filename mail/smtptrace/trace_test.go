@@ -55,7 +55,7 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 	s.CommandReceived([]byte("QUIT"), false)
 	got := drain(matching)
 	if !strings.HasPrefix(got, "== from 192.0.2.10 on smtpd\nS: 220 mx\nC: NOOP") || !strings.Contains(got, "lines omitted: 1\n") || !strings.HasSuffix(got, "C: QUIT") || drain(other) != "" {
-		t.Errorf("the user sees\n%s", got)
+		t.Errorf("trace:\n%s", got)
 	}
 	matching.Close()
 	if other.Close(); s.trace != nil {
@@ -87,7 +87,7 @@ func TestNeitherASecretNorItsEchoIsShown(t *testing.T) {
 	s.CommandReceived([]byte("HELO s3cret"), true)
 	s.ReplySent([]byte("334 s3cret\r\n"))
 	if got := drain(v); strings.Contains(got, "s3cret") || !strings.Contains(got, "C: AUTH PLAIN [redacted]\nS: 500-5.5.1 [syntax error]") {
-		t.Errorf("the user sees\n%s", got)
+		t.Errorf("trace:\n%s", got)
 	}
 }
 
@@ -158,6 +158,6 @@ func TestBodyAfterRejectedDataIsRedacted(t *testing.T) {
 		s.CommandReceived([]byte(line), false)
 	}
 	if got := drain(v); strings.Contains(got, "s3cret") || !strings.HasSuffix(got, "C: RSET\nC: HELO again") {
-		t.Errorf("the user sees\n%s", got)
+		t.Errorf("trace:\n%s", got)
 	}
 }

@@ -112,7 +112,7 @@ func TestABadFileChangesNothingAndIsReportedOnce(t *testing.T) {
 			t.Errorf("logged %d times:\n%s", n, w.log.String())
 		}
 		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "a restart would fail: c.yaml:1: spool.retry") {
-			t.Errorf("an operator who looks received %q", got)
+			t.Errorf("warnings = %q", got)
 		}
 		w.write("spool: {retry: 5m}\n")
 		w.notify()
@@ -130,7 +130,7 @@ func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 		w.waitDebounce()
 		w.expect()
 		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "c.yaml is empty") || !strings.Contains(got[0], "a restart would lose them") {
-			t.Errorf("an operator who looks received %q", got)
+			t.Errorf("warnings = %q", got)
 		}
 		w.write("{}\n") // an explicit request for the defaults
 		w.notify()

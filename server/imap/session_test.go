@@ -66,7 +66,7 @@ func TestFailedLoginsAndSilenceDisconnect(t *testing.T) {
 
 		c, start := s.dial(false), time.Now()
 		if c.wantContains(c.readUntil(), "* BYE disconnected for inactivity"); time.Since(start) > imap.LoginTimeout+time.Second {
-			t.Errorf("an unauthenticated client could stay for %v", time.Since(start))
+			t.Errorf("an unauthenticated client stayed connected for %v", time.Since(start))
 		}
 	})
 }

@@ -96,7 +96,7 @@ func TestCopyOverQuotaIsRolledBack(t *testing.T) {
 		}
 		archive, _ = b.Folder(archive.ID)
 		if used, _, _ := b.Quota(); used != count*size || archive.Messages != 0 || archive.UIDNext == 1 {
-			t.Errorf("the client holds %d bytes, and the folder is %+v", used, archive)
+			t.Errorf("quota usage is %d bytes, folder %+v", used, archive)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestSessionEndsWhenAccountIsRecreated(t *testing.T) {
 		time.Sleep(time.Second)
 		fx.PutAccount(directory.Account{Login: "jansen"})
 		if err := openMailbox(t, fx).Validate(); err != nil || mail.KindOf(b.Validate()) != mail.Denied {
-			t.Errorf("the new one gets %v, the old one %v", err, b.Validate())
+			t.Errorf("Validate: new session %v, old session %v", err, b.Validate())
 		}
 	})
 }

@@ -259,7 +259,7 @@ func TestOutboundMailRequiresPermission(t *testing.T) {
 		}
 	}
 	if bounces != 2 {
-		t.Errorf("the sender is notified %d times", bounces)
+		t.Errorf("got %d bounces, want 2", bounces)
 	}
 }
 

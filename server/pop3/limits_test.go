@@ -104,7 +104,7 @@ func TestQuotaLimitsMessageCount(t *testing.T) {
 			s.t.Fatal(err)
 		}
 		if mail.KindOf(appendOne()) != mail.OverQuota || mail.KindOf(copyAll()) != mail.OverQuota {
-			s.t.Error("there is capacity for more than 1024 messages")
+			s.t.Error("the quota allows more than 1024 messages")
 		}
 	})
 }

@@ -89,7 +89,7 @@ func TestWrongPasswordsAreThrottledAndRevealNoAccounts(t *testing.T) {
 			if response := c.cmd("PASS "+strings.Repeat("x", i+1), "-ERR"); strings.Contains(response, "[SYS/TEMP] too many wrong passwords") {
 				break
 			} else if i > 30 {
-				t.Fatalf("the client still gets %q", response)
+				t.Fatalf("still not throttled: %q", response)
 			}
 		}
 	})
@@ -103,7 +103,7 @@ func TestInvalidCommandsDisconnect(t *testing.T) {
 		}
 		io.WriteString(c, strings.Repeat("GET / HTTP/1.0\r\n", 100))
 		if rest, _ := io.ReadAll(c.r); strings.Count(string(rest), "\n") > 20 {
-			t.Errorf("the client has heard %q", rest)
+			t.Errorf("too many replies before the disconnect: %q", rest)
 		}
 		start := time.Now()
 		if s.connect().expectClosed(); time.Since(start) > 2*time.Minute {
@@ -124,7 +124,7 @@ func TestOnlyUnauthenticatedClientsAreEvicted(t *testing.T) {
 		c := s.login()
 		idle.expectClosed()
 		if response, _ := io.ReadAll(s.Dial(s.Service.POP3(), false)); !strings.HasPrefix(string(response), "-ERR [SYS/TEMP]") {
-			t.Errorf("one too many gets %q", response)
+			t.Errorf("the connection over the limit got %q", response)
 		}
 		c.cmd("QUIT", "+OK")
 		synctest.Wait()
@@ -138,7 +138,7 @@ func TestBehindALoadBalancerTheClientIsWhoItSays(t *testing.T) {
 			c := s.Dial(s.Service.POP3(), false)
 			io.WriteString(c, header+"USER jansen\r\nQUIT\r\n")
 			if response, _ := io.ReadAll(c); !strings.Contains(string(response), want) || want == "" && len(response) > 0 {
-				t.Errorf("behind %q the client gets %q", header, response)
+				t.Errorf("with PROXY header %q: got %q", header, response)
 			}
 		}
 	})

@@ -56,7 +56,7 @@ func TestPerRecipientCopiesAreDeletedAtQuit(t *testing.T) {
 		c.expect("+OK")
 		c.expect("+OK 2 messages deleted")
 		if use, err := s.Node.Quota().Usage("jansen"); err != nil || use.Bytes != 0 || use.Messages != 0 {
-			t.Errorf("the client still holds %+v, %v", use, err)
+			t.Errorf("usage after QUIT = %+v, %v; want zero", use, err)
 		}
 	})
 }
@@ -154,14 +154,14 @@ func TestTheClientWaitsForThePushOrDoesWithoutTheQueue(t *testing.T) {
 		push := s.startPush()
 		c := s.login()
 		if c.cmd("STAT", "+OK 1 "); !strings.Contains(c.cmdMultiline("RETR 1"), "own") {
-			t.Error("the client has mail that is being pushed")
+			t.Error("the client can retrieve mail that is being pushed")
 		}
 		c.cmd("QUIT", "+OK")
 
 		time.AfterFunc(2*time.Second, func() { s.finishPush(push, "anna@jansen.example", first) })
 		c = s.login()
 		if c.cmd("STAT", "+OK 2 "); !strings.Contains(c.cmdMultiline("RETR 1"), "two") {
-			t.Error("the client lacks the mail left by the push")
+			t.Error("the client cannot retrieve the mail left by the push")
 		}
 	})
 }
@@ -180,7 +180,7 @@ func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
 		first.cmd("RETR 1", "-ERR [IN-USE]")
 		first.expectClosed()
 		if synctest.Wait(); s.startPush().Denial != spool.Held {
-			t.Error("the end of the first has ended the lease of the second")
+			t.Error("closing the first session released the second session's lease")
 		}
 	})
 }
@@ -193,7 +193,7 @@ func TestLostLeaseClosesIdleConnection(t *testing.T) {
 		s.login()
 		start := time.Now()
 		if first.expectClosed(); time.Since(start) > folders.LeaseTTL {
-			t.Errorf("the client's connection has lasted %s more", time.Since(start))
+			t.Errorf("the connection stayed open for another %s", time.Since(start))
 		}
 	})
 }
@@ -244,7 +244,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		partitioned.Store(true)
 		time.Sleep(folders.LeaseTTL)
 		if response := c.cmd("RETR 1", "-ERR [SYS/TEMP]"); strings.Contains(response, "node2") {
-			t.Errorf("the client gets %q", response)
+			t.Errorf("the reply reveals a node name: %q", response)
 		}
 		partitioned.Store(false)
 		c.cmdMultiline("RETR 1") // the expired lease was not taken over
@@ -288,7 +288,7 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 		s.Node.Act(ctx, spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: accountQueue, ID: removed}}})
 		c.cmd("RETR 1", "-ERR the message no longer exists")
 		if got := c.cmdMultiline("RETR 2"); got != strings.ReplaceAll(own, "\n", "\r\n") {
-			t.Errorf("what the client has stored is %q", got)
+			t.Errorf("RETR 2 = %q", got)
 		}
 	})
 }

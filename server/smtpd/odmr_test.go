@@ -85,7 +85,7 @@ func TestATRNDeliversMail(t *testing.T) {
 		c.want("220")
 		c.cmd("ATRN", "530 5.7.0 authentication required")
 		if hello := c.cmd("EHLO mail.customer.example", "250"); !strings.Contains(hello, "ATRN") || !strings.Contains(hello, "AUTH CRAM-MD5") {
-			t.Errorf("the client is offered\n%s", hello)
+			t.Errorf("EHLO reply:\n%s", hello)
 		}
 		c.cram("jansen", "guessed", "535 5.7.8")
 		c.cram("jansen", "tanstaaftanstaaf", "235")
@@ -96,7 +96,7 @@ func TestATRNDeliversMail(t *testing.T) {
 		c.cmd("ATRN customer.example,other.example", "250")
 		c.cmd("220 mail.customer.example", "QUIT")
 		if rest := c.reply(); rest != "" {
-			t.Errorf("and then the client gets %q", rest)
+			t.Errorf("unexpected data after QUIT: %q", rest)
 		}
 		f.wantClean()
 		if calls := a.drainCalls(); !strings.HasSuffix(calls, "greeted with \"220 mail.customer.example\\r\\n\"\n") {

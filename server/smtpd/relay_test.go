@@ -98,10 +98,10 @@ func TestRelayLoopIsRejected(t *testing.T) {
 		t.Errorf("the same for another customer: %s", got)
 	}
 	if got := send("jansen@provider.example", msg); !strings.HasPrefix(got, "Received: ") {
-		t.Errorf("the same for the client's mailbox, from which nothing is pushed: %s", got)
+		t.Errorf("the same message to the customer's mailbox, which is never pushed: %s", got)
 	}
 	if got := send("x@else.example", msg); !strings.HasPrefix(got, "Received: ") {
-		t.Errorf("the same for outbound mail: %s", got)
+		t.Errorf("the same message to a remote domain: %s", got)
 	}
 }
 

@@ -207,7 +207,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 		time.Sleep(time.Second)
 		putCert(t, disk, "new.example")
 		if got := name(); got != "old.example" {
-			t.Errorf("checked once, got %s", got)
+			t.Errorf("the certificate was reloaded too early: got %s", got)
 		}
 		time.Sleep(host.CertPollInterval)
 		if got := name(); got != "new.example" {

@@ -279,7 +279,7 @@ func TestHistoryIsDeletedWithAccount(t *testing.T) {
 		t.Error(formatEntries(entries), err)
 	}
 	if ok, err := (Reader{f.db}).HasExpired(f.now, time.Hour); !ok || err != nil {
-		t.Error("cleanup is not triggered:", err)
+		t.Error("HasExpired reports nothing to prune:", err)
 	}
 	if f.expire(time.Hour, 1); f.countRecords() != 4 {
 		t.Errorf("%d rows are left; want two for each of two attempts", f.countRecords())

@@ -230,6 +230,6 @@ func TestDamagedHistoryDoesNotBlockMail(t *testing.T) {
 	tx := faultyTx{damaged: true}
 	f.triggerSummary(&tx, "a")
 	if f.wantResults(Query{Login: "a"}, "s1>a waiting"); tx.scans != 1 {
-		t.Error("the damage was not examined")
+		t.Error("want exactly one scan of the damaged records")
 	}
 }

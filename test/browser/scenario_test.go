@@ -160,7 +160,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 			b.expectText("Incorrect username or password.", "Check both and try again.", "Check that Caps Lock is off")
 		}
 		if name := mustRun(b, chromedp.Evaluate[string](`document.querySelector("[name=login]").value`)); name != "bakker" {
-			t.Errorf("the user has to type their login again: it says %q", name)
+			t.Errorf("the login field was not preserved: got %q", name)
 		}
 		b.fill("password", fx.password("bakker"))
 		b.click("Log in")
@@ -182,7 +182,7 @@ func TestASessionThatHasEnded(t *testing.T) {
 			b.fill("password", fx.password("bakker"))
 			b.click("Log in")
 			if at := b.path(); at != page {
-				t.Errorf("the user is on %s, and was on their way to %s", at, page)
+				t.Errorf("the browser is at %s, want %s", at, page)
 			}
 		}
 		fx.cli(t, "user", "sessions", "--user", "account/bakker", "--revoke")

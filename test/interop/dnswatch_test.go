@@ -170,7 +170,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 		count++
 	}
 	if count != 3 {
-		t.Errorf("the customer's mailbox has %d notices; it must be the fault, the reminder and the repair", count)
+		t.Errorf("the mailbox has %d notices, want 3: fault, reminder and resolution", count)
 	}
 	remote.expectNone()
 	customerSink.expectNone()

@@ -117,7 +117,7 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 		portOf(t, s.Addr("relay.odmr.listen")), secret, portOf(t, customerAddr)))
 	harness.Until(t, "the queue is free again", func() bool { return s.Queue("jansen").Active == "" })
 	if q := s.Queue("jansen"); q.Messages != 3 || q.Failures != before.Failures {
-		t.Errorf("while the client's server is down, the queue becomes %+v", q)
+		t.Errorf("queue while the customer's server is down: %+v", q)
 	}
 
 	dest := newSinkAt(t, customerAddr)
@@ -154,7 +154,7 @@ func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
 		t.Fatalf("fetchmail ends with %d:\n%s%s", r.Code, harness.Tail(r.Stdout, 40), r.Stderr)
 	}
 	if got := dest.next(); !strings.HasSuffix(string(got.Body), string(long.body)) {
-		t.Errorf("of %d octets the client got %d", len(long.body), len(got.Body))
+		t.Errorf("sent %d bytes, received %d", len(long.body), len(got.Body))
 	}
 	if got := dest.next(); !strings.Contains(string(got.Body), "Subject: short\r\n") {
 		t.Errorf("got %q", got.Body)

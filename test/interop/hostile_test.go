@@ -46,7 +46,7 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 		{name: "octets of a program", steps: []string{"\x80\x03\x01\x00\x00\x7f\xff", "=500 5.5.2", "EHLO x\x00y", "=500 5.5.2"}},
 		{name: "TLS too early", steps: []string{"\x16\x03\x01\x00\x00\x7f\xff", "=554 5.5.1 this port does not use implicit TLS"}, closed: true},
 		{name: "a browser", steps: []string{"GET / HTTP/1.1", "=554 5.5.1"}, closed: true},
-		{name: "client does not wait", steps: strings.Split(strings.Repeat("HALLO,=500 5.5.2,", 19)+"HALLO,=500 5.5.2,=421 4.7.0", ","), closed: true},
+		{name: "too many invalid commands", steps: strings.Split(strings.Repeat("HALLO,=500 5.5.2,", 19)+"HALLO,=500 5.5.2,=421 4.7.0", ","), closed: true},
 		{name: "chunk of no size", steps: []string{"EHLO x", "=250-", "MAIL FROM:<>", "=250", "RCPT TO:<info@jansen.example>", "=250", "BDAT x LAST", "=501 5.5.4"}, closed: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

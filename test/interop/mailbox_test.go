@@ -177,13 +177,13 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 	}
 	queued, own := curl("pop3", "pop3.listen", "/1"), curl("pop3s", "pop3.listen_tls", "/2")
 	if subjectOf([]byte(queued)) != "queued" || subjectOf([]byte(own)) != "own" {
-		t.Errorf("by POP3 the customer gets %q and %q", queued, own)
+		t.Errorf("POP3 returned %q and %q", queued, own)
 	}
 	if got := curl("imap", "imap.listen", "/Waiting;UID=1"); got != queued {
 		t.Errorf("what waits is %q by IMAP, and %q by POP3", got, queued)
 	}
 	if got := curl("imaps", "imap.listen_tls", "/INBOX;UID=1"); got != own {
-		t.Errorf("the customer's own message is %q by IMAP, and %q by POP3", got, own)
+		t.Errorf("the INBOX message is %q over IMAP, but %q over POP3", got, own)
 	}
 }
 

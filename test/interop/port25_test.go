@@ -87,10 +87,10 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 		return smtp.SendMail(s.relayAddr(), nil, "jan@jansen.example", []string{"anna@world.example"}, []byte("Subject: hello\r\n\r\n"))
 	}
 	if err := send(); err == nil || !strings.HasPrefix(err.Error(), "450") || !strings.Contains(err.Error(), "case 1 is open") {
-		t.Errorf("the customer's outbound mail gets %v", err)
+		t.Errorf("outbound mail while the case is open: %v", err)
 	}
 	expectQueued(t, s.send(newMessage("for him", "info@jansen.example")))
-	harness.Until(t, "the customer's mail is pushed all the same", func() bool { return len(p.delivered("info")) == 1 })
+	harness.Until(t, "inbound mail is still pushed", func() bool { return len(p.delivered("info")) == 1 })
 
 	// Relay test messages bypass the block, so that a server that is still open is not mistaken for fixed.
 	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
@@ -103,7 +103,7 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	checkContains(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), ": not an open relay")
 	s.waitForNotice("jansen", "has been lifted (case 1)")
 	if err := send(); err != nil {
-		t.Errorf("the block is lifted, and the customer's mail gets %v", err)
+		t.Errorf("outbound mail after the block was lifted: %v", err)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	checkContains(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
 	nas.waitForRequest(t, "CoA-Request nas1 s1 mail-closed")
 	if !hasFilter("Jansen@provider.example") || hasFilter("bakker") || hasFilter(`"no&login=jansen"`) {
-		t.Error("the filter is not in the customer's Access-Accept, or in that of others")
+		t.Error("want the filter in this customer's Access-Accept only")
 	}
 	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
 	s.sendRADIUSStart("jansen", "gone")
@@ -227,7 +227,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
 	nas.waitForRequest(t, "CoA-Request nas1 s2 all-open")
 	if hasFilter("jansen") {
-		t.Error("the case is closed, and the customer gets the filter")
+		t.Error("the filter is still applied after the case was closed")
 	}
 	s.Stop()
 	authenticate("jansen") // customers can still dial in while bsmtpd is down

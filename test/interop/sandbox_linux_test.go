@@ -269,7 +269,7 @@ func TestSocketActivationKeepsEarlyConnections(t *testing.T) {
 	early = dial(t, smtp.Addr().String())
 	launchWithSockets(t, s, radius, smtp)
 	if greeting := early.readReply(); !strings.HasPrefix(greeting, "220 ") {
-		t.Fatalf("a client that came before the start gets %q\n%s", greeting, s.Log())
+		t.Fatalf("a client that connected before startup got %q\n%s", greeting, s.Log())
 	}
 	s.addCustomer("jansen", "127.0.0.1:1")
 	expectQueued(t, early.hello().sendData(newMessage("early", "info@jansen.example")))

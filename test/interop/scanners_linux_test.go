@@ -166,11 +166,11 @@ func TestRspamdScansMail(t *testing.T) {
 	// Rspamd would greylist this message if the request did not disable greylisting.
 	borderline := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
 	if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
-		t.Errorf("a doubtful message: %+v", r)
+		t.Errorf("a borderline message: %+v", r)
 	}
 	milter := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("rspamd-milter", scannerConfig(filter.milter))}})
 	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // the sender is not in DNS
-		t.Errorf("a plain message, by its milter: %+v", r)
+		t.Errorf("a plain message via the milter: %+v", r)
 	}
 	if r := scan(t, milter, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
 		t.Errorf("what every filter refuses, by its milter: %+v", r)
@@ -178,7 +178,7 @@ func TestRspamdScansMail(t *testing.T) {
 	scanCorpus(t, milter)
 	// The milter protocol has no way to disable greylisting.
 	if r := scan(t, milter, borderline); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
-		t.Errorf("a doubtful message, by its milter: %+v", r)
+		t.Errorf("a borderline message via the milter: %+v", r)
 	}
 }
 
@@ -291,13 +291,13 @@ func TestOpenDKIMSignsAndVerifies(t *testing.T) {
 	internal.Client = netip.MustParseAddrPort("198.51.100.7:2525")
 	signed := sc.Scan(t.Context(), internal, scanMessage(data))
 	if len(signed.Headers) != 1 || signed.Headers[0].Name != "DKIM-Signature" {
-		t.Fatalf("a message from inside: %+v", signed)
+		t.Fatalf("a message from an internal client: %+v", signed)
 	}
 	data = signed.Headers[0].String() + data
 	authResults := func(msg string) string {
 		r := scan(t, sc, msg)
 		if len(r.Headers) != 1 || r.Headers[0].Name != "Authentication-Results" || r.Action != scanner.None {
-			t.Fatalf("a message from outside: %+v", r)
+			t.Fatalf("a message from an external client: %+v", r)
 		}
 		return r.Headers[0].Value
 	}
@@ -306,7 +306,7 @@ func TestOpenDKIMSignsAndVerifies(t *testing.T) {
 	}
 	for old, replacement := range map[string]string{"To:info": "To: info", "order  \r\n": "order\r\n", "Date:   ": "Date: ", "with a dot": "with no dot"} {
 		if got := authResults(strings.Replace(data, old, replacement, 1)); !strings.Contains(got, "dkim=fail") {
-			t.Errorf("the message with %q for %q: %s", replacement, old, got)
+			t.Errorf("the message with %q instead of %q: %s", replacement, old, got)
 		}
 	}
 	scanCorpus(t, sc)

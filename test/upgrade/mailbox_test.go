@@ -135,7 +135,7 @@ func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	pop.ReadReply()
 	remaining, afterDelete := nodes[2].pop3UIDs(), slices.Delete(slices.Clone(uids[1:]), 1, 2)
 	if !slices.Equal(remaining, afterDelete) && (pop.Err == nil || !slices.Equal(remaining, uids[1:])) {
-		t.Fatalf("of %v there are %v; the customer's QUIT ended with %v", uids, remaining, pop.Err)
+		t.Fatalf("UIDs before: %v, after: %v; QUIT returned %v", uids, remaining, pop.Err)
 	}
 
 	backup := filepath.Join(t.TempDir(), "backup")

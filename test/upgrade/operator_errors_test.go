@@ -246,7 +246,7 @@ func (tc testCluster) testCopiedDirectory(t *testing.T) {
 	tc[2].Start()
 	tc.waitHealthy(t)
 	s.Launch()
-	harness.Retry(t, "the copy learns why it stays alone", func() error {
+	harness.Retry(t, "the copy reports why it cannot join", func() error {
 		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")
@@ -281,7 +281,7 @@ func (tc testCluster) testRemovedNode(t *testing.T) {
 	s.Stop()
 	tc[0].CLI("cluster", "remove", "n3")
 	s.Launch()
-	harness.Retry(t, "it learns that it was removed", func() error {
+	harness.Retry(t, "the node reports its removal", func() error {
 		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")

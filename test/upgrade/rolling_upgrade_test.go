@@ -110,7 +110,7 @@ func (tc testCluster) addPopulatedCustomer(t *testing.T) {
 		step("set the filter", err)
 		for i := range 3 {
 			if accepted, reason := snd.sendTo("info@devries.example", spamMessage+strings.Repeat("All work and no play.\r\n", 1+i*3000)); !accepted {
-				t.Fatal("a message is not taken: ", reason)
+				t.Fatal("a message was not accepted: ", reason)
 			}
 		}
 	}

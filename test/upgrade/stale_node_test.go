@@ -72,7 +72,7 @@ func (tc testCluster) testWrongClock(t *testing.T) {
 	s := tc[2]
 	s.skewClock("-3h")
 	s.Launch()
-	harness.Retry(t, "it learns that its clock is wrong", func() error {
+	harness.Retry(t, "the node reports that its clock is wrong", func() error {
 		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")

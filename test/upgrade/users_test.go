@@ -42,7 +42,7 @@ func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	tc.upgrade(t, tc[0], buildCurrent)
 	_, err = tc[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
 	if err == nil {
-		t.Fatal("a user was added that two nodes do not know")
+		t.Fatal("a user was added before all nodes were upgraded")
 	}
 	expectContains(t, err.Error(), "runs an older build that does not support this change")
 	if _, err = tc[0].apiClient("").LogIn(t.Context(), jansen); mail.KindOf(err) != mail.Unavailable {

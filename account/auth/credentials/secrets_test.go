@@ -72,7 +72,7 @@ func TestSecretsAreSetOneByOneAndLeaveWithTheirAccount(t *testing.T) {
 		t.Errorf("after jansen has left: %v, %q, %q", err, list("jansen"), list("jansen2"))
 	}
 	if s, err := r.ATRNSecret("jansen"); s != nil || err != nil {
-		t.Errorf("the customer's secret for ATRN is left: %v, %v", s, err)
+		t.Errorf("the ATRN secret was not deleted: %v, %v", s, err)
 	}
 	if err := (Remove{Login: "jansen"}).Apply(tx); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("removed twice: %v", err)

@@ -306,7 +306,7 @@ func TestPendingLoginsDoNotEvictSessions(t *testing.T) {
 func TestPrincipalValidation(t *testing.T) {
 	for _, principal := range []Principal{"", "person/", "marloes", "account", "king/marloes", "person/a\x00b", Principal("person/" + strings.Repeat("a", 400))} {
 		if principal.validate() == nil {
-			t.Errorf("%q resolves to a user", principal)
+			t.Errorf("invalid principal %q passed validation", principal)
 		}
 	}
 	a, b := OIDCPrincipal("https://one.example", "17"), OIDCPrincipal("https://two.example", "17")

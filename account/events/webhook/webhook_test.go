@@ -293,7 +293,7 @@ func TestWebhookStopsAfterRetriesAndResumesAtPosition(t *testing.T) {
 			}
 		}
 		if want := "5s 5m0s 30m0s 2h0m0s 5h0m0s 10h0m0s 10h0m0s"; strings.Join(delays, " ") != want || !slices.Equal(f.notices, []events.StopReason{events.StopRetriesExhausted}) {
-			t.Errorf("pauses %v, notices %v", delays, f.notices)
+			t.Errorf("retry delays %v, notices %v", delays, f.notices)
 		}
 		if response := f.readHook(hook).LastAttempt.Response; !strings.HasPrefix(response, "?[2Jsorry") || len(response) > events.MaxResponseBytes {
 			t.Errorf("the answer is kept as %q", response)
@@ -306,7 +306,7 @@ func TestWebhookStopsAfterRetriesAndResumesAtPosition(t *testing.T) {
 		f.respondWith(410)
 		f.publish("anna", events.Accepted, "3")
 		if _, bodies := f.receivedAfter(time.Hour, "anna"); bodies != "accepted3" || !slices.Equal(f.notices, []events.StopReason{events.StopRetriesExhausted, events.StopGone}) {
-			t.Errorf("gone, it gets %q; notices %v", bodies, f.notices)
+			t.Errorf("after 410 Gone: bodies %q, notices %v", bodies, f.notices)
 		}
 	})
 }

@@ -22,21 +22,21 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 		resendEvents events
 		want, forced Decision
 	}{
-		"it is in the backup":                      {arrived: 1, events: events{event(history.Delivered, 1)}, want: SkipOutsidePeriod, forced: SkipOutsidePeriod},
-		"it waited through the night":              {arrived: -1, events: events{event(history.Delivered, 8)}, want: Resend, forced: Resend},
-		"the customer collected it":                {arrived: -1, events: events{event(history.Collected, 8)}, want: Resend, forced: Resend},
-		"the new disk has it":                      {arrived: 15, events: events{event(history.Delivered, 17)}, want: SkipOutsidePeriod, forced: Resend},
-		"it still waits":                           {arrived: 15, queued: true, want: SkipStillQueued, forced: Resend},
-		"it waits for one of two":                  {arrived: 9, events: events{event(history.Delivered, 9)}, queued: true, want: Resend, forced: Resend},
-		"the customer has asked before":            {arrived: 9, events: events{event(history.Delivered, 9)}, resendCount: 1, want: SkipAlreadyResent, forced: Resend},
-		"and lost that, too":                       {arrived: 1, events: events{event(history.Delivered, 1)}, resendCount: 1, resendEvents: events{event(history.Delivered, 9)}, want: SkipAlreadyResent, forced: Resend},
-		"and the customer's new server refused it": {arrived: 9, events: events{event(history.Delivered, 9)}, resendCount: 1, resendEvents: events{event(history.Bounced, 17)}, want: Resend, forced: Resend},
-		"the customer's broken server refused it":  {arrived: 15, events: events{event(history.Bounced, 15)}, want: Resend, forced: Resend},
-		"an operator removed it":                   {arrived: 9, events: events{event(history.Removed, 9)}, want: SkipRemoved, forced: Resend},
-		"and brought it back":                      {arrived: 9, events: events{event(history.Removed, 9), event(history.Restored, 9), event(history.Delivered, 10)}, want: Resend, forced: Resend},
-		"the customer deleted it in their box":     {arrived: 9, events: events{event(history.Deleted, 10)}, want: Resend, forced: Resend},
-		"the history has forgotten it":             {arrived: 9, want: Resend, forced: Resend},
-		"and it came before all this, too":         {arrived: 1, want: SkipOutsidePeriod, forced: SkipOutsidePeriod},
+		"it is in the backup":                   {arrived: 1, events: events{event(history.Delivered, 1)}, want: SkipOutsidePeriod, forced: SkipOutsidePeriod},
+		"it waited through the night":           {arrived: -1, events: events{event(history.Delivered, 8)}, want: Resend, forced: Resend},
+		"the customer collected it":             {arrived: -1, events: events{event(history.Collected, 8)}, want: Resend, forced: Resend},
+		"the new disk has it":                   {arrived: 15, events: events{event(history.Delivered, 17)}, want: SkipOutsidePeriod, forced: Resend},
+		"it still waits":                        {arrived: 15, queued: true, want: SkipStillQueued, forced: Resend},
+		"it waits for one of two":               {arrived: 9, events: events{event(history.Delivered, 9)}, queued: true, want: Resend, forced: Resend},
+		"already resent":                        {arrived: 9, events: events{event(history.Delivered, 9)}, resendCount: 1, want: SkipAlreadyResent, forced: Resend},
+		"and lost that, too":                    {arrived: 1, events: events{event(history.Delivered, 1)}, resendCount: 1, resendEvents: events{event(history.Delivered, 9)}, want: SkipAlreadyResent, forced: Resend},
+		"resent and rejected by the new server": {arrived: 9, events: events{event(history.Delivered, 9)}, resendCount: 1, resendEvents: events{event(history.Bounced, 17)}, want: Resend, forced: Resend},
+		"rejected by the broken server":         {arrived: 15, events: events{event(history.Bounced, 15)}, want: Resend, forced: Resend},
+		"an operator removed it":                {arrived: 9, events: events{event(history.Removed, 9)}, want: SkipRemoved, forced: Resend},
+		"and brought it back":                   {arrived: 9, events: events{event(history.Removed, 9), event(history.Restored, 9), event(history.Delivered, 10)}, want: Resend, forced: Resend},
+		"deleted from the mailbox":              {arrived: 9, events: events{event(history.Deleted, 10)}, want: Resend, forced: Resend},
+		"the history has forgotten it":          {arrived: 9, want: Resend, forced: Resend},
+		"and it came before all this, too":      {arrived: 1, want: SkipOutsidePeriod, forced: SkipOutsidePeriod},
 	} {
 		record := Copy{CopyID: CopyID{At: at(c.arrived)}, ResendCount: c.resendCount}
 		req := ResendRequest{Since: at(2), Until: at(16)}

@@ -175,7 +175,7 @@ func TestAnAccessServerThatFailsIsAskedAgainAndNoOtherAtAll(t *testing.T) {
 		f.wantDialsAfter(time.Second, "udp 192.0.2.1:3799")
 		f.wantDialsAfter(6*time.Minute, "udp 192.0.2.1:3799")
 		if got := f.enforcer.Warnings(); len(got) != 1 || !strings.Contains(got[0], "filter") {
-			t.Errorf("the operator received %q", got)
+			t.Errorf("warnings = %q", got)
 		}
 	})
 }

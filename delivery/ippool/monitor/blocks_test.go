@@ -93,7 +93,7 @@ func TestDefaultAddressIsCheckedAgainstBlocklists(t *testing.T) {
 		f.update(func() { clear(f.lists) })
 		f.advance(8 * time.Hour)
 		if len(f.notices) != 1 || len(f.monitor.Warnings()) != 0 {
-			t.Errorf("when it is over the customer gets %q, and reads %q", f.notices, f.monitor.Warnings())
+			t.Errorf("after delisting: notices %q, warnings %q", f.notices, f.monitor.Warnings())
 		}
 	})
 }

@@ -188,7 +188,7 @@ func TestAnAddressWithAWrongNameIsLeftOut(t *testing.T) {
 		f.advance(25 * time.Hour)
 		f.wantSources("192.0.2.1 192.0.2.3")
 		if warnings := strings.Join(f.monitor.Warnings(), "\n"); !strings.Contains(warnings, "points to dsl-2.example.net instead of out2.example.net") {
-			t.Error("the operator received:", warnings)
+			t.Error("warnings:", warnings)
 		}
 		f.update(func() { f.ptr["192.0.2.2"] = "OUT2.example.net" })
 		f.advance(11 * time.Minute)

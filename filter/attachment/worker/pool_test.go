@@ -58,7 +58,7 @@ func TestMessagesWaitForFreeWorker(t *testing.T) {
 			return err
 		}
 		if _, err := fx.inspectFiles(ctx, "two.zip"); !errors.Is(err, context.Canceled) {
-			t.Errorf("there is one process, and another message was checked: %v", err)
+			t.Errorf("a second message did not wait for the only worker: %v", err)
 		}
 		return nil
 	})

@@ -170,7 +170,7 @@ func TestFaultyMessagesAreNeverTaken(t *testing.T) {
 		bad := rapid.SampledFrom([]string{"\n", "a\r", "\x00", "\r\r\n", "\n\r\n", "\n.\r\n", "\r\n.\n", "\r\n.\ra", strings.Repeat("z", 101), "\n.\n"}).Draw(t, "bad")
 		body := "x" + before + bad + "x" + after + "\r\n"
 		if !isFaulty(body, &fx.cfg) || strings.Contains(body, "\r\n.\r\n") {
-			t.Skip("the pieces repaired each other, or end the data")
+			t.Skip("the fragments form a valid message or contain the end-of-data marker")
 		}
 		cut := rapid.IntRange(0, len(body)).Draw(t, "chunk")
 		s := fmt.Sprintf("%s%sDATA\r\n%s.\r\n%sBDAT %d\r\n%sBDAT %d LAST\r\n%sQUIT\r\n", hello, envelope, body,
