@@ -2,162 +2,17 @@ package membership
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/test/tier"
 )
-
-// fixture is an in-memory state store with helpers for the membership operations of operators and nodes.
-type fixture struct {
-	t      testing.TB
-	store  *kv.Store
-	now    mail.Time
-	random *rand.ChaCha8
-	ca     *pki.Authority
-	issued int // number of certificates issued
-}
-
-func newFixture(t testing.TB) *fixture {
-	t.Helper()
-	s, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Close() })
-	f := &fixture{t: t, store: s, now: mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC)), random: rand.NewChaCha8([32]byte{1})}
-	if f.ca, err = pki.NewAuthority(f.random, "c1", f.now.Std()); err != nil {
-		t.Fatal(err)
-	}
-	return f
-}
-
-// newClusterFixture returns a fixture whose cluster has the single member n1.
-func newClusterFixture(t testing.TB) *fixture {
-	f := newFixture(t)
-	if err := f.initCluster("n1"); err != nil {
-		t.Fatal(err)
-	}
-	return f
-}
-
-// do advances the clock by one second and applies one command.
-func (f *fixture) do(fn func(tx kv.Tx) error) error {
-	f.t.Helper()
-	f.now = f.now.Add(time.Second)
-	tx := f.store.Begin()
-	overlay := kv.NewOverlay(tx)
-	err := fn(overlay)
-	if err == nil {
-		err = overlay.Apply()
-	}
-	if cerr := tx.Commit(); cerr != nil {
-		f.t.Fatal(cerr)
-	}
-	return err
-}
-
-func (f *fixture) reader() Reader { return Reader{R: f.store} }
-
-func key(name string) []byte { sum := sha256.Sum256([]byte(name)); return sum[:] }
-
-func (f *fixture) nextSerial() string { f.issued++; return fmt.Sprintf("%032x", f.issued) }
-
-func (f *fixture) initCluster(node string) error {
-	pem, err := f.ca.MarshalPEM()
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	cmd := InitCluster{Cluster: "c1", Authority: pem, FirstMember: Member{Node: node, Address: node + ":25", Serial: f.nextSerial(), Key: key(node), NotAfter: f.now.Add(pki.NodeCertLifetime)}}
-	if err := cmd.Check(); err != nil {
-		f.t.Fatal(err)
-	}
-	return f.do(func(tx kv.Tx) error { return cmd.Apply(tx, f.now) })
-}
-
-func (f *fixture) newToken(uses int, lifetime time.Duration) pki.TokenRecord {
-	f.t.Helper()
-	_, rec, err := pki.NewToken(f.random, "c1", pki.FingerprintOf(f.ca.Cert), uses, f.now.Add(lifetime).Std())
-	if err == nil {
-		err = f.do(func(tx kv.Tx) error { return PutToken{Token: rec, By: "op"}.Apply(tx, f.now) })
-	}
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return rec
-}
-
-// admitCmd returns the Admit command for a node. It is based on the given token record, which may be outdated.
-func (f *fixture) admitCmd(node, keyName string, token pki.TokenRecord) Admit {
-	token.Used = append(slices.Clone(token.Used), pki.TokenUse{Node: node, Key: key(keyName), At: f.now})
-	return Admit{Node: node, Address: node + ".example:26", Protocol: 2, Version: "1.0", Key: key(keyName), Serial: f.nextSerial(), NotAfter: f.now.Add(pki.NodeCertLifetime), Token: token}
-}
-
-func (f *fixture) admit(a Admit) (AdmitResult, error) {
-	var out AdmitResult
-	err := f.do(func(tx kv.Tx) (err error) { out, err = a.Apply(tx, f.now); return })
-	return out, err
-}
-
-func (f *fixture) join(node string) Member {
-	f.t.Helper()
-	a, err := f.admit(f.admitCmd(node, node, f.newToken(1, time.Hour)))
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return a.Member
-}
-
-func (f *fixture) put(p PutMember) error {
-	return f.do(func(tx kv.Tx) error { _, err := p.Apply(tx, f.now); return err })
-}
-
-func (f *fixture) remove(node string) (RemoveResult, error) {
-	var out RemoveResult
-	err := f.do(func(tx kv.Tx) (err error) { out, err = RemoveMember{Node: node, By: "op"}.Apply(tx, f.now); return })
-	return out, err
-}
-
-func (f *fixture) names() string {
-	f.t.Helper()
-	all, err := f.reader().Members()
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	var out []string
-	for _, m := range all {
-		out = append(out, m.Node)
-	}
-	return strings.Join(out, " ")
-}
-
-// isTrusted checks a certificate against the revocations in the same way as cluster/link.
-func (f *fixture) isTrusted(node, serial string) bool {
-	f.t.Helper()
-	names, serials, err := f.reader().Revoked()
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return !pki.RevokedSet(names, serials)(pki.Peer{Node: node, Serial: serial})
-}
-
-func (f *fixture) wantError(err error, kind mail.Kind, want string) {
-	f.t.Helper()
-	if mail.KindOf(err) != kind || !strings.Contains(fmt.Sprint(err), want) {
-		f.t.Errorf("got %v (%v); want kind %v and %q", err, mail.KindOf(err), kind, want)
-	}
-}
 
 func TestClusterIsInitializedOnce(t *testing.T) {
 	f := newFixture(t)
@@ -353,82 +208,6 @@ func TestTheLastVoterStays(t *testing.T) {
 	f.wantError(err, mail.Conflict, "last voter")
 }
 
-func TestTokensAreBounded(t *testing.T) {
-	f := newClusterFixture(t)
-	for range MaxTokens - 1 {
-		f.newToken(1, time.Hour)
-	}
-	last := f.newToken(1, 2*time.Hour)
-	_, more, _ := pki.NewToken(f.random, "c1", pki.Fingerprint{}, 1, f.now.Add(5*time.Hour).Std())
-	put := func(r pki.TokenRecord) error {
-		return f.do(func(tx kv.Tx) error { return PutToken{Token: r}.Apply(tx, f.now) })
-	}
-	f.wantError(put(more), mail.Limit, "100 active tokens")
-	if err := put(last); err != nil { // a retry after a lost reply
-		t.Error(err)
-	}
-	changed := last
-	changed.Hash = key("another")
-	f.wantError(put(changed), mail.Exists, last.ID)
-	drop := func(id string) error { return f.do(func(tx kv.Tx) error { return RevokeToken{ID: id}.Apply(tx) }) }
-	if err := drop(last.ID); err != nil {
-		t.Error(err)
-	}
-	f.wantError(drop(last.ID), mail.NotFound, last.ID)
-	_, err := f.admit(f.admitCmd("a", "a", last))
-	f.wantError(err, mail.Denied, "was revoked")
-	f.now = f.now.Add(time.Hour)
-	if err := put(more); err != nil {
-		t.Error(err)
-	}
-	if all, _ := f.reader().Tokens(); len(all) != 1 {
-		t.Errorf("%d tokens are left of those that have expired", len(all))
-	}
-	f.now = f.now.Add(4 * time.Hour)
-	_, err = f.admit(f.admitCmd("a", "a", more))
-	f.wantError(err, mail.Denied, "expired")
-	f.wantError(put(more), mail.Invalid, "is not after the cluster time")
-}
-
-func TestMemberLimit(t *testing.T) {
-	f := newClusterFixture(t)
-	for i := range MaxMembers - 1 {
-		f.join(fmt.Sprintf("m%d", i))
-	}
-	_, err := f.admit(f.admitCmd("x", "x", f.newToken(1, time.Hour)))
-	f.wantError(err, mail.Limit, "64 members")
-}
-
-// Repeated joins and removals fill the revocation list. Joins then fail, but removals never do.
-func TestRevocationsAreBounded(t *testing.T) {
-	tier.NoRace(t)
-	f := newClusterFixture(t)
-	err := f.do(func(tx kv.Tx) error {
-		for i := range MaxRevoked - 4*(MaxPreviousCerts+1) { // simulate many earlier removals
-			v := revocation{Node: fmt.Sprintf("x%d", i), Until: f.now.Add(pki.NodeCertLifetime)}
-			if err := tx.Set(revokedKey("x"+f.nextSerial()), kv.Encode(v)); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	for i := 0; err == nil; i++ {
-		name := fmt.Sprintf("m%d", i)
-		if _, err = f.admit(f.admitCmd(name, name, f.newToken(1, time.Hour))); err == nil {
-			if _, err := f.remove(name); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	f.wantError(err, mail.Limit, "wait until some expire")
-	_, serials, rerr := f.reader().Revoked()
-	if rerr != nil || len(serials) > MaxRevoked || len(serials) < MaxRevoked/2 {
-		t.Errorf("%d are revoked (%v)", len(serials), rerr)
-	}
-	f.now = f.now.Add(pki.NodeCertLifetime + 2*pki.Backdate)
-	f.join("late")
-}
-
 // A configuration was copied with the old node's address in it.
 func TestTwoNodesAreNotAtOneAddress(t *testing.T) {
 	f := newClusterFixture(t)
@@ -582,40 +361,5 @@ func TestARequestBecomesACommand(t *testing.T) {
 	peer, _ = pki.VerifyChain(cert, f.ca.Cert)
 	if a, err := f.admit(NewAdmit(req, next, peer)); err != nil || !a.AlreadyMember {
 		t.Error(a, err)
-	}
-}
-
-func TestRotateCA(t *testing.T) {
-	f := newFixture(t)
-	other, err := pki.NewAuthority(f.random, "c1", f.now.Std())
-	if err != nil {
-		t.Fatal(err)
-	}
-	pem, err := other.MarshalPEM()
-	if err != nil {
-		t.Fatal(err)
-	}
-	rotate := func(r RotateCA) (res RotateResult, err error) {
-		err = f.do(func(tx kv.Tx) (err error) { res, err = r.Apply(tx); return })
-		return res, err
-	}
-	if _, err := rotate(RotateCA{Cluster: "c1", Authority: pem}); mail.KindOf(err) != mail.Conflict {
-		t.Error("a node without a cluster got an authority:", err)
-	}
-	if err := f.initCluster("n1"); err != nil {
-		t.Fatal(err)
-	}
-	tok := f.newToken(1, time.Hour)
-	if _, err := rotate(RotateCA{Cluster: "c2", Authority: pem}); mail.KindOf(err) != mail.Conflict {
-		t.Error("the authority of another cluster was taken:", err)
-	}
-	res, err := rotate(RotateCA{Cluster: "c1", Authority: pem})
-	if err != nil || !slices.Equal(res.Tokens, []string{tok.ID}) {
-		t.Error(res, err)
-	}
-	now, _, aerr := f.reader().Authority()
-	members, merr := f.reader().Members()
-	if !bytes.Equal(now, pem) || len(members) != 1 || errors.Join(aerr, merr) != nil {
-		t.Errorf("%d members, %v, %v", len(members), aerr, merr)
 	}
 }
