@@ -237,7 +237,7 @@ func (sess *serverSession) run() error {
 	}
 	banner := "220 " + sess.server.name + ".example ESMTP"
 	if sess.fixup != nil {
-		banner = "220 " + strings.Repeat("*", 30) + "2" + strings.Repeat("*", 12) + "0*" // as masked by a PIX
+		banner = "220 " + strings.Repeat("*", 30) + "2" + strings.Repeat("*", 12) + "0*" // as masked by a PIX firewall
 	}
 	if _, err := sess.reply(stageGreeting, banner); err != nil {
 		return err

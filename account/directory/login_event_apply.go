@@ -70,7 +70,7 @@ func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, timed bool
 // occurredAt returns the time of the event on the cluster's clock: now minus the clamped Delay.
 func (e Event) occurredAt(now mail.Time) mail.Time { return now.Add(-min(max(e.Delay, 0), MaxDelay)) }
 
-// applySession applies a Start, Stop or Interim-Update.
+// applySession updates an account's presence for a RADIUS accounting Start, Stop or Interim-Update.
 func (e Event) applySession(r *repairer, lifetime time.Duration, timed bool) (EventResult, error) {
 	result := EventResult{Login: e.Login}
 	account, err := Reader{R: r.tx}.Account(e.Login)

@@ -114,7 +114,7 @@ type PutForward struct {
 	To          []mail.Address `cbor:"3,keyasint"`
 	KeepCopy    bool           `cbor:"4,keyasint,omitempty"`
 	MaxForwards int            `cbor:"5,keyasint"`           // the account's limit
-	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // provider domains, whose addresses are mailboxes
+	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // the ISP's own domains, needed to find who owns an address
 	By          string         `cbor:"7,keyasint"`
 }
 

@@ -96,7 +96,7 @@ func (r *senderRanking) statsFor(c relay.Client) *wire.RelaySender {
 	return r.byClient[c]
 }
 
-// countHistory adds the history entries for one direction: outbound mail, or inbound mail that came from a
+// countHistory adds the history entries for one direction. Inbound mail counts only if its client IP belongs to a
 // customer's server.
 func (r *senderRanking) countHistory(ctx context.Context, direction history.Direction) error {
 	rd := r.h.Node.History()

@@ -2,7 +2,7 @@
 // node.
 //
 // Dispatcher is the leader's side and implements delivery.Remote. Server is the receiving side. ElectionTimeout
-// determines when a node without a leader stops delivering and when its claims are released.
+// determines when a node without a leader stops delivering and when its claims (locks on queues) are released.
 package dispatch
 
 import (

@@ -118,7 +118,7 @@ type domainState struct {
 	randomAddr       mail.Address // nonexistent probe address; reused until the reply is definite, to get past greylisting
 	randomReply      mail.Reply   // the reply for randomAddr; Code 0 if not probed yet
 	randomExpiry     time.Time    // when the probe must be repeated
-	lastAccepted     time.Time    // when the server last accepted a recipient
+	lastAccepted     time.Time    // when the server last accepted any recipient, including postmaster
 	knownRcpt        mail.Address // the last accepted user; empty if none
 	postmasterOnly   bool         // only postmaster has been accepted recently
 	usersLostAt      time.Time    // when it first accepted postmaster but rejected knownRcpt; zero if never
