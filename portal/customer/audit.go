@@ -139,5 +139,5 @@ func showAudit(req *web.Request) error {
 		}
 	}
 	p.Next = after
-	return req.Render("customer-trail", p)
+	return req.Render("customer-audit", p)
 }

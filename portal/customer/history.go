@@ -164,5 +164,5 @@ func showTimeline(req *web.Request) error {
 		}
 		p.Steps = append(p.Steps, next)
 	}
-	return req.Render("customer-way", p)
+	return req.Render("customer-history-message", p)
 }

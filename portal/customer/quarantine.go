@@ -56,11 +56,11 @@ func showQuarantinedMessage(req *web.Request) error {
 		p.Mail = copies[0]
 	case kind == mail.NotFound, kind == mail.Invalid:
 		p.Gone = true
-		return req.RenderStatus("customer-kept", http.StatusNotFound, p)
+		return req.RenderStatus("customer-quarantine-message", http.StatusNotFound, p)
 	default:
 		return err
 	}
-	return req.Render("customer-kept", p)
+	return req.Render("customer-quarantine-message", p)
 }
 
 // actOnQuarantine releases or removes quarantined messages: either the one whose button was pressed, or all the
@@ -120,7 +120,7 @@ type restorePage struct {
 }
 
 func showRestore(req *web.Request) error {
-	return req.Render("customer-back", &restorePage{Frame: web.Frame{Title: req.Text("quarantine.undo"), Current: "quarantine"}, IDs: req.HTTP.URL.Query()["id"]})
+	return req.Render("customer-quarantine-restore", &restorePage{Frame: web.Frame{Title: req.Text("quarantine.undo"), Current: "quarantine"}, IDs: req.HTTP.URL.Query()["id"]})
 }
 
 // restoreQuarantined moves removed messages back into the quarantine.

@@ -86,7 +86,7 @@ func generateSecret(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("customer-secret", &secretPage{Frame: web.Frame{Title: req.Text("sending.secret"), Current: "sending"}, NewPassword: generated})
+	return req.Render("customer-relay-password", &secretPage{Frame: web.Frame{Title: req.Text("sending.secret"), Current: "sending"}, NewPassword: generated})
 }
 
 // setupPage is the template data for the setup instructions.

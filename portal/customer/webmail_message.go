@@ -62,7 +62,7 @@ func showMessage(req *web.Request) error {
 	} else {
 		p.Text = splitLinks(p.Mail.Text)
 	}
-	return req.Render("customer-letter", p)
+	return req.Render("customer-webmail-message", p)
 }
 
 // textSegment is a run of plain text or a link in a message body.
@@ -176,7 +176,7 @@ func renderCompose(req *web.Request, status int, p *composePage) error {
 	if p.UID != 0 {
 		p.Title, p.Back = req.Text("write.answer"), fmt.Sprintf("%s/%d", folderPath(req, p.Folder), p.UID)
 	}
-	return req.RenderStatus("customer-write", status, p)
+	return req.RenderStatus("customer-webmail-compose", status, p)
 }
 
 func showCompose(req *web.Request) error {

@@ -128,7 +128,7 @@ func showCodeForm(req *web.Request) error {
 	if req.Cookie(web.PendingLoginCookie) == "" {
 		return req.Redirect("/login")
 	}
-	return req.Render("code", &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Query("next"))})
+	return req.Render("login-code", &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Query("next"))})
 }
 
 func submitCode(req *web.Request) error {
@@ -142,10 +142,10 @@ func submitCode(req *web.Request) error {
 		return req.Redirect("/login?ended=1")
 	case kind == mail.Denied, kind == mail.Invalid:
 		p.Error = "wrong"
-		return req.RenderStatus("code", wire.StatusOf(kind), p)
+		return req.RenderStatus("login-code", wire.StatusOf(kind), p)
 	case kind == mail.Limit:
 		p.Error = codeLimitKind(err)
-		return req.RenderStatus("code", wire.StatusOf(kind), p)
+		return req.RenderStatus("login-code", wire.StatusOf(kind), p)
 	}
 	return err
 }
@@ -207,7 +207,7 @@ func showLinkForm(req *web.Request) error {
 		req.SetCookie(web.PendingLoginCookie, token, linkCookieTTL)
 		return req.Redirect("/link?" + url.Values{"next": {next}}.Encode())
 	}
-	return req.Render("link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Invalid: req.Cookie(web.PendingLoginCookie) == ""})
+	return req.Render("login-link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Invalid: req.Cookie(web.PendingLoginCookie) == ""})
 }
 
 func redeemLink(req *web.Request) error {
@@ -220,7 +220,7 @@ func redeemLink(req *web.Request) error {
 		return req.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
 	case kind == mail.Denied, kind == mail.Invalid:
 		req.SetCookie(web.PendingLoginCookie, "", 0)
-		return req.RenderStatus("link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Invalid: true})
+		return req.RenderStatus("login-link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Invalid: true})
 	}
 	return err
 }

@@ -77,7 +77,7 @@ func renderProfile(req *web.Request, status int, p *profilePage) error {
 		}
 	}
 	p.SkipOldPassword = req.Me.Letter && req.HasRecentLogin()
-	return req.RenderStatus("me", status, p)
+	return req.RenderStatus("profile", status, p)
 }
 
 func changePassword(req *web.Request) error {
@@ -180,7 +180,7 @@ func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 		}
 		p.Groups = groupChars(p.Secret, 4)
 	}
-	return req.RenderStatus("factor", status, p)
+	return req.RenderStatus("two-factor", status, p)
 }
 
 func enableTOTP(req *web.Request) error {

@@ -122,5 +122,5 @@ func showAccountAudit(req *web.Request) error {
 	if audit.Next > 0 {
 		p.NextURL = urlWith(req, "after", strconv.FormatUint(audit.Next, 10))
 	}
-	return req.Render("trail", p)
+	return req.Render("account-audit", p)
 }

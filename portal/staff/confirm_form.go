@@ -26,9 +26,9 @@ type confirmationPage struct {
 func renderConfirmation(req *web.Request, p *confirmationPage, err error) error {
 	p.Title = p.Heading
 	if p.Fields = req.PostedFields(); err == nil {
-		return req.Render("sure", p)
+		return req.Render("confirm-form", p)
 	}
-	return req.RenderFormError("sure", p, &p.Fields, err)
+	return req.RenderFormError("confirm-form", p, &p.Fields, err)
 }
 
 // reasonField returns the posted reason for the audit log. It returns an error if a required reason is missing.

@@ -15,7 +15,7 @@ func registerCustomers(s *web.Site) {
 	s.HandleOperatorForm("/customers/new", showAddCustomer, addCustomer)
 	s.HandleStaff("POST /customers/{login}/visit", viewAsCustomer)
 	s.HandleStaff("GET /customers/{login}/visit", func(req *web.Request) error {
-		return req.Render("visit", &web.ViewAsCustomerPage{Frame: web.Frame{Title: req.HTTP.PathValue("login"), Current: "customers"}, Login: mail.Login(req.HTTP.PathValue("login"))})
+		return req.Render("view-as-customer", &web.ViewAsCustomerPage{Frame: web.Frame{Title: req.HTTP.PathValue("login"), Current: "customers"}, Login: mail.Login(req.HTTP.PathValue("login"))})
 	})
 	s.HandleOperatorForm("/customers/{login}/remove", showRemoveCustomer, removeCustomer)
 }

@@ -80,7 +80,7 @@ func Dashboard(req *web.Request) error {
 		p.Reasons = append(p.Reasons, reasonRow{r, reasonLabels[r.Name]})
 	}
 	p.Nodes, p.FaultTolerance = clusterSummary(o.Members)
-	return req.Render("today", p)
+	return req.Render("dashboard", p)
 }
 
 // reasonLabels maps the reasons why mail is queued to their display text.

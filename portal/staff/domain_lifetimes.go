@@ -21,7 +21,7 @@ func showLifetimesForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("domain-ages", newLifetimesForm(d, web.NewFields("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
+	return req.Render("domain-lifetimes", newLifetimesForm(d, web.NewFields("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
 }
 
 // setDomainLifetimes saves a domain's delay warning and queue lifetime. It asks for confirmation if the change
@@ -49,7 +49,7 @@ func setDomainLifetimes(req *web.Request) error {
 	}
 	if err != nil {
 		p := newLifetimesForm(d, req.PostedFields())
-		return req.RenderFormError("domain-ages", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
+		return req.RenderFormError("domain-lifetimes", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
 	}
 	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Saved. The change also applies to mail already queued."})
 }

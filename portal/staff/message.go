@@ -337,7 +337,7 @@ type contentPage struct {
 const maxContentBytes = 128 << 10
 
 func confirmOpenContent(req *web.Request) error {
-	return req.Render("text", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
+	return req.Render("message-source", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
 }
 
 // showContent shows a message's header or text in the response to the POST request, so that no URL leads to the
@@ -360,7 +360,7 @@ func showContent(req *web.Request) error {
 		lines = append(lines, web.Sanitize(strings.TrimSuffix(line, "\r")))
 	}
 	p.Text, p.Truncated = strings.Join(lines, "\n"), b.truncated
-	return req.RenderStatus("text", http.StatusOK, p)
+	return req.RenderStatus("message-source", http.StatusOK, p)
 }
 
 // limitedBuffer keeps the first maxContentBytes written to it and discards the rest.

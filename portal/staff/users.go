@@ -85,7 +85,7 @@ func showUsers(req *web.Request) error {
 	}
 	p.Groups = req.Site.Settings().SSO
 	p.Issuer = p.Groups.Name
-	return req.Render("people", p)
+	return req.Render("users", p)
 }
 
 func endSession(req *web.Request) error {
@@ -107,7 +107,7 @@ type addUserPage struct {
 }
 
 func showAddUser(req *web.Request) error {
-	return req.Render("person-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
+	return req.Render("user-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
 }
 
 // newPasswordPage is the template data of the page that shows a generated password. The password is never shown
@@ -134,12 +134,12 @@ func addUser(req *web.Request) error {
 		p.MailError = "Enter a valid email address."
 	}
 	if p.Error+p.MailError != "" {
-		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
+		return req.RenderStatus("user-add", http.StatusUnprocessableEntity, p)
 	}
 	generated, err := req.API.PutPerson(req.Ctx, p.Name, wire.PutPerson{Role: p.Role, Mail: mail.Address(p.Mail), Generate: true})
 	if mail.KindOf(err) == mail.Invalid {
 		p.Error = web.Sanitize(err.Error())
-		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
+		return req.RenderStatus("user-add", http.StatusUnprocessableEntity, p)
 	}
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 		return err
 	}
 	portalURL := req.Site.Settings().URL
-	return req.Render("person-new", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, User: user, Password: generated.Secret, URL: portalURL})
+	return req.Render("user-password", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, User: user, Password: generated.Secret, URL: portalURL})
 }
 
 // userPage is the template data of a user's detail page.
@@ -197,7 +197,7 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 			p.Next = p.Customers[partnerCustomersPageSize-1]
 		}
 	}
-	return req.RenderStatus("person", status, p)
+	return req.RenderStatus("user", status, p)
 }
 
 // userActionPage is the template data of the confirmation page for a change to a user.
@@ -235,7 +235,7 @@ func confirmUserAction(req *web.Request) error {
 		return err
 	}
 	p.Sessions, p.Passkeys, p.Customers, p.More = len(sessions), len(passkeys), len(customers), more
-	return req.Render("person-ask", p)
+	return req.Render("user-confirm", p)
 }
 
 func updateUser(req *web.Request) error {

@@ -18,7 +18,7 @@ import (
 )
 
 // translatedTemplates lists the templates, other than customer-*, that exist in both languages.
-var translatedTemplates = []string{"code", "error", "events", "factor", "link", "login", "me", "partner", "passkey", "rate-limit", "webhook"}
+var translatedTemplates = []string{"error", "events", "login", "login-code", "login-link", "partner", "passkey", "profile", "rate-limit", "two-factor", "webhook"}
 
 // screenshots records the templates captured so far, as "LANGUAGE/TEMPLATE".
 type screenshots map[string]bool
