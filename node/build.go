@@ -31,6 +31,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
+	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
 	"bsmtpd/node/housekeeping"
 	"bsmtpd/server/loginevents"
@@ -262,10 +263,10 @@ func (n *Node) buildAPI(b *buildState) {
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
-		Sandbox:    func() *wire.Confinement { return sandboxToWire(n.sandbox.Load()) },
+		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
 		Encryption: n.encryptionStatus, RotateKey: n.rotateKey,
 		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect,
-		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusterAdmin{cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
+		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
 	})
 	n.buildPortal(c)
 }

@@ -5,11 +5,11 @@ import (
 	"fmt"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/keysource"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
 )
 
@@ -35,13 +35,8 @@ func (n *Node) rotateKey() (wire.Encryption, error) {
 	return wire.Encryption(n.cluster.Encryption()), nil
 }
 
-func (n *Node) encryptionStatus() *wire.Encryption { return encryptionToWire(n.cluster.Encryption()) }
-
-func encryptionToWire(e cluster.EncryptionStatus) *wire.Encryption {
-	if e.Key == "" {
-		return nil
-	}
-	return (*wire.Encryption)(&e)
+func (n *Node) encryptionStatus() *wire.Encryption {
+	return clusteradmin.EncryptionToWire(n.cluster.Encryption())
 }
 
 // hostWithTempFS returns the host for the SMTP server, which buffers large messages in temporary files in dir.

@@ -4,6 +4,7 @@
 //
 // Sub-packages:
 //
+//	clusteradmin  the cluster operations of the API: status, join tokens, node removal and backups
 //	config        loads, validates and watches the configuration
 //	housekeeping  the leader's periodic expiry, key rotation and migration tasks
 //	screening     applies operator rules and makes mirror copies when mail enters a queue

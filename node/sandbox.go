@@ -1,8 +1,8 @@
 package node
 
 import (
-	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/node/clusteradmin"
 )
 
 // enterSandbox drops the privileges that only startup needs. It is called after the ports are bound and the
@@ -24,27 +24,8 @@ func (n *Node) enterSandbox() error {
 			g.Set(1)
 		}
 	}
-	n.log.Info("confinement", "is", sandboxToWire(&status).String(), "reads", status.ReadPaths, "writes", status.WritePaths)
+	n.log.Info("confinement", "is", clusteradmin.SandboxToWire(&status).String(), "reads", status.ReadPaths, "writes", status.WritePaths)
 	return nil
-}
-
-func sandboxToWire(status *host.SandboxStatus) *wire.Confinement {
-	if status == nil {
-		return nil
-	}
-	return &wire.Confinement{
-		User:          status.User,
-		Root:          status.Root,
-		Capabilities:  status.Capabilities,
-		Unprivileged:  status.Unprivileged,
-		WhyPrivileged: status.PrivilegedReason,
-		Landlock:      status.Landlock,
-		WhyNoLandlock: status.NoLandlockReason,
-		Reads:         status.ReadPaths,
-		Writes:        status.WritePaths,
-		Seccomp:       status.Seccomp,
-		WhyNoSeccomp:  status.NoSeccompReason,
-	}
 }
 
 // sandboxWarnings returns warnings about files that have become inaccessible in the Landlock sandbox.

@@ -1,0 +1,134 @@
+// Package clusteradmin performs the cluster operations that the API offers: status, join tokens, node removal, CA
+// rotation, leadership transfer and backups. [Admin] implements them on a [cluster.Node].
+package clusteradmin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"bsmtpd/api/nodes"
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/leadership"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// Admin implements the API's cluster administration interface.
+type Admin struct{ *cluster.Node }
+
+var _ nodes.Cluster = Admin{}
+
+const (
+	caWaitTimeout  = 5 * time.Second // how long CreateToken waits for a new cluster's CA
+	caPollInterval = 100 * time.Millisecond
+)
+
+// CreateToken implements nodes.Cluster.
+func (a Admin) CreateToken(ctx context.Context, uses int, ttl time.Duration, by string) (wire.ClusterToken, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, caWaitTimeout)
+	defer cancel()
+	token, err := a.NewToken(ctx, uses, ttl, by)
+	// A new cluster creates its CA shortly after the first start. Retry, so that a request at that moment does not
+	// fail.
+	for mail.KindOf(err) == mail.Unavailable && host.Sleep(waitCtx, caPollInterval) == nil {
+		token, err = a.NewToken(ctx, uses, ttl, by)
+	}
+	if err != nil {
+		return wire.ClusterToken{}, err
+	}
+	return wire.ClusterToken{ID: token.ID, Uses: uses, Expires: token.Expires.Std(), Token: token.Text()}, nil
+}
+
+// Tokens implements nodes.Cluster.
+func (a Admin) Tokens(context.Context) ([]wire.ClusterToken, error) {
+	tokens, err := a.Membership().Tokens()
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
+	var out []wire.ClusterToken
+	for _, r := range tokens {
+		if r.Expires <= a.Now() {
+			continue
+		}
+		tok := wire.ClusterToken{ID: r.ID, Uses: r.MaxUses, Expires: r.Expires.Std()}
+		for _, u := range r.Used {
+			tok.Used = append(tok.Used, u.Node)
+		}
+		out = append(out, tok)
+	}
+	return out, nil
+}
+
+// RevokeToken implements nodes.Cluster.
+func (a Admin) RevokeToken(ctx context.Context, id, by string) error {
+	return command.Do(ctx, a.Node, membership.RevokeToken{ID: id, By: by})
+}
+
+// Remove implements nodes.Cluster. If the node is the leader, leadership is transferred first, so that the
+// remaining nodes commit the removal.
+func (a Admin) Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
+	if err := a.Barrier(ctx); err != nil {
+		return wire.ClusterRemoved{}, err
+	}
+	if a.Leader() == node && leadership.HasOtherVoter(a.Node, node) {
+		if _, err := a.Transfer(ctx, ""); err != nil {
+			return wire.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
+		}
+	}
+	r, err := command.Propose(ctx, a, membership.RemoveMember{Node: node, By: by, Reason: reason})
+	if err != nil {
+		return wire.ClusterRemoved{}, err
+	}
+	return wire.ClusterRemoved{Node: r.Member.Node, Tokens: r.Tokens}, nil
+}
+
+// Rotate implements nodes.Cluster.
+func (a Admin) Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error) {
+	r, err := a.Node.RotateCA(ctx, by, reason)
+	return wire.ClusterRotated{Tokens: r.RevokedTokens, Pending: r.Pending}, err
+}
+
+// LowerProtocol implements nodes.Cluster.
+func (a Admin) LowerProtocol(ctx context.Context, by string) (int, error) {
+	members, err := a.Membership().Members()
+	if err == nil && len(members) <= 1 {
+		return 0, mail.Fail(mail.Conflict, "a single node needs no preparation: stop it, run \"bsmtpd spool downgrade\", and start the older version")
+	}
+	if err == nil || mail.KindOf(err) == mail.Broken {
+		return a.Node.Downgrade(ctx, by)
+	}
+	return 0, err
+}
+
+// Transfer implements nodes.Cluster.
+func (a Admin) Transfer(ctx context.Context, to string) (string, error) {
+	return leadership.Transfer(ctx, a.Node, to)
+}
+
+// Snapshot implements nodes.Cluster.
+func (a Admin) Snapshot(context.Context) error {
+	a.RequestTruncation()
+	return nil
+}
+
+// RecordBackup implements nodes.Cluster.
+func (a Admin) RecordBackup(ctx context.Context, by string, bytes int64) error {
+	return command.Do(ctx, a.Node, membership.RecordBackup{Node: a.Identity().Node, Bytes: bytes, By: by})
+}
+
+// Backup implements nodes.Cluster.
+func (a Admin) Backup(context.Context) (io.ReadCloser, int64, error) {
+	r, size, err := a.OpenBackup()
+	return backupReader{r}, size, err
+}
+
+// backupReader adapts cluster.BackupReader to nodes.BackupDescriber.
+type backupReader struct{ cluster.BackupReader }
+
+// Describe implements nodes.BackupDescriber.
+func (b backupReader) Describe() any { return b.Info() }

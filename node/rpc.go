@@ -1,0 +1,27 @@
+package node
+
+import (
+	"maps"
+	"net/http"
+
+	"bsmtpd/account/mirror"
+	"bsmtpd/cluster/leadership"
+	"bsmtpd/delivery/dispatch"
+)
+
+// rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
+func (n *Node) rpcHandlers() map[string]http.Handler {
+	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
+	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
+	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
+	maps.Copy(handlers, n.traces.Handlers())
+	return handlers
+}
+
+func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
+	if !n.ready.Load() {
+		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
+		return
+	}
+	leadership.Serve(n.cluster, w, r)
+}
