@@ -68,6 +68,9 @@ func withFixture(t *testing.T, fn func(t *testing.T, f *fixture), opts ...func(*
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, opts...)
 		defer f.close()
+		// Wait for the scheduler's first scan. Otherwise it could find the test's first message before the wakeup for
+		// that message arrives, and the late wakeup would start a second delivery attempt.
+		synctest.Wait()
 		fn(t, f)
 	})
 }
