@@ -55,7 +55,7 @@ func (ck *checker) Check() {
 	ck.checkIdleAttempts()
 	ck.checkNoOpenRelay()
 	for _, f := range ck.journal.unexpectedErrors() {
-		ck.Errorf("the node complained: %s", f)
+		ck.Errorf("unexpected log record: %s", f)
 	}
 }
 

@@ -121,7 +121,7 @@ func (w *World) Summary() string {
 			crashes++
 		}
 	}
-	return fmt.Sprintf("seed %d, %s: %d letters, %d times 250, %d of unknown outcome, %d deliveries, %d of them again, %d push sessions, %d starts, %d power failures",
+	return fmt.Sprintf("seed %d, %s: %d messages, %d accepted, %d of unknown outcome, %d deliveries, %d duplicates, %d push sessions, %d starts, %d power failures",
 		w.Seed, w.Now(), len(w.ledger.all()), accepted, unknown, delivered, duplicates, len(w.journal.allAttempts()), starts, crashes)
 }
 

@@ -212,7 +212,7 @@ func (n *Node) hasCrashed() bool {
 // Stop shuts the node down as SIGTERM would, and waits until it has exited.
 func (n *Node) Stop() {
 	n.w.t.Helper()
-	n.logEvent("is told to stop")
+	n.logEvent("stop requested")
 	proc := n.proc
 	proc.cancel()
 	<-proc.done

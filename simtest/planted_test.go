@@ -110,7 +110,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 // mustDetect runs the scenario with successive seeds until the bug is detected, and fails the test if it never is.
 func (b plantedBug) mustDetect(t *testing.T, seeds uint64, scenario func(w *World), nodes int) {
 	for s := uint64(1); s <= seeds; s++ {
-		detector := &violationDetector{TB: t, want: fmt.Sprintf("promise %d:", b.guarantee)}
+		detector := &violationDetector{TB: t, want: fmt.Sprintf("invariant %d:", b.guarantee)}
 		synctest.Test(t, func(*testing.T) {
 			w := newWorld(detector, s, nodes)
 			defer func() {

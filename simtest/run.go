@@ -65,5 +65,5 @@ func (r *testRun) must(action string, err error) {
 // reportViolation fails the test for violating the numbered simulation invariant of doc/reference/guarantees.md.
 func (r *testRun) reportViolation(guarantee int, format string, args ...any) {
 	r.t.Helper()
-	r.Errorf("promise %d: %s", guarantee, fmt.Sprintf(format, args...))
+	r.Errorf("invariant %d: %s", guarantee, fmt.Sprintf(format, args...))
 }

@@ -14,14 +14,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// violation is a failed check. guarantee is the number of the simulation invariant in doc/reference/guarantees.md,
+// violation is a failed check. invariant is the number of the simulation invariant in doc/reference/guarantees.md,
 // or 0 for any other reply or record that differs from the model.
 type violation struct {
 	invariant int
 	detail    string
 }
 
-func (v violation) Error() string { return fmt.Sprintf("promise %d: %s", v.invariant, v.detail) }
+func (v violation) Error() string { return fmt.Sprintf("invariant %d: %s", v.invariant, v.detail) }
 
 // fail ends the run by panicking with a violation.
 func fail(invariant int, format string, args ...any) {

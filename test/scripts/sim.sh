@@ -28,8 +28,8 @@ last=$((first + seeds - 1))
 took=$(($(date +%s) - began))
 cat "$work"/*.log | awk -v seeds="$seeds" -v took="$((took > 0 ? took : 1))" '
 	/: seed [0-9]+, day / {
-		lived++
-		split($0, a, /, day |: [0-9]+ letters/); split(a[2], d, " "); split(d[2], h, ":")
+		completed++
+		split($0, a, /, day |: [0-9]+ messages/); split(a[2], d, " "); split(d[2], h, ":")
 		hours += d[1] * 24 + h[1] + h[2] / 60
 	}
 	/coverage: / {
@@ -38,7 +38,7 @@ cat "$work"/*.log | awk -v seeds="$seeds" -v took="$((took > 0 ? took : 1))" '
 		for (i = 1; i <= n; i++) { split(parts[i], kv, "="); faults[kv[1]] += kv[2]; total += kv[2] }
 	}
 	END {
-		printf "%d of %d worlds lived to their end in %d s: %.0f a minute, %.1f simulated days each\n", lived, seeds, took, lived * 60 / took, (lived ? hours / 24 / lived : 0)
+		printf "%d of %d simulations completed in %d s: %.0f a minute, %.1f simulated days each\n", completed, seeds, took, completed * 60 / took, (completed ? hours / 24 / completed : 0)
 		printf "%d faults:\n", total
 		for (f in faults) printf "%8d %s\n", faults[f], f | "sort -k2"
 	}'
@@ -52,9 +52,9 @@ if [ -z "$failed" ] && [ -e "$work/failed" ]; then # killed, for example
 fi
 if [ -n "$failed" ]; then
 	echo "failed: $failed"
-	grep -h 'promise [0-9]\|the node complained\|does not start\|_test.go:[0-9]*: day' "$work"/*.log | head -20 || true
+	grep -h 'invariant [0-9]\|unexpected log record\|does not start\|_test.go:[0-9]*: day' "$work"/*.log | head -20 || true
 	# A seed does not always reproduce a failure, so print the end of the log now.
 	grep -hA 150 'everything is healed' "$work"/*.log | cut -c 1-300 | head -300 || true
-	echo "look at one: go test ./simtest -run '$TEST\$' -seed N -days $days"
+	echo "to reproduce: go test ./simtest -run '$TEST\$' -seed N -days $days"
 	exit 1
 fi
