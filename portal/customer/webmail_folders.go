@@ -165,7 +165,7 @@ func actOnMessages(req *web.Request) error {
 	case a.Action == "move" && a.To == 0:
 		return req.RedirectWithNote(req.Referrer(returnURL), web.Note{Kind: "look", Text: req.Text("messages.no-folder")})
 	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.ConfirmsDelete()):
-		return req.Render("customer-discard", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
+		return req.Render("customer-webmail-delete", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
 	}
 	result, err := req.API.ActOnLetters(req.Ctx, req.Login(), nav.Folder.ID, a)
 	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; errorKey != "" {

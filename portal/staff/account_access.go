@@ -63,7 +63,7 @@ func showAccess(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("access", p)
+	return req.Render("account-security", p)
 }
 
 // setPassword sets or generates a customer's password. A generated password appears only in the response to the
@@ -77,14 +77,14 @@ func setPassword(req *web.Request) error {
 	}
 	if p.Fields = req.PostedFields(); err != nil {
 		p.Fields.Values.Del("password")
-		return req.RenderFormError("access", p, &p.Fields, err, "server", "server", "password", "password")
+		return req.RenderFormError("account-security", p, &p.Fields, err, "server", "server", "password", "password")
 	}
 	p.Fields = web.NewFields()
 	if created.Secret == "" {
 		return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."})
 	}
 	p.Generated = &created
-	return req.Render("access", p)
+	return req.Render("account-security", p)
 }
 
 func confirmRemovePassword(req *web.Request, formErr error) error {
@@ -152,7 +152,7 @@ func setPartner(req *web.Request) error {
 			return perr
 		}
 		p.Fields = req.PostedFields()
-		return req.RenderFormError("access", p, &p.Fields, err, "partner", "partner")
+		return req.RenderFormError("account-security", p, &p.Fields, err, "partner", "partner")
 	}
 	text := "The customer is not assigned to a partner now."
 	if req.Form("partner") != "" {

@@ -61,7 +61,7 @@ func Dashboard(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &dashboardPage{fixFrame: fixFrame{web.Frame{Title: "Dashboard", Current: "today", At: o.At}}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, req.Site.Zone)}
+	p := &dashboardPage{fixFrame: fixFrame{web.Frame{Title: "Dashboard", Current: "dashboard", At: o.At}}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, req.Site.Zone)}
 	errs, warnings := 0, 0
 	for _, f := range o.Checks {
 		switch f.Verdict {

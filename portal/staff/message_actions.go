@@ -265,7 +265,7 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 	if n := len(p.Subjects); n > maxSubjects { // keep the most frequent and the rarest, which may be selected by mistake
 		p.Subjects = slices.Concat(p.Subjects[:maxSubjects/2], p.Subjects[n-maxSubjects/2:])
 	}
-	return req.RenderStatus("confirm", status, p)
+	return req.RenderStatus("message-confirm", status, p)
 }
 
 // describe returns a description of the selection and the equivalent command line, if there is a short one.

@@ -157,7 +157,7 @@ func showPool(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("pool", &poolPage{web.Frame{Title: "Outbound IP pool", Current: "cluster"}, pool})
+	return req.Render("ip-pool", &poolPage{web.Frame{Title: "Outbound IP pool", Current: "cluster"}, pool})
 }
 
 // Percent formats a source IP's share of the mail as a percentage.

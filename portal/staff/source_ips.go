@@ -41,7 +41,7 @@ func showSourceIPs(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.Render("sources", p)
+	return req.Render("source-ips", p)
 }
 
 func renderSourceIPsError(req *web.Request, formErr error) error {
@@ -54,7 +54,7 @@ func renderSourceIPsError(req *web.Request, formErr error) error {
 	if text := formErr.Error(); strings.Contains(text, "use --force") {
 		formErr = mail.Fail(mail.KindOf(formErr), strings.Replace(text, "use --force", "select “Allow less than two weeks’ notice”", 1))
 	}
-	return req.RenderFormError("sources", p, &p.Fields, formErr)
+	return req.RenderFormError("source-ips", p, &p.Fields, formErr)
 }
 
 // parseAnnouncement reads an announcement from the form.

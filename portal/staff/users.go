@@ -67,7 +67,7 @@ func collectUpTo[T any](seq func(func(T, error) bool), limit int) (out []T, more
 }
 
 func showUsers(req *web.Request) error {
-	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "people"}, After: req.Query("after")}
+	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "users"}, After: req.Query("after")}
 	more := false
 	var err error
 	if p.Users, more, err = collectUpTo(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
@@ -107,7 +107,7 @@ type addUserPage struct {
 }
 
 func showAddUser(req *web.Request) error {
-	return req.Render("user-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
+	return req.Render("user-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "users"}, Role: "helpdesk"})
 }
 
 // newPasswordPage is the template data of the page that shows a generated password. The password is never shown
@@ -120,7 +120,7 @@ type newPasswordPage struct {
 }
 
 func addUser(req *web.Request) error {
-	p := &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
+	p := &addUserPage{Frame: web.Frame{Title: "Add user", Current: "users"}, Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
 	_, err := req.API.Person(req.Ctx, p.Name)
 	switch kind := mail.KindOf(err); {
 	case err == nil && p.Name != "":
@@ -153,7 +153,7 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 		return err
 	}
 	portalURL := req.Site.Settings().URL
-	return req.Render("user-password", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, User: user, Password: generated.Secret, URL: portalURL})
+	return req.Render("user-password", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "users"}, User: user, Password: generated.Secret, URL: portalURL})
 }
 
 // userPage is the template data of a user's detail page.
@@ -177,7 +177,7 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 	if p.User, err = req.API.Person(req.Ctx, name); err != nil {
 		return err
 	}
-	p.Title, p.Current = name, "people"
+	p.Title, p.Current = name, "users"
 	p.CanEdit, p.IsSelf = req.Me.Role == "operator", req.Me.Name == "person/"+name
 	if p.Sessions, _, err = collectUpTo(req.API.Sessions(req.Ctx, "person/"+name), maxSessions); err != nil {
 		return err
@@ -212,7 +212,7 @@ type userActionPage struct {
 }
 
 func confirmUserAction(req *web.Request) error {
-	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "people"}, Action: req.HTTP.PathValue("do")}
+	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "users"}, Action: req.HTTP.PathValue("do")}
 	var err error
 	if p.User, err = req.API.Person(req.Ctx, p.Title); err != nil {
 		return err
