@@ -18,6 +18,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	return handlers
 }
 
+// serveTransfer handles another node's RPC for a leadership transfer. It replies 503 unless this node is ready.
 func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	if !n.ready.Load() {
 		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)

@@ -1,5 +1,6 @@
 // Package clusteradmin performs the cluster operations that the API offers: status, join tokens, node removal, CA
-// rotation, leadership transfer and backups. [Admin] implements them on a [cluster.Node].
+// rotation, leadership transfer, log compaction, protocol downgrade and backups. [Admin] implements them on a
+// [cluster.Node]. [EncryptionToWire] and [SandboxToWire] convert a node's status to its API form.
 package clusteradmin
 
 import (
@@ -18,7 +19,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Admin implements the API's cluster administration interface.
+// Admin implements nodes.Cluster, the API's cluster administration interface.
 type Admin struct{ *cluster.Node }
 
 var _ nodes.Cluster = Admin{}
@@ -47,7 +48,7 @@ func (a Admin) CreateToken(ctx context.Context, uses int, ttl time.Duration, by 
 // Tokens implements nodes.Cluster.
 func (a Admin) Tokens(context.Context) ([]wire.ClusterToken, error) {
 	tokens, err := a.Membership().Tokens()
-	if err != nil && mail.KindOf(err) != mail.Broken {
+	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged record must not hide the other tokens
 		return nil, err
 	}
 	var out []wire.ClusterToken
@@ -87,13 +88,13 @@ func (a Admin) Remove(ctx context.Context, node, by, reason string) (wire.Cluste
 	return wire.ClusterRemoved{Node: r.Member.Node, Tokens: r.Tokens}, nil
 }
 
-// Rotate implements nodes.Cluster.
+// Rotate implements nodes.Cluster. It replaces the cluster CA.
 func (a Admin) Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error) {
 	r, err := a.Node.RotateCA(ctx, by, reason)
 	return wire.ClusterRotated{Tokens: r.RevokedTokens, Pending: r.Pending}, err
 }
 
-// LowerProtocol implements nodes.Cluster.
+// LowerProtocol implements nodes.Cluster. It lowers the protocol version in preparation for a downgrade.
 func (a Admin) LowerProtocol(ctx context.Context, by string) (int, error) {
 	members, err := a.Membership().Members()
 	if err == nil && len(members) <= 1 {
@@ -105,12 +106,12 @@ func (a Admin) LowerProtocol(ctx context.Context, by string) (int, error) {
 	return 0, err
 }
 
-// Transfer implements nodes.Cluster.
+// Transfer implements nodes.Cluster. It transfers leadership and returns the new leader.
 func (a Admin) Transfer(ctx context.Context, to string) (string, error) {
 	return leadership.Transfer(ctx, a.Node, to)
 }
 
-// Snapshot implements nodes.Cluster.
+// Snapshot implements nodes.Cluster. It requests a snapshot and truncation of the Raft log, and does not wait.
 func (a Admin) Snapshot(context.Context) error {
 	a.RequestTruncation()
 	return nil
