@@ -41,7 +41,9 @@ import (
 //	    secrets set by a partner are revoked when the partner loses the account; routes record who set
 //	    them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Txn.Wording)
-const ProtocolVersion = 16 + newer
+//	17  features for migrating from another mail server: subdomains, fallback routes, relay networks, and
+//	    imported DKIM keys and mailboxes; the history records Message-IDs; ACME certificates
+const ProtocolVersion = 17 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Installs the test peers on Debian, as root: Postfix, swaks, FreeRADIUS, nft, Rspamd, clamd, OpenDKIM, fetchmail,
-# getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB download), archivers, debootstrap and a
-# C compiler for the race detector. Exim conflicts with Postfix, so it is unpacked into .cache/exim. No service is
-# started.
+# Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
+# Rspamd, clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB
+# download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it is
+# unpacked into .cache/exim. No service is started.
 #
 # Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
 # an argument. Tests that need them are skipped.
@@ -19,6 +19,9 @@ needs=(
 	"/usr/include/stdlib.h libc6-dev the race detector"
 	"/usr/sbin/postfix postfix deliveries to and from a real Postfix"
 	"/usr/sbin/smtp-source postfix load from smtp-source"
+	"/usr/lib/dovecot/imap dovecot-imapd migration from a real Dovecot"
+	"/usr/lib/dovecot/pop3 dovecot-pop3d migration from a real Dovecot"
+	"pebble-challtestsrv pebble certificates from an ACME test server"
 	"swaks swaks mail sent by swaks"
 	"perl:Net::SSLeay libnet-ssleay-perl swaks through STARTTLS"
 	"radclient freeradius-utils RADIUS events from radclient"
