@@ -181,6 +181,13 @@ func Open(h host.Host, o Options) (*Node, error) {
 
 func open(h host.Host, o Options) (*Node, error) {
 	o = o.withDefaults()
+	previous, err := Rename(h, o.Dir, o.Node, o.Keyring)
+	if err != nil {
+		return nil, err
+	}
+	if previous != "" {
+		o.Log.Warn("renamed this node, which has no peers, to match node.name", "from", previous, "to", o.Node)
+	}
 	resync, err := beginResync(h, o)
 	if err != nil {
 		return nil, err

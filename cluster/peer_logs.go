@@ -86,7 +86,7 @@ type peerLogReport struct {
 
 const (
 	pathPeerLogs = "/v1/witness"
-	peerLogsFile = "witness.json" // in the data directory; holds a peerLogReport
+	peerLogsFile = datadir.PeerLogsName // in the data directory; holds a peerLogReport
 
 	maxPeerLogReportBytes = 256 << 10
 

@@ -65,10 +65,8 @@ func (n *Node) rescue() (res RescueResult, err error) {
 	if err := n.snaps.SaveMeta(meta); err != nil {
 		return res, err
 	}
-	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, peerLogsFile, datadir.PeersName} {
-		if err := n.host.FS.Remove(path.Join(n.opts.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return res, err
-		}
+	if err := n.removeClusterFiles(); err != nil {
+		return res, err
 	}
 	standalone := datadir.SingleNodeIdentity(n.host, n.opts.Node, n.identity.Created)
 	res.Cluster = standalone.Cluster
@@ -76,6 +74,16 @@ func (n *Node) rescue() (res RescueResult, err error) {
 		standalone.Format, standalone.Protocol = id.Format, id.Protocol // the format records whether the data is encrypted
 		*id = standalone
 	})
+}
+
+// removeClusterFiles durably deletes the node's certificate and what it has recorded about its peers.
+func (n *Node) removeClusterFiles() error {
+	for _, name := range []string{datadir.CertificateName, datadir.AuthorityName, peerLogsFile, datadir.PeersName} {
+		if err := n.host.FS.Remove(path.Join(n.opts.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return host.SyncDir(n.host.FS, n.opts.Dir)
 }
 
 // applyTail applies all remaining log entries, committed or not, and returns their number.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -178,7 +179,7 @@ func (n *Node) finishResync() error {
 
 // voteStore is Raft's stable store. It refuses a node's vote for itself until a resync has caught up:
 // while the first node replays the beginning of the log, it is the only voter in its configuration,
-// and would win an election without any RPC.
+// and would win an election without any RPC. The same applies to a new node that has a former name of the first node.
 type voteStore struct {
 	raftlog.StableStore
 	node *logGuard
@@ -193,5 +194,18 @@ func (s voteStore) Set(key, value []byte) error {
 	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.resync.Load() != nil && s.node.isMissingEntries() {
 		return errLogRolledBack
 	}
+	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.logPrecedesAdmission() {
+		return errors.New("this node has not received the log up to its own admission")
+	}
 	return s.StableStore.Set(key, value)
+}
+
+// logPrecedesAdmission reports whether this node has just joined and its log still ends before that point.
+func (n *logGuard) logPrecedesAdmission() bool {
+	view := n.view.Load()
+	if !n.identity.Joined || n.identity.Ready || n.resync.Load() != nil || !view.fromPeerList {
+		return false
+	}
+	end, err := n.lastLogPosition()
+	return err == nil && end.Index < view.peers.Applied
 }

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"time"
 
 	"bsmtpd/cluster"
@@ -27,16 +29,43 @@ func withDataDirOwner(h host.Host, c config.Node) host.Host {
 // BackupInfo describes the contents of a backup.
 type BackupInfo = dump.Info
 
-// Init creates the data directory of a new cluster's first node and returns its identity. It returns an error of
-// kind Exists if the directory is already initialized.
+// Init prepares the data directory of a new cluster's first node and returns its identity. It creates the directory,
+// or keeps the data of a node without peers, which it renames if necessary. It returns an error of kind Exists if the
+// directory is already initialized as configured.
 func Init(h host.Host, c config.Node) (datadir.Identity, error) {
-	return bootstrap.Init(withDataDirOwner(h, c), c.DataDir, c.Name, time.Now())
+	h = withDataDirOwner(h, c)
+	if _, needed := datadir.NeedsRename(h, c.DataDir, c.Name); needed {
+		keyring, err := keysource.LoadDurable(h, keyConfig(c))
+		if err == nil {
+			_, err = cluster.Rename(h, c.DataDir, c.Name, keyring)
+		}
+		if err != nil {
+			return datadir.Identity{}, err
+		}
+		id, _, err := datadir.LoadIdentity(h, c.DataDir, c.Name, false)
+		return id, err
+	}
+	id, err := bootstrap.Init(h, c.DataDir, c.Name, time.Now())
+	if mail.KindOf(err) == mail.Exists && c.Cluster.Listen != "" && id.Ready && !id.Joined {
+		if _, serr := h.FS.Stat(h.FS.PathJoin(c.DataDir, datadir.CertificateName)); errors.Is(serr, fs.ErrNotExist) {
+			return id, nil // a standalone node, which creates its cluster at the next start
+		}
+	}
+	return id, err
 }
 
 // Join asks the member at address to admit this node to its cluster; see bootstrap.Join.
 func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.JoinResult, error) {
-	return bootstrap.Join(ctx, withDataDirOwner(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.AdvertisedAddr(),
-		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version})
+	h = withDataDirOwner(h, c)
+	ifUnused := func(fn func(datadir.Identity) error) error {
+		keyring, err := keysource.Load(h, keyConfig(c))
+		if err != nil {
+			return err
+		}
+		return cluster.IfUnused(h, c.DataDir, keyring, fn)
+	}
+	return bootstrap.Join(ctx, h, bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.AdvertisedAddr(),
+		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version, IfUnused: ifUnused})
 }
 
 // IsMember reports whether the data directory already belongs to a cluster member.

@@ -53,6 +53,10 @@ type JoinOptions struct {
 	Version   string
 	Wall      func() time.Time // nil for the system clock
 	Timeout   time.Duration    // for the join request; see link.JoinOptions
+
+	// IfUnused calls fn with the directory's identity if its node has never held an account or mail, and otherwise
+	// returns an error of kind Denied. If it is nil, every directory of another cluster is rejected.
+	IfUnused func(fn func(datadir.Identity) error) error
 }
 
 // JoinResult is the result of Join.
@@ -60,12 +64,13 @@ type JoinResult struct {
 	Identity      datadir.Identity
 	Members       []pki.Member // member list from the reply; nil if AlreadyMember is set
 	AlreadyMember bool         // the node had already joined, so no request was sent
+	MovedTo       string       // subdirectory with the files of the unused node that had the directory, if any
 }
 
 // Join creates the data directory of a new node and asks a member to admit it. The directory and the node's key are
 // durable before the request is sent. After a lost reply or a power failure, Join retries with the same key, which
 // the token admits again. Join does nothing if the node is already a member of the cluster, so it can be called at
-// every start.
+// every start. The directory may also be that of an unused node; see JoinOptions.IfUnused.
 //
 // Network errors and errors of kind Unavailable or Limit may be temporary. A new directory is kept after other
 // errors too; it holds only the identity and the key.
@@ -77,14 +82,22 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	if err != nil {
 		return JoinResult{}, err
 	}
+	movedTo, err := o.takeOver(h, t)
+	if err != nil {
+		return JoinResult{}, err
+	}
+	res, err := o.join(ctx, h, t)
+	res.MovedTo = movedTo
+	return res, err
+}
+
+func (o JoinOptions) join(ctx context.Context, h host.Host, t pki.Token) (JoinResult, error) {
 	id, fresh, err := datadir.LoadIdentity(h, o.Dir, o.Node, true)
 	switch {
 	case err != nil:
 		return JoinResult{}, err
 	case !fresh && id.Cluster != t.Cluster:
-		return JoinResult{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %s of cluster %s, but the token is for cluster %s; "+
-			"specify another directory with --data, or empty this one if its data is no longer needed",
-			o.Dir, id.Node, id.Cluster, t.Cluster))
+		return JoinResult{}, otherClusterError(o.Dir, id, t, "")
 	}
 	admitted, err := isAdmitted(h, o.Dir, id, fresh)
 	if err != nil {
@@ -97,7 +110,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 		return JoinResult{}, err
 	}
 	if fresh {
-		if id, err = datadir.Create(h, o.Dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: t.Cluster, Node: o.Node, Created: mail.At(o.Wall()), Joined: true}); err != nil {
+		if id, err = datadir.Create(h, o.Dir, o.newIdentity(t)); err != nil {
 			return JoinResult{}, err
 		}
 	}
@@ -122,6 +135,9 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 
 // IsMember reports whether the node of a data directory already belongs to a cluster.
 func IsMember(h host.Host, dir, node string) (bool, error) {
+	if _, needed := datadir.NeedsRename(h, dir, node); needed {
+		return false, nil
+	}
 	id, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err != nil {
 		return false, datadir.ExplainPermissions(h, dir, err)
@@ -133,7 +149,7 @@ func IsMember(h host.Host, dir, node string) (bool, error) {
 // implicitly (guarantee C14). A server with a cluster port and no data is more likely to have lost its disk than to
 // be the first node. As a separate cluster it would have no domains and refuse all customers' mail.
 func CheckExists(h host.Host, dir, node string) error {
-	_, fresh, err := datadir.LoadIdentity(h, dir, node, true)
+	_, fresh, err := datadir.LoadIdentity(h, dir, "", true)
 	if err == nil && fresh {
 		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
 			dir, node))
@@ -163,7 +179,7 @@ func (o JoinOptions) check() (pki.Token, error) {
 // isAdmitted reports whether the directory's node is a member: it either created the cluster or has received its
 // certificate.
 func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool, error) {
-	if fresh {
+	if fresh || id.MoveTo != "" {
 		return false, nil
 	}
 	if !id.Joined {

@@ -71,6 +71,13 @@ type Identity struct {
 	// Protocol is the protocol version that a build needs to open the directory; 0 if any will do.
 	// It is written before the state that requires it.
 	Protocol int `json:"protocol,omitempty"`
+
+	// Renaming means that the log and the state may still have the node's previous name; see cluster.Rename.
+	Renaming bool `json:"renaming,omitempty"`
+
+	// MoveTo is set while the directory still has files of the previous identity. It names the subdirectory for them;
+	// see BeginMoveAside.
+	MoveTo string `json:"move_to,omitempty"`
 }
 
 // LoadIdentity reads the identity of a data directory without modifying anything. fresh is true if the directory
@@ -156,7 +163,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName)))
 	}
 	if node != "" && id.Node != node {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, but this is node %q; check node.name and node.data_dir", dir, id.Node, node))
+		return Identity{}, WrongNodeError(dir, id.Node, node)
 	}
 	if id.Format < OldestFormat || id.Format > NewestFormat {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade.md", dir, max(1, id.Format), Format+protocolOffset))

@@ -16,6 +16,9 @@ import (
 // nodes might not find each other after a cluster-wide power failure.
 const PeersName = "peers.json"
 
+// PeerLogsName is the file in which a node records the log positions of its peers.
+const PeerLogsName = "witness.json"
+
 // MaxPeersBytes limits the size of the peers file.
 const MaxPeersBytes = 1 << 20
 

@@ -144,7 +144,7 @@ func (r Relay) Check() error {
 
 // Node holds the settings of the node as a whole.
 type Node struct {
-	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster and cannot be changed later."`
+	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster. It can be changed only while the node has no peers."`
 	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
 	User            string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
 	Sandbox         Sandbox       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`

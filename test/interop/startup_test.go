@@ -47,7 +47,10 @@ func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 	s.WaitDeferred("jansen", 1)
 	s.Stop()
 
-	expectContains(t, s.expectStartFailure("--set", "node.name=node7"), `belongs to node "node1", but this is node "node7"`)
+	if !s.TryStart("--set", "node.name=node7") {
+		t.Fatalf("a node without peers does not start under a new name:\n%s", s.Log())
+	}
+	s.Stop()
 	moved := filepath.Join(filepath.Dir(s.Data), "log-elsewhere")
 	must(os.Rename(filepath.Join(s.Data, "log"), moved))
 	expectContains(t, s.expectStartFailure(), "lacks the subdirectory log", "restore it from a backup")

@@ -19,7 +19,10 @@ func clusterInit(a *cli.App) *cobra.Command {
 		Use:   "init",
 		Short: "Initialize the first node of a new cluster",
 		Long: `Create the data directory for the first node of a new cluster and print the next steps.
-The directory must be new or empty. On additional nodes, use "bsmtpd cluster join".
+On additional nodes, use "bsmtpd cluster join".
+
+The directory may also belong to a server that has run without other nodes. Its accounts
+and mail are kept. If node.name has changed, stop that server first.
 
 This step is required if node.cluster.listen is set. With that setting, "bsmtpd serve"
 never creates a cluster by itself, so that a node that has lost its disk cannot start a
@@ -64,6 +67,10 @@ func clusterJoin(a *cli.App) *cobra.Command {
 the node.cluster.listen address (HOST:PORT) of any member. Create the token on a member
 with "bsmtpd cluster token". "bsmtpd serve --join ADDR" joins and starts in one step.
 
+The directory must be new or empty, or belong to a stopped server that has no other nodes
+and has never held an account or mail. That server's files move to the subdirectory
+unused-N.
+
 If the command is interrupted or the response is lost, run it again to resume. A data
 directory that already belongs to the cluster is left unchanged.`,
 		Example: `  bsmtpd cluster join 192.0.2.1:2600 --token-file token --config /etc/bsmtpd/bsmtpd.yaml`,
@@ -78,6 +85,7 @@ directory that already belongs to the cluster is left unchanged.`,
 				return err
 			}
 			j, err := node.Join(c.Context(), a.Host, conf.Node, args[0], secret, cli.Version())
+			noteMovedFiles(a, j.MovedTo)
 			if err != nil {
 				return err
 			}
@@ -134,8 +142,16 @@ func joinIfNeeded(ctx context.Context, a *cli.App, conf *config.Config, member s
 	j, err := node.JoinWithRetry(ctx, a.Host, conf.Node, member, secret, cli.Version(), func(err error) {
 		a.Note("bsmtpd: %s; retrying", output.Sanitize(err.Error()))
 	})
+	noteMovedFiles(a, j.MovedTo)
 	if err == nil && !j.AlreadyMember {
 		a.Note("node %s has joined cluster %s", j.Identity.Node, j.Identity.Cluster)
 	}
 	return err
+}
+
+// noteMovedFiles reports the directory to which a join moved the files of an unused node, if there is one.
+func noteMovedFiles(a *cli.App, dir string) {
+	if dir != "" {
+		a.Note("moved the previous data, which never held an account or mail, to %s; you can delete it", dir)
+	}
 }
