@@ -36,7 +36,7 @@ func TestPasswordsAreSetAndNotReturned(t *testing.T) {
 		{wire.SetPassword{Password: "kort"}, "shorter than 8"},
 		{wire.SetPassword{Password: strings.Repeat("x", 300)}, ""},
 		{wire.SetPassword{Hash: "geheim"}, "not a recognized hash"},
-		{wire.SetPassword{Hash: "$y$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2"}, "yescrypt"},
+		{wire.SetPassword{Hash: "$gy$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2"}, "yescrypt"},
 		{wire.SetPassword{Password: "een goed wachtwoord", ATRN: true}, "always generated"},
 	} {
 		if _, err := set(c.p); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), c.want) {

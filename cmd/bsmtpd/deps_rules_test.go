@@ -16,7 +16,7 @@ var topFolders = []topFolder{
 	{"mail", "blitiri.com.ar/go/spf"},
 	{"quota", ""},
 	{"spool", ""},
-	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
+	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/go-crypt github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
 	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/nwaples/rardecode github.com/ulikunitz/xz"},
 	{"delivery", ""},
 	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/pires/go-proxyproto layeh.com/radius"},
@@ -79,7 +79,7 @@ var importLimits = map[string]string{
 	// These are state packages.
 	"mail/mimeparse":      "golang.org/x/net/html",
 	"mail/tlspolicy":      "host",
-	"account/auth/pwhash": "github.com/xdg-go golang.org/x/crypto",
+	"account/auth/pwhash": "github.com/go-crypt github.com/xdg-go golang.org/x/crypto",
 	"filter/attachment":   "github.com/bodgit/sevenzip github.com/nwaples/rardecode github.com/ulikunitz/xz",
 	"cluster/membership":  "cluster/pki",
 }

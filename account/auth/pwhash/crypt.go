@@ -2,17 +2,18 @@ package pwhash
 
 import (
 	"crypto/md5"
-	"crypto/sha256"
-	"crypto/sha512"
 	"crypto/subtle"
 	"errors"
 	"hash"
 	"strconv"
 	"strings"
+
+	"github.com/go-crypt/x/crypt"
+	"github.com/go-crypt/x/yescrypt"
 )
 
-// This file implements the crypt(3) schemes of shadow files. They are weak or needlessly slow, so they are replaced
-// with Argon2id at the first successful login.
+// This file verifies the crypt(3) schemes of shadow files. They are replaced with Argon2id at the first successful
+// login.
 
 // cryptAlphabet is the base64 alphabet of crypt(3).
 const cryptAlphabet = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
@@ -50,6 +51,7 @@ func md5CryptParser(prefix string) func(string) (verifier, error) {
 	}
 }
 
+// md5Crypt is implemented here because the library does not support Apache's prefix.
 func md5Crypt(prefix, password, salt string) []byte {
 	sum := func(parts ...string) string {
 		s := md5.Sum([]byte(strings.Join(parts, "")))
@@ -65,7 +67,17 @@ func md5Crypt(prefix, password, salt string) []byte {
 	}
 	s := sum(first...)
 	for i := range 1000 {
-		s = cryptRound(i, s, password, salt, sum)
+		head, middle, tail := s, "", password
+		if i%2 == 1 {
+			head, tail = tail, head
+		}
+		if i%3 != 0 {
+			middle = salt
+		}
+		if i%7 != 0 {
+			middle += password
+		}
+		s = sum(head, middle, tail)
 	}
 	var out []byte
 	for i := range 4 {
@@ -74,47 +86,8 @@ func md5Crypt(prefix, password, salt string) []byte {
 	return appendCrypt(appendCrypt(out, s[4], s[10], s[5], 4), 0, 0, s[11], 2)
 }
 
-// cryptRound computes round i of the main loop that MD5-crypt and SHA-crypt share.
-func cryptRound(i int, s, password, salt string, sum func(...string) string) string {
-	first, last := s, password
-	if i%2 == 1 {
-		first, last = password, s
-	}
-	middle := ""
-	if i%3 != 0 {
-		middle = salt
-	}
-	if i%7 != 0 {
-		middle += password
-	}
-	return sum(first, middle, last)
-}
-
 // repeatToLen repeats s until it has n bytes.
 func repeatToLen(s string, n int) string { return strings.Repeat(s, n/len(s)+1)[:n] }
-
-// shaCrypt holds the parameters of one variant of Ulrich Drepper's "Unix crypt using SHA-256 and SHA-512".
-type shaCrypt struct {
-	hash     func() hash.Hash
-	keyChars int
-	encode   func(s string) []byte
-}
-
-var (
-	sha256Crypt = shaCrypt{sha256.New, 43, func(s string) []byte { return appendCrypt(encodePermuted(s, 2), 0, s[31], s[30], 3) }}
-	sha512Crypt = shaCrypt{sha512.New, 86, func(s string) []byte { return appendCrypt(encodePermuted(s, 1), 0, 0, s[63], 2) }}
-)
-
-// encodePermuted encodes all complete three-byte groups of the digest s. Each group takes one byte from each third
-// of s, in an order that rotates by step from one group to the next.
-func encodePermuted(s string, step int) (out []byte) {
-	third := len(s) / 3
-	for i := range third {
-		byteAt := func(j int) byte { return s[i+third*((j+i*step)%3)] }
-		out = appendCrypt(out, byteAt(0), byteAt(1), byteAt(2), 4)
-	}
-	return out
-}
 
 const (
 	defaultShaRounds = 5000
@@ -122,7 +95,7 @@ const (
 )
 
 // shaCryptParser returns a parser for "[rounds=N$]SALT$KEY".
-func shaCryptParser(variant shaCrypt) func(string) (verifier, error) {
+func shaCryptParser(newHash func() hash.Hash, keyChars int) func(string) (verifier, error) {
 	return func(rest string) (verifier, error) {
 		rounds := defaultShaRounds
 		if roundsText, ok := strings.CutPrefix(rest, "rounds="); ok {
@@ -135,37 +108,44 @@ func shaCryptParser(variant shaCrypt) func(string) (verifier, error) {
 				return nil, errTooExpensive
 			}
 		}
-		salt, key, err := splitSaltKey(rest, 16, variant.keyChars)
+		salt, key, err := splitSaltKey(rest, 16, keyChars)
 		if err != nil {
 			return nil, err
 		}
-		return func(password string) bool { return constantTimeEqual(variant.compute(password, salt, rounds), key) }, nil
+		return func(password string) bool {
+			return constantTimeEqual(crypt.KeySHACrypt(newHash, []byte(password), []byte(salt), rounds), key)
+		}, nil
 	}
 }
 
-func (c shaCrypt) compute(password, salt string, rounds int) []byte {
-	h := c.hash()
-	sum := func(parts ...string) string {
-		h.Reset()
-		for _, p := range parts {
-			h.Write([]byte(p))
-		}
-		return string(h.Sum(nil))
+// Limits on the cost of yescrypt: the base 2 logarithm of its block count, its block size in units of 128 bytes, and
+// the memory that both need. Debian's default is 12 and 32, or 16 MiB.
+const (
+	minYescryptLogBlocks = 10
+	maxYescryptBlockSize = 32
+	maxYescryptMemory    = maxArgonMemory << 10
+)
+
+// parseYescrypt parses "PARAMETERS$SALT$KEY", with the parameters that libxcrypt generates.
+func parseYescrypt(rest string) (verifier, error) {
+	parameters, rest, _ := strings.Cut(rest, "$")
+	_, logBlocks, blockSize, err := yescrypt.DecodeSetting([]byte(parameters))
+	if err != nil || logBlocks < minYescryptLogBlocks || blockSize > maxYescryptBlockSize {
+		return nil, errors.New("unsupported parameters")
 	}
-	b := sum(password, salt, password)
-	first := []string{password, salt, repeatToLen(b, len(password))}
-	for n := len(password); n > 0; n >>= 1 {
-		if n&1 == 1 {
-			first = append(first, b)
-		} else {
-			first = append(first, password)
-		}
+	if 128*blockSize > maxYescryptMemory>>logBlocks {
+		return nil, errTooExpensive
 	}
-	s := sum(first...)
-	p := repeatToLen(sum(strings.Repeat(password, len(password))), len(password))
-	salt = repeatToLen(sum(strings.Repeat(salt, 16+int(s[0]))), len(salt))
-	for i := range rounds {
-		s = cryptRound(i, s, p, salt, sum)
+	encodedSalt, key, err := splitSaltKey(rest, len(rest), 43)
+	if err != nil {
+		return nil, err
 	}
-	return c.encode(s)
+	salt := yescrypt.Decode64([]byte(encodedSalt))
+	if salt == nil {
+		return nil, errors.New("invalid salt")
+	}
+	return func(password string) bool {
+		got, err := yescrypt.Key([]byte(password), salt, 1<<logBlocks, blockSize, 1, 32)
+		return err == nil && constantTimeEqual(yescrypt.Encode64(got), key)
+	}, nil
 }

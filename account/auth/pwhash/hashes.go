@@ -5,6 +5,8 @@
 package pwhash
 
 import (
+	"crypto/sha256"
+	"crypto/sha512"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -61,8 +63,9 @@ var schemes = []struct {
 	{"$2a$", "bcrypt", bcryptParser("$2a$")},
 	{"$2b$", "bcrypt", bcryptParser("$2b$")},
 	{"$2y$", "bcrypt", bcryptParser("$2y$")},
-	{"$6$", "sha512-crypt", shaCryptParser(sha512Crypt)},
-	{"$5$", "sha256-crypt", shaCryptParser(sha256Crypt)},
+	{"$y$", "yescrypt", parseYescrypt},
+	{"$6$", "sha512-crypt", shaCryptParser(sha512.New, 86)},
+	{"$5$", "sha256-crypt", shaCryptParser(sha256.New, 43)},
 	{"$1$", "md5-crypt", md5CryptParser("$1$")},
 	{"$apr1$", "md5-crypt", md5CryptParser("$apr1$")},
 	{"{", "digest", parseDigest},

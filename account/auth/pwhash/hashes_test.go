@@ -25,6 +25,9 @@ func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 		{"sha512-crypt", "$6$ab$jnZj29NS/hK2GaouP6AGMIBwD6owZFRejcn9QRdlwSjZaVr.fR9dH2TXrKL/PaacUXwtGfI.4O9zxvy2k6fbE1", "x"},
 		{"sha512-crypt", "$6$rounds=1400$anotherlongsalts$HdjXfD7fhOAdN4GgPQK6AtP.tpcKwVyQJxQNBMVJ2RceypyCN1j872BA4Lvrxj5hBcJWWPSKxyyCDDkxWu66x.", longPassword},
 		{"sha512-crypt", "{CRYPT}$6$0123456789abcdef$WWFvNDpChlB6dF2NSpSNu2639Nk1y2J6bwAxuD6/hpHyRWp5hXs6J86qAPIqzrfmmlc7V3gNu.JS5d9zNKbUz0", longPassword},
+		{"yescrypt", "$y$j9T$abcdefgh$79JhsKZwfY/UU2qrk3QcffpHl7EyEEJK0pA5pD1wu73", "password"},
+		{"yescrypt", "{CRYPT}$y$j75$PKXc3hCOSyMqdaEQArI62/$kR.a8ddZiSAhnbFg./tQ3gn5koV9eFHXLpulFccBN48", strings.Repeat("x", 90)},
+		{"yescrypt", "$y$jBT$abcdefgh$owg3zkgdbLX5fIsQN736X.EV2Z1po9hE6n2p0UCiMUB", "password"}, // at the memory limit
 		{"bcrypt", "$2a$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
 		{"bcrypt", "$2b$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
 		{"bcrypt", "{BLF-CRYPT}$2y$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y", longPassword},
@@ -59,9 +62,13 @@ func TestImportErrorsGiveReason(t *testing.T) {
 		"{PLAIN}":                       "no password",
 		"abdNZtQSMCluk":                 "DES",
 		"geheim":                        "prefix a cleartext password with {PLAIN}",
-		"$y$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2": "yescrypt",
-		"{NTLM}0cb6948805f797bf2a82807973b89537":                      "unsupported password scheme {NTLM}",
-		"$6$ab$tooshort":                                              "86 characters",
+		"$gy$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2":                                                  "gost-yescrypt",
+		"$y$jCT$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2":                                                   "too much time or memory",
+		"$y$j!T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2":                                                   "too much time or memory",
+		"$y$j9T1$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2":                                                  "unsupported parameters",
+		"$y$j9T$a$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2":                                                          "invalid salt",
+		"{NTLM}0cb6948805f797bf2a82807973b89537":                                                                        "unsupported password scheme {NTLM}",
+		"$6$ab$tooshort":                                                                                                "86 characters",
 		"$6$rounds=999999999$ab$jnZj29NS/hK2GaouP6AGMIBwD6owZFRejcn9QRdlwSjZaVr.fR9dH2TXrKL/PaacUXwtGfI.4O9zxvy2k6fbE1": "too much time",
 		"$2b$31$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y":                                                  "too much time",
 		"$argon2id$v=19$m=4194304,t=3,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA":                                           "too much time or memory",
@@ -129,7 +136,8 @@ func TestScramKeysServeBothWays(t *testing.T) {
 func FuzzImport(f *testing.F) {
 	for _, s := range []string{"$1$ab$e2KlfqG5YBMTjSz7XF.Eu1", "{SSHA}yI6cZwQadOA1e+/f+T+H3eCQQhRzYWx0", "{PLAIN}x", "!", "{", "}", "{}", "$5$rounds=1000$$",
 		"SCRAM-SHA-256$4096:YQ==$YQ==:YQ==", "{SCRAM-SHA-256}4096,YQ==,YQ==,YQ==", "$2b$05$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y",
-		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA", "{MD5}$1$ab$e2KlfqG5YBMTjSz7XF.Eu1"} {
+		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA", "{MD5}$1$ab$e2KlfqG5YBMTjSz7XF.Eu1",
+		"$y$j75$abcdefgh$79JhsKZwfY/UU2qrk3QcffpHl7EyEEJK0pA5pD1wu73"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

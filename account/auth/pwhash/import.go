@@ -66,8 +66,8 @@ func convertDovecotScram(value string) string {
 // unsupportedHashError returns the error for an unrecognized hash, with specific advice for common formats.
 func unsupportedHashError(text string) error {
 	switch {
-	case strings.HasPrefix(text, "$y$"), strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):
-		return errors.New("yescrypt and scrypt are not supported; set a new password for the customer")
+	case strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):
+		return errors.New("scrypt and gost-yescrypt are not supported; set a new password for the customer")
 	case strings.HasPrefix(text, "$"):
 		return errors.New("unsupported crypt(3) format; set a new password for the customer")
 	case len(text) == 13 && strings.Trim(text, cryptAlphabet) == "":
