@@ -41,7 +41,7 @@ type DKIMKey struct {
 	RetainUntil mail.Time `cbor:"8,keyasint,omitempty"` // when its DNS record may be removed; 0 until the key is replaced
 }
 
-// selectors are the two DKIM selectors, which successive keys use alternately.
+// selectors are the two DKIM selectors, which successive generated keys use alternately.
 var selectors = [2]string{"bsmtp1", "bsmtp2"}
 
 // Ed25519Selector returns the selector of the Ed25519 key. Two keys never share a selector (RFC 8463 section 3).
@@ -122,6 +122,20 @@ type PutDKIM struct {
 	RSA     []byte      `cbor:"3,keyasint"`
 	Ed25519 []byte      `cbor:"4,keyasint,omitempty"`
 	By      string      `cbor:"5,keyasint"`
+
+	// Selector is the selector of an imported key. If it is empty, Apply chooses one.
+	Selector string `cbor:"6,keyasint,omitempty"`
+}
+
+// dkimImportVersion is the protocol version that introduces PutDKIM.Selector.
+const dkimImportVersion = 17
+
+// MinProtocol returns the protocol version that the command's fields need, or 0 if any will do.
+func (c PutDKIM) MinProtocol() int {
+	if c.Selector != "" {
+		return dkimImportVersion
+	}
+	return 0
 }
 
 // Result implements command.WithResult.
@@ -145,6 +159,11 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 	if d == nil {
 		d = &DKIM{}
 	}
+	if c.Selector != "" {
+		if err := c.checkImport(d); err != nil {
+			return "", err
+		}
+	}
 	if k := d.PendingKey(); k != nil {
 		return "", mail.Fail(mail.Exists, fmt.Sprintf("%s already has a new key that is waiting for its DNS record; see: bsmtpd dkim show %s", c.Domain, c.Domain))
 	}
@@ -154,11 +173,31 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 			d.Keys[1].Selector, c.Domain, d.Keys[1].RetainUntil.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector))
 	}
 	k := DKIMKey{Selector: selectors[0], RSA: c.RSA, Ed25519: c.Ed25519, Added: now, By: c.By}
-	if len(d.Keys) > 0 && d.Keys[0].Selector == k.Selector {
+	if c.Selector != "" {
+		k.Selector = c.Selector
+	} else if len(d.Keys) > 0 && (d.Keys[0].Selector == k.Selector || d.Keys[0].Selector == k.Ed25519Selector()) {
 		k.Selector = selectors[1]
 	}
 	d.Keys = slices.Insert(d.Keys, 0, k)
 	return k.Selector, tx.Set(dkimKey(c.Login, c.Domain), kv.Encode(d))
+}
+
+// checkImport returns an error if the selector of an imported key is in use, or if another key is pending.
+func (c PutDKIM) checkImport(d *DKIM) error {
+	if k := d.find(func(k *DKIMKey) bool {
+		return k.Selector == c.Selector || len(k.Ed25519) > 0 && k.Ed25519Selector() == c.Selector
+	}); k != nil {
+		return mail.Fail(mail.Exists, fmt.Sprintf("%s already has a key with the selector %s; to replace it, first run: bsmtpd dkim remove %s %s", c.Domain, c.Selector, c.Domain, k.Selector))
+	}
+	if k := d.PendingKey(); k != nil {
+		return mail.Fail(mail.Exists, fmt.Sprintf("key %s of %s is waiting for its DNS record; to import another key, first run: bsmtpd dkim remove %s %s", k.Selector, c.Domain, c.Domain, k.Selector))
+	}
+	return nil
+}
+
+// Key returns the key with a selector, or nil if there is none.
+func (d *DKIM) Key(selector string) *DKIMKey {
+	return d.find(func(k *DKIMKey) bool { return k.Selector == selector })
 }
 
 // ChangeDKIM is the command that activates or removes a DKIM key.

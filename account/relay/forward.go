@@ -134,6 +134,14 @@ func (RemoveForward) NoResult() {}
 
 // Apply validates and stores the forward. It returns the previous forward, if any, and the new one.
 func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err error) {
+	if old, updated, err = c.Plan(tx, now); err != nil {
+		return nil, nil, err
+	}
+	return old, updated, tx.Set(forwardKey(c.Login, updated.From), kv.Encode(updated))
+}
+
+// Plan returns what Apply would return, without storing the forward.
+func (c PutForward) Plan(tx kv.Reader, now mail.Time) (old, updated *Forward, err error) {
 	dir := directory.Reader{R: tx, ProviderDomains: c.Provider}
 	from, err := forwardSource(dir, c.Login, c.From)
 	if err != nil {
@@ -155,7 +163,7 @@ func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err e
 	if err := checkLoop(expander{dir: dir, state: Reader{tx}, proposed: updated}, c.From); err != nil {
 		return nil, nil, err
 	}
-	return old, updated, tx.Set(forwardKey(c.Login, from), kv.Encode(updated))
+	return old, updated, nil
 }
 
 // isDecodeError reports whether err means that a single record cannot be decoded. Such a record may be overwritten.
@@ -230,7 +238,7 @@ func lookupDestination(dir directory.Reader, from mail.Address) (directory.Desti
 }
 
 // checkLimit returns an error if the account has reached its limit of forwards.
-func (c *PutForward) checkLimit(tx kv.Tx) (err error) {
+func (c *PutForward) checkLimit(tx kv.Reader) (err error) {
 	n := 0
 	for range (Reader{tx}).Forwards(c.Login, &err) {
 		n++

@@ -55,6 +55,12 @@ func (c *Client) AddDKIM(ctx context.Context, domain string, a wire.AddDKIM) (wi
 	return call[wire.DKIM](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim", nil, a)
 }
 
+// ImportDKIM calls PUT /domains/{domain}/dkim/{selector} to import an existing DKIM key; it becomes active once its DNS
+// record is published. Importing the same key again is not an error.
+func (c *Client) ImportDKIM(ctx context.Context, domain, selector string, k wire.ImportDKIM) (wire.DKIM, error) {
+	return call[wire.DKIM](ctx, c, http.MethodPut, "/domains/"+esc(domain)+"/dkim/"+esc(selector), nil, k)
+}
+
 // SignDKIM calls POST /domains/{domain}/dkim/{selector}/sign to activate a DKIM key whose DNS record is published.
 func (c *Client) SignDKIM(ctx context.Context, domain, selector string, force bool) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim/"+esc(selector)+"/sign", nil, wire.SignDKIM{Force: force})

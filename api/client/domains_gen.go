@@ -113,6 +113,11 @@ func (c *Client) Forwards(ctx context.Context, login mail.Login, p Page) iter.Se
 	return rows[wire.Forward](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/forwards", p.query(), nil)
 }
 
+// AllForwards calls GET /forwards to list the forwards of all accounts.
+func (c *Client) AllForwards(ctx context.Context) iter.Seq2[wire.Forward, error] {
+	return rows[wire.Forward](ctx, c, http.MethodGet, "/forwards", nil, nil)
+}
+
 // RemoveForward calls DELETE /forwards/{from} to remove a forward.
 func (c *Client) RemoveForward(ctx context.Context, from string) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/forwards/"+esc(from), nil, nil)

@@ -2,7 +2,10 @@ package client
 
 import (
 	"context"
+	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"bsmtpd/api/wire"
 )
@@ -22,4 +25,10 @@ func (c *Client) Forward(ctx context.Context, from string, f wire.PutForward) (w
 	}
 	resp.Body.Close()
 	return resp.Header.Get(wire.WarningHeader), nil
+}
+
+// ImportForwards adds or replaces forwards from a CSV file with the columns from, to and keep. name identifies the file
+// in error messages. If dryRun is true, it reports the changes without applying them.
+func (c *Client) ImportForwards(ctx context.Context, file io.Reader, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return callWithProgress(ctx, c, "/import/forwards", url.Values{"name": {name}, "dry_run": {strconv.FormatBool(dryRun)}}, file, onProgress)
 }

@@ -31,6 +31,7 @@ func (h *DKIMHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", endpoint.ScopeRead)), h.getDKIM)
 	endpoint.Register(a, endpoint.Operation("GET", "/dkim", tag, "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", endpoint.ScopeRead), h.listDKIM)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.addDKIM)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("PUT", path+"/{selector}", tag, "import-dkim", "Import an existing DKIM key; it becomes active once its DNS record is published", endpoint.ScopeAdmin)), h.importDKIM)
 	endpoint.Register(a, endpoint.Operation("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", endpoint.ScopeAdmin), h.activateDKIM)
 	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", endpoint.ScopeAdmin), h.removeDKIM)
 }

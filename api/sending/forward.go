@@ -37,6 +37,10 @@ func (h *ForwardHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead)), h.listForwards)
 	endpoint.Register(a, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin), h.putForward)
 	endpoint.Register(a, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin), h.removeForward)
+	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
+	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
+	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}}}
+	endpoint.Register(a, importOp, h.importForwards)
 }
 
 // Forwarder is the part of the mail forwarding service that the API uses.
@@ -73,6 +77,29 @@ func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 	login := acct.Login
 	seq := func(errp *error) iter.Seq[relay.Forward] { return h.Node.Relay().Forwards(login, errp) }
 	return endpoint.List(h.Streams, seq, in.Limit, h.forwardToWire), nil
+}
+
+func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.StreamResponse, error) {
+	accounts := func(after *directory.Account, errp *error) iter.Seq[directory.Account] {
+		if after == nil {
+			after = &directory.Account{}
+		}
+		return h.Node.Directory().Accounts(after.Login, errp)
+	}
+	return h.Streams.Stream(func(emit func(any) error) (scanErr error) {
+		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
+			var err error
+			for _, f := range slices.Collect(h.Node.Relay().Forwards(a.Login, &err)) {
+				if err := emit(h.forwardToWire(f)); err != nil {
+					return err
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return scanErr
+	}), nil
 }
 
 func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
@@ -114,20 +141,25 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	ForwardPath
 	Body wire.PutForward
 }) (*WarningResponse, error) {
-	from, login, err := h.resolveSource(normalizeCatchAll(in.From))
+	c, err := h.putCommand(ctx, in.From, in.Body)
+	if err == nil {
+		err = command.Do(ctx, h.Node, c)
+	}
 	if err != nil {
 		return nil, err
 	}
-	to := slices.Clone(in.Body.To)
+	return &WarningResponse{h.unknownDomainWarning(ctx, c.To)}, nil
+}
+
+// putCommand returns the command that forwards the mail for source, which is an address or @domain.
+func (h *ForwardHandler) putCommand(ctx context.Context, source string, f wire.PutForward) (relay.PutForward, error) {
+	from, login, err := h.resolveSource(normalizeCatchAll(source))
+	to := slices.Clone(f.To)
 	for i := range to {
 		to[i] = mail.Address(normalizeCatchAll(string(to[i])))
 	}
-	err = command.Do(ctx, h.Node, relay.PutForward{Login: login, From: from, To: to, KeepCopy: in.Body.Keep,
-		MaxForwards: h.Forwarding.MaxForwards(), Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
-	if err != nil {
-		return nil, err
-	}
-	return &WarningResponse{h.unknownDomainWarning(ctx, to)}, nil
+	return relay.PutForward{Login: login, From: from, To: to, KeepCopy: f.Keep, MaxForwards: h.Forwarding.MaxForwards(),
+		Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name}, err
 }
 
 // WarningResponse is the response to a change that succeeded but may be a mistake.

@@ -40,6 +40,11 @@ type AddDKIM struct {
 	Ed25519 bool `json:"ed25519,omitempty" doc:"also sign with an Ed25519 key, which needs its own DNS record"`
 }
 
+// ImportDKIM is a request to import an existing DKIM key.
+type ImportDKIM struct {
+	PrivateKey string `json:"private_key" doc:"an unencrypted RSA key of 1024 to 4096 bits, as PEM or base64 DER"`
+}
+
 // SignDKIM is a request to activate a DKIM key.
 type SignDKIM struct {
 	Force bool `json:"force,omitempty" doc:"activate the key regardless of its DNS records"`

@@ -81,7 +81,7 @@ type Progress struct {
 	NoEffectCount int64  `json:"no_effect_count,omitempty"` // the number of such records
 }
 
-// Change describes how an import would change an account or a domain.
+// Change describes how an import would change an account, a domain or a forward.
 type Change struct {
 	Object string  `json:"object" example:"account/jansen"`
 	New    bool    `json:"new,omitempty"` // the object does not exist yet

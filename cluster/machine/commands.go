@@ -105,7 +105,7 @@ var commands = map[Kind]commandSpec{
 	76:                 {1, 6, noCache, handle[relay.RecordAbuse](recordAbuse)},
 	77:                 {1, 6, noCache, handleNoReply[relay.SetStatus](setServerStatus)},
 	78:                 {1, 6, noCache, handleNotice[SendAbuseNotice]()},
-	81:                 {1, 6, noCache, handle[relay.PutDKIM](putDKIM)},
+	81:                 {2, 6, noCache, handle[relay.PutDKIM](putDKIM)},
 	82:                 {1, 6, noCache, handleNoReply[relay.ChangeDKIM](changeDKIM)},
 	83:                 {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},
 	84:                 {1, 6, accountCache, handleNoReply[relay.RemoveForward](removeForward)},

@@ -28,7 +28,11 @@ func putDKIM(tx *txn, c relay.PutDKIM) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return selector, tx.audit(c.By, "dkim add", "domain/"+string(c.Domain), auditJSON(map[string]any{"selector": selector, "ed25519": len(c.Ed25519) > 0}), "")
+	action := "dkim add"
+	if c.Selector != "" {
+		action = "dkim import"
+	}
+	return selector, tx.audit(c.By, action, "domain/"+string(c.Domain), auditJSON(map[string]any{"selector": selector, "ed25519": len(c.Ed25519) > 0}), "")
 }
 
 func changeDKIM(tx *txn, c relay.ChangeDKIM) error {

@@ -23,7 +23,8 @@ func (g *relayGenerator) dkimCommand() proposal {
 		login = pick(g.rng, "", logins[0])
 	}
 	if g.rng.IntN(5) < 2 {
-		return proposal{payload: relay.PutDKIM{Login: login, Domain: domain, RSA: fmt.Appendf(nil, "secret %d", g.rng.Int()), By: "op"}}
+		return proposal{payload: relay.PutDKIM{Login: login, Domain: domain, RSA: fmt.Appendf(nil, "secret %d", g.rng.Int()), By: "op",
+			Selector: pick(g.rng, "", "", "imported", "bsmtp1")}}
 	}
 	known := slices.SortedFunc(maps.Keys(g.dkim.byDomain), func(a, b domainKey) int {
 		return cmp.Compare(a.login+"/"+mail.Login(a.domain), b.login+"/"+mail.Login(b.domain))
@@ -32,7 +33,7 @@ func (g *relayGenerator) dkimCommand() proposal {
 		key := pick(g.rng, known...)
 		login, domain = key.login, key.domain
 	}
-	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: pick(g.rng, "bsmtp1", "bsmtp2"), Forced: g.rng.IntN(2) == 0, By: "op"}
+	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: pick(g.rng, "bsmtp1", "bsmtp2", "imported"), Forced: g.rng.IntN(2) == 0, By: "op"}
 	if g.rng.IntN(5) == 0 {
 		c.Remove = true
 		c.Selector = pick(g.rng, c.Selector, "")
@@ -78,7 +79,7 @@ func (m *dkimModel) putDKIM(c relay.PutDKIM, r machine.Reply) {
 		return
 	}
 	keys := m.byDomain[key]
-	if slices.ContainsFunc(keys, func(k signingKey) bool { return !k.active }) {
+	if slices.ContainsFunc(keys, func(k signingKey) bool { return !k.active || k.selector == c.Selector }) {
 		expectErr(r.Err, true, mail.Exists)
 		return
 	}
@@ -88,7 +89,7 @@ func (m *dkimModel) putDKIM(c relay.PutDKIM, r machine.Reply) {
 		return
 	}
 	selector := mustResult[string](r)
-	if selector == "" || slices.ContainsFunc(keys, func(k signingKey) bool { return k.selector == selector }) {
+	if selector == "" || c.Selector != "" && selector != c.Selector || slices.ContainsFunc(keys, func(k signingKey) bool { return k.selector == selector }) {
 		fail(0, "%s got a new key under the selector %q of another", c.Domain, selector)
 	}
 	m.byDomain[key] = append(keys, signingKey{selector: selector})

@@ -1,7 +1,9 @@
 package accountcmd
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,12 +12,13 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
 
 // ForwardCommand returns "bsmtpd forward".
 func ForwardCommand(a *cli.App) *cobra.Command {
-	return cli.Group("forward", "Manage mail forwarding", "", forwardAdd(a), forwardList(a), forwardRemove(a))
+	return cli.Group("forward", "Manage mail forwarding", "", forwardAdd(a), forwardList(a), forwardRemove(a), forwardImport(a), forwardExport(a))
 }
 
 func forwardAdd(a *cli.App) *cobra.Command {
@@ -73,15 +76,7 @@ func forwardList(a *cli.App) *cobra.Command {
 			list := cli.List[wire.Forward]{
 				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY"},
 				Row: func(t *output.Table, f wire.Forward) {
-					to := make([]string, len(f.To))
-					for i := range to {
-						to[i] = string(f.To[i])
-					}
-					keepCopy := "no"
-					if f.Keep {
-						keepCopy = "yes"
-					}
-					t.Row(string(f.From), strings.Join(to, ", "), keepCopy, output.Timestamp(f.Added), f.By)
+					t.Row(append(forwardCells(f, ", "), output.Timestamp(f.Added), f.By)...)
 				},
 				Empty: fmt.Sprintf("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login),
 			}
@@ -106,6 +101,73 @@ func forwardRemove(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
+		}),
+	}
+}
+
+// forwardCells returns a forward's source, its destinations joined by separator, and whether it keeps a copy.
+func forwardCells(f wire.Forward, separator string) []string {
+	to := make([]string, len(f.To))
+	for i := range to {
+		to[i] = string(f.To[i])
+	}
+	keepCopy := "no"
+	if f.Keep {
+		keepCopy = "yes"
+	}
+	return []string{string(f.From), strings.Join(to, separator), keepCopy}
+}
+
+func forwardImport(a *cli.App) *cobra.Command {
+	var dryRun bool
+	spec := importSpec{noun: "forward",
+		upload: func(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+			return cl.ImportForwards(ctx, file, name, dryRun, onProgress)
+		}}
+	c := &cobra.Command{
+		Use:   "import FILE|-",
+		Short: "Add or replace forwards from a CSV file",
+		Long: `Add or replace forwards from a CSV file, or from standard input if FILE is "-". A header
+row names the columns:
+
+  from  a customer's address, or @DOMAIN
+  to    the destinations, separated by spaces or commas
+  keep  yes to also deliver a copy to the customer; without this column, an existing
+        forward keeps its setting
+
+Forwards that are not in the file stay. An invalid row is reported with its line number,
+the other rows are imported, and the exit code is 1.`,
+		Example: `  bsmtpd forward import forwards.csv --dry-run
+  bsmtpd forward import forwards.csv`,
+		Args: cli.ExactArgs("FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			return importFile(a, c, spec, "csv", args[0], dryRun)
+		},
+	}
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show the changes without applying them")
+	return c
+}
+
+func forwardExport(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "export",
+		Short:   "Export the forwards of all accounts to standard output as CSV",
+		Example: "  bsmtpd forward export > forwards.csv",
+		Args:    cli.ExactArgs(),
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			out := textfile.NewWriter(a.Out)
+			if err := out.Write([]string{"from", "to", "keep"}); err != nil {
+				return err
+			}
+			for f, err := range cl.AllForwards(c.Context()) {
+				if err == nil {
+					err = out.Write(forwardCells(f, " "))
+				}
+				if err != nil {
+					return err
+				}
+			}
+			return out.Flush()
 		}),
 	}
 }

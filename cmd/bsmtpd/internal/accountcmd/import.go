@@ -126,16 +126,7 @@ func importCommand(a *cli.App, spec importSpec) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			in, err := a.Open(args[0])
-			if err != nil {
-				return err
-			}
-			defer in.Close()
-			name := args[0]
-			if name == "-" {
-				name = "stdin"
-			}
-			return importFile(a, c, spec, fileFormat, name, in, dryRun)
+			return importFile(a, c, spec, fileFormat, args[0], dryRun)
 		},
 	}
 	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: from the file extension)")
@@ -155,7 +146,15 @@ func (c *countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name string, in io.Reader, dryRun bool) error {
+func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name string, dryRun bool) error {
+	in, err := a.Open(name)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	if name == "-" {
+		name = "stdin"
+	}
 	total := fileSize(a, name)
 	cl, err := a.Client()
 	if err != nil {
@@ -208,7 +207,7 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 	return nil
 }
 
-// formatChange describes an import's changes to one account or domain.
+// formatChange describes an import's changes to one account, domain or forward.
 func formatChange(c wire.Change) string {
 	kind, name, _ := strings.Cut(c.Object, "/")
 	var parts []string

@@ -145,16 +145,8 @@ func showPasswords(ctx context.Context, a *cli.App, cl *client.Client, login mai
 }
 
 func importPasswords(a *cli.App, c *cobra.Command, name string, dryRun bool) error {
-	in, err := a.Open(name)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	if name == "-" {
-		name = "stdin"
-	}
 	spec := importSpec{noun: "password", upload: func(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 		return cl.ImportPasswords(ctx, file, name, dryRun, onProgress)
 	}}
-	return importFile(a, c, spec, "", name, in, dryRun)
+	return importFile(a, c, spec, "", name, dryRun)
 }

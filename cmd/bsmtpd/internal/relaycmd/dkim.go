@@ -15,7 +15,7 @@ import (
 
 // DKIMCommand returns "bsmtpd dkim".
 func DKIMCommand(a *cli.App) *cobra.Command {
-	return cli.Group("dkim", "Manage DKIM signing keys", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimActivate(a), dkimRemove(a))
+	return cli.Group("dkim", "Manage DKIM signing keys", "", dkimAdd(a), dkimImport(a), dkimList(a), dkimShow(a), dkimActivate(a), dkimRemove(a))
 }
 
 func dkimAdd(a *cli.App) *cobra.Command {
