@@ -100,7 +100,15 @@ func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg 
 		return nil, err
 	}
 	sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, len(tx.rcpts))}
-	for _, stage := range dataStages {
+	stages := dataStages
+	if tx.client.Upstream {
+		tx.resolveClient(msg)
+		sc.runStage("blocked", func() { sc.checkOriginalClient(ctx) })
+		if !tx.hasFilteredRecipient() {
+			stages = stages[:1] // the summary header of a quarantined copy needs the parsed header
+		}
+	}
+	for _, stage := range stages {
 		sc.runStage(stage.name, func() { stage.run(sc, ctx) })
 	}
 	if sc.err != nil {

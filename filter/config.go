@@ -15,6 +15,7 @@ import (
 type Config struct {
 	Defaults        []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/reference/filter-settings.md for the keys."`
 	TrustedNetworks []string `key:"trusted" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7" reload:"yes" doc:"IP addresses and networks of your own servers and customers. They are exempt from DNSBL checks, rate limits and greylisting."`
+	UpstreamMX      []string `key:"upstream_mx" default:"" reload:"yes" doc:"IP addresses and networks of your MX hosts that pass on mail they have already accepted, such as an old server during a migration. Their mail is filtered by the client in their own Received header. They get no 5xx reply: mail is quarantined or deferred instead."`
 
 	DNSBLThreshold float64 `key:"refuse_at" default:"2" reload:"yes" doc:"Total DNSBL weight at which a client's mail is rejected. Keep it above the weight of any single list, because every list has occasional false positives."`
 	ConnectionRate int     `key:"connections" default:"300" reload:"yes" doc:"Maximum connections per minute from one IP address (IPv6: /64). Further connections get 421 4.7.0. 0: unlimited."`
@@ -40,6 +41,9 @@ func (c Config) Check() error {
 	}
 	if _, err := mail.ParseNetworks(c.TrustedNetworks); err != nil {
 		invalid("trusted", "%v", err)
+	}
+	if _, err := mail.ParseNetworks(c.UpstreamMX); err != nil {
+		invalid("upstream_mx", "%v", err)
 	}
 	if !(c.DNSBLThreshold > 0) {
 		invalid("refuse_at", "%v is not allowed; use a value greater than 0", c.DNSBLThreshold)

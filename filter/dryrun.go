@@ -22,15 +22,21 @@ func (f *Filter) DryRun(ctx context.Context, q policy.DryRunRequest, msg policy.
 	if err != nil {
 		return policy.DryRunResult{}, fmt.Errorf("read the message: %w", err)
 	}
-	out, d, err := f.dryRunEnvelope(q, view.Header)
+	orig := f.parseOrigin(view.Header)
+	out, d, err := f.dryRunEnvelope(q, orig)
 	if err != nil {
 		return out, err
 	}
+	out.Client.Upstream = orig.upstream != nil && !q.Client.IsValid()
 	tx := f.Begin(out.Client)
 	tx.dryRun = &dryRun{}
 	err = tx.CheckSender(ctx)
 	if err == nil {
 		err = tx.CheckRecipient(ctx, out.To, d)
+	}
+	if out.Client.Upstream {
+		tx.setOriginalClient(*orig.upstream)
+		out.Client = tx.client
 	}
 	if out.Filtered = tx.NeedsScan(); err == nil && out.Filtered {
 		var outcomes []policy.Outcome
@@ -42,10 +48,9 @@ func (f *Filter) DryRun(ctx context.Context, q policy.DryRunRequest, msg policy.
 	return out, err
 }
 
-// dryRunEnvelope determines the client, sender and recipient of a dry run. Values missing from q are inferred from
-// the header.
-func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out policy.DryRunResult, d directory.Destination, err error) {
-	orig := f.parseOrigin(h)
+// dryRunEnvelope determines the client, sender and recipient of a dry run. Values missing from q are taken from
+// orig.
+func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, orig origin) (out policy.DryRunResult, d directory.Destination, err error) {
 	infer := func(field string, ok bool) bool {
 		if ok {
 			out.FromHeader = append(out.FromHeader, field)

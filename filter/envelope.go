@@ -36,6 +36,9 @@ func (tx *Transaction) checkRate(context.Context) error {
 }
 
 func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
+	if tx.clientPending {
+		return nil // see checkOriginalClient
+	}
 	a, err := tx.queryLists(ctx, "", tx.listQuery("", nil))
 	if err != nil || !a.Blocked() || !a.Entry.Final {
 		return err
@@ -46,6 +49,9 @@ func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
 // checkBlocklists checks the provider's and the customer's lists, and then the DNSBLs. An allowlisted sender is
 // exempt from the DNSBLs.
 func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) error {
+	if tx.clientPending {
+		return nil // see checkOriginalClient
+	}
 	a, err := tx.queryLists(ctx, rcpt.account.Login, tx.listQuery(rcpt.domain, nil))
 	reject := tx.reject
 	if err == nil && a.PendingAuth != nil { // an allow entry applies if the sender's domain is authenticated

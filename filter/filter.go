@@ -103,10 +103,11 @@ const maxWorkers = 4
 // parsedConfig is a Config together with the values derived from it.
 type parsedConfig struct {
 	Config
-	defaults policy.Settings
-	trusted  []netip.Prefix
-	auth     *msgauth.Verifier
-	dns      host.DNS // Probe.Resolver if set, or else the system resolver
+	defaults   policy.Settings
+	trusted    []netip.Prefix
+	upstreamMX []netip.Prefix
+	auth       *msgauth.Verifier
+	dns        host.DNS // Probe.Resolver if set, or else the system resolver
 }
 
 // New returns a Filter with the given settings.
@@ -131,6 +132,7 @@ func (f *Filter) SetConfig(c Config) error {
 	cfg := &parsedConfig{Config: c}
 	cfg.defaults, _ = policy.Parse(c.Defaults)
 	cfg.trusted, _ = mail.ParseNetworks(c.TrustedNetworks)
+	cfg.upstreamMX, _ = mail.ParseNetworks(c.UpstreamMX)
 	sealers, _ := parseDomains(c.TrustedSealers)
 	var err error
 	if cfg.dns, err = c.Probe.DNS(f.deps.Host.DNS); err != nil {
@@ -179,7 +181,7 @@ func (c *parsedConfig) isTrusted(a netip.Addr) bool {
 // lookups.
 func (f *Filter) CheckConnection(client netip.Addr) error {
 	cfg := f.config.Load()
-	if cfg.isTrusted(client) {
+	if cfg.isTrusted(client) || f.IsUpstreamMX(client) {
 		return nil
 	}
 	if cfg.ConnectionRate > 0 && !f.connLimiter.Allow(time.Now(), client, perMinute(cfg.ConnectionRate)) {

@@ -16,6 +16,8 @@ type origin struct {
 	helo   string
 	from   *mail.Address // nil if the header names no sender
 	to     []mail.Address
+
+	upstream *upstreamHop // how client received the message, if client is an upstream MX host
 }
 
 // Patterns for Received headers. The usual form is "from HELO (NAME [ADDRESS]) by HOST", and Exim writes "from
@@ -33,7 +35,7 @@ var (
 func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
 	cfg := f.config.Load()
 	belowSummary, isOwnHop := false, false
-	for _, field := range h {
+	for i, field := range h {
 		if strings.EqualFold(field.Name, policy.SummaryHeader) {
 			belowSummary = true
 		}
@@ -44,6 +46,10 @@ func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
 		isOwnHop = belowSummary || strings.EqualFold(by, f.deps.Hostname)
 		if isOwnHop || !out.client.IsValid() && client.IsValid() && !cfg.isTrusted(client) {
 			out.client, out.helo = client, helo
+		}
+		if isOwnHop && f.IsUpstreamMX(client) {
+			hop := parseUpstreamHop(h[i+1:])
+			out.upstream = &hop
 		}
 		if m := receivedFor.FindStringSubmatch(field.Value); isOwnHop && m != nil {
 			out.addRecipient(m[1])

@@ -173,16 +173,21 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	limit := sc.prependLimit()
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
-		if rcpt.rules == nil {
-			continue
-		}
 		o := &out[i]
-		rules := rcpt.rules
-		if rcpt.addr.IsOffice() {
+		rules, findings := rcpt.rules, append(slices.Clip(sc.findings), sc.rcptFindings[i]...)
+		switch {
+		case rules == nil && len(sc.rcptFindings[i]) == 0:
+			continue
+		case rules == nil: // blocklists also protect unfiltered accounts; see checkOriginalClient
+			rules, findings = &policy.Rules{}, sc.rcptFindings[i]
+		case rcpt.addr.IsOffice():
 			rules = rules.ForComplaints()
 		}
-		findings := append(slices.Clip(sc.findings), sc.rcptFindings[i]...)
-		o.Decision = rules.Decide(findings)
+		if sc.client.Upstream {
+			o.Decision = upstreamDecision(rules, findings)
+		} else {
+			o.Decision = rules.Decide(findings)
+		}
 		if sc.dryRun == nil {
 			sc.filter.metrics.verdicts.WithLabelValues(o.Verdict.String()).Inc()
 		}

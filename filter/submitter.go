@@ -34,7 +34,7 @@ func (tx *Transaction) owners() ownership.Resolver {
 // Customers share the source addresses in the domain's SPF record, so their envelope proves nothing.
 func (sc *messageScan) isSentBy(ctx context.Context, domain mail.Domain) bool {
 	if sc.client.Submitter == "" {
-		return domain == sc.client.From.Domain() && sc.checkSPF(ctx).Result != msgauth.Fail
+		return domain == sc.client.From.Domain() && !sc.isClientUnknown() && sc.checkSPF(ctx).Result != msgauth.Fail
 	}
 	owner, _, err := sc.owners().Owner(sc.client.Submitter, mail.Address("@"+domain))
 	var owned []mail.Domain

@@ -21,12 +21,14 @@ type Transaction struct {
 	config     *parsedConfig
 	client     policy.Client
 	clientIP   netip.Addr
-	trusted    bool       // the client is in Config.TrustedNetworks
+	trusted    bool       // the client is in Config.TrustedNetworks, or is an upstream MX host
 	owner      mail.Login // the sending account for outbound mail; empty for inbound mail
 	spf        *msgauth.SPF
 	authResult *msgauth.Report // nil until the message has been authenticated
 	rcpts      []recipient
 	dryRun     *dryRun // nil for real mail
+
+	clientPending bool // the client is an upstream MX host, and resolveClient has not run yet
 }
 
 // recipient holds the filter state of one recipient of a Transaction.
@@ -46,7 +48,7 @@ type recipient struct {
 // Begin starts a transaction for a client's MAIL command.
 func (f *Filter) Begin(client policy.Client) *Transaction {
 	cfg, ip := f.config.Load(), client.Addr.Addr()
-	return &Transaction{filter: f, config: cfg, client: client, clientIP: ip, trusted: cfg.isTrusted(ip)}
+	return &Transaction{filter: f, config: cfg, client: client, clientIP: ip, trusted: client.Upstream || cfg.isTrusted(ip), clientPending: client.Upstream}
 }
 
 // runCheck runs an envelope check. In a dry run, a rejection is recorded instead of returned. A check that panics
@@ -64,17 +66,19 @@ func (tx *Transaction) runCheck(name string, check func() error) (err error) {
 	return check()
 }
 
-// reject returns a rejection and, except in a dry run, counts it under the metric label reason.
+// reject returns a rejection and counts it under the metric label reason. It is not counted in a dry run, or if
+// checkOriginalClient will turn it into a finding.
 func (tx *Transaction) reject(reason string, r mail.Reply, detail string) error {
-	if tx.dryRun != nil {
+	if tx.dryRun != nil || tx.client.Upstream && !tx.clientPending {
 		return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
 	}
 	return tx.filter.reject(reason, r, detail)
 }
 
-// countRecipient counts a recipient for harvest detection, except in a dry run.
+// countRecipient counts a recipient for harvest detection, except in a dry run. An upstream MX host is exempt,
+// because its retries for unknown recipients would look like an attack on the domain.
 func (tx *Transaction) countRecipient(rcpt *recipient, known bool) {
-	if tx.dryRun == nil {
+	if tx.dryRun == nil && !tx.client.Upstream {
 		tx.filter.recorder.CountRecipient(tx.clientIP, rcpt.account.Login, rcpt.domain, known)
 	}
 }
@@ -95,8 +99,11 @@ func (tx *Transaction) retainRecipients(to []mail.Address) error {
 	return nil
 }
 
-// NeedsScan reports whether any recipient has filtering enabled.
-func (tx *Transaction) NeedsScan() bool {
+// NeedsScan reports whether CheckMessage has anything to check.
+func (tx *Transaction) NeedsScan() bool { return tx.client.Upstream || tx.hasFilteredRecipient() }
+
+// hasFilteredRecipient reports whether any recipient has filtering enabled.
+func (tx *Transaction) hasFilteredRecipient() bool {
 	for i := range tx.rcpts {
 		if tx.rcpts[i].rules != nil {
 			return true
@@ -144,6 +151,7 @@ func (tx *Transaction) spfDomains(ctx context.Context) (verified, tempFailed []m
 // VerifyAndSeal returns the authentication result for a message that is being forwarded, with an ARC set if sealer
 // is not nil. It reuses the result from CheckMessage, if any.
 func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, sealer *policy.Sealer) (policy.AuthResult, error) {
+	tx.resolveClient(msg)
 	spf, m := tx.checkSPF(ctx), msgauth.Message{Open: msg.Open, PrependedHeaders: msg.OwnHeaders}
 	if tx.authResult == nil {
 		p, err := tx.authenticate(ctx, msg)
@@ -154,7 +162,7 @@ func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, se
 	}
 	from := tx.client.From.Domain()
 	signed := slices.ContainsFunc(tx.authResult.DKIM, func(s msgauth.Signature) bool { return s.Result == msgauth.Pass && s.Domain == from })
-	out := policy.AuthResult{SenderVerified: !tx.clientIP.IsValid() || signed || spf.Result == msgauth.Pass && !spf.FromHELO}
+	out := policy.AuthResult{SenderVerified: !tx.clientIP.IsValid() && !tx.isClientUnknown() || signed || spf.Result == msgauth.Pass && !spf.FromHELO}
 	for _, a := range tx.authResult.DMARC.Authors {
 		if a.DKIM || a.SPF {
 			out.Authors = append(out.Authors, a.Domain)

@@ -30,7 +30,7 @@ func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 
 // EnqueueFiltered stores a message as one record in each target queue and one shared body. A target that is over
 // quota is refused. If another target is accepted, the refused recipients are bounced. If no target is accepted,
-// nothing is stored.
+// nothing is stored. With AllOrNone, nothing is stored unless every target is accepted.
 //
 // The sender of quarantined mail may be forged. So if only quarantines would receive the message and another target
 // is refused, the whole message is refused. This avoids both a bounce and the silent loss of mail for which no
@@ -59,6 +59,12 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		case !t.Queue.IsQuarantine() && c.wantsFailureDSN(t):
 			refused++
 		}
+	}
+	if accepted < len(c.Targets) && ef.AllOrNone {
+		if err := ef.refuseAccepted(txn, &out); err != nil {
+			return EnqueueResult{}, err
+		}
+		accepted = 0
 	}
 	if accepted > 0 {
 		if rejected, err := ef.rejectQuarantineOnly(txn, &out); err != nil {
@@ -176,6 +182,23 @@ func (ef *EnqueueFiltered) rejectQuarantineOnly(txn *Txn, out *EnqueueResult) (b
 	}
 	out.Targets = results
 	return true, nil
+}
+
+// refuseAccepted refunds the accepted targets, and marks them as refused because of another target.
+func (ef *EnqueueFiltered) refuseAccepted(txn *Txn, out *EnqueueResult) error {
+	for i, t := range ef.Enqueue.Targets {
+		if out.Targets[i].Refusal != Accepted {
+			continue
+		}
+		out.Targets[i].Refusal = OtherTargetRefused
+		if t.Queue.Login() == "" {
+			continue
+		}
+		if err := txn.Refund(t.Queue, ef.sizeFor(i), 1); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *Enqueue) validate(txn *Txn, body []byte) error {

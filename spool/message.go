@@ -103,6 +103,10 @@ type EnqueueFiltered struct {
 	Enqueue Enqueue `cbor:"1,keyasint"`
 	Copies  []Copy  `cbor:"2,keyasint,omitempty"` // parallel to Enqueue.Targets, or empty
 	Tracked bool    `cbor:"3,keyasint,omitempty"` // as in Message
+
+	// AllOrNone defers the whole message if any target is refused, instead of bouncing that target's recipients. Commands
+	// from before protocol version 17 do not carry it.
+	AllOrNone bool `cbor:"-"`
 }
 
 // Copy holds the attributes that differ between the targets of a message, which all share one body.

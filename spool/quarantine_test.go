@@ -351,3 +351,23 @@ func TestReleasedMailDoesNotOverwriteADamagedPart(t *testing.T) {
 		t.Errorf("the queue says %d messages, the account %+v; %d rows were set aside, %v", q.Messages, s.used["jansen"], kept, err)
 	}
 }
+
+func TestAllOrNoneDefersInsteadOfBouncing(t *testing.T) {
+	s := newScenario(t)
+	a := EnqueueFiltered{AllOrNone: true, Enqueue: Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 100}}
+	for _, q := range []QueueName{jansen, "account/devries"} {
+		a.Enqueue.Targets = append(a.Enqueue.Targets, Target{Queue: q, To: []mail.Recipient{{Address: addressIn(q)}}})
+	}
+	enqueue := func() EnqueueResult {
+		return mustResult(s.fixture, func(txn *Txn) (EnqueueResult, error) { return txn.EnqueueFiltered(a, bytes.Repeat([]byte("x"), 100)) })
+	}
+	s.limits["devries"] = 50
+	got := enqueue()
+	if got.ID != 0 || got.Targets[0].Refusal != OtherTargetRefused || got.Targets[1].Refusal != OverQuota || len(s.pendingDSNs()) != 0 || s.queue(jansen).Messages != 0 {
+		t.Errorf("%+v; pending DSNs %v", got, s.pendingDSNs())
+	}
+	s.limits["devries"] = 1000
+	if got := enqueue(); got.ID == 0 || s.queue("account/devries").Messages != 1 {
+		t.Errorf("with space in both accounts: %+v", got)
+	}
+}

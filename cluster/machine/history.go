@@ -107,6 +107,12 @@ func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first
 			a.To = append(a.To, r.Address)
 		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
+		case res.Refusal == spool.OverQuota && c.Message.AllOrNone:
+			a.Verdict, a.Reason = history.Defer, tx.overQuotaText(res)
+		case res.Refusal == spool.OtherTargetRefused && c.Message.AllOrNone:
+			if a.Verdict != history.Defer {
+				a.Verdict, a.Reason = history.Defer, "deferred because another recipient is over quota"
+			}
 		case res.Refusal == spool.OverQuota && out.ID == 0:
 			a.Verdict, a.Reason = history.Reject, tx.overQuotaText(res)
 		case res.Refusal == spool.OtherTargetRefused && a.Verdict != history.Reject:

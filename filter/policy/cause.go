@@ -68,6 +68,8 @@ var reasonPatterns = append([]reasonPattern{
 	{"server ", " is blocked for sending spam", CauseSentSpam},
 	{"the message looks like spam", "", CauseSentSpam},
 	{"every available sender domain is aligned ", "", CauseNotAllowed},
+	{"relay access denied", "", CauseNotAllowed},
+	{"deferred because another recipient is over quota", "", CauseTempFailure},
 	{"deferred again for this recipient", "", CauseTempFailure},
 	{"the message cannot be checked now", "", CauseTempFailure},
 	{"scanner unavailable: ", "", CauseTempFailure},
@@ -83,6 +85,9 @@ var reasonPatterns = append([]reasonPattern{
 var causeByStatus = map[string]Cause{
 	"5.1.1": CauseUnknownUser, "5.1.10": CauseNoDomain, "4.1.2": CauseNoDomain, "5.2.1": CauseDisabled, "5.2.2": CauseOverQuota, "5.2.3": CauseTooLarge, "5.3.4": CauseTooLarge,
 	"5.4.6": CauseLoop, "4.3.0": CauseTempFailure, "4.3.1": CauseTempFailure, "4.3.2": CauseTempFailure, "5.7.1": CauseNotAllowed, "5.7.23": CauseNotAllowed,
+
+	// An upstream MX host gets these in place of permanent rejections.
+	"4.1.1": CauseUnknownUser, "4.2.1": CauseDisabled, "4.2.2": CauseOverQuota, "4.2.3": CauseTooLarge, "4.3.4": CauseTooLarge, "4.4.6": CauseLoop,
 }
 
 // CauseOf derives the Cause from a reason text (Decision.Reason, or a reason in the history) and the SMTP reply, if

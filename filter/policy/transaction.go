@@ -17,6 +17,7 @@ type Client struct {
 	From   mail.Address
 
 	Submitter mail.Login // the customer who submits it at the relay; empty for an external sender
+	Upstream  bool       // the client is an upstream MX host, which has already accepted the message
 }
 
 // Sealer holds the identity and key for ARC sealing (RFC 8617).

@@ -128,6 +128,7 @@ func (s *session) failData(err error) error {
 	var f *strict.Fault
 	switch {
 	case errors.As(err, &r):
+		r = s.softBounce(r)
 		s.srv.mailLog.Refused(s.clientName, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
 			s.recordMessageRejection(r.Reply, r.detail)
@@ -170,7 +171,7 @@ func (s *session) store() (mail.ID, *rejection) {
 	m := spool.Enqueue{Envelope: t.env, Targets: routed.targets, Size: t.body.size}
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
 	defer cancel()
-	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies}
+	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, AllOrNone: s.isUpstream()}
 	result, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission}, t.body.reader())
 	if err != nil {
 		return 0, s.storeFailure(err)

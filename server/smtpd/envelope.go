@@ -249,9 +249,9 @@ func (s *session) isPostmaster(a mail.Address) bool {
 
 // rejectRecipient counts a rejected recipient, and closes the connection once max_refused is exceeded. "Too many
 // recipients" replies and deferrals by a rule do not count. They are not the client's fault, and disconnecting
-// would keep the message from ever reaching the other recipients.
+// would keep the message from ever reaching the other recipients. The same applies to an upstream MX host.
 func (s *session) rejectRecipient(r *rejection) *rejection {
-	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {
+	if s.isUpstream() || r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {
 		return r
 	}
 	s.rejectedRcpts++

@@ -20,6 +20,8 @@ import (
 type Filter interface {
 	// CheckConnection may reject a client before the greeting.
 	CheckConnection(client netip.Addr) error
+	// IsUpstreamMX reports whether a client is an MX host that passes on mail that it has already accepted.
+	IsUpstreamMX(client netip.Addr) bool
 	// Begin starts filtering a transaction at the MAIL command.
 	Begin(v policy.Client) FilterTransaction
 	// IsForgedHeader reports whether an incoming Authentication-Results or filter summary header could be mistaken
@@ -51,6 +53,7 @@ type FilterTransaction interface {
 type noopFilter struct{}
 
 func (noopFilter) CheckConnection(netip.Addr) error      { return nil }
+func (noopFilter) IsUpstreamMX(netip.Addr) bool          { return false }
 func (noopFilter) Begin(policy.Client) FilterTransaction { return noopFilter{} }
 func (noopFilter) IsForgedHeader([]byte) bool            { return false }
 func (noopFilter) CheckSender(context.Context) error     { return nil }
@@ -78,7 +81,7 @@ type routedMessage struct {
 
 // clientInfo describes the client and the envelope sender for the filter.
 func (s *session) clientInfo(from mail.Address) policy.Client {
-	v := policy.Client{Addr: netip.AddrPortFrom(s.client, 0), Helo: s.helo, From: from}
+	v := policy.Client{Addr: netip.AddrPortFrom(s.client, 0), Helo: s.helo, From: from, Upstream: s.isUpstream()}
 	if state, ok := s.conn.TLS(); ok {
 		v.TLS, v.Cipher = tls.VersionName(state.Version), tls.CipherSuiteName(state.CipherSuite)
 	}

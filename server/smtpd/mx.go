@@ -209,7 +209,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		return "", d, err
 	}
 	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
-	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.tx.size, limit) {
+	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) {
 		return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
 	}
 	return queue, d, nil

@@ -45,10 +45,13 @@ func (h relayHandler) connect(client netip.Addr) error {
 }
 
 // identify returns the submitting customer, identified by AUTH or else by a registered IP address. It returns nil
-// for other clients.
+// for other clients, and for an upstream MX host, whose mail is not a customer's own.
 func (h relayHandler) identify(s *session) (*relay.Client, error) {
 	if s.authClient != nil {
 		return s.authClient, nil
+	}
+	if s.isUpstream() {
+		return nil, nil
 	}
 	submitter, registered, err := h.outbound.LookupClient(s.client)
 	if err != nil || !registered {

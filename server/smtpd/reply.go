@@ -182,7 +182,7 @@ func quarantineDeferral(m *spool.Enqueue, result spool.EnqueueResult) *rejection
 		queue := m.Targets[i].Queue
 		var detail string
 		switch {
-		case t.Refusal == spool.OtherTargetRefused:
+		case t.Refusal == spool.OtherTargetRefused && queue.IsQuarantine():
 			detail = "has space, but another recipient's account is full or no longer exists"
 		case t.Refusal == spool.OverQuota && queue.IsQuarantine() && m.Size <= t.Quota:
 			detail = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))

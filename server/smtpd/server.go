@@ -347,6 +347,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 		return false
 	}
 	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, clientName: clientName(client)}
+	sess.fromUpstream = l.name == "smtpd" && s.deps.Filter.IsUpstreamMX(client)
 	if isInternal {
 		sess.authClient, sess.authOverTLS = &internal.client, true
 	}

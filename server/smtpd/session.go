@@ -43,6 +43,8 @@ type session struct {
 	client     netip.Addr // invalid if the connection has no IP address
 	clientName string     // the client's name in logs
 
+	fromUpstream bool // an upstream MX host has connected to the MX listener; see isUpstream
+
 	helo  string // sanitized HELO or EHLO argument
 	esmtp bool
 
@@ -159,6 +161,7 @@ func (s *session) Panicked(p any, stack []byte) {
 
 // replyError records r as the pending rejection and converts it to an error for go-smtp.
 func (s *session) replyError(r *rejection) error {
+	r = s.softBounce(r)
 	s.pendingRejection = r
 	text := r.Text[:min(len(r.Text), maxReplyText)]
 	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
