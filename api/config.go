@@ -12,7 +12,7 @@ import (
 // Config configures the HTTP API. It is the "api" section of the configuration.
 type Config struct {
 	Address        string        `key:"address" default:"127.0.0.1:8025" doc:"Listen address (host:port) for the HTTP API, metrics and health checks. If empty, they are served only on the admin socket in the data directory."`
-	TLSCert        string        `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for HTTPS on api.address. It is reloaded when it changes. If empty, the API uses plain HTTP and tokens are sent unencrypted."`
+	TLSCert        string        `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for HTTPS on api.address. It is reloaded when it changes. If empty, and acme.https does not apply, the API uses plain HTTP and tokens are sent unencrypted."`
 	TLSKey         string        `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 	TokenFile      string        `key:"token_file" path:"read" default:"" doc:"File of API tokens for TCP clients, one 'name scope sha256hex [account]' per line. The scope is admin, read, login or metrics, and sha256hex is the token's SHA-256 digest in hexadecimal. The optional account login restricts the token to that account. The file is reloaded on SIGHUP. If empty, the only token is the admin token created at first start, in the file api-token in the data directory." reload:"yes"`
 	MXHosts        []string      `key:"mx_hosts" default:"" doc:"Hostnames that the MX records of customer domains must point to, in order of preference. If empty, this server's hostname is used." reload:"yes"`

@@ -85,6 +85,8 @@ type Node interface {
 
 // Deps holds the dependencies of a Server.
 type Deps struct {
+	DefaultCerts *host.CertReloader // used if tls_cert is empty; nil means plain HTTP
+
 	Node       Node
 	Filter     filtering.Filter
 	Relay      sending.Relay           // nil if there is no relay
@@ -324,6 +326,9 @@ func (s *Server) Listen() error {
 		certs, err := host.LoadCerts(s.deps.Host.FS, s.log, cfg.TLSCert, cfg.TLSKey)
 		if err != nil {
 			return fmt.Errorf("api.%w", errors.Join(err, l.Close(), sock.Close()))
+		}
+		if certs == nil {
+			certs = s.deps.DefaultCerts
 		}
 		s.certs.Store(certs)
 		outer := s.limitConnections(l, "tcp")

@@ -48,9 +48,7 @@ func LoadCerts(fs FS, log *slog.Logger, certFile, keyFile string) (*CertReloader
 		return nil, nil
 	}
 	c := &CertReloader{fs: fs, certFile: certFile, keyFile: keyFile, log: log}
-	// Exchange Online drops the connection if a session ticket arrives after the handshake, which delays its mail
-	// for hours. No client needs session tickets.
-	c.conf = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.getCertificate, SessionTicketsDisabled: true}
+	c.conf = c.newConfig()
 	contents, err := c.readFiles()
 	if err == nil {
 		err = c.install(contents)
@@ -59,6 +57,24 @@ func LoadCerts(fs FS, log *slog.Logger, certFile, keyFile string) (*CertReloader
 		return nil, fmt.Errorf("tls_cert, tls_key: %w", err)
 	}
 	return c, nil
+}
+
+// NewManagedCerts returns a CertReloader that has no files. The caller renews the certificate with Set, and is
+// responsible for warnings about it.
+func NewManagedCerts(cert *tls.Certificate) *CertReloader {
+	c := &CertReloader{}
+	c.conf = c.newConfig()
+	c.Set(cert)
+	return c
+}
+
+// Set replaces the certificate of a CertReloader from NewManagedCerts. cert.Leaf must be set.
+func (c *CertReloader) Set(cert *tls.Certificate) { c.current.Store(&certState{cert: cert}) }
+
+func (c *CertReloader) newConfig() *tls.Config {
+	// Exchange Online drops the connection if a session ticket arrives after the handshake, which delays its mail
+	// for hours. No client needs session tickets.
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.getCertificate, SessionTicketsDisabled: true}
 }
 
 // Config returns a server configuration that requires TLS 1.2 or later, disables session tickets and otherwise uses
@@ -72,7 +88,7 @@ func (c *CertReloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, e
 // refresh returns the current state, after checking the files if CertPollInterval has passed.
 func (c *CertReloader) refresh() *certState {
 	cur := c.current.Load()
-	if time.Since(cur.checkedAt) < CertPollInterval || !c.refreshing.CompareAndSwap(false, true) {
+	if c.certFile == "" || time.Since(cur.checkedAt) < CertPollInterval || !c.refreshing.CompareAndSwap(false, true) {
 		return cur
 	}
 	defer c.refreshing.Store(false)
@@ -101,7 +117,7 @@ func (s *certState) notAfter() time.Time { return s.cert.Leaf.NotAfter }
 // loaded, and "" otherwise. Renewal tools act when a third of the lifetime is left, so the warning starts no
 // earlier than the last sixth.
 func (c *CertReloader) Warning() string {
-	if c == nil {
+	if c == nil || c.certFile == "" {
 		return ""
 	}
 	cur := c.refresh()

@@ -44,6 +44,9 @@ type Host struct {
 	// KeyCommand runs the shell command that supplies the operator's key and returns its standard output.
 	KeyCommand func(command string) ([]byte, error)
 
+	// DNSHook runs the shell command that adds or removes the TXT record of an ACME challenge.
+	DNSHook func(command string, r DNSHookRequest) error
+
 	// Rand returns a separate random number generator for each named component, so that drawing more numbers in one
 	// component does not affect another. In production the generators are cryptographically secure.
 	Rand func(name string) *rand.Rand

@@ -34,7 +34,10 @@ func System() Host {
 		},
 		StartWorker: newWorkerStarter(),
 		KeyCommand:  func(command string) ([]byte, error) { return runKeyCommand(context.Background(), command) },
-		Rand:        func(string) *rand.Rand { return rand.New(cryptoSource{}) },
+		DNSHook: func(command string, r DNSHookRequest) error {
+			return runDNSHook(context.Background(), command, r.line())
+		},
+		Rand: func(string) *rand.Rand { return rand.New(cryptoSource{}) },
 	}
 }
 

@@ -58,6 +58,9 @@ func (n *Node) build() error {
 	if b.cfg.Node.Cluster.Listen != "" {
 		b.readBarrier = barrier.New(n.cluster.Barrier).Wait
 	}
+	if err := n.acme.Open(); err != nil {
+		return err
+	}
 	if err := n.buildServices(b); err != nil {
 		return err
 	}
@@ -160,6 +163,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		RelayTester:   n.port25,
 		CheckRules:    n.ruleEnforcer.CheckRecipient,
 		Traces:        n.traces,
+		DefaultCerts:  n.acme.Certs(),
 		Postmaster:    n.postmaster.EnsureAccount,
 	})
 	if err != nil {
@@ -258,7 +262,8 @@ func (n *Node) buildAPI(b *buildState) {
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Tracer: n.newTracer(),
-		Orders: orderService{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
+		DefaultCerts: n.apiCerts(c),
+		Orders:       orderService{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },

@@ -105,6 +105,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.sandboxWarnings()...)
 	out = append(out, n.smtpd.CertWarnings()...)
 	out = append(out, n.mailboxCertWarnings()...)
+	out = append(out, n.acme.Warnings()...)
 	out = append(out, n.api.CertificateWarnings()...)
 	out = append(out, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)
 	out = append(out, n.srsMX.Warnings()...)

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -51,6 +52,7 @@ import (
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
+	"bsmtpd/server/acme"
 	"bsmtpd/server/etrn"
 	"bsmtpd/server/loginevents"
 	"bsmtpd/server/mailbox"
@@ -112,6 +114,7 @@ type Node struct {
 	abuseNotifier    *notice.AbuseNotifier
 	port25           *enforcer.Enforcer
 	webhooks         *webhook.Sender
+	acme             *acme.Manager
 	smtpd            *smtpd.Server
 	loginEvents      *loginevents.Server
 	tlsPolicies      *resolver.Resolver
@@ -155,6 +158,7 @@ func New(o Options) (*Node, error) {
 	}
 	n.reg.Register(collectors.NewGoCollector())
 	n.reg.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: metric.Namespace}))
+	n.acme = n.newACME() // before the cluster, which passes RPCs to it
 	if err := n.openCluster(); err != nil {
 		return nil, err
 	}
@@ -201,11 +205,13 @@ func clusterSettings(c *config.Config) machine.Settings {
 }
 
 func (n *Node) listen() error {
+	n.acme.Listen()
 	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.loginEvents.Listen(), n.api.Listen())
 }
 
 // closeListeners releases the ports of a node that never ran.
 func (n *Node) closeListeners() error {
+	n.acme.Close()
 	return errors.Join(n.smtpd.Close(), n.mailbox.Close(), n.loginEvents.Close(), n.api.Close())
 }
 
@@ -222,6 +228,8 @@ func (n *Node) Run(ctx context.Context) error {
 		tier{
 			{"startup", n.start},
 			{"delivery", n.whenReady(n.delivery.Run)},
+			{"ACME challenges", n.acme.Serve},
+			{"ACME orders", n.whenReady(n.acme.Run)},
 			{"TLS policies", n.tlsPolicies.Run},
 			{"session dispatch", n.whenReady(n.dispatcher.Run)},
 			{"housekeeping", n.whenReady(n.housekeeper.Run)},
@@ -363,6 +371,7 @@ func (n *Node) ListenAddrs() map[string][]string {
 	add("mailbox.imap.listen_tls", n.mailbox.IMAP().Addrs(true))
 	add("login.radius.listen", n.loginEvents.Addrs())
 	add("api.address", n.api.Addrs())
+	maps.Copy(out, n.acme.Addrs())
 	if a := n.cluster.Addr(); a != nil {
 		add("node.cluster.listen", []net.Addr{a})
 	}

@@ -10,8 +10,9 @@ import (
 	"bsmtpd/node/config"
 )
 
-// Reload triggers a reload of the configuration. It is called on SIGHUP.
+// Reload triggers a reload of the configuration. It also retries a failed ACME order. It is called on SIGHUP.
 func (n *Node) Reload() {
+	n.acme.RetryNow()
 	if n.configWatcher != nil {
 		n.configWatcher.Reload()
 	}

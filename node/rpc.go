@@ -15,6 +15,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(handlers, n.traces.Handlers())
+	maps.Copy(handlers, n.acme.Handlers())
 	return handlers
 }
 

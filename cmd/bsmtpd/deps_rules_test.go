@@ -19,7 +19,7 @@ var topFolders = []topFolder{
 	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/go-crypt github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
 	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/nwaples/rardecode github.com/ulikunitz/xz"},
 	{"delivery", ""},
-	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/pires/go-proxyproto layeh.com/radius"},
+	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/mholt/acmez github.com/pires/go-proxyproto layeh.com/radius"},
 	{"cluster", "filippo.io/age github.com/cockroachdb/pebble github.com/hashicorp github.com/klauspost/compress/zstd"},
 	{"api", "github.com/danielgtaylor/huma github.com/microcosm-cc/bluemonday"},
 	{"portal", "github.com/boombuler/barcode"},
@@ -92,7 +92,7 @@ const servicePackages = `
 	account/port25/enforcer account/postmaster
 	filter filter/outbound filter/outbound/reputation filter/rulebook/enforce
 	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor delivery/notice
-	server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
+	server/acme server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
 	api portal`
 
 // apiPackages are the parts of the service package api.

@@ -35,6 +35,10 @@ func main() {
 		servercmd.RunKeyProcess(os.Args[2])
 		return
 	}
+	if servercmd.IsDNSHookProcess(os.Args) {
+		servercmd.RunDNSHookProcess(os.Args[2])
+		return
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	code := root.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ())
 	stop()

@@ -320,6 +320,14 @@ groups:
           summary: "A TLS certificate on {{ $labels.instance }} needs renewal or cannot be loaded"
           action: "Run 'bsmtpd status' for the file and expiry date. Renewed files are loaded without a restart."
 
+      - alert: BsmtpdACMEFails
+        expr: bsmtpd_acme_failures > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot obtain or renew its ACME certificate"
+          action: "Run 'bsmtpd status' for the reason and the expiry date. Fix the cause, then run 'systemctl reload bsmtpd' to retry."
+
       - alert: BsmtpdWebhooksFail
         expr: |
           max(bsmtpd_webhooks{state="failing"}) > 4 + max(bsmtpd_webhooks{state="active"})

@@ -37,6 +37,7 @@ import (
 	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
 	"bsmtpd/portal"
+	"bsmtpd/server/acme"
 	"bsmtpd/server/loginevents"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/server/pickup"
@@ -58,6 +59,8 @@ type Config struct {
 	Port25   enforcer.Config    `key:"access" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
 	Bounce   bounce.Config      `key:"bounce" doc:"Bounces and other delivery status notifications (DSN, RFC 3464)."`
 	API      api.Config         `key:"api" doc:"The HTTP API, which serves the command line, hooks, the portal and metrics. The admin socket in the data directory is always enabled."`
+
+	ACME acme.Config `key:"acme" doc:"Automatic TLS certificates for all listeners that have no tls_cert. See doc/howto/tls.md."`
 
 	Portal portal.Config `key:"portal" doc:"The web portal for staff and customers, served at api.address. See doc/howto/portal.md."`
 
@@ -107,13 +110,14 @@ func (c Config) Check() error {
 		used = append(used, listener.list...)
 	}
 	for _, listener := range c.Mailbox.ListenSettings() {
-		errs.failIf(listener.ImplicitTLS && len(listener.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+listener.Key,
+		errs.failIf(listener.ImplicitTLS && len(listener.Addresses) > 0 && c.Mailbox.TLSCert == "" && !c.hasDefaultCert(), "mailbox."+listener.Key,
 			"no TLS certificate; set tls_cert and tls_key under mailbox or smtpd")
 		for _, a := range listener.Addresses {
 			errs.failIf(slices.Contains(used, a) && !strings.HasSuffix(a, ":0"), "mailbox."+listener.Key, "%q is already used by another listener; choose another port", a)
 			used = append(used, a)
 		}
 	}
+	c.checkACME(&errs, used)
 	return errors.Join(errs...)
 }
 

@@ -21,7 +21,7 @@ func ExposureWarnings(c *Config, listenAddrs map[string][]string) (warnings []st
 		if !c.API.MetricsRequireToken {
 			warnings = append(warnings, fmt.Sprintf("/metrics needs no token on %s; set api.metrics_require_token, or set api.address to a private address", listener))
 		}
-		if c.API.TLSCert == "" {
+		if c.API.TLSCert == "" && !c.APIUsesACME() {
 			subject := "the API accepts"
 			if c.Portal.Enabled {
 				subject = "the API and the portal accept"

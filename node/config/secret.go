@@ -94,10 +94,10 @@ func (l *loader) warnings(c *Config) (out []string) {
 	if w := HostnameWarning(c.Node.Hostname); c.Node.Hostname != "" && w != "" {
 		out = append(out, "node.hostname: "+w)
 	}
-	if len(c.Relay.Public) > 0 && c.Relay.TLSCert == "" && c.SMTPD.TLSCert == "" {
+	if len(c.Relay.Public) > 0 && c.Relay.TLSCert == "" && !c.hasDefaultCert() {
 		out = append(out, "relay.public: customers cannot log in at the advertised address without a TLS certificate; set relay.tls_cert and relay.tls_key")
 	}
-	if key := c.Mailbox.KeyRequiringTLS(); key != "" && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "" {
+	if key := c.Mailbox.KeyRequiringTLS(); key != "" && c.Mailbox.TLSCert == "" && !c.hasDefaultCert() {
 		out = append(out, "mailbox."+key+": customers cannot log in without a TLS certificate; set mailbox.tls_cert and mailbox.tls_key")
 	}
 	if l.inlineSecret != "" && l.isWorldAccessible(l.opts.File) {

@@ -16,7 +16,7 @@ type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
 	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
 
-	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, only clients in clear_from can log in."`
+	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, only clients in clear_from can log in."`
 	TLSKey        string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 	PlaintextFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
 	Proxies       []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`

@@ -42,6 +42,9 @@ func (s *Service) Listen() (err error) {
 	if s.certs, err = host.LoadCerts(s.deps.Host.FS, s.deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
 		return fmt.Errorf("mailbox.%w", err)
 	}
+	if s.certs == nil {
+		s.certs = s.deps.DefaultCerts
+	}
 	err = s.removeTempFiles()
 	for _, l := range s.listeners {
 		err = errors.Join(err, l.listen("listen", l.plainAddrs, false), l.listen("listen_tls", l.tlsAddrs, true))

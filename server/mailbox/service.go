@@ -63,6 +63,8 @@ type Deps struct {
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
+
+	DefaultCerts *host.CertReloader // used if tls_cert is empty; nil if there is none
 }
 
 // Service manages the mailbox listeners, sessions and leases of a node. Create it with New.

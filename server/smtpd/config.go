@@ -17,7 +17,7 @@ type Config struct {
 	Listen     []string `key:"listen" default:"127.0.0.1:2525" doc:"Listen addresses (host:port) for inbound mail. Port 0 selects a free port."`
 	Postmaster string   `key:"postmaster" default:"" reload:"yes" doc:"Address that receives mail for <postmaster> without a domain and for postmaster at node.hostname (RFC 5321 section 4.5.1). It also receives mail for postmaster and abuse at node.provider_domains, unless an account has that name. This server must accept mail for the address. If it is empty or does not exist yet, the mail is stored in the mailbox of the postmaster account, which is created on first use; see \"bsmtpd mailbox list postmaster\"."`
 
-	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for STARTTLS. It is reloaded when it changes. Empty: STARTTLS is not offered."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for STARTTLS. It is reloaded when it changes. Empty: use the ACME certificate if acme.directory is set; otherwise STARTTLS is not offered."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
 	MaxMessage    mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Message size limit, as sent by the client. Larger messages are rejected with 552 5.3.4."`

@@ -1,6 +1,7 @@
 package smtpd
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -68,6 +69,7 @@ func (l *listener) listen(deps *Deps) (err error) {
 	if l.certs, err = host.LoadCerts(deps.Host.FS, deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
 		return fmt.Errorf("%s.%w", l.name, err)
 	}
+	l.certs = cmp.Or(l.certs, deps.DefaultCerts)
 	l.applySettings(cfg)
 	key := l.name + ".listen"
 	if l.implicitTLS {

@@ -18,7 +18,7 @@ type RelayConfig struct {
 
 	Public []string `key:"public" default:"" doc:"Public HOST:PORT addresses of the relay, in order of preference, as shown in customer setup instructions (\"bsmtpd account advice\"). Empty: node.hostname with the ports of the non-loopback listeners."`
 
-	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
 	LegacyTLS bool `key:"old_tls" default:"false" doc:"Allow TLS 1.0 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to relay listeners that are not in smtpd.listen. An attacker who records such a connection may recover the password later. Modern clients are not affected."`

@@ -93,6 +93,8 @@ type Deps struct {
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry
+
+	DefaultCerts *host.CertReloader // for listeners without tls_cert; nil if there is none
 }
 
 // maxRejecting limits the goroutines that send 421 to excess connections. Further connections are closed without a

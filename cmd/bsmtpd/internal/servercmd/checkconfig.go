@@ -81,5 +81,14 @@ func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err
 			certWarnings = append(certWarnings, pair.section+".tls_cert: "+w)
 		}
 	}
+	if c.ACME.Enabled() {
+		_, rootsErr := c.ACME.Roots(a.Host.FS)
+		err = errors.Join(err, rootsErr)
+		if c.Node.Hostname == "" && a.Host.Name != nil {
+			if _, nameErr := c.ACME.CertificateNames(a.Host.Name()); nameErr != nil {
+				err = errors.Join(err, fmt.Errorf("acme: %w; set node.hostname", nameErr))
+			}
+		}
+	}
 	return certWarnings, err
 }

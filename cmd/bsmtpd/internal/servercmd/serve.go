@@ -147,6 +147,11 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 		return err
 	}
 	defer stopKeyProcess()
+	stopDNSHookProcess, err := startDNSHookProcess(a, conf)
+	if err != nil {
+		return err
+	}
+	defer stopDNSHookProcess()
 	startGCTuner(a, conf.Node.GCPercent, debug.SetGCPercent)
 	log, level, logWriter := node.NewLog(a.Err, conf.Node.Log)
 	defer logWriter.Close()

@@ -1,0 +1,24 @@
+package node
+
+import (
+	"net/http"
+
+	"bsmtpd/host"
+	"bsmtpd/node/config"
+	"bsmtpd/server/acme"
+)
+
+// newACME returns the manager of the node's ACME certificate.
+func (n *Node) newACME() *acme.Manager {
+	c, h := n.opts.Config, n.opts.Host
+	return acme.New(c.ACME, acme.Deps{Host: h, Node: c.Node.Name, Hostname: n.hostname, Dir: h.FS.PathJoin(c.Node.DataDir, "acme"), Log: n.log, Metrics: n.reg,
+		Peers: func() (*http.Client, []string) { return n.cluster.Client(), n.cluster.PeerNames() }})
+}
+
+// apiCerts returns the ACME certificate if the API uses it, and nil otherwise.
+func (n *Node) apiCerts(c *config.Config) *host.CertReloader {
+	if !c.APIUsesACME() {
+		return nil
+	}
+	return n.acme.Certs()
+}

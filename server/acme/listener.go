@@ -1,0 +1,114 @@
+package acme
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"bsmtpd/host"
+)
+
+// Limits of the challenge listeners, which anyone can connect to.
+const (
+	maxConnections    = 32
+	connectionTimeout = 10 * time.Second
+	maxHeaderBytes    = 8 << 10
+)
+
+// challengeServer holds the sockets that only answer challenges. It does not change after Manager.Listen.
+type challengeServer struct {
+	sockets    []net.Listener
+	addrs      map[string][]string // by configuration key
+	bindErrors []string
+}
+
+// Listen opens the challenge ports. A port that is in use causes only a warning, so that a web server on the same
+// machine cannot keep the mail server from starting.
+func (m *Manager) Listen() {
+	plain, implicitTLS := m.cfg.ListenAddrs()
+	s := &m.server
+	s.addrs = map[string][]string{}
+	listen := func(key, addr string, conf *tls.Config) {
+		socket, err := m.deps.Host.Net.Listen("tcp", addr)
+		if err != nil {
+			m.deps.Log.Warn("cannot listen for ACME challenges", "key", key, "address", addr, "error", err)
+			s.bindErrors = append(s.bindErrors, fmt.Sprintf("%s: cannot listen on %s, so this node does not answer challenges there (%v); free the port and restart, or change %[1]s or acme.challenges", key, addr, err))
+			return
+		}
+		s.addrs[key] = append(s.addrs[key], socket.Addr().String())
+		if conf != nil {
+			socket = tls.NewListener(socket, conf)
+		}
+		s.sockets = append(s.sockets, socket)
+	}
+	for _, addr := range plain {
+		listen("acme.listen", addr, nil)
+	}
+	for _, addr := range implicitTLS {
+		listen("acme.listen_tls", addr, m.certs.Config())
+	}
+}
+
+// Addrs returns the bound addresses, keyed by configuration setting.
+func (m *Manager) Addrs() map[string][]string { return m.server.addrs }
+
+// Close closes the challenge ports. It is needed only if Serve is never called.
+func (m *Manager) Close() {
+	for _, socket := range m.server.sockets {
+		socket.Close()
+	}
+}
+
+// Serve answers challenges until ctx is canceled. A failed socket is logged, and does not stop the node.
+func (m *Manager) Serve(ctx context.Context) error {
+	if len(m.server.sockets) == 0 {
+		return nil
+	}
+	srv := &http.Server{
+		Handler: &m.challenges, ReadTimeout: connectionTimeout, WriteTimeout: connectionTimeout, MaxHeaderBytes: maxHeaderBytes,
+		ConnState: limitConnections(), ErrorLog: slog.NewLogLogger(m.deps.Log.Handler(), slog.LevelDebug),
+	}
+	srv.SetKeepAlivesEnabled(false)
+	var wg sync.WaitGroup
+	for _, socket := range m.server.sockets {
+		wg.Go(func() {
+			if err := srv.Serve(socket); ctx.Err() == nil {
+				m.deps.Log.Error("cannot accept connections for ACME challenges", "address", socket.Addr().String(), "error", err)
+			}
+		})
+	}
+	<-ctx.Done()
+	srv.Close()
+	wg.Wait()
+	return nil
+}
+
+// limitConnections returns an http.Server.ConnState function that keeps at most maxConnections open. A new
+// connection evicts an old one, so that idle clients cannot lock out the CA.
+func limitConnections() func(net.Conn, http.ConnState) {
+	limiter := host.NewConnLimiter(maxConnections, 0)
+	var slots sync.Map // net.Conn to *host.ConnSlot
+	return func(c net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			raw := c
+			if t, ok := c.(*tls.Conn); ok { // closing a TLS connection can block
+				raw = t.NetConn()
+			}
+			if slot := limiter.Acquire(c.RemoteAddr(), func() { raw.Close() }); slot != nil {
+				slots.Store(c, slot)
+			} else {
+				raw.Close()
+			}
+		case http.StateClosed:
+			if slot, ok := slots.LoadAndDelete(c); ok {
+				slot.(*host.ConnSlot).Release()
+			}
+		}
+	}
+}

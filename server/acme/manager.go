@@ -1,0 +1,281 @@
+// Package acme obtains and renews a node's TLS certificate from an ACME certificate authority (RFC 8555).
+//
+// Each node orders its own certificate and keeps its keys in its data directory, so no private key is replicated.
+// The CA may connect to any node, so the ordering node sends its pending challenges to all the others.
+package acme
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+)
+
+const (
+	maxRetry      = 6 * time.Hour
+	checkInterval = time.Hour // longest sleep, so that a change of the wall clock is noticed
+	maxErrorBytes = 500       // of the error of one challenge type, which may quote the CA
+	timeFormat    = "2006-01-02 15:04 MST"
+)
+
+// Deps holds the dependencies of a Manager.
+type Deps struct {
+	Host     host.Host
+	Node     string
+	Hostname string
+	Dir      string // for the keys and the certificate; created if missing
+
+	// Peers returns the RPC client and the names of the other nodes. The client is nil on a standalone node.
+	Peers func() (*http.Client, []string)
+
+	Log     *slog.Logger
+	Metrics *metric.Registry
+}
+
+// Manager keeps the node's certificate valid. If ACME is disabled, its methods do nothing.
+type Manager struct {
+	cfg        Config
+	deps       Deps
+	names      []string
+	store      store
+	certs      *host.CertReloader // nil if ACME is disabled
+	challenges challengeTable
+	server     challengeServer
+	retryNow   chan struct{} // capacity 1
+
+	// order obtains a PEM certificate chain from the CA. Tests replace it.
+	order func(context.Context) ([]byte, error)
+
+	mu    sync.Mutex // guards state, which only Run changes after Open
+	state state
+}
+
+// state is the current certificate and the outcome of the latest orders.
+type state struct {
+	leaf      *x509.Certificate // nil until a CA has issued a certificate
+	directory string            // the CA that issued leaf
+	unsaved   []byte            // the chain of leaf, if it could not be written yet
+	failure   failure
+}
+
+// New returns a Manager. Call Open before the other methods, except Handlers.
+func New(cfg Config, deps Deps) *Manager {
+	m := &Manager{cfg: cfg, deps: deps, store: store{fs: deps.Host.FS, dir: deps.Dir, random: host.RandReader(deps.Host.Rand("acme"))}, retryNow: make(chan struct{}, 1)}
+	m.order = m.orderFromCA
+	deps.Metrics.GaugeFunc("acme_failures", "Consecutive failed attempts to obtain or renew this node's ACME certificate. See bsmtpd status for the reason.",
+		func() float64 { return float64(m.snapshot().failure.Count) })
+	deps.Metrics.GaugeFunc("acme_certificate_expiry_timestamp_seconds", "Expiry of this node's ACME certificate in Unix time, or 0 if it has none.", func() float64 {
+		if leaf := m.Leaf(); leaf != nil {
+			return float64(leaf.NotAfter.Unix())
+		}
+		return 0
+	})
+	return m
+}
+
+// Open loads the stored certificate, and creates the private key on first use. If there is no certificate yet, it
+// creates a self-signed one, so that clients that use opportunistic TLS can deliver mail.
+func (m *Manager) Open() (err error) {
+	if !m.cfg.Enabled() {
+		return nil
+	}
+	if m.names, err = m.cfg.CertificateNames(m.deps.Hostname); err != nil {
+		return fmt.Errorf("acme: %w; set node.hostname", err)
+	}
+	if _, err := m.cfg.Roots(m.deps.Host.FS); err != nil {
+		return err
+	}
+	if err := m.store.open(); err != nil {
+		return fmt.Errorf("acme: %w", err)
+	}
+	cert, directory, err := m.store.loadCertificate()
+	if err != nil {
+		m.deps.Log.Warn("cannot use the stored ACME certificate; ordering a new one", "error", err)
+	}
+	st := state{failure: m.store.loadFailure(m.settingsDigest())}
+	if cert != nil {
+		st.leaf, st.directory = cert.Leaf, directory
+	} else if cert, err = m.store.selfSigned(m.names); err != nil {
+		return fmt.Errorf("acme: create a temporary certificate: %w", err)
+	}
+	if time.Now().Before(m.renewalTime(st)) {
+		st.failure = failure{} // the node stopped between saving the certificate and deleting the failure
+	}
+	m.setState(st)
+	m.certs = host.NewManagedCerts(cert)
+	m.certs.Config().GetConfigForClient = m.challenges.tlsConfig
+	return nil
+}
+
+// Certs returns the certificate for listeners that have no certificate file, or nil if ACME is disabled. Those
+// listeners also answer tls-alpn-01 challenges.
+func (m *Manager) Certs() *host.CertReloader { return m.certs }
+
+// Leaf returns the certificate in use, or nil if no CA has issued one.
+func (m *Manager) Leaf() *x509.Certificate { return m.snapshot().leaf }
+
+func (m *Manager) snapshot() state {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state
+}
+
+func (m *Manager) setState(st state) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.state = st
+}
+
+// RetryNow ends the delay after a failed order. It never renews a certificate early.
+func (m *Manager) RetryNow() {
+	if m.snapshot().failure.Count == 0 {
+		return
+	}
+	select {
+	case m.retryNow <- struct{}{}:
+	default:
+	}
+}
+
+// Run orders and renews the certificate until ctx is canceled.
+func (m *Manager) Run(ctx context.Context) error {
+	if !m.cfg.Enabled() {
+		return nil
+	}
+	var notBefore time.Time // limits the rate of orders if a wrong clock makes each new certificate look old
+	for ctx.Err() == nil {
+		st := m.snapshot()
+		due := m.renewalTime(st)
+		if st.failure.Count > 0 {
+			due = st.failure.Next
+		} else if due.Before(notBefore) {
+			due = notBefore
+		}
+		if wait := time.Until(due); wait > 0 {
+			select {
+			case <-ctx.Done():
+				continue
+			case <-time.After(min(wait, checkInterval)):
+				continue
+			case <-m.retryNow:
+				if st.failure.Count == 0 {
+					continue
+				}
+			}
+		}
+		m.attempt(ctx, st)
+		notBefore = time.Now().Add(m.cfg.Retry)
+		if next := m.snapshot(); !time.Now().Before(m.renewalTime(next)) {
+			notBefore = time.Now().Add(24 * time.Hour)
+		}
+	}
+	return nil
+}
+
+// renewalTime returns when a third of the certificate's lifetime is left. It returns the zero time if there is no
+// certificate from the configured CA for all configured names.
+func (m *Manager) renewalTime(st state) time.Time {
+	if st.leaf == nil || st.directory != m.cfg.Directory || m.missingName(st.leaf) != "" {
+		return time.Time{}
+	}
+	return st.leaf.NotAfter.Add(-st.leaf.NotAfter.Sub(st.leaf.NotBefore) / 3)
+}
+
+// missingName returns a configured name that leaf lacks, or "" if there is none.
+func (m *Manager) missingName(leaf *x509.Certificate) string {
+	for _, name := range m.names {
+		if !slices.ContainsFunc(leaf.DNSNames, func(s string) bool { return strings.EqualFold(s, name) }) {
+			return name
+		}
+	}
+	return ""
+}
+
+// attempt tries once to obtain and save a certificate, and records the outcome.
+func (m *Manager) attempt(ctx context.Context, st state) {
+	err := m.renew(ctx, &st)
+	switch {
+	case err == nil:
+		st.failure = failure{}
+	case ctx.Err() != nil:
+		return
+	default:
+		delay := min(m.cfg.Retry<<min(st.failure.Count, 15), maxRetry)
+		st.failure = failure{Count: st.failure.Count + 1, Next: time.Now().Add(delay), Error: err.Error(), Settings: m.settingsDigest()}
+		m.deps.Log.Error("cannot obtain an ACME certificate", "names", m.names, "failures", st.failure.Count, "retry_in", delay, "error", err)
+	}
+	if err := m.store.saveFailure(st.failure); err != nil {
+		m.deps.Log.Warn("cannot record the outcome of the ACME order", "error", err)
+	}
+	m.setState(st)
+}
+
+// renew orders a certificate, starts using it and saves it. If only saving has failed before, it repeats just that,
+// because CAs limit the number of certificates.
+func (m *Manager) renew(ctx context.Context, st *state) error {
+	if st.unsaved == nil || !time.Now().Before(m.renewalTime(*st)) {
+		chain, err := m.order(ctx)
+		if err != nil {
+			return err
+		}
+		cert, err := m.accept(chain)
+		if err != nil {
+			return fmt.Errorf("the CA returned an unusable certificate: %w", err)
+		}
+		m.certs.Set(cert)
+		st.leaf, st.directory, st.unsaved = cert.Leaf, m.cfg.Directory, chain
+		m.deps.Log.Info("ACME certificate obtained", "names", m.names, "expires", cert.Leaf.NotAfter.UTC().Format(timeFormat))
+	}
+	if err := m.store.saveCertificate(st.unsaved, st.directory); err != nil {
+		return fmt.Errorf("the new certificate is in use, but cannot be saved: %w", err)
+	}
+	st.unsaved = nil
+	return nil
+}
+
+// accept parses a chain from the CA, and checks that it is for this node's key and names.
+func (m *Manager) accept(chain []byte) (*tls.Certificate, error) {
+	cert, err := m.store.withKey(chain)
+	if err != nil {
+		return nil, err
+	}
+	if name := m.missingName(cert.Leaf); name != "" {
+		return nil, fmt.Errorf("it does not cover %s", name)
+	}
+	return cert, nil
+}
+
+// Warnings returns the problems that need the operator's attention. Each starts with a configuration key.
+func (m *Manager) Warnings() []string {
+	if !m.cfg.Enabled() {
+		return nil
+	}
+	st, warnings := m.snapshot(), slices.Clone(m.server.bindErrors)
+	inUse := "listeners use a self-signed certificate meanwhile"
+	if st.leaf != nil {
+		verb := "expires"
+		if time.Now().After(st.leaf.NotAfter) {
+			verb = "expired"
+		}
+		inUse = fmt.Sprintf("the current certificate %s on %s", verb, st.leaf.NotAfter.UTC().Format(timeFormat))
+	}
+	switch {
+	case st.failure.Count > 0:
+		warnings = append(warnings, fmt.Sprintf("acme: cannot obtain a certificate for %s (%s); %s; the next attempt is at %s, or now with \"systemctl reload bsmtpd\"",
+			m.names[0], st.failure.Error, inUse, st.failure.Next.UTC().Format(timeFormat)))
+	case st.leaf == nil:
+		warnings = append(warnings, fmt.Sprintf("acme: the first certificate for %s is being ordered; %s", m.names[0], inUse))
+	case time.Now().After(st.leaf.NotAfter):
+		warnings = append(warnings, fmt.Sprintf("acme: %s; if it is not replaced within minutes, check this node's clock", inUse))
+	}
+	return warnings
+}
