@@ -239,19 +239,34 @@ func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.Ed
 }
 
 // AppendMail adds a message to a folder. It reads exactly c.Size bytes from body.
-func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Reader) (_ folders.UID, err error) {
-	var data []byte
-	if c.Size > spool.ChunkBytes {
-		if c.Staged, err = n.stage(ctx, c.Size, body); err != nil {
-			return 0, err
-		}
-	} else {
-		data = make([]byte, c.Size)
-		if _, err := io.ReadFull(body, data); err != nil {
-			return 0, fmt.Errorf("read the message: %w", err)
-		}
+func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error) {
+	data, err := n.readUpload(ctx, &c, body)
+	if err != nil {
+		return 0, err
 	}
 	return propose[folders.UID](ctx, n, c, data)
+}
+
+// ImportMail is like AppendMail for a message from another server.
+func (n *proposer) ImportMail(ctx context.Context, c folders.ImportMessage, body io.Reader) (folders.UID, error) {
+	data, err := n.readUpload(ctx, &c.Append, body)
+	if err != nil {
+		return 0, err
+	}
+	return propose[folders.UID](ctx, n, c, data)
+}
+
+// readUpload returns the data of a message that can accompany its command. It stages a larger one, and sets c.Staged.
+func (n *proposer) readUpload(ctx context.Context, c *folders.Append, body io.Reader) (data []byte, err error) {
+	if c.Size > spool.ChunkBytes {
+		c.Staged, err = n.stage(ctx, c.Size, body)
+		return nil, err
+	}
+	data = make([]byte, c.Size)
+	if _, err := io.ReadFull(body, data); err != nil {
+		return nil, fmt.Errorf("read the message: %w", err)
+	}
+	return data, nil
 }
 
 // ReleaseLease ends a POP3 lease. It removes the messages that the client has deleted and unlocks the rest.

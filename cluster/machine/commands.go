@@ -219,6 +219,11 @@ var commands = map[Kind]commandSpec{
 	219: {1, 14, noCache, handleScreened(screenedReassign)},
 
 	230: {1, 14, noCache, handleScreened(requeue)},
+
+	270: {1, 17, noCache, handle[folders.StartImport](startImport)},
+	271: {1, 17, noCache, onSpool(folders.ImportFolder.Apply)},
+	272: {1, 17, noCache, onSpoolWithBody(folders.ImportMessage.Apply)},
+	273: {1, 17, noCache, onSpoolNoReply(folders.UpdateImported.Apply)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

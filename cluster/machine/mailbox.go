@@ -67,3 +67,11 @@ func applyTransfer(tx *txn, c folders.Transfer) (folders.EditResult, error) {
 	}
 	return c.Apply(&tx.Txn)
 }
+
+func startImport(tx *txn, c folders.StartImport) (int, error) {
+	source, err := c.Apply(&tx.Txn)
+	if err == nil {
+		err = tx.audit(c.By, "mailbox import", "account/"+string(c.Login), auditJSON(map[string]any{"source": c.Source.Path}), "")
+	}
+	return source, err
+}

@@ -135,7 +135,8 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 // storesMail reports whether a command stores a message or a part of one.
 func (c *Command) storesMail() bool {
 	reply := commands[c.kind].replyType
-	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{})
+	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{}) ||
+		c.kind == KindOf(folders.ImportMessage{})
 }
 
 // Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.

@@ -63,12 +63,23 @@ func (r *replayRules) apply(tx *txn, c *Command) (any, error) {
 		}
 		return None{}, payload.Apply(&tx.Txn)
 	case folders.Append:
-		if _, err := (folders.Reader{R: tx.Tx}).Folder(payload.Login, payload.Folder); mail.KindOf(err) == mail.NotFound {
-			payload.Folder, r.waived = folders.Inbox, true
-		}
+		r.ensureFolder(tx, &payload)
 		return payload.Apply(&tx.Txn, c.data)
+	case folders.ImportMessage:
+		r.ensureFolder(tx, &payload.Append)
+		return payload.Apply(&tx.Txn, c.data)
+	case folders.UpdateImported:
+		payload.FlagSet.Flags &^= folders.Deleted
+		return None{}, payload.Apply(&tx.Txn)
 	}
 	return commands[c.kind].apply(tx, c)
+}
+
+// ensureFolder redirects a message to the inbox if its folder was lost.
+func (r *replayRules) ensureFolder(tx *txn, a *folders.Append) {
+	if _, err := (folders.Reader{R: tx.Tx}).Folder(a.Login, a.Folder); mail.KindOf(err) == mail.NotFound {
+		a.Folder, r.waived = folders.Inbox, true
+	}
 }
 
 // decodePayload returns the decoded payload of c, or nil if the kind is unknown or the payload does not decode.

@@ -174,6 +174,12 @@ func (s *session) handleReadError(err error) {
 // validate ends the session if the customer is no longer authorized.
 func (s *session) validate() error {
 	err := s.mailbox.Validate()
+	if v := s.view; err == nil && v != nil {
+		// After an import has renumbered the folder, the client's UIDs would name other messages.
+		if f, ferr := s.mailbox.Folder(v.folder); ferr == nil && f.UIDValidity != v.uidValidity {
+			err = mail.Fail(mail.Denied, "the selected folder has a new UIDVALIDITY; log in again")
+		}
+	}
 	if mail.KindOf(err) == mail.Denied {
 		msg, _ := mailbox.ClientText(err)
 		s.bye(sanitizeText(msg))

@@ -23,6 +23,7 @@ const (
 // view is the state of the selected folder as last reported to the client. It uses eight bytes per message.
 type view struct {
 	folder      folders.FolderID
+	uidValidity uint32
 	readOnly    bool
 	slots       []slot      // indexed by sequence number minus one
 	uidNext     folders.UID // first UID not yet announced to the client
@@ -151,7 +152,7 @@ func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, e
 	if err != nil {
 		return nil, s.toIMAPError(err)
 	}
-	v := &view{folder: f.ID, readOnly: o.ReadOnly, uidNext: f.UIDNext, changeSeq: f.ChangeSeq, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
+	v := &view{folder: f.ID, uidValidity: f.UIDValidity, readOnly: o.ReadOnly, uidNext: f.UIDNext, changeSeq: f.ChangeSeq, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
 	data := &imap.SelectData{UIDNext: imap.UID(f.UIDNext), UIDValidity: f.UIDValidity}
 	for e := range s.mailbox.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
 		v.slots = append(v.slots, slot{e.UID, digestOf(e.FlagSet)})

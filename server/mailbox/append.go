@@ -72,27 +72,33 @@ func (m *Mailbox) Append(ctx context.Context, folder folders.FolderID, r io.Read
 	if err := m.CheckAppend(size); err != nil {
 		return 0, err
 	}
-	c := folders.Append{Login: m.Login, Folder: folder, Date: date, FlagSet: flags}
-	var err error
+	return m.service.receive(r, size, func(body io.Reader, size int64) (folders.UID, error) {
+		return m.store.AppendMail(ctx, folders.Append{Login: m.Login, Folder: folder, Size: size, Date: date, FlagSet: flags}, body)
+	})
+}
+
+// receive reads an upload of size bytes into memory or a temporary file, converts bare LFs to CRLF, and passes the
+// result to store.
+func (s *Service) receive(r io.Reader, size int64, store func(body io.Reader, size int64) (folders.UID, error)) (_ folders.UID, err error) {
 	if size <= maxInMemoryBytes {
 		var buf bytes.Buffer
-		if c.Size, err = copyWithCRLF(&buf, r, size); err != nil {
+		if size, err = copyWithCRLF(&buf, r, size); err != nil {
 			return 0, err
 		}
-		return m.store.AppendMail(ctx, c, &buf)
+		return store(&buf, size)
 	}
-	fsys := m.service.deps.Host.FS
-	name := fsys.PathJoin(m.service.deps.TempDir, tempPrefix+strconv.FormatUint(m.service.tempSeq.Add(1), 10))
+	fsys := s.deps.Host.FS
+	name := fsys.PathJoin(s.deps.TempDir, tempPrefix+strconv.FormatUint(s.tempSeq.Add(1), 10))
 	f, err := fsys.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, fmt.Errorf("create temporary message file: %w", err)
 	}
 	defer fsys.Remove(name)
 	defer f.Close()
-	if c.Size, err = copyWithCRLF(f, r, size); err != nil {
+	if size, err = copyWithCRLF(f, r, size); err != nil {
 		return 0, err
 	}
-	return m.store.AppendMail(ctx, c, io.NewSectionReader(f, 0, c.Size))
+	return store(io.NewSectionReader(f, 0, size), size)
 }
 
 // copyWithCRLF copies size bytes from src, converting bare LFs to CRLF, and returns the number of bytes written.

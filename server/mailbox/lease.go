@@ -59,11 +59,18 @@ type Listing struct {
 	folders.Copy
 	Size    int64 // equals Message.Size
 	arrived mail.Time
+
+	importedUIDL string
 }
 
 // UIDL returns the copy's unique ID, which is permanent and the same on every node. It has 30 characters,
-// alphanumeric except for one dot.
-func (l *Listing) UIDL() string { return uidl(l.Copy, l.arrived) }
+// alphanumeric except for one dot, unless the message was imported with its UIDL.
+func (l *Listing) UIDL() string {
+	if l.importedUIDL != "" {
+		return l.importedUIDL
+	}
+	return uidl(l.Copy, l.arrived)
+}
 
 // AcquireLease locks and lists the account's mail without reading any message data. It returns mail.Exists if
 // another client holds the lease.
@@ -160,7 +167,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 					last = to
 				}
 				if c := (folders.Copy{ID: m.ID, To: last, Queued: name.IsAccount()}); !filed[c] {
-					l.Listings = append(l.Listings, Listing{Copy: c, Size: sizeFor(&m, to), arrived: m.Arrived})
+					l.Listings = append(l.Listings, Listing{Copy: c, Size: sizeFor(&m, to), arrived: m.Arrived, importedUIDL: folders.ImportedUIDL(&m, to)})
 				}
 			}
 		}

@@ -42,6 +42,11 @@ func (s *Session) Message(c folders.Copy) (*Message, error) {
 	return nil, errGone()
 }
 
+// UIDL returns the ID under which POP3 lists the message.
+func (m *Message) UIDL() string {
+	return (&Listing{Copy: m.Copy, arrived: m.Arrived, importedUIDL: folders.ImportedUIDL(&m.record, m.To)}).UIDL()
+}
+
 func errGone() error { return mail.Fail(mail.NotFound, "the message no longer exists") }
 
 // The envelope headers. The recipient appears in three, because multidrop clients differ in which they use.

@@ -35,6 +35,7 @@ type Store interface {
 	IndexFolders(context.Context, folders.Index) (done bool, err error)
 	DeleteMail(context.Context, folders.Delete) (folders.EditResult, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
+	ImportMail(ctx context.Context, c folders.ImportMessage, body io.Reader) (folders.UID, error)
 	ReleaseLease(context.Context, folders.ReleaseLease) (removed int, err error)
 }
 

@@ -3,7 +3,6 @@ package folders
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -124,8 +123,7 @@ func (s *FlagSet) validate() error {
 		return errorf(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
 	}
 	for _, k := range s.Keywords {
-		isSpecial := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) }
-		if k == "" || len(k) > MaxKeywordBytes || strings.ContainsFunc(k, isSpecial) {
+		if !IsKeyword(k) {
 			return errorf(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
 		}
 	}
@@ -360,23 +358,30 @@ func (a Append) Apply(tx *spool.Txn, body []byte) (uid UID, err error) {
 	if err := a.FlagSet.validate(); err != nil {
 		return 0, err
 	}
-	to := mail.Recipient{Address: mail.Address(a.Login) + placeholderDomain, Notify: mail.NotifyNever}
-	message := spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: a.Size, Staged: a.Staged,
-		Targets: []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{to}}}}
 	err = updateIndexed(tx, a.Login, func(u *update) (err error) {
-		if _, err := u.targetFolder(a.Folder); err != nil {
-			return err
-		}
-		flow := tx.Flow // restored below, because an upload does not count as inbound mail
-		uid, err = u.storeInFolder(a.Folder, Entry{Date: cmp.Or(a.Date, tx.Now), FlagSet: FlagSet{}.With(FlagsSet, a.FlagSet)}, func() error {
-			res, err := tx.Enqueue(message, body)
-			if err != nil {
-				return err
-			}
-			return refusalError(res.Targets[0])
-		})
-		tx.Flow = flow
+		uid, _, err = a.store(u, body, "")
 		return err
 	})
 	return uid, err
+}
+
+// store adds the message to the spool and the folder. original is the ORCPT of its placeholder recipient.
+func (a *Append) store(u *update, body []byte, original string) (uid UID, id mail.ID, err error) {
+	if _, err := u.targetFolder(a.Folder); err != nil {
+		return 0, 0, err
+	}
+	to := mail.Recipient{Address: mail.Address(a.Login) + placeholderDomain, Original: original, Notify: mail.NotifyNever}
+	message := spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: a.Size, Staged: a.Staged,
+		Targets: []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{to}}}}
+	flow := u.Flow // restored below, because an upload does not count as inbound mail
+	uid, err = u.storeInFolder(a.Folder, Entry{Date: cmp.Or(a.Date, u.Now), FlagSet: FlagSet{}.With(FlagsSet, a.FlagSet)}, func() error {
+		res, err := u.Enqueue(message, body)
+		if err != nil {
+			return err
+		}
+		id = res.ID
+		return refusalError(res.Targets[0])
+	})
+	u.Flow = flow
+	return uid, id, err
 }

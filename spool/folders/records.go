@@ -28,10 +28,14 @@ import (
 //	Cp/<login>\0<queue><id>    []entryRef: the entries of a message. queue is one byte; see refKey
 //	Cs/<login>\0               indexProgress: present if the folders track the spool
 //	Cl/<login>\0               Lease
+//	Cm/<login>\0               []ImportSource
+//	Cr/<login>\0<folder>       importedFolder
+//	Ci/<login>\0<sha256><copy> Imported
 //	C/                         uidEpoch
 //
 // Commands that also exist at older protocol versions write these records only for accounts that have a Cs/ record,
 // and otherwise depend only on Cl/. Neither kind exists while a node at such a version is a member (see Downgrade).
+// The same holds for the import records Cm/, Cr/ and Ci/, which need protocol version 17.
 const (
 	mailboxPrefix  = "Cb/"
 	folderPrefix   = "Cf/"
@@ -40,6 +44,10 @@ const (
 	progressPrefix = "Cs/"
 	leasePrefix    = "Cl/"
 	epochKey       = "C/"
+
+	sourcePrefix         = "Cm/"
+	importedFolderPrefix = "Cr/"
+	importedPrefix       = "Ci/"
 )
 
 func accountKey(prefix string, login mail.Login) []byte {
@@ -112,7 +120,7 @@ func DeleteAccount(tx kv.Tx, login mail.Login) error {
 }
 
 func deleteFolders(tx kv.Tx, login mail.Login) error {
-	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, refPrefix, progressPrefix} {
+	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, refPrefix, progressPrefix, sourcePrefix, importedFolderPrefix, importedPrefix} {
 		if _, err := deletePrefix(tx, accountKey(prefix, login), 0); err != nil {
 			return err
 		}

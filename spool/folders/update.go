@@ -21,6 +21,8 @@ type update struct {
 type cachedFolder struct {
 	Folder
 	dirty UIDRange // covers the changed entries; zero if there are none
+
+	keepUID UID // if not 0, the UID of the next entry; see update.claimUID
 }
 
 // updateIndexed is like runUpdate, but fails unless the account is fully indexed. Until then, an entry may refer to
@@ -135,11 +137,17 @@ func (u *update) addEntry(folderID FolderID, e Entry) (entryRef, error) {
 	if err != nil {
 		return entryRef{}, err
 	}
-	if f.UIDNext == MaxUID {
+	if e.UID, f.keepUID = f.keepUID, 0; e.UID == 0 {
+		imported, err := importedFolderTable.GetOrZero(u.Tx, importedFolderKey(u.login, folderID))
+		if err != nil {
+			return entryRef{}, err
+		}
+		e.UID = max(f.UIDNext, imported.FirstOwnUID)
+	}
+	if e.UID == MaxUID {
 		return entryRef{}, errorf(mail.Limit, "folder %q has run out of UIDs", f.Name)
 	}
-	e.UID = f.UIDNext
-	f.UIDNext++
+	f.UIDNext = max(f.UIDNext, e.UID+1)
 	return entryRef{To: e.To, Folder: folderID, UID: e.UID}, u.putEntry(f, &e)
 }
 

@@ -16,7 +16,8 @@ import (
 func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
 	v := verifier{r, report}
 	err = errors.Join(checkEncoding[uidEpoch](v, epochKey), checkEncoding[Mailbox](v, mailboxPrefix), checkEncoding[Folder](v, folderPrefix), checkEncoding[Entry](v, entryPrefix),
-		checkEncoding[[]entryRef](v, refPrefix), checkEncoding[indexProgress](v, progressPrefix), checkEncoding[Lease](v, leasePrefix))
+		checkEncoding[[]entryRef](v, refPrefix), checkEncoding[indexProgress](v, progressPrefix), checkEncoding[Lease](v, leasePrefix),
+		checkEncoding[[]ImportSource](v, sourcePrefix), checkEncoding[importedFolder](v, importedFolderPrefix), checkEncoding[Imported](v, importedPrefix))
 	if err != nil {
 		return 0, err
 	}
