@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/filtering"
 	"bsmtpd/api/identity"
 	"bsmtpd/api/lineaccess"
+	"bsmtpd/api/mailcopy"
 	"bsmtpd/api/mirrors"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/queues"
@@ -61,6 +62,7 @@ type resources struct {
 	access       lineaccess.Handler
 	logins       lineaccess.LoginHandler
 	webmail      webmail.Handler
+	mailcopy     mailcopy.Handler
 	explain      diagnose.ExplainHandler
 	advice       diagnose.AdviceHandler
 	overview     diagnose.OverviewHandler
@@ -177,6 +179,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Mailbox: d.Mailbox, Submit: d.Submit, Host: d.Host, Log: s.log, State: webmail.NewState(),
 		Streams: &r.streams,
 	}
+	r.mailcopy = mailcopy.Handler{Node: d.Node, Mailbox: d.Mailbox, Streams: &r.streams}
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
 		Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
@@ -247,6 +250,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.find.RegisterFind(a)
 	r.messages.Register(a)
 	r.webmail.Register(a)
+	r.mailcopy.Register(a)
 	r.history.Register(a)
 	r.events.Register(a)
 	r.actions.Register(a)

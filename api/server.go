@@ -12,6 +12,7 @@
 //	filtering   allow and block lists, operator rules, filter tests and training
 //	identity    portal sessions, users and passwords
 //	lineaccess  port 25 access and login events
+//	mailcopy    mailbox import and export
 //	mailview    renders and composes messages for webmail
 //	mirrors     encrypted copies of mail
 //	nodes       cluster administration and SMTP session tracing

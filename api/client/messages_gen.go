@@ -79,3 +79,37 @@ func (c *Client) ActOnLetters(ctx context.Context, login mail.Login, folder int6
 func (c *Client) SendLetter(ctx context.Context, login mail.Login, d wire.Draft) (wire.LetterSent, error) {
 	return call[wire.LetterSent](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/send", nil, d)
 }
+
+// MailboxIndex calls GET /accounts/{login}/mail/index to get an account's folders with their UID counters, and the
+// sources of its imports.
+func (c *Client) MailboxIndex(ctx context.Context, login mail.Login) (wire.MailboxIndex, error) {
+	return call[wire.MailboxIndex](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mail/index", nil, nil)
+}
+
+// FolderIndex calls GET /accounts/{login}/mail/folders/{folder}/index to list the messages in a folder by UID.
+func (c *Client) FolderIndex(ctx context.Context, login mail.Login, folder int64) iter.Seq2[wire.IndexedMessage, error] {
+	return rows[wire.IndexedMessage](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mail/folders/"+esc(fmt.Sprint(folder))+"/index", nil, nil)
+}
+
+// ImportedMessages calls GET /accounts/{login}/mail/import/messages to list the records of imported messages.
+func (c *Client) ImportedMessages(ctx context.Context, login mail.Login) iter.Seq2[wire.ImportedMessage, error] {
+	return rows[wire.ImportedMessage](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mail/import/messages", nil, nil)
+}
+
+// StartMailboxImport calls POST /accounts/{login}/mail/import to start or resume an import from another server.
+func (c *Client) StartMailboxImport(ctx context.Context, login mail.Login, s wire.StartMailboxImport) (wire.ImportSource, error) {
+	return call[wire.ImportSource](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/import", nil, s)
+}
+
+// ImportFolder calls POST /accounts/{login}/mail/import/folders to prepare a folder for imported messages, or complete
+// its import.
+func (c *Client) ImportFolder(ctx context.Context, login mail.Login, f wire.ImportFolder) (wire.ImportedFolder, error) {
+	return call[wire.ImportedFolder](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/import/folders", nil, f)
+}
+
+// UpdateImportedMessage calls POST /accounts/{login}/mail/import/updates to update the flags or the folder of an
+// imported message.
+func (c *Client) UpdateImportedMessage(ctx context.Context, login mail.Login, u wire.UpdateImportedMessage) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/import/updates", nil, u)
+	return err
+}

@@ -58,3 +58,20 @@ func (d *deadlineReader) Read(b []byte) (int, error) {
 	d.rc.SetReadDeadline(time.Now().Add(d.timeout))
 	return d.r.Read(b)
 }
+
+// BodyReader returns a reader for a request body that is read before the response is written. Each read renews the
+// read and write deadlines, so that a large upload may take long. The caller must limit the size.
+func (s *Streamer) BodyReader(hctx huma.Context) io.Reader {
+	r, w := humago.Unwrap(hctx)
+	return &bodyReader{deadlineReader{r: r.Body, rc: http.NewResponseController(w), timeout: s.ReadTimeout()}, s.WriteTimeout()}
+}
+
+type bodyReader struct {
+	deadlineReader
+	writeTimeout time.Duration
+}
+
+func (b *bodyReader) Read(p []byte) (int, error) {
+	defer func() { b.rc.SetWriteDeadline(time.Now().Add(b.writeTimeout)) }()
+	return b.deadlineReader.Read(p)
+}

@@ -24,7 +24,8 @@ var topFolders = []topFolder{
 	{"api", "github.com/danielgtaylor/huma github.com/microcosm-cc/bluemonday"},
 	{"portal", "github.com/boombuler/barcode"},
 	{"node", "github.com/spf13/viper go.yaml.in/yaml"},
-	{"cmd/bsmtpd", "github.com/spf13/cobra github.com/spf13/pflag github.com/emersion/go-smtp layeh.com/radius"}, // SMTP and RADIUS for the demo
+	{"cmd/bsmtpd", "github.com/spf13/cobra github.com/spf13/pflag github.com/emersion/go-smtp layeh.com/radius " + // SMTP and RADIUS for the demo
+		"github.com/klauspost/compress/zstd github.com/ulikunitz/xz"}, // compressed Maildir files
 	{"simtest", ""},
 	{"test", ""},
 	{"deploy", ""},
@@ -98,7 +99,7 @@ const servicePackages = `
 // apiPackages are the parts of the service package api.
 const apiPackages = `
 	api/lineaccess api/accounts api/diagnose api/domaindns api/endpoint api/filtering api/identity
-	api/mirrors api/nodes api/queues api/sending api/topology api/tracking api/webmail`
+	api/mailcopy api/mirrors api/nodes api/queues api/sending api/topology api/tracking api/webmail`
 
 // restrictedPackages may be imported only by the importers of their row.
 var restrictedPackages = []struct{ packages, importers, reason string }{
@@ -106,7 +107,7 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{servicePackages, "node/...", useAnInterface},
 	{"delivery", "node/... delivery/dispatch", useAnInterface},
 	{"delivery/session", "node/... delivery delivery/dispatch", useAnInterface},
-	{"server/mailbox", "node/... server/imap server/pop3 api api/diagnose api/webmail", useAnInterface},
+	{"server/mailbox", "node/... server/imap server/pop3 api api/diagnose api/mailcopy api/webmail", useAnInterface},
 	{apiPackages, "node/... api " + apiPackages, useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
@@ -173,6 +174,7 @@ var ioExceptions = []struct{ packages, names, reason string }{
 	{"cmd/bsmtpd/internal/cli", "golang.org/x/sys/unix.*", "reads the terminal width and hides typed passwords"},
 	{"cmd/bsmtpd/internal/output", "golang.org/x/sys/unix.* os/signal.*", "detects and controls the terminal"},
 	{"cmd/bsmtpd/internal/demo", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo acts as the server's peers"},
+	{"cmd/bsmtpd/internal/mailfile", "os.OpenRoot os.MkdirAll os.Stat path/filepath.Abs path/filepath.EvalSymlinks", "needs file times and types, and must not follow links out of a user's directory"},
 	{"filter/classifier/train", "*", "a build tool that writes the base model"},
 	{"test/...", "*", "runs the built program and its peers"},
 }

@@ -10,6 +10,8 @@
 //	internal/servercmd   check-config, cluster, key, serve, spool
 //	internal/accountcmd  account, dns, domain, forward, recipients, usage, user
 //	internal/queuecmd    delivery, login, mailbox, mirror, queue, rule
+//	internal/mailboxcmd  mailbox import and mailbox export
+//	internal/mailfile    reads and writes Maildir and mbox files
 //	internal/filtercmd   allow, block, filter, quarantine
 //	internal/relaycmd    dkim, port25, relay, spf
 //	internal/monitorcmd  audit, events, find, header, history, status, top, trace, webhook

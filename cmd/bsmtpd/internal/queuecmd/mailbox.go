@@ -5,13 +5,14 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/mailboxcmd"
 	"bsmtpd/mail"
 )
 
 // MailboxCommand returns "bsmtpd mailbox".
 func MailboxCommand(a *cli.App) *cobra.Command {
 	return cli.Group("mailbox", "Manage mail stored in customer mailboxes", "",
-		mailboxList(a), mailboxShow(a), mailboxRemove(a))
+		mailboxList(a), mailboxShow(a), mailboxRemove(a), mailboxcmd.ImportCommand(a), mailboxcmd.ExportCommand(a))
 }
 
 func mailboxList(a *cli.App) *cobra.Command {

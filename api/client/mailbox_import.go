@@ -1,0 +1,36 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// MessageImport describes a message for ImportMessage.
+type MessageImport struct {
+	Record           wire.ImportedMessage // ID and Deleted are ignored
+	Folder           int64                // the ID that ImportFolder returned
+	UIDValidity, UID uint32               // in the source; 0 if unknown
+	Date             time.Time
+}
+
+// ImportMessage stores a message from another server in a folder. It fails with mail.Exists if a message with the
+// same digest and copy number has been imported before.
+func (c *Client) ImportMessage(ctx context.Context, login mail.Login, m MessageImport, data []byte) (wire.StoredMessage, error) {
+	r := &m.Record
+	q := url.Values{"sha256": {r.SHA256}, "folder_name": {r.Folder}}
+	for name, n := range map[string]any{"size": len(data), "copy": r.Copy, "source": r.Source, "name_crc": r.NameCRC,
+		"uid_validity": m.UIDValidity, "uid": m.UID, "date": m.Date.Unix()} {
+		q.Set(name, fmt.Sprint(n))
+	}
+	add(q, "flags", strings.Join(r.Flags, " "))
+	add(q, "uidl", r.UIDL)
+	return call[wire.StoredMessage](ctx, c, http.MethodPost, folderPath(login, m.Folder)+"/import", q, bytes.NewReader(data))
+}

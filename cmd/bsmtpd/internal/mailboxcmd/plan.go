@@ -1,0 +1,242 @@
+package mailboxcmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/mailfile"
+	"bsmtpd/spool/folders"
+)
+
+// Messages are identified by the digest of their content, which survives renames, moves and rewrites of an mbox
+// file. The server keeps one record for each imported message. A plan pairs the records with the messages of the
+// source, and uploads the messages that remain.
+
+// plan lists what one pass of an import has to do.
+type plan struct {
+	listing *mailfile.Listing
+	source  wire.ImportSource
+	folders []*plannedFolder
+	totals
+	isOwnExport bool // the source is an export of this mailbox, and has nothing new
+}
+
+type totals struct {
+	uploads, updates, present, deleted int
+	bytes                              int64 // of the uploads
+}
+
+type plannedFolder struct {
+	*mailfile.Folder
+	messages []*plannedMessage
+	totals
+	isOwnExport bool // the mailbox's folder has one of these messages under the same UIDVALIDITY and UID
+}
+
+type plannedMessage struct {
+	*mailfile.Message
+	digest     string
+	copyNumber uint32
+	action     action
+	id         string // the queue ID of the imported message, if there is one
+}
+
+type action int
+
+const (
+	upload      action = iota
+	update             // imported; its flags or folder have changed in the source
+	keep               // imported and unchanged
+	keepDeleted        // imported, and deleted here
+)
+
+func newPlan(listing *mailfile.Listing, parent string) *plan {
+	p := &plan{listing: listing, source: wire.ImportSource{Path: listing.Path, GUID: listing.GUID}}
+	if len(listing.Folders) > 0 && listing.Folders[0].Name == folders.InboxName {
+		p.source.UIDValidity = listing.Folders[0].UIDValidity
+	}
+	listing.Place(parent)
+	for _, f := range listing.Folders {
+		planned := &plannedFolder{Folder: f}
+		for _, m := range f.Messages {
+			planned.messages = append(planned.messages, &plannedMessage{Message: m, digest: hex.EncodeToString(m.SHA256[:])})
+		}
+		p.folders = append(p.folders, planned)
+	}
+	return p
+}
+
+func nameCRC(m *mailfile.Message) uint32 { return crc32.ChecksumIEEE([]byte(m.Name)) }
+
+// each calls fn for every message of the source.
+func (p *plan) each(fn func(*plannedFolder, *plannedMessage)) {
+	for _, f := range p.folders {
+		for _, m := range f.messages {
+			fn(f, m)
+		}
+	}
+}
+
+// identify returns the number of the known source that the plan's source continues, or 0 if it appears to be
+// another user's. The path alone does not decide, because a mailbox can be copied to another path, and one
+// directory can be reused for the copies of several users.
+func (p *plan) identify(known []wire.ImportSource, records []wire.ImportedMessage) int {
+	type file struct {
+		digest  string
+		nameCRC uint32
+	}
+	files := map[file]bool{}
+	p.each(func(_ *plannedFolder, m *plannedMessage) { files[file{m.digest, nameCRC(m.Message)}] = true })
+	recorded, shared := map[int]int{}, map[int]int{}
+	for _, r := range records {
+		if recorded[r.Source]++; files[file{r.SHA256, r.NameCRC}] {
+			shared[r.Source]++
+		}
+	}
+	for _, s := range known {
+		bothGUIDs, bothValidities := s.GUID != "" && p.source.GUID != "", s.UIDValidity != 0 && p.source.UIDValidity != 0
+		differs := bothGUIDs && s.GUID != p.source.GUID || bothValidities && s.UIDValidity != p.source.UIDValidity
+		sharesMost := 2*shared[s.Number] > recorded[s.Number]
+		var same bool
+		switch {
+		case bothGUIDs && s.GUID == p.source.GUID:
+			same = true
+		case s.Path != p.source.Path:
+			same = !differs && sharesMost
+		case differs: // Dovecot may have rebuilt its files
+			same = sharesMost
+		default:
+			same = bothValidities || shared[s.Number] > 0 || recorded[s.Number] == 0 || len(files) == 0
+		}
+		if same {
+			return s.Number
+		}
+	}
+	return 0
+}
+
+// match pairs messages with records, and sets their actions. With reimport, it ignores the records of deleted
+// messages.
+func (p *plan) match(records []wire.ImportedMessage, reimport bool) {
+	type key struct {
+		digest, folder string
+		nameCRC        uint32
+	}
+	paired := make([]bool, len(records))
+	pair := func(keyOf func(digest, folder string, nameCRC uint32) key, ownSource bool) {
+		candidates := map[key][]int{}
+		for _, deleted := range []bool{false, true} { // prefer messages that still exist
+			for i, r := range records {
+				if !paired[i] && r.Deleted == deleted && !(deleted && (reimport || !ownSource)) && ownSource == (r.Source == p.source.Number) {
+					k := keyOf(r.SHA256, r.Folder, r.NameCRC)
+					candidates[k] = append(candidates[k], i)
+				}
+			}
+		}
+		p.each(func(f *plannedFolder, m *plannedMessage) {
+			if k := keyOf(m.digest, f.Name, nameCRC(m.Message)); m.action == upload && len(candidates[k]) > 0 {
+				i := candidates[k][0]
+				paired[i], candidates[k] = true, candidates[k][1:]
+				m.pairWith(&records[i], f.Name, ownSource)
+			}
+		})
+	}
+	inFolder := func(digest, folder string, _ uint32) key { return key{digest: digest, folder: folder} }
+	pair(func(digest, folder string, nameCRC uint32) key { return key{digest, folder, nameCRC} }, true)
+	pair(inFolder, true)
+	pair(func(digest, _ string, _ uint32) key { return key{digest: digest} }, true) // moved to another folder
+	pair(inFolder, false)                                                           // merged from another source
+	p.numberUploads(records)
+}
+
+func (m *plannedMessage) pairWith(r *wire.ImportedMessage, folder string, ownSource bool) {
+	flags, _ := folders.ParseFlags(r.Flags) // the server has validated them
+	switch m.copyNumber, m.id = r.Copy, r.ID; {
+	case r.Deleted:
+		m.action = keepDeleted
+	case ownSource && (r.Folder != folder || !flags.Equal(m.Flags)):
+		m.action = update
+	default:
+		m.action = keep
+	}
+}
+
+// numberUploads gives each upload an unused copy number. It clears a UIDL that another message has had, because a
+// POP3 client would never fetch the second message.
+func (p *plan) numberUploads(records []wire.ImportedMessage) {
+	nextCopy, usedUIDLs := map[string]uint32{}, map[string]bool{}
+	for _, r := range records {
+		nextCopy[r.SHA256], usedUIDLs[r.UIDL] = max(nextCopy[r.SHA256], r.Copy+1), true
+	}
+	p.each(func(_ *plannedFolder, m *plannedMessage) {
+		if m.action != upload {
+			return
+		}
+		if m.copyNumber = nextCopy[m.digest]; usedUIDLs[m.UIDL] {
+			m.UIDL = ""
+		}
+		nextCopy[m.digest], usedUIDLs[m.UIDL] = m.copyNumber+1, true
+	})
+}
+
+// count computes the totals.
+func (p *plan) count() {
+	p.each(func(f *plannedFolder, m *plannedMessage) {
+		for _, t := range []*totals{&p.totals, &f.totals} {
+			switch m.action {
+			case upload:
+				t.uploads, t.bytes = t.uploads+1, t.bytes+m.Size
+			case update:
+				t.updates, t.present = t.updates+1, t.present+1
+			case keep:
+				t.present++
+			case keepDeleted:
+				t.deleted++
+			}
+		}
+	})
+	p.isOwnExport = p.source.Number == 0 && p.uploads == 0 && slices.ContainsFunc(p.folders, func(f *plannedFolder) bool { return f.isOwnExport })
+}
+
+// matchUnrecorded finds the messages that are in the mailbox although no record was paired with them, as when the
+// source is an export of this mailbox. Such a message has the same folder, UIDVALIDITY, UID and content.
+func (im *importer) matchUnrecorded(ctx context.Context, p *plan, existing []wire.IndexedFolder) error {
+	pairedIDs := map[string]bool{}
+	p.each(func(_ *plannedFolder, m *plannedMessage) { pairedIDs[m.id] = true })
+	for _, f := range p.folders {
+		i := slices.IndexFunc(existing, func(e wire.IndexedFolder) bool { return e.Name == f.Name && e.UIDValidity == f.UIDValidity })
+		if i < 0 || p.source.Number != 0 && !slices.ContainsFunc(f.messages, func(m *plannedMessage) bool { return m.action == upload }) {
+			continue
+		}
+		stored, usedUIDLs := map[uint32]wire.IndexedMessage{}, map[string]bool{}
+		for e, err := range im.client.FolderIndex(ctx, im.login, existing[i].ID) {
+			if err != nil {
+				return err
+			}
+			stored[e.UID], usedUIDLs[e.UIDL] = e, true
+		}
+		for _, m := range f.messages {
+			e, ok := stored[m.UID]
+			if ok && m.action == upload && !pairedIDs[e.ID] {
+				data, err := download(ctx, im.client, client.Place{Login: im.login, Folder: existing[i].ID, UID: int64(e.UID)})
+				if err != nil {
+					return fmt.Errorf("compare %s with the mailbox: %w", m.Location, err)
+				}
+				if data != nil && (sha256.Sum256(data) == m.SHA256 || mailfile.MboxDigest(data) == m.SHA256) {
+					m.action, m.id = keep, e.ID
+				}
+			}
+			if m.action == upload && usedUIDLs[m.UIDL] {
+				m.UIDL = ""
+			}
+			f.isOwnExport = f.isOwnExport || ok && m.id == e.ID && p.source.Number == 0
+		}
+	}
+	return nil
+}

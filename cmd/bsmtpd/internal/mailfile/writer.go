@@ -1,0 +1,267 @@
+package mailfile
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/spool/folders"
+)
+
+// maxFileNameBytes leaves room in a file name of 255 bytes for a suffix from mboxSuffixes.
+const maxFileNameBytes = 245
+
+// Writer creates a Maildir or a directory of mbox files that Dovecot can serve. Only its owner can read the files.
+type Writer struct {
+	Warnings []string // each describes something that the format cannot store
+
+	root          *os.Root
+	mbox          bool
+	parents       map[string]bool // the names of folders that have subfolders
+	subscriptions []string
+}
+
+// ReadFunc returns the data of a message that is being exported, or nil if the message no longer exists.
+type ReadFunc func(*Message) ([]byte, error)
+
+// Create returns a Writer for dir, which must be empty or not exist. names lists all folders that will be written.
+func Create(dir string, mbox bool, names []string) (*Writer, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	if entries, err := fs.ReadDir(root.FS(), "."); err != nil || len(entries) > 0 {
+		root.Close()
+		return nil, errors.Join(err, fmt.Errorf("%s is not empty; export to a new directory", dir))
+	}
+	w := &Writer{root: root, mbox: mbox, parents: map[string]bool{}}
+	for _, name := range names {
+		for i := range name {
+			if name[i] == '/' {
+				w.parents[name[:i]] = true
+			}
+		}
+	}
+	return w, nil
+}
+
+// WriteFolder writes a folder and its messages, and syncs them to disk.
+func (w *Writer) WriteFolder(f *Folder, read ReadFunc) error {
+	levels := encodeLevels(f.Name, !w.mbox)
+	if !w.mbox {
+		levels = []string{strings.Join(levels, ".")}
+	}
+	for i, level := range levels {
+		if levels[i] = shorten(level, maxFileNameBytes); levels[i] != level {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("the name of folder %q is too long for a file, and was shortened", f.Name))
+		}
+	}
+	name := strings.Join(levels, "/")
+	switch {
+	case !w.mbox:
+		if levels = strings.Split(name, "."); f.Name == folders.InboxName {
+			name = ""
+		}
+	case f.Name == folders.InboxName:
+		name = "inbox"
+	case w.parents[f.Name]: // a file cannot have the name of a directory
+		name += mboxSuffix
+	}
+	if f.Subscribed {
+		w.subscriptions = append(w.subscriptions, strings.Join(levels, "\t")+"\n")
+	}
+	if w.mbox {
+		return w.writeMbox(name, f, read)
+	}
+	return w.writeMaildir("."+name, f, read)
+}
+
+// Finish writes the subscriptions and syncs the directory.
+func (w *Writer) Finish() error {
+	name := subscriptionsFile
+	if w.mbox {
+		name = "." + name
+	}
+	if err := w.writeFile(name, []byte(subscriptionsV2+"\n\n"+strings.Join(w.subscriptions, ""))); err != nil {
+		return err
+	}
+	return fs.WalkDir(w.root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || !e.IsDir() {
+			return err
+		}
+		dir, err := w.root.Open(name)
+		if err != nil {
+			return err
+		}
+		return errors.Join(dir.Sync(), dir.Close())
+	})
+}
+
+// Close releases the directory.
+func (w *Writer) Close() error { return w.root.Close() }
+
+// create creates a new file, calls write and syncs the file.
+func (w *Writer) create(name string, write func(*bufio.Writer) error) error {
+	file, err := w.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriter(file)
+	return errors.Join(write(buffered), buffered.Flush(), file.Sync(), file.Close())
+}
+
+func (w *Writer) writeFile(name string, data []byte) error {
+	return w.create(name, func(out *bufio.Writer) error {
+		out.Write(data) // Flush reports an error
+		return nil
+	})
+}
+
+func (w *Writer) writeMaildir(dir string, f *Folder, read ReadFunc) error {
+	for _, sub := range []string{"cur", "new", "tmp"} {
+		if err := w.root.MkdirAll(path.Join(dir, sub), 0o700); err != nil {
+			return err
+		}
+	}
+	var keywords []string
+	uidList := fmt.Appendf(nil, "3 V%d N%d\n", f.UIDValidity, f.UIDNext)
+	for _, m := range f.Messages {
+		data, err := read(m)
+		if err != nil {
+			return err
+		}
+		if data == nil {
+			continue
+		}
+		data = toLF(data)
+		name := fmt.Sprintf("%d.V%dU%d.bsmtpd,S=%d", max(0, m.Date.Unix()), f.UIDValidity, m.UID, len(data))
+		tmp := path.Join(dir, "tmp", name)
+		if err = w.writeFile(tmp, data); err == nil {
+			err = errors.Join(w.root.Chtimes(tmp, m.Date, m.Date), w.root.Rename(tmp, path.Join(dir, "cur", name+":2,"+w.flagLetters(f, m, &keywords))))
+		}
+		if err != nil {
+			return err
+		}
+		if uidList = fmt.Appendf(uidList, "%d ", m.UID); m.UIDL != "" {
+			uidList = fmt.Appendf(uidList, "P%s ", m.UIDL)
+		}
+		uidList = fmt.Appendf(uidList, ":%s\n", name)
+	}
+	var keywordList []byte
+	for i, k := range keywords {
+		keywordList = fmt.Appendf(keywordList, "%d %s\n", i, k)
+	}
+	return errors.Join(w.writeFile(path.Join(dir, keywordsFile), keywordList), w.writeFile(path.Join(dir, uidListFile), uidList))
+}
+
+// flagLetters returns the flags of a Maildir file name. It assigns letters to new keywords.
+func (w *Writer) flagLetters(f *Folder, m *Message, keywords *[]string) string {
+	letters := []byte(selectLetters(maildirFlags, m.Flags.Flags))
+	for _, k := range m.Flags.Keywords {
+		i := slices.IndexFunc(*keywords, func(known string) bool { return strings.EqualFold(known, k) })
+		if i < 0 && len(*keywords) == maxKeywordLetters {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("folder %q, UID %d: dropped the keyword %q; a Maildir folder is limited to %d keywords", f.Name, m.UID, k, maxKeywordLetters))
+			continue
+		}
+		if i < 0 {
+			i, *keywords = len(*keywords), append(*keywords, k)
+		}
+		letters = append(letters, byte('a'+i))
+	}
+	slices.Sort(letters)
+	return string(letters)
+}
+
+// selectLetters returns the letters whose bits are set in flags.
+func selectLetters(letters string, flags folders.Flags) (out string) {
+	for i := range letters {
+		if flags&(1<<i) != 0 {
+			out += letters[i : i+1]
+		}
+	}
+	return out
+}
+
+func (w *Writer) writeMbox(name string, f *Folder, read ReadFunc) error {
+	if err := w.root.MkdirAll(path.Dir(name), 0o700); err != nil {
+		return err
+	}
+	return w.create(name, func(out *bufio.Writer) error {
+		counters := fmt.Sprintf("%d %010d", f.UIDValidity, f.UIDNext-1)
+		var keywords folders.FlagSet
+		for _, m := range f.Messages {
+			keywords = keywords.With(folders.FlagsAdd, m.Flags)
+		}
+		base := "X-IMAPbase: " + strings.Join(append([]string{counters}, keywords.Keywords...), " ") + "\n"
+		for _, m := range f.Messages {
+			data, err := read(m)
+			if err != nil {
+				return err
+			}
+			if data != nil {
+				writeMboxMessage(out, m, base, data)
+				base = ""
+			}
+		}
+		if base != "" {
+			fmt.Fprintf(out, "%sFrom: MAILER-DAEMON\nSubject: %s\nX-IMAP: %s\nStatus: RO\n\nThis is not a message. It stores the UID counters of an empty folder.\n\n",
+				fromLine(time.Now()), internalSubject, counters)
+		}
+		return nil
+	})
+}
+
+func fromLine(date time.Time) string {
+	return "From MAILER-DAEMON " + date.UTC().Format(time.ANSIC) + " +0000\n"
+}
+
+// writeMboxMessage writes a message in the mboxrd format. Its state precedes the original header, which may be
+// malformed.
+func writeMboxMessage(out *bufio.Writer, m *Message, base string, data []byte) {
+	fmt.Fprintf(out, "%s%sX-UID: %d\n", fromLine(m.Date), base, m.UID)
+	for _, field := range [][2]string{
+		{"X-UIDL", m.UIDL},
+		{"X-Keywords", strings.Join(m.Flags.Keywords, " ")},
+		{"X-Status", selectLetters(statusFlags, m.Flags.Flags&^folders.Seen)},
+		{"Status", selectLetters(statusFlags, m.Flags.Flags&folders.Seen) + "O"},
+	} {
+		if field[1] != "" {
+			fmt.Fprintf(out, "%s: %s\n", field[0], field[1])
+		}
+	}
+	message, _ := splitState(toLF(data))
+	if len(message) > 0 && (message[0] == ' ' || message[0] == '\t') { // not a header; it must not continue Status
+		out.WriteByte('\n')
+	}
+	for line := range bytes.Lines(message) {
+		if isQuotedFrom(line) {
+			out.WriteByte('>')
+		}
+		if out.Write(line); !bytes.HasSuffix(line, []byte("\n")) {
+			out.WriteByte('\n')
+		}
+	}
+	out.WriteByte('\n')
+}
+
+// MboxDigest returns the Message.SHA256 that a message has after it is written to an mbox file and read again.
+func MboxDigest(data []byte) [sha256.Size]byte {
+	var buf bytes.Buffer
+	out := bufio.NewWriter(&buf)
+	writeMboxMessage(out, &Message{}, "", data)
+	out.Flush()
+	_, raw, _ := bytes.Cut(buf.Bytes()[:buf.Len()-1], []byte("\n"))
+	message, _, _ := decodeMboxMessage(raw)
+	return sha256.Sum256(message)
+}
