@@ -1,0 +1,245 @@
+package acme
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"log/slog"
+	"math/big"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+)
+
+const day = 24 * time.Hour
+
+// fixture runs a Manager in simulated time against a CA that issues 90-day certificates. The tests with a real CA
+// are in test/interop.
+type fixture struct {
+	host.FS
+	t     *testing.T
+	cfg   Config
+	m     *Manager
+	stop  func()
+	began time.Time
+
+	mu       sync.Mutex
+	orders   []time.Duration // since began
+	caErr    error
+	backdate time.Duration
+	diskFull bool
+}
+
+func validConfig() Config {
+	return Config{Directory: "https://ca.example/dir", HTTPS: "auto", Retry: 5 * time.Minute}
+}
+
+func runFixture(t *testing.T, test func(*fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{FS: host.MemFS(vfs.NewMem()), t: t, cfg: validConfig(), began: time.Now(), stop: func() {}}
+		// An Ed25519 key is much faster to generate than the RSA key that Open would create.
+		_, key, _ := ed25519.GenerateKey(nil)
+		der, _ := x509.MarshalPKCS8PrivateKey(key)
+		f.MkdirAll("acme", 0o700)
+		f.write(keyFile, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})))
+		defer func() { f.stop() }()
+		test(f)
+	})
+}
+
+func (f *fixture) write(name, text string) {
+	if err := host.WriteFile(f, "acme/"+name, []byte(text)); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) set(change func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change()
+}
+
+func (f *fixture) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.diskFull {
+		return nil, errors.New("no space left on device")
+	}
+	return f.FS.Create(name, category)
+}
+
+func (f *fixture) newManager() *Manager {
+	return New(f.cfg, Deps{Host: host.Host{FS: f, Rand: host.System().Rand}, Node: "mx1", Hostname: "mx1.example.com", Dir: "acme",
+		Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+}
+
+// restart starts a new Manager on the same files, and waits until it is idle.
+func (f *fixture) restart() {
+	f.stop()
+	m := f.newManager()
+	m.order = func(context.Context) ([]byte, error) { return f.issue(m) }
+	if err := m.Open(); err != nil {
+		f.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	go m.Run(ctx)
+	f.m, f.stop = m, func() { cancel(); synctest.Wait() }
+	synctest.Wait()
+}
+
+func (f *fixture) issue(m *Manager) ([]byte, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.orders = append(f.orders, time.Since(f.began)); f.caErr != nil {
+		return nil, f.caErr
+	}
+	from := time.Now().Add(-f.backdate)
+	template := &x509.Certificate{SerialNumber: big.NewInt(int64(len(f.orders))), DNSNames: m.names, NotBefore: from, NotAfter: from.Add(90 * day)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, m.store.key.Public(), m.store.key)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), err
+}
+
+func (f *fixture) sleep(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func (f *fixture) wantOrders(want ...time.Duration) {
+	f.t.Helper()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.Equal(f.orders, want) {
+		f.t.Fatalf("orders at %v, want %v", f.orders, want)
+	}
+}
+
+// wantWarning checks that the warnings contain text, or that there are none if text is empty.
+func (f *fixture) wantWarning(text string) {
+	f.t.Helper()
+	if got := strings.Join(f.m.Warnings(), "\n"); !strings.Contains(got, text) || text == "" && got != "" {
+		f.t.Fatalf("warnings %q, want %q", got, text)
+	}
+}
+
+// wantServed checks that listeners present the certificate of the order with the given number.
+func (f *fixture) wantServed(order int64) {
+	f.t.Helper()
+	cert, err := f.m.Certs().Config().GetCertificate(nil)
+	if err != nil || cert.Leaf.SerialNumber.Int64() != order {
+		f.t.Fatalf("serving certificate %v (%v), want %d", cert.Leaf.SerialNumber, err, order)
+	}
+}
+
+func TestRenewsWithAThirdOfTheLifetimeLeft(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.restart()
+		f.sleep(30 * day)
+		f.restart()
+		f.m.RetryNow()
+		f.sleep(100 * day)
+		f.wantOrders(0, 60*day, 120*day)
+		f.wantServed(3)
+		f.wantWarning("")
+	})
+}
+
+func TestBackoffSurvivesRestartsUntilTheOperatorActs(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		const m = time.Minute
+		f.caErr = errors.New("no route to host")
+		for range 20 {
+			f.restart()
+			f.sleep(time.Hour)
+		}
+		want := []time.Duration{0, 5 * m, 15 * m, 35 * m, 75 * m, 155 * m, 315 * m, 635 * m, 995 * m}
+		f.wantOrders(want...)
+		f.wantWarning("(no route to host); listeners use a self-signed certificate")
+
+		f.cfg.Email = "postmaster@example.com"
+		f.restart()
+		f.sleep(m)
+		f.set(func() { f.caErr = nil })
+		f.m.RetryNow()
+		f.sleep(day)
+		f.wantOrders(append(want, 1200*m, 1201*m)...)
+		f.wantWarning("")
+	})
+}
+
+func TestFailedRenewalKeepsTheCertificate(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.restart()
+		f.set(func() { f.caErr = errors.New("refused") })
+		f.sleep(60 * day)
+		f.wantWarning("(refused); the current certificate expires on 2000-03-31")
+		f.sleep(31 * day)
+		f.restart()
+		f.wantWarning("the current certificate expired on")
+		f.wantServed(1)
+	})
+}
+
+func TestOrdersAgainIfTheStoredCertificateDoesNotFit(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"new name":     func(f *fixture) { f.cfg.Names = []string{"mail.example.com"} },
+		"new CA":       func(f *fixture) { f.cfg.Directory = "https://other.example/dir" },
+		"damaged file": func(f *fixture) { f.write(certificateFile, "junk") },
+		"deleted key":  func(f *fixture) { f.Remove("acme/" + keyFile) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runFixture(t, func(f *fixture) {
+				f.restart()
+				f.sleep(day)
+				change(f)
+				f.restart()
+				f.wantOrders(0, day)
+				f.wantServed(2)
+			})
+		})
+	}
+}
+
+func TestDamagedKeyIsNotReplaced(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.write(keyFile, "junk")
+		if err := f.newManager().Open(); err == nil || !strings.Contains(err.Error(), "acme/key.pem is not") {
+			f.t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestFullDiskCausesNoSecondOrder(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.diskFull = true
+		f.restart()
+		f.sleep(day)
+		f.wantServed(1)
+		f.wantWarning("cannot be saved")
+		f.set(func() { f.diskFull = false })
+		f.sleep(day)
+		f.restart()
+		f.wantOrders(0)
+		f.wantWarning("")
+	})
+}
+
+func TestFastClockCausesOneOrderADay(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.backdate = 100 * day
+		f.restart()
+		f.sleep(2 * day)
+		f.wantOrders(0, day, 2*day)
+		f.wantWarning("clock")
+	})
+}
