@@ -41,11 +41,13 @@ type SPF struct {
 	VoidLookups int
 	Problems    []string // errors that make the record invalid or ineffective
 	LookupError string   // temporary DNS failure that stopped the analysis, if any
+
+	loops []string // targets of top-level includes and redirects that lead back to Domain
 }
 
 // ReadSPF analyzes a domain's SPF record. It counts lookups for the worst case, a client that matches no mechanism.
 func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
-	w := spfWalker{ctx: ctx, dns: dns, result: &SPF{Domain: domain}}
+	w := newSPFWalker(ctx, dns, domain)
 	s := w.result
 	s.Records = w.lookupRecords(domain)
 	switch {
@@ -61,6 +63,7 @@ func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
 		lookups, voids := w.walkRecord(domain, r, []string{domain})
 		s.Lookups, s.VoidLookups = s.Lookups+lookups, s.VoidLookups+voids
 	}
+	w.findLoops()
 	if s.Lookups > maxLookups {
 		w.addProblem("the SPF record is invalid because it needs %d DNS lookups and the limit is %d; %s", s.Lookups, maxLookups, s.costliestTermHint())
 	}
@@ -86,6 +89,11 @@ type spfWalker struct {
 	ctx    context.Context
 	dns    host.DNS
 	result *SPF
+	cache  map[string][]string // SPF records, by lowercase domain
+}
+
+func newSPFWalker(ctx context.Context, dns host.DNS, domain string) *spfWalker {
+	return &spfWalker{ctx: ctx, dns: dns, result: &SPF{Domain: domain}, cache: map[string][]string{}}
 }
 
 func (w *spfWalker) addProblem(format string, args ...any) {
@@ -96,6 +104,9 @@ func (w *spfWalker) addProblem(format string, args ...any) {
 
 // lookupRecords returns the SPF records of a domain.
 func (w *spfWalker) lookupRecords(domain string) (out []string) {
+	if records, ok := w.cache[strings.ToLower(domain)]; ok {
+		return records
+	}
 	txts, err := w.dns.TXT(w.ctx, domain)
 	if w.recordFailure(domain, err) {
 		return nil
@@ -105,6 +116,7 @@ func (w *spfWalker) lookupRecords(domain string) (out []string) {
 			out = append(out, r)
 		}
 	}
+	w.cache[strings.ToLower(domain)] = out
 	return out
 }
 
@@ -241,15 +253,21 @@ func (w *spfWalker) walkInclude(domain string, chain []string) Term {
 
 // Candidates returns the record that the domain should publish, ending in -all (strict) and in ~all (soft). It
 // keeps the published mechanisms and adds the missing addresses. If include is not empty, it names a record to
-// include instead of listing those addresses.
+// include instead of listing those addresses; see UsableInclude.
+//
+// Includes that lead back to the domain are left out. Both results are empty if DNS could not be read, because a
+// record without the published mechanisms would cut off the domain's other senders.
 func (s *SPF) Candidates(missing []netip.Addr, include string) (strict, soft string) {
+	if s.LookupError != "" {
+		return "", ""
+	}
 	terms := []string{"v=spf1"}
 	add := func(t string) {
 		if !slices.ContainsFunc(terms, func(o string) bool { return strings.EqualFold(o, t) }) {
 			terms = append(terms, t)
 		}
 	}
-	if include != "" && len(missing) > 0 {
+	if include != "" && !s.isOwnDomain(include) && len(missing) > 0 {
 		add("include:" + include)
 		missing = nil
 	}
@@ -268,6 +286,7 @@ func (s *SPF) Candidates(missing []netip.Addr, include string) (strict, soft str
 			}
 			switch {
 			case msgauth.InvalidSPFTerm("v=spf1 "+t) != "":
+			case (name == "include" || name == "redirect") && (s.isOwnDomain(value) || slices.Contains(s.loops, strings.ToLower(value))):
 			case name == "redirect":
 				add("include:" + value)
 			case name != "exp":

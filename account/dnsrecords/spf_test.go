@@ -197,3 +197,34 @@ func FuzzSPF(f *testing.F) {
 		}
 	})
 }
+
+func TestRecommendedRecordNeverIncludesItself(t *testing.T) {
+	z := newTestZone()
+	z["self.example"] = []string{"v=spf1 mx +include:SELF.example. include:%{d} include:b.big.example redirect=self.example"}
+	z["broken.example"] = []string{"v=spf1 ipv4:192.0.2.1 include:back.example mx -all"}
+	z["back.example"] = []string{"v=spf1 redirect=broken.example"}
+	z["_spf.isp.example"] = []string{"v=spf1 include:isp.example -all"}
+	for _, tt := range []struct{ domain, include, want string }{
+		{"self.example", "", "ip4:192.0.2.5 mx include:b.big.example"},
+		{"loop.example", "", "ip4:192.0.2.5"},
+		{"broken.example", "", "ip4:192.0.2.5 mx"},
+		{"_spf.new.example", "_SPF.new.example", "ip4:192.0.2.5"},
+		{"isp.example", "_spf.isp.example", "ip4:192.0.2.5"},
+		{"none.example", "late.example", "ip4:192.0.2.5"},
+		{"none.example", "_spf.isp.example", "include:_spf.isp.example"},
+	} {
+		s := dnsrecords.ReadSPF(t.Context(), z, tt.domain)
+		got, _ := s.Candidates([]netip.Addr{netip.MustParseAddr("192.0.2.5")}, s.UsableInclude(t.Context(), z, tt.include))
+		if want := "v=spf1 " + tt.want + " -all"; got != want {
+			t.Errorf("%s with %q: got %q, want %q", tt.domain, tt.include, got, want)
+		}
+	}
+}
+
+func TestNoRecordIsRecommendedWithoutDNS(t *testing.T) {
+	for _, domain := range []string{"late.example", "late2.example"} {
+		if got := dnsrecords.ReadSPF(t.Context(), newTestZone(), domain).Recommended([]netip.Addr{netip.MustParseAddr("192.0.2.5")}, ""); got != "" {
+			t.Errorf("%s: %q", domain, got)
+		}
+	}
+}

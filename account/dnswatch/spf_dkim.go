@@ -37,12 +37,13 @@ func (env *environment) spfCheck(domain mail.Domain) recordCheck {
 		case len(published.Problems) > 0:
 			f.Verdict, missing = findings.InvalidSPF, env.sources
 		}
-		recommended := published.Recommended(missing, string(env.include))
+		include := published.UsableInclude(ctx, dns, string(env.include))
+		recommended := published.Recommended(missing, include)
 		if slices.Equal(f.Found, []string{recommended}) { // already as recommended, so the provider's record is at fault
 			return findings.Finding{Verdict: findings.NoAnswer}
 		}
 		if len(recommended) > maxRecommendedSPFBytes {
-			recommended = new(dnsrecords.SPF).Recommended(env.sources, string(env.include))
+			recommended = new(dnsrecords.SPF).Recommended(env.sources, include)
 		}
 		f.Expected = []string{recommended}
 		return f

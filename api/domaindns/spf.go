@@ -37,7 +37,7 @@ func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*en
 }
 
 // AnalyzeSPF checks whether a domain's SPF record is valid and authorizes the source IPs addrs, and suggests
-// records that do.
+// records that do. The suggestions are empty if DNS could not be read.
 func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
 	published := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
 	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, published.Records...), Problems: append([]string{}, published.Problems...), Unknown: published.LookupError,
@@ -53,14 +53,20 @@ func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs
 	if len(published.Problems) > 0 { // an invalid record authorizes no address, even if it lists it
 		unauthorized = addrs
 	}
-	_, include := h.Relay.SPF()
-	strict, loose := published.Candidates(unauthorized, string(include))
+	if out.Unknown == "" && !conclusive {
+		out.Unknown = fmt.Sprintf("a DNS lookup for the SPF record of %s failed", domain)
+	}
+	if out.Unknown != "" {
+		none := wire.TXTRecord{Name: string(domain), Pieces: []string{}}
+		out.Verdict, out.Strict, out.Loose, out.Advised = wire.Warn, none, none, none
+		return out
+	}
+	_, configured := h.Relay.SPF()
+	include := published.UsableInclude(ctx, h.Host.DNS, string(configured))
+	strict, loose := published.Candidates(unauthorized, include)
 	out.Strict, out.Loose = txtToWire(dnsrecords.Record{Name: string(domain), Text: strict}), txtToWire(dnsrecords.Record{Name: string(domain), Text: loose})
-	out.Advised = txtToWire(dnsrecords.Record{Name: string(domain), Text: published.Recommended(unauthorized, string(include))})
-	switch {
-	case published.LookupError != "" || !conclusive:
-		out.Verdict = wire.Warn
-	case len(published.Problems) > 0 || len(unauthorized) > 0:
+	out.Advised = txtToWire(dnsrecords.Record{Name: string(domain), Text: published.Recommended(unauthorized, include)})
+	if len(published.Problems) > 0 || len(unauthorized) > 0 {
 		out.Verdict = wire.Bad
 	}
 	return out

@@ -8,7 +8,7 @@ type SPF struct {
 	Verdict  Verdict      `json:"verdict" enum:"skip,ok,warn,bad"`
 	Records  []string     `json:"records" doc:"published SPF records; there must be exactly one"`
 	Problems []string     `json:"problems" doc:"problems that make the record invalid or ineffective"`
-	Unknown  string       `json:"unknown,omitempty" doc:"why the DNS lookup failed"`
+	Unknown  string       `json:"unknown,omitempty" doc:"why the DNS lookup failed; the suggested records are then empty"`
 	Lookups  int          `json:"lookups" doc:"DNS lookups needed to evaluate the record; the limit is 10"`
 	Voids    int          `json:"voids" doc:"void lookups; the limit is 2"`
 	Terms    []SPFTerm    `json:"terms" doc:"the terms of the record and its includes, with their lookup counts"`

@@ -85,7 +85,7 @@ func (c *Checker) spfAdvice(ctx context.Context, domain mail.Domain, sources []n
 	if current.LookupError != "" {
 		return "", 0
 	}
-	want := current.Recommended(missing, string(c.config.Load().SPF.Include))
+	want := current.Recommended(missing, current.UsableInclude(ctx, c.deps.Host.DNS, string(c.config.Load().SPF.Include)))
 	text := fmt.Sprintf("the SPF record of %s does not authorize this server; publish this TXT record: %s", domain, want)
 	if len(want) > maxAdvisedRecordLen {
 		text = fmt.Sprintf("the SPF record of %s does not authorize this server; ask your provider for the record to publish", domain)

@@ -36,7 +36,8 @@ func spfShow(a *cli.App) *cobra.Command {
 		Short: "Print the recommended SPF record for a domain",
 		Long: `Print the recommended SPF record for a domain, combining bsmtpd's outbound IP addresses
 with the record now in DNS. Before you publish it, add any other services that send mail
-for the domain.
+for the domain. Includes that lead back to the domain are left out. Nothing is printed if
+DNS cannot be read.
 
 The record is printed in two versions. The strict version asks receivers to reject mail
 from other sources. The loose version (softfail) asks them to treat that mail as
@@ -51,6 +52,9 @@ suspicious, and is a good choice for the first few weeks.`,
 			if len(s.Sources) == 0 {
 				return errors.New("cannot generate a record because no source IPs are configured; set relay.pool or delivery.source_addresses first")
 			}
+			if s.Unknown != "" {
+				return fmt.Errorf("cannot generate a record without the published one: %s; try again later", s.Unknown)
+			}
 			if a.JSON() {
 				return a.PrintJSON(s)
 			}
@@ -62,8 +66,10 @@ suspicious, and is a good choice for the first few weeks.`,
 				showTXTValue(a, &r.TXTRecord)
 				fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s\n", r.Zone)
 			}
-			if s.Unknown != "" {
-				return fmt.Errorf("terms from the published record may be missing above: %s", s.Unknown)
+			if len(s.Records) > 0 {
+				for _, problem := range s.Problems {
+					a.Note("warning: problem in the published record: %s", output.Sanitize(problem))
+				}
 			}
 			return missingSourcesError(a, &s)
 		},
