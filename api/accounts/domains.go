@@ -95,7 +95,9 @@ func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Dom
 	if err != nil {
 		return nil, err
 	}
-	return h.writeWithLifetimes(ctx, &in.Body, d, 0)
+	out, err := h.writeWithLifetimes(ctx, &in.Body, d, 0)
+	addWarning(out, undeliverableWarning(h.Node.Directory(), &d))
+	return out, err
 }
 
 func (h *DomainHandler) putDomain(ctx context.Context, in *struct {

@@ -111,6 +111,10 @@ func accountAdd(a *cli.App) *cobra.Command {
 			if result.Warning != "" && !a.JSON() {
 				a.Note("warning: %s", output.Sanitize(result.Warning))
 			}
+			if f.route == "" && len(f.addresses) == 0 && len(f.aliases) == 0 && !a.JSON() { // an alias implies a mailbox
+				a.Note("warning: account %s has no route or IP address, so mail for its domains has nowhere to go unless they have their own route or use the mailbox; "+
+					"to set a route: bsmtpd account set %[1]s --route HOST", login)
+			}
 			if f.route == "" {
 				return nil
 			}
