@@ -136,6 +136,8 @@ type Deps struct {
 	MaxMessageSize func() int64
 	// ServiceAddrs returns the addresses at which customers reach services such as the relay. It may be nil.
 	ServiceAddrs func() diagnose.ServiceAddrs
+	// Setup describes the node for the checks of the provider's own setup. It may be nil.
+	Setup func() diagnose.Setup
 	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
 	Proxies func() []netip.Prefix
 	// NotReady returns the reasons why the node should receive no traffic. It may be nil.

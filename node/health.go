@@ -108,6 +108,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.acme.Warnings()...)
 	out = append(out, n.api.CertificateWarnings()...)
 	out = append(out, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)
+	out = append(out, n.starttlsWarnings()...)
 	out = append(out, n.srsMX.Warnings()...)
 	out = append(out, n.forward.Warnings()...)
 	out = append(out, n.ipMonitor.Warnings()...)

@@ -14,7 +14,9 @@ import (
 	"bsmtpd/api/filtering"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/queues"
+	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
+	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -34,12 +36,16 @@ type OverviewHandler struct {
 	Disk     func() (Disk, error)                                       // may be nil
 	Flow     func(now mail.Time) (from mail.Time, minutes []spool.Flow) // may be nil
 	Cluster  Cluster
+	Setup    func() Setup // nil disables the checks of the provider's own setup
+	DNS      host.DNS
 
+	Addresses  *topology.Addresses
 	Rulebook   *filtering.RuleHandler
 	Search     *queues.Search
 	Summarizer *queues.Summarizer
 
-	caches overviewCaches
+	caches   overviewCaches
+	dnsCheck *backgroundCheck
 }
 
 // RegisterOverview adds the overview endpoints to the API.
@@ -56,6 +62,7 @@ type overviewCaches struct {
 // Init creates the caches of queue statistics. Counting starts with the first request.
 func (h *OverviewHandler) Init() {
 	h.caches = overviewCaches{newStatsCache(h.CountQueues), newStatsCache(h.CountSenders), newStatsCache(h.countClients), newStatsCache(h.collectSystemStats)}
+	h.dnsCheck = &backgroundCheck{run: h.verifyProviderDNS}
 }
 
 // Close stops the background scans and waits for them to finish. The state store may be closed afterward.
@@ -64,6 +71,7 @@ func (h *OverviewHandler) Close() {
 	h.caches.senders.close()
 	h.caches.clients.close()
 	h.caches.system.close()
+	h.dnsCheck.close()
 }
 
 // systemStats holds the overview data other than queue statistics.

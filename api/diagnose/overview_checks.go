@@ -58,6 +58,12 @@ func (c *healthChecker) run() []wire.Finding {
 	c.checkSuspects()
 	c.checkNAS()
 	c.checkScanners()
+	if c.h.Setup != nil {
+		setup := c.h.Setup()
+		c.reportTLSPassed(setup)
+		c.checkProviderDNS(setup)
+		c.checkBackup(setup)
+	}
 	return c.findings
 }
 
@@ -152,6 +158,9 @@ func describeIPFault(fault string) (problem, advice string) {
 func (c *healthChecker) reportWarnings() {
 	for _, w := range c.warnings {
 		nodes := c.nodesByWarning[w]
+		if c.reportTLSWarning(w, nodes) {
+			continue
+		}
 		finding := "Warning on " + strings.Join(nodes, ", ")
 		c.report("warning", wire.Warn, "member/"+nodes[0], finding, w, "")
 	}

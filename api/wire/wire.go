@@ -47,6 +47,9 @@ const NoSpace = "the mail store is out of space"
 // Refusing is the prefix of the warning from a node that defers new mail because its disk is nearly full.
 const Refusing = "new mail is refused: "
 
+// NoSTARTTLS is the prefix of the warning from a node whose public MX listener has no certificate.
+const NoSTARTTLS = "STARTTLS is not offered"
+
 // WrongClock is the prefix of the warning from a node whose clock differs from that of most other nodes.
 const WrongClock = "the clock of this machine is "
 

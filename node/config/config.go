@@ -155,6 +155,8 @@ type Node struct {
 	Hostname        string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
 	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
 	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
+	CheckDNS        bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
+	MaxBackupAge    time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last \"bsmtpd cluster backup\" at which \"bsmtpd status --all\" and the dashboard warn. 0: never warn."`
 	Log             Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
 	LowSpace        LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
 	Cluster         Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`
@@ -246,6 +248,7 @@ func (n Node) Check() error {
 	}
 	n.Sandbox.check(&errs)
 	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
+	errs.failIf(n.MaxBackupAge < 0, "max_backup_age", "%s is not allowed; use 0 or more", n.MaxBackupAge)
 	switch n.Log.Level {
 	case "debug", "info", "warn", "error":
 	default:

@@ -47,6 +47,15 @@ func ExposureWarnings(c *Config, listenAddrs map[string][]string) (warnings []st
 	return warnings
 }
 
+// PublicMXListener describes how the internet may reach the MX listener at addrs. It returns "" if it cannot.
+func PublicMXListener(c *Config, addrs []string) string {
+	listener := publicListener(addrs)
+	if listener == "" && len(addrs) > 0 && len(c.SMTPD.Proxies) > 0 {
+		return "the load balancers in smtpd.proxies"
+	}
+	return listener
+}
+
 // publicListener describes the first public address, or returns "" if there is none. A wildcard
 // counts as public even on a host with only private addresses, because NAT may forward to it.
 func publicListener(addrs []string) string {

@@ -137,3 +137,11 @@ func (s *Server) CertWarnings() (out []string) {
 	}
 	return out
 }
+
+// PlaintextMXAddrs returns the addresses of the MX listener if it does not offer STARTTLS, and nil otherwise.
+func (s *Server) PlaintextMXAddrs() []net.Addr {
+	if s.listeners[0].certs != nil {
+		return nil
+	}
+	return s.Addrs("smtpd")
+}

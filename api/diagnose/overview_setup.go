@@ -1,0 +1,70 @@
+package diagnose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Setup describes how a node is exposed and configured, for the checks of the provider's own setup.
+type Setup struct {
+	Trial  bool         // the MX listener is reachable only on loopback
+	Public bool         // the internet may reach the MX listener
+	Addrs  []netip.Addr // the public addresses that the MX listener is bound to; empty for a wildcard
+
+	Postmaster   mail.Address
+	Smarthost    bool
+	CheckDNS     bool
+	MaxBackupAge time.Duration // 0 disables the check
+}
+
+// checkBackup reports a missing or old backup. A trial server needs none, until its first one is made.
+func (c *healthChecker) checkBackup(s Setup) {
+	const advice = "Run this daily on one node: bsmtpd cluster backup FILE. If you back up in another way, set node.max_backup_age to 0."
+	last := c.system.cluster.Backup
+	switch {
+	case s.MaxBackupAge == 0, last == nil && s.Trial:
+	case last == nil:
+		c.report("backup", wire.Warn, "", "No backup has been made", "Accounts, keys and mail could not be restored after a disaster.", advice)
+	case c.now.Sub(mail.At(last.At)) > s.MaxBackupAge:
+		c.report("backup", wire.Warn, "", fmt.Sprintf("The last backup was %s ago", formatAge(c.now.Sub(mail.At(last.At)))),
+			"A restore would lose all mail and changes since then.", advice)
+	default:
+		c.reportOK("backup")
+	}
+}
+
+// tlsProblems lists the node warnings about TLS, which get their own heading and severity.
+var tlsProblems = []struct {
+	contains, heading string
+	verdict           wire.Verdict
+}{
+	{wire.NoSTARTTLS, "STARTTLS is not offered on %s", wire.Warn},
+	{" expired on ", "A TLS certificate has expired on %s", wire.Bad},
+	{" expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
+}
+
+// reportTLSWarning reports a warning of the given nodes if it is about TLS, and returns whether it is.
+func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
+	for _, p := range tlsProblems {
+		if strings.Contains(warning, "tls_cert") && strings.Contains(warning, p.contains) {
+			c.report("warning", p.verdict, "member/"+nodes[0], fmt.Sprintf(p.heading, strings.Join(nodes, ", ")), warning, "")
+			return true
+		}
+	}
+	return false
+}
+
+// reportTLSPassed lists the TLS checks as passed on a public server if no node has a warning about TLS.
+func (c *healthChecker) reportTLSPassed(s Setup) {
+	isTLS := func(w string) bool { return strings.Contains(w, "tls_cert") || strings.HasPrefix(w, "acme: ") }
+	if s.Public && !slices.ContainsFunc(c.warnings, isTLS) {
+		c.reportOK("STARTTLS")
+		c.reportOK("TLS certificates")
+	}
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/api/diagnose"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+// describeSetup returns the facts that the overview needs to check the provider's own setup.
+func (n *Node) describeSetup() diagnose.Setup {
+	c, listeners := n.appliedConfig.Load(), n.smtpd.Addrs("smtpd")
+	s := diagnose.Setup{Trial: true, Public: config.PublicMXListener(c, addrStrings(listeners)) != "",
+		Smarthost: n.hasSmarthost(), CheckDNS: c.Node.CheckDNS, MaxBackupAge: c.Node.MaxBackupAge}
+	s.Postmaster, _ = mail.ParseAddress(c.SMTPD.Postmaster) // empty if it is not set
+	for _, listener := range listeners {
+		addrPort, _ := netip.ParseAddrPort(listener.String())
+		addr := addrPort.Addr().Unmap()
+		s.Trial = s.Trial && addr.IsLoopback() && !s.Public
+		if len(c.SMTPD.Proxies) == 0 && dnsrecords.IsPublicAddress(addr) {
+			s.Addrs = append(s.Addrs, addr)
+		}
+	}
+	return s
+}
+
+// starttlsWarnings returns a warning if a public MX listener does not offer STARTTLS. The remedy also covers
+// the other SMTP and mailbox listeners, which use the same certificate by default.
+func (n *Node) starttlsWarnings() []string {
+	listener := config.PublicMXListener(n.appliedConfig.Load(), addrStrings(n.smtpd.PlaintextMXAddrs()))
+	if listener == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s on %s, so mail arrives unencrypted and some senders refuse to deliver; set acme.directory, or smtpd.tls_cert and smtpd.tls_key", wire.NoSTARTTLS, listener)}
+}
+
+func addrStrings(addrs []net.Addr) (out []string) {
+	for _, a := range addrs {
+		out = append(out, a.String())
+	}
+	return out
+}
