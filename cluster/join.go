@@ -84,6 +84,12 @@ func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest
 	if err != nil {
 		return reply, err
 	}
+	var settings []byte
+	if r.Settings && n.opts.JoinSettings != nil {
+		if settings, err = n.opts.JoinSettings(); err != nil {
+			return reply, err
+		}
+	}
 	if err := n.awaitRemoval(ctx, r.Node); err != nil {
 		return reply, err
 	}
@@ -92,7 +98,7 @@ func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest
 	}
 	n.log.Info("node joined the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)
 	view := n.view.Load()
-	reply = pki.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: view.peers.Applied}
+	reply = pki.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: view.peers.Applied, Settings: settings}
 	for _, m := range view.members {
 		reply.Members = append(reply.Members, pki.Member{Node: m.Node, Address: m.Address, Voter: !m.Learner, Key: m.Key})
 	}

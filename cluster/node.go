@@ -71,6 +71,9 @@ type Options struct {
 	// SharedSettings returns the settings that must be equal on all nodes, by name, for SelfStatus.
 	SharedSettings func() map[string]string
 
+	// JoinSettings returns the JSON for pki.JoinReply.Settings. It may be nil.
+	JoinSettings func() ([]byte, error)
+
 	// Screen matches a message that is recovered from diverged state against the operators' rules.
 	// header is the beginning of the message. If Screen is nil, there must be no rules.
 	Screen func(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error)

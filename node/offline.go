@@ -56,6 +56,10 @@ func Init(h host.Host, c config.Node) (datadir.Identity, error) {
 
 // Join asks the member at address to admit this node to its cluster; see bootstrap.Join.
 func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.JoinResult, error) {
+	return join(ctx, h, c, address, token, version, nil)
+}
+
+func join(ctx context.Context, h host.Host, c config.Node, address, token, version string, onSettings func([]byte) error) (bootstrap.JoinResult, error) {
 	h = withDataDirOwner(h, c)
 	ifUnused := func(fn func(datadir.Identity) error) error {
 		keyring, err := keysource.Load(h, keyConfig(c))
@@ -65,7 +69,7 @@ func Join(ctx context.Context, h host.Host, c config.Node, address, token, versi
 		return cluster.IfUnused(h, c.DataDir, keyring, fn)
 	}
 	return bootstrap.Join(ctx, h, bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.AdvertisedAddr(),
-		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version, IfUnused: ifUnused})
+		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version, IfUnused: ifUnused, OnSettings: onSettings})
 }
 
 // IsMember reports whether the data directory already belongs to a cluster member.

@@ -57,6 +57,10 @@ type JoinOptions struct {
 	// IfUnused calls fn with the directory's identity if its node has never held an account or mail, and otherwise
 	// returns an error of kind Denied. If it is nil, every directory of another cluster is rejected.
 	IfUnused func(fn func(datadir.Identity) error) error
+
+	// OnSettings, if set, receives pki.JoinReply.Settings before the join is complete. If it fails or the process
+	// dies, the next Join fetches the settings again.
+	OnSettings func(settings []byte) error
 }
 
 // JoinResult is the result of Join.
@@ -119,9 +123,14 @@ func (o JoinOptions) join(ctx context.Context, h host.Host, t pki.Token) (JoinRe
 		return JoinResult{}, err
 	}
 	cert, reply, err := link.Join(ctx, h, link.JoinOptions{Address: o.Address, Token: t, Key: key, Node: o.Node, Advertise: o.Advertise,
-		Version: o.Version, Learner: o.Learner, Site: o.Site, Protocol: machine.ProtocolVersion, Wall: o.Wall, Timeout: o.Timeout})
+		Version: o.Version, Learner: o.Learner, Site: o.Site, Protocol: machine.ProtocolVersion, Settings: o.OnSettings != nil, Wall: o.Wall, Timeout: o.Timeout})
 	if err != nil {
 		return JoinResult{Identity: id}, err
+	}
+	if o.OnSettings != nil {
+		if err := o.OnSettings(reply.Settings); err != nil {
+			return JoinResult{Identity: id}, err
+		}
 	}
 	// Save the peers' keys first, because writing the certificate completes the join.
 	if err := writeMembers(h, o.Dir, reply); err != nil {

@@ -133,6 +133,7 @@ type JoinOptions struct {
 	Learner   bool
 	Site      string
 	Protocol  int              // see pki.JoinRequest
+	Settings  bool             // see pki.JoinRequest
 	Wall      func() time.Time // nil for the system clock
 	Timeout   time.Duration    // default 30 s
 }
@@ -150,7 +151,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.J
 	if err != nil {
 		return nil, pki.JoinReply{}, err
 	}
-	r.Version, r.Learner, r.Site, r.Protocol = o.Version, o.Learner, o.Site, o.Protocol
+	r.Version, r.Learner, r.Site, r.Protocol, r.Settings = o.Version, o.Learner, o.Site, o.Protocol, o.Settings
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	resp, err := requestJoin(ctx, h, o, r)

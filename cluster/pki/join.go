@@ -32,9 +32,10 @@ type JoinRequest struct {
 	Address  string `json:"address"` // host:port at which other nodes connect to it
 	CSR      []byte `json:"request"` // certificate signing request, DER
 	Version  string `json:"version,omitempty"`
-	Learner  bool   `json:"learner,omitempty"` // join without a vote
-	Site     string `json:"site,omitempty"`    // free text
-	Protocol int    `json:"speaks,omitempty"`  // newest protocol version that its build supports
+	Learner  bool   `json:"learner,omitempty"`  // join without a vote
+	Site     string `json:"site,omitempty"`     // free text
+	Protocol int    `json:"speaks,omitempty"`   // newest protocol version that its build supports
+	Settings bool   `json:"settings,omitempty"` // asks for JoinReply.Settings
 }
 
 // Member describes a node of the cluster in a JoinReply.
@@ -51,6 +52,10 @@ type JoinReply struct {
 	CA          []byte   `json:"ca"`          // DER
 	Members     []Member `json:"members"`
 	Applied     uint64   `json:"applied,omitempty"` // log index as of which Members is current; 0 if unknown
+
+	// Settings is the configuration that the new node inherits, if it asked for it. It contains secrets. Builds
+	// before protocol version 17 omit it.
+	Settings json.RawMessage `json:"settings,omitempty"`
 }
 
 // NewJoinRequest returns a validated join request. The caller must persist key before sending the request. If the

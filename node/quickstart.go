@@ -1,0 +1,134 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+
+	"bsmtpd/cluster/bootstrap"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/pki"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+// This file has what "bsmtpd quickstart" needs from a node and from the cluster.
+
+// ParseJoinToken parses the output of "bsmtpd cluster token".
+func ParseJoinToken(text string) (pki.Token, error) { return pki.ParseToken(text) }
+
+// JoinAndInherit is like Join, but passes the member's settings to save before it completes the join. It does not
+// call save if the node is already a member.
+func JoinAndInherit(ctx context.Context, h host.Host, c config.Node, address, token, version string, save func(config.Inheritance) error) (bootstrap.JoinResult, error) {
+	return join(ctx, h, c, address, token, version, func(settings []byte) error {
+		if len(settings) == 0 {
+			return fmt.Errorf("the member at %s runs an older build that does not send its settings; upgrade it and run this command again", address)
+		}
+		var in config.Inheritance
+		if err := json.Unmarshal(settings, &in); err != nil {
+			return fmt.Errorf("cannot parse the settings of the member at %s: %w", address, err)
+		}
+		return save(in)
+	})
+}
+
+// joinSettings implements cluster.Options.JoinSettings.
+func (n *Node) joinSettings() ([]byte, error) {
+	c := n.appliedConfig.Load()
+	if c == nil {
+		return nil, mail.Fail(mail.Unavailable, "the node is starting; try again in a moment")
+	}
+	in, err := c.Inheritance(n.opts.Host.FS)
+	if err != nil {
+		return nil, fmt.Errorf("read the settings for the new node: %w", err)
+	}
+	return json.Marshal(in)
+}
+
+// InspectDataDir reports whether a data directory has been initialized, and whether its node has other members or
+// has begun to join them.
+func InspectDataDir(h host.Host, dir string) (initialized, hasPeers bool, err error) {
+	id, fresh, err := datadir.LoadIdentity(h, dir, "", true)
+	if err != nil || fresh {
+		return false, false, err
+	}
+	return true, !datadir.IsAlone(h, dir, id), nil
+}
+
+// RunIsolated runs a node on c's data directory while f runs, and creates the directory if it is missing or empty.
+// The node listens only on its admin socket and on random loopback ports. It connects to nothing, so it must not have
+// peers.
+func RunIsolated(ctx context.Context, h host.Host, c *config.Config, version string, f func(context.Context) error) error {
+	isolated := config.Default()
+	isolated.Node, isolated.Spool, isolated.History, isolated.Quota = c.Node, c.Spool, c.History, c.Quota
+	isolated.Login.SessionTTL, isolated.SMTPD.Postmaster = c.Login.SessionTTL, c.SMTPD.Postmaster
+	isolated.SMTPD.Listen = []string{"127.0.0.1:0"} // the MX listener cannot be disabled
+	isolated.Relay.Listen, isolated.Mailbox.POP3.Listen, isolated.Mailbox.IMAP.Listen = nil, nil, nil
+	isolated.API.Address, isolated.Login.Radius.Listen, isolated.Login.Files.Dir = "", "", ""
+	if cl := &isolated.Node.Cluster; cl.Listen != "" { // only a node with a cluster port creates join tokens
+		cl.Listen, cl.Advertise = "127.0.0.1:0", cl.AdvertisedAddr()
+	}
+	h.Net, h.DNS = isolatedNet{h.Net}, isolatedDNS{}
+	n, err := New(Options{Config: isolated, Host: h, Log: slog.New(slog.DiscardHandler), Version: version, Init: true})
+	if err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan error, 1)
+	go func() {
+		defer stop()
+		done <- n.Run(ctx)
+	}()
+	select {
+	case <-n.readyCh:
+		err = f(ctx)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	stop()
+	if runErr := <-done; !errors.Is(runErr, context.Canceled) {
+		err = errors.Join(runErr, err)
+	}
+	return err
+}
+
+var errIsolated = errors.New("the network is not used during setup")
+
+// isolatedNet is a host.Net that dials only Unix sockets.
+type isolatedNet struct{ host.Net }
+
+func (i isolatedNet) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
+	if network != "unix" {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: errIsolated}
+	}
+	return i.Net.Dial(ctx, network, local, address)
+}
+
+// isolatedDNS is a host.DNS whose lookups fail temporarily, so that no queued message bounces.
+type isolatedDNS struct{}
+
+func isolatedLookup(name string) error {
+	return &net.DNSError{Err: errIsolated.Error(), Name: name, IsTemporary: true}
+}
+
+func (isolatedDNS) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
+	return nil, false, isolatedLookup(name)
+}
+
+func (isolatedDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+	return nil, false, isolatedLookup(name)
+}
+
+func (isolatedDNS) TXT(_ context.Context, name string) ([]string, error) {
+	return nil, isolatedLookup(name)
+}
+
+func (isolatedDNS) PTR(_ context.Context, addr netip.Addr) ([]string, error) {
+	return nil, isolatedLookup(addr.String())
+}
