@@ -139,7 +139,7 @@ func (n *Node) buildServices(b *buildState) error {
 func (n *Node) buildListeners(b *buildState) (err error) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.problemNotifier.Operator() },
-		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl}
+		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Directory: cl.Directory(), Outbound: n.outbound,
 		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmaster.EnsureAccount, IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
 		CheckRules: n.ruleEnforcer.CheckRecipient})

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"strings"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -20,6 +22,7 @@ type Mailbox struct {
 	Directory directory.Reader
 	Spool     spool.Reader
 	Proposer  command.Proposer
+	Secrets   credentials.Reader
 }
 
 // EnsureAccount returns the account whose mailbox receives postmaster mail if smtpd.postmaster is empty or matches
@@ -63,6 +66,8 @@ func (m *Mailbox) Warnings() (out []string) {
 		}
 		if d.Account == nil || d.Account.Login != directory.Postmaster { // an existing fallback account still holds the name postmaster
 			advice = fmt.Sprintf("then remove that account so that new mail is delivered to %s", to)
+		} else if secret, _ := m.Secrets.Secret(relay.Client{Login: directory.Postmaster}); secret != nil {
+			return out // an ordinary mailbox that the operator logs in to
 		}
 	}
 	a, err := dir.Postmaster()
