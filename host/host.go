@@ -6,9 +6,10 @@
 // Time is not part of a Host. Service packages use package time, which testing/synctest can fake, and state
 // packages take the time as an argument.
 //
-// Sub-package:
+// Sub-packages:
 //
 //	sandbox  drops privileges and restricts file access and system calls
+//	setup    file ownership, interface addresses and systemd, for "bsmtpd quickstart"
 package host
 
 import (

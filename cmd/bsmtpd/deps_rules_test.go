@@ -168,6 +168,7 @@ var ioNames = map[string]string{
 var ioExceptions = []struct{ packages, names, reason string }{
 	{"host", "*", "implements the I/O of all other packages"},
 	{"host/sandbox", "*", "restricts the process with system calls"},
+	{"host/setup", "*", "writes the first configuration and stops the service"},
 	{"api", "golang.org/x/sys/unix.*", "reads the peer credentials of the admin socket"},
 	{"cmd/bsmtpd", "os.Args os.Environ os.Stdin os.Stdout os.Stderr os.Exit os/signal.*", "main owns the process"},
 	{"cmd/bsmtpd/internal/servercmd", "os.Stdin os.Stdout os.Stderr os/signal.*", "runs the server and its child processes"},

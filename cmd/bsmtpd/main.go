@@ -15,6 +15,7 @@
 //	internal/filtercmd   allow, block, filter, quarantine
 //	internal/relaycmd    dkim, port25, relay, spf
 //	internal/monitorcmd  audit, events, find, header, history, status, top, trace, webhook
+//	internal/quickstart  "bsmtpd quickstart"
 //	internal/demo        "bsmtpd demo" and its sample data
 //	internal/sendmail    the sendmail and mailq compatibility commands
 package main

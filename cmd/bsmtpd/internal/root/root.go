@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/filtercmd"
 	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+	"bsmtpd/cmd/bsmtpd/internal/quickstart"
 	"bsmtpd/cmd/bsmtpd/internal/relaycmd"
 	"bsmtpd/cmd/bsmtpd/internal/servercmd"
 )
@@ -104,7 +105,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		a.AddDataFlag(c)
 		a.AddOutputFlag(c)
 	}
-	return append(clientCommands, serve, check, spool, cluster, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
+	return append(clientCommands, serve, check, spool, cluster, quickstart.Command(a), servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
 }
 
 // rejectUnknownCommands makes a missing or unknown subcommand a usage error at every level. By default, Cobra would

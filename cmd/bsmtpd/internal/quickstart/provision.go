@@ -1,0 +1,145 @@
+package quickstart
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+const (
+	operatorName = "admin"
+
+	// postmasterQuota leaves space for years of notifications and of DMARC and TLS reports.
+	postmasterQuota = 1 << 30
+
+	tokenRetryInterval = 100 * time.Millisecond
+)
+
+// provision creates what the first node needs in its data, through the admin socket. It keeps whatever exists.
+func (r *run) provision(ctx context.Context, conf *config.Config) error {
+	cl := client.Socket(r.app.Host.Net, r.adminSocket())
+	defer cl.Close()
+	if err := r.addDKIMKey(ctx, cl, conf.Relay.Sign.Domain); err != nil {
+		return fmt.Errorf("create the DKIM key: %w", err)
+	}
+	if err := r.invite(ctx, cl, conf); err != nil {
+		return fmt.Errorf("create the join token: %w", err)
+	}
+	if err := r.addPostmaster(ctx, cl); err != nil {
+		return fmt.Errorf("create the postmaster's mailbox: %w", err)
+	}
+	if err := r.addOperator(ctx, cl); err != nil {
+		return fmt.Errorf("create the operator: %w", err)
+	}
+	return nil
+}
+
+func (r *run) addDKIMKey(ctx context.Context, cl *client.Client, domain mail.Domain) error {
+	if domain == "" {
+		return nil
+	}
+	d, err := cl.DKIM(ctx, string(domain))
+	if mail.KindOf(err) == mail.NotFound || err == nil && len(d.Keys) == 0 {
+		d, err = cl.AddDKIM(ctx, string(domain), wire.AddDKIM{})
+	}
+	for _, key := range d.Keys {
+		for _, record := range key.Records {
+			r.result.dkim = append(r.result.dkim, dnsrecords.Record{Name: record.Name, Text: record.Text})
+		}
+	}
+	return err
+}
+
+func (r *run) addPostmaster(ctx context.Context, cl *client.Client) error {
+	name := mail.Login(r.postmaster.Local())
+	_, err := cl.Account(ctx, name)
+	if err == nil {
+		r.result.Mailbox = &login{Name: string(name)}
+	}
+	if mail.KindOf(err) != mail.NotFound {
+		return err
+	}
+	if _, err := cl.AddAccount(ctx, wire.Account{Login: name, Quota: postmasterQuota}); err != nil {
+		return err
+	}
+	password, err := cl.SetPassword(ctx, name, "", wire.SetPassword{})
+	if err == nil {
+		r.result.Mailbox = &login{Name: string(name), Password: password.Secret}
+	}
+	return err
+}
+
+func (r *run) addOperator(ctx context.Context, cl *client.Client) error {
+	for user, err := range cl.People(ctx, client.Page{}) {
+		switch {
+		case err != nil:
+			return err
+		case user.Role == "operator":
+			r.result.Operator = &login{Name: user.Name}
+			return nil
+		}
+	}
+	if _, err := cl.Person(ctx, operatorName); mail.KindOf(err) != mail.NotFound {
+		if err == nil {
+			r.warn("the user %s exists but is not an operator; create one with \"bsmtpd user add NAME\"", operatorName)
+		}
+		return err
+	}
+	password, err := cl.PutPerson(ctx, operatorName, wire.PutPerson{Role: "operator", Mail: r.postmaster, Generate: true})
+	if err == nil {
+		r.result.Operator = &login{Name: operatorName, Password: password.Secret}
+	}
+	return err
+}
+
+// invite creates one join token for the nodes from --cluster that are not members yet, and their commands.
+func (r *run) invite(ctx context.Context, cl *client.Client, conf *config.Config) error {
+	if len(r.otherNodes) == 0 {
+		return nil
+	}
+	cluster, err := cl.Cluster(ctx)
+	if err != nil {
+		return err
+	}
+	names := map[string]bool{conf.Node.Name: true}
+	missing := slices.Clone(r.otherNodes)
+	for _, m := range cluster.Members {
+		hostname, _, _ := net.SplitHostPort(m.Address)
+		missing = slices.DeleteFunc(missing, func(name string) bool { return name == hostname })
+		names[m.Node] = true
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	order := wire.ClusterTokenOrder{Uses: len(missing)}
+	token, err := cl.MakeClusterToken(ctx, order)
+	for mail.KindOf(err) == mail.Unavailable && host.Sleep(ctx, tokenRetryInterval) == nil { // until the cluster CA exists
+		token, err = cl.MakeClusterToken(ctx, order)
+	}
+	if err != nil {
+		return err
+	}
+	r.result.Token, r.result.TokenExpires = token.Token+"@"+conf.Node.Cluster.AdvertisedAddr(), token.Expires
+	for _, hostname := range missing {
+		command := "bsmtpd quickstart " + hostname + " --join " + output.ShellQuote(r.result.Token)
+		if names[nodeName(hostname)] { // as in mail.a.example and mail.b.example
+			command += " --set node.name=" + hostname
+		}
+		if r.tlsCert != "" {
+			command += " --tls-cert " + output.ShellQuote(r.tlsCert) + " --tls-key " + output.ShellQuote(r.tlsKey)
+		}
+		names[nodeName(hostname)] = true
+		r.result.Join = append(r.result.Join, command)
+	}
+	return nil
+}

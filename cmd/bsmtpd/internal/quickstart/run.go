@@ -1,0 +1,246 @@
+package quickstart
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/host/setup"
+	"bsmtpd/node"
+	"bsmtpd/node/config"
+)
+
+const (
+	setupTimeout = 2 * time.Minute
+	dialTimeout  = 15 * time.Second
+)
+
+// run holds the state of one run of the command.
+type run struct {
+	app *cli.App
+	options
+
+	user           setup.User
+	rspamd, clamd  string // addresses of the detected scanners
+	stoppedService bool
+	serving        bool // a server is already running with this configuration
+	result         result
+}
+
+func (r *run) warn(format string, args ...any) {
+	r.result.Warnings = append(r.result.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (r *run) execute(ctx context.Context) error {
+	conf, err := r.setUp(ctx)
+	if err != nil {
+		r.printLogins() // the next run cannot show these passwords
+		if errors.Is(err, fs.ErrPermission) && r.user.Name == "" {
+			err = fmt.Errorf("%w\nrun this command as root, or choose other paths with --config and --data", err)
+		}
+		if r.stoppedService {
+			err = fmt.Errorf("%w\n%s was stopped; correct the problem and run this command again", err, serviceUnit)
+		}
+		return err
+	}
+	if !r.serving {
+		r.warnOfBusyPorts(conf)
+	}
+	r.describe(ctx, conf)
+	return r.print(conf)
+}
+
+func (r *run) setUp(ctx context.Context) (*config.Config, error) {
+	current, err := r.readConfig()
+	if err != nil {
+		return nil, err
+	}
+	configured := config.HasSettings(current)
+	if configured && !bytes.HasPrefix(current, []byte(r.header())) {
+		return nil, r.errConfigured()
+	}
+	if r.user, err = setup.ServerUser(r.overrides["node.user"], r.dataDir); err != nil {
+		return nil, err
+	}
+	r.rspamd, r.clamd = detectScanners(ctx, r.app.Host.Net)
+	if conn := r.dialServer(ctx); conn != nil {
+		conn.Close()
+		r.serving = configured
+	}
+	switch {
+	case r.invitation == nil:
+		return r.setUpFirstNode(ctx, current)
+	case configured:
+		return r.resumeJoin(ctx)
+	}
+	return r.join(ctx)
+}
+
+// readConfig returns the current configuration file, or nil if there is none.
+func (r *run) readConfig() ([]byte, error) {
+	text, err := config.ReadFile(r.app.Host.FS, r.configFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return text, err
+}
+
+func (r *run) errConfigured() error {
+	return fmt.Errorf("%s already has other settings, which quickstart does not overwrite; edit that file, move it aside, or choose another with --config", r.configFile)
+}
+
+// dialServer connects to the admin socket in the data directory. It returns nil if no server is running there.
+func (r *run) dialServer(ctx context.Context) net.Conn {
+	conn, err := r.app.Host.Net.Dial(ctx, "unix", netip.Addr{}, r.adminSocket())
+	if err != nil {
+		return nil
+	}
+	return conn
+}
+
+func (r *run) adminSocket() string { return filepath.Join(r.dataDir, "admin.sock") }
+
+// prepare creates the directories, and stops the service that the package has started without settings.
+func (r *run) prepare(ctx context.Context, p *plan) error {
+	if err := r.checkReadable(p); err != nil {
+		return err
+	}
+	if err := r.user.MakeConfigDir(filepath.Dir(r.configFile)); err != nil {
+		return err
+	}
+	conn := r.dialServer(ctx)
+	if conn == nil {
+		return r.user.MakeDataDir(r.dataDir)
+	}
+	defer conn.Close()
+	var err error
+	if r.forService { // otherwise the service has another configuration, which may have settings
+		r.stoppedService, err = setup.StopService(ctx, serviceUnit, conn)
+	}
+	if err == nil && !r.stoppedService {
+		err = fmt.Errorf("a server is running on %s; stop it and run this command again, or choose another directory with --data", r.dataDir)
+	}
+	return err
+}
+
+// checkReadable returns an error if the server's user cannot read an existing file that the configuration names.
+func (r *run) checkReadable(p *plan) error {
+	names := []string{filepath.Dir(r.configFile)}
+	for _, path := range p.config.Paths() {
+		if path.Access == config.AccessRead {
+			names = append(names, path.Name)
+		}
+	}
+	for _, name := range names {
+		if err := r.user.CheckReadable(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) setUpFirstNode(ctx context.Context, current []byte) (*config.Config, error) {
+	p, err := r.newPlan(nil)
+	if err != nil {
+		return nil, err
+	}
+	repeated := config.HasSettings(current)
+	if repeated && !bytes.Equal(current, p.text) {
+		return nil, r.errConfigured()
+	}
+	if len(r.otherNodes) == 1 {
+		r.warn("two nodes tolerate no failure, so use one or three")
+	}
+	provision := func(ctx context.Context) error { return r.provision(ctx, p.config) }
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
+	defer cancel()
+	if r.serving {
+		return p.config, provision(ctx)
+	}
+	switch initialized, hasPeers, err := node.InspectDataDir(r.app.Host, r.dataDir); {
+	case err != nil:
+		return nil, err
+	case repeated && !initialized: // a lost disk must not silently become a new server (guarantee C14)
+		return nil, fmt.Errorf("%s has been set up before, but its data directory %s is missing or empty; check that its disk is mounted or, to start over, remove %s", r.hostname, r.dataDir, r.configFile)
+	case repeated && hasPeers:
+		return nil, fmt.Errorf("%s is already a cluster node; start it with \"%s\", and then run this command again", r.hostname, r.startCommand())
+	case hasPeers:
+		return nil, fmt.Errorf("data directory %s belongs to a cluster; restore this node's configuration, finish its join with --join, or choose another directory with --data", r.dataDir)
+	}
+	if err := r.prepare(ctx, p); err != nil {
+		return nil, err
+	}
+	if err := node.RunIsolated(ctx, r.app.Host, p.config, cli.Version(), provision); err != nil || repeated {
+		return p.config, err
+	}
+	return p.config, r.write(p)
+}
+
+// join sets up a further node. The configuration is written before the join is complete; see resumeJoin.
+func (r *run) join(ctx context.Context) (*config.Config, error) {
+	p, err := r.newPlan(&config.Inheritance{}) // validates the flags before the token is used
+	if err != nil {
+		return nil, err
+	}
+	if err := r.checkInvitation(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.prepare(ctx, p); err != nil {
+		return nil, err
+	}
+	joined, err := node.JoinAndInherit(ctx, r.app.Host, p.config.Node, r.invitation.member, r.invitation.token, cli.Version(), func(in config.Inheritance) (err error) {
+		if p, err = r.newPlan(&in); err != nil {
+			return err
+		}
+		if err := r.checkReadable(p); err != nil {
+			return err
+		}
+		return r.write(p)
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case joined.AlreadyMember:
+		return nil, fmt.Errorf("data directory %s already belongs to this cluster, but %s has no settings; restore that file, or copy and adapt another node's", r.dataDir, r.configFile)
+	}
+	if mx := p.config.API.MXHosts; len(mx) > 0 && !slices.Contains(mx, r.hostname) {
+		r.warn("api.mx_hosts does not list %s; if it is to be an MX host, add it there on every node and publish an MX record", r.hostname)
+	}
+	return p.config, nil
+}
+
+// checkInvitation finds the common reasons for a failed join while the service is still running.
+func (r *run) checkInvitation(ctx context.Context) error {
+	token, err := node.ParseJoinToken(r.invitation.token)
+	if err == nil {
+		err = token.Check(time.Now())
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := r.app.Host.Net.Dial(ctx, "tcp", netip.Addr{}, r.invitation.member)
+	if err != nil {
+		return fmt.Errorf("cannot reach the cluster: %v\ncheck that bsmtpd has been started on that node, that its name resolves, and that the firewall allows the port", err)
+	}
+	return conn.Close()
+}
+
+// resumeJoin completes a join whose configuration has been written. It changes nothing if the join is complete.
+func (r *run) resumeJoin(ctx context.Context) (*config.Config, error) {
+	conf, err := config.Load(config.Options{FS: r.app.Host.FS, File: r.configFile})
+	if err != nil {
+		return nil, err
+	}
+	_, err = node.Join(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version())
+	return conf, err
+}
