@@ -118,7 +118,11 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.postmaster.Warnings()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil {
-		out = append(out, "no domains are configured, so all mail is deferred with 451: add or import domains (bsmtpd account import); "+
+		deferred := "all mail"
+		if len(n.opts.Config.Node.ProviderDomains) > 0 {
+			deferred = "all mail except to the provider's own addresses"
+		}
+		out = append(out, "no domains are configured, so "+deferred+" is deferred with 451: add or import domains (bsmtpd account import); "+
 			"if domains existed before, check that this is the right data directory and cluster")
 	}
 	return out
