@@ -7,10 +7,12 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 
@@ -42,7 +44,15 @@ type bodies struct {
 }
 
 // Spool returns a reader for this node's replica of the spool.
-func (n *bodies) Spool() spool.Reader { return spool.Reader{R: n.db, Log: n.chunks} }
+func (n *bodies) Spool() spool.Reader {
+	return spool.Reader{R: n.db, Log: n.chunks, HostedName: n.hostedName}
+}
+
+// hostedName implements spool.HostedName. It ignores read errors, because commands repeat the lookup.
+func (n *bodies) hostedName(name mail.Domain) mail.Domain {
+	hosted, _ := directory.Reader{R: n.db}.HostedName(name)
+	return hosted
+}
 
 const (
 	copyOutBatchBytes = 1 << 20 // bytes copied to the state store per transaction

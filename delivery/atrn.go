@@ -63,7 +63,7 @@ func (sch *Scheduler) ClaimATRN(ctx context.Context, login mail.Login, domains [
 func (sch *Scheduler) hasRequestedMail(req *atrnRequest) (found bool, err error) {
 	scanned := 0
 	for m := range sch.State.Messages(req.queue, 0, &err) {
-		if scanned++; scanned > maxATRNScan || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return req.Includes(r.Address.Domain()) }) {
+		if scanned++; scanned > maxATRNScan || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return req.Includes(sch.Directory, r.Address.Domain()) }) {
 			return true, nil
 		}
 	}

@@ -485,7 +485,7 @@ func (d *memDirectory) Account(login mail.Login) (*directory.Account, error) {
 	return nil, nil
 }
 
-func (d *memDirectory) Domain(name mail.Domain) (*directory.Domain, error) {
+func (d *memDirectory) DomainFor(name mail.Domain) (*directory.Domain, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if a, ok := d.domains[name]; ok {

@@ -106,7 +106,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	if mode == policy.Off || rcpt.noPush {
 		return nil
 	}
-	r, err := tx.filter.recorder.Recipient(login, rcpt.addr)
+	r, err := tx.recipientState(rcpt)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (tx *Transaction) callOut(ctx context.Context, rcpt *recipient) error {
 const newServerGrace = 24 * time.Hour
 
 func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error {
-	if result.MaybeReinstalled || result.PostmasterOnly && tx.filter.isNewServer(rcpt.account.Login, rcpt.domain, rcpt.changedAt) {
+	if result.MaybeReinstalled || result.PostmasterOnly && tx.filter.isNewServer(rcpt.account.Login, rcpt.addr.Domain(), rcpt.changedAt) {
 		return nil
 	}
 	switch result.Outcome {
@@ -279,7 +279,7 @@ func (c calloutRecorder) routeChangedAt(login mail.Login, domain mail.Domain) (a
 	if a, err := c.f.deps.Directory.Account(login); err == nil && a != nil {
 		at = a.Changed
 	}
-	if d, err := c.f.deps.Directory.Domain(domain); err == nil && d != nil {
+	if d, err := c.f.deps.Directory.DomainFor(domain); err == nil && d != nil {
 		at = max(at, d.Changed)
 	}
 	return at

@@ -21,12 +21,25 @@ func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) 
 		return nil
 	}
 	return tx.runCheck("recipient", func() error {
-		r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr)
+		r, err := tx.recipientState(rcpt)
 		if err != nil || !rcpt.isUnlisted(r) {
 			return err
 		}
 		return tx.rejectUnlisted(ctx, rcpt)
 	})
+}
+
+// recipientState returns what is known about a recipient. A subdomain shares its parent's recipient list, but has
+// its own verification results, because the customer's server may have other users there.
+func (tx *Transaction) recipientState(rcpt *recipient) (learned.Recipient, error) {
+	r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr)
+	if err != nil || rcpt.domain == rcpt.addr.Domain() {
+		return r, err
+	}
+	parent, err := tx.filter.recorder.Recipient(rcpt.account.Login, learned.AddressOf(learned.LocalPart(rcpt.addr), rcpt.domain))
+	r.Listed, r.BaseListed, r.Domain.List = parent.Listed, parent.BaseListed, parent.Domain.List
+	r.Verification = parent.Domain.Effective(tx.filter.deps.Now(), r.Verification) // resetting the parent's cache resets this one
+	return r, err
 }
 
 // isUnlisted reports whether the recipient's domain has a list that excludes the recipient.
@@ -46,7 +59,7 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 		if err := barrier(ctx); err != nil {
 			return fmt.Errorf("the recipient list may be out of date: %w", err)
 		}
-		if r, err := tx.filter.recorder.Recipient(rcpt.account.Login, rcpt.addr); err != nil || !rcpt.isUnlisted(r) {
+		if r, err := tx.recipientState(rcpt); err != nil || !rcpt.isUnlisted(r) {
 			return err
 		}
 	}

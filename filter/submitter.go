@@ -60,7 +60,7 @@ func (tx *Transaction) CheckForward(ctx context.Context, msg policy.Message, to 
 		return policy.Outcome{}, err
 	}
 	single := *tx
-	single.rcpts = []recipient{{addr: to, domain: to.Domain(), account: d.Account, rules: rules}}
+	single.rcpts = []recipient{{addr: to, domain: d.DomainName(to), account: d.Account, rules: rules}}
 	view := mimeparse.Summary{Header: mimeparse.Open(msg.Open(), mimeparse.Primary).Header}
 	sc := &messageScan{Transaction: &single, msg: msg, view: view, views: []mimeparse.Summary{view}, rcptFindings: make([][]policy.Finding, 1), auth: *tx.authResult}
 	if sc.checkSpoofing(ctx); sc.err != nil || len(sc.rcptFindings[0]) == 0 {

@@ -185,7 +185,7 @@ func (r Reader) scanLifetimes(prefix []byte, err *error) iter.Seq[[]DomainLifeti
 func (r Reader) CountOlderThan(q QueueName, d mail.Domain, age time.Duration, now mail.Time) (messages, bytes int64, err error) {
 	for msg := range r.Messages(q, 0, &err) {
 		for i := range msg.To {
-			if msg.Arrived.Add(age) <= now && msg.To[i].Address.Domain() == d {
+			if msg.Arrived.Add(age) <= now && r.HostedName.of(msg.To[i].Address) == d {
 				messages, bytes = messages+1, bytes+msg.Size
 				break
 			}

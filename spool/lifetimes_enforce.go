@@ -60,12 +60,13 @@ type lifetimeChecker struct {
 	q         *Queue
 	now       mail.Time
 	lifetimes map[mail.Domain]*DomainLifetimes
+	hosted    HostedName
 	stopped   bool // delivery is held, suspended, or blocked by a lease or a local fault
 }
 
 func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail.Time) (*lifetimeChecker, error) {
 	s, err := r.ActiveSuspension(q.Name, now)
-	lc := &lifetimeChecker{q: q, now: now, lifetimes: map[mail.Domain]*DomainLifetimes{}, stopped: s != nil || q.isHeld(now) || isLocalFault(q.LastReason)}
+	lc := &lifetimeChecker{q: q, now: now, hosted: r.HostedName, lifetimes: map[mail.Domain]*DomainLifetimes{}, stopped: s != nil || q.isHeld(now) || isLocalFault(q.LastReason)}
 	for i := range records {
 		lc.lifetimes[records[i].Domain] = &records[i]
 	}
@@ -87,21 +88,21 @@ func (lc *lifetimeChecker) isDraining() bool {
 
 // isDelayed reports whether a delay warning is due for r.
 func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
-	domain := lc.lifetimes[r.Address.Domain()]
+	domain := lc.lifetimes[lc.hosted.of(r.Address)]
 	return domain != nil && !msg.DelayWarned && !msg.From.IsNull() && r.Notify.OnDelay() &&
 		msg.Hold.lastActive(lc.now) < lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.DelayAfter)
 }
 
 // isExpired reports whether msg must now bounce for r.
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
-	domain := lc.lifetimes[r.Address.Domain()]
+	domain := lc.lifetimes[lc.hosted.of(r.Address)]
 	return domain != nil && !lc.isDraining() && max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace)) <= lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
 }
 
 // needsCheck reports whether msg has reached the last day of its lifetime for r, and a periodic check of r's domain
 // is due.
 func (lc *lifetimeChecker) needsCheck(msg *Message, r *Recipient) bool {
-	domain := lc.lifetimes[r.Address.Domain()]
+	domain := lc.lifetimes[lc.hosted.of(r.Address)]
 	return domain != nil && domain.Lifetimes.MaxAge != 0 && msg.Arrived.Add(domain.Lifetimes.MaxAge-expiryGrace) <= lc.now && domain.CheckedAt.Add(lifetimeCheckInterval) <= lc.now
 }
 
@@ -216,7 +217,7 @@ func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool
 // checkLifetimes records a periodic check of a queue and returns its lifetimeChecker. It restarts the grace period
 // if retries were interrupted since the previous check.
 func checkLifetimes(txn *Txn, name QueueName, isCurrent func(*DomainLifetimes) (bool, error)) (*lifetimeChecker, error) {
-	r := Reader{R: txn.Tx}
+	r := Reader{R: txn.Tx, HostedName: txn.HostedName}
 	q, _, err := r.Queue(name)
 	if isUndecodable(err) {
 		return &lifetimeChecker{q: &q}, nil // without lifetimes, so nothing is delayed or expired
@@ -272,7 +273,7 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 		if rcpt.Reply.Code == 0 {
 			rcpt.Reply = mail.Reply{Text: txn.unreachableText()}
 		}
-		if domain := lc.lifetimes[r.Address.Domain()]; domain.Lifetimes.MaxAge != 0 {
+		if domain := lc.lifetimes[lc.hosted.of(r.Address)]; domain.Lifetimes.MaxAge != 0 {
 			rcpt.RetryUntil = max(msg.Arrived.Add(domain.Lifetimes.MaxAge), domain.GraceUntil)
 		}
 		to = append(to, rcpt)
@@ -303,7 +304,7 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 		if r.LastReply.Code != 0 {
 			reason = txn.Wording("last reply: ", "its server said: ") + r.LastReply.String()
 		}
-		domain := lc.lifetimes[r.Address.Domain()]
+		domain := lc.lifetimes[lc.hosted.of(r.Address)]
 		format := txn.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
 		r.LastReply = mail.Reply{Code: 451, Status: mail.Status{4, 4, 7},
 			Text: truncateText(fmt.Sprintf(format, domain.Domain, mail.FormatDuration(domain.Lifetimes.MaxAge), reason))}

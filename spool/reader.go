@@ -15,6 +15,19 @@ import (
 type Reader struct {
 	R   kv.Reader
 	Log body.Log // may be nil if all chunks are in the state store, or no body is read
+
+	HostedName HostedName // needed only for queue lifetimes
+}
+
+// HostedName maps a recipient's domain to the customer domain that receives its mail, which differs for a subdomain.
+// A nil function maps every domain to itself.
+type HostedName func(mail.Domain) mail.Domain
+
+func (f HostedName) of(a mail.Address) mail.Domain {
+	if f == nil {
+		return a.Domain()
+	}
+	return f(a.Domain())
 }
 
 // Due is an entry in the schedule: when and why a queue is to be tried.

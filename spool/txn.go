@@ -56,6 +56,9 @@ type Txn struct {
 	// function or a past time means that there is no lease.
 	LeasedUntil func(QueueName) (mail.Time, error)
 
+	// HostedName is needed only by EnforceLifetimes and ReassignMessage.
+	HostedName HostedName
+
 	// OnResume, if not nil, is called for an account queue in which mail was released or requeued. See ExtendGrace.
 	OnResume func(*Txn, QueueName) error
 

@@ -81,6 +81,9 @@ type Account struct {
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // a customer or partner set Route; see RouteSetter
 	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // a partner set Route; implies CustomerRoute
+
+	FallbackRoute Route          `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"`   // see FallbackOf
+	RelayNetworks []netip.Prefix `cbor:"23,keyasint,omitempty" json:"relay_networks,omitempty"` // clients that may relay without AUTH
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -97,6 +100,9 @@ type Domain struct {
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // as in Account
 	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // as in Account
+
+	FallbackRoute Route `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"` // see FallbackOf
+	Subdomains    bool  `cbor:"23,keyasint,omitempty" json:"subdomains,omitempty"`   // see Reader.DomainFor
 }
 
 // Limits holds the replicated settings that apply to accounts.

@@ -54,9 +54,10 @@ func (d *Domain) SetKind(k DomainKind) {
 	}
 }
 
-// HasSameSettings reports whether d and o have the same owner, route, kind and addresses.
+// HasSameSettings reports whether d and o have the same owner, routes, kind, addresses and subdomain setting.
 func (d *Domain) HasSameSettings(o *Domain) bool {
-	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses)
+	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses) &&
+		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains
 }
 
 // checkMailboxAddresses validates a domain's address list and returns it in stored form: lowercase local parts,
@@ -106,6 +107,9 @@ func (d Destination) Accepts(addr mail.Address) bool {
 
 // MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c PutDomains) MinProtocol() int {
+	if slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.usesRouting() }) {
+		return routingVersion
+	}
 	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.CustomerRoute }) {
 		return RouteSettersVersion
 	}

@@ -2,6 +2,7 @@ package directory
 
 import (
 	"bytes"
+	"fmt"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -87,4 +88,34 @@ func DowngradeDomains(tx kv.Tx, now mail.Time, limit int) (changed int, err erro
 		}
 	}
 	return len(found), err
+}
+
+// routingVersion is the first protocol version with subdomains, fallback routes and relay networks.
+const routingVersion = 17
+
+func (a *Account) usesRouting() bool { return a.FallbackRoute != Route{} || len(a.RelayNetworks) > 0 }
+func (d *Domain) usesRouting() bool  { return d.FallbackRoute != Route{} || d.Subdomains }
+
+// CheckDowngrade returns a mail.Conflict error if subdomains, a fallback route or a relay network are in use. An
+// older build cannot decode these records, and dropping the settings would make it reject mail.
+func (r Reader) CheckDowngrade() error {
+	var err error
+	for a := range r.Accounts("", &err) {
+		if a.usesRouting() {
+			return mail.Fail(mail.Conflict, fmt.Sprintf(`older builds do not support the fallback route or relay networks of account %s; remove them first: bsmtpd account set %[1]s --fallback-route "" --relay-network ""`, a.Login))
+		}
+	}
+	if err != nil && !isUndecodable(err) {
+		return err
+	}
+	err = nil
+	for d := range r.Domains("", &err) {
+		if d.usesRouting() {
+			return mail.Fail(mail.Conflict, fmt.Sprintf(`older builds do not support the fallback route or subdomains of domain %s; remove them first: bsmtpd domain set %[1]s --fallback-route "" --subdomains=false`, d.Name))
+		}
+	}
+	if isUndecodable(err) {
+		return nil
+	}
+	return err
 }

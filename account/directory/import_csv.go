@@ -17,7 +17,7 @@ import (
 
 // column describes one column of the account CSV format. List items are separated by spaces. A domain with its own
 // route is written "domain=route". A domain that is not pushed is followed by its kind and addresses, as in
-// "domain(box:info:sales)".
+// "domain(box:info:sales)". See also cutDomainRouting.
 type column struct {
 	name    string
 	get     func(*Record) string
@@ -49,9 +49,11 @@ func columns() []column {
 	}
 }
 
-func columnNames() []string {
+func columnNames() []string { return namesOf(columns()) }
+
+func namesOf(columns []column) []string {
 	var names []string
-	for _, c := range columns() {
+	for _, c := range columns {
 		names = append(names, c.name)
 	}
 	return names
@@ -119,8 +121,14 @@ func getDomains(r *Record) string {
 	var list []string
 	for _, d := range r.Domains {
 		s := string(d.Name)
+		if d.Subdomains {
+			s += subdomainsMark
+		}
 		if d.Route != (Route{}) {
 			s += "=" + d.Route.String()
+		}
+		if d.FallbackRoute != (Route{}) {
+			s += "|" + d.FallbackRoute.String()
 		}
 		if !d.IsPushed() {
 			s += "(" + strings.Join(append([]string{string(d.Kind)}, d.Addresses...), ":") + ")"
@@ -133,18 +141,17 @@ func getDomains(r *Record) string {
 func setDomains(r *Record, s string) error {
 	for _, item := range splitList(s) {
 		item, kindSpec, hasKind := strings.Cut(item, "(")
-		name, text, hasRoute := strings.Cut(item, "=")
-		route, err := ParseRoute(text)
+		name, d, present, err := cutDomainRouting(item)
 		if err != nil {
-			return fmt.Errorf("domain %s: %w", name, err)
+			return err
 		}
 		kindSpec, closed := strings.CutSuffix(kindSpec, ")")
 		if hasKind && !closed {
 			return fmt.Errorf("domain %s: write its kind and addresses without spaces or commas, for example (box:info:sales)", name)
 		}
 		parts := strings.Split(kindSpec, ":")
-		r.addDomain(Domain{Name: mail.Domain(name), Route: route, Kind: DomainKind(parts[0]), Addresses: parts[1:]},
-			fieldRoute.when(hasRoute)|(fieldKind|fieldAddresses).when(hasKind))
+		d.Name, d.Kind, d.Addresses = mail.Domain(name), DomainKind(parts[0]), parts[1:]
+		r.addDomain(d, present|(fieldKind|fieldAddresses).when(hasKind))
 	}
 	return nil
 }
@@ -227,7 +234,7 @@ func toLineError(name string, err error) *LineError {
 
 // accountSchema returns the schema of an account table. extra names the columns that go into Record.Filter.
 func accountSchema(extra []string) textfile.Schema {
-	return textfile.Schema{Names: append(columnNames(), extra...), Similar: map[string]string{
+	return textfile.Schema{Names: slices.Concat(columnNames(), namesOf(routingColumns()), extra), Similar: map[string]string{
 		"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
 		"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
 	}}
@@ -235,9 +242,10 @@ func accountSchema(extra []string) textfile.Schema {
 
 // accountParser reads rows with the columns of accountSchema.
 func accountParser(indexes []int, fields Fields, extra []string) func([]string) (Record, error) {
-	known := columns()
+	known := append(columns(), routingColumns()...)
+	routingFields := fields >> len(columns()) & (routingFallback | routingNetworks)
 	return func(cells []string) (Record, error) {
-		rec := Record{Fields: fields & AllFields()}
+		rec := Record{Fields: fields & AllFields(), routingFields: routingFields}
 		for i, c := range indexes {
 			switch {
 			case c < 0:
@@ -252,6 +260,7 @@ func accountParser(indexes []int, fields Fields, extra []string) func([]string) 
 				}
 			}
 		}
+		rec.completeDomainRouting()
 		return canonicalize(rec)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"strconv"
 	"strings"
 
 	"bsmtpd/internal/textfile"
@@ -51,7 +52,7 @@ func (e *ExtraColumns) check(values map[string]string) error {
 
 // domainColumns returns the names of the CSV columns and JSON fields of a domain file.
 func domainColumns() []string {
-	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age"}
+	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age", "subdomains", "fallback_route"}
 }
 
 // The Fields bits that correspond to domainColumns.
@@ -62,6 +63,8 @@ const (
 	fieldAddresses
 	fieldDelayAfter
 	fieldMaxAge
+	fieldSubdomains
+	fieldFallback
 )
 
 func (f Fields) when(cond bool) Fields {
@@ -81,6 +84,12 @@ func mergeDomain(d Domain, present Fields, old *Domain) Domain {
 	}
 	if present&fieldRoute == 0 {
 		d.Route = old.Route
+	}
+	if present&fieldFallback == 0 {
+		d.FallbackRoute = old.FallbackRoute
+	}
+	if present&fieldSubdomains == 0 {
+		d.Subdomains = old.Subdomains
 	}
 	if present&fieldKind == 0 {
 		d.Kind = old.Kind
@@ -144,7 +153,8 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 		return DomainRecord{}, err
 	}
 	d, present := j.domain()
-	row := domainCells{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " ")}
+	row := domainCells{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " "),
+		7: strconv.FormatBool(d.Subdomains), 8: d.FallbackRoute.String()}
 	fields := presentFields(line, domainColumns())&(fieldAccount|fieldRoute) | present
 	if j.Created != nil && j.Changed != nil { // output of "bsmtpd domain list -o json"; see recordJSON.isListOutput
 		fields |= fieldAccount | fieldRoute
@@ -156,7 +166,7 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 }
 
 // domainCells holds one value for each of domainColumns.
-type domainCells [7]string
+type domainCells [9]string
 
 func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err error) {
 	rec = DomainRecord{Domain: Domain{Name: mail.Domain(row[0])}, fields: fields}
@@ -176,6 +186,13 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 	}
 	if rec.Domain.Kind, err = ParseKind(row[3]); err != nil {
 		return rec, fmt.Errorf("column kind: %w", err)
+	}
+	var known bool
+	if rec.Domain.Subdomains, known = textfile.ParseBool(row[7]); !known {
+		return rec, fmt.Errorf("column subdomains: %q is neither yes nor no", row[7])
+	}
+	if rec.Domain.FallbackRoute, err = ParseRoute(row[8]); err != nil {
+		return rec, fmt.Errorf("column fallback_route: %w", err)
 	}
 	if row[4] != "" {
 		rec.Domain.Addresses = splitList(row[4])

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
@@ -124,6 +125,9 @@ func (w *RecordWriter) Write(rec Record) error {
 	for _, name := range w.extraColumns {
 		row = append(row, rec.Filter[name])
 	}
+	for _, c := range routingColumns() {
+		row = append(row, c.get(&rec))
+	}
 	return w.csv.Write(row)
 }
 
@@ -132,7 +136,7 @@ func (w *RecordWriter) writeHeader() error {
 		return nil
 	}
 	w.wroteHeader = true
-	return w.csv.Write(append(columnNames(), w.extraColumns...))
+	return w.csv.Write(slices.Concat(columnNames(), w.extraColumns, namesOf(routingColumns())))
 }
 
 // Flush writes any buffered data. A CSV file without records still gets its header row.

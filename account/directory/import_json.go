@@ -33,6 +33,10 @@ type recordJSON struct {
 	Filtered  boolOrString `json:"filtered"`
 	Domains   []domainJSON `json:"domains"`
 
+	// These fields are omitted if unset, so that older builds can read the record.
+	FallbackRoute *Route   `json:"fallback_route,omitempty"`
+	RelayNetworks []string `json:"relay_networks,omitempty"`
+
 	// If the object has all other fields, as in an export, Filter is also treated as complete.
 	Filter map[string]string `json:"filter"`
 
@@ -55,9 +59,11 @@ type domainJSON struct {
 	Route *Route      `json:"route"` // nil if not specified
 
 	// Kind and Addresses are omitted for a pushed domain, so that older builds can read it.
-	Kind         *DomainKind `json:"kind,omitempty"`
-	Addresses    []string    `json:"addresses,omitempty"`
-	RawLifetimes             // omitted if unset, for the same reason
+	Kind          *DomainKind `json:"kind,omitempty"`
+	Addresses     []string    `json:"addresses,omitempty"`
+	RawLifetimes              // omitted if unset, for the same reason
+	Subdomains    *bool       `json:"subdomains,omitempty"`
+	FallbackRoute *Route      `json:"fallback_route,omitempty"`
 
 	Filter map[string]string `json:"filter"`
 
@@ -74,12 +80,17 @@ func (j *domainJSON) domain() (Domain, Fields) {
 	if j.Route != nil {
 		d.Route = *j.Route
 	}
+	if j.FallbackRoute != nil {
+		d.FallbackRoute = *j.FallbackRoute
+	}
+	d.Subdomains = j.Subdomains != nil && *j.Subdomains
 	if j.Kind != nil {
 		d.Kind = *j.Kind
 	} else if len(j.Addresses) > 0 {
 		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
 	}
-	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil)
+	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil) |
+		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil)
 }
 
 // quotaJSON is a quota that decodes from a number of bytes or a string such as "20MiB".
@@ -264,7 +275,15 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 	if err := setFiltered(&rec, string(trimSpace(j.Filtered))); err != nil {
 		return Record{}, fmt.Errorf("filtered: %w", err)
 	}
+	if j.FallbackRoute != nil {
+		rec.Account.FallbackRoute = *j.FallbackRoute
+	}
+	var err error
+	if rec.Account.RelayNetworks, err = ParseRelayNetworks(j.RelayNetworks); err != nil {
+		return Record{}, err
+	}
 	rec.Fields = presentFields(line, columnNames())
+	rec.routingFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil)
 	for _, d := range j.Domains {
 		rec.addDomain(d.domain())
 		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // a complete record, as in an export
@@ -331,6 +350,10 @@ func toRecordJSON(rec Record) recordJSON {
 	a := rec.Account
 	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
 		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
+	j.RelayNetworks = FormatRelayNetworks(a.RelayNetworks)
+	if a.FallbackRoute != (Route{}) {
+		j.FallbackRoute = &a.FallbackRoute
+	}
 	if a.Filtered {
 		j.Filtered = "true"
 	}
@@ -347,6 +370,12 @@ func toRecordJSON(rec Record) recordJSON {
 		dj := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.DomainFilters[d.Name], RawLifetimes: rec.Lifetimes[d.Name]}
 		if !d.IsPushed() {
 			dj.Kind, dj.Addresses = &d.Kind, d.Addresses
+		}
+		if d.Subdomains {
+			dj.Subdomains = &d.Subdomains
+		}
+		if d.FallbackRoute != (Route{}) {
+			dj.FallbackRoute = &d.FallbackRoute
 		}
 		if dj.Filter == nil {
 			dj.Filter = map[string]string{}

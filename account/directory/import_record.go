@@ -26,6 +26,7 @@ type Record struct {
 	DomainFilters map[mail.Domain]map[string]string
 	Lifetimes     map[mail.Domain]RawLifetimes
 
+	routingFields    Fields   // the routingColumns present in the file
 	domainFields     []Fields // for each of Domains, the domainColumns present in the file
 	inactiveNoReason bool     // the file marks the account inactive without giving a reason
 }
@@ -73,6 +74,11 @@ func (r *Record) Merge(old *Account) Account {
 			c.inherit(&a, old)
 		}
 	}
+	for i, c := range routingColumns() {
+		if r.routingFields&(1<<i) == 0 {
+			c.inherit(&a, old)
+		}
+	}
 	if r.inactiveNoReason && old.Inactive != "" {
 		a.Inactive = old.Inactive
 	}
@@ -102,7 +108,7 @@ func Differences(a, b *Account) (out []Difference) {
 	if a == nil {
 		a = &Account{Login: b.Login, Plan: PlanFree, Locale: LocaleEN}
 	}
-	for _, c := range columns() {
+	for _, c := range append(columns(), routingColumns()...) {
 		if before, after := c.get(&Record{Account: *a}), c.get(&Record{Account: *b}); before != after {
 			out = append(out, Difference{c.name, before, after})
 		}

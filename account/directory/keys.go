@@ -17,6 +17,7 @@ import (
 //	d/<login>           number of the account's domains; absent if 0
 //	d/<login>/<domain>  empty: index of an account's domains
 //	a/<address>         login that owns the fixed IP address
+//	an/<network>        login that owns the relay network (relay_networks.go)
 //	l/<local>           login that owns the local part at the provider's domains;
 //	                    covers logins and aliases, so that they cannot collide (local_parts.go)
 //	z/<seq, 8 bytes>    AuditRecord
@@ -27,6 +28,8 @@ const (
 	addressPrefix     = "a/"
 	localPartPrefix   = "l/"
 	auditPrefix       = "z/"
+
+	relayNetworkPrefix = "an/"
 )
 
 func accountKey(login mail.Login) []byte { return joinKey(accountPrefix, string(login)) }

@@ -47,7 +47,7 @@ func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	if slices.Contains(r.ProviderDomains, name) {
 		return r.lookupMailbox(addr)
 	}
-	d, err := r.Domain(name)
+	d, err := r.DomainFor(name)
 	if err == nil && d == nil {
 		var empty bool
 		empty, err = r.HasNoDomains()
@@ -56,7 +56,7 @@ func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	if err != nil {
 		return Destination{}, err
 	}
-	a, err := r.indexedAccount(d.Login, "domain", string(name))
+	a, err := r.indexedAccount(d.Login, "domain", string(d.Name))
 	if err != nil {
 		return Destination{}, err
 	}

@@ -82,7 +82,7 @@ func sameAccount(a, b Account) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// checkUnique rejects a login, alias or fixed address that belongs to another account.
+// checkUnique rejects a login, alias, fixed address or relay network that belongs to another account.
 func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
 	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
@@ -109,21 +109,25 @@ func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
 			return putFailure(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
 		}
 	}
-	return PutResult{}, nil
+	return checkNetworksUnique(tx, a)
 }
 
-// indexAccount updates the local part and address indexes for a change from old to a. Either may be nil.
+// indexAccount updates the local part, address and network indexes for a change from old to a. Either may be nil.
 func indexAccount(tx kv.Tx, old, a *Account) error {
 	var login mail.Login
 	var before, after []string
 	var ipBefore, ipAfter []netip.Addr
+	var netBefore, netAfter []netip.Prefix
 	if old != nil {
-		login, before, ipBefore = old.Login, localParts(old), old.Addresses
+		login, before, ipBefore, netBefore = old.Login, localParts(old), old.Addresses, old.RelayNetworks
 	}
 	if a != nil {
-		login, after, ipAfter = a.Login, localParts(a), a.Addresses
+		login, after, ipAfter, netAfter = a.Login, localParts(a), a.Addresses, a.RelayNetworks
 	}
 	if err := updateIndex(tx, login, before, after, localPartKey); err != nil {
+		return err
+	}
+	if err := updateIndex(tx, login, netBefore, netAfter, relayNetworkKey); err != nil {
 		return err
 	}
 	return updateIndex(tx, login, ipBefore, ipAfter, addressKey)

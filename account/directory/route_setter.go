@@ -54,6 +54,9 @@ func IsCustomerRoute(a *Account, d *Domain) bool {
 
 // MinProtocol returns the protocol version that the command needs.
 func (c PutAccounts) MinProtocol() int {
+	if slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.usesRouting() }) {
+		return routingVersion
+	}
 	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.CustomerRoute }) {
 		return RouteSettersVersion
 	}

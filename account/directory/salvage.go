@@ -147,7 +147,8 @@ func (s Salvage) reindex() error {
 		n, err := domainCount(s.Tx, d.Login)
 		return errors.Join(err, s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
 	}))
-	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix))); err != nil {
+	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix)),
+		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix))); err != nil {
 		return err
 	}
 	if _, err := RepairLocalParts(s.Tx, s.Tx, "", -1); err != nil {
@@ -160,6 +161,9 @@ func (s Salvage) reindex() error {
 		}
 		for _, ip := range a.Addresses {
 			err = errors.Join(err, s.Tx.Set(addressKey(ip), []byte(a.Login)))
+		}
+		for _, n := range a.RelayNetworks {
+			err = errors.Join(err, s.Tx.Set(relayNetworkKey(n), []byte(a.Login)))
 		}
 		return err
 	})

@@ -36,6 +36,12 @@ func CheckAccount(a Account) (Account, error) {
 	if a.Route, err = checkRoute(a.Route); err != nil {
 		return a, err
 	}
+	if a.FallbackRoute, err = checkRoute(a.FallbackRoute); err != nil {
+		return a, fmt.Errorf("fallback: %w", err)
+	}
+	if a.RelayNetworks, err = CheckRelayNetworks(a.RelayNetworks); err != nil {
+		return a, err
+	}
 	if a.Contact != "" {
 		if a.Contact, err = parseMailbox(string(a.Contact)); err != nil {
 			return a, fmt.Errorf("contact: %w", err)
@@ -145,6 +151,9 @@ func CheckDomain(d Domain) (Domain, error) {
 	}
 	if d.Route, err = checkRoute(d.Route); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
+	}
+	if d.FallbackRoute, err = checkRoute(d.FallbackRoute); err != nil {
+		return d, fmt.Errorf("domain %s: fallback: %w", name, err)
 	}
 	if d.Kind, err = ParseKind(string(d.Kind)); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)

@@ -82,11 +82,12 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 		if !t.Queue.IsFetchable() {
 			continue
 		}
-		for _, to := range groupByDomain(t.To) {
-			m, err := s.Catalog().Mirror(t.Queue.Login(), to[0].Address.Domain())
+		domains, groups := s.groupByDomain(t.To)
+		for n, to := range groups {
+			m, err := s.Catalog().Mirror(t.Queue.Login(), domains[n])
 			if err != nil {
 				s.copies.WithLabelValues("failed").Inc()
-				s.Log.Error("message accepted without a mirror copy", "domain", string(to[0].Address.Domain()), "error", err)
+				s.Log.Error("message accepted without a mirror copy", "domain", string(domains[n]), "error", err)
 			}
 			if m == nil || s.Cluster.CheckMirrorSupport() != nil {
 				continue
@@ -104,16 +105,18 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 	return staged
 }
 
-// groupByDomain groups recipients by domain, in order of first appearance.
-func groupByDomain(recipients []mail.Recipient) (groups [][]mail.Recipient) {
+// groupByDomain groups recipients by domain, in order of first appearance. A subdomain counts as the parent that
+// accepts its mail.
+func (s *Service) groupByDomain(recipients []mail.Recipient) (domains []mail.Domain, groups [][]mail.Recipient) {
 	for _, r := range recipients {
-		i := slices.IndexFunc(groups, func(g []mail.Recipient) bool { return g[0].Address.Domain() == r.Address.Domain() })
+		domain, _ := s.Cluster.Directory().HostedName(r.Address.Domain()) // mail is never rejected because of its copy
+		i := slices.Index(domains, domain)
 		if i < 0 {
-			i, groups = len(groups), append(groups, nil)
+			i, domains, groups = len(groups), append(domains, domain), append(groups, nil)
 		}
 		groups[i] = append(groups[i], r)
 	}
-	return groups
+	return domains, groups
 }
 
 // stageOne encrypts and stages one copy. It also returns the result label for the metric.

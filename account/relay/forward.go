@@ -214,6 +214,8 @@ func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail
 		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not an address of account %s", from, login))
 	case d.Kind == directory.Mailbox:
 		return "", nil
+	case d.Domain.Name != from.Domain(): // a forward is removed and restored with its domain, so it needs one
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is only accepted as a subdomain of %s; to forward its addresses, add it first: bsmtpd domain add %[1]s --account %[3]s", from.Domain(), d.Domain.Name, login))
 	}
 	return NormalizeAddress(from), nil
 }

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"net/netip"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -100,6 +101,27 @@ func (r Reader) ByAddress(a netip.Addr) (Client, bool, error) {
 		return Client{}, false, err
 	}
 	return Client{mail.Login(login), a.String()}, true, nil
+}
+
+// clientBits6 is the prefix length of the IPv6 addresses in a relay network that count as one client, because a host
+// can choose any address in its /64.
+const clientBits6 = 64
+
+// ClientAt returns the client that may relay from an IP address without authentication, and whether there is one. A
+// registered server takes precedence over a relay network. Each host in a relay network is a client of its own, so
+// that an infected one does not get the others blocked.
+func (r Reader) ClientAt(a netip.Addr) (Client, bool, error) {
+	if c, registered, err := r.ByAddress(a); registered || err != nil {
+		return c, registered, err
+	}
+	login, network, err := directory.Reader{R: r.R}.RelayNetworkOf(a)
+	if login == "" {
+		return Client{}, false, err
+	}
+	if a = a.WithZone("").Unmap(); a.Is6() {
+		a = netip.PrefixFrom(a, max(clientBits6, network.Bits())).Masked().Addr()
+	}
+	return Client{login, a.String()}, true, nil
 }
 
 func decodeServer(c Client, v []byte) (*Server, error) {

@@ -124,15 +124,19 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
 	}
-	acct, err := accountFromWire(&in.Body)
-	if err != nil {
-		return nil, err
+	write := func() (*endpoint.Response[wire.Put], error) {
+		w := in.Body
+		version := h.inheritRouting(&w)
+		acct, err := accountFromWire(&w)
+		if err != nil {
+			return nil, err
+		}
+		return h.writeAccount(ctx, acct, cmp.Or(w.Version, version), w.Filter, directory.RouteUnstated)
 	}
-	version := in.Body.Version
-	if version == 0 {
-		version = directory.AnyVersion
+	if in.Body.Version != 0 {
+		return write()
 	}
-	return h.writeAccount(ctx, acct, version, in.Body.Filter, directory.RouteUnstated)
+	return retryOnConflict(write)
 }
 
 func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*endpoint.Response[wire.Put], error) {
@@ -207,7 +211,7 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		}
 		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
 	})
-	if p := &in.Body; err == nil && (p.Route != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
+	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
 		h.retryAfterRouteChange(ctx, login)
 		out.Body.Warning = cmp.Or(h.staleAddressWarning(login, oldAddrs), out.Body.Warning)
 	}
@@ -265,7 +269,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 		p.AddAliases = append(slices.Clone(*p.Aliases), p.AddAliases...)
 	}
 	a.Aliases = addAndRemove(a.Aliases, lowerAll(p.AddAliases), lowerAll(p.RemoveAliases))
-	return nil
+	return patchAccountRouting(a, p)
 }
 
 // setIfGiven sets *field to *v unless v is nil.
@@ -285,7 +289,7 @@ func lowerAll(list []string) []string {
 
 // addAndRemove returns a copy of list that includes the values in add, without duplicating any, and excludes those
 // in remove.
-func addAndRemove[T string | netip.Addr](list, add, remove []T) []T {
+func addAndRemove[T comparable](list, add, remove []T) []T {
 	list = slices.Clone(list)
 	for _, v := range add {
 		if !slices.Contains(list, v) {

@@ -16,6 +16,7 @@ func accountToWire(a *directory.Account) wire.Account {
 		Login: a.Login, Plan: string(a.Plan), Quota: a.Quota, Contact: a.Contact, Locale: string(a.Locale), Access: string(a.Access),
 		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
 		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
+		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks),
 	}
 	for _, ip := range a.Addresses {
 		out.Addresses = append(out.Addresses, ip.String())
@@ -34,6 +35,9 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 		return a, endpoint.Invalid(err)
 	}
 	if a.Route, err = directory.ParseRoute(w.Route); err != nil {
+		return a, endpoint.Invalid(err)
+	}
+	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks}); err != nil {
 		return a, endpoint.Invalid(err)
 	}
 	if a, err = directory.CheckAccount(a); err != nil {
@@ -61,14 +65,22 @@ func parseAddrs(list []string) ([]netip.Addr, error) {
 }
 
 func domainToWire(d *directory.Domain) wire.Domain {
-	return wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
-		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version}
+	out := wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
+		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version, FallbackRoute: fallbackToWire(d.FallbackRoute)}
+	if d.Subdomains {
+		out.Subdomains = new(true)
+	}
+	return out
 }
 
 func domainFromWire(w *wire.Domain) (directory.Domain, error) {
 	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
 	var err error
 	if d.Route, err = directory.ParseRoute(w.Route); err != nil {
+		return d, endpoint.Invalid(err)
+	}
+	d.Subdomains = w.Subdomains != nil && *w.Subdomains
+	if err := setFallback(&d.FallbackRoute, w.FallbackRoute); err != nil {
 		return d, endpoint.Invalid(err)
 	}
 	if d, err = directory.CheckDomain(d); err != nil {

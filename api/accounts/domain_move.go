@@ -47,8 +47,9 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 		return err
 	}
 	var scanErr, err error
+	hosted := h.Node.Directory().HostedNames(&scanErr)
 	for msg := range h.queuedForAccounts(&scanErr) {
-		if msg.Queue.Login() == owner || len(msg.ReassignableRecipients(domain)) == 0 {
+		if msg.Queue.Login() == owner || len(msg.ReassignableRecipients(domain, hosted)) == 0 {
 			continue
 		}
 		if msg.Queue != batch.From || len(batch.IDs) == spool.MaxReassign {

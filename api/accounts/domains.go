@@ -118,7 +118,8 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 			return nil, err
 		}
 		old, _ := h.Node.Directory().Domain(d.Name) // the write reports a damaged record
-		warning := dropFormerRoute(&d, old)
+		inheritDomainRouting(&d, old, &w)
+		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old))
 		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
 		return out, err
@@ -181,6 +182,9 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	if slices.Contains(h.Node.Directory().ProviderDomains, d.Name) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
 	}
+	if err := checkSubdomains(&d); err != nil {
+		return nil, err
+	}
 	restored := h.restoreNotice(&d)
 	results, err := command.Propose(ctx, h.Node, directory.PutDomains{
 		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
@@ -220,6 +224,12 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 				return nil, endpoint.Invalid(err)
 			}
 		}
+		if err := setFallback(&d.FallbackRoute, in.Body.FallbackRoute); err != nil {
+			return nil, endpoint.Invalid(err)
+		}
+		if in.Body.Subdomains != nil {
+			d.Subdomains = *in.Body.Subdomains
+		}
 		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
 		}
@@ -230,11 +240,14 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if in.Body.Route == nil { // a route in the patch is deliberate, even if it is unchanged
 			warning = dropFormerRoute(&written, old)
 		}
+		if in.Body.FallbackRoute == nil {
+			warning = joinNotes(warning, dropFormerFallback(&written, old))
+		}
 		out, err := h.writeDomain(ctx, written, d.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, old.CustomerRoute))
 		addWarning(out, warning)
 		return out, err
 	})
-	if err == nil && in.Body.Route != nil {
+	if err == nil && (in.Body.Route != nil || in.Body.FallbackRoute != nil) {
 		h.Accounts.retryAfterRouteChange(ctx, written.Login)
 	}
 	if err == nil && in.Body.MoveQueued {

@@ -181,7 +181,7 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 }
 
 func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes) endpoint.Assignment {
-	value := fmt.Sprintf("%q %q %q %q %q", d.Login, d.Route.String(), d.Kind, d.Addresses, filter)
+	value := fmt.Sprintf("%q %q %q %t %q %q %q", d.Login, d.Route.String(), d.FallbackRoute.String(), d.Subdomains, d.Kind, d.Addresses, filter)
 	for _, age := range []*string{lifetimes.DelayAfter, lifetimes.MaxAge} {
 		if value += ","; age != nil {
 			value += fmt.Sprintf("%q", *age)

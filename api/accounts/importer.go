@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"bsmtpd/account/directory"
@@ -83,9 +84,12 @@ func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, f
 }
 
 // checkNames refuses a new domain without a dot, which is usually free text such as "none". It only warns if the
-// record may come from an export, because an export must import into a new server.
+// record may come from an export, because an export must import into a new server. It also applies checkSubdomains.
 func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) error {
 	for _, d := range domains {
+		if err := checkSubdomains(&d); err != nil {
+			return err
+		}
 		if strings.Contains(string(d.Name), ".") {
 			continue
 		}
@@ -271,7 +275,7 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
 		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains reports any error
-		warnings[i] = dropFormerRoute(&items[i].Domain, previous[i])
+		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]))
 	}
 	results, err := command.Propose(imp.ctx, imp.target, directory.PutDomains{Items: items, By: endpoint.CallerOf(imp.ctx).Name})
 	if err == nil && len(results) != len(items) {
@@ -327,6 +331,8 @@ func domainChange(old, d *directory.Domain) wire.Change {
 	for _, f := range []wire.Field{
 		{Name: "account", Old: string(old.Login), New: string(d.Login)},
 		{Name: "route", Old: old.Route.String(), New: d.Route.String()},
+		{Name: "fallback_route", Old: old.FallbackRoute.String(), New: d.FallbackRoute.String()},
+		{Name: "subdomains", Old: strconv.FormatBool(old.Subdomains), New: strconv.FormatBool(d.Subdomains)},
 		{Name: "kind", Old: old.Kind.String(), New: d.Kind.String()},
 		{Name: "addresses", Old: strings.Join(old.Addresses, " "), New: strings.Join(d.Addresses, " ")},
 	} {

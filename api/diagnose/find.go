@@ -207,7 +207,7 @@ func (f *finder) describeRecipient(acct *directory.Account, a mail.Address) stri
 
 func (f *finder) findDomain(d mail.Domain) error {
 	f.addSearched("a customer with the domain " + string(d))
-	record, err := f.dir.Domain(d)
+	record, err := f.dir.DomainFor(d)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
@@ -262,7 +262,7 @@ func (f *finder) findIP(ip netip.Addr) error {
 	if login != "" {
 		f.addAccount(login, "has the IP address "+ip.String())
 	}
-	if c, registered, err := f.h.Node.Relay().ByAddress(ip); err != nil && mail.KindOf(err) != mail.Broken {
+	if c, registered, err := f.h.Node.Relay().ClientAt(ip); err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	} else if registered {
 		f.addAccount(c.Login, "has the sending server "+ip.String())

@@ -266,6 +266,6 @@ func (h *SenderHandler) ownerOfIP(a netip.Addr) (mail.Login, error) {
 	if login != "" || err != nil {
 		return login, endpoint.IgnoreCorrupt(err)
 	}
-	server, _, err := h.Node.Relay().ByAddress(a)
+	server, _, err := h.Node.Relay().ClientAt(a)
 	return server.Login, endpoint.IgnoreCorrupt(err)
 }

@@ -200,7 +200,7 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 // even to registered servers.
 func (e *outboundExplainer) checkWrongPort() []wire.Check {
 	for entry := range e.rejectedAttempts() {
-		c, registered, err := e.h.Node.Relay().ByAddress(entry.Client)
+		c, registered, err := e.h.Node.Relay().ClientAt(entry.Client)
 		if err != nil || !registered || c.Login != e.acct.Login || strings.Contains(entry.Reply+entry.Reason, notRegisteredText) || !strings.Contains(entry.Reply+entry.Reason, "relay access denied") ||
 			e.wasAcceptedSince(&relay.RejectionCount{At: entry.At, From: entry.From}) {
 			continue
@@ -228,7 +228,7 @@ func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
 		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) || len(seen) == maxRejectionsShown {
 			continue
 		}
-		if _, registered, err := e.h.Node.Relay().ByAddress(entry.Client); registered || err != nil {
+		if _, registered, err := e.h.Node.Relay().ClientAt(entry.Client); registered || err != nil {
 			continue // registered since then
 		}
 		seen = append(seen, entry.Client)
@@ -371,7 +371,7 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 }
 
 func (e *outboundExplainer) checkServers() ([]wire.Check, error) {
-	var names []string
+	names := directory.FormatRelayNetworks(e.acct.RelayNetworks)
 	var err error
 	for s := range e.h.Node.Relay().Servers(e.acct.Login, &err) {
 		names = append(names, s.Name)

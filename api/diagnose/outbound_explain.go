@@ -163,7 +163,7 @@ func (e *outboundExplainer) findOwner() (mail.Login, error) {
 		return "", endpoint.Invalid(err)
 	}
 	if a, err := netip.ParseAddr(e.subject); err == nil {
-		c, _, err := node.Relay().ByAddress(a)
+		c, _, err := node.Relay().ClientAt(a)
 		if c.Login == "" && err == nil {
 			return node.Directory().ByAddress(a.Unmap())
 		}

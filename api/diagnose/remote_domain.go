@@ -23,7 +23,7 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, err.Error())
 	}
-	if record, err := h.Node.Directory().Domain(d); err != nil || record != nil {
+	if record, err := h.Node.Directory().DomainFor(d); err != nil || record != nil {
 		if err == nil {
 			err = mail.Fail(mail.Invalid, fmt.Sprintf("domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, record.Login))
 		}

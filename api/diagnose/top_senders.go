@@ -150,7 +150,7 @@ func (r *senderRanking) resolveClient(key senderKey) (relay.Client, error) {
 		return out, nil
 	}
 	if key.prefixBits == 0 {
-		owner, _, err := rd.ByAddress(key.addr)
+		owner, _, err := rd.ClientAt(key.addr)
 		if owner.Login == key.login || key.login == "" {
 			out = owner
 		}

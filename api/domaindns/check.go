@@ -44,12 +44,13 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 // RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the
 // worst of the individual ones. If useDNS is false, the checks that need DNS are omitted.
 func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) wire.DomainCheck {
-	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped}
+	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped, Subdomains: d.Subdomains}
 	if useDNS {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
 		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, route, useDNS))
+		out.FallbackRoute = directory.FallbackOf(acct, d).String()
 	} else {
 		out.Checks = append(out.Checks, checkMailbox(d))
 	}

@@ -102,9 +102,12 @@ func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d 
 	return c, true
 }
 
-// sendsMail reports whether an account has a server registered for outbound mail.
+// sendsMail reports whether an account has a server or a relay network for outbound mail.
 func (h *CheckHandler) sendsMail(login mail.Login) bool {
-	var err error
+	acct, err := h.Node.Directory().Account(login)
+	if acct != nil && len(acct.RelayNetworks) > 0 {
+		return true
+	}
 	for range h.Node.Relay().Servers(login, &err) {
 		return true
 	}

@@ -77,7 +77,7 @@ func (h *SessionHandler) isLinkRevoked(link *users.Session) (bool, error) {
 	if err != nil || acct == nil || acct.Contact == "" || acct.Changed > link.Since {
 		return true, err
 	}
-	domain, err := dir.Domain(acct.Contact.Domain())
+	domain, err := dir.DomainFor(acct.Contact.Domain())
 	if err != nil || domain != nil && domain.Changed > link.Since {
 		return true, err
 	}

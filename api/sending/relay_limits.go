@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -68,6 +69,11 @@ func (h *ServerHandler) checkServerExists(client relay.Client) error {
 	reader := h.Node.Relay()
 	if r, err := reader.Server(client); err != nil || r != nil {
 		return nil // the command reads the record again and reports any error
+	}
+	if a, err := netip.ParseAddr(client.Server); err == nil {
+		if c, _, err := reader.ClientAt(a); err == nil && c == client { // a host in a relay network
+			return nil
+		}
 	}
 	reputation, err := reader.Reputation(client)
 	if err == nil && reputation == nil {

@@ -177,7 +177,7 @@ func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
 		if err != nil || d.Kind != directory.Customer && d.Kind != directory.Mailbox {
 			return endpoint.IgnoreCorrupt(err)
 		}
-		if domain, err := dir.Domain(to.Domain()); err == nil && domain != nil && h.isRecentlyAdded(domain) {
+		if domain, err := dir.DomainFor(to.Domain()); err == nil && domain != nil && h.isRecentlyAdded(domain) {
 			return nil
 		}
 		q.AllAccounts, q.Login = false, d.Account.Login

@@ -23,6 +23,9 @@ type Account struct {
 	Created   time.Time    `json:"created,omitzero" doc:"set by the server"`
 	Changed   time.Time    `json:"changed,omitzero" doc:"set by the server"`
 	Version   uint64       `json:"version,omitempty" doc:"increases with every change; if given in a PUT, it must match the current version"`
+
+	FallbackRoute *string  `json:"fallback_route,omitempty" doc:"server that is tried when the route is unreachable, in the format of route. Unchanged if omitted from a PUT; empty clears it"`
+	RelayNetworks []string `json:"relay_networks,omitzero" doc:"networks whose clients may relay as this account without authentication, such as 192.0.2.0/24. Unchanged if omitted from a PUT; an empty list clears it"`
 }
 
 // AccountInfo is an account with its domains and storage usage.
@@ -54,6 +57,11 @@ type AccountPatch struct {
 	RemoveAliases   []string      `json:"remove_aliases,omitempty"`
 	Filtered        *bool         `json:"filtered,omitempty"`
 	Filter          Filters       `json:"filter,omitempty" doc:"spam filter settings to change; an empty value restores the provider's default"`
+
+	FallbackRoute       *string   `json:"fallback_route,omitempty" doc:"empty clears it"`
+	RelayNetworks       *[]string `json:"relay_networks,omitempty"`
+	AddRelayNetworks    []string  `json:"add_relay_networks,omitempty"`
+	RemoveRelayNetworks []string  `json:"remove_relay_networks,omitempty"`
 }
 
 // Filters maps the keys of spam filter settings to their values, as in {"spam":"quarantine","greylist":"off"}.
@@ -105,6 +113,9 @@ type Domain struct {
 
 	DelayAfter string `json:"delay_after,omitempty" doc:"delay warning time; see DomainAges. Unchanged if omitted from a PUT; none clears it"`
 	MaxAge     string `json:"max_age,omitempty" doc:"queue lifetime. Unchanged if omitted from a PUT; none clears it. To set a value that would bounce queued mail, use PATCH /domains/{domain}/ages"`
+
+	Subdomains    *bool   `json:"subdomains,omitempty" doc:"mail for subdomains is accepted and delivered like the domain's own. Unchanged if omitted from a PUT"`
+	FallbackRoute *string `json:"fallback_route,omitempty" doc:"server that is tried when the route is unreachable; defaults to the account's if the domain has no route of its own. Unchanged if omitted from a PUT; empty clears it"`
 }
 
 // DomainAges holds a domain's delay warning time and queue lifetime. It is the response to an AgesPatch.
@@ -131,6 +142,9 @@ type DomainPatch struct {
 	Login *mail.Login `json:"account,omitempty" doc:"a domain that moves to another account loses its route, unless route is given too"`
 	Route *string     `json:"route,omitempty"`
 
+	Subdomains    *bool   `json:"subdomains,omitempty"`
+	FallbackRoute *string `json:"fallback_route,omitempty" doc:"empty clears it; so does a move to another account, unless it is given"`
+
 	MoveQueued bool `json:"move_queued,omitempty" doc:"also move the domain's queued mail from other accounts to its current account; idempotent, and allowed without account"`
 
 	Kind            *string   `json:"kind,omitempty" doc:"push, box (mailbox domain) or catch-all; changing from box clears the address list"`
@@ -151,6 +165,9 @@ type DomainCheck struct {
 	Wanted  []string    `json:"wanted,omitempty" doc:"expected MX records; present only if DNS was queried"`
 	Verdict Verdict     `json:"verdict" enum:"skip,ok,warn,bad"`
 	Checks  []Check     `json:"checks"`
+
+	Subdomains    bool   `json:"subdomains,omitempty" doc:"mail for subdomains is accepted"`
+	FallbackRoute string `json:"fallback_route,omitempty" doc:"effective fallback route"`
 }
 
 // Explain is the diagnosis of an account's inbound mail, which shows why mail is not arriving.

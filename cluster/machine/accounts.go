@@ -214,6 +214,18 @@ func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
 	return d, err
 }
 
+// resolveSubdomains sets tx.HostedName until the returned function is called. That function stores a failed lookup
+// in errp, so that the command does not take effect with a wrong answer.
+func (tx *txn) resolveSubdomains(errp *error) (done func()) {
+	var lookupErr error
+	tx.HostedName = directory.Reader{R: tx.Tx}.HostedNames(&lookupErr)
+	return func() {
+		if tx.HostedName = nil; lookupErr != nil {
+			*errp = lookupErr
+		}
+	}
+}
+
 // ownerCheck returns a function that reports whether an account owns a domain or, if the domain is empty, whether
 // the account exists. Results are cached, because one command carries many updates for few accounts.
 func (tx *txn) ownerCheck() learned.OwnershipFunc {
@@ -233,7 +245,7 @@ func (tx *txn) ownerCheck() learned.OwnershipFunc {
 			owned = a != nil
 		} else {
 			var d *directory.Domain
-			d, err = tx.domain(domain)
+			d, err = directory.Reader{R: tx.Tx}.DomainFor(domain)
 			owned = d != nil && d.Login == login
 		}
 		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {

@@ -65,6 +65,11 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 	if c.Limit < 1 {
 		return DowngradeResult{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
+	if c.AfterLogin == "" && c.AfterMessage == (spool.Item{}) {
+		if err := (directory.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
+			return DowngradeResult{}, err
+		}
+	}
 	if tx.feeds != nil { // A standalone node has no member record, so nothing else would mark the gap in the feeds while the older build runs.
 		if err := events.RecordInterruption(tx.Tx, tx.Now); err != nil {
 			return DowngradeResult{}, err

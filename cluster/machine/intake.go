@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
@@ -136,17 +137,35 @@ func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult
 		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
 			continue
 		}
-		for n, r := range t.To {
-			domain := r.Address.Domain()
-			if slices.ContainsFunc(t.To[:n], func(o mail.Recipient) bool { return o.Address.Domain() == domain }) {
+		var counted []mail.Domain
+		for _, r := range t.To {
+			domain, err := tx.usageDomain(t.Queue, r.Address.Domain())
+			if err != nil {
+				return err
+			}
+			if slices.Contains(counted, domain) {
 				continue
 			}
+			counted = append(counted, domain)
 			if err := relay.CountInbound(tx.Tx, tx.Now, login, domain, msg.Enqueue.Size); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// usageDomain returns the domain under which mail for a recipient's domain is counted. All subdomains share their
+// parent's record, because senders can invent any number of them.
+func (tx *txn) usageDomain(q spool.QueueName, name mail.Domain) (mail.Domain, error) {
+	if !tx.Since(17) {
+		return name, nil
+	}
+	d, err := directory.Reader{R: tx.Tx}.DomainFor(name)
+	if d != nil && d.Login == q.Login() {
+		return d.Name, nil
+	}
+	return name, ignoreUndecodable(err)
 }
 
 // The commands below are the log formats of an intake.Message. They are nested because each protocol version

@@ -37,7 +37,8 @@ func setLifetimes(tx *txn, c spool.SetLifetimes) error {
 	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: format(before), After: format(after)})
 }
 
-func enforceLifetimes(tx *txn, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
+func enforceLifetimes(tx *txn, c spool.EnforceLifetimes) (_ spool.EnforceResult, err error) {
+	defer tx.resolveSubdomains(&err)()
 	return c.Apply(&tx.Txn, func(l *spool.DomainLifetimes) (bool, error) {
 		d, err := tx.domain(l.Domain)
 		return d != nil && d.Login == l.Queue.Login() && d.Created == l.DomainCreated, err

@@ -66,6 +66,7 @@ func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spo
 	if out.Busy, err = tx.PreemptDelivery(c.From); err != nil || out.Busy {
 		return out, nil, err
 	}
+	defer tx.resolveSubdomains(&err)()
 	to := spool.InboundQueue(d.Login, !d.IsPushed())
 	out.NewIDs, queued = make([]mail.ID, len(c.IDs)), make([]spool.Item, len(c.IDs))
 	for i, id := range c.IDs {
@@ -73,7 +74,7 @@ func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spo
 		if err != nil {
 			return out, nil, err
 		}
-		if len(msg.ReassignableRecipients(c.Domain)) == 0 {
+		if len(msg.ReassignableRecipients(c.Domain, tx.HostedName)) == 0 {
 			continue
 		}
 		if out.NewIDs[i], err = reassignMessage(tx, &c, msg, to); err != nil {

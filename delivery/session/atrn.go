@@ -24,8 +24,14 @@ type ATRN struct {
 	Conn        chan net.Conn // capacity 1; the session takes the connection from it
 }
 
-// Includes reports whether the customer requested the mail for a domain.
-func (a *ATRN) Includes(d mail.Domain) bool { return a.Domains == nil || slices.Contains(a.Domains, d) }
+// Includes reports whether the customer requested the mail for a domain, or for the parent that accepts its mail.
+func (a *ATRN) Includes(dir Directory, d mail.Domain) bool {
+	if a.Domains == nil || slices.Contains(a.Domains, d) {
+		return true
+	}
+	hosted, _ := dir.DomainFor(d) // after an error the mail stays queued
+	return hosted != nil && slices.Contains(a.Domains, hosted.Name)
+}
 
 // atrnRoute is the placeholder route for the domains that were requested with ATRN. Other domains have no route in
 // an ATRN session.

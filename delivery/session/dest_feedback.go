@@ -56,7 +56,7 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 // the mail was queued. The domain's MX records then point to this server, so following them would bounce the mail.
 // hosted is false if the domain is still remote.
 func (s *Session) hostedTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError, hosted bool) {
-	d, err := s.deps.Directory.Domain(s.queue.Domain())
+	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
 	if err != nil {
 		return t, &smtpclient.ConnectError{Err: err}, true
 	}

@@ -20,7 +20,7 @@ func (s *Session) mailboxLogin() mail.Login {
 	if !s.queue.IsOutbound() {
 		return ""
 	}
-	d, err := s.deps.Directory.Domain(s.queue.Domain())
+	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
 	if err != nil || d == nil || d.IsPushed() { // hostedTarget repeats the lookup and reports the error
 		return ""
 	}

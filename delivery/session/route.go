@@ -22,7 +22,7 @@ const (
 // Directory provides the accounts and domains that determine the routes of customers' mail.
 type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
-	Domain(name mail.Domain) (*directory.Domain, error)
+	DomainFor(name mail.Domain) (*directory.Domain, error)
 	DomainsOf(login mail.Login) ([]directory.Domain, error)
 	RouteChangedSince(login mail.Login, since mail.Time) (bool, error)
 }
@@ -70,7 +70,7 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 // account's route, because the mail was accepted for this account.
 func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
 	if r.atrn != nil {
-		if r.atrn.Includes(d) {
+		if r.atrn.Includes(r.dir, d) {
 			return atrnRoute, nil
 		}
 		return accountRoute{}, nil
@@ -78,7 +78,7 @@ func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
 	if route, ok := r.byDomain[d]; ok {
 		return route, nil
 	}
-	row, err := r.dir.Domain(d)
+	row, err := r.dir.DomainFor(d)
 	if err != nil {
 		return accountRoute{}, err
 	}

@@ -106,9 +106,9 @@ func (c *Checker) MaxServers() int { return c.config.Load().MaxServers }
 // ReportAbuse passes on evidence that other components have observed against a customer's server.
 func (c *Checker) ReportAbuse(e relay.Evidence) { c.deps.ReportAbuse(e) }
 
-// LookupClient returns the client registered with an IP address, and whether there is one.
+// LookupClient returns the registered server or relay network client at an IP address, and whether there is one.
 func (c *Checker) LookupClient(a netip.Addr) (relay.Client, bool, error) {
-	return c.deps.Relay.ByAddress(a)
+	return c.deps.Relay.ClientAt(a)
 }
 
 // CheckSender runs the MAIL steps and returns an error if the sender is rejected. size is the declared message

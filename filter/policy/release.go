@@ -1,6 +1,9 @@
 package policy
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+)
 
 // Restriction is a reason why a customer may not release a quarantined message. The provider may release any
 // message.
@@ -36,7 +39,10 @@ func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers 
 	}
 	seen := map[mail.Domain]bool{}
 	for _, a := range to {
-		domain := a.Domain()
+		domain, err := directory.Reader{R: r.R}.HostedName(a.Domain())
+		if err != nil {
+			return RestrictedUnknown, err
+		}
 		if seen[domain] {
 			continue
 		}

@@ -57,7 +57,7 @@ type Recorder interface {
 // Directory provides the accounts and domains from which routes are derived.
 type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
-	Domain(name mail.Domain) (*directory.Domain, error)
+	DomainFor(name mail.Domain) (*directory.Domain, error)
 }
 
 var _ Directory = directory.Reader{}
@@ -228,7 +228,7 @@ func (v *Verifier) route(login mail.Login, domain mail.Domain) (serverKey, error
 	if err != nil || a == nil {
 		return serverKey{}, err
 	}
-	d, err := v.deps.Directory.Domain(domain)
+	d, err := v.deps.Directory.DomainFor(domain)
 	if err != nil || d == nil || d.Login != login || !d.IsPushed() {
 		return serverKey{}, err
 	}

@@ -124,7 +124,7 @@ func (s *fakeStore) Account(login mail.Login) (*directory.Account, error) {
 	return &directory.Account{Login: login, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}}, nil
 }
 
-func (s *fakeStore) Domain(name mail.Domain) (*directory.Domain, error) {
+func (s *fakeStore) DomainFor(name mail.Domain) (*directory.Domain, error) {
 	return &directory.Domain{Name: name, Login: "jansen"}, nil
 }
 

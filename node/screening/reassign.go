@@ -25,7 +25,7 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 		if err != nil || !ok {
 			continue
 		}
-		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain)}
+		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain, q.cluster.Spool().HostedName)}
 		for _, mirrorCopy := range q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
 			mirrorCopy.Target = i
 			command.Copies = append(command.Copies, mirrorCopy)

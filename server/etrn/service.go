@@ -173,6 +173,9 @@ func (s *Service) Domains(login mail.Login, name string) ([]mail.Domain, error) 
 				out = append(out, owned.Name)
 			}
 		}
+		if parent, err := s.Directory.DomainFor(domain); err == nil && parent != nil && parent.Name != domain && parent.Login == login {
+			out = append(out, parent.Name)
+		}
 	} else if out, err = s.enclosingDomain(login, domain); err != nil {
 		return nil, err
 	}
@@ -186,7 +189,7 @@ func (s *Service) Domains(login mail.Login, name string) ([]mail.Domain, error) 
 // belongs to another account.
 func (s *Service) enclosingDomain(login mail.Login, name mail.Domain) ([]mail.Domain, error) {
 	for more := true; more; {
-		record, err := s.Directory.Domain(name)
+		record, err := s.Directory.DomainFor(name)
 		if err != nil {
 			return nil, err
 		}
@@ -194,7 +197,7 @@ func (s *Service) enclosingDomain(login mail.Login, name mail.Domain) ([]mail.Do
 			if record.Login != login {
 				return nil, nil
 			}
-			return []mail.Domain{name}, nil
+			return []mail.Domain{record.Name}, nil
 		}
 		var rest string
 		_, rest, more = strings.Cut(string(name), ".")

@@ -17,7 +17,7 @@ import (
 // OutboundChecker checks customers' outbound mail and prepares it for sending. outbound.Checker implements it. A
 // refusal is a *policy.Rejection; any other error is an internal failure and causes a 4xx reply.
 type OutboundChecker interface {
-	// LookupClient returns the registered customer server that has an IP address.
+	// LookupClient returns the registered customer server or relay network client at an IP address.
 	LookupClient(netip.Addr) (relay.Client, bool, error)
 	// CheckSender may reject a message at MAIL. size is the declared size, or 0 if unknown.
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error

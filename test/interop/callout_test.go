@@ -26,7 +26,7 @@ func (d fixedRouteDirectory) Account(login mail.Login) (*directory.Account, erro
 	return &directory.Account{Login: login, Route: route}, err
 }
 
-func (d fixedRouteDirectory) Domain(name mail.Domain) (*directory.Domain, error) {
+func (d fixedRouteDirectory) DomainFor(name mail.Domain) (*directory.Domain, error) {
 	return &directory.Domain{Name: name, Login: "jansen"}, nil
 }
 

@@ -119,7 +119,7 @@ func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
 	}
 	dir := e.Cluster.Directory()
 	acct, _ := dir.Account(q.Login())
-	domain, _ := dir.Domain(to.Domain())
+	domain, _ := dir.DomainFor(to.Domain())
 	if domain != nil && domain.Login != q.Login() {
 		domain = nil
 	}

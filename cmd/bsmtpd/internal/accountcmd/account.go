@@ -1,6 +1,7 @@
 package accountcmd
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -32,6 +33,7 @@ type accountFlags struct {
 	route, quota, plan, access    string
 	contact, locale, inactive     string
 	active, filtered              bool
+	routing                       routingFlags
 }
 
 func (f *accountFlags) addTo(c *cobra.Command) {
@@ -46,6 +48,7 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
 	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason, and stop accepting its mail")
 	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter, which also raises the default quota")
+	f.routing.addToAccount(c)
 }
 
 // check validates the flags before the server does, so that a typo is reported as a usage error.
@@ -71,7 +74,7 @@ func (f *accountFlags) check() error {
 	if _, err := mail.ParseAddress(f.contact); f.contact != "" && err != nil {
 		return cli.Usagef("--contact: %v", err)
 	}
-	if err := checkRoute(f.route); err != nil {
+	if err := cmp.Or(checkRoute(f.route), f.routing.check()); err != nil {
 		return err
 	}
 	_, err := parseQuota(f.quota)
@@ -101,7 +104,7 @@ func accountAdd(a *cli.App) *cobra.Command {
 			}
 			result, err := cl.AddAccount(c.Context(), wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
 				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
-				Aliases: f.aliases, Filtered: f.filtered})
+				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks})
 			if err != nil {
 				return err
 			}
@@ -131,9 +134,10 @@ func accountSet(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set LOGIN...",
 		Short: "Change account settings",
-		Long: `Change the specified settings of one or more accounts. --address and --alias replace the
-whole list; --add-address, --remove-address and similar flags change one entry. An empty
-value resets a spam filter setting to the provider's default, for example --spam "".
+		Long: `Change the specified settings of one or more accounts. --address, --alias and
+--relay-network replace the whole list; --add-address, --remove-address and similar flags
+change one entry. An empty value resets a spam filter setting to the provider's default,
+for example --spam "".
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
@@ -199,6 +203,8 @@ mail, but then prints a warning. To test a route before saving it, use
 	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "remove a fixed IP address")
 	s.StringArrayVar(&f.addAliases, "add-alias", nil, "add an alias")
 	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "remove an alias")
+	s.StringSliceVar(&f.routing.addNetworks, "add-relay-network", nil, "add a relay network")
+	s.StringSliceVar(&f.routing.removeNetworks, "remove-relay-network", nil, "remove a relay network")
 	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
 	addFilterFlags(c)
 	return c
@@ -207,7 +213,9 @@ mail, but then prints a warning. To test a route before saving it, use
 // patch returns an account patch with the flags that were specified.
 func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
 	patch := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
-		AddAliases: f.addAliases, RemoveAliases: f.removeAliases}
+		AddAliases: f.addAliases, RemoveAliases: f.removeAliases,
+		FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: ifChanged(c, "relay-network", f.routing.networks),
+		AddRelayNetworks: f.routing.addNetworks, RemoveRelayNetworks: f.routing.removeNetworks}
 	if err := f.check(); err != nil {
 		return patch, err
 	}
@@ -350,6 +358,12 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	sheet.Line("access", info.Access)
 	sheet.Line("addresses", strings.Join(info.Addresses, " "))
 	sheet.Line("route", info.Route)
+	if info.FallbackRoute != nil {
+		sheet.Line("fallback route", *info.FallbackRoute)
+	}
+	if len(info.RelayNetworks) > 0 {
+		sheet.Line("relay networks", strings.Join(info.RelayNetworks, " "))
+	}
 	sheet.Line("aliases", strings.Join(info.Aliases, " "))
 	sheet.Line("contact", string(info.Contact))
 	sheet.Line("locale", info.Locale)
@@ -357,13 +371,7 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	sheet.Line("quota", formatQuota(info.Quota))
 	sheet.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
 	for _, d := range info.Domains {
-		text := string(d.Name)
-		if d.Kind != "" {
-			text += " (" + a.DisplayName(cli.DomainKindNames, d.Kind) + ")"
-		} else if d.Route != "" {
-			text += " via " + d.Route
-		}
-		sheet.Line("domain", text)
+		sheet.Line("domain", formatDomainLine(a, &d))
 	}
 	sheet.Line("created", output.Since(now, info.Created))
 	sheet.Line("changed", output.Since(now, info.Changed))

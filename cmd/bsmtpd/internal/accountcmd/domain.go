@@ -31,6 +31,7 @@ const routeHelp = "mail server to deliver to, as HOST[:PORT]; append /none to di
 func domainAdd(a *cli.App) *cobra.Command {
 	var account, route string
 	var kind kindFlags
+	var routing routingFlags
 	c := &cobra.Command{
 		Use:   "add DOMAIN --account LOGIN",
 		Short: "Add a domain to an account",
@@ -51,14 +52,15 @@ func domainAdd(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := cmp.Or(checkRoute(route), kind.check()); err != nil {
+			if err := cmp.Or(checkRoute(route), kind.check(), routing.check()); err != nil {
 				return err
 			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			result, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses})
+			result, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses,
+				Subdomains: ifChanged(c, "subdomains", routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", routing.fallback)})
 			if err != nil {
 				return err
 			}
@@ -70,6 +72,7 @@ func domainAdd(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
 	c.Flags().StringVar(&route, "route", "", routeHelp)
 	kind.addTo(c)
+	routing.addToDomain(c)
 	return c
 }
 
@@ -95,6 +98,7 @@ Changing the kind affects only new mail. Existing mail is not moved.
 const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
   bsmtpd domain set jansen.example --spam quarantine --greylist off
   bsmtpd domain set jansen.example --kind mailbox --addresses info,sales
+  bsmtpd domain set jansen.example --subdomains --fallback-route backup.jansen.example
   bsmtpd domain set jansen.example --delay-after 4h --max-age 5d
   bsmtpd domain set jansen.example --account devries
   bsmtpd domain set jansen.example --account devries --move-queued`
@@ -105,6 +109,7 @@ type domainSetFlags struct {
 	moveQueued     bool
 	kind           kindFlags
 	lifetimes      lifetimeFlags
+	routing        routingFlags
 }
 
 func domainSet(a *cli.App) *cobra.Command {
@@ -124,6 +129,7 @@ func domainSet(a *cli.App) *cobra.Command {
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
 	f.lifetimes.addTo(c)
+	f.routing.addToDomain(c)
 	addFilterFlags(c)
 	return c
 }
@@ -140,7 +146,8 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued}
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued,
+		Subdomains: ifChanged(c, "subdomains", f.routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback)}
 	f.kind.patch(c, &patch)
 	if c.Flags().Changed("route") {
 		patch.Route = &f.route
@@ -152,7 +159,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		}
 		patch.Login = &login
 	}
-	if err := cmp.Or(checkRoute(f.route), f.kind.check()); err != nil {
+	if err := cmp.Or(checkRoute(f.route), f.kind.check(), f.routing.check()); err != nil {
 		return err
 	}
 	cl, err := a.Client()
@@ -169,7 +176,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		return a.PrintResult(effective, "domain %s changed", name)
 	}
 	lifetimes := f.lifetimes.patch(c)
-	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
+	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "fallback-route", "subdomains", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
 		if err := changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes); err != nil || lifetimes == nil {
 			return err
 		}
@@ -286,7 +293,13 @@ func domainShow(a *cli.App) *cobra.Command {
 			if d.Kind == string(directory.KindMailbox) {
 				sheet.Line("addresses", formatMailboxAddresses(&d))
 			}
+			if valueOf(d.Subdomains) {
+				sheet.Line("subdomains", "accepted")
+			}
 			sheet.Line("route", d.Route)
+			if d.FallbackRoute != nil {
+				sheet.Line("fallback route", *d.FallbackRoute)
+			}
 			sheet.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
 			sheet.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
 			sheet.Line("created", output.Since(now, d.Created))

@@ -291,7 +291,7 @@ func domainExport(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			leading, trailing := policy.Columns()
 			out := textfile.NewWriter(a.Out)
-			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age"})
+			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route"})
 			if err := out.Write(row); err != nil {
 				return err
 			}
@@ -307,7 +307,7 @@ func domainExport(a *cli.App) *cobra.Command {
 				for _, key := range trailing {
 					row = append(row, d.Filter[key])
 				}
-				if err := out.Write(append(row, d.DelayAfter, d.MaxAge)); err != nil {
+				if err := out.Write(append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute))); err != nil {
 					return err
 				}
 			}
