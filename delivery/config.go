@@ -29,6 +29,10 @@ type Config struct {
 	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
 	OutboundPort              int           `key:"out_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
 	Smarthost                 string        `key:"smarthost" default:"" doc:"Smarthost (relayhost) for all outbound mail, as HOST or HOST:PORT. If empty, mail is delivered to the MX hosts of the recipient's domain." reload:"yes"`
+	SmarthostUser             string        `key:"smarthost_user" default:"" doc:"User name for SMTP AUTH (PLAIN or LOGIN) at the smarthost. If authentication fails, mail is deferred." reload:"yes"`
+	SmarthostPassword         string        `key:"smarthost_password" default:"" secret:"yes" doc:"Password for smarthost_user." reload:"yes"`
+	SmarthostPasswordFile     string        `key:"smarthost_password_file" path:"read" default:"" doc:"File that contains the password, as an alternative to smarthost_password." reload:"yes"`
+	SmarthostTLS              string        `key:"smarthost_tls" default:"" doc:"TLS policy for the smarthost: verify (valid certificate), require (any certificate), opportunistic or none. If empty, it is verify with smarthost_user and opportunistic without. Any other value than verify lets an attacker on the network obtain the password. Port 465 uses implicit TLS." reload:"yes"`
 	ReplyRules                []string      `key:"replies" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
 	Bandwidth                 mail.Size     `key:"bandwidth" default:"0" doc:"Bandwidth limit for message data across all deliveries from this node, in bytes per second. 0 means no limit." reload:"yes"`
 	ConnectTimeout            time.Duration `key:"connect_timeout" default:"10s" doc:"Timeout for connecting to one address." reload:"yes"`
@@ -115,11 +119,7 @@ func (c Config) Check() error {
 			addErr("tls_reports: %w; use an address such as tls-reports@provider.example", err)
 		}
 	}
-	if c.Smarthost != "" {
-		if _, _, err := session.SplitHost(c.Smarthost, c.OutboundPort); err != nil {
-			addErr("smarthost: %w", err)
-		}
-	}
+	c.checkSmarthost(addErr)
 	return errors.Join(errs...)
 }
 
@@ -158,6 +158,8 @@ func backgroundShare(sessions int) int { return max(1, sessions*3/4) }
 func (c *Config) sessionConfig() session.Config {
 	return session.Config{
 		Smarthost:             c.Smarthost,
+		SmarthostTLS:          c.smarthostTLS(),
+		SmarthostLogin:        smtpclient.Credentials{User: c.SmarthostUser, Password: c.SmarthostPassword},
 		OutboundPort:          c.OutboundPort,
 		ConnectionsPerAccount: c.ConnectionsPerAccount,
 		WindowMessages:        c.WindowMessages,

@@ -151,9 +151,13 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: n.hostWithTempFS(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.screened, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), UsageBreakdown: cl.Spool().UsageBreakdown,
 		Limits: stateAdapter{cl}.limits, OnRejected: n.refusalRecorder.RecordRefusal, Admit: n.admit, Barrier: b.readBarrier, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
-		Filter:        filterAdapter{n.filter},
-		Outbound:      n.outbound,
-		Smarthost:     n.hasSmarthost,
+		Filter:    filterAdapter{n.filter},
+		Outbound:  n.outbound,
+		Smarthost: n.hasSmarthost,
+		InRelayNetwork: func(a netip.Addr) bool {
+			login, _, _ := cl.Directory().RelayNetworkOf(a)
+			return login != ""
+		},
 		Auth:          smtpAuth{n.auth, b.failedLogins.RecordRejection},
 		Grants:        n.auth,
 		OnDemand:      n.etrn,

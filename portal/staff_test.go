@@ -165,7 +165,7 @@ func defaultResponses() map[string]any {
 
 var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/customers", "/customers?q=x", "/customers/new", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
-	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
+	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/routing", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
 	"/webhooks", "/customers/jansen/events", "/customers/jansen/events/webhooks/1",
 	"/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",

@@ -233,6 +233,9 @@ func (e *inboundExplainer) runChecks() error {
 	if c, ok := e.checkRejections(); ok {
 		checks = append(checks, c)
 	}
+	if c, ok := e.checkRouting(); ok {
+		checks = append(checks, c)
+	}
 	if c, ok := e.checkMirrors(); ok {
 		checks = append(checks, c)
 	}

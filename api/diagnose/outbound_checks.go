@@ -206,7 +206,7 @@ func (e *outboundExplainer) checkWrongPort() []wire.Check {
 			continue
 		}
 		replyText := entry.Reply
-		return []wire.Check{withQuote(endpoint.NewCheck("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
+		return []wire.Check{withQuote(endpoint.NewCheck("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587), or add the MX listener to relay.listen",
 			"%s last received this reply %s: %s", describeClient(c), e.formatAgo(entry.At), replyText), replyText)}
 	}
 	return nil

@@ -41,14 +41,23 @@ func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
 	if err != nil {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: err}
 	}
-	return smtpclient.Target{Name: cfg.Smarthost, Hosts: []string{name}, Port: port}, nil
+	t := smtpclient.Target{Name: cfg.Smarthost, Hosts: []string{name}, Port: port, TLS: cfg.SmarthostTLS, ImplicitTLS: port == ImplicitTLSPort}
+	if cfg.SmarthostLogin.User != "" {
+		t.Credentials = &cfg.SmarthostLogin
+	}
+	return t, nil
 }
+
+// ImplicitTLSPort is the port on which a smarthost expects TLS before its banner (RFC 8314 section 3.3).
+const ImplicitTLSPort = 465
 
 // conn is a connection over which a session sends mail.
 type conn struct {
 	*smtpclient.Conn
 	cfg     *Config
 	limiter *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
+
+	isFallback bool // the server is a customer's fallback route
 }
 
 // wrapError adds a description to a network error. It returns local errors (an unreadable body or an expired claim)

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
 )
@@ -22,6 +23,8 @@ import (
 // Config holds the settings of a session. The fields are documented in delivery.Config.
 type Config struct {
 	Smarthost             string
+	SmarthostTLS          smtpclient.TLSPolicy
+	SmarthostLogin        smtpclient.Credentials // zero if the client does not log in
 	OutboundPort          int
 	ConnectionsPerAccount int
 	WindowMessages        int

@@ -53,6 +53,9 @@ func (rp *refusalPolicy) isUnproven(c *conn) bool {
 // were down. Rejections that cannot be decided yet are moved to serverState.pending and omitted from the results.
 // decided[i] belongs to recipients[i].
 func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult) (decided []spool.RecipientResult, recipients []spool.Recipient) {
+	if c.isFallback { // its replies say nothing about the route's server
+		return deferFailures(results), j.to
+	}
 	if !rp.isEnabled() {
 		return results, j.to
 	}
@@ -120,6 +123,9 @@ func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
 func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 	expired := rp.isRetryExpired(&r.job.msg)
 	decision := rp.serverState.decide(r, rp.plan.successCutoff(), rp.plan.routeChangedAt(), expired)
+	if rp.queue.IsOutbound() && isAuthFailure(r.result.Reply) { // only the operator can correct the smarthost login
+		return replyclass.Defer
+	}
 	if decision == replyclass.Defer && expired && rp.serverState.lastSuccess > rp.now().Add(-recentSuccessWindow) {
 		decision = replyclass.Bounce // the server accepts other mail, and forged mail would fill the queue
 	}
@@ -127,6 +133,11 @@ func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 		return replyclass.Defer // the next attempt splits the recipients
 	}
 	return decision
+}
+
+// isAuthFailure reports whether a reply demands or refuses authentication (RFC 4954 section 6).
+func isAuthFailure(r mail.Reply) bool {
+	return slices.Contains([]int{530, 534, 535, 538}, r.Code) || r.Status == mail.Status{5, 7, 8}
 }
 
 // cacheRecipient records the reply of a customer's server in the recipient cache, if the account has filtering

@@ -29,14 +29,15 @@ type Directory interface {
 
 var _ Directory = directory.Reader{}
 
-// accountRoute is a route and who set it. Mail shares a connection only if both are equal.
+// accountRoute is a route with its fallback, and who set it. Mail shares a connection only if all are equal.
 type accountRoute struct {
 	directory.Route
+	fallback   directory.Route
 	byCustomer bool
 }
 
 func routeOf(a *directory.Account, d *directory.Domain) accountRoute {
-	return accountRoute{directory.RouteOf(a, d), directory.IsCustomerRoute(a, d)}
+	return accountRoute{directory.RouteOf(a, d), directory.FallbackOf(a, d), directory.IsCustomerRoute(a, d)}
 }
 
 // routeCache caches the route of each recipient domain for one session. An account may have thousands of domains,
@@ -162,6 +163,9 @@ func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclie
 	t := smtpclient.Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}
 	if r.byCustomer {
 		t.ChosenBy = login
+	}
+	if f := r.fallback; f.Host != "" {
+		t.Fallback = &smtpclient.Target{Name: f.String(), Hosts: []string{f.Host}, Port: f.Port, TLS: smtpclient.TLSPolicy(f.TLS), ChosenBy: t.ChosenBy}
 	}
 	return t, nil
 }

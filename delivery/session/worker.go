@@ -91,7 +91,7 @@ func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smt
 	if s.req.ATRN != nil {
 		return s.req.ATRN.connect(ctx, s)
 	}
-	return s.client.connect(ctx, t)
+	return s.connectOrFallBack(ctx, t)
 }
 
 func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.ConnectError) {
@@ -197,6 +197,9 @@ func (w *worker) push(c *conn) error {
 		onProbeReply: func(to mail.Address, r mail.Reply) { s.handleProbeReply(c, to, r) },
 		openBody:     func(j *job) (bodyReader, error) { return openBody(s.deps.State, j) },
 		onBytesSent:  func(n int64) { s.deps.Metrics.bytes.Add(float64(n)) }}
+	if c.isFallback {
+		p.recordLocal = func(j *job, results []spool.RecipientResult) { s.results.recordLocal(j, deferFailures(results)) }
+	}
 	return p.push(w.feeder.out)
 }
 

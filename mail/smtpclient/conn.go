@@ -35,6 +35,7 @@ type Extensions struct {
 	RequireTLS bool // RFC 8689
 	Size       bool // RFC 1870
 	SizeLimit  int64
+	Auth       string // the SASL mechanisms, in upper case and separated by spaces (RFC 4954)
 }
 
 func parseExtensions(lines []string) Extensions {
@@ -56,6 +57,8 @@ func parseExtensions(lines []string) Extensions {
 			e.StartTLS = true
 		case "REQUIRETLS":
 			e.RequireTLS = true
+		case "AUTH":
+			e.Auth = strings.ToUpper(args)
 		case "SIZE":
 			e.Size = true
 			e.SizeLimit, _ = strconv.ParseInt(strings.TrimSpace(args), 10, 64)

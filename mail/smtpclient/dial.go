@@ -68,7 +68,12 @@ type Target struct {
 
 	RequireTLS bool // skip servers that may not carry REQUIRETLS messages (RFC 8689); only with Outbound
 
+	ImplicitTLS bool         // start TLS before the banner (RFC 8314 section 3.3)
+	Credentials *Credentials // nil if the client does not log in
+
 	ChosenBy mail.Login // the account whose RouteGuard applies; empty unless a customer or partner chose the target
+
+	Fallback *Target // for the caller to try if Connect fails; may be nil
 
 	Exclude []netip.AddrPort // servers to skip because they were already tried
 }
@@ -231,6 +236,7 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 // legacy TLS settings and then without TLS.
 func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip.AddrPort) (*Conn, *ConnectError) {
 	attempt, trace := newTLSAttempt(t.TLS, h), smtptrace.FromContext(ctx)
+	attempt.implicit = t.ImplicitTLS
 	for {
 		trace.RecordDial(dest)
 		conn, cerr := c.dial(ctx, h.name, dest)
@@ -242,6 +248,9 @@ func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip
 		stop := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		cerr = conn.handshake(ctx, c.Self, attempt)
 		c.recordSession(t, h, conn, cerr)
+		if cerr == nil && t.Credentials != nil {
+			cerr = conn.authenticate(t.Credentials)
+		}
 		if stop() && cerr == nil {
 			return conn, nil
 		}

@@ -10,6 +10,11 @@ import (
 
 // handshake reads the banner and performs EHLO and STARTTLS, leaving the connection ready for MAIL.
 func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt) *ConnectError {
+	if attempt.implicit {
+		if err := c.handshakeTLS(ctx, self, attempt); err != nil {
+			return c.connectError(mail.Reply{}, err)
+		}
+	}
 	resp, err := c.readBanner()
 	if err != nil {
 		return c.connectError(mail.Reply{}, err)
@@ -19,7 +24,7 @@ func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt
 		return c.connectError(resp.Reply, errors.New("the server rejected the session in its banner"))
 	}
 	c.PIX = IsPIX(strings.Join(resp.lines, "\n"))
-	if cerr := c.hello(self, c.firstWord(resp)); cerr != nil {
+	if cerr := c.hello(self, c.firstWord(resp)); cerr != nil || attempt.implicit {
 		return cerr
 	}
 	return c.startTLS(ctx, self, attempt)

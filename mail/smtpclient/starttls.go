@@ -26,6 +26,7 @@ type tlsAttempt struct {
 	routePolicy  TLSPolicy
 	domainPolicy *tlspolicy.HostPolicy // the remote domain's policy; nil if only routePolicy applies
 	host         string                // the name that the certificate must match under TLSVerify
+	implicit     bool                  // see Target.ImplicitTLS
 	legacy       bool                  // an earlier handshake failed, so offer what servers from 2008 support
 	fallbackErr  error                 // if set, the reason for falling back to cleartext
 }
@@ -73,18 +74,11 @@ func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *Conn
 	case c.r.Buffered() > 0:
 		return c.handleTLSFailure(t, &ProtocolError{"the server sent extra data after its STARTTLS reply"})
 	}
-	tc := tls.Client(c.raw, c.tlsConfig(self, t))
-	if err := tc.HandshakeContext(ctx); err != nil {
-		cerr := c.handleTLSFailure(t, fmt.Errorf("TLS: %w", c.DescribeError(err)))
+	if err := c.handshakeTLS(ctx, self, t); err != nil {
+		cerr := c.handleTLSFailure(t, err)
 		cerr.retryLegacyTLS = t.requiredBy() == "" && !t.legacy
 		return cerr
 	}
-	c.net, c.Secure = tc, true
-	st := tc.ConnectionState()
-	c.TLS = tls.VersionName(st.Version) + " " + tls.CipherSuiteName(st.CipherSuite)
-	c.Trace.Note(c.TLS)
-	c.resetBuffers()
-	c.Watchdog.kick()
 	cerr := c.hello(self, "") // RFC 3207 section 4.2: discard all state and repeat EHLO
 	if cerr != nil && cerr.Reply.Code == 0 && !cerr.Loop {
 		// In TLS 1.3 the client finishes the handshake first. If the server rejects it, for example for lack of a
@@ -92,6 +86,21 @@ func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *Conn
 		return c.handleTLSFailure(t, fmt.Errorf("TLS: %w", cerr.Err))
 	}
 	return cerr
+}
+
+// handshakeTLS performs the TLS handshake and switches the connection to TLS.
+func (c *Conn) handshakeTLS(ctx context.Context, self *Identity, t tlsAttempt) error {
+	tc := tls.Client(c.raw, c.tlsConfig(self, t))
+	if err := tc.HandshakeContext(ctx); err != nil {
+		return fmt.Errorf("TLS: %w", c.DescribeError(err))
+	}
+	c.net, c.Secure = tc, true
+	st := tc.ConnectionState()
+	c.TLS = tls.VersionName(st.Version) + " " + tls.CipherSuiteName(st.CipherSuite)
+	c.Trace.Note(c.TLS)
+	c.resetBuffers()
+	c.Watchdog.kick()
+	return nil
 }
 
 // handleNoStartTLS handles a server that does not offer or rejects STARTTLS. It fails if TLS is required, and

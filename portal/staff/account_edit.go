@@ -57,7 +57,10 @@ func showAccountForm(req *web.Request) error {
 	}
 	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
-		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive)}
+		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "))}
+	if a.FallbackRoute != nil {
+		p.Fields.Values.Set("fallback", *a.FallbackRoute)
+	}
 	if a.Quota != 0 {
 		p.Fields.Values.Set("quota", mail.Size(a.Quota).Exact())
 	}
@@ -78,10 +81,11 @@ func updateAccount(req *web.Request) error {
 	var put wire.Put
 	if err == nil {
 		put, err = req.API.SetAccount(req.Ctx, login, wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
-			Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota})
+			Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
+			FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks")))})
 	}
 	if err != nil {
-		return req.RenderFormError("account-change", p, &p.Fields, err, "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
+		return req.RenderFormError("account-change", p, &p.Fields, err, "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})

@@ -15,6 +15,7 @@ func registerDomains(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}/domains/new", showAddDomain, addDomain)
 	s.HandleStaff("GET /customers/{login}/domains/{domain}", showDomain)
 	s.HandleOperatorForm("/customers/{login}/domains/{domain}/kind", showDomainKindForm, setDomainKind)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/routing", showDomainRoutingForm, setDomainRouting)
 	s.HandleOperatorForm("/customers/{login}/domains/{domain}/ages", showLifetimesForm, setDomainLifetimes)
 	s.HandleOperatorForm("/customers/{login}/domains/{domain}/remove", showRemoveDomain, removeDomain)
 	s.HandleOperatorForm("/customers/{login}/domains/{domain}/recipients", nil, updateRecipients)

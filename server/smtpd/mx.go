@@ -184,6 +184,9 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 	case directory.NoSuchMailbox:
 		return "", d, noMailbox(to)
 	default:
+		if inNetwork := s.srv.deps.InRelayNetwork; inNetwork != nil && inNetwork(s.client) { // the operator means to relay this mail
+			return "", d, reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
+		}
 		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
 	}
 	a := d.Account

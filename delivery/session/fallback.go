@@ -1,0 +1,89 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/smtptrace"
+	"bsmtpd/spool"
+)
+
+// A fallback route gets mail only while no SMTP session can be established with the route. It is rarely used, so its
+// users and limits may be out of date. It therefore never bounces mail: what it refuses waits for the route.
+
+// connectOrFallBack connects to a server of t, or else to its fallback. If both fail, the error is that of t.
+func (s *Session) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
+	c, connErr := s.client.connect(ctx, t)
+	if connErr == nil || t.Fallback == nil || len(t.Exclude) > 0 || ctx.Err() != nil { // an excluded server was reachable
+		return c, connErr
+	}
+	s.watchdog.recordProgress()
+	smtptrace.FromContext(ctx).Note(connErr.Error() + "; trying the fallback route " + t.Fallback.Name)
+	c, fallbackErr := s.client.connect(ctx, *t.Fallback)
+	if fallbackErr != nil {
+		connErr.Err = fmt.Errorf("%w; fallback route: %s", connErr.Err, fallbackErr)
+		return nil, connErr
+	}
+	s.deps.Log.Info("the route is unreachable; using the fallback route", "queue", s.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
+	c.isFallback, c.LastServer = true, true
+	return c, nil
+}
+
+// deferFailures turns the permanent failures at a fallback route into deferrals. The stored reply is temporary too,
+// so that it does not count as an earlier refusal when the route is back.
+func deferFailures(results []spool.RecipientResult) []spool.RecipientResult {
+	for i := range results {
+		if r := &results[i]; r.Status == spool.Failed {
+			r.Status, r.Reply = spool.Deferred, fallbackDeferral("the fallback route refused the message: "+r.Reply.String())
+		}
+	}
+	return results
+}
+
+func fallbackDeferral(reason string) mail.Reply {
+	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: smtpclient.Printable("the route is unreachable, and "+reason, spool.MaxReplyTextBytes)}
+}
+
+// checkFallbackLoop reports whether a job may be sent over the connection. A fallback server that follows the
+// domain's MX records returns the mail to this server. Such a message is deferred, because it would otherwise
+// circulate until a hop limit bounces it.
+func (p *pipeline) checkFallbackLoop(j *job) bool {
+	if !p.c.isFallback {
+		return true
+	}
+	r, err := p.openBody(j)
+	if err != nil {
+		p.onBodyError(j, err)
+		return false
+	}
+	defer r.Close()
+	if !hasReturned(mimeparse.Open(r, mimeparse.Primary).Header.All("Received")) {
+		return true
+	}
+	p.recordLocal(j, j.uniformResults(spool.Deferred, fallbackDeferral("the fallback route is not used because the message has already returned to this server once (mail loop)")))
+	return false
+}
+
+// hasReturned reports whether the node that wrote the first Received header also wrote a later one. The node's name
+// is taken from the header, because any node of a cluster may have received the message.
+func hasReturned(received []string) bool {
+	byHost := func(header string) string {
+		words := strings.Fields(header)
+		for i := 2; i+2 < len(words); i++ { // skip "from HELO"
+			if words[i] == "by" && words[i+2] == "with" {
+				return words[i+1]
+			}
+		}
+		return ""
+	}
+	if len(received) == 0 {
+		return false
+	}
+	node := byHost(received[0])
+	return node != "" && slices.ContainsFunc(received[1:], func(h string) bool { return byHost(h) == node })
+}

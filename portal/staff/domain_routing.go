@@ -1,0 +1,40 @@
+package staff
+
+import (
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
+
+// This file has the form for a domain's subdomains and fallback route.
+
+func newDomainRoutingForm(d wire.Domain, f web.Fields) *domainForm {
+	return &domainForm{Frame: web.Frame{Title: "Subdomains and fallback for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+}
+
+func showDomainRoutingForm(req *web.Request) error {
+	d, err := loadDomain(req)
+	if err != nil {
+		return err
+	}
+	subdomains, fallback := "", ""
+	if d.Subdomains != nil && *d.Subdomains {
+		subdomains = "yes"
+	}
+	if d.FallbackRoute != nil {
+		fallback = *d.FallbackRoute
+	}
+	return req.Render("domain-routing", newDomainRoutingForm(d, web.NewFields("subdomains", subdomains, "fallback", fallback)))
+}
+
+func setDomainRouting(req *web.Request) error {
+	d, err := loadDomain(req)
+	if err != nil {
+		return err
+	}
+	patch := wire.DomainPatch{Subdomains: new(req.Form("subdomains") != ""), FallbackRoute: new(req.Form("fallback"))}
+	if _, err := req.API.SetDomain(req.Ctx, d.Name, patch); err != nil {
+		p := newDomainRoutingForm(d, req.PostedFields())
+		return req.RenderFormError("domain-routing", p, &p.Fields, err, "fallback", "fallback")
+	}
+	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: "Saved."})
+}
