@@ -55,14 +55,16 @@ lines are rejected. Unknown columns are reported and ignored.
 each account in it to its exported state, but keeps any domains added since.
 
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
-         access, inactive, route, aliases, filtered, domains, and the account's filter
-         settings (spam, greylist and so on). Separate list items with spaces. Semicolon
+         access, inactive, route, aliases, filtered, domains, fallback_route,
+         relay_networks, and the account's filter settings (spam, greylist and so on).
+         Separate list items with spaces. Semicolon
          and tab delimiters and UTF-16 are accepted, and title rows above the header are
          skipped. The quota column needs a unit, such as 50MiB. The inactive column is
          yes, no or the reason for disabling the account.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
-         "bsmtpd domain export".
+         "bsmtpd domain export". An export omits subdomains, fallback routes and relay
+         networks that are unset, so importing it does not clear them.
 
 In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
 domain keeps its kind.
@@ -91,6 +93,9 @@ is accepted too. The columns are:
   addresses    the addresses of a mailbox domain, separated by spaces
   delay_after  time until a delay warning
   max_age      queue lifetime
+  subdomains   yes to accept mail for subdomains
+  fallback_route
+               the server to try when the route is unreachable
 
 Each filter setting listed by "bsmtpd domain show" (spam, greylist and so on) can also be
 a column. A missing column leaves that field unchanged, and an empty cell clears it. If you
