@@ -184,3 +184,20 @@ func TestATRNStopsGracefully(t *testing.T) {
 		f.wantQueued(customerQueue, 1)
 	})
 }
+
+func TestATRNIncludesSubdomains(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
+		f.dir.domains["shop.jansen.example"] = directory.Domain{Name: "jansen.example", Login: "jansen", Subdomains: true} // as DomainFor returns it
+		f.enqueueFor("jansen", "1\r\n", "info@shop.jansen.example")
+		f.enqueueFor("jansen", "2\r\n", "info@other.example")
+		f.advance(time.Minute)
+		done, err := f.requestATRN(f.scheduler, "jansen.example")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if <-done; m.bodies() != "1" {
+			t.Errorf("the client got %q", m.bodies())
+		}
+	})
+}

@@ -54,6 +54,10 @@ func fillDistinct(v reflect.Value, n *int) {
 			v.Set(reflect.ValueOf(netip.AddrFrom4([4]byte{192, 0, 2, byte(*n)})))
 			return
 		}
+		if v.Type() == reflect.TypeFor[netip.Prefix]() {
+			v.Set(reflect.ValueOf(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(*n), 0}), 24)))
+			return
+		}
 		for i := range v.NumField() {
 			if v.Type().Field(i).Tag.Get("cbor") != "-" {
 				fillDistinct(v.Field(i), n)

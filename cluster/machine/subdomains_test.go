@@ -1,0 +1,27 @@
+package machine
+
+import (
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+func TestSubdomainsShareTheQueueLifetimeAndPreventADowngrade(t *testing.T) {
+	f := newLifetimeFixture(t)
+	put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "example.com", Login: "anna", Subdomains: true}, IfVersion: directory.AnyVersion}}}
+	if CheckProposal(put, 16, "old") == nil {
+		t.Error("the command may be proposed while a member is older")
+	}
+	f.do(put)
+	enqueue := cmd(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: f.item.Queue, To: []mail.Recipient{{Address: "info@shop.example.com"}}}}})
+	enqueue.data = []byte("x")
+	f.item.ID = f.run(enqueue).(spool.EnqueueResult).ID
+	f.wantBounceAfterOneDay()
+
+	replies, _ := f.apply(f.index+1, entryOf(f.now, cmd(Downgrade{By: "op", Limit: DowngradeBatch})))
+	if err := replies[0][0].Err; mail.KindOf(err) != mail.Conflict {
+		t.Errorf("the downgrade returned %v", err)
+	}
+}
