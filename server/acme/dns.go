@@ -11,7 +11,7 @@ import (
 	"bsmtpd/host"
 )
 
-// cleanupTimeout is how long a canceled order waits for the hook to remove its records.
+// cleanupTimeout is how long a canceled order waits for the hook to remove all its records.
 const cleanupTimeout = 5 * time.Second
 
 // dnsSolver solves dns-01 challenges (RFC 8555 section 8.4) with the operator's hook.
@@ -22,6 +22,7 @@ type dnsSolver struct {
 	log     *slog.Logger
 
 	visibleAt time.Time // when the latest record should have reached all name servers
+	giveUpAt  time.Time // end of cleanupTimeout; zero until the order is canceled
 }
 
 // Present implements acmez.Solver.
@@ -39,8 +40,11 @@ func (s *dnsSolver) Wait(ctx context.Context, _ acmeapi.Challenge) error {
 // CleanUp implements acmez.Solver. A record that is left behind does not fail the order.
 func (s *dnsSolver) CleanUp(ctx context.Context, c acmeapi.Challenge) error {
 	if ctx.Err() != nil {
+		if s.giveUpAt.IsZero() {
+			s.giveUpAt = time.Now().Add(cleanupTimeout)
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		ctx, cancel = context.WithDeadline(context.WithoutCancel(ctx), s.giveUpAt)
 		defer cancel()
 	}
 	if err := s.call(ctx, "cleanup", c); err != nil {
