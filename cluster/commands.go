@@ -45,6 +45,10 @@ func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount)
 // RecordRefusals records rejected SMTP transactions in the history. It omits any that a member's protocol version
 // does not support.
 func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals) error {
+	if len(c.Attempts) > 0 && n.allSupport(history.RecordTracedRefusals{}) {
+		_, err := propose[machine.None](ctx, n, c.Traced(), nil)
+		return err
+	}
 	if !n.allSupport(c) {
 		c = c.InboundOnly()
 	}

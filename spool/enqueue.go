@@ -127,7 +127,11 @@ func (ef *EnqueueFiltered) copyFor(i int) Copy {
 // sizeFor returns the size in bytes of the message as target i receives it.
 func (ef *EnqueueFiltered) sizeFor(i int) int64 {
 	c := ef.copyFor(i)
-	return ef.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
+	size := ef.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
+	if _, ok := ef.receivedOffset(&c); ok {
+		size += int64(idClauseBytes)
+	}
+	return size
 }
 
 func (ef *EnqueueFiltered) validate() error {
@@ -288,10 +292,12 @@ func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.T
 	for i, r := range t.To {
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
 	}
-	if c := ef.copyFor(i); t.Queue.IsOutbound() {
+	c := ef.copyFor(i)
+	if t.Queue.IsOutbound() {
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
-	msg.Hold = ef.copyFor(i).Hold
+	msg.Hold = c.Hold
+	ef.addQueueID(&msg, &c)
 	return msg
 }
 

@@ -107,6 +107,8 @@ type EnqueueFiltered struct {
 	// AllOrNone defers the whole message if any target is refused, instead of bouncing that target's recipients. Commands
 	// from before protocol version 17 do not carry it.
 	AllOrNone bool `cbor:"-"`
+
+	Received Received `cbor:"-"` // the header that gets the queue ID, if any; logged by machine.EnqueueTraced
 }
 
 // Copy holds the attributes that differ between the targets of a message, which all share one body.

@@ -224,6 +224,9 @@ var commands = map[Kind]commandSpec{
 	271: {1, 17, noCache, onSpool(folders.ImportFolder.Apply)},
 	272: {1, 17, noCache, onSpoolWithBody(folders.ImportMessage.Apply)},
 	273: {1, 17, noCache, onSpoolNoReply(folders.UpdateImported.Apply)},
+
+	280: {1, 17, noCache, handleScreened((*txn).screenedEnqueueTraced)},
+	281: {1, 17, noCache, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

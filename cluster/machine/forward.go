@@ -63,7 +63,8 @@ func (tx *txn) recordForwardOnly(c *EnqueueFiltered, id mail.ID) error {
 		if exists, err := tx.ownerExists(fwd.Login, "out/"); err != nil || !exists {
 			return err
 		}
-		a := history.Attempt{Login: fwd.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size}
+		a := history.Attempt{Login: fwd.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size,
+			Headers: c.History.Headers}
 		events := addForwards(&a, c.History.Forwards, true)
 		if err := tx.history.RecordArrival(id, &a); err != nil {
 			return err

@@ -19,6 +19,9 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
+	if c.History.Headers, err = tx.inheritedHeaders(c.Release.Item.Queue.Login(), c.Release.Item.ID); err != nil {
+		return spool.EnqueueResult{}, err
+	}
 	out, err := tx.enqueueRelayed(EnqueueRelayed{Message: msg, History: c.History}, nil)
 	if err != nil {
 		return out, err

@@ -91,7 +91,7 @@ func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first
 	}
 	decision, quarantined := c.History.Decision(primary), targets[primary].Queue.IsQuarantine()
 	a := history.Attempt{Login: login, From: e.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: e.Size,
-		Verdict: decision.Verdict, Score: decision.Score, Reason: decision.Reason}
+		Verdict: decision.Verdict, Score: decision.Score, Reason: decision.Reason, Headers: c.History.Headers}
 	if quarantined {
 		a.Verdict = history.Quarantine
 	}

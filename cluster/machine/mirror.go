@@ -99,14 +99,27 @@ func (tx *txn) resend(c Resend, body []byte) (out spool.EnqueueResult, err error
 		if len(e.Targets) == 0 {
 			return 0, nil
 		}
-		var err error
-		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Message, History: history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}}, body)
+		arrival, err := tx.resendArrival(&c.Mark)
+		if err != nil {
+			return 0, err
+		}
+		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Message, History: arrival}, body)
 		if err == nil && out.ID == 0 {
 			err = mail.Fail(mail.OverQuota, tx.overQuotaText(out.Targets[0]))
 		}
 		return out.ID, err
 	})
 	return out, err
+}
+
+// resendArrival returns what the history records about a resent mirror copy.
+func (tx *txn) resendArrival(c *catalog.MarkResent) (history.Arrival, error) {
+	arrival := history.Arrival{Decisions: []history.Decision{{Reason: "sent again from the mirror"}}}
+	original, err := catalog.Reader{R: tx.Tx}.OriginalID(c.Ref, c.Copy)
+	if err == nil {
+		arrival.Headers, err = tx.inheritedHeaders(c.Ref.Login, original)
+	}
+	return arrival, err
 }
 
 func expireMirrorCopies(tx *txn, c catalog.Expire) (int, error) {

@@ -107,6 +107,9 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 		return 0, err
 	}
 	arrival := EnqueueFiltered{Message: a, History: history.Arrival{Decisions: []history.Decision{{Reason: "moved with the domain from another account"}}}}
+	if arrival.History.Headers, err = tx.inheritedHeaders(c.From.Login(), msg.ID); err != nil {
+		return 0, err
+	}
 	if err := tx.recordArrival(&arrival, &out, 0, out.ID); err != nil {
 		return 0, err
 	}

@@ -51,6 +51,8 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, dest 
 		}
 		if queue.Login() == login {
 			c = localCopy
+		} else {
+			c = c.WithQueueIDOf(msg)
 		}
 		if target.To == r.Address {
 			record.KeepCopy = true

@@ -26,18 +26,35 @@ func (m *MailLog) logEvent(level slog.Level, event string, id mail.ID, attrs ...
 
 // Queued logs that a message was committed to the given queues. reason is why it was quarantined, or empty if it
 // was not.
-func (m *MailLog) Queued(id mail.ID, client string, env *mail.Envelope, size int64, queues []string, reason string) {
+func (m *MailLog) Queued(id mail.ID, client, messageID string, env *mail.Envelope, size int64, queues []string, reason string) {
 	attrs := []slog.Attr{slog.String("client", client), slog.String("from", string(env.From)),
 		slog.Int("recipients", len(env.To)), slog.Int64("size", size), slog.Any("queues", queues)}
 	if reason != "" {
 		attrs = append(attrs, slog.String("why", reason))
 	}
-	m.logEvent(slog.LevelInfo, "queued", id, attrs...)
+	m.logEvent(slog.LevelInfo, "queued", id, withMessageID(attrs, messageID)...)
+}
+
+// withMessageID appends the Message-ID header to attrs, if the message has one.
+func withMessageID(attrs []slog.Attr, messageID string) []slog.Attr {
+	if messageID == "" {
+		return attrs
+	}
+	return append(attrs, slog.String("message_id", messageID))
 }
 
 // Refused logs that an SMTP command or message was refused before anything was stored. reason holds any detail that
 // the reply did not reveal to the client.
 func (m *MailLog) Refused(client, stage string, from, to mail.Address, reply mail.Reply, reason string) {
+	m.logRefusal(client, stage, "", from, to, reply, reason)
+}
+
+// RefusedMessage is like Refused for the DATA stage, at which the Message-ID may be known.
+func (m *MailLog) RefusedMessage(client, messageID string, from, to mail.Address, reply mail.Reply, reason string) {
+	m.logRefusal(client, "data", messageID, from, to, reply, reason)
+}
+
+func (m *MailLog) logRefusal(client, stage, messageID string, from, to mail.Address, reply mail.Reply, reason string) {
 	if m == nil {
 		return
 	}
@@ -46,7 +63,7 @@ func (m *MailLog) Refused(client, stage string, from, to mail.Address, reply mai
 	if reason != "" {
 		attrs = append(attrs, slog.String("why", reason))
 	}
-	m.log.LogAttrs(context.Background(), slog.LevelInfo, "refused", attrs...)
+	m.log.LogAttrs(context.Background(), slog.LevelInfo, "refused", withMessageID(attrs, messageID)...)
 }
 
 // Delivery describes the result of a delivery attempt for one recipient.

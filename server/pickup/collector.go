@@ -62,6 +62,7 @@ type Deps struct {
 	IsForgedHeader    func(field []byte) bool     // see smtpd.Filter
 	Barrier           func(context.Context) error // waits until this node has caught up; nil on a single node
 	Admit             func() error                // returns an error if the node cannot accept mail now
+	KeepSubjects      func() bool                 // see smtpd.Deps
 
 	// CheckRules applies operator rules to a recipient, and returns errors like those of OutboundChecker. It is nil
 	// if there are no rules.

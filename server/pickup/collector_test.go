@@ -189,7 +189,7 @@ func TestMessageIsNormalized(t *testing.T) {
 		t.Fatal(f.remainingFiles())
 	}
 	data := f.bodies[0]
-	if !strings.HasPrefix(data, "Received: by mx.provider.example (bsmtpd, from userid 0 (root))\r\n\tid a; ") || !strings.HasSuffix(data, "\r\nSubject: s\r\n\r\nfirst\r\nlast\r\n") {
+	if !strings.HasPrefix(data, "Received: by mx.provider.example (bsmtpd, from userid 0 (root));\r\n\t") || !strings.HasSuffix(data, "\r\nSubject: s\r\n\r\nfirst\r\nlast\r\n") {
 		t.Errorf("%q", data)
 	}
 	for _, field := range []string{"\r\nFrom: <root@mx.provider.example>\r\n", "\r\nDate: ", "\r\nMessage-ID: <a@mx.provider.example>\r\n"} {

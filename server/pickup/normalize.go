@@ -10,15 +10,17 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/pickup/maildrop"
+	"bsmtpd/spool"
 )
 
 // receivedHeader returns a Received header (RFC 5321 section 4.4) that names the submitting user.
-func receivedHeader(hostname, name string, owner *host.OwnedFile, now time.Time) string {
+func receivedHeader(hostname string, owner *host.OwnedFile, now time.Time) spool.Received {
 	user := ""
 	if owner.User != "" {
 		user = " (" + owner.User + ")"
 	}
-	return fmt.Sprintf("Received: by %s (bsmtpd, from userid %d%s)\r\n\tid %s; %s\r\n", hostname, owner.UID, user, name, now.Format(time.RFC1123Z))
+	clauses := fmt.Sprintf("Received: by %s (bsmtpd, from userid %d%s)", hostname, owner.UID, user)
+	return spool.Received{Header: clauses + ";\r\n\t" + now.Format(time.RFC1123Z) + "\r\n", IDOffset: len(clauses)}
 }
 
 // missingHeaders returns From, Date and Message-ID headers for a message that lacks them (RFC 5322 section 3.6).

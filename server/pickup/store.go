@@ -18,6 +18,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/intake"
 	"bsmtpd/server/pickup/maildrop"
 	"bsmtpd/spool"
@@ -87,9 +88,10 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 		name, _, _ := bytes.Cut(field, []byte(":"))
 		return relay.IsBccHeader(bytes.TrimRight(name, " \t")) || relay.IsEmptyRequiredHeader(field) || c.deps.IsForgedHeader(field)
 	})
-	s.data = append([]byte(receivedHeader(c.deps.Hostname, strings.TrimSuffix(name, maildrop.Suffix), owner, time.Now())+s.missingHeaders(env.FullName, body)), body...)
+	received := receivedHeader(c.deps.Hostname, owner, time.Now())
+	s.data = append([]byte(received.Header+s.missingHeaders(env.FullName, body)), body...)
 	s.env.EightBit = eightBit
-	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: s.env, Targets: s.targets, Size: int64(len(s.data))}}
+	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: s.env, Targets: s.targets, Size: int64(len(s.data))}, Received: received}
 	charge, err := s.checkOutbound(ctx, &m)
 	if err != nil {
 		return toRejection(err)
@@ -109,7 +111,8 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 		return rejectf("the recipients' accounts no longer exist")
 	}
 	c.removed = nil
-	c.deps.Log.Info("local submission queued", "id", result.ID, "user", owner.User, "uid", owner.UID, "from", string(s.env.From), "to", env.To, "size", len(s.data), "file", name)
+	c.deps.Log.Info("local submission queued", "id", result.ID, "user", owner.User, "uid", owner.UID, "from", string(s.env.From), "to", env.To, "size", len(s.data), "file", name,
+		"message_id", c.readHeaders(s.data).MessageID)
 	s.reportSplit(ctx, env, data)
 	return nil
 }
@@ -266,7 +269,7 @@ func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered
 func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, charge *relay.Submission, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:       a,
-		History:    history.Arrival{Helo: "localhost"},
+		History:    history.Arrival{Helo: "localhost", Headers: c.readHeaders(body)},
 		Submission: charge,
 		Pickup:     &relay.Pickup{Name: file, Removed: c.removed},
 	}
@@ -274,4 +277,10 @@ func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFil
 		m.History.Submitter = charge.Client.Login
 	}
 	return c.deps.Queue.StoreMessage(ctx, m, bytes.NewReader(body))
+}
+
+// readHeaders returns the header fields of a message that the history keeps.
+func (c *Collector) readHeaders(message []byte) history.Headers {
+	keepSubject := c.deps.KeepSubjects != nil && c.deps.KeepSubjects()
+	return history.NewHeaders(mimeparse.ReadIdentity(bytes.NewReader(message), keepSubject))
 }

@@ -185,7 +185,7 @@ func (b *body) spillError(err error) *rejection {
 	return reject(reasonLowSpace, 452, mail.Status{4, 3, 1}, "insufficient storage for a large message; try again later")
 }
 
-// finish writes any buffered data to the temporary file. Call it when the message is complete.
+// finish writes any buffered data to the temporary file. Call it before reader.
 func (b *body) finish() *rejection {
 	if b.file == nil || b.fill == 0 {
 		return nil

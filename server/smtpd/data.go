@@ -61,10 +61,17 @@ func (s *session) receive(r io.Reader) error {
 		t.header.byClause = fmt.Appendf(nil, "by %s with ", s.srv.deps.Hostname)
 		t.header.fromCustomer = true
 	}
-	if r := t.body.open(&s.srv.bodies, s.shared, s.newReceivedHeader().appendTo(s.headerBuf[:0])); r != nil {
+	received, idOffset := s.newReceivedHeader().appendTo(s.headerBuf[:0])
+	t.received = spool.Received{Header: string(received), IDOffset: idOffset}
+	if r := t.body.open(&s.srv.bodies, s.shared, received); r != nil {
 		return r
 	}
 	err := s.receiveHeader(r)
+	if err == nil || err == io.EOF {
+		if r := s.readIdentity(); r != nil {
+			return r
+		}
+	}
 	for err == nil {
 		p, rej := t.body.nextBuffer()
 		if rej != nil {
@@ -129,7 +136,7 @@ func (s *session) failData(err error) error {
 	switch {
 	case errors.As(err, &r):
 		r = s.softBounce(r)
-		s.srv.mailLog.Refused(s.clientName, "data", s.tx.env.From, s.onlyRecipient(), r.Reply, r.detail)
+		s.logDataRefusal(s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
 			s.recordMessageRejection(r.Reply, r.detail)
 		}
@@ -137,7 +144,7 @@ func (s *session) failData(err error) error {
 		s.rejectionLogged = true
 		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:
-		s.srv.mailLog.Refused(s.clientName, "data", s.tx.env.From, s.onlyRecipient(), f.Reply, "")
+		s.logDataRefusal(s.onlyRecipient(), f.Reply, "")
 		s.recordMessageRejection(f.Reply, "")
 		s.rejectionLogged = true
 	case errors.Is(err, strict.ErrReset):
@@ -171,7 +178,9 @@ func (s *session) store() (mail.ID, *rejection) {
 	m := spool.Enqueue{Envelope: t.env, Targets: routed.targets, Size: t.body.size}
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
 	defer cancel()
-	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, AllOrNone: s.isUpstream()}
+	a := spool.EnqueueFiltered{Enqueue: m, Copies: routed.copies, AllOrNone: s.isUpstream(), Received: t.received}
+	t.adoptAddedMessageID(routed.copies)
+	routed.arrival.Headers = t.identity
 	result, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: routed.arrival, Submission: routed.submission}, t.body.reader())
 	if err != nil {
 		return 0, s.storeFailure(err)
@@ -201,6 +210,11 @@ func (s *session) storeFailure(err error) *rejection {
 	return r
 }
 
+// logDataRefusal logs that a message was refused, for all recipients or for the recipient to.
+func (s *session) logDataRefusal(to mail.Address, r mail.Reply, detail string) {
+	s.srv.mailLog.RefusedMessage(s.clientName, s.tx.identity.MessageID, s.tx.env.From, to, r, detail)
+}
+
 func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *history.Arrival) {
 	queues := make([]string, 0, len(m.Targets))
 	var reasons []string
@@ -222,10 +236,10 @@ func (s *session) logQueued(m *spool.Enqueue, result spool.EnqueueResult, a *his
 		}
 		rej := s.srv.rejectionForTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.EnqueueResult{Targets: result.Targets[i : i+1]})
 		for _, r := range m.Targets[i].To {
-			s.srv.mailLog.Refused(s.clientName, "data", m.Envelope.From, r.Address, rej.Reply, rej.detail)
+			s.logDataRefusal(r.Address, rej.Reply, rej.detail)
 		}
 	}
 	env := m.Envelope
 	env.To = s.tx.to
-	s.srv.mailLog.Queued(result.ID, s.clientName, &env, m.Size, queues, strings.Join(reasons, "; "))
+	s.srv.mailLog.Queued(result.ID, s.clientName, s.tx.identity.MessageID, &env, m.Size, queues, strings.Join(reasons, "; "))
 }

@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -12,9 +13,30 @@ import (
 // This file records rejected and deferred attempts in the message history. Accepted attempts are recorded when the
 // message is stored.
 
-// newAttempt returns a history record with the client's address, HELO name and envelope sender.
+// readIdentity reads the fields that the history keeps from the message header, which must be in the body buffer. It
+// runs before the rest of the message arrives, so that a message that is too large or incomplete can be traced too.
+func (s *session) readIdentity() *rejection {
+	t := &s.tx
+	if r := t.body.finish(); r != nil {
+		return r
+	}
+	keepSubject := s.srv.deps.KeepSubjects != nil && s.srv.deps.KeepSubjects()
+	t.identity = history.NewHeaders(mimeparse.ReadIdentity(t.body.reader(), keepSubject))
+	return nil
+}
+
+// adoptAddedMessageID traces a submission that has no Message-ID by the one that the outbound checks have added.
+func (t *transaction) adoptAddedMessageID(copies []spool.Copy) {
+	for i := 0; i < len(copies) && t.identity.MessageID == ""; i++ {
+		if copies[i].Sender != nil {
+			t.identity.MessageID, _ = mimeparse.ReadIdentity(strings.NewReader(copies[i].PrependHeaders), false)
+		}
+	}
+}
+
+// newAttempt returns a history record with what is known of the client and the message.
 func (s *session) newAttempt() history.Attempt {
-	return history.Attempt{Client: s.client, Helo: s.helo, From: s.tx.env.From}
+	return history.Attempt{Client: s.client, Helo: s.helo, From: s.tx.env.From, Headers: s.tx.identity}
 }
 
 // recordRejection records a rejection before DATA. to is empty unless a recipient was rejected.

@@ -23,8 +23,8 @@ type receivedHeader struct {
 }
 
 // appendTo appends the folded Received header (RFC 5321 section 4.4) to b. It has no "id" clause, because the ID is
-// assigned only when the message is committed.
-func (h *receivedHeader) appendTo(b []byte) []byte {
+// assigned only when the message is committed. idOffset is where in the result the spool then inserts that clause.
+func (h *receivedHeader) appendTo(b []byte) (header []byte, idOffset int) {
 	b = append(b, "Received: from "...)
 	b = append(b, h.helo...)
 	if h.client.IsValid() {
@@ -46,6 +46,7 @@ func (h *receivedHeader) appendTo(b []byte) []byte {
 		b = append(b, tls.CipherSuiteName(h.tls.CipherSuite)...)
 		b = append(b, ')')
 	}
+	idOffset = len(b)
 	if h.rcpt != "" && len(h.rcpt) < maxForBytes {
 		b = append(b, "\r\n\tfor <"...)
 		b = append(b, h.rcpt...)
@@ -53,7 +54,7 @@ func (h *receivedHeader) appendTo(b []byte) []byte {
 	}
 	b = append(b, ";\r\n\t"...)
 	b = h.received.AppendFormat(b, "Mon, 2 Jan 2006 15:04:05 -0700")
-	return append(b, "\r\n"...)
+	return append(b, "\r\n"...), idOffset
 }
 
 const maxForBytes = 900 // keeps the line below 998 octets

@@ -65,6 +65,9 @@ type Deps struct {
 	// nil if there are no rules.
 	CheckRules func(context.Context, rulebook.Mail) error
 
+	// KeepSubjects reports whether the history records subjects. nil means no.
+	KeepSubjects func() bool
+
 	// UsageBreakdown returns an account's queue and mailbox usage, for over-quota replies. It may be nil.
 	UsageBreakdown func(mail.Login) (spool.UsageBreakdown, error)
 

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/server/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // handler implements a listener's policy; see mxHandler, relayHandler and odmrHandler. toRejection converts its
@@ -90,6 +91,8 @@ type transaction struct {
 	reservedBytes   int64             // this transaction's share of bodyPool.overhead
 	body            body
 	header          headerScanner
+	received        spool.Received                // the header with which body starts
+	identity        history.Headers               // empty until the message header has arrived
 	filter          FilterTransaction             // the inbound filter's state
 	rcptLimitLogged bool                          // a "too many recipients" reply has been logged
 	submitter       *relay.Client                 // nil for an external sender

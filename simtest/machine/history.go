@@ -120,8 +120,15 @@ func (g *spoolGenerator) historyCommands() []proposal {
 		c.Attempts = append(c.Attempts, history.Attempt{Login: pick(g.rng, append(logins, "")...), From: "refused@world.example", Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
 			Verdict: pick(g.rng, history.Reject, history.Defer, history.Defer, history.Defer, history.Accept)})
 	}
+	if len(c.Attempts)%2 == 1 {
+		c.Attempts[0].Headers.MessageID = tracedMessageID
+		return []proposal{{payload: c.Traced()}}
+	}
 	return []proposal{{payload: c}}
 }
+
+// tracedMessageID is the Message-ID of all generated mail that has one.
+const tracedMessageID = "<1@world.example>"
 
 // checkHistory compares the stored history with the model.
 func (m *historyModel) checkHistory(node *replica) {

@@ -77,6 +77,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.limits.forwardQuarantined(index, c.Release, r)
 	case history.RecordRefusals:
 		m.history.recordRefusals(index, c, r)
+	case history.RecordTracedRefusals:
+		m.history.recordRefusals(index, c.Refusals, r)
 	case history.Expire:
 		m.history.expire(c, r)
 	case spool.Stage:

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // This file generates and models screened commands, which put mail into queues together with its rule holds and
@@ -44,7 +45,12 @@ func (g *ruleGenerator) screenedCommand() proposal {
 	case 0:
 		a, body := g.mirroredMessage()
 		a.Enqueue.Targets[0].To[0].Address = "info@anna.example"
-		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}, Rules: g.screening()}, body}
+		c := machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}
+		if len(body)%2 == 0 {
+			traced := machine.EnqueueTraced{Message: c, Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}
+			return proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}, body}
+		}
+		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: c, Rules: g.screening()}, body}
 	case 1:
 		a, body := g.mirroredMessage()
 		a.Enqueue.Targets[0].Queue = spool.MailboxQueue("anna")
@@ -76,6 +82,8 @@ type screeningModel struct {
 func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply) bool {
 	stored, _ := r.Value.(spool.EnqueueResult)
 	switch c := p.payload.(type) {
+	case machine.Screened[machine.EnqueueTraced]:
+		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueMirrored]{Command: c.Command.Message, Rules: c.Rules}, p.body}, r)
 	case machine.Screened[machine.EnqueueMirrored]:
 		if m.rules.checkUpToDate(c.Rules, r) {
 			m.enqueueWithRules(index, machine.EnqueueWithRules{Message: c.Command, Matches: c.Rules.Matches}, p.body, r)

@@ -44,7 +44,11 @@ func (w *Writer) Expire(c Expire) (ExpireResult, error) {
 		return ExpireResult{Records: n, After: c.After, More: true}, err
 	}
 	res, err := w.dropExpired(c, c.Limit-n)
-	res.Records += n
+	if res.Records += n; err != nil || res.More {
+		return res, err
+	}
+	n, err = kv.DeleteFirst(w.Tx, expiredCounts(w.Now, c.Retention), c.Limit)
+	res.Records, res.More = res.Records+n, n == c.Limit
 	return res, err
 }
 
@@ -92,7 +96,7 @@ func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, e
 		if !ok {
 			continue // a malformed key refers to no attempt
 		}
-		if err := w.Tx.Delete(attemptKey(login, id)); err != nil {
+		if err := w.deleteAttempt(attemptKey(login, id)); err != nil {
 			return n, err
 		}
 		if id.Seq != 0 {
@@ -134,12 +138,15 @@ func (w *Writer) dropExpired(c Expire, limit int) (res ExpireResult, err error) 
 	if err != nil {
 		return res, err
 	}
-	for _, k := range slices.Concat(attempts, events, summaries) {
+	for _, k := range slices.Concat(events, summaries) {
 		if err := w.Tx.Delete(k); err != nil {
 			return res, err
 		}
 	}
 	for _, k := range attempts {
+		if err := w.deleteAttempt(k); err != nil {
+			return res, err
+		}
 		if parsed, ok := parseKey(k); ok {
 			if err := w.Tx.Delete(accountIndexKey(parsed.login(), parsed.attempt)); err != nil {
 				return res, err
@@ -227,6 +234,9 @@ func attemptTime(v []byte) mail.Time {
 // HasExpired reports whether an Expire command applied at now would have anything to delete.
 func (r Reader) HasExpired(now mail.Time, retention time.Duration) (bool, error) {
 	if found, err := kv.Any(r.R, kv.Prefix(tombstonePrefix)); found || err != nil {
+		return found, err
+	}
+	if found, err := kv.Any(r.R, expiredCounts(now, retention)); found || err != nil {
 		return found, err
 	}
 	key, err := seekTime(r.R, now.Add(-retention))

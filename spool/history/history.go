@@ -18,7 +18,7 @@ import (
 
 // Limits on the contents of one record.
 const (
-	MaxTextBytes  = 300 // length of a reason, name or reply text
+	MaxTextBytes  = 300 // length of a reason, name, subject or reply text
 	MaxRecipients = 100 // recipient addresses stored for a refused attempt
 )
 
@@ -139,6 +139,8 @@ type Attempt struct {
 	Duration   int64 `cbor:"14,keyasint,omitempty"` // microseconds from the first to the last aggregated attempt
 
 	Outbound bool `cbor:"15,keyasint,omitempty"` // the account is the sender
+
+	Headers Headers `cbor:"-"` // empty if it was refused before DATA; logged by RecordTracedRefusals
 }
 
 // Arrival holds what the history records about a new message in addition to its envelope.
@@ -150,6 +152,8 @@ type Arrival struct {
 	Forwards []Forward `cbor:"4,keyasint,omitempty"`
 
 	Submitter mail.Login `cbor:"-"` // the sending customer, for the operator rules on the receiving node
+
+	Headers Headers `cbor:"-"` // logged by machine.EnqueueTraced
 }
 
 // Forward records that an account forwarded the mail for the recipient From.

@@ -17,6 +17,8 @@ import (
 //	Hi/<^id><login>\0<n, 2>    a refused attempt, with its 2-byte AttemptID.Seq
 //	He/<^id><login>\0<step>    an Event of that message; step has 10 bytes and sorts by time
 //	H/<login>\0<^id><n>        empty: index of attempts by account
+//	Hm/<hash><^id><login>\0<n> empty: index of attempts by the 8-byte hash of their Message-ID
+//	Hd/<day><login>            the Counts of an account for a 4-byte Day; without a login, their total
 //	Hg/<login>                 tombstone: the inverted ID at which the account was removed. Records up to
 //	                           that ID are hidden from a new account with that login, until Expire deletes them
 //	Hs/<^id>                   a summary: the searchable fields of about a thousand attempts, the oldest
@@ -29,6 +31,8 @@ const (
 	accountPrefix   = "H/"
 	attemptPrefix   = "Hi/"
 	eventPrefix     = "He/" // must have the same length as attemptPrefix
+	countsPrefix    = "Hd/"
+	messageIDPrefix = "Hm/"
 	tombstonePrefix = "Hg/"
 	summaryPrefix   = "Hs/" // must sort after the other prefixes
 )
@@ -121,12 +125,13 @@ const formatVersion = 1
 const (
 	flagAggregate = 1 // Count, Duration and PrefixBits are appended
 	flagOutbound  = 2
+	flagHeaders   = 4 // Headers is appended; written only from protocol version 17 on
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
 // times slower.
 func encodeAttempt(a *Attempt, at mail.Time) []byte {
-	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply)
+	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
 	for _, to := range a.To {
 		n += len(to) + 2
 	}
@@ -136,6 +141,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	}
 	if a.Outbound {
 		flags |= flagOutbound
+	}
+	if a.Headers != (Headers{}) {
+		flags |= flagHeaders
 	}
 	b := append(make([]byte, 0, n), formatVersion, flags, byte(a.Verdict))
 	b = binary.BigEndian.AppendUint64(b, uint64(at))
@@ -154,6 +162,9 @@ func encodeAttempt(a *Attempt, at mail.Time) []byte {
 		b = binary.AppendVarint(b, a.Count)
 		b = binary.AppendVarint(b, a.Duration)
 		b = append(b, a.PrefixBits)
+	}
+	if flags&flagHeaders != 0 {
+		b = appendText(appendText(b, a.Headers.MessageID), a.Headers.Subject)
 	}
 	return b
 }
@@ -268,6 +279,9 @@ func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 		if a.Count < 1 && r.err == nil {
 			r.err = fmt.Errorf("invalid attempt count %d", a.Count)
 		}
+	}
+	if flags&flagHeaders != 0 {
+		a.Headers.MessageID, a.Headers.Subject = string(r.text()), string(r.text())
 	}
 	return a, at, r.err
 }

@@ -25,6 +25,9 @@ type Query struct {
 	Client    netip.Prefix // an invalid prefix matches any client
 	State     State
 	Direction Direction
+
+	MessageID string // see mail.NormalizeMessageID; case is ignored
+	Subject   string // part of the subject; case is ignored
 }
 
 // Direction distinguishes mail that an account received from mail that it sent.
@@ -70,7 +73,7 @@ type Cursor struct {
 
 // Search returns the page of at most limit matching attempts that follows the cursor.
 func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
-	s := search{r: r, q: q, limit: limit, domain: string(q.Domain), events: eventReader{r: r.R}}
+	s := search{r: r, q: q, limit: limit, domain: string(q.Domain), subject: mail.FoldSubject(q.Subject), events: eventReader{r: r.R}}
 	tombstones, err := r.tombstones()
 	if err != nil {
 		return Page{}, err
@@ -83,12 +86,21 @@ func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
 		}
 		from = from[:idEnd]
 	}
-	if q.AllAccounts {
+	switch {
+	case q.MessageID != "":
+		if !q.AllAccounts && after != (Cursor{}) {
+			after.Login = q.Login
+		}
+		if after != (Cursor{}) {
+			from = append(attemptKey(after.Login, after.AttemptID), 0)
+		}
+		err = s.scanMessageID(from)
+	case q.AllAccounts:
 		if after != (Cursor{}) {
 			from = append(attemptKey(after.Login, after.AttemptID), 0)
 		}
 		err = s.scanAll(from)
-	} else {
+	default:
 		lower := append(accountKey(q.Login), from[len(attemptPrefix):]...)
 		if after != (Cursor{}) {
 			lower = append(accountIndexKey(q.Login, after.AttemptID), 0)
@@ -115,6 +127,7 @@ type search struct {
 	q          *Query
 	limit      int
 	domain     string
+	subject    string // Query.Subject, folded
 	lowerBuf   []byte // scratch buffer for lowercasing addresses
 	tombstones map[mail.Login]string
 
@@ -321,7 +334,7 @@ func (s *search) examine(k *parsedKey, v []byte) {
 	}
 	s.scanned++
 	s.advanceCursor(k)
-	if s.match(v) && !s.isAccountDeleted(k) {
+	if s.match(v) && s.matchHeaders(v) && !s.isAccountDeleted(k) {
 		s.addMatch(k, v)
 	}
 }
@@ -379,8 +392,8 @@ func (s *search) isTooOld(v []byte) bool {
 	return at != 0 && at < s.q.Since-MaxAttemptAge
 }
 
-// match reports whether an encoded attempt matches the query, apart from account and state. It decodes as little as
-// possible.
+// match reports whether an encoded attempt matches the query, apart from account, state and Headers. It decodes
+// as little as possible.
 func (s *search) match(v []byte) bool {
 	q, r := s.q, recordReader{b: v}
 	r.checkVersion()

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Writer writes the history records of one command. Recording needs no reads, except to write a summary or to
-// remove an account.
+// Writer writes the history records of one command. Recording needs no reads, except to update the
+// statistics, to write a summary or to remove an account.
 type Writer struct {
 	Tx  kv.Tx
 	Now mail.Time
@@ -21,6 +21,9 @@ type Writer struct {
 	LastID     mail.ID // the last ID assigned before this command, possibly in the same log entry
 	eventSeq   uint16  // number of events written by this command
 	summarized bool    // this command has already called writeSummary
+
+	// CountVerdicts adds the command's attempts to the statistics. It is not set for mail that is queued again.
+	CountVerdicts bool
 
 	Observer Observer // nil if there is none
 }
@@ -40,7 +43,17 @@ func (w *Writer) RecordArrival(id mail.ID, a *Attempt) error {
 
 func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
 	a.Helo, a.Reason, a.Reply = truncate(a.Helo), truncate(a.Reason), truncate(a.Reply)
-	if err := w.Tx.Set(attemptKey(a.Login, attemptID), encodeAttempt(a, at)); err != nil {
+	a.Headers = NewHeaders(a.Headers.MessageID, a.Headers.Subject)
+	key := attemptKey(a.Login, attemptID)
+	if err := w.Tx.Set(key, encodeAttempt(a, at)); err != nil {
+		return err
+	}
+	if a.Headers.MessageID != "" {
+		if err := w.Tx.Set(messageIDIndexKey(a.Headers.MessageID, key), nil); err != nil {
+			return err
+		}
+	}
+	if err := w.count(a, at); err != nil {
 		return err
 	}
 	if w.Observer != nil {
@@ -76,6 +89,9 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 // DeleteAccount writes a tombstone for an account that is being removed. This hides its history immediately, and
 // Expire deletes the records later.
 func (w *Writer) DeleteAccount(login mail.Login) error {
+	if err := w.deleteCounts(login); err != nil {
+		return err
+	}
 	if found, err := kv.Any(w.Tx, kv.Prefix(accountKey(login))); !found {
 		return err
 	}

@@ -82,7 +82,7 @@ func (r *Recorder) RecordRefusal(a history.Attempt) {
 		a.To = a.To[:history.MaxRecipients]
 	}
 	k, bits := groupOf(&a)
-	size := len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply)
+	size := len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply) + len(a.Headers.MessageID) + len(a.Headers.Subject)
 	for _, to := range a.To {
 		size += len(to)
 	}
