@@ -115,7 +115,7 @@ func (s *Server) connectResources() {
 	}
 	r.sessions = identity.SessionHandler{
 		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, OIDC: d.OIDC, PortalURL: d.PortalURL,
-		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams,
+		Log: s.log, Hostname: d.Hostname, Replica: d.Replica, Streams: &r.streams, KeepSubjects: d.KeepSubjects,
 	}
 	r.users = identity.UserHandler{
 		Node: d.Node, Hasher: d.Hasher, Store: d.Users, Auth: d.Auth, Streams: &r.streams,
@@ -142,7 +142,7 @@ func (s *Server) connectResources() {
 		Replica: d.Replica, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
 	}
 	r.history = tracking.HistoryHandler{
-		Node: d.Node, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
+		Node: d.Node, KeepSubjects: d.KeepSubjects, ReleaseGuard: &r.releaseGuard, Search: &r.search, Streams: &r.streams,
 	}
 	r.events = tracking.EventHandler{
 		Node: d.Node, Events: d.Events, Host: d.Host, ClusterID: d.ClusterID,

@@ -112,6 +112,8 @@ type Deps struct {
 	MailLog    *metric.MailLog // may be nil
 	Metrics    *metric.Registry
 
+	KeepSubjects func() bool // the setting history.subjects; nil means off
+
 	DataDir  string // holds admin.sock and api-token; its mode must be 0700
 	Name     string // this node's name
 	Version  string
@@ -252,6 +254,9 @@ func New(cfg Config, deps Deps) *Server {
 	}
 	if deps.PortalURL == nil {
 		deps.PortalURL = func() string { return "" }
+	}
+	if deps.KeepSubjects == nil {
+		deps.KeepSubjects = func() bool { return false }
 	}
 	if deps.Require2FA == nil {
 		deps.Require2FA = func() bool { return false }

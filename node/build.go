@@ -113,6 +113,7 @@ func (n *Node) buildServices(b *buildState) error {
 	var err error
 	n.refusalRecorder = recorder.New(cl, n.log)
 	n.historyRetention.Store(int64(c.History.Retention))
+	n.historySubjects.Store(c.History.Subjects)
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
 		Learned: cl.Learned(), Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
@@ -142,7 +143,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Directory: cl.Directory(), Outbound: n.outbound,
 		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmaster.EnsureAccount, IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
-		CheckRules: n.ruleEnforcer.CheckRecipient})
+		CheckRules: n.ruleEnforcer.CheckRecipient, KeepSubjects: n.historySubjects.Load})
 	n.etrn = n.newETRNService()
 	n.mailbox = n.newMailboxService(c, b.readBarrier)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
@@ -158,6 +159,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 			login, _, _ := cl.Directory().RelayNetworkOf(a)
 			return login != ""
 		},
+		KeepSubjects:  n.historySubjects.Load,
 		Auth:          smtpAuth{n.auth, b.failedLogins.RecordRejection},
 		Grants:        n.auth,
 		OnDemand:      n.etrn,
@@ -263,7 +265,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.appliedConfig.Store(c)
 	n.api = api.New(c.API, api.Deps{
 		Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
-		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
+		Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Tracer: n.newTracer(),
 		DefaultCerts: n.apiCerts(c),

@@ -96,6 +96,7 @@ type Node struct {
 	filter           *filter.Filter
 	refusalRecorder  *recorder.Recorder
 	historyRetention atomic.Int64 // a time.Duration
+	historySubjects  atomic.Bool
 	outbound         *outbound.Checker
 	auth             *auth.Authenticator
 	ipMonitor        *monitor.Monitor

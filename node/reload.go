@@ -42,6 +42,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.delivery.SetConfig(c.Delivery)
 	n.tlsPolicies.SetConfig(tlsPolicyConfig(c))
 	n.historyRetention.Store(int64(c.History.Retention))
+	n.historySubjects.Store(c.History.Subjects)
 	if err := n.filter.SetConfig(c.Filter); err != nil {
 		n.log.Error("cannot apply filter settings", "error", err)
 	}

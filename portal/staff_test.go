@@ -146,6 +146,8 @@ func defaultResponses() map[string]any {
 	watch := hostileValue[wire.DNSStatus]()
 	watch.Off = ""
 	return map[string]any{
+		"GET /history/stats": hostileValue[wire.FilterStats](),
+
 		"GET /customers": hostileValue[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": hostileValue[wire.Explain](),
 		"GET /access": hostileLines[wire.Access](), "GET /access/summary": hostileValue[wire.AccessSummary](), "GET /accounts/*/access": hostileValue[wire.Access](), "GET /accounts/*/access/cases/1": hostileValue[wire.AccessCase](),
 		"GET /accounts/*/trail": hostileValue[wire.Trail](), "GET /relay/explain": hostileValue[wire.RelayExplain](), "GET /accounts/*/relay-servers": hostileLines[wire.RelayServer](),

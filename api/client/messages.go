@@ -77,6 +77,8 @@ func filterQuery(f wire.Filter, p Page) url.Values {
 	add(q, "min_age", f.MinAge)
 	add(q, "max_age", f.MaxAge)
 	add(q, "state", f.State)
+	add(q, "subject", f.Subject)
+	addPeriod(q, f.Since, f.Until)
 	if f.Rule > 0 {
 		q.Set("rule", strconv.FormatUint(f.Rule, 10))
 	}
@@ -127,12 +129,19 @@ func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter
 	add(q, "state", f.State)
 	add(q, "way", f.Way)
 	add(q, "verdict", strings.Join(f.Verdict, ","))
-	for name, t := range map[string]time.Time{"since": f.Since, "until": f.Until} {
+	add(q, "message_id", f.MessageID)
+	add(q, "subject", f.Subject)
+	addPeriod(q, f.Since, f.Until)
+	return rows[wire.HistoryRow](ctx, c, http.MethodGet, "/history", q, nil)
+}
+
+// addPeriod sets the parameters "since" and "until" to the times that are not zero.
+func addPeriod(q url.Values, since, until time.Time) {
+	for name, t := range map[string]time.Time{"since": since, "until": until} {
 		if !t.IsZero() {
 			q.Set(name, t.UTC().Format(time.RFC3339Nano))
 		}
 	}
-	return rows[wire.HistoryRow](ctx, c, http.MethodGet, "/history", q, nil)
 }
 
 // Body writes a raw message to w, or only its header section if headers is true.

@@ -39,13 +39,21 @@ func (c *Client) Way(ctx context.Context, id string) (wire.History, error) {
 	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
 }
 
+// FilterStats calls GET /history/stats to count inbound mail by filter verdict and day.
+func (c *Client) FilterStats(ctx context.Context, account mail.Login, days int) (wire.FilterStats, error) {
+	q := url.Values{}
+	add(q, "account", string(account))
+	q.Set("days", fmt.Sprint(days))
+	return call[wire.FilterStats](ctx, c, http.MethodGet, "/history/stats", q, nil)
+}
+
 // CheckHeader calls POST /header/check to check from its headers whether a message passed through this system.
 func (c *Client) CheckHeader(ctx context.Context, f wire.HeaderFields) (wire.HeaderCheck, error) {
 	return call[wire.HeaderCheck](ctx, c, http.MethodPost, "/header/check", nil, f)
 }
 
-// Find calls GET /find to search for customers and recent messages by email address, domain, login, IP address or queue
-// ID.
+// Find calls GET /find to search for customers and recent messages by email address, domain, login, IP address, queue
+// ID or Message-ID.
 func (c *Client) Find(ctx context.Context, text string) (wire.Found, error) {
 	q := url.Values{}
 	q.Set("q", text)

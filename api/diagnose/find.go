@@ -35,7 +35,7 @@ type FindHandler struct {
 
 // RegisterFind adds the search endpoints to the API.
 func (h *FindHandler) RegisterFind(a huma.API) {
-	endpoint.Register(a, endpoint.Operation("GET", "/find", "messages", "find", "Search for customers and recent messages by email address, domain, login, IP address or queue ID", endpoint.ScopeRead), h.findAny)
+	endpoint.Register(a, endpoint.Operation("GET", "/find", "messages", "find", "Search for customers and recent messages by email address, domain, login, IP address, queue ID or Message-ID", endpoint.ScopeRead), h.findAny)
 }
 
 // Limits for search results.
@@ -52,14 +52,14 @@ type finder struct {
 }
 
 func (h *FindHandler) findAny(ctx context.Context, in *struct {
-	Query string `query:"q" required:"true" maxLength:"320" doc:"an email address, domain, login, IP address or queue ID"`
+	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
 }) (*endpoint.Response[wire.Found], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
 	f := &finder{h: h, dir: h.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
-		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address or queue ID")
+		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}
-	err := f.find(text)
+	err := f.findWithMessageID(in.Query, text)
 	if ip, perr := netip.ParseAddr(text); perr == nil && h.isSourceIP(ctx, ip.Unmap()) {
 		f.Ours = true
 		f.addHint("Complaints about any customer's mail can name this IP address. " +
@@ -81,6 +81,37 @@ func (h *FindHandler) isSourceIP(ctx context.Context, ip netip.Addr) bool {
 	return slices.ContainsFunc(members, func(m wire.ClusterMember) bool {
 		return slices.Contains(m.Sources, ip) || slices.ContainsFunc(m.Pool, func(a wire.PoolAddress) bool { return a.Address == ip })
 	})
+}
+
+// findWithMessageID searches for text, which was extracted from query, both as a Message-ID and as anything else. A
+// Message-ID looks like an email address and is chosen by the sender, so it ends the search only if query has it in
+// angle brackets.
+func (f *finder) findWithMessageID(query, text string) error {
+	bracketed := strings.Contains(query, "<")
+	if !bracketed {
+		query = text
+	}
+	id := mail.NormalizeMessageID(query)
+	byID := &finder{h: f.h, dir: f.dir}
+	if id != "" {
+		if err := byID.searchHistory("messages with the Message-ID "+id, &history.Query{MessageID: id}); err != nil {
+			return err
+		}
+	}
+	var err error
+	if !bracketed || len(byID.Hits) == 0 {
+		err = f.find(text)
+	}
+	if len(byID.Hits) > 0 && len(f.Hits) == 0 {
+		f.Else = nil // these suggestions are for a search without results
+	}
+	if len(byID.Hits) > 0 || strings.Contains(text, "@") && !strings.HasPrefix(text, "@") {
+		f.Looked = append(f.Looked, byID.Looked...)
+	}
+	for _, hit := range byID.Hits {
+		f.addMessageHit(hit)
+	}
+	return err
 }
 
 func (f *finder) find(text string) error {
@@ -139,10 +170,13 @@ func (f *finder) findMessage(id history.AttemptID) error {
 }
 
 func (f *finder) addAttempt(row wire.HistoryRow) {
-	if slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitMessage && h.Name == row.ID }) {
-		return
+	f.addMessageHit(wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason})
+}
+
+func (f *finder) addMessageHit(hit wire.Hit) {
+	if !slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitMessage && h.Name == hit.Name }) {
+		f.Hits = append(f.Hits, hit)
 	}
-	f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason})
 }
 
 // searchHistory adds the newest messages that match q to the results. It reads only one page of the history.
@@ -190,7 +224,7 @@ func (f *finder) findEmail(text string) error {
 	}
 	err = f.searchHistory("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))})
 	if len(f.Hits) == 0 {
-		f.addHint("If this is a Message-ID, search for the sender or recipient instead. Message-IDs are not recorded.")
+		f.addHint("If this is a Message-ID, also search for the sender or recipient. Mail that was rejected before DATA is recorded without its Message-ID.")
 		f.addHint(mailingServiceHint)
 	}
 	return err
@@ -275,7 +309,7 @@ func (f *finder) findByPrefix(text string) error {
 	f.addSearched(fmt.Sprintf("a customer whose login begins with %q", text))
 	login, err := mail.ParseLogin(text)
 	if err != nil {
-		f.addHint("This is not a valid login. Subjects are private and are not searched.")
+		f.addHint("This is not a valid login. Subjects are searched only in the quarantine and, with the setting history.subjects, in the history.")
 		return nil
 	}
 	a, err := f.dir.Account(login)

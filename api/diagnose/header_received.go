@@ -23,6 +23,7 @@ type hop struct {
 	by     string     // name of the receiving server
 	to     string     // the recipient; empty if absent or redacted
 	at     time.Time
+	id     mail.ID // the receiving server's queue ID; 0 if absent or not in this system's format
 }
 
 // parseReceived parses a Received header (RFC 5321 section 4.4). ok is false if it has no client IP address or no
@@ -48,6 +49,10 @@ func parseReceived(field string) (h hop, ok bool) {
 		if to, _, _ = strings.Cut(to, ">"); strings.Contains(to, "@") {
 			h.to = to
 		}
+	}
+	if _, id, found := strings.Cut(by, " id "); found {
+		id, _, _ = strings.Cut(id, " ")
+		h.id, _ = mail.ParseID(id)
 	}
 	var err error
 	h.at, err = netmail.ParseDate(strings.TrimSpace(field[semicolon+1:]))
@@ -75,8 +80,8 @@ func (h *SenderHandler) isOwnHost(name string) bool {
 	})
 }
 
-// findInHistory searches the history for a message by the client, time and recipient in its Received headers. It
-// returns the entry, or nil, and the parsed headers.
+// findInHistory searches the history for a message by the queue ID in its Received headers, or else by the client,
+// time and recipient. It returns the entry, or nil, and the parsed headers.
 //
 // A complainant may have redacted the recipient. A search without a recipient uses only the headers added by this
 // cluster, because the client in another header may have sent other messages to other recipients.
@@ -88,6 +93,9 @@ func (h *SenderHandler) findInHistory(c endpoint.Caller, received []string) (*wi
 		}
 	}
 	for _, step := range hops {
+		if row, err := h.findByQueueID(c, step); row != nil || err != nil {
+			return row, hops, err
+		}
 		for _, to := range slices.Compact([]string{step.to, ""}) {
 			if to == "" && !h.isOwnHost(step.by) {
 				continue
@@ -100,6 +108,26 @@ func (h *SenderHandler) findInHistory(c endpoint.Caller, received []string) (*wi
 		}
 	}
 	return nil, hops, nil
+}
+
+// findByQueueID returns the message with a hop's queue ID, or nil. The client and time must match too, because the
+// header may be forged or come from another system.
+func (h *SenderHandler) findByQueueID(c endpoint.Caller, step hop) (*wire.HistoryRow, error) {
+	if step.id == 0 {
+		return nil, nil
+	}
+	entries, err := h.Node.History().Lookup(history.AttemptID{ID: step.id}, c.Account)
+	var found *wire.HistoryRow
+	for _, e := range entries {
+		delay := e.At.Std().Sub(step.at)
+		if e.Client != step.client || delay < -maxClockSkew || delay > slices.Max(searchWindows) || tracking.HidesEntry(h.Node.Directory(), c, &e) {
+			continue
+		}
+		if row := tracking.EntryToWire(&e); found == nil || row.Sent { // a complaint is about the sender
+			found = &row
+		}
+	}
+	return found, endpoint.IgnoreCorrupt(err)
 }
 
 // findAccepted returns the first message accepted from a hop's client at or after the hop's time. If there is none,
@@ -126,11 +154,11 @@ func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, win
 }
 
 // warnIfAmbiguous adds a warning to out if other messages arrived from the same IP address within seconds and the
-// headers do not name the recipient. The messages cannot be distinguished then, so the wrong sender might be
+// headers name neither the recipient nor the queue ID. The messages cannot be distinguished then, so the wrong sender might be
 // blocked.
 func (h *SenderHandler) warnIfAmbiguous(hops []hop, row *wire.HistoryRow, out *wire.HeaderCheck) error {
 	client, err := netip.ParseAddr(row.Client)
-	if err != nil || slices.ContainsFunc(hops, func(step hop) bool { return slices.Contains(row.Recipients, step.to) }) {
+	if err != nil || slices.ContainsFunc(hops, func(step hop) bool { return step.id.String() == row.ID || slices.Contains(row.Recipients, step.to) }) {
 		return nil
 	}
 	page, err := h.Node.History().Search(&history.Query{AllAccounts: true, Client: netip.PrefixFrom(client, client.BitLen()),

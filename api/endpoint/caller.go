@@ -105,5 +105,15 @@ func ClientAddr(ctx context.Context) netip.Addr {
 	return a
 }
 
+// CanSeeQuarantinedContent reports whether the caller may read the subjects and previews of the quarantined mail that
+// it can list.
+func (c Caller) CanSeeQuarantinedContent() bool {
+	return c.Scope == ScopeQuarantine || c.Scope.Allows(ScopeAdmin)
+}
+
+// CanSeeHistorySubjects reports whether the caller may see and search the subjects in the history. Subjects are message
+// content. Partners are excluded because the history also covers outbound mail and mail for the customer's mailbox.
+func (c Caller) CanSeeHistorySubjects() bool { return c.Scope.Allows(ScopeAdmin) && c.Partner == "" }
+
 // CanSeeDeleted reports whether the caller may see and restore mail that customers have deleted.
 func (c Caller) CanSeeDeleted() bool { return c.Account == "" && c.Partner == "" }

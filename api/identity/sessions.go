@@ -31,6 +31,8 @@ const sessionTokenPrefix = "session_"
 
 // SessionHandler serves portal logins and sessions, including login links, second factors and passkeys.
 type SessionHandler struct {
+	KeepSubjects func() bool // the setting history.subjects
+
 	Node      Node
 	Hasher    PasswordHasher
 	Store     UserStore
@@ -160,6 +162,7 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Me], error) {
 	c := endpoint.CallerOf(ctx)
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: c.Address, Scope: string(c.Scope)}
+	out.HistorySubjects = h.KeepSubjects() && c.CanSeeHistorySubjects()
 	if session := c.Session; session != nil {
 		out.Since, out.Until, out.From, out.Session = session.Since.Std(), session.Expires.Std(), session.ClientAddr, hex.EncodeToString(session.Digest[:])
 		out.RecentUntil = RecentUntil(session).Std()

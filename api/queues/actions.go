@@ -198,6 +198,13 @@ func formatFilter(c endpoint.Caller, f *wire.Filter) string {
 	add("domain", f.Domain)
 	add("sender", f.Sender)
 	add("recipient", f.Recipient)
+	add("subject", mail.NormalizeSubject(f.Subject))
+	if !f.Since.IsZero() {
+		add("since", f.Since.UTC().Format(time.RFC3339))
+	}
+	if !f.Until.IsZero() {
+		add("until", f.Until.UTC().Format(time.RFC3339))
+	}
 	add("whom", f.Whom)
 	add("min_age", f.MinAge)
 	add("max_age", f.MaxAge)

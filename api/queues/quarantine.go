@@ -47,7 +47,7 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := endpoint.CallerOf(ctx)
-	preview := in.Preview && (c.Scope == endpoint.ScopeQuarantine || c.Scope.Allows(endpoint.ScopeAdmin))
+	preview := in.Preview && c.CanSeeQuarantinedContent()
 	m, err := h.Search.newMatcher(c, &in.Filter, h.Node.Now().Std())
 	if err != nil {
 		return nil, err

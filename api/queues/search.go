@@ -36,6 +36,8 @@ type Matcher struct {
 	rule          rulebook.ID // if nonzero, only messages held by this rule
 	now           mail.Time
 	arrivedBy     mail.Time    // latest arrival time; 0 for no limit
+	since, until  mail.Time    // range of arrival times; 0 for no limit
+	subject       string       // part of the subject, folded; empty for any subject
 	onlyRecipient mail.Address // if set, only messages with this recipient
 
 	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
@@ -59,7 +61,8 @@ type Search struct {
 // newMatcher parses f into a Matcher that matches only messages that the caller may see. It normalizes f.Account
 // and f.Queue.
 func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*Matcher, error) {
-	m := &Matcher{minSize: f.MinSize, maxSize: f.MaxSize, State: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now)}
+	m := &Matcher{minSize: f.MinSize, maxSize: f.MaxSize, State: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now),
+		since: mail.At(f.Since), until: mail.At(f.Until)}
 	m.isHidden = func(msg *spool.Message) bool { return s.hidesQuarantined(c, msg) }
 	var err error
 	if c.Account != "" {
@@ -124,6 +127,9 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		}
 	default:
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
+	}
+	if err := m.setSubject(c, f.Subject); err != nil {
+		return nil, err
 	}
 	return m, m.hideMailbox(c, f)
 }
@@ -260,6 +266,9 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		m.arrivedBy > 0 && msg.Arrived > m.arrivedBy || !m.sender.match(msg.From) || m.senderPattern != "" && !m.senderPattern.Matches(msg.From) {
 		return false
 	}
+	if msg.Arrived < m.since || m.until != 0 && msg.Arrived > m.until {
+		return false
+	}
 	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
 		return false
 	}
@@ -360,7 +369,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		messages = rd.NewestFirst(q.Name, from, errp)
 	}
 	for msg := range messages {
-		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) {
+		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg) {
 			continue
 		}
 		h := Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}

@@ -23,7 +23,8 @@ import (
 
 // HistoryHandler serves the message history.
 type HistoryHandler struct {
-	Node Node
+	Node         Node
+	KeepSubjects func() bool // the setting history.subjects
 
 	ReleaseGuard *queues.ReleaseGuard
 	Search       *queues.Search
@@ -36,6 +37,7 @@ func (h *HistoryHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history", tag, "search-history",
 		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead)), h.searchHistory)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead)), h.getHistory)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/stats", tag, "get-filter-stats", "Count inbound mail by filter verdict and day", endpoint.ScopeRead)), h.getFilterStats)
 }
 
 func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
@@ -66,7 +68,7 @@ func (h *HistoryHandler) searchHistory(ctx context.Context, in *struct {
 				if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &page.Entries[i]) {
 					continue
 				}
-				if err := emit(h.historyRow(&page.Entries[i])); err != nil {
+				if err := emit(h.historyRow(endpoint.CallerOf(ctx), &page.Entries[i])); err != nil {
 					return err
 				}
 				remaining--
@@ -99,22 +101,12 @@ func parseHistoryCursor(text string) (c history.Cursor, err error) {
 
 // buildQuery converts a filter to a history query that is restricted to the accounts that the caller may see.
 func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
-	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.Whom))),
-		Since: mail.At(f.Since), Until: mail.At(f.Until)}
-	if f.Account != "" {
-		login, err := endpoint.ParseLogin(string(f.Account))
-		if err != nil {
-			return nil, err
-		}
-		if !c.CanSee(login) {
-			return nil, c.NotFoundError()
-		}
-		q.AllAccounts, q.Login = false, login
-		if err := queues.CheckAccountExists(h.Node.Directory(), &wire.Filter{Account: login}); err != nil {
-			return nil, err
-		}
+	login, err := h.selectAccount(c, f.Account)
+	if err != nil {
+		return nil, err
 	}
-	var err error
+	q := &history.Query{AllAccounts: login == "", Login: login, From: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.Whom))),
+		Since: mail.At(f.Since), Until: mail.At(f.Until)}
 	if f.Domain != "" {
 		if q.Domain, err = endpoint.ParseDomain(f.Domain); err != nil {
 			return nil, err
@@ -141,7 +133,28 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 	case "sent":
 		q.Direction = history.Outbound
 	}
+	if err := h.addHeaderConditions(c, f, q); err != nil {
+		return nil, err
+	}
 	return q, h.NarrowToAccount(q)
+}
+
+// addHeaderConditions adds the filter's Message-ID and subject to q.
+func (h *HistoryHandler) addHeaderConditions(c endpoint.Caller, f *wire.HistoryFilter, q *history.Query) error {
+	q.MessageID, q.Subject = mail.NormalizeMessageID(f.MessageID), mail.NormalizeSubject(f.Subject)
+	switch {
+	case f.MessageID != "" && q.MessageID == "":
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a Message-ID; use a form such as <1234@example.com>", f.MessageID))
+	case f.Subject == "":
+		return nil
+	case !h.KeepSubjects():
+		return mail.Fail(mail.Invalid, "subjects are not recorded in the history; an operator can enable that with the setting history.subjects")
+	case !c.CanSeeHistorySubjects():
+		return mail.Fail(mail.Denied, "subjects are message content, which "+c.Name+" may not search")
+	case q.Subject == "":
+		return mail.Fail(mail.Invalid, "the subject to search for is blank")
+	}
+	return nil
 }
 
 // parseNetwork parses an IP address or a CIDR network.
@@ -160,7 +173,7 @@ func parseNetwork(text string) (netip.Prefix, error) {
 // NarrowToAccount restricts a search of all accounts to one account if the query's domain or recipient belongs to
 // it. The search then reads only about a thousandth of the history.
 func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
-	if !q.AllAccounts || q.Direction == history.Outbound {
+	if !q.AllAccounts || q.Direction == history.Outbound || q.MessageID != "" { // a Message-ID has its own index
 		return nil
 	}
 	dir := h.Node.Directory()
@@ -207,7 +220,7 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 		if HidesEntry(h.Node.Directory(), endpoint.CallerOf(ctx), &entries[i]) {
 			continue
 		}
-		row := h.historyRow(&entries[i])
+		row := h.historyRow(endpoint.CallerOf(ctx), &entries[i])
 		if row.Holds, err = h.holdEvents(&entries[i]); err != nil {
 			return nil, err
 		}
@@ -227,10 +240,13 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.History]{Body: out}, nil
 }
 
-// historyRow converts a history entry and sets InMailbox from the spool, because the history does not distinguish a
-// mailbox from a queue.
-func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
+// historyRow converts a history entry for a caller. It sets InMailbox from the spool, because the history does not
+// distinguish a mailbox from a queue.
+func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
 	out := EntryToWire(e)
+	if h.KeepSubjects() && c.CanSeeHistorySubjects() {
+		out.Subject = e.Headers.Subject
+	}
 	if e.State == history.StateWaiting && !e.Outbound {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
@@ -238,9 +254,9 @@ func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
 	return out
 }
 
-// EntryToWire converts a history entry to its API form.
+// EntryToWire converts a history entry to its API form, without the subject.
 func EntryToWire(e *history.Entry) wire.HistoryRow {
-	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size,
+	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size, MessageID: e.Headers.MessageID,
 		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
 	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender

@@ -6,7 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Found is the result of a search for an email address, domain, login, IP address or queue ID.
+// Found is the result of a search for an email address, domain, login, IP address, queue ID or
+// Message-ID.
 type Found struct {
 	Query  string   `json:"query"`
 	Hits   []Hit    `json:"hits" doc:"accounts, then queues, then messages, newest first"`

@@ -20,6 +20,9 @@ type HistoryFilter struct {
 	Way     string     `query:"way" enum:"received,sent" doc:"filter by direction: mail received or sent by customers"`
 	Client  string     `query:"client" doc:"filter by client IP address or network"`
 	State   string     `query:"state" doc:"filter by current state: waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
+
+	MessageID string `query:"message_id" doc:"filter by Message-ID header; angle brackets are optional, and case is ignored"`
+	Subject   string `query:"subject" doc:"filter by part of the subject, ignoring case; requires the setting history.subjects and a caller who may read mail"`
 }
 
 // HistoryRow is an entry in the message history: one attempt to send mail to or from a customer, or an aggregate of
@@ -31,6 +34,8 @@ type HistoryRow struct {
 	Sent       bool           `json:"sent,omitempty" doc:"the message was sent by the account"`
 	Sender     string         `json:"sender" doc:"MAILER-DAEMON for the null sender"`
 	Recipients []string       `json:"recipients"`
+	MessageID  string         `json:"message_id,omitempty" doc:"the Message-ID header, in angle brackets; empty if there is none or the attempt was rejected before DATA"`
+	Subject    string         `json:"subject,omitempty" doc:"the start of the decoded subject; only with the setting history.subjects, and if the caller may read mail"`
 	Client     string         `json:"client,omitempty" doc:"client IP address, or the network of aggregated attempts"`
 	Helo       string         `json:"helo,omitempty" doc:"the client's HELO name"`
 	Size       int64          `json:"size,omitempty" doc:"size in bytes; 0 if rejected before the size was known"`
@@ -92,4 +97,25 @@ type HistoryEvent struct {
 // History holds the history entries of one attempt, one for each account involved.
 type History struct {
 	Rows []HistoryRow `json:"rows"`
+}
+
+// FilterStats holds the number of inbound messages by filter verdict and day.
+type FilterStats struct {
+	Days  []FilterDay   `json:"days" doc:"oldest first, ending with today; days beyond the history's retention period have no counts"`
+	Total VerdictCounts `json:"total"`
+}
+
+// FilterDay is one day of FilterStats.
+type FilterDay struct {
+	Date string `json:"date" doc:"the day in UTC, such as 2027-01-15"`
+	VerdictCounts
+}
+
+// VerdictCounts counts inbound messages and refused attempts. A message counts once for each receiving account.
+type VerdictCounts struct {
+	Clean       int64 `json:"clean" doc:"accepted without a tag, including unfiltered mail"`
+	Tagged      int64 `json:"tagged"`
+	Quarantined int64 `json:"quarantined"`
+	Rejected    int64 `json:"rejected" doc:"refused permanently (5xx), for any reason"`
+	Deferred    int64 `json:"deferred" doc:"refused temporarily (4xx); each retry counts again"`
 }

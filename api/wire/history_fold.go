@@ -21,8 +21,8 @@ const (
 )
 
 // Fold merges the attempts to send each message into one row. rows must be ordered newest first, as the API returns
-// them. The deferrals of two messages with the same sender and recipient are indistinguishable, so they may all be
-// attributed to the later message.
+// them. The deferrals of two messages with the same sender and recipient are indistinguishable before DATA, so they
+// may all be attributed to the later message.
 func Fold(rows []HistoryRow) []Told {
 	var f Folder
 	for i := range rows {
@@ -73,6 +73,7 @@ func (t *Told) isRetryOf(r *HistoryRow) bool {
 		last = t.Since
 	}
 	return t.Times == 0 && t.Account == r.Account && t.Sent == r.Sent && t.Sender == r.Sender && last.Sub(r.Time) < maxRetryGap &&
+		(t.MessageID == "" || r.MessageID == "" || t.MessageID == r.MessageID) &&
 		(t.Size == 0 || r.Size == 0 || t.Size == r.Size) &&
 		!slices.ContainsFunc(r.Recipients, func(to string) bool { return !slices.Contains(t.Recipients, to) })
 }

@@ -221,6 +221,10 @@ type Filter struct {
 	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"size in bytes; 0 for no limit"`
 	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
 	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"match mail held or suspended by this rule number"`
+
+	Since   time.Time `json:"since,omitzero" query:"since" doc:"earliest arrival time, inclusive"`
+	Until   time.Time `json:"until,omitzero" query:"until" doc:"latest arrival time, inclusive"`
+	Subject string    `json:"subject,omitempty" query:"subject" doc:"part of the subject, ignoring case; only for quarantined mail, and if the caller may read mail"`
 }
 
 // Quarantined is a message in an account's quarantine.

@@ -110,6 +110,8 @@ type Me struct {
 	Letter  bool         `json:"letter,omitempty" doc:"the caller logged in with an emailed link"`
 	Own     bool         `json:"own,omitempty" doc:"the caller has a password that can be changed on this server"`
 
+	HistorySubjects bool `json:"history_subjects,omitempty" doc:"the caller can see and search subjects in the history"`
+
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }
 

@@ -17,6 +17,7 @@ const historyPageSize = 50 // rows per page
 type historyPage struct {
 	web.Frame
 	Q, Direction, State string
+	MessageID, Subject  string
 	Rows                []wire.Told
 	Next                string // URL of the next page; empty on the last page
 	HasPrevious         bool   // this is not the first page
@@ -24,19 +25,32 @@ type historyPage struct {
 
 func showHistory(req *web.Request) error {
 	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
-		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), HasPrevious: req.Query("after") != ""}
+		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), MessageID: req.Query("message_id"), Subject: req.Query("subject"),
+		HasPrevious: req.Query("after") != ""}
 	if _, err := mail.ParseID(p.Q); err == nil { // a queue ID, as quoted in notifications
 		return req.Redirect(req.Base + "/history/" + url.PathEscape(p.Q))
 	}
-	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Direction, State: p.State}
+	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Direction, State: p.State, MessageID: p.MessageID, Subject: p.Subject}
 	found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
 	if err != nil {
 		return err
+	}
+	if len(found.Rows) == 0 && !p.HasPrevious && p.MessageID == "" && isKnownMessageID(req, p.Q) { // it looks like an address
+		return req.Redirect(req.Base + "/history?" + url.Values{"message_id": {p.Q}, "way": {p.Direction}, "state": {p.State}}.Encode())
 	}
 	if p.Rows = found.Rows; found.Next != "" {
 		p.Next = nextPageURL(req, found.Next)
 	}
 	return req.Render("customer-history", p)
+}
+
+// isKnownMessageID reports whether the customer's history has a message with the Message-ID text.
+func isKnownMessageID(req *web.Request, text string) bool {
+	if text == "" {
+		return false
+	}
+	rows, _, _ := web.Collect(req.API.History(req.Ctx, wire.HistoryFilter{Account: req.Login(), MessageID: text}, web.ClientPage("", 1)), 1)
+	return len(rows) > 0
 }
 
 // nextPageURL returns the current URL with its cursor set to after.

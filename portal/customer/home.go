@@ -23,6 +23,7 @@ type homePage struct {
 	Queue       wire.QueueSummary
 	Quarantined int64 // number of quarantined messages
 	Info        wire.AccountInfo
+	FilterChart *web.FilterChart
 	Mailbox     string // text that gives the address of a mailbox-only account without domains
 }
 
@@ -95,6 +96,7 @@ func showHome(req *web.Request) error {
 	}
 	p.Domains = loadDomainViews(req, e.Domains)
 	p.Warnings = appendDNSWarning(req, p.Warnings, p.Domains)
+	p.FilterChart = req.FilterChart(req.Login())
 	return req.Render("customer-home", p)
 }
 

@@ -15,19 +15,26 @@ const quarantinePageSize = 25 // small, because each message is opened to read i
 // quarantinePage is the template data for the list of quarantined messages.
 type quarantinePage struct {
 	web.Frame
-	To, From    string
-	Messages    []wire.Quarantined
-	Next        string
-	HasPrevious bool
-	Query       string // this page's query string, for returning to it after an action
+	To, From              string
+	Subject, Since, Until string
+	HasFilter             bool
+	Messages              []wire.Quarantined
+	Next                  string
+	HasPrevious           bool
+	Query                 string // this page's query string, for returning to it after an action
 }
 
 func showQuarantine(req *web.Request) error {
 	p := &quarantinePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"},
-		To: req.Query("to"), From: req.Query("from"), HasPrevious: req.Query("after") != "", Query: req.HTTP.URL.RawQuery}
-	f := wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From)}
+		To: req.Query("to"), From: req.Query("from"), HasPrevious: req.Query("after") != "", Query: req.HTTP.URL.RawQuery,
+		Subject: req.Query("subject"), Since: req.Query("since"), Until: req.Query("until")}
+	p.HasFilter = p.To+p.From+p.Subject+p.Since+p.Until != ""
+	f := wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From), Subject: p.Subject}
 	var more bool
 	var err error
+	if f.Since, f.Until, err = req.Period(); err != nil {
+		return err
+	}
 	if p.Messages, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ type dashboardPage struct {
 	Ages           []ageBar
 	Reasons        []reasonRow
 	Chart          *chart
+	FilterChart    *web.FilterChart
 	Nodes          string
 	FaultTolerance string
 }
@@ -80,6 +81,7 @@ func Dashboard(req *web.Request) error {
 		p.Reasons = append(p.Reasons, reasonRow{r, reasonLabels[r.Name]})
 	}
 	p.Nodes, p.FaultTolerance = clusterSummary(o.Members)
+	p.FilterChart = req.FilterChart("")
 	return req.Render("dashboard", p)
 }
 

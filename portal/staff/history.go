@@ -34,11 +34,14 @@ const maxSenderDomains = 10
 
 func showHistory(req *web.Request) error {
 	p := &historyPage{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}}
-	f := wire.HistoryFilter{Account: mail.Login(req.Query("account")), To: req.Query("to"), From: req.Query("from"), Client: req.Query("client"), State: req.Query("state"), Way: req.Query("way")}
+	f := wire.HistoryFilter{Account: mail.Login(req.Query("account")), To: req.Query("to"), From: req.Query("from"), Client: req.Query("client"), State: req.Query("state"), Way: req.Query("way"),
+		MessageID: req.Query("message_id"), Subject: req.Query("subject")}
 	if verdict := req.Query("verdict"); verdict != "" {
 		f.Verdict = []string{verdict}
 	}
-	if req.Query("hours") == "" && f.Account == "" {
+	if f.MessageID != "" { // the form's default period would hide an older message
+		p.Fields.Values.Set("hours", "all")
+	} else if req.Query("hours") == "" && f.Account == "" {
 		p.Fields.Values.Set("hours", "24")
 	} else if f.Account != "" && req.Query("hours") == "" {
 		p.Fields.Values.Set("hours", "all")

@@ -21,6 +21,7 @@ type messagePage struct {
 	Message     *wire.Message // nil if the message is no longer stored
 	Heading     string        // the subject, or else a description that names the sender
 	Sender      string
+	MessageID   string
 	Arrived     time.Time
 	Size        int64
 	Timeline    []timelineStep
@@ -106,6 +107,7 @@ var verdictLabels = map[string]string{"accept": "Accepted by the filter", "tag":
 // addHistory adds one account's history record to the timeline and the recipient states.
 func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	p.Sender, p.Arrived, p.Size = r.Sender, r.Time, max(p.Size, r.Size)
+	p.MessageID, p.Heading = cmp.Or(p.MessageID, r.MessageID), cmp.Or(p.Heading, web.Sanitize(r.Subject))
 	if len(p.Timeline) == 0 {
 		arrival := timelineStep{At: r.Time, Title: "Received from " + cmp.Or(r.Helo, r.Client, "an unknown server")}
 		if r.Sent {
@@ -203,6 +205,7 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 // record, as with notices that the server generates.
 func (p *messagePage) addQueueState(noHistory bool) {
 	m := p.Message
+	p.MessageID = cmp.Or(p.MessageID, m.MessageID)
 	p.Heading = strings.TrimSpace(web.Sanitize(m.Subject))
 	for i := range m.Rows {
 		r := &m.Rows[i]

@@ -32,12 +32,15 @@ type quarantinePage struct {
 }
 
 // quarantineFilter reads the filter from the query or the posted form.
-func quarantineFilter(req *web.Request) wire.Filter {
+func quarantineFilter(req *web.Request) (f wire.Filter, err error) {
 	value := func(name string) string { return strings.TrimSpace(req.HTTP.FormValue(name)) }
-	return wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), Sender: web.AddressPattern(value("sender")), Recipient: web.AddressPattern(value("recipient"))}
+	f = wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), Sender: web.AddressPattern(value("sender")), Recipient: web.AddressPattern(value("recipient")),
+		Subject: value("subject")}
+	f.Since, f.Until, err = req.Period()
+	return f, err
 }
 
-var quarantineFilterFields = []string{"account", "domain", "sender", "recipient"}
+var quarantineFilterFields = []string{"account", "domain", "sender", "recipient", "subject", "since", "until"}
 
 func showQuarantine(req *web.Request) error {
 	p := &quarantinePage{Frame: web.Frame{Title: "Quarantine", Current: "quarantine"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: url.Values{}}
@@ -47,7 +50,12 @@ func showQuarantine(req *web.Request) error {
 			p.HasFilter = true
 		}
 	}
-	rows, more, err := web.Collect(req.API.QuarantineRead(req.Ctx, quarantineFilter(req), client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
+	var rows []wire.Quarantined
+	var more bool
+	f, err := quarantineFilter(req)
+	if err == nil {
+		rows, more, err = web.Collect(req.API.QuarantineRead(req.Ctx, f, client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
+	}
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
 		p.Error = err.Error()
 		return req.RenderStatus("quarantine", wire.StatusOf(mail.Invalid), p)
@@ -68,20 +76,26 @@ func showQuarantine(req *web.Request) error {
 func showQuarantineAction(req *web.Request) error { return confirmQuarantineAction(req, nil) }
 
 // parseQuarantineAction reads the action and its selection from the query or the posted form.
-func parseQuarantineAction(req *web.Request) wire.Action {
+func parseQuarantineAction(req *web.Request) (wire.Action, error) {
 	req.HTTP.ParseForm()
 	a := wire.Action{Action: req.HTTP.FormValue("do"), IDs: req.HTTP.Form["id"], Learn: req.HTTP.FormValue("learn") != ""}
 	if req.HTTP.FormValue("all") != "" {
-		f := quarantineFilter(req)
+		f, err := quarantineFilter(req)
+		if err != nil {
+			return a, err
+		}
 		a.IDs, a.Filter, a.All = nil, &f, f == (wire.Filter{})
 		a.At, _ = time.Parse(time.RFC3339Nano, req.HTTP.FormValue(fieldAt)) // exclude later mail, which the user has not seen
 	}
-	return a
+	return a, nil
 }
 
 // confirmQuarantineAction counts the affected messages in a dry run and asks for confirmation.
 func confirmQuarantineAction(req *web.Request, formErr error) error {
-	a := parseQuarantineAction(req)
+	a, err := parseQuarantineAction(req)
+	if err != nil {
+		return err
+	}
 	if len(a.IDs) == 0 && a.Filter == nil {
 		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
 	}
@@ -122,7 +136,10 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 }
 
 func actOnQuarantine(req *web.Request) error {
-	a := parseQuarantineAction(req)
+	a, err := parseQuarantineAction(req)
+	if err != nil {
+		return err
+	}
 	a.Reason = req.Form("reason")
 	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
 	if err != nil {

@@ -115,6 +115,9 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 // HidesContent reports whether message content, including the author and subject, is hidden from the user.
 func (f *Frame) HidesContent() bool { return f.Me.Role == "helpdesk" || f.ViewingAsCustomer }
 
+// ShowsHistorySubjects reports whether the user can see and search the subjects in the history.
+func (f *Frame) ShowsHistorySubjects() bool { return f.Me.HistorySubjects && !f.HidesContent() }
+
 // IsOperator reports whether the user has the operator role, which may make changes.
 func (f *Frame) IsOperator() bool { return f.Me.Role == "operator" }
 

@@ -34,6 +34,7 @@ func quarantineList(a *cli.App) *cobra.Command {
 		Long: `List quarantined messages by account, in order of arrival. SCORE is the spam score. Exit
 code 3 means that nothing matched the flags.`,
 		Example: `  bsmtpd quarantine list --account jansen
+  bsmtpd quarantine list --subject invoice --since 2026-12-01 --until 2026-12-24
   bsmtpd quarantine list --sender @friend.example -q | bsmtpd quarantine release -`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -46,9 +47,13 @@ code 3 means that nothing matched the flags.`,
 				return err
 			}
 			n, now := 0, time.Now()
-			t := a.Table("ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.Label("REASON", "WHY"))
+			list, columns := cl.Quarantine, []string{"ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.Label("REASON", "WHY")}
+			if filter.Subject != "" && !idsOnly {
+				list, columns = cl.QuarantineRead, append(columns, "SUBJECT")
+			}
+			t := a.Table(columns...)
 			var account mail.Login
-			for q, err := range cl.Quarantine(c.Context(), filter, client.Page{Limit: max(0, limit)}) {
+			for q, err := range list(c.Context(), filter, client.Page{Limit: max(0, limit)}) {
 				if err != nil {
 					return err
 				}
@@ -63,8 +68,8 @@ code 3 means that nothing matched the flags.`,
 						account = q.Account
 						t.Title("account " + string(account))
 					}
-					t.Row(q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score),
-						q.Reason)
+					cells := []string{q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score), q.Reason, q.Subject}
+					t.Row(cells[:len(columns)]...)
 					err = t.Err
 				}
 				if err != nil {
@@ -80,7 +85,7 @@ code 3 means that nothing matched the flags.`,
 			return t.Flush()
 		},
 	}
-	f.AddMessageFlags(c)
+	f.AddQuarantineFlags(c)
 	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
@@ -190,7 +195,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 			return queuecmd.PrintActionResult(a, action, &total, dryRun)
 		},
 	}
-	f.AddMessageFlags(c)
+	f.AddQuarantineFlags(c)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
 	c.Flags().BoolVar(&learn, class, false, "also train the messages as "+classLabels[class])
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")

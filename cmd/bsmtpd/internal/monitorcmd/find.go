@@ -16,10 +16,11 @@ func FindCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "find TEXT",
 		Short: "Search for a message or a customer",
-		Long: `Search for a message or a customer by email address, domain, login, IP address or queue ID
-(not the Message-ID header). Exit code 3 means that nothing was found.`,
+		Long: `Search for a message or a customer by email address, domain, login, IP address, queue ID or
+Message-ID header. Exit code 3 means that nothing was found.`,
 		Example: `  bsmtpd find info@jansen.example
-  bsmtpd find 000000000S002`,
+  bsmtpd find 000000000S002
+  bsmtpd find '<20261224.4711@shop.example>'`,
 		Args: cli.ExactArgs("TEXT"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			f, err := cl.Find(c.Context(), args[0])

@@ -24,7 +24,7 @@ func HistoryCommand(a *cli.App) *cobra.Command {
 		`The history records every message to or from a customer, including rejected attempts. Each
 entry has the sender, the filter's verdict and reason, and the outcome, such as delivered
 or bounced. A message's ID in the history is its queue ID.`,
-		historySearch(a), historyShow(a))
+		historySearch(a), historyShow(a), historyStats(a))
 }
 
 // Valid values of --verdict and --state.
@@ -38,6 +38,7 @@ type historyFlags struct {
 	account, to, from, domain string
 	since, until              string
 	client, state             string
+	messageID, subject        string
 	sent, received            bool
 	verdict                   []string
 }
@@ -46,6 +47,8 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.to, "to", "", "match this recipient: an address, @DOMAIN or part of an address")
 	s.StringVar(&f.from, "from", "", "match this sender (same syntax as --to), or <> for the null sender")
+	s.StringVar(&f.messageID, "message-id", "", "match this Message-ID header, with or without angle brackets")
+	s.StringVar(&f.subject, "subject", "", "match this part of the subject (requires the setting history.subjects)")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
 	s.StringVar(&f.account, "account", "", "match this account")
 	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
@@ -59,7 +62,7 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 
 // filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
-	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: cli.APIState(f.state)}
+	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: cli.APIState(f.state), MessageID: f.messageID, Subject: f.subject}
 	switch {
 	case f.sent && f.received:
 		return out, cli.Usagef("--sent and --received cannot be combined; omit both to search all mail")
@@ -115,7 +118,7 @@ func historySearch(a *cli.App) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "search",
-		Short: "Search the history by recipient, sender, time or outcome",
+		Short: "Search the history by recipient, sender, Message-ID, time or outcome",
 		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
 Without flags, the most recent mail is listed. Exit code 3 means that nothing matched.
 
@@ -123,6 +126,7 @@ If a domain has moved to another account, a search by recipient address or domai
 finds only the new account's mail. To find mail from before the move, specify the former
 account with --account.`,
 		Example: `  bsmtpd history search --to info@jansen.example --since yesterday
+  bsmtpd history search --message-id 20261224.4711@shop.example
   bsmtpd history search --domain jansen.example --from @shop.example
   bsmtpd history search --account jansen --state rejected --since 2h
   bsmtpd history search --account jansen --sent --state bounced
@@ -211,11 +215,19 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	if limit > 0 && !a.JSON() {
 		extra = 1 // to detect whether there are more results
 	}
-	t := a.Table(a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT"))
+	columns := []string{a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT")}
+	switch {
+	case a.CSV():
+		columns = append(columns, "SUBJECT", "MESSAGE ID")
+	case f.subject != "":
+		columns = append(columns, "SUBJECT")
+	}
+	t := a.Table(columns...)
 	addRows := func(groups []wire.Told) error {
 		for _, r := range groups {
-			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
-				a.OptionalSize(r.Size), formatGroupOutcome(a, &r))
+			cells := []string{output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
+				a.OptionalSize(r.Size), formatGroupOutcome(a, &r), r.Subject, r.MessageID}
+			t.Row(cells[:len(columns)]...)
 		}
 		return t.Err // for example, a closed pipe
 	}
@@ -346,6 +358,8 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	for _, to := range r.Recipients {
 		p.Line("recipient", to)
 	}
+	p.Line("Message-ID", r.MessageID)
+	p.Line("subject", r.Subject)
 	p.Line(p.Label("client", "came from"), strings.TrimSpace(r.Client+" "+output.Parenthesize(r.Helo)))
 	p.Line("size", a.OptionalSize(r.Size))
 	verdict := r.Verdict

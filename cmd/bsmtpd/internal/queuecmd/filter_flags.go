@@ -3,6 +3,7 @@ package queuecmd
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -27,6 +28,7 @@ type FilterFlags struct {
 	client                 string
 	state                  string
 	rule                   string
+	since, until, subject  string
 }
 
 func (f *FilterFlags) addTo(c *cobra.Command) {
@@ -51,10 +53,25 @@ func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
 }
 
+// AddQuarantineFlags is like AddMessageFlags, with the flags that only the quarantine commands have.
+func (f *FilterFlags) AddQuarantineFlags(c *cobra.Command) {
+	f.AddMessageFlags(c)
+	s := c.Flags()
+	s.StringVar(&f.subject, "subject", "", "match this part of the subject, ignoring case")
+	s.StringVar(&f.since, "since", "", "earliest arrival time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
+	s.StringVar(&f.until, "until", "", "latest arrival time (same syntax as --since)")
+}
+
 // Filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *FilterFlags) Filter() (wire.Filter, error) {
-	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state)}
+	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state), Subject: f.subject}
 	var err error
+	if out.Since, err = cli.ParseTime("--since", f.since, time.Now(), false); err != nil {
+		return out, err
+	}
+	if out.Until, err = cli.ParseTime("--until", f.until, time.Now(), true); err != nil {
+		return out, err
+	}
 	if out.Account, err = cli.ParseLogin(f.account); err != nil {
 		return out, err
 	}
