@@ -102,6 +102,11 @@ func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*For
 	case directory.Mailbox:
 	case directory.Customer:
 		names = []mail.Address{NormalizeAddress(to), mail.Address("@" + to.Domain())}
+		// A mailbox domain would reject address+tag, so it follows the address's forward. PutForward does not look
+		// at tags, because every build must apply it alike; Expand breaks the loops that it misses.
+		if base, _, tagged := strings.Cut(names[0].Local(), "+"); tagged && base != "" && x.proposed == nil && !d.Accepts(to) {
+			names = slices.Insert(names, 1, mail.Address(base+"@"+string(to.Domain())))
+		}
 	default:
 		return nil, nil
 	}

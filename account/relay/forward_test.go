@@ -105,6 +105,29 @@ func (f *fixture) expand(to mail.Address) string {
 	return strings.Join(ends, " ")
 }
 
+func TestTaggedAddressFollowsForwardInMailboxDomain(t *testing.T) {
+	f := newFixture(t)
+	box := directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindMailbox, Addresses: []string{"listed"}}
+	if err := f.put(directory.PutDomains{Items: []directory.PutDomain{{Domain: box}}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, from := range []string{"anna@box.example", "listed@box.example", "anna@jansen.example"} {
+		if err := f.addForward(from + " > piet@provider.example"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for to, want := range map[mail.Address]string{
+		"Anna+news@box.example":    "piet@provider.example",
+		"bert+news@box.example":    "stays",
+		"listed+news@box.example":  "stays",
+		"anna+news@jansen.example": "stays",
+	} {
+		if got := f.expand(to); got != want {
+			t.Errorf("%s goes to %q, want %q", to, got, want)
+		}
+	}
+}
+
 func TestForwardExpansion(t *testing.T) {
 	f := newFixture(t)
 	for _, spec := range []string{
