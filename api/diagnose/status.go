@@ -40,6 +40,7 @@ func (h *StatusHandler) Register(a huma.API) {
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
+	out.ProviderDomains = h.Node.Directory().ProviderDomains
 	if h.Encryption != nil {
 		out.Encryption = h.Encryption()
 	}

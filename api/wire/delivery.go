@@ -122,6 +122,8 @@ type Status struct {
 
 	Sweep time.Time `json:"last_sweep,omitzero"`
 
+	ProviderDomains []mail.Domain `json:"provider_domains,omitempty" doc:"the domains at which every login is an email address (node.provider_domains)"`
+
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 
 	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`
