@@ -8,7 +8,7 @@
 //	internal/cli         what commands share: streams, global flags, the API client, prompts and exit codes
 //	internal/output      tables, CSV, progress meters and value formatting
 //	internal/servercmd   check-config, cluster, key, serve, spool
-//	internal/accountcmd  account, dns, domain, forward, recipients, usage, user
+//	internal/accountcmd  account, dns, domain, forward, migrate, recipients, usage, user
 //	internal/queuecmd    delivery, login, mailbox, mirror, queue, rule
 //	internal/mailboxcmd  mailbox import and mailbox export
 //	internal/mailfile    reads and writes Maildir and mbox files
@@ -16,6 +16,8 @@
 //	internal/relaycmd    dkim, port25, relay, spf
 //	internal/monitorcmd  audit, events, find, header, history, status, top, trace, webhook
 //	internal/quickstart  "bsmtpd quickstart"
+//	internal/postfix     reads Postfix's configuration, tables and queue listing
+//	internal/migrate     translates them, and applies the result
 //	internal/demo        "bsmtpd demo" and its sample data
 //	internal/sendmail    the sendmail and mailq compatibility commands
 package main

@@ -1,3 +1,3 @@
-// Package accountcmd implements the commands for accounts and domains: account, dns, domain, forward, recipients,
-// usage and user.
+// Package accountcmd implements the commands for accounts and domains: account, dns, domain, forward, migrate,
+// recipients, usage and user.
 package accountcmd

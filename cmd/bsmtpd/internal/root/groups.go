@@ -15,7 +15,7 @@ var commandGroups = []struct {
 	commands []string
 }{
 	{"Server and cluster", []string{"check-config", "cluster", "demo", "key", "quickstart", "serve", "spool"}},
-	{"Accounts and domains", []string{"account", "dns", "domain", "forward", "recipients", "usage", "user"}},
+	{"Accounts and domains", []string{"account", "dns", "domain", "forward", "migrate", "recipients", "usage", "user"}},
 	{"Queues and delivery", []string{"delivery", "login", "mailbox", "mirror", "queue", "rule"}},
 	{"Spam filtering", []string{"allow", "block", "filter", "quarantine"}},
 	{"Outbound mail and abuse", []string{"dkim", "port25", "relay", "spf"}},

@@ -78,6 +78,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		monitorcmd.HeaderCommand(a),
 		queuecmd.LoginCommand(a),
 		queuecmd.MailboxCommand(a),
+		accountcmd.MigrateCommand(a),
 		queuecmd.MirrorCommand(a),
 		filtercmd.QuarantineCommand(a),
 		accountcmd.UserCommand(a),

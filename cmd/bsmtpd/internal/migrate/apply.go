@@ -1,0 +1,177 @@
+package migrate
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// importName is the file name of a generated import, which starts each of the server's error messages.
+const importName = "plan"
+
+// accountRecord is a line of an account import. The import leaves omitted fields unchanged.
+type accountRecord struct {
+	Login   mail.Login     `json:"login"`
+	Quota   int64          `json:"quota,omitempty"`
+	Domains []domainRecord `json:"domains,omitempty"`
+}
+
+func (r *accountRecord) addDomain(d domainRecord) { r.Domains = append(r.Domains, d) }
+
+type domainRecord struct {
+	Name       string   `json:"domain"`
+	Kind       string   `json:"kind,omitempty"`
+	Addresses  []string `json:"addresses,omitempty"`
+	Route      string   `json:"route,omitempty"`
+	Fallback   string   `json:"fallback_route,omitempty"`
+	Subdomains *bool    `json:"subdomains,omitempty"`
+}
+
+type forwardRequest struct {
+	domain *Domain
+	Forward
+}
+
+type recipientsRequest struct {
+	domain    *Domain
+	addresses []string
+}
+
+// Apply makes the changes. What the server refuses becomes a problem in the plan's findings. After an error, another
+// run completes the rest.
+func (c *Changes) Apply(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{c.importAccounts, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reportRefusal records the server's refusal of one change as a problem. It returns any other error.
+func (c *Changes) reportRefusal(err error, at postfix.Position, what string) error {
+	if err != nil && slices.Contains([]mail.Kind{mail.Invalid, mail.Conflict, mail.Limit, mail.NotFound}, mail.KindOf(err)) {
+		c.plan.config.Problemf(at, "%s: %v", what, err)
+		return nil
+	}
+	return err
+}
+
+// runImport uploads records as JSON lines, and reports each refused line at the source of its record.
+func (c *Changes) runImport(records []any, sources []postfix.Position, upload func(*bytes.Buffer, func(wire.Progress)) (wire.Progress, error)) error {
+	if len(records) == 0 {
+		return nil
+	}
+	var file bytes.Buffer
+	for _, rec := range records {
+		if err := json.NewEncoder(&file).Encode(rec); err != nil {
+			return err
+		}
+	}
+	var messages []string
+	last, err := upload(&file, func(p wire.Progress) { messages = append(messages, p.Errors...) })
+	report := c.plan.config.Problemf
+	if last.Failed == 0 {
+		report = c.plan.config.Notef // only warnings
+	} else {
+		report(postfix.Position{File: sources[0].File}, "the server refused %d of %d records", last.Failed, len(records))
+	}
+	for _, text := range messages {
+		at := postfix.Position{File: sources[0].File}
+		number, rest, _ := strings.Cut(strings.TrimPrefix(text, importName+":"), ": ")
+		if n, err := strconv.Atoi(number); err == nil && 1 <= n && n <= len(sources) {
+			at, text = sources[n-1], rest
+		}
+		report(at, "%s", text)
+	}
+	return err
+}
+
+func (c *Changes) importAccounts(ctx context.Context) error {
+	var records []any
+	var sources []postfix.Position
+	for _, login := range slices.Sorted(maps.Keys(c.records)) {
+		records, sources = append(records, c.records[login]), append(sources, c.plan.Accounts[login].Source)
+	}
+	return c.runImport(records, sources, func(file *bytes.Buffer, onProgress func(wire.Progress)) (wire.Progress, error) {
+		return c.server.client.UpdateAccounts(ctx, file, string(directory.FormatJSONLines), importName, false, onProgress)
+	})
+}
+
+func (c *Changes) importSenders(ctx context.Context) error {
+	var records []any
+	var sources []postfix.Position
+	for _, s := range c.senders {
+		records, sources = append(records, wire.ListEntry{Whom: s.Pattern, List: s.list(), Reason: s.Reason}), append(sources, s.Source)
+	}
+	return c.runImport(records, sources, func(file *bytes.Buffer, onProgress func(wire.Progress)) (wire.Progress, error) {
+		// Sure admits top-level domains. The plan has no entry that covers a hosted domain.
+		return c.server.client.ImportEntries(ctx, file, importName, client.ListFilter{}, wire.ListPut{Sure: true}, onProgress)
+	})
+}
+
+// putForwards adds the forwards. If the server refuses one, its mailbox domain becomes a catch-all domain, so that
+// mail for the address is still accepted.
+func (c *Changes) putForwards(ctx context.Context) error {
+	widened := map[*Domain]bool{}
+	for _, f := range c.forwards {
+		put := wire.PutForward{Keep: f.Keep}
+		for _, to := range f.To {
+			put.To = append(put.To, mail.Address(to))
+		}
+		refusal := c.server.client.PutForward(ctx, f.From, put)
+		if err := c.reportRefusal(refusal, f.Source, f.From+" is not forwarded, and "+f.domain.fate()); err != nil {
+			return err
+		}
+		d, kind := f.domain, string(directory.KindCatchAll)
+		if refusal == nil || d.Kind != directory.KindMailbox || d.Login == "" || widened[d] || c.server.domains[d.Name].Kind == kind {
+			continue
+		}
+		widened[d] = true
+		_, err := c.server.client.SetDomain(ctx, mail.Domain(d.Name), wire.DomainPatch{Kind: &kind})
+		if err == nil {
+			c.note(Update, "domain "+d.Name, f.Source, "kind box → catch-all, because a forward was refused")
+		}
+		if err := c.reportRefusal(err, d.Source, "domain "+d.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// putRecipients enforces each list only once it is complete.
+func (c *Changes) putRecipients(ctx context.Context) error {
+	for _, r := range c.recipients {
+		name := mail.Domain(r.domain.Name)
+		_, err := c.server.client.PutRecipients(ctx, name, wire.RecipientsList{Addresses: r.addresses})
+		if err == nil {
+			_, err = c.server.client.SetDomainFilter(ctx, name, wire.Filters{policy.KeyRecipients: policy.Listed})
+		}
+		if err := c.reportRefusal(err, r.domain.Source, fmt.Sprintf("the recipient list of %s is not applied", name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Changes) grantNetworks(ctx context.Context) (err error) {
+	switch {
+	case c.networks != nil:
+		_, err = c.server.client.AddAccount(ctx, wire.Account{Login: NetworksLogin, Plan: string(directory.PlanPaid), RelayNetworks: c.networks})
+	case c.addNetworks != nil:
+		_, err = c.server.client.SetAccount(ctx, NetworksLogin, wire.AccountPatch{AddRelayNetworks: c.addNetworks})
+	}
+	return c.reportRefusal(err, c.plan.config.Position("mynetworks"), "mynetworks is not applied")
+}

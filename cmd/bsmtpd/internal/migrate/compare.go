@@ -1,0 +1,360 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// Action is what a run does about a difference between the plan and the server.
+type Action string
+
+// The actions.
+const (
+	Add      Action = "add"
+	Update   Action = "change"
+	Keep     Action = "keep"     // the server differs from Postfix, and is left as it is
+	Postpone Action = "postpone" // left for a run after the queue takeover
+)
+
+// Change is one difference between the plan and the server.
+type Change struct {
+	Action Action
+	Object string // such as "domain example.com"
+	Detail string
+	Source postfix.Position
+}
+
+// Changes are the differences between a plan and a server, and the requests that resolve them.
+type Changes struct {
+	List []Change
+
+	plan      *Plan
+	server    *Server
+	overwrite bool
+
+	records     map[mail.Login]*accountRecord
+	networks    []string // for a new account
+	addNetworks []string // for an existing account
+	forwards    []forwardRequest
+	recipients  []recipientsRequest
+	senders     []Sender
+}
+
+// Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
+// does not restore what an operator has removed.
+func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*Changes, error) {
+	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: map[mail.Login]*accountRecord{}}
+	for _, login := range slices.Sorted(maps.Keys(plan.Accounts)) {
+		if err := c.compareAccount(ctx, login); err != nil {
+			return nil, err
+		}
+	}
+	for _, d := range plan.Domains {
+		if d.Login != "" && !c.compareDomain(d) {
+			continue
+		}
+		if err := c.compareForwards(ctx, d); err != nil {
+			return nil, err
+		}
+		if err := c.compareRecipients(ctx, d); err != nil {
+			return nil, err
+		}
+	}
+	c.compareSenders()
+	c.compareNetworks()
+	return c, nil
+}
+
+func (c *Changes) note(action Action, object string, at postfix.Position, format string, args ...any) {
+	c.List = append(c.List, Change{action, object, fmt.Sprintf(format, args...), at})
+}
+
+// wasRemoved reports whether an object that the server lacks must stay absent, and notes that.
+func (c *Changes) wasRemoved(key, object string, at postfix.Position) bool {
+	if c.overwrite || !c.server.removed[key] {
+		return false
+	}
+	c.note(Keep, object, at, "it was removed from bsmtpd")
+	return true
+}
+
+// mayReplace reports whether a value that differs is replaced, and notes the outcome.
+func (c *Changes) mayReplace(object string, at postfix.Position, name, has, wants string) bool {
+	has, wants = cmp.Or(has, "none"), cmp.Or(wants, "none")
+	if c.overwrite {
+		c.note(Update, object, at, "%s %s → %s", name, has, wants)
+	} else {
+		c.note(Keep, object, at, "%s %s; Postfix has %s", name, has, wants)
+	}
+	return c.overwrite
+}
+
+func (c *Changes) record(login mail.Login) *accountRecord {
+	if c.records[login] == nil {
+		c.records[login] = &accountRecord{Login: login}
+	}
+	return c.records[login]
+}
+
+// hasAccount reports whether an account exists or is being added.
+func (c *Changes) hasAccount(login mail.Login) bool {
+	_, exists := c.server.accounts[login]
+	return exists || c.records[login] != nil
+}
+
+// compareAccount adds an account, or raises its quota if the mail still to come would take over half the headroom.
+func (c *Changes) compareAccount(ctx context.Context, login mail.Login) error {
+	a, object := c.plan.Accounts[login], "account "+string(login)
+	contents := ""
+	if a.mailbox != nil {
+		contents += fmt.Sprintf(", mailbox of %s (%s)", a.mailbox.Address, mail.Size(a.MailboxBytes))
+	}
+	if a.QueuedBytes > 0 {
+		contents += fmt.Sprintf(", %s queued", mail.Size(a.QueuedBytes))
+	}
+	quota, pending := c.plan.quotaFor(a, 0)
+	if _, exists := c.server.accounts[login]; !exists {
+		if !c.wasRemoved("account/"+string(login), object, a.Source) {
+			c.record(login).Quota = quota
+			c.note(Add, object, a.Source, "quota %s%s", mail.Size(quota), contents)
+		}
+		return nil
+	}
+	if !pending {
+		return nil
+	}
+	info, err := c.server.client.Account(ctx, login)
+	if err != nil {
+		return err
+	}
+	if quota, pending = c.plan.quotaFor(a, info.UsedBytes); pending && info.QuotaBytes < quota-c.plan.headroom/2 {
+		c.record(login).Quota = quota
+		c.note(Update, object, a.Source, "quota %s → %s%s", mail.Size(info.QuotaBytes), mail.Size(quota), contents)
+	}
+	return nil
+}
+
+// compareDomain reports whether the domain will exist as planned, so that its forwards and recipients apply.
+func (c *Changes) compareDomain(d *Domain) bool {
+	object := "domain " + d.Name
+	old, exists := c.server.domains[d.Name]
+	oldKind, _ := directory.ParseKind(old.Kind)
+	switch {
+	case !exists && c.wasRemoved("domain/"+d.Name, object, d.Source), !c.hasAccount(d.Login):
+		return false
+	case !exists:
+		c.note(Add, object, d.Source, "%s", d.describe())
+	case oldKind == d.Kind:
+		c.updateDomain(d, old)
+		return true
+	case !c.mayReplace(object, d.Source, "kind", oldKind.String(), d.Kind.String()):
+		return oldKind != directory.KindPush && d.Kind != directory.KindPush
+	}
+	rec := domainRecord{Name: d.Name, Kind: d.Kind.String(), Addresses: d.Addresses, Route: d.Route, Fallback: d.Fallback}
+	if d.Subdomains {
+		rec.Subdomains = &d.Subdomains
+	}
+	c.record(d.Login).addDomain(rec)
+	return true
+}
+
+func (d *Domain) describe() string {
+	parts := []string{"account " + string(d.Login), "kind " + d.Kind.String()}
+	if d.Kind == directory.KindPush {
+		parts = append(parts, "route "+cmp.Or(d.Route, "none"))
+	}
+	if d.Fallback != "" {
+		parts = append(parts, "fallback route "+d.Fallback)
+	}
+	if d.Subdomains {
+		parts = append(parts, "with subdomains")
+	}
+	if len(d.Addresses) > 0 {
+		parts = append(parts, "addresses "+strings.Join(d.Addresses, " "))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// updateDomain compares a domain that exists with the planned kind.
+func (c *Changes) updateDomain(d *Domain, old wire.Domain) {
+	object, rec, changed := "domain "+d.Name, domainRecord{Name: d.Name}, false
+	owner := c.server.accounts[old.Login]
+	route := cmp.Or(old.Route, owner.Route)
+	if route == "" && len(owner.Addresses) > 0 {
+		route = owner.Addresses[0]
+	}
+	switch {
+	case d.Route == "" || d.Route == route:
+	case route == "":
+		c.note(Update, object, d.Source, "route none → %s", d.Route)
+		rec.Route, rec.Fallback, changed = d.Route, d.Fallback, true
+	case c.mayReplace(object, d.Source, "route", route, d.Route):
+		rec.Route, changed = d.Route, true
+	}
+	fallback := ""
+	if old.FallbackRoute != nil {
+		fallback = *old.FallbackRoute
+	}
+	if d.Fallback != "" && d.Fallback != fallback && rec.Fallback == "" && c.mayReplace(object, d.Source, "fallback route", fallback, d.Fallback) {
+		rec.Fallback, changed = d.Fallback, true
+	}
+	if d.Subdomains && (old.Subdomains == nil || !*old.Subdomains) && c.mayReplace(object, d.Source, "subdomains", "no", "yes") {
+		rec.Subdomains, changed = &d.Subdomains, true
+	}
+	if missing := without(d.Addresses, old.Addresses); len(missing) > 0 {
+		c.note(Update, object, d.Source, "add addresses %s", strings.Join(missing, " "))
+		rec.Kind, rec.Addresses, changed = d.Kind.String(), append(missing, old.Addresses...), true
+	}
+	if changed {
+		c.record(d.Login).addDomain(rec)
+	}
+}
+
+// without returns the items of a short list that are not in other.
+func without(list, other []string) []string {
+	return slices.DeleteFunc(slices.Clone(list), func(s string) bool { return slices.Contains(other, s) })
+}
+
+func (c *Changes) compareForwards(ctx context.Context, d *Domain) error {
+	var existing map[string]wire.Forward
+	for _, f := range d.Forwards {
+		local, _, _ := postfix.SplitAddress(f.From)
+		login := cmp.Or(d.Login, mail.Login(local))
+		if existing == nil || d.Login == "" {
+			var err error
+			if existing, err = c.server.forwards(ctx, login); err != nil {
+				return err
+			}
+		}
+		if c.hasAccount(login) {
+			c.compareForward(d, f, existing[c.server.forwardKey(f.From)])
+		}
+	}
+	return nil
+}
+
+// compareForward compares a forward with old, which is zero if the server has none.
+func (c *Changes) compareForward(d *Domain, f Forward, old wire.Forward) {
+	object := "forward " + f.From
+	var oldTo []string
+	for _, to := range old.To {
+		oldTo = append(oldTo, string(to))
+	}
+	has, wants, own := describeTargets(oldTo, old.Keep), describeTargets(f.To, f.Keep), describeTargets(f.Own, f.Keep)
+	if c.plan.Takeover && f.IncludesSelf && wants != own {
+		if has == wants {
+			c.plan.config.Notef(f.Source, "%s is already forwarded, so the other destinations will get a second copy of its queued mail", f.From)
+			return
+		}
+		c.note(Postpone, object, f.Source, "%s", wants)
+		f.To, wants = f.Own, own
+	}
+	switch {
+	case has == wants || wants == "":
+		return
+	case has == "":
+		if c.wasRemoved("forward/"+c.server.forwardKey(f.From), object, f.Source) {
+			return
+		}
+		c.note(Add, object, f.Source, "%s", wants)
+	case has == own: // as set during the takeover
+		c.note(Update, object, f.Source, "%s → %s", has, wants)
+	case !c.mayReplace(object, f.Source, "goes", has, wants):
+		return
+	}
+	c.forwards = append(c.forwards, forwardRequest{d, f})
+}
+
+// describeTargets returns the same text for equal forwards, and "" for none.
+func describeTargets(to []string, keep bool) string {
+	if len(to) == 0 {
+		return ""
+	}
+	text := "to " + strings.Join(slices.Sorted(slices.Values(to)), " ")
+	if keep {
+		text += " and keeps a copy"
+	}
+	return text
+}
+
+// compareRecipients adds the addresses that a domain's list lacks, because their mail would be rejected.
+func (c *Changes) compareRecipients(ctx context.Context, d *Domain) error {
+	if d.Recipients == nil {
+		return nil
+	}
+	object, mode := "recipients "+d.Name, c.server.domains[d.Name].Filter[policy.KeyRecipients]
+	listed, err := c.server.recipients(ctx, d.Name)
+	if err != nil {
+		return err
+	}
+	missing := slices.DeleteFunc(slices.Clone(d.Recipients), func(a string) bool { return listed[a] })
+	const maxShown = 10
+	detail := fmt.Sprintf("%d: %s", len(missing), strings.Join(missing[:min(len(missing), maxShown)], " "))
+	if len(missing) > maxShown {
+		detail += " ..."
+	}
+	switch {
+	case mode == policy.Listed && len(missing) == 0:
+		return nil
+	case mode != "" && (mode != policy.Listed || len(listed) == 0): // an operator has turned the list off
+		if !c.mayReplace(object, d.Source, "verification", mode+fmt.Sprintf(" with %d addresses", len(listed)), fmt.Sprintf("a list of %d", len(d.Recipients))) {
+			return nil
+		}
+	case mode == "" && c.plan.Takeover:
+		c.note(Postpone, object, d.Source, "%s", detail)
+		return nil
+	case len(missing) == 0:
+		c.note(Update, object, d.Source, "accept only the listed addresses")
+	default:
+		c.note(Add, object, d.Source, "%s", detail)
+	}
+	c.recipients = append(c.recipients, recipientsRequest{d, slices.AppendSeq(missing, maps.Keys(listed))})
+	return nil
+}
+
+func (c *Changes) compareSenders() {
+	for _, s := range c.plan.Senders {
+		object, has, wants := "sender "+s.Pattern, c.server.senders[s.Pattern], s.list()
+		switch {
+		case has == wants, has == "" && c.wasRemoved("list/"+s.Pattern, object, s.Source):
+		case c.plan.Takeover && !s.Allow:
+			c.note(Postpone, object, s.Source, "%s", wants)
+		case has == "":
+			c.note(Add, object, s.Source, "%s", wants)
+			c.senders = append(c.senders, s)
+		case c.mayReplace(object, s.Source, "list", has, wants):
+			c.senders = append(c.senders, s)
+		}
+	}
+}
+
+func (s Sender) list() string {
+	if s.Allow {
+		return wire.ListAllow
+	}
+	return wire.ListBlock
+}
+
+func (c *Changes) compareNetworks() {
+	object, at := "account "+string(NetworksLogin), c.plan.config.Position("mynetworks")
+	old, exists := c.server.accounts[NetworksLogin]
+	missing := without(c.plan.Networks, old.RelayNetworks)
+	switch {
+	case len(missing) == 0, !exists && c.wasRemoved("account/"+string(NetworksLogin), object, at):
+	case !exists:
+		c.note(Add, object, at, "plan paid, relay networks %s", strings.Join(missing, " "))
+		c.networks = missing
+	case c.mayReplace(object, at, "relay networks", strings.Join(old.RelayNetworks, " "), strings.Join(slices.Concat(old.RelayNetworks, missing), " ")):
+		c.addNetworks = missing
+	}
+}

@@ -1,0 +1,229 @@
+package migrate
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail"
+)
+
+// anySubdomain is prepended to a domain to look up what applies to subdomains that have no entry of their own.
+const anySubdomain = "*."
+
+// findDomains plans the domains that Postfix accepts mail for. A subdomain that only matches its parent's entry
+// becomes a domain of its own if a table names it.
+func (p *planner) findDomains(ctx context.Context) {
+	names := map[string]bool{}
+	for _, list := range p.classes {
+		for _, item := range list.Items {
+			names[strings.TrimPrefix(item.Pattern, ".")] = true
+		}
+	}
+	for _, m := range []addressMaps{p.virtual, p.mailboxMaps, p.relayRecipients} {
+		for domain := range m.byDomain {
+			names[domain] = true
+		}
+	}
+	for e := range p.router.transports.All() {
+		if e.Key != "*" && !strings.Contains(e.Key, "@") {
+			names[strings.TrimPrefix(e.Key, ".")] = true
+		}
+	}
+	delete(names, "")
+	for _, name := range slices.SortedFunc(maps.Keys(names), parentsFirst) {
+		if d := p.newDomain(ctx, name); d != nil {
+			p.domains[name], p.Domains = d, append(p.Domains, d)
+		}
+	}
+	slices.SortFunc(p.Domains, func(a, b *Domain) int { return strings.Compare(a.Name, b.Name) })
+	for _, item := range p.classes[classRelay].Items {
+		if parent := p.parentWithSubdomains(item.Pattern); item.Excluded && parent != nil {
+			p.cfg.Notef(item.Position, "!%s is not translated: bsmtpd accepts all subdomains of %s", item.Pattern, parent.Name)
+		}
+	}
+}
+
+func parentsFirst(a, b string) int {
+	if len(a) != len(b) {
+		return len(a) - len(b)
+	}
+	return strings.Compare(a, b)
+}
+
+// classify returns the address class of a domain and the item that lists it. item is nil for a remote domain.
+func (p *planner) classify(name string) (c class, item *postfix.ListItem) {
+	for i, list := range p.classes {
+		if item := list.Match(name, class(i) == classRelay && p.cfg.MatchesSubdomains("relay_domains")); item != nil {
+			return class(i), item
+		}
+	}
+	return 0, nil
+}
+
+// isHostName reports whether a domain names the old server itself.
+func (p *planner) isHostName(domain string) bool {
+	return domain == p.hostname || domain == "localhost" || strings.HasPrefix(domain, "localhost.")
+}
+
+// newDomain plans a domain's kind and route. It returns nil if the domain is not migrated.
+func (p *planner) newDomain(ctx context.Context, name string) *Domain {
+	lookupName := name
+	c, item := p.classify(name)
+	if item == nil { // perhaps only its subdomains are listed
+		lookupName = anySubdomain + name
+		if c, item = p.classify(lookupName); item == nil || c != classRelay {
+			return nil
+		}
+		p.cfg.Notef(item.Position, "bsmtpd also accepts mail for %s itself, not only for its subdomains", name)
+	}
+	if _, err := directory.CheckDomain(directory.Domain{Name: mail.Domain(name), Login: "x"}); err != nil && !p.isHostName(name) {
+		p.cfg.Problemf(item.Position, "%v", err)
+		return nil
+	}
+	switch {
+	case c == classLocal && p.isHostName(name):
+		if name == p.hostname && name != postfix.UnknownHost {
+			p.cfg.Notef(p.cfg.Position("myhostname"), "%s is the old server's own name and is not migrated; if it receives mail, add it as a domain", name)
+		}
+		return nil
+	case !strings.Contains(name, "."): // a local part in virtual_alias_maps, which is also the default list of domains
+		return nil
+	}
+	d := &Domain{Name: name, Source: item.Position, Kind: directory.KindMailbox, class: c, users: map[string]*Mailbox{}}
+	if c == classAlias {
+		return d
+	}
+	t := p.router.transport(lookupName, c)
+	switch command := t.service.Command; {
+	case command == "error" && t.name != "retry", command == "discard":
+		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", name, t.name)
+		return nil
+	case command == "lmtp", command == "virtual", command == "local", command == "pipe" && c != classRelay:
+		return d
+	}
+	d.Kind = directory.KindPush
+	if slices.Contains(p.server.ProviderDomains, mail.Domain(name)) {
+		p.cfg.Problemf(d.Source, "%s is relayed, but it is in node.provider_domains, which has only mailboxes; remove it from that setting", name)
+		return nil
+	}
+	if parent := p.parentDomain(name); parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && item.Pattern != name {
+		d.Route, d.Fallback = parent.Route, parent.Fallback
+	} else {
+		d.Route, d.Fallback = p.router.routes(ctx, name, t, d.Source)
+	}
+	p.planSubdomains(d, t)
+	return d
+}
+
+// planSubdomains makes a push domain accept the subdomains that Postfix relays. t is the domain's transport.
+func (p *planner) planSubdomains(d *Domain, t transport) {
+	c, item := p.classify(anySubdomain + d.Name)
+	if item == nil || c != classRelay {
+		return
+	}
+	if len(p.relayRecipients.Maps) > 0 && !p.relayRecipients.Incomplete(d.Name) && !strings.HasPrefix(item.Pattern, ".") {
+		return // Postfix rejects every address in a subdomain that the recipient maps do not name
+	}
+	d.Subdomains = true
+	switch sub := p.router.transport(anySubdomain+d.Name, c); {
+	case sub.name == t.name && sub.nexthop == t.nexthop:
+	case sub.usesOwnMX() || !sub.specific:
+		p.cfg.Notef(p.cfg.Position("relay_domains"), "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route")
+	default:
+		p.cfg.Problemf(sub.source, "subdomains of %s cannot have another route than the domain; add each of them as a domain", d.Name)
+	}
+}
+
+// parentDomain returns the nearest planned parent of a domain, or nil if there is none.
+func (p *planner) parentDomain(name string) *Domain {
+	for _, parent := range postfix.Parents(name) {
+		if d := p.domains[parent]; d != nil {
+			return d
+		}
+	}
+	return nil
+}
+
+// parentWithSubdomains is like parentDomain, but returns nil unless that parent accepts its subdomains.
+func (p *planner) parentWithSubdomains(name string) *Domain {
+	if d := p.parentDomain(name); d != nil && d.Subdomains {
+		return d
+	}
+	return nil
+}
+
+// recipientMaps returns the tables that list a domain's valid recipients, apart from its aliases.
+func (p *planner) recipientMaps(d *Domain) addressMaps {
+	switch d.class {
+	case classMailbox:
+		return p.mailboxMaps
+	case classRelay:
+		return p.relayRecipients
+	}
+	return addressMaps{}
+}
+
+// localRecipients returns the tables that list the valid local parts in mydestination.
+func (p *planner) localRecipients() postfix.Maps {
+	p.cfg.Maps("alias_maps") // local_recipient_maps usually includes these tables, which have a syntax of their own
+	return p.cfg.Maps("local_recipient_maps")
+}
+
+// unknownRecipients returns why Postfix may accept addresses in a domain that the plan cannot list, or "" if the
+// plan knows them all.
+func (p *planner) unknownRecipients(d *Domain) string {
+	valid := p.recipientMaps(d)
+	switch {
+	case d.class == classLocal && (d.Kind == directory.KindPush || len(p.localRecipients()) == 0 || p.localRecipients().Incomplete(d.Name)):
+		return "its Unix users are unknown"
+	case len(valid.Maps) == 0 && d.class != classAlias && d.class != classLocal:
+		return "Postfix has no list of its recipients"
+	case valid.Incomplete(d.Name), p.virtual.Incomplete(d.Name), p.canonical.Incomplete(d.Name), len(p.canonical.byDomain[d.Name]) > 0:
+		return "a table with its addresses is not translated"
+	case strings.Trim(p.cfg.Value("recipient_delimiter"), "+") != "":
+		return "bsmtpd supports only + as recipient_delimiter"
+	case strings.EqualFold(p.cfg.Value("smtpd_reject_unlisted_recipient"), "no"):
+		return "smtpd_reject_unlisted_recipient is no"
+	}
+	return ""
+}
+
+// planRecipients restricts a domain to the recipients that Postfix accepts, if all of them are known.
+func (p *planner) planRecipients(d *Domain) {
+	valid, why := p.recipientMaps(d), p.unknownRecipients(d)
+	switch {
+	case d.Kind != directory.KindPush && why != "" && d.Login == "":
+		p.cfg.Problemf(d.Source, "%s may have more addresses, because %s; add an account for each", d.Name, why)
+	case d.Kind != directory.KindPush && why != "":
+		d.Kind = directory.KindCatchAll
+		p.cfg.Problemf(d.Source, "%s becomes a catch-all domain, because %s; mail for addresses without a forward goes to the mailbox of account %s", d.Name, why, d.Login)
+	case d.Kind != directory.KindPush, len(valid.Maps) == 0, valid.Lookup("@"+d.Name) != nil, p.virtual.Lookup("@"+d.Name) != nil:
+	case why != "":
+		p.cfg.Notef(d.Source, "%s accepts every recipient, because %s", d.Name, why)
+	default:
+		d.Recipients = p.listRecipients(d, slices.Concat(valid.byDomain[d.Name], p.aliasEntries(d)))
+	}
+}
+
+// listRecipients returns the addresses of a domain's entries, or nil if one of them is invalid.
+func (p *planner) listRecipients(d *Domain, entries []*postfix.Entry) []string {
+	var list []string
+	for _, e := range entries {
+		local, _, _ := postfix.SplitAddress(e.Key)
+		address, err := mail.ParseAddress(local + "@" + d.Name)
+		if err != nil {
+			p.cfg.Problemf(e.Position, "%v; %s accepts every recipient", err, d.Name)
+			return nil
+		}
+		list = append(list, strings.ToLower(string(address)))
+	}
+	if list == nil {
+		p.cfg.Notef(d.Source, "Postfix lists no recipient of %s; bsmtpd accepts every recipient", d.Name)
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}

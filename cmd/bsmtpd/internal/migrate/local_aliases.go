@@ -1,0 +1,114 @@
+package migrate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail"
+)
+
+// maxLocalSteps limits the aliases that are followed for one forward.
+const maxLocalSteps = 1000
+
+// localExpander collects the destinations of one forward. It follows addresses that exist only on the old server,
+// such as root, through virtual_alias_maps and alias_maps to a Unix user or another domain.
+type localExpander struct {
+	*planner
+	at   postfix.Position
+	seen map[*postfix.Entry]bool // the aliases already followed
+	path []*postfix.Entry        // the aliases being followed; one that includes itself reaches the user of that name
+	to   []string
+	err  error
+}
+
+func (x *localExpander) add(address string) {
+	if x.err != nil || slices.Contains(x.to, address) {
+		return
+	}
+	if isCommandOrFile(address) {
+		x.err = errCommandOrFile
+	} else if _, x.err = relay.ParseAddressOrDomain(address); x.err == nil && len(x.to) == relay.MaxForwardTargets {
+		x.err = fmt.Errorf("it has more than %d destinations (split it into several aliases)", relay.MaxForwardTargets)
+	}
+	x.to = append(x.to, address)
+}
+
+// addMailbox adds the address of an account's mailbox.
+func (x *localExpander) addMailbox(login mail.Login) {
+	if len(x.server.ProviderDomains) == 0 {
+		x.err = fmt.Errorf("account %s has no address until you set node.provider_domains", login)
+		return
+	}
+	x.add(x.server.mailboxAddress(login))
+}
+
+// expand calls follow for each target of an alias, unless another branch has done so. It returns false if there is
+// no alias or it is already being followed.
+func (x *localExpander) expand(e *postfix.Entry, follow func(target string)) bool {
+	if e == nil || slices.Contains(x.path, e) {
+		return false
+	}
+	if len(x.seen) == maxLocalSteps {
+		x.err = fmt.Errorf("it leads through more than %d aliases", maxLocalSteps)
+	}
+	if x.seen[e] || x.err != nil {
+		return true
+	}
+	x.seen[e], x.path = true, append(x.path, e)
+	for _, target := range postfix.SplitList(e.Value) {
+		follow(target)
+	}
+	x.path = x.path[:len(x.path)-1]
+	return true
+}
+
+// expandVirtual follows an address in mydestination; see virtual(5).
+func (x *localExpander) expandVirtual(name, domain string) {
+	e := cmp.Or(x.virtual.Lookup(name+"@"+domain), x.virtual.Lookup(name), x.virtual.Lookup("@"+domain))
+	if !x.expand(e, func(target string) { x.follow(target, name) }) {
+		x.expandLocal(name)
+	}
+}
+
+// expandLocal follows a local name; see aliases(5).
+func (x *localExpander) expandLocal(name string) {
+	if isCommandOrFile(name) {
+		x.err = errCommandOrFile
+	}
+	name, _, _ = strings.Cut(strings.TrimPrefix(name, `\`), "+")
+	isAlias := x.expand(x.cfg.Maps("alias_maps").Lookup(name), func(target string) {
+		if strings.Contains(target, "@") && !isCommandOrFile(target) {
+			x.follow(target, name)
+		} else {
+			x.expandLocal(strings.ToLower(target))
+		}
+	})
+	if !isAlias && x.err == nil {
+		x.addMailbox(x.unixUser(name, x.at))
+	}
+}
+
+var errCommandOrFile = errors.New("bsmtpd does not deliver to commands, files or :include: lists")
+
+func isCommandOrFile(target string) bool {
+	target = strings.TrimPrefix(target, `"`)
+	return strings.HasPrefix(target, "|") || strings.HasPrefix(target, "/") || strings.HasPrefix(target, ":include:")
+}
+
+// follow adds one target of the alias for name.
+func (x *localExpander) follow(target, name string) {
+	if strings.HasPrefix(target, "@") {
+		target = name + target
+	}
+	to := x.qualify(target)
+	if local, domain, _ := postfix.SplitAddress(to); x.isUnixDomain(domain) {
+		x.expandVirtual(local, domain)
+	} else {
+		x.add(to)
+	}
+}

@@ -1,0 +1,121 @@
+package migrate
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail"
+)
+
+// Mailbox is a user's mailbox on the old server.
+type Mailbox struct {
+	Login   mail.Login `json:"account"`
+	Address string     `json:"address"`        // "@domain" for a catch-all mailbox, or the name of a Unix user
+	Path    string     `json:"path,omitempty"` // empty if it was not found on this host
+	Bytes   int64      `json:"bytes,omitempty"`
+
+	source     postfix.Position
+	configured string // the path according to Postfix; may be empty
+}
+
+// planOwner chooses the account that owns a domain, and an account for each of its users. An account has one mailbox
+// and one password, so users never share one unless they did before.
+func (p *planner) planOwner(d *Domain) {
+	users := p.findUsers(d)
+	if slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)) {
+		p.planProviderUsers(d, users)
+		return
+	}
+	existing := p.server.domains[d.Name]
+	switch {
+	case existing.Login != "":
+		d.Login = existing.Login
+	case len(users) == 1 && d.users[""] == nil && p.unknownRecipients(d) == "":
+		d.Login = loginFor(users[0].Address)
+	default:
+		d.Login = loginFor(d.Name)
+	}
+	p.account(d.Login, d.Source)
+	for _, m := range users {
+		local, _, _ := postfix.SplitAddress(m.Address)
+		if m.Login = loginFor(m.Address); m == d.users[""] || slices.Contains(existing.Addresses, local) {
+			m.Login = d.Login
+		}
+		p.addMailbox(m)
+	}
+	if d.users[""] != nil {
+		d.Kind = directory.KindCatchAll
+	}
+}
+
+// findUsers fills d.users and returns the distinct mailboxes. Addresses with the same path share one.
+func (p *planner) findUsers(d *Domain) []*Mailbox {
+	if d.Kind == directory.KindPush || d.class == classAlias {
+		return nil
+	}
+	var users []*Mailbox
+	byPath := map[string]*Mailbox{}
+	valueIsPath := p.router.transport(d.Name, d.class).service.Command == "virtual"
+	for _, e := range p.recipientMaps(d).byDomain[d.Name] {
+		local, _, _ := postfix.SplitAddress(e.Key)
+		if _, err := mail.ParseAddress(e.Key); err != nil && local != "" {
+			p.cfg.Problemf(e.Position, "%v", err)
+			continue
+		}
+		m := &Mailbox{Address: e.Key, source: e.Position}
+		if base := p.cfg.Value("virtual_mailbox_base"); base != "" && (valueIsPath || strings.Contains(e.Value, "/")) {
+			m.configured = path.Join(base, e.Value)
+		}
+		if shared := byPath[path.Clean(e.Value)]; valueIsPath && shared != nil {
+			m = shared
+		} else {
+			byPath[path.Clean(e.Value)], users = m, append(users, m)
+		}
+		d.users[local] = m
+	}
+	return users
+}
+
+// planProviderUsers plans the users of one of the provider's domains, where each local part is a login.
+func (p *planner) planProviderUsers(d *Domain, users []*Mailbox) {
+	for _, m := range users {
+		local, _, _ := postfix.SplitAddress(m.Address)
+		if m.Login = p.providerLogin(d, local, m.source); m.Login == "" {
+			delete(d.users, local)
+			continue
+		}
+		p.addMailbox(m)
+	}
+}
+
+// providerLogin plans the account for an address in one of the provider's domains. It returns "" if there can be none.
+func (p *planner) providerLogin(d *Domain, local string, at postfix.Position) mail.Login {
+	login, err := mail.ParseLogin(local)
+	if err != nil {
+		p.cfg.Problemf(at, "%s@%s is not translated, because every address in node.provider_domains must be a login; remove %[2]s from that setting", local, d.Name)
+		return ""
+	}
+	p.account(login, at)
+	return login
+}
+
+func (p *planner) addMailbox(m *Mailbox) {
+	a := p.account(m.Login, m.source)
+	if a.mailbox != nil {
+		p.cfg.Problemf(m.source, "%s and %s both go to the mailbox of account %s", a.mailbox.Address, m.Address, m.Login)
+	}
+	a.mailbox, p.Mailboxes = m, append(p.Mailboxes, m)
+}
+
+// unixUser returns the login for a Unix user of the old server, and plans its account.
+func (p *planner) unixUser(name string, at postfix.Position) mail.Login {
+	login := loginFor(name)
+	if a := p.Accounts[login]; a == nil || a.mailbox == nil {
+		p.addMailbox(&Mailbox{Login: login, Address: name, source: at})
+		p.cfg.Notef(at, "Unix user %s becomes account %s; its .forward file is not read", name, login)
+	}
+	return login
+}

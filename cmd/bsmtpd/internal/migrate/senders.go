@@ -1,0 +1,195 @@
+package migrate
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/filter/lists"
+	"bsmtpd/mail"
+)
+
+// Sender is an entry of the global blocklist or allowlist.
+type Sender struct {
+	Pattern string
+	Allow   bool
+	Reason  string
+	Source  postfix.Position
+}
+
+// maxReasonRunes keeps a reason within the limit of a list entry.
+const maxReasonRunes = 120
+
+// permanentReject matches the access(5) actions that never deliver a message, and captures their text.
+var permanentReject = regexp.MustCompile(`^(?i:(?:REJECT|DISCARD)(?:\s+|$)|5\d\d\s+)(.*)`)
+
+// permits matches the access(5) actions that accept a message. An all-numerical result is one.
+var permits = regexp.MustCompile(`^(?i:OK|PERMIT|RELAY)(\s|$)|^\d+$`)
+
+// restrictionLists are the parameters that can check a sender, in the order in which Postfix applies them.
+func restrictionLists() []string {
+	return []string{"smtpd_client_restrictions", "smtpd_helo_restrictions", "smtpd_sender_restrictions", "smtpd_relay_restrictions",
+		"smtpd_recipient_restrictions", "smtpd_data_restrictions", "smtpd_end_of_data_restrictions"}
+}
+
+// planSenders translates the tables of check_sender_access, and reports the other restrictions.
+func (p *planner) planSenders() {
+	s := senderPlanner{planner: p, planned: map[string]int{}, hosted: map[string]bool{}}
+	for name := range p.domains {
+		s.addHosted(name)
+	}
+	for name := range p.server.domains {
+		s.addHosted(name)
+	}
+	for _, name := range p.server.ProviderDomains {
+		s.addHosted(string(name))
+	}
+	for _, param := range restrictionLists() {
+		s.planRestrictions(param)
+	}
+}
+
+// senderPlanner holds the state of planSenders.
+type senderPlanner struct {
+	*planner
+	planned map[string]int  // the index in Senders of each pattern
+	hosted  map[string]bool // the hosted domains and their parents
+
+	// These fields describe the restriction list being translated.
+	exceptions map[string]postfix.Position // for a sender or domain, an entry at or below it that does not reject
+	exempting  string                      // an earlier table that may accept any sender
+}
+
+func (s *senderPlanner) addHosted(name string) {
+	for _, domain := range append(postfix.Parents(name), name) {
+		s.hosted[domain] = true
+	}
+}
+
+func (s *senderPlanner) planRestrictions(param string) {
+	s.exceptions, s.exempting = map[string]postfix.Position{}, ""
+	words := s.cfg.Words(param)
+	for i := 0; i < len(words); i++ {
+		word, at := words[i], s.cfg.WordPosition(param, words[i])
+		warnOnly := i > 0 && words[i-1] == "warn_if_reject"
+		table := ""
+		switch {
+		case strings.HasPrefix(word, "check_") && i+1 < len(words), strings.Contains(word, "_rbl_") || strings.Contains(word, "_rhsbl_") || strings.Contains(word, "swl_"):
+			if i++; i < len(words) {
+				table, at = words[i], s.cfg.WordPosition(param, words[i])
+			}
+		case strings.Contains(word, ":") && param == "smtpd_sender_restrictions":
+			word, table = "check_sender_access", word
+		case strings.Contains(word, ":"):
+			word = "check_access"
+		}
+		switch {
+		case word == "permit" || word == "reject":
+			return
+		case warnOnly, slices.Contains([]string{"warn_if_reject", "permit_mynetworks", "permit_sasl_authenticated", "reject_unauth_destination",
+			"defer_unauth_destination", "reject_unlisted_recipient", "reject_unauth_pipelining"}, word):
+		case word == "check_sender_access" && table != "":
+			s.planTable(s.cfg.Table(param, table), table, at)
+		case word == "reject_rbl_client": // the zone may contain an access key
+			s.cfg.Notef(at, "%s is not translated; list the zone in filter.ask.dnsbl", word)
+		default:
+			s.cfg.Notef(at, "%s: %s is not translated", param, word)
+			if strings.HasSuffix(word, "_access") && (table == "" || s.cfg.MayPermit(table, permits)) {
+				s.exempting = word
+			}
+		}
+	}
+}
+
+// planTable translates one sender table. A bsmtpd allowlist entry applies only to authenticated mail, so it cannot
+// stand in for an exception. A block that has one is therefore left out.
+func (s *senderPlanner) planTable(t *postfix.Table, spec string, at postfix.Position) {
+	if t.Static != nil {
+		s.cfg.Notef(at, "the static sender table is not translated")
+	}
+	for _, e := range t.Entries {
+		if !permanentReject.MatchString(e.Value) {
+			s.addException(e)
+		}
+	}
+	withheld := 0
+	for _, e := range t.Entries {
+		sender, err := s.translate(t, e)
+		switch {
+		case err != nil:
+			s.cfg.Notef(e.Position, "sender %s is not translated: %v", e.Key, err)
+		case !sender.Allow && s.exempting != "":
+			withheld++
+		default:
+			s.add(sender)
+		}
+	}
+	if withheld > 0 {
+		s.cfg.Notef(at, "blocked senders are not translated (%d), because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block import %s",
+			withheld, s.exempting, t.Entries[0].File)
+	}
+	if (t.Unreadable || t.Static != nil) && s.cfg.MayPermit(spec, permits) {
+		s.exempting = "check_sender_access"
+	}
+}
+
+func (s *senderPlanner) addException(e postfix.Entry) {
+	_, domain, isAddress := postfix.SplitAddress(e.Key)
+	if !isAddress {
+		domain = strings.TrimPrefix(e.Key, ".")
+	}
+	for _, name := range append(postfix.Parents(domain), domain, e.Key) {
+		s.exceptions[name] = e.Position
+	}
+}
+
+// add appends an entry. A block replaces an allowlist entry from an earlier restriction list, as in Postfix.
+func (s *senderPlanner) add(sender Sender) {
+	if i, ok := s.planned[sender.Pattern]; !ok {
+		s.planned[sender.Pattern], s.Senders = len(s.Senders), append(s.Senders, sender)
+	} else if s.Senders[i].Allow && !sender.Allow {
+		s.Senders[i] = sender
+	}
+}
+
+func (s *senderPlanner) translate(t *postfix.Table, e postfix.Entry) (Sender, error) {
+	pattern, err := lists.ParsePattern(e.Key)
+	if _, isNetwork := pattern.Network(); err == nil && (isNetwork || strings.HasPrefix(e.Key, "@") || strings.Contains(e.Key, "*")) {
+		err = fmt.Errorf("it matches no sender in Postfix")
+	}
+	if err != nil {
+		return Sender{}, err
+	}
+	sender := Sender{Pattern: string(pattern), Allow: permits.MatchString(e.Value), Source: e.Position}
+	if sender.Allow {
+		return sender, nil
+	}
+	reject := permanentReject.FindStringSubmatch(e.Value)
+	if reject == nil {
+		return sender, fmt.Errorf("its action neither accepts nor rejects permanently")
+	}
+	sender.Reason = fmt.Sprintf("%.*s", maxReasonRunes, strings.Join(strings.Fields(reject[1]), " "))
+	if at, ok := s.exceptions[sender.Pattern]; ok {
+		return sender, fmt.Errorf("blocking it would also reject the exception at %s", at)
+	}
+	if strings.Contains(sender.Pattern, "@") {
+		if s.hosted[string(mail.Address(sender.Pattern).Domain())] {
+			return sender, fmt.Errorf("it is a customer's address")
+		}
+		return sender, nil
+	}
+	rejects := func(key string) bool {
+		other := postfix.Maps{t}.Lookup(key)
+		return other != nil && permanentReject.MatchString(other.Value)
+	}
+	switch {
+	case s.hosted[sender.Pattern]:
+		return sender, fmt.Errorf("it covers a hosted domain; against forged senders, use the filter's spoofing setting")
+	case !rejects(sender.Pattern) && strings.Contains(sender.Pattern, "."),
+		rejects(sender.Pattern) && !rejects("."+sender.Pattern) && !s.cfg.MatchesSubdomains("smtpd_access_maps"):
+		return sender, fmt.Errorf("bsmtpd can only block a domain together with its subdomains; to do so, run: bsmtpd block add %s", sender.Pattern)
+	}
+	return sender, nil
+}
