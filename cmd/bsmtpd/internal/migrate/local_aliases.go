@@ -21,7 +21,7 @@ type localExpander struct {
 	*planner
 	at   postfix.Position
 	seen map[*postfix.Entry]bool // the aliases already followed
-	path []*postfix.Entry        // the aliases being followed; one that includes itself reaches the user of that name
+	path []*postfix.Entry        // the aliases being followed; an alias that includes itself reaches its Unix user
 	to   []string
 	err  error
 }

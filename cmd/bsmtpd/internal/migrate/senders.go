@@ -104,7 +104,7 @@ func (s *senderPlanner) planRestrictions(param string) {
 }
 
 // planTable translates one sender table. A bsmtpd allowlist entry applies only to authenticated mail, so it cannot
-// stand in for an exception. A block that has one is therefore left out.
+// replace an exception. A block with an exception is therefore left out.
 func (s *senderPlanner) planTable(t *postfix.Table, spec string, at postfix.Position) {
 	if t.Static != nil {
 		s.cfg.Notef(at, "the static sender table is not translated")

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// exportSuffix names the text file that stands in for a table that cannot be read, such as an SQL table.
+// exportSuffix names the text file that replaces a table that cannot be read, such as an SQL table.
 const exportSuffix = ".export"
 
 // TakeoverTable is the file name of the transport table that hands Postfix's queue to bsmtpd. It is never read,
