@@ -48,14 +48,19 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 	first := strings.Replace(commandInREADME(t), "--accept-terms", "--acme-directory "+directory+" --acme-ca "+caFile, 1) +
 		" --radius-client " + netns.Addr(0).String()
 	out := mx1.run(first)
-	t.Log(out)
 	publish(t, zone, out)
 	if refusal, err := mx3.try(lineWith(t, out, "quickstart "+mx3.name)); err == nil || !strings.Contains(refusal, "cannot reach the cluster") || !mx3.service.Alive() {
 		t.Errorf("a join before the first node has started: %v; service running: %v", err, mx3.service.Alive())
 	}
 	mx1.restart()
+	// A join that fails after the cluster has admitted the node can be repeated with the same token.
+	mx3.run("echo other > /etc/bsmtpd/acme-ca.pem")
+	if refusal, err := mx3.try(lineWith(t, out, "quickstart "+mx3.name)); err == nil || !strings.Contains(refusal, "move it aside") {
+		t.Fatalf("a join that would overwrite a file: %v\n%s", err, refusal)
+	}
+	mx3.run("rm /etc/bsmtpd/acme-ca.pem")
 	for _, m := range machines[1:] {
-		t.Log(m.run(lineWith(t, out, "quickstart "+m.name)))
+		m.run(lineWith(t, out, "quickstart "+m.name))
 		m.restart()
 	}
 
@@ -78,8 +83,11 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 		}
 		return err
 	})
-	status, _ := mx1.try("bsmtpd status --all")
-	t.Log(status)
+	for _, m := range machines {
+		if status := m.run("bsmtpd status"); strings.Count(status, "WARNING") != 1 || !strings.Contains(status, "no domains are configured") {
+			t.Errorf("%s must warn only that there are no customers yet:\n%s", m.name, status)
+		}
+	}
 
 	// Repeating the commands leaves the running cluster alone.
 	if again := mx1.run(first); strings.Contains(again, "--join") || strings.Contains(again, password) {

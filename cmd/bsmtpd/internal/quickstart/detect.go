@@ -3,6 +3,7 @@ package quickstart
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/netip"
 	"slices"
@@ -73,6 +74,7 @@ func (r *run) publicAddrs(ctx context.Context, c *config.Config) []netip.Addr {
 
 // warnOfBusyPorts warns about the listeners whose port another program has, such as the mail server being replaced.
 func (r *run) warnOfBusyPorts(c *config.Config) {
+	var busy []string
 	for _, l := range listeners(c) {
 		for _, address := range l.addresses {
 			var socket io.Closer
@@ -85,9 +87,12 @@ func (r *run) warnOfBusyPorts(c *config.Config) {
 			if err == nil {
 				socket.Close()
 			} else if errors.Is(err, syscall.EADDRINUSE) {
-				r.warn("another program listens on %s (%s); stop it before you start bsmtpd", address, l.service)
+				busy = append(busy, fmt.Sprintf("%s (%s)", address, l.service))
 			}
 		}
+	}
+	if len(busy) > 0 {
+		r.warn("another program listens on %s; stop it before you start bsmtpd", strings.Join(busy, ", "))
 	}
 }
 

@@ -195,11 +195,12 @@ func (r *run) printFreeRADIUS(c *config.Config) {
 	if err != nil || len(radius.Clients) == 0 {
 		return
 	}
-	if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {
+	ip, err := netip.ParseAddr(address)
+	if err != nil || ip.IsUnspecified() {
 		address = r.hostname
 	}
 	name := "bsmtpd"
-	if r.invitation != nil {
+	if r.invitation != nil && !ip.IsLoopback() { // one FreeRADIUS sends to all nodes
 		name += "-" + c.Node.Name
 	}
 	secret := radius.Clients[len(radius.Clients)-1].Secret
@@ -207,7 +208,9 @@ func (r *run) printFreeRADIUS(c *config.Config) {
 	r.printf("  home_server %s {\n  \ttype = acct\n  \tipaddr = %s\n  \tport = %s\n  \tsecret = '%s'\n", name, address, port,
 		strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(output.Sanitize(secret)))
 	r.printf("  \tresponse_window = 6\n  \tzombie_period = 20\n  \tstatus_check = status-server\n  \tcheck_interval = 6\n  \tnum_answers_to_alive = 1\n  }\n")
-	if r.invitation != nil && address == r.hostname {
+	if ip.IsLoopback() {
+		r.printf("\nOnly this machine can send accounting. For others, change login.radius.listen and login.radius.clients.\n")
+	} else if r.invitation != nil {
 		r.printf("\nAlso add \"home_server = %s\" to home_server_pool bsmtpd.\n", name)
 	}
 }
