@@ -14,7 +14,7 @@ trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 out=${OUT:-bin}
 
-# The binary has no version if git is missing or another user owns the repository.
+# The binary has no commit if git is missing or another user owns the repository.
 git=false
 if git rev-parse HEAD >/dev/null 2>&1; then
 	git=true
@@ -27,10 +27,8 @@ if [ -z "${PROGRAM:-}" ]; then
 fi
 PROGRAM=$(realpath "$PROGRAM")
 version=${VERSION:-$("$PROGRAM" --version | sed 's/.* //')}
-case $version in
-v[0-9]* | [0-9]*) ;;
-*) version=v0.0.0-$(date -u ${SOURCE_DATE_EPOCH:+-d "@$SOURCE_DATE_EPOCH"} +%Y%m%d%H%M%S) ;;
-esac
+# Commit hashes have no order, so put the commit time first: 1.0.0+20260131120000.3d279bb0c1d3.
+[ -n "${VERSION:-}" ] || version=${version/+/+$(date -u ${SOURCE_DATE_EPOCH:+-d "@$SOURCE_DATE_EPOCH"} +%Y%m%d%H%M%S).}
 # Debian marks prereleases with ~ and reserves - for the package revision.
 version=$(sed 's/^v//; s/-/~/; s/-/./g' <<<"$version")
 

@@ -69,6 +69,7 @@ install_files() {
 			put 644 "$text" "$to/share/doc/bsmtpd/contrib/${text#deploy/}" ;;
 		esac
 	done
+	put 644 "$texts/bsmtpd.cdx.json" "$to/share/doc/bsmtpd/bsmtpd.cdx.json"
 	put 644 "$texts/bsmtpd.yaml" "$to/share/doc/bsmtpd/bsmtpd.yaml"
 	# Keep an existing configuration. The copy above lists any new settings.
 	[ -e "$config/bsmtpd.yaml" ] || put 640 "$texts/bsmtpd.yaml" "$config/bsmtpd.yaml"

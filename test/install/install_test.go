@@ -208,6 +208,7 @@ func TestMakeDeb(t *testing.T) {
 	files := mustRun(t, "", "dpkg-deb", "--contents", deb)
 	for _, want := range []string{
 		"bin/bsmtpd", "lib/systemd/system/bsmtpd.service", "share/doc/bsmtpd/copyright",
+		"share/doc/bsmtpd/README.md", "share/doc/bsmtpd/bsmtpd.cdx.json",
 		"share/doc/bsmtpd/deploy/nftables/port25.nft", "share/doc/bsmtpd/contrib/nftables/port25.nft",
 	} {
 		if !strings.Contains(files, "./usr/"+want+"\n") {

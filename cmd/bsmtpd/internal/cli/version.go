@@ -2,17 +2,39 @@ package cli
 
 import "runtime/debug"
 
-// Version returns the module version from the build information, or the VCS revision for a development build.
+// Release is the version number of bsmtpd. The package, the SBOM and the API all take it from here.
+const Release = "1.0.0"
+
+// commitDigits is the length of an abbreviated commit hash.
+const commitDigits = 12
+
+// Version returns Release with the commit as build metadata (Semantic Versioning 2.0.0, item 10), such as
+// "1.0.0+3d279bb0c1d3". The suffix ".modified" marks uncommitted changes. A build outside a Git checkout has no
+// metadata.
 func Version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
+	commit := Commit()
+	switch {
+	case commit == "":
+		return Release
+	case buildSetting("vcs.modified") == "true":
+		return Release + "+" + commit + ".modified"
 	}
-	v := info.Main.Version
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" && (v == "" || v == "(devel)") {
-			v = s.Value[:min(12, len(s.Value))]
+	return Release + "+" + commit
+}
+
+// Commit returns the abbreviated hash of the commit from which the binary was built, or "" if it is unknown.
+func Commit() string {
+	hash := buildSetting("vcs.revision")
+	return hash[:min(commitDigits, len(hash))]
+}
+
+func buildSetting(key string) string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if s.Key == key {
+				return s.Value
+			}
 		}
 	}
-	return v
+	return ""
 }

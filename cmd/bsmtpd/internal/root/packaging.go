@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,12 +15,12 @@ import (
 	"bsmtpd/node/config"
 )
 
-// textsCommand returns the hidden "bsmtpd texts" command, which generates the manual pages, completions and sample
-// configuration for packages. Generating them from the binary ensures that they match it.
+// textsCommand returns the hidden "bsmtpd texts" command, which generates the manual pages, completions, sample
+// configuration and SBOM for packages. Generating them from the binary ensures that they match it.
 func textsCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "texts DIR",
-		Short:   "Generate manual pages, shell completions and a sample configuration for packaging",
+		Short:   "Generate manual pages, shell completions, a sample configuration and an SBOM for packaging",
 		Example: "  bsmtpd texts /tmp/texts",
 		Args:    cli.ExactArgs("DIR"),
 		Hidden:  true,
@@ -29,7 +30,15 @@ func textsCommand(a *cli.App) *cobra.Command {
 				c.Root().GenFishCompletion(&fish, true)); err != nil {
 				return err
 			}
-			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Template()),
+			info, ok := debug.ReadBuildInfo()
+			if !ok {
+				return errors.New("this binary has no build information for the SBOM")
+			}
+			bom, err := renderSBOM(info, cli.Version())
+			if err != nil {
+				return err
+			}
+			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Template()), "bsmtpd.cdx.json": bom,
 				"bsmtpd.bash": bash.Bytes(), "_bsmtpd": zsh.Bytes(), "bsmtpd.fish": fish.Bytes()}
 			addManPages(c.Root(), files)
 			if err := a.Host.FS.MkdirAll(args[0], 0o755); err != nil {
