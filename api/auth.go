@@ -96,10 +96,13 @@ func parseTokens(data []byte) ([]token, error) {
 	return out, lines.Err()
 }
 
+// maxAdminTokenBytes limits the size of the api-token file.
+const maxAdminTokenBytes = 4096
+
 func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	set := &tokenSet{}
 	path := s.deps.Host.FS.PathJoin(s.deps.DataDir, TokenName)
-	adminToken, err := host.ReadFile(s.deps.Host.FS, path, 4096)
+	adminToken, err := host.ReadFile(s.deps.Host.FS, path, maxAdminTokenBytes)
 	switch {
 	case err == nil:
 		if secret := strings.TrimSpace(string(adminToken)); secret != "" {
@@ -108,23 +111,38 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the API token: %w", err)
 	}
-	if cfg.TokenFile == "" {
-		return set, nil
+	fileTokens, err := readTokenFile(s.deps.Host.FS, cfg)
+	if err != nil {
+		return nil, err
 	}
-	data, err := host.ReadFile(s.deps.Host.FS, cfg.TokenFile, maxTokenFileBytes)
+	set.tokens = append(set.tokens, fileTokens...)
+	return set, nil
+}
+
+// readTokenFile returns the tokens in cfg.TokenFile, or nil if that is not set.
+func readTokenFile(fsys host.FS, cfg Config) ([]token, error) {
+	if cfg.TokenFile == "" {
+		return nil, nil
+	}
+	data, err := host.ReadFile(fsys, cfg.TokenFile, maxTokenFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read the token file (setting api.token_file): %w", err)
 	}
 	data, err = textfile.Decode(data)
-	var fileTokens []token
+	var tokens []token
 	if err == nil {
-		fileTokens, err = parseTokens(data)
+		tokens, err = parseTokens(data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("token file %s: %w", cfg.TokenFile, err)
 	}
-	set.tokens = append(set.tokens, fileTokens...)
-	return set, nil
+	return tokens, nil
+}
+
+// CheckTokenFile returns an error if cfg.TokenFile is set but unreadable or malformed.
+func CheckTokenFile(fsys host.FS, cfg Config) error {
+	_, err := readTokenFile(fsys, cfg)
+	return err
 }
 
 // ensureToken creates the api-token file in the data directory if it is missing. It restricts the file mode before

@@ -367,11 +367,26 @@ func isLoopback(a net.Addr) bool {
 	return err == nil && ap.Addr().IsLoopback()
 }
 
+// CheckDataDir returns an error if Listen could not create the admin socket or read the admin token in dir.
+func CheckDataDir(fsys host.FS, dir string) error {
+	if _, err := host.ReadFile(fsys, fsys.PathJoin(dir, TokenName), maxAdminTokenBytes); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read the API token: %w", err)
+	}
+	return checkSocketPath(fsys.PathJoin(dir, SocketName))
+}
+
+func checkSocketPath(path string) error {
+	if len(path) > maxSocketPath {
+		return fmt.Errorf("admin socket %s: the path is %d bytes long and the system limit is %d; use a shorter data directory path", path, len(path), maxSocketPath)
+	}
+	return nil
+}
+
 // listenSocket opens the admin socket, replacing a stale one left by an earlier run.
 func (s *Server) listenSocket() (net.Listener, error) {
 	path := s.deps.Host.FS.PathJoin(s.deps.DataDir, SocketName)
-	if len(path) > maxSocketPath {
-		return nil, fmt.Errorf("admin socket %s: the path is %d bytes long and the system limit is %d; use a shorter data directory path", path, len(path), maxSocketPath)
+	if err := checkSocketPath(path); err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -26,7 +26,7 @@ func (n *Node) openLink() error {
 	n.loadMembers(n.fsm.machine.Applied())
 	if n.opts.Listen == "" {
 		if n.identity.Joined && !n.opts.standalone {
-			return mail.Fail(mail.Invalid, "this node belongs to a multi-node cluster; set node.cluster.listen to an address that the other nodes can reach")
+			return datadir.NoClusterPortError()
 		}
 		return nil
 	}
@@ -45,23 +45,11 @@ func (n *Node) openLink() error {
 // loadCert loads the node's key and certificate. It creates them if the file is missing, as it is on a node that
 // has so far run standalone.
 func (n *members) loadCert() (*pki.Identity, error) {
-	name := path.Join(n.opts.Dir, datadir.CertificateName)
-	data, err := host.ReadFile(n.host.FS, name, pki.MaxPEM)
+	id, err := datadir.LoadCertificate(n.host, n.opts.Dir, n.identity)
 	if errors.Is(err, fs.ErrNotExist) {
 		return n.createCert()
 	}
-	if err != nil {
-		return nil, err
-	}
-	id, err := pki.ParseIdentity(data)
-	if err != nil {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v); restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its "+
-			"data directory aside and join again", name, err, n.opts.Node))
-	}
-	if id.Node != n.opts.Node || id.Cluster != n.identity.Cluster {
-		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s belongs to node %s of cluster %s, but this is node %s of cluster %s; the data directory mixes files from two nodes", name, id.Node, id.Cluster, n.opts.Node, n.identity.Cluster))
-	}
-	return id, nil
+	return id, err
 }
 
 func (n *members) createCert() (*pki.Identity, error) {

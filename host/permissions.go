@@ -26,7 +26,14 @@ func ExplainPermissionError(fsys FS, dir string, err error) error {
 		return nil
 	}
 	dir = filepath.Clean(dir)
-	var deniedPath string
+	if denied := findDenied(dir); denied != "" {
+		return permissionError(dir, denied)
+	}
+	return nil
+}
+
+// findDenied returns the first path in the tree at dir that this process may not read and write, or "".
+func findDenied(dir string) (deniedPath string) {
 	filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
 		switch {
 		case deniedPath != "":
@@ -39,10 +46,49 @@ func ExplainPermissionError(fsys FS, dir string, err error) error {
 		}
 		return nil
 	})
-	if deniedPath == "" {
+	return deniedPath
+}
+
+// CheckWritable returns an error, as ExplainPermissionError does, unless this process may write to dir and to
+// everything in the named subdirectories. Missing subdirectories are ignored.
+func CheckWritable(fsys FS, dir string, subdirs ...string) error {
+	if _, isSystem := fsys.(systemFS); !isSystem {
 		return nil
 	}
-	return permissionError(dir, deniedPath)
+	if dir = filepath.Clean(dir); !canAccess(dir, true) {
+		return permissionError(dir, dir)
+	}
+	for _, sub := range subdirs {
+		if denied := findDenied(filepath.Join(dir, sub)); denied != "" {
+			return permissionError(dir, denied)
+		}
+	}
+	return nil
+}
+
+// CheckCanCreate returns an error if this process may not write to dir or, if dir is missing, to its parent. A
+// missing parent is accepted, because a service manager may create it.
+func CheckCanCreate(fsys FS, dir string) error {
+	if _, err := fsys.Stat(dir); err == nil {
+		return CheckWritable(fsys, dir)
+	}
+	if _, isSystem := fsys.(systemFS); isSystem && !canAccess(filepath.Dir(filepath.Clean(dir)), true) {
+		return fmt.Errorf("user %s cannot create %s; make its parent directory writable for that user", UserName(os.Geteuid()), dir)
+	}
+	return nil
+}
+
+// OwnerName returns the user who owns name or, if name is missing, its parent directory. It returns "" if neither
+// exists.
+func OwnerName(fsys FS, name string) string {
+	if _, isSystem := fsys.(systemFS); isSystem {
+		for _, name := range []string{name + "/.", filepath.Dir(filepath.Clean(name)) + "/."} { // "/." follows a symbolic link
+			if uid, err := fileOwner(name); err == nil {
+				return UserName(uid)
+			}
+		}
+	}
+	return ""
 }
 
 // canAccess reports whether this process may read and write name and, if it is a directory, search it.

@@ -51,6 +51,11 @@ func WrongNodeError(dir, owner, node string) error {
 	return mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, but this is node %q; check node.name and node.data_dir", dir, owner, node))
 }
 
+// NoClusterPortError returns the error for a node that has joined a cluster but has no cluster port.
+func NoClusterPortError() error {
+	return mail.Fail(mail.Invalid, "this node belongs to a multi-node cluster; set node.cluster.listen to an address that the other nodes can reach")
+}
+
 // CheckStopped returns an error that matches syscall.EAGAIN if another process has the directory open.
 func CheckStopped(h host.Host, dir string) error {
 	return withStateLock(h, dir, func() error { return nil })

@@ -95,3 +95,19 @@ func (u *User) setIDs() error {
 	}
 	return syscall.Setuid(u.uid)
 }
+
+// Impersonate calls fn with the effective user and groups of u, and then restores those of root. The change applies to
+// the whole process.
+func (u *User) Impersonate(fn func() error) error {
+	groups, err := syscall.Getgroups()
+	if err != nil {
+		return err
+	}
+	gid := os.Getegid()
+	if err = errors.Join(syscall.Setgroups(u.groups), syscall.Setegid(u.gid), syscall.Seteuid(u.uid)); err != nil {
+		err = fmt.Errorf("cannot act as user %s: %w", u.Name, err)
+	} else {
+		err = fn()
+	}
+	return errors.Join(err, syscall.Seteuid(0), syscall.Setegid(gid), syscall.Setgroups(groups))
+}

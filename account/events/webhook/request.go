@@ -41,21 +41,37 @@ func (s *Sender) newTransport(c Config) (*http.Transport, error) {
 		return nil, err
 	}
 	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12}
-	if c.CAFile != "" {
-		caPEM, err := host.ReadFile(s.deps.Host.FS, c.CAFile, maxCABytes)
-		if err != nil {
-			return nil, fmt.Errorf("events.ca_file: %w", err)
-		}
-		if tlsConfig.RootCAs, err = x509.SystemCertPool(); err != nil {
-			tlsConfig.RootCAs = x509.NewCertPool()
-		}
-		if !tlsConfig.RootCAs.AppendCertsFromPEM(caPEM) {
-			return nil, fmt.Errorf("events.ca_file: %s contains no PEM certificate", c.CAFile)
-		}
+	if tlsConfig.RootCAs, err = loadRootCAs(s.deps.Host.FS, c); err != nil {
+		return nil, err
 	}
 	dialer := &restrictedDialer{host: s.deps.Host, clusterAddrs: s.clusterAddrs, allowed: allowed}
 	return &http.Transport{DialContext: dialer.dial, TLSClientConfig: tlsConfig, TLSHandshakeTimeout: requestTimeout, DisableCompression: true,
 		MaxResponseHeaderBytes: maxHeaderBytes, MaxIdleConns: maxIdleConns, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout}, nil
+}
+
+// loadRootCAs returns the system's CAs and those in c.CAFile, or nil if that is not set.
+func loadRootCAs(fsys host.FS, c Config) (*x509.CertPool, error) {
+	if c.CAFile == "" {
+		return nil, nil
+	}
+	caPEM, err := host.ReadFile(fsys, c.CAFile, maxCABytes)
+	if err != nil {
+		return nil, fmt.Errorf("events.ca_file: %w", err)
+	}
+	pool, err := x509.SystemCertPool()
+	if err != nil {
+		pool = x509.NewCertPool()
+	}
+	if !pool.AppendCertsFromPEM(caPEM) {
+		return nil, fmt.Errorf("events.ca_file: %s contains no PEM certificate", c.CAFile)
+	}
+	return pool, nil
+}
+
+// CheckCAFile returns an error if c.CAFile is set but unusable.
+func CheckCAFile(fsys host.FS, c Config) error {
+	_, err := loadRootCAs(fsys, c)
+	return err
 }
 
 // sign returns the value of the Webhook-Signature header, as defined by Standard Webhooks.
