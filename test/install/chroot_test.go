@@ -21,15 +21,17 @@ const maxBaseImageAge = 30 * 24 * time.Hour
 type chroot struct {
 	t    *testing.T
 	root string
+
+	initPID string // of the container, after boot
 }
 
 // chrootScript runs a program in the root directory given as the first argument. It must run in a private mount
 // namespace that ends with the program, so that /proc is never still mounted when the directory is removed.
 const chrootScript = `mount -t proc proc "$1/proc" && exec chroot "$@"`
 
-// newChroot unpacks the base image into a temporary directory. It skips the test if it lacks root privileges or the
-// required tools.
-func newChroot(t *testing.T) *chroot {
+// newChroot unpacks the base image with any extra packages into a temporary directory. It skips the test if it lacks
+// root privileges or the required tools.
+func newChroot(t *testing.T, packages ...string) *chroot {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Skip("only root can install packages")
@@ -42,11 +44,11 @@ func newChroot(t *testing.T) *chroot {
 	if out, err := exec.Command("unshare", "--mount", "true").CombinedOutput(); err != nil {
 		t.Skipf("no mount namespace can be made here: %v %s", err, out)
 	}
-	c := &chroot{t, filepath.Join(t.TempDir(), "root")}
+	c := &chroot{t: t, root: filepath.Join(t.TempDir(), "root")}
 	if err := os.Mkdir(c.root, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	mustRun(t, "", "tar", "-xf", baseImage(t), "--numeric-owner", "-C", c.root)
+	mustRun(t, "", "tar", "-xf", baseImage(t, packages), "--numeric-owner", "-C", c.root)
 	return c
 }
 
@@ -54,7 +56,7 @@ var baseImageMu sync.Mutex // serializes the creation of the base image by paral
 
 // baseImage returns the path of a tar archive of a minimal Debian system, of the same release as the host. If the
 // cached archive is missing or too old, debootstrap builds it from apt's mirror.
-func baseImage(t *testing.T) string {
+func baseImage(t *testing.T, packages []string) string {
 	t.Helper()
 	baseImageMu.Lock()
 	defer baseImageMu.Unlock()
@@ -63,7 +65,7 @@ func baseImage(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := filepath.Join(cache, release+".tar")
+	file := filepath.Join(cache, strings.Join(append([]string{release}, packages...), "-")+".tar")
 	if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) < maxBaseImageAge {
 		return file
 	}
@@ -80,7 +82,7 @@ func baseImage(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "new")
 	// debootstrap mounts /proc. A private mount namespace ensures that the mount disappears when it exits.
 	start := time.Now()
-	if out, err := exec.Command("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=adduser", release, dir, mirror).CombinedOutput(); err != nil {
+	if out, err := exec.Command("unshare", "--mount", "debootstrap", "--variant=minbase", "--include="+strings.Join(append([]string{"adduser"}, packages...), ","), release, dir, mirror).CombinedOutput(); err != nil {
 		t.Skipf("debootstrap could not make a Debian: %v: %s", err, harness.Tail(string(out), 3))
 	}
 	t.Logf("debootstrap took %v", time.Since(start).Round(time.Second))
@@ -111,6 +113,9 @@ func mustRun(t *testing.T, dir, program string, args ...string) string {
 // try runs a shell command as root in the chroot's /tmp, and returns its combined output and error.
 func (c *chroot) try(line string) (string, error) {
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", chrootScript, "-", c.root, "/bin/sh", "-c", "cd /tmp && "+line)
+	if c.initPID != "" {
+		cmd = exec.Command("nsenter", "--target", c.initPID, "--all", "/bin/sh", "-c", "cd /tmp && "+line)
+	}
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C", "TZ=UTC"}
 	out, err := cmd.CombinedOutput()
 	return string(out), err

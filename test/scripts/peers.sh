@@ -53,6 +53,7 @@ needs=(
 	"dkimverify python3-dkim signatures beside another program"
 	"chromium chromium the pages in a browser"
 	"debootstrap debootstrap the Debian package, installed"
+	"systemd-nspawn systemd-container the service unit under a running systemd"
 )
 
 has() {

@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -52,7 +53,8 @@ in a service unit.
 
 After binding its ports, the server drops privileges and restricts its file access and
 system calls (node.user, node.confine). With systemd socket activation, the inherited
-sockets are used for the configured addresses.`,
+sockets are used for the configured addresses. Under Type=notify, the server reports when
+it is ready.`,
 		Example: `  bsmtpd serve
   bsmtpd serve --data /var/lib/bsmtpd/data --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd serve --set smtpd.listen=127.0.0.1:25 --set node.log.level=debug
@@ -126,8 +128,14 @@ func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 func serve(ctx context.Context, a *cli.App, source config.Options, joining bool, prepare func(*config.Config) error, init bool) (err error) {
 	conf, err := config.Load(source)
 	if err != nil {
-		return err
+		return startError(a, nil, err)
 	}
+	started := false
+	defer func() {
+		if err != nil && !started {
+			err = startError(a, conf, err)
+		}
+	}()
 	inherited, err := host.InheritSockets(a.Host.Net, a.Getenv("LISTEN_PID"), a.Getenv("LISTEN_FDS"))
 	if err != nil {
 		return err
@@ -168,26 +176,35 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	if err != nil {
 		return err
 	}
+	started = true
 	addrs := n.ListenAddrs()
 	for _, key := range slices.Sorted(maps.Keys(addrs)) {
 		fmt.Fprintf(a.Err, "%-20s %s\n", key, strings.Join(addrs[key], ", "))
 	}
 	fmt.Fprintf(a.Err, "%-20s %s\n", "data", conf.Node.DataDir)
+	return runNode(ctx, n, serviceNotifier{a.Host.Net, a.Getenv(envNotifySocket), log})
+}
+
+// runNode runs a node until ctx is done. It reloads the configuration on SIGHUP.
+func runNode(ctx context.Context, n *node.Node, notifier serviceNotifier) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	done := make(chan struct{})
-	defer close(done)
-	go func() {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	wg.Go(func() { notifier.run(running, n.NotReady) })
+	wg.Go(func() {
 		for {
 			select {
 			case <-hup:
 				n.Reload()
-			case <-done:
+			case <-running.Done():
 				return
 			}
 		}
-	}()
+	})
 	if err := n.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 		return err
 	}
