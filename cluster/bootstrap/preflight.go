@@ -14,13 +14,15 @@ import (
 // store, and takes no lock.
 func CheckStart(h host.Host, dir, node string, hasPort bool) (warnings []string, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, dir, err) }()
-	id, fresh, err := datadir.LoadIdentity(h, dir, "", hasPort)
+	id, fresh, err := datadir.LoadIdentity(h, dir, "", true)
 	if err != nil {
 		return nil, err
 	}
 	if fresh {
 		if hasPort {
 			warnings = append(warnings, fmt.Sprintf(`data directory %s is missing or empty, so the server starts only after "bsmtpd cluster init" or a join`, dir))
+		} else if _, _, err := datadir.LoadIdentity(h, dir, "", false); err != nil { // empty, which "serve --init" accepts
+			warnings = append(warnings, err.Error())
 		}
 		return warnings, host.CheckCanCreate(h.FS, dir)
 	}
