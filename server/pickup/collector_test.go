@@ -407,3 +407,18 @@ func FuzzNormalizeMessage(f *testing.F) {
 		}
 	})
 }
+
+func TestSubdomainsDoNotCaptureMailForLocalUsers(t *testing.T) {
+	f := newFixture(t, Config{})
+	tx := f.db.Begin()
+	directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "office"}}}}.Apply(tx, 1)
+	results, err := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "provider.example", Login: "office", Subdomains: true}}}}.Apply(tx, 1)
+	if err != nil || results[0].Err() != nil || tx.Commit() != nil {
+		t.Fatal(results, err)
+	}
+	f.drop("a", "hi", "root")
+	f.scan(t.Context())
+	if len(f.stored) != 1 || f.stored[0].Enqueue.Targets[0].To[0].Address != f.postmaster {
+		t.Errorf("stored %+v", f.stored)
+	}
+}

@@ -193,7 +193,8 @@ func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, sp
 	}
 	d, err := s.deps.Directory.Lookup(to)
 	isLocal := false
-	if err == nil && d.Kind != directory.Customer && d.Kind != directory.Mailbox && strings.EqualFold(string(to.Domain()), s.deps.Hostname) {
+	isHosted := d.Account != nil && d.DomainName(to) == to.Domain() // a parent's subdomains do not capture mail for local users
+	if err == nil && !isHosted && strings.EqualFold(string(to.Domain()), s.deps.Hostname) {
 		postmaster := s.deps.Postmaster()
 		if postmaster == "" {
 			account, err := s.deps.PostmasterAccount(ctx)
