@@ -21,7 +21,7 @@ const (
 	maxProbeReply = 4 << 10
 )
 
-// detectScanners returns the addresses of a local Rspamd and clamd, or "" for one that does not answer.
+// detectScanners returns the addresses of a local Rspamd and clamd, each empty if the scanner does not respond.
 func detectScanners(ctx context.Context, network host.Net) (rspamd, clamd string) {
 	return findScanner(ctx, network, "GET /ping HTTP/1.0\r\n\r\n", "pong", "127.0.0.1:11333"),
 		findScanner(ctx, network, "zPING\x00", "PONG", "/run/clamav/clamd.ctl", "/run/clamd.scan/clamd.sock", "127.0.0.1:3310")
@@ -56,8 +56,8 @@ func probe(ctx context.Context, network host.Net, address, request string) strin
 	return string(reply)
 }
 
-// publicAddrs returns the addresses for the A and PTR records: those from --ip, or else those that the hostname
-// already resolves to, or else the machine's public addresses. The result is empty behind NAT.
+// publicAddrs returns the addresses for the A and PTR records. It tries --ip, then the hostname's DNS records, and
+// then the machine's public addresses. The result may be empty behind NAT.
 func (r *run) publicAddrs(ctx context.Context, c *config.Config) []netip.Addr {
 	if len(r.ips) > 0 {
 		return r.ips

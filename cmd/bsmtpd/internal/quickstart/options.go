@@ -37,7 +37,7 @@ type options struct {
 	invitation *invitation  // nil on the first node
 
 	configFile, dataDir string
-	forService          bool // configFile is the one that the systemd unit uses
+	forService          bool // the systemd unit uses configFile
 
 	acmeDirectory, acmeCA string
 	tlsCert, tlsKey       string
