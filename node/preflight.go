@@ -68,6 +68,9 @@ func ListenWarnings(ctx context.Context, h host.Host, c *config.Config) (warning
 	for _, l := range c.Mailbox.ListenSettings() {
 		try("mailbox."+l.Key, "tcp", l.Addresses...)
 	}
+	acmePlain, acmeTLS := c.ACME.ListenAddrs()
+	try("acme.listen", "tcp", acmePlain...)
+	try("acme.listen_tls", "tcp", acmeTLS...)
 	try("login.radius.listen", "udp", c.Login.Radius.Listen)
 	try("api.address", "tcp", c.API.Address)
 	try("node.cluster.listen", "tcp", c.Node.Cluster.Listen)
