@@ -61,6 +61,9 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 	}
 	summary := fmt.Sprintf("%s and %s: %d added, %d changed, %d kept, %d postponed", output.Plural(int64(len(plan.Domains)), "domain"),
 		output.Plural(int64(len(plan.Mailboxes)), "mailbox user"), count[migrate.Add], count[migrate.Update], count[migrate.Keep], count[migrate.Postpone])
+	if n := count[migrate.Failed]; n > 0 {
+		summary += fmt.Sprintf(", %d failed", n)
+	}
 	if dryRun {
 		summary += "; dry run, nothing was changed"
 	}

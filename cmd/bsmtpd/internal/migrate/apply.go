@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -57,66 +58,84 @@ func (c *Changes) Apply(ctx context.Context) error {
 			return err
 		}
 	}
+	for i, change := range c.List {
+		if c.refused[change.Object] && (change.Action == Add || change.Action == Update) {
+			c.List[i].Action = Failed
+		}
+	}
 	return nil
 }
 
 // reportRefusal records the server's refusal of one change as a problem. It returns any other error.
-func (c *Changes) reportRefusal(err error, at postfix.Position, what string) error {
+func (c *Changes) reportRefusal(err error, at postfix.Position, object, what string) error {
 	if err != nil && slices.Contains([]mail.Kind{mail.Invalid, mail.Conflict, mail.Limit, mail.NotFound}, mail.KindOf(err)) {
 		c.plan.config.Problemf(at, "%s: %v", what, err)
+		c.refused[object] = true
 		return nil
 	}
 	return err
 }
 
+// importLine is a record of a generated import.
+type importLine struct {
+	record  any
+	source  postfix.Position
+	objects []string // the Change.Object values that it applies
+}
+
 // runImport uploads records as JSON lines, and reports each refused line at the source of its record.
-func (c *Changes) runImport(records []any, sources []postfix.Position, upload func(*bytes.Buffer, func(wire.Progress)) (wire.Progress, error)) error {
-	if len(records) == 0 {
+func (c *Changes) runImport(lines []importLine, upload func(io.Reader, func(wire.Progress)) (wire.Progress, error)) error {
+	if len(lines) == 0 {
 		return nil
 	}
 	var file bytes.Buffer
-	for _, rec := range records {
-		if err := json.NewEncoder(&file).Encode(rec); err != nil {
+	for _, l := range lines {
+		if err := json.NewEncoder(&file).Encode(l.record); err != nil {
 			return err
 		}
 	}
 	var messages []string
 	last, err := upload(&file, func(p wire.Progress) { messages = append(messages, p.Errors...) })
-	report := c.plan.config.Problemf
-	if last.Failed == 0 {
-		report = c.plan.config.Notef // only warnings
-	} else {
-		report(postfix.Position{File: sources[0].File}, "the server refused %d of %d records", last.Failed, len(records))
+	whole, report := postfix.Position{File: lines[0].source.File}, c.plan.config.Notef // without failures, they are warnings
+	if last.Failed > 0 {
+		report = c.plan.config.Problemf
+		report(whole, "the server refused %d of %d records", last.Failed, len(lines))
 	}
 	for _, text := range messages {
-		at := postfix.Position{File: sources[0].File}
 		number, rest, _ := strings.Cut(strings.TrimPrefix(text, importName+":"), ": ")
-		if n, err := strconv.Atoi(number); err == nil && 1 <= n && n <= len(sources) {
-			at, text = sources[n-1], rest
+		n, _ := strconv.Atoi(number)
+		if n < 1 || n > len(lines) {
+			report(whole, "%s", text)
+			continue
 		}
-		report(at, "%s", text)
+		report(lines[n-1].source, "%s", rest)
+		for _, object := range lines[n-1].objects {
+			c.refused[object] = last.Failed > 0
+		}
 	}
 	return err
 }
 
 func (c *Changes) importAccounts(ctx context.Context) error {
-	var records []any
-	var sources []postfix.Position
+	var lines []importLine
 	for _, login := range slices.Sorted(maps.Keys(c.records)) {
-		records, sources = append(records, c.records[login]), append(sources, c.plan.Accounts[login].Source)
+		l := importLine{c.records[login], c.plan.Accounts[login].Source, []string{"account " + string(login)}}
+		for _, d := range c.records[login].Domains {
+			l.objects = append(l.objects, "domain "+d.Name)
+		}
+		lines = append(lines, l)
 	}
-	return c.runImport(records, sources, func(file *bytes.Buffer, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return c.runImport(lines, func(file io.Reader, onProgress func(wire.Progress)) (wire.Progress, error) {
 		return c.server.client.UpdateAccounts(ctx, file, string(directory.FormatJSONLines), importName, false, onProgress)
 	})
 }
 
 func (c *Changes) importSenders(ctx context.Context) error {
-	var records []any
-	var sources []postfix.Position
+	var lines []importLine
 	for _, s := range c.senders {
-		records, sources = append(records, wire.ListEntry{Whom: s.Pattern, List: s.list(), Reason: s.Reason}), append(sources, s.Source)
+		lines = append(lines, importLine{wire.ListEntry{Whom: s.Pattern, List: s.list(), Reason: s.Reason}, s.Source, []string{"sender " + s.Pattern}})
 	}
-	return c.runImport(records, sources, func(file *bytes.Buffer, onProgress func(wire.Progress)) (wire.Progress, error) {
+	return c.runImport(lines, func(file io.Reader, onProgress func(wire.Progress)) (wire.Progress, error) {
 		// Sure admits top-level domains. The plan has no entry that covers a hosted domain.
 		return c.server.client.ImportEntries(ctx, file, importName, client.ListFilter{}, wire.ListPut{Sure: true}, onProgress)
 	})
@@ -132,7 +151,7 @@ func (c *Changes) putForwards(ctx context.Context) error {
 			put.To = append(put.To, mail.Address(to))
 		}
 		refusal := c.server.client.PutForward(ctx, f.From, put)
-		if err := c.reportRefusal(refusal, f.Source, f.From+" is not forwarded, and "+f.domain.fate()); err != nil {
+		if err := c.reportRefusal(refusal, f.Source, "forward "+f.From, f.From+" is not forwarded, and "+f.domain.fate()); err != nil {
 			return err
 		}
 		d, kind := f.domain, string(directory.KindCatchAll)
@@ -144,7 +163,7 @@ func (c *Changes) putForwards(ctx context.Context) error {
 		if err == nil {
 			c.note(Update, "domain "+d.Name, f.Source, "kind box → catch-all, because a forward was refused")
 		}
-		if err := c.reportRefusal(err, d.Source, "domain "+d.Name); err != nil {
+		if err := c.reportRefusal(err, d.Source, "domain "+d.Name, d.Name+" does not accept that address"); err != nil {
 			return err
 		}
 	}
@@ -159,7 +178,7 @@ func (c *Changes) putRecipients(ctx context.Context) error {
 		if err == nil {
 			_, err = c.server.client.SetDomainFilter(ctx, name, wire.Filters{policy.KeyRecipients: policy.Listed})
 		}
-		if err := c.reportRefusal(err, r.domain.Source, fmt.Sprintf("the recipient list of %s is not applied", name)); err != nil {
+		if err := c.reportRefusal(err, r.domain.Source, "recipients "+r.domain.Name, fmt.Sprintf("the recipient list of %s is not applied", name)); err != nil {
 			return err
 		}
 	}
@@ -173,5 +192,5 @@ func (c *Changes) grantNetworks(ctx context.Context) (err error) {
 	case c.addNetworks != nil:
 		_, err = c.server.client.SetAccount(ctx, NetworksLogin, wire.AccountPatch{AddRelayNetworks: c.addNetworks})
 	}
-	return c.reportRefusal(err, c.plan.config.Position("mynetworks"), "mynetworks is not applied")
+	return c.reportRefusal(err, c.plan.config.Position("mynetworks"), "account "+string(NetworksLogin), "mynetworks is not applied")
 }

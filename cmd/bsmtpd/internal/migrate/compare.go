@@ -24,6 +24,7 @@ const (
 	Update   Action = "change"
 	Keep     Action = "keep"     // the server differs from Postfix, and is left as it is
 	Postpone Action = "postpone" // left for a run after the queue takeover
+	Failed   Action = "failed"   // the server refused it; a finding gives the reason
 )
 
 // Change is one difference between the plan and the server.
@@ -48,12 +49,13 @@ type Changes struct {
 	forwards    []forwardRequest
 	recipients  []recipientsRequest
 	senders     []Sender
+	refused     map[string]bool // by Change.Object
 }
 
 // Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
 // does not restore what an operator has removed.
 func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*Changes, error) {
-	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: map[mail.Login]*accountRecord{}}
+	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: map[mail.Login]*accountRecord{}, refused: map[string]bool{}}
 	for _, login := range slices.Sorted(maps.Keys(plan.Accounts)) {
 		if err := c.compareAccount(ctx, login); err != nil {
 			return nil, err

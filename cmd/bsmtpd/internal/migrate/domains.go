@@ -81,6 +81,9 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		p.cfg.Notef(item.Position, "bsmtpd also accepts mail for %s itself, not only for its subdomains", name)
 	}
 	if _, err := directory.CheckDomain(directory.Domain{Name: mail.Domain(name), Login: "x"}); err != nil && !p.isHostName(name) {
+		if c == classAlias && len(p.virtual.byDomain[name]) == 0 { // a local part, as below
+			return nil
+		}
 		p.cfg.Problemf(item.Position, "%v", err)
 		return nil
 	}
@@ -91,6 +94,9 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		}
 		return nil
 	case !strings.Contains(name, "."): // a local part in virtual_alias_maps, which is also the default list of domains
+		return nil
+	case c == classAlias && name != p.origin && len(p.virtual.byDomain[name]) == 0 && !p.virtual.Incomplete(name): // possibly such a local part too
+		p.cfg.Notef(item.Position, "%s is not migrated as a domain, because it has no addresses", name)
 		return nil
 	}
 	d := &Domain{Name: name, Source: item.Position, Kind: directory.KindMailbox, class: c, users: map[string]*Mailbox{}}

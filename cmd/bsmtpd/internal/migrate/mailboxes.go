@@ -99,7 +99,15 @@ func (p *planner) providerLogin(d *Domain, local string, at postfix.Position) ma
 		return ""
 	}
 	p.account(login, at)
+	p.noteExisting(login, local+"@"+d.Name, at)
 	return login
+}
+
+// noteExisting reports a login that the plan did not choose, because it could be that of an unrelated customer.
+func (p *planner) noteExisting(login mail.Login, name string, at postfix.Position) {
+	if _, exists := p.server.accounts[login]; exists {
+		p.cfg.Notef(at, "account %s already exists, and is used for %s", login, name)
+	}
 }
 
 func (p *planner) addMailbox(m *Mailbox) {
@@ -116,6 +124,7 @@ func (p *planner) unixUser(name string, at postfix.Position) mail.Login {
 	if a := p.Accounts[login]; a == nil || a.mailbox == nil {
 		p.addMailbox(&Mailbox{Login: login, Address: name, source: at})
 		p.cfg.Notef(at, "Unix user %s becomes account %s; its .forward file is not read", name, login)
+		p.noteExisting(login, "Unix user "+name, at)
 	}
 	return login
 }

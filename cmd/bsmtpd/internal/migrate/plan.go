@@ -108,13 +108,14 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p := &planner{Plan: &Plan{Accounts: map[mail.Login]*Account{}, config: cfg, headroom: opts.Headroom},
 		cfg: cfg, opts: opts, server: server, router: newRouter(cfg, opts.DNS), domains: map[string]*Domain{},
 		origin: cfg.Origin(), hostname: postfix.Normalize(cfg.Value("myhostname"))}
-	for i, name := range []string{"mydestination", "virtual_alias_domains", "virtual_mailbox_domains", "relay_domains"} {
-		p.classes[i] = cfg.List(name)
-	}
 	p.virtual = readAddressMaps(cfg, "virtual_alias_maps")
 	p.mailboxMaps = readAddressMaps(cfg, "virtual_mailbox_maps")
 	p.relayRecipients = readAddressMaps(cfg, "relay_recipient_maps")
 	p.canonical = readAddressMaps(cfg, "canonical_maps", "recipient_canonical_maps")
+	// The lists come second, because they default to those tables, and a finding names the parameter that was read first.
+	for i, name := range []string{"mydestination", "virtual_alias_domains", "virtual_mailbox_domains", "relay_domains"} {
+		p.classes[i] = cfg.List(name)
+	}
 
 	p.findDomains(ctx)
 	for _, d := range p.Domains {

@@ -144,6 +144,7 @@ virtual_mailbox_domains = box.example
 virtual_mailbox_maps = inline:{bert@box.example=x}
 virtual_alias_maps = mysql:/etc/postfix/aliases.cf`, `
 !add recipients
+main.cf:8: problem: virtual_alias_maps: mysql:/etc/postfix/aliases.cf cannot be read
 a.example, kind push, route none
 account box.example, kind catch-all
 forward bert@box.example: to bert_box.example@provider.example`},
@@ -201,6 +202,13 @@ account old.example, kind catch-all
 forward jan@old.example: to jan@provider.example
 problem: local_recipient_maps: unix:passwd.byname cannot be read
 !domain mx.old.example`},
+
+		{"aliases without a domain apply to myorigin", `myorigin = a.example
+virtual_alias_maps = inline:{a.example=x, sales=s@remote.example, john.doe=j@remote.example, o'neil=o@remote.example}`, `
+forward sales@a.example: to s@remote.example
+forward john.doe@a.example: to j@remote.example
+!add domain john.doe
+!problem`},
 
 		{"exported Unix users", `mydestination = old.example
 -- passwd.byname.export
