@@ -130,7 +130,7 @@ func (f *folder) checkChanges(rec *folders.Folder, snapshot folderSnapshot) {
 func (r *replica) dumpFolderRecords(login mail.Login) string {
 	var all strings.Builder
 	var err error
-	for _, kind := range "bfeps" {
+	for _, kind := range "bfepsmri" {
 		prefix := fmt.Appendf(nil, "C%c/%s\x00", kind, login)
 		for k, v := range r.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 			all.Write(k)

@@ -22,6 +22,7 @@ type mailboxState struct {
 	lastID     folders.FolderID
 	subscribed map[string]bool
 	entries    map[copyKey]*folderEntry
+	imports    importState
 
 	maxUIDValidity uint32 // the highest value observed
 	frozenRecords  string // its stored records while tracking is off; they must not change
@@ -33,6 +34,16 @@ type folder struct {
 	uidValidity uint32           // 0 until it is observed
 	uidNext     folders.UID      // lower bound for new UIDs
 	snapshots   []folderSnapshot // its most recent distinct states
+
+	firstOwnUID folders.UID // set by an import: the lower bound for UIDs that are not kept
+	keepUID     folders.UID // if not 0, the UID of the next entry
+}
+
+// nextUID assigns a UID.
+func (f *folder) nextUID() folders.UID {
+	uid := cmp.Or(f.keepUID, max(f.uidNext, f.firstOwnUID))
+	f.keepUID, f.uidNext = 0, max(f.uidNext, uid+1)
+	return uid
 }
 
 // folderEntry is the expected folder, UID, flags and date of a copy.
@@ -313,10 +324,8 @@ func checkEditResult(command any, got, expected folders.EditResult) {
 
 // addEntry adds a copy to a folder and returns its new UID.
 func (mb *mailboxState) addEntry(k copyKey, folderID folders.FolderID, flags folders.FlagSet, date mail.Time) folders.UID {
-	f := mb.folders[folderID]
-	mb.entries[k] = &folderEntry{folder: folderID, uid: f.uidNext, flags: flags, date: date}
-	f.uidNext++
-	return f.uidNext - 1
+	mb.entries[k] = &folderEntry{folder: folderID, uid: mb.folders[folderID].nextUID(), flags: flags, date: date}
+	return mb.entries[k].uid
 }
 
 // store adds a message that never causes a DSN to an account's mailbox, and returns its copy.
@@ -388,27 +397,28 @@ func (m *mailboxModel) fitsQuota(mb *mailboxState, t folders.Transfer) bool {
 			size = m.spool.queues[k.item()].size()
 		}
 		if to := mb.folders[t.To]; to != nil && t.To == t.Selection.Folder && size > 0 {
-			copySizes[to.uidNext+folders.UID(len(copySizes))] = size
+			copySizes[max(to.uidNext, to.firstOwnUID)+folders.UID(len(copySizes))] = size
 		}
 		total += size
 	}
 	return total == 0 || m.spool.checkQuota(spool.MailboxQueue(t.Selection.Login), total) == spool.Accepted
 }
 
-func (m *mailboxModel) append(mb *mailboxState, index uint64, a folders.Append, body []byte, r machine.Reply) {
+func (m *mailboxModel) append(mb *mailboxState, index uint64, a folders.Append, body []byte, r machine.Reply) (_ copyKey, stored bool) {
 	data := string(body)
 	if s := m.spool.staged[a.Staged]; s != nil {
 		data = s.content
 	}
 	if expectRejection(r, rejectIf(a.Folder == folders.Waiting, mail.Denied), rejectIf(mb.folders[a.Folder] == nil, mail.NotFound), rejectIf(int64(len(data)) != a.Size, mail.Invalid),
 		rejectIf(m.spool.checkQuota(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
-		return
+		return copyKey{}, false
 	}
 	delete(m.spool.staged, a.Staged)
 	k := m.store(mail.NewID(index, 0), a.Login, message{body: data, bodyID: mail.NewID(index, 0), nullSender: true}, mail.Address(a.Login)+"@stored.invalid")
 	if uid := mb.addEntry(k, a.Folder, a.FlagSet, m.now); uid != mustResult[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
 	}
+	return k, true
 }
 
 // apply applies a POP3 or IMAP command to the model.
@@ -442,6 +452,7 @@ func (m *mailboxModel) apply(index uint64, p proposal, r machine.Reply) {
 func (m *folderModel) downgrade() {
 	for _, mb := range m.mailboxes {
 		mb.tracking, mb.indexed = false, false
+		mb.forgetImports()
 	}
 	clear(m.leases)
 	clear(m.deniedByLease)

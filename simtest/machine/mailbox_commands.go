@@ -41,13 +41,13 @@ type mailboxGenerator struct {
 }
 
 func (g *mailboxGenerator) next(login mail.Login) proposal {
-	n := g.rng.IntN(40)
+	n := g.rng.IntN(52)
 	switch mb := g.folders.mailboxes[login]; {
 	case n < 11:
 		return proposal{payload: g.leaseCommand(login)}
 	case n < 12:
 		return proposal{payload: folders.SetCluster{Cluster: pick(g.rng, "first", "second", "third")}}
-	case n < 13, (mb == nil || !mb.indexed) && n < 36:
+	case n < 13, (mb == nil || !mb.indexed) && n < 47:
 		return proposal{payload: folders.Index{Login: login, Cluster: g.folders.cluster(), Limit: pick(g.rng, 0, 1, 2, 4, 50, 50, 50)}}
 	case n < 18:
 		return proposal{payload: folders.Manage{Login: login, Op: pick(g.rng, folders.Create, folders.FolderOp(1+g.rng.IntN(5))), Name: pick(g.rng, folderNames...), NewName: pick(g.rng, folderNames...)}}
@@ -59,6 +59,8 @@ func (g *mailboxGenerator) next(login mail.Login) proposal {
 		return g.removeOrRestore(login)
 	case n < 33:
 		return g.appendCommand(login)
+	case n < 45:
+		return g.importCommand(login)
 	}
 	return proposal{payload: folders.Transfer{Selection: g.randomSelection(login), To: folders.FolderID(1 + g.rng.IntN(8)), Move: g.rng.IntN(3) > 0, By: "IMAP"}}
 }

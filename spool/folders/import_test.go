@@ -1,0 +1,91 @@
+package folders_test
+
+import (
+	"testing"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+const sourceValidity = 1234
+
+func (f *fixture) importFolder(cmd folders.ImportFolder) folders.ImportFolderResult {
+	f.t.Helper()
+	cmd.Login, cmd.Source = login, max(cmd.Source, 1)
+	return mustApply(f, cmd.Apply)
+}
+
+// importMessage imports the message with the given UID in the source into the inbox.
+func (f *fixture) importMessage(uid folders.UID) (folders.UID, error) {
+	cmd := folders.ImportMessage{Append: folders.Append{Login: login, Folder: folders.Inbox, Size: messageSize}, Key: folders.ImportKey{Copy: uint32(uid)},
+		Source: 1, FolderName: "INBOX", UID: folders.SourceUID{UIDValidity: sourceValidity, UID: uid}, UIDL: "old-uidl"}
+	return apply(f, func(tx *spool.Txn) (folders.UID, error) { return cmd.Apply(tx, []byte(messageData)) })
+}
+
+func (f *fixture) importMessages(uids ...folders.UID) {
+	f.t.Helper()
+	for _, uid := range uids {
+		_, err := f.importMessage(uid)
+		f.check(err)
+	}
+}
+
+func TestOwnMailNeverTakesAUIDOfTheOldServer(t *testing.T) {
+	f := newFixture(t)
+	f.fillInbox(2)
+	inbox := folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 10}
+	f.importFolder(inbox)
+	f.importMessages(1, 4)
+	f.fillInbox(1)
+	f.importFolder(inbox) // the import is resumed
+	f.importMessages(9)
+	inbox.Complete = true
+	f.importFolder(inbox)
+	f.wantUIDs("INBOX", 1, 4, 9, 100_010, 100_011, 100_012)
+	if got := f.folder("INBOX").UIDValidity; got != sourceValidity {
+		t.Errorf("UIDVALIDITY %d; want %d", got, sourceValidity)
+	}
+
+	// A client may now have seen the high UIDs, and would miss a lower one.
+	inbox.Complete, inbox.UIDNext = false, 11
+	f.importFolder(inbox)
+	f.importMessages(10)
+	f.wantUIDs("INBOX", 1, 4, 9, 100_010, 100_011, 100_012, 100_013)
+}
+
+func TestFolderWithTheSourcesUIDValidityByChanceGetsANewOne(t *testing.T) {
+	f := newFixture(t)
+	f.fillInbox(1)
+	before := f.folder("INBOX").UIDValidity
+	if r := f.importFolder(folders.ImportFolder{Name: "INBOX", UIDValidity: before, UIDNext: 5}); r.KeepsUIDs || f.folder("INBOX").UIDValidity <= before {
+		t.Errorf("result %+v, UIDVALIDITY %d; want a value above %d", r, f.folder("INBOX").UIDValidity, before)
+	}
+}
+
+func TestMessageIsImportedOnceEvenAfterItsDeletion(t *testing.T) {
+	f := newFixture(t)
+	f.importFolder(folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 3})
+	f.quota = 0
+	_, err := f.importMessage(2)
+	wantKind(t, "an import over quota", err, mail.OverQuota)
+	f.quota = 1 << 20
+	f.importMessages(2)
+	f.delete("INBOX", 2)
+	_, err = f.importMessage(2)
+	wantKind(t, "a second import", err, mail.Exists)
+	f.wantStored(0)
+}
+
+func TestIMAPCopyDoesNotInheritAnImportedUIDL(t *testing.T) {
+	f := newFixture(t)
+	f.importMessages(1)
+	mustApply(f, folders.Transfer{Selection: f.selection("INBOX", 1), To: folders.Inbox}.Apply)
+	var uidls []string
+	var err error
+	for m := range (spool.Reader{R: f.store}).Messages(mailbox, 0, &err) {
+		uidls = append(uidls, folders.ImportedUIDL(&m, m.To[0].Address))
+	}
+	f.check(err)
+	wantSlice(t, "UIDLs", uidls, "old-uidl", "")
+}
