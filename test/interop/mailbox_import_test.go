@@ -42,7 +42,7 @@ func (a mailAccount) withIMAP(fn func(c *imapclient.Client)) {
 	defer c.Close()
 	requireNoError(a.t, c.Login(a.user, a.password).Wait())
 	fn(c)
-	requireNoError(a.t, c.Logout().Wait())
+	c.Logout().Wait() // Dovecot writes mbox headers before it responds
 }
 
 // add appends a message, and creates the folder if necessary.

@@ -158,6 +158,9 @@ func (im *importer) importFolder(ctx context.Context, f *plannedFolder, progress
 				FolderName: f.Name, UIDValidity: f.UIDValidity, UID: m.UID, Flags: m.Flags.Names()})
 			im.result.Updated++
 		}
+		if errors.Is(err, mailfile.ErrChanged) { // the next pass continues here, so that the UIDs stay in order
+			return nil
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.Location, err)
 		}
@@ -173,10 +176,10 @@ const (
 	maxDate = 253402300799 // the end of 9999
 )
 
-// upload sends one message. It leaves a message that has changed to the next pass.
+// upload sends one message. It leaves a message that has moved to the next pass.
 func (im *importer) upload(ctx context.Context, f *plannedFolder, folderID int64, m *plannedMessage) error {
 	data, err := m.Read()
-	if errors.Is(err, mailfile.ErrChanged) {
+	if errors.Is(err, mailfile.ErrGone) {
 		return nil
 	}
 	if err != nil {

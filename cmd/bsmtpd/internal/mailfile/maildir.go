@@ -75,6 +75,7 @@ func (d *maildir) Scan(ctx context.Context, onMessage func()) (*Listing, error) 
 	d.scanFolder(l, ".", folders.InboxName, progress)
 	d.scanChildren(l, ".", nil, progress)
 	l.subscribe(d.root, subscriptionsFile, ".", l.Folders)
+	l.dropMoved(ctx)
 	return l, ctx.Err()
 }
 

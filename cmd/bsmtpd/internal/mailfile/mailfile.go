@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -79,16 +80,41 @@ type content struct {
 	xuidl  string
 }
 
-// ErrChanged means that a message has been moved, rewritten or deleted since the Source was scanned.
-var ErrChanged = errors.New("the message has changed or is gone")
+// The errors of Message.Read that mean that the Source has changed since it was scanned.
+var (
+	ErrGone    = errors.New("the message has been moved or deleted")
+	ErrChanged = errors.New("the file has been rewritten")
+)
 
 // Read returns the message as bsmtpd serves it: with CRLF line endings, and with 0x80 in place of NUL.
 func (m *Message) Read() ([]byte, error) {
 	data, err := m.load()
-	if errors.Is(err, fs.ErrNotExist) || err == nil && sha256.Sum256(data) != m.SHA256 {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, ErrGone
+	}
+	if err == nil && sha256.Sum256(data) != m.SHA256 {
 		return nil, ErrChanged
 	}
 	return data, err
+}
+
+// dropMoved removes the first occurrence of a message that was listed twice because it was moved during the scan.
+func (l *Listing) dropMoved(ctx context.Context) {
+	lastFolder := map[[sha256.Size]byte]*Folder{}
+	for _, f := range l.Folders {
+		for _, m := range f.Messages {
+			lastFolder[m.SHA256] = f
+		}
+	}
+	for _, f := range l.Folders {
+		f.Messages = slices.DeleteFunc(f.Messages, func(m *Message) bool {
+			if lastFolder[m.SHA256] == f || ctx.Err() != nil {
+				return false
+			}
+			_, err := m.Read()
+			return err == ErrGone || err == ErrChanged
+		})
+	}
 }
 
 func (l *Listing) problemf(format string, args ...any) {

@@ -116,6 +116,7 @@ func (s *mboxSet) Scan(ctx context.Context, onMessage func()) (*Listing, error) 
 		inbox := l.Folders[i]
 		l.Folders = slices.Insert(slices.Delete(l.Folders, i, i+1), 0, inbox)
 	}
+	l.dropMoved(ctx)
 	return l, ctx.Err()
 }
 

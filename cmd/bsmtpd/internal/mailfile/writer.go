@@ -210,7 +210,11 @@ func (w *Writer) writeMbox(name string, f *Folder, read ReadFunc) error {
 				return err
 			}
 			if data != nil {
-				writeMboxMessage(out, m, base, data)
+				state := *m
+				if state.UIDL == fmt.Sprintf("%08x%08x", m.UID, f.UIDValidity) { // DefaultUIDLFormat needs no header
+					state.UIDL = ""
+				}
+				out.Write(encodeMboxMessage(&state, base, data)) // Flush reports an error
 				base = ""
 			}
 		}
@@ -226,9 +230,10 @@ func fromLine(date time.Time) string {
 	return "From MAILER-DAEMON " + date.UTC().Format(time.ANSIC) + " +0000\n"
 }
 
-// writeMboxMessage writes a message in the mboxrd format. Its state precedes the original header, which may be
+// encodeMboxMessage returns a message in the mboxrd format. Its state precedes the original header, which may be
 // malformed.
-func writeMboxMessage(out *bufio.Writer, m *Message, base string, data []byte) {
+func encodeMboxMessage(m *Message, base string, data []byte) []byte {
+	out := new(bytes.Buffer)
 	fmt.Fprintf(out, "%s%sX-UID: %d\n", fromLine(m.Date), base, m.UID)
 	for _, field := range [][2]string{
 		{"X-UIDL", m.UIDL},
@@ -252,16 +257,13 @@ func writeMboxMessage(out *bufio.Writer, m *Message, base string, data []byte) {
 			out.WriteByte('\n')
 		}
 	}
-	out.WriteByte('\n')
+	return append(out.Bytes(), '\n')
 }
 
 // MboxDigest returns the Message.SHA256 that a message has after it is written to an mbox file and read again.
 func MboxDigest(data []byte) [sha256.Size]byte {
-	var buf bytes.Buffer
-	out := bufio.NewWriter(&buf)
-	writeMboxMessage(out, &Message{}, "", data)
-	out.Flush()
-	_, raw, _ := bytes.Cut(buf.Bytes()[:buf.Len()-1], []byte("\n"))
+	file := encodeMboxMessage(&Message{}, "", data)
+	_, raw, _ := bytes.Cut(file[:len(file)-1], []byte("\n"))
 	message, _, _ := decodeMboxMessage(raw)
 	return sha256.Sum256(message)
 }
