@@ -135,6 +135,9 @@ var (
 
 	// Denied to all sessions except the customer's own.
 	customerOnlyOps = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
+
+	// Denied to all sessions.
+	mailboxCopyOps = []string{"get-mailbox-index", "list-folder-index", "list-imported-messages", "start-mailbox-import", "import-folder", "import-message", "update-imported-message"}
 )
 
 // An entry in accountRequests for a renamed or unregistered operation would silently test nothing.
@@ -310,7 +313,7 @@ type role struct {
 func (r role) canCall(op operation) bool {
 	_, open := accountRequests[op.ID]
 	switch {
-	case r.principal != "" && r.name != "session_customer" && slices.Contains(customerOnlyOps, op.ID):
+	case r.principal != "" && r.name != "session_customer" && slices.Contains(customerOnlyOps, op.ID), r.principal != "" && slices.Contains(mailboxCopyOps, op.ID):
 		return false
 	case r.scope == endpoint.ScopeQuarantine:
 		return slices.Contains(readerOps, op.ID)
