@@ -229,7 +229,7 @@ func (im *importer) matchUnrecorded(ctx context.Context, p *plan, existing []wir
 					return fmt.Errorf("compare %s with the mailbox: %w", m.Location, err)
 				}
 				if data != nil && (sha256.Sum256(data) == m.SHA256 || mailfile.MboxDigest(data) == m.SHA256) {
-					m.action, m.id = keep, e.ID
+					m.action, m.id, f.isOwnExport = keep, e.ID, true
 				}
 			}
 			if m.action == upload && usedUIDLs[m.UIDL] {
