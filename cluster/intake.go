@@ -46,7 +46,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 	}
 	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
 		c.Relayed.Message.Enqueue = e
-		if !n.allSupport(machine.Screened[machine.EnqueueTraced]{}) {
+		if !n.SupportsTracing() {
 			return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
 		}
 		traced := machine.EnqueueTraced{Message: c, Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}

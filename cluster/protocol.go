@@ -150,5 +150,10 @@ func (n *store) CheckDomainRetention() error { return n.checkSupport(directory.P
 // SupportsQuarantineForward reports whether all members support ForwardQuarantined.
 func (n *store) SupportsQuarantineForward() bool { return n.allSupport(machine.ForwardQuarantined{}) }
 
+// SupportsTracing reports whether all members support machine.EnqueueTraced.
+func (n *store) SupportsTracing() bool {
+	return n.allSupport(machine.Screened[machine.EnqueueTraced]{})
+}
+
 // SupportsScreening reports whether all members support the screened commands.
 func (n *store) SupportsScreening() bool { return n.allSupport(machine.Screened[spool.Act]{}) }

@@ -128,7 +128,7 @@ func (ef *EnqueueFiltered) copyFor(i int) Copy {
 func (ef *EnqueueFiltered) sizeFor(i int) int64 {
 	c := ef.copyFor(i)
 	size := ef.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
-	if _, ok := ef.receivedOffset(&c); ok {
+	if _, ok := ef.Received.offsetIn(&c, ef.Enqueue.Size); ok {
 		size += int64(idClauseBytes)
 	}
 	return size
@@ -287,17 +287,16 @@ func (c *Enqueue) storeBody(txn *Txn, body []byte, id mail.ID, refs int) (BodyID
 // messageFor builds the message record for target i.
 func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.Time) Message {
 	e, t := &ef.Enqueue.Envelope, &ef.Enqueue.Targets[i]
+	c := ef.copyFor(i).WithQueueID(&ef.Received, id, ef.Enqueue.Size)
 	msg := Message{ID: id, Queue: t.Queue, From: e.From, Return: e.Return, EnvID: e.EnvID, UTF8: e.UTF8,
-		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: now, Body: body, PrependHeaders: ef.copyFor(i).PrependHeaders, SkipBytes: ef.copyFor(i).SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
+		EightBit: e.EightBit, Size: ef.sizeFor(i), Arrived: now, Body: body, PrependHeaders: c.PrependHeaders, SkipBytes: c.SkipBytes, Tracked: ef.Tracked, To: make([]Recipient, len(t.To))}
 	for i, r := range t.To {
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
 	}
-	c := ef.copyFor(i)
 	if t.Queue.IsOutbound() {
 		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
 	msg.Hold = c.Hold
-	ef.addQueueID(&msg, &c)
 	return msg
 }
 

@@ -25,13 +25,12 @@ const (
 	maxPrependForID = MaxPrependBytes / 2
 )
 
-// receivedOffset returns where the Received header is, or must be appended, in the prepended headers of c. ok is false
-// if the copy gets no queue ID.
-func (ef *EnqueueFiltered) receivedOffset(c *Copy) (offset int, ok bool) {
-	r := &ef.Received
+// offsetIn returns where the header is, or must be appended, in the prepended headers of c. ok is false if the copy
+// gets no queue ID.
+func (r *Received) offsetIn(c *Copy, bodySize int64) (offset int, ok bool) {
 	switch {
 	case !strings.HasSuffix(r.Header, "\r\n"), r.IDOffset <= 0 || r.IDOffset > len(r.Header)-len("\r\n"),
-		int64(len(r.Header)) > ef.Enqueue.Size, len(c.PrependHeaders)+len(r.Header) > maxPrependForID:
+		int64(len(r.Header)) > bodySize, len(c.PrependHeaders)+len(r.Header) > maxPrependForID:
 		return 0, false
 	case c.SkipBytes == 0:
 		return len(c.PrependHeaders), true
@@ -40,19 +39,21 @@ func (ef *EnqueueFiltered) receivedOffset(c *Copy) (offset int, ok bool) {
 	return offset, offset >= 0
 }
 
-// addQueueID puts the ID of msg, whose copy is c, into its Received header. sizeFor has counted the added bytes.
-func (ef *EnqueueFiltered) addQueueID(msg *Message, c *Copy) {
-	offset, ok := ef.receivedOffset(c)
+// WithQueueID returns c with id in the header r, with which its body of bodySize bytes starts. It returns c unchanged
+// if r is empty.
+func (c Copy) WithQueueID(r *Received, id mail.ID, bodySize int64) Copy {
+	offset, ok := r.offsetIn(&c, bodySize)
 	if !ok {
-		return
+		return c
 	}
-	r, following := &ef.Received, ""
+	following := ""
 	if c.SkipBytes == 0 {
-		msg.SkipBytes = int64(len(r.Header))
+		c.SkipBytes = int64(len(r.Header))
 	} else {
 		following = c.PrependHeaders[offset+len(r.Header):]
 	}
-	msg.PrependHeaders = c.PrependHeaders[:offset] + r.Header[:r.IDOffset] + idClausePrefix + msg.ID.String() + r.Header[r.IDOffset:] + following
+	c.PrependHeaders = c.PrependHeaders[:offset] + r.Header[:r.IDOffset] + idClausePrefix + id.String() + r.Header[r.IDOffset:] + following
+	return c
 }
 
 // WithQueueIDOf returns c, a new copy of the body of m, with the Received header that has m's queue ID. It returns c

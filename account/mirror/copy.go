@@ -92,7 +92,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 			if m == nil || s.Cluster.CheckMirrorSupport() != nil {
 				continue
 			}
-			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size}
+			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size, Received: cmd.Received}
 			if meta.Envelope.To = to; len(cmd.Copies) > i {
 				meta.PrependHeaders, meta.SkipBytes = cmd.Copies[i].PrependHeaders, cmd.Copies[i].SkipBytes
 			}

@@ -179,6 +179,8 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
 	if err != nil {
 		return unreadableError{err}
 	}
+	delivered := spool.Copy{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.SkipBytes}.WithQueueID(&meta.Received, c.MessageID, meta.Size)
+	meta.PrependHeaders, meta.SkipBytes = delivered.PrependHeaders, delivered.SkipBytes // so that it equals the first delivery
 	cmd, err := j.buildEnqueue(c, &meta)
 	if err != nil {
 		return err

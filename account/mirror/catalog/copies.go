@@ -52,6 +52,10 @@ type Metadata struct {
 	PrependHeaders string        `cbor:"2,keyasint,omitempty"`
 	SkipBytes      int64         `cbor:"3,keyasint,omitempty"` // PrependHeaders and Skip are as in spool.Message
 	Size           int64         `cbor:"4,keyasint"`           // bytes of message data, excluding the padding
+
+	// Received is the header that gets the original's queue ID when the copy is resent. It is empty before protocol
+	// version 17, and if PrependHeaders already has the ID.
+	Received spool.Received `cbor:"5,keyasint,omitzero"`
 }
 
 // Encode returns the CBOR encoding of m.
