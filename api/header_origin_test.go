@@ -43,6 +43,9 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 		id, word string
 	}{
 		{"with its recipient", []string{theirs, ours(0, "\r\n\tfor <to2@else.example>")}, sent[2], "customer jansen sent"},
+		{"with its queue ID", []string{theirs, ours(0, " id "+sent[2])}, sent[2], "customer jansen sent"},
+		{"with a queue ID from another day", []string{strings.Replace(ours(0, " id "+sent[2]), "19 Dec", "18 Dec", 1)}, "", "an IP address of customer jansen"},
+		{"with another client's queue ID", []string{strings.Replace(ours(0, " id "+sent[0]), "2.10", "2.11", 1)}, "", "an IP address of customer pietersen"},
 		{"without", []string{theirs, ours(1, "")}, sent[1], "customer jansen sent"},
 		{"with another written over it", []string{ours(1, " for <x@y>")}, sent[1], "customer jansen sent"},
 		{"sent directly by the customer's server", []string{"from pc ([192.0.2.11]) by mx.else.example; Sat, 19 Dec 2026 23:04:05 +0000"}, "", "an IP address of customer pietersen"},

@@ -59,11 +59,16 @@ func BenchmarkApply(b *testing.B) {
 	filtered := withHistory
 	filtered.Message.Copies = []spool.Copy{{PrependHeaders: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
 	filtered.History.Decisions = []history.Decision{{Score: 120}}
+	screened := Screened[EnqueueMirrored]{Command: EnqueueMirrored{Relayed: withUsage}}
+	received := "Received: " + strings.Repeat("a", 140) + "\r\n"
+	traced := Screened[EnqueueTraced]{Command: EnqueueTraced{Message: screened.Command,
+		Headers: history.Headers{MessageID: "<20261218120000.4711@mail.example.net>"}, Received: spool.Received{Header: received, IDOffset: 70}}}
 	for _, c := range []struct {
 		name    string
 		payload any
 		setup   any
 	}{{"without history", msg, Compare{}}, {"with history", withHistory, Compare{}}, {"and usage", withUsage, Compare{}}, {"filtered", filtered, Compare{}},
+		{"screened", screened, Compare{}}, {"traced", traced, Compare{}},
 		{"with history and another's feed", withHistory, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", withHistory, events.SetEnabled{Login: "jansen", Enabled: true}}} {
 		apply(entry(c.setup, nil, 1))
 		batch := entry(c.payload, make([]byte, 4096), batchSize)

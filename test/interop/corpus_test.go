@@ -204,7 +204,7 @@ func checkDelivered(t *testing.T, label, local string, delivered func(string) []
 		t.Errorf("%s came changed:\n%s", label, describeDiff(got[0], string(want)))
 		return
 	}
-	if !strings.Contains(added, "\tby mx.provider.example with ESMTP;\r\n") && !strings.Contains(added, "\tby mx.provider.example with ESMTP\r\n\tfor <") {
+	if !strings.Contains(added, "\tby mx.provider.example with ESMTP id ") {
 		t.Errorf("%s lacks our Received field: %q", label, added)
 	}
 	for line := range strings.Lines(added) {
