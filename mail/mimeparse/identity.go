@@ -4,26 +4,20 @@ import (
 	"bufio"
 	"bytes"
 	"io"
-	"sync"
 
 	"bsmtpd/mail"
 )
 
-// maxIdentityBytes is how much of a Message-ID or Subject field ReadIdentity retains before decoding it.
-const maxIdentityBytes = 4 << 10
-
-var identityReaders = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, maxIdentityBytes) }}
+const (
+	maxIdentityBytes    = 4 << 10 // how much of a Message-ID or Subject field is retained before it is decoded
+	identityBufferBytes = 1 << 10 // holds a line of the usual limit; longer lines are read in pieces
+)
 
 // ReadIdentity returns the first Message-ID of a message and, if withSubject is set, its first Subject with encoded
 // words (RFC 2047) decoded. Both are normalized, and empty if absent. Unlike Open it does not parse the other fields,
 // and stops as soon as it has its result, so it is cheap enough for every incoming message.
 func ReadIdentity(message io.Reader, withSubject bool) (messageID, subject string) {
-	r := identityReaders.Get().(*bufio.Reader)
-	r.Reset(message)
-	defer func() {
-		r.Reset(nil)
-		identityReaders.Put(r)
-	}()
+	r := bufio.NewReaderSize(message, identityBufferBytes)
 	needID, needSubject := true, withSubject
 	for needID || needSubject {
 		line, err := r.ReadSlice('\n')

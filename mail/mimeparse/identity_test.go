@@ -16,8 +16,8 @@ var identityCases = []struct{ name, message, id, subject string }{
 	{"other fields", "Resent-Message-ID: <2@x>\r\nX: y\r\n Message-ID: <3@x>\r\n\r\nMessage-ID: <4@x>\r\nSubject: body\r\n", "", ""},
 	{"encoded words", "Subject: =?iso-8859-1?q?caf=E9?=\r\n =?utf-8?b?IOKCrA==?=\r\n\r\n", "", "café €"},
 	{"control characters", "Subject: =?utf-8?q?a=0D=0Ab=1B[2J=E2=80=AEc?=\r\n\r\n", "", "a b [2Jc"},
-	{"field name within a long line", "X: " + strings.Repeat("x", maxIdentityBytes-3) + "Message-ID: <2@x>\r\nMessage-ID: <1@x>\r\n\r\n", "<1@x>", ""},
-	{"line end after a full buffer", "X: " + strings.Repeat("x", maxIdentityBytes-3) + "\r\nMessage-ID: <1@x>\r\n\r\n", "<1@x>", ""},
+	{"field name within a long line", "X: " + strings.Repeat("x", identityBufferBytes-3) + "Message-ID: <2@x>\r\nMessage-ID: <1@x>\r\n\r\n", "<1@x>", ""},
+	{"line end after a full buffer", "X: " + strings.Repeat("x", identityBufferBytes-3) + "\r\nMessage-ID: <1@x>\r\n\r\n", "<1@x>", ""},
 	{"long subject", "Subject:" + strings.Repeat("s", 3*maxIdentityBytes) + "\r\nMessage-ID: <1@x>\r\n\r\n", "<1@x>", strings.Repeat("s", maxIdentityBytes)},
 }
 

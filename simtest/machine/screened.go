@@ -46,7 +46,7 @@ func (g *ruleGenerator) screenedCommand() proposal {
 		a, body := g.mirroredMessage()
 		a.Enqueue.Targets[0].To[0].Address = "info@anna.example"
 		c := machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}
-		if len(body)%2 == 0 {
+		if g.rng.IntN(2) == 0 {
 			traced := machine.EnqueueTraced{Message: c, Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}
 			return proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}, body}
 		}
