@@ -41,8 +41,8 @@ import (
 //	    secrets set by a partner are revoked when the partner loses the account; routes record who set
 //	    them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Txn.Wording)
-//	17  features for migrating from another mail server: subdomains, fallback routes, relay networks, and
-//	    imported DKIM keys and mailboxes; the history records Message-IDs; ACME certificates
+//	17  subdomains, fallback routes and relay networks (account/directory); imported DKIM keys (relay.PutDKIM)
+//	    and mailboxes (spool/folders); the history records Message-IDs (EnqueueTraced)
 const ProtocolVersion = 17 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
