@@ -169,6 +169,10 @@ func fillRandom(rnd *rand.Rand, v reflect.Value) {
 			v.Set(reflect.ValueOf([]netip.Addr{{}, netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1%eth0"), netip.IPv6Unspecified()}[rnd.IntN(4)]))
 			return
 		}
+		if v.Type() == reflect.TypeFor[netip.Prefix]() {
+			v.Set(reflect.ValueOf([]netip.Prefix{{}, netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("192.0.2.1/25"), netip.MustParsePrefix("::/0")}[rnd.IntN(4)]))
+			return
+		}
 		for i := range v.NumField() {
 			if v.Type().Field(i).Tag.Get("cbor") != "-" {
 				fillRandom(rnd, v.Field(i))
