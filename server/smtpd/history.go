@@ -25,7 +25,7 @@ func (s *session) readIdentity() *rejection {
 	return nil
 }
 
-// adoptAddedMessageID traces a submission that has no Message-ID by the one that the outbound checks have added.
+// adoptAddedMessageID records the Message-ID that the outbound checks added to a submission without that header.
 func (t *transaction) adoptAddedMessageID(copies []spool.Copy) {
 	for i := 0; i < len(copies) && t.identity.MessageID == ""; i++ {
 		if copies[i].Sender != nil {
