@@ -491,6 +491,10 @@ func (d *memDirectory) DomainFor(name mail.Domain) (*directory.Domain, error) {
 	if a, ok := d.domains[name]; ok {
 		return &a, nil
 	}
+	_, parent, _ := strings.Cut(string(name), ".")
+	if a := d.domains[mail.Domain(parent)]; a.Subdomains {
+		return &a, nil
+	}
 	return nil, nil
 }
 

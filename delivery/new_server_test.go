@@ -194,6 +194,29 @@ func TestADomainThatAServerLacksKeepsNoOtherWaiting(t *testing.T) {
 	})
 }
 
+// Any sender can invent a subdomain that the customer's server does not know. Other mail must not wait for it.
+func TestUnknownSubdomainDelaysNoOtherMail(t *testing.T) {
+	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+		m.script = func(_ *mxConn, line string) (string, bool) {
+			return "554 5.7.1 Relay access denied", strings.HasPrefix(line, "RCPT") && strings.Contains(line, "@invented.")
+		}
+		f.addCustomer(m)
+		f.dir.domains["jansen.example"] = directory.Domain{Name: "jansen.example", Login: "jansen", Subdomains: true}
+		f.enqueueFor("jansen", "1\r\n")
+		f.advance(time.Minute)
+		f.enqueueFor("jansen", "junk\r\n", "info@invented.jansen.example")
+		f.advance(10 * time.Second)
+		if problem := f.problem(customerQueue); problem != nil {
+			t.Errorf("the server counts as refusing all mail: %+v", problem)
+		}
+		f.enqueueFor("jansen", "2\r\n")
+		f.advance(10 * time.Second)
+		if m.bodies() != "1 2" {
+			t.Errorf("%q arrived, want 1 2", m.bodies())
+		}
+	})
+}
+
 // The route is changed to a mistyped address while a session delivers to the old server. That delivery must not
 // make the wrong host count as proven.
 func TestASuccessOnTheOldRouteSaysNothingOfTheNewOne(t *testing.T) {

@@ -116,10 +116,14 @@ func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
 }
 
 // siblingDomains returns up to maxSiblingProbes other pushed domains of the account with the same route as d, least
-// recently changed first.
+// recently changed first. For a subdomain, which any sender can invent, they follow the parent that accepts its mail.
 func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 	if r.account == nil || r.atrn != nil {
 		return nil
+	}
+	var names []mail.Domain
+	if parent, _ := r.dir.DomainFor(d); parent != nil && parent.Name != d {
+		d, names = parent.Name, []mail.Domain{parent.Name}
 	}
 	domains, err := r.dir.DomainsOf(r.account.Login)
 	i := slices.IndexFunc(domains, func(x directory.Domain) bool { return x.Name == d })
@@ -129,7 +133,6 @@ func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 	route := domains[i].Route
 	domains = slices.DeleteFunc(domains, func(x directory.Domain) bool { return x.Name == d || x.Route != route || !x.IsPushed() })
 	slices.SortStableFunc(domains, func(a, b directory.Domain) int { return cmp.Compare(a.Changed, b.Changed) })
-	var names []mail.Domain
 	for _, x := range domains[:min(len(domains), maxSiblingProbes)] {
 		names = append(names, x.Name)
 	}
