@@ -31,6 +31,11 @@ var (
 	// Exchange writes "from HELO (ADDRESS) by".
 	hopWithoutBrackets = regexp.MustCompile(`(?i)^from (\S+) \(([0-9a-f:.]+)\) by `)
 
+	// Postfix accepts a HELO name as long as a command line, and breaks lines of over 998 bytes even inside a word.
+	// The client can thus place white space anywhere, so this pattern applies to a header without any. A HELO name
+	// never contains a parenthesis.
+	hopAfterLongHelo = regexp.MustCompile(`(?i)^[^(]+\([^()\[\]]*\[(?:IPv6:)?([0-9a-f:.]+)\]`)
+
 	// For local mail, Postfix writes "by HOST", Exim "from USER by HOST with local", and Sendmail "(from USER) by".
 	hopLocal = regexp.MustCompile(`(?i)^(?:by |from [^\s\[]+ by \S+ with local\b|\(from \S+\) by )`)
 )
@@ -46,7 +51,14 @@ func parseUpstreamHop(h mimeparse.Header) upstreamHop {
 	if len(received) == 0 {
 		return upstreamHop{}
 	}
-	value := strings.Join(strings.Fields(received[0][:min(len(received[0]), maxHopBytes)]), " ")
+	words := strings.Fields(received[0][:min(len(received[0]), maxHopBytes)])
+	if len(words) > 1 && len(words[1]) > maxHeloBytes {
+		if m := hopAfterLongHelo.FindStringSubmatch(strings.Join(words, "")); m != nil {
+			return newUpstreamHop(m[1], "")
+		}
+		return upstreamHop{}
+	}
+	value := strings.Join(words, " ")
 	if m := hopInComment.FindStringSubmatch(value); m != nil {
 		if strings.EqualFold(m[2], "HELO") { // qmail writes "(HELO [LITERAL])"
 			return upstreamHop{}

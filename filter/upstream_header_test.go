@@ -60,6 +60,25 @@ func TestParseUpstreamHop(t *testing.T) {
 	}
 }
 
+// foldLikePostfix breaks a line as Postfix does at its smtp_line_length_limit, which may be inside a word.
+func foldLikePostfix(line string) string {
+	const limit = 998
+	if len(line) <= limit {
+		return line
+	}
+	return line[:limit] + "\r\n" + foldLikePostfix(" "+line[limit:])
+}
+
+// The length of the HELO name decides where Postfix breaks the line. No break may change or hide the client.
+func TestLongHeloDoesNotChooseTheClient(t *testing.T) {
+	for n := 900; n < 2030; n++ {
+		line := "Received: from [198.51.100.1]:" + strings.Repeat("0", n) + "by (a.example [IPv6:2001:db8::1])"
+		if hop := hopOf(foldLikePostfix(line) + "\r\n\tby old.example"); hop.client != netip.MustParseAddr("2001:db8::1") {
+			t.Errorf("line of %d bytes: the client is %v", len(line), hop.client)
+		}
+	}
+}
+
 // FuzzUpstreamHop checks that neither the HELO name nor the sender's own headers change the client.
 func FuzzUpstreamHop(f *testing.F) {
 	f.Add("[198.51.100.1]", "Received: from a (b [198.51.100.1]) by old.example")
