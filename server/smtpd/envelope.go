@@ -237,7 +237,7 @@ func (s *session) parseRecipient(path string) (mail.Address, error) {
 	if err != nil || s.cfg.postmaster == "" || !a.IsOffice() {
 		return a, err
 	}
-	if d, err := s.srv.deps.Directory.Lookup(a); err == nil && s.isForPostmaster(a, d) {
+	if d, err := s.lookup(s.srv.deps.Directory, a); err == nil && s.isForPostmaster(a, d) {
 		return s.cfg.postmaster, nil
 	}
 	return a, nil

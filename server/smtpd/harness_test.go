@@ -2,6 +2,7 @@ package smtpd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -120,6 +121,8 @@ type fixture struct {
 	onDemand       OnDemand
 	odmrAuth       Authenticator
 	relayTester    RelayTester
+
+	hostedSubdomain mail.Domain // a name that piet receives mail for as a subdomain
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -235,6 +238,10 @@ func (f *fixture) Lookup(a mail.Address) (directory.Destination, error) {
 		return customer("jansen")
 	case "piet.example":
 		return customer("piet")
+	case cmp.Or(f.hostedSubdomain, "sub.example"):
+		d, err := customer("piet")
+		d.Domain = &directory.Domain{Name: "example", Login: "piet", Subdomains: true}
+		return d, err
 	case "full.example":
 		return customer("full")
 	case "gone.example":

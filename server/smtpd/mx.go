@@ -139,6 +139,17 @@ func (s *session) isForPostmaster(to mail.Address, d directory.Destination) bool
 		(d.Kind == directory.NoSuchMailbox || strings.EqualFold(string(to.Domain()), s.cfg.Hostname))
 }
 
+// lookup returns the destination of a recipient. Postmaster and abuse at this server's hostname stay with the
+// provider even if a parent domain accepts subdomains, unless the operator has chosen that address for the postmaster.
+func (s *session) lookup(dir Directory, to mail.Address) (directory.Destination, error) {
+	d, err := dir.Lookup(to)
+	if d.DomainName(to) != to.Domain() && to.IsOffice() && strings.EqualFold(string(to.Domain()), s.cfg.Hostname) &&
+		!strings.EqualFold(string(to), string(s.cfg.postmaster)) {
+		return directory.Destination{}, err
+	}
+	return d, err
+}
+
 // lacksPostmaster reports whether the postmaster address is unset or has no account yet, as on a new installation.
 func (h mxHandler) lacksPostmaster(s *session) bool {
 	if s.cfg.postmaster == "" {
@@ -161,7 +172,7 @@ func (h mxHandler) fallbackPostmaster(s *session) (directory.Destination, error)
 }
 
 func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
-	d, err := h.dir.Lookup(to)
+	d, err := s.lookup(h.dir, to)
 	if err != nil {
 		s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
 		return "", d, err

@@ -98,6 +98,29 @@ func TestPostmasterMailboxIsUsedUntilAddressExists(t *testing.T) {
 	}
 }
 
+// The server's hostname is often below a hosted domain. That domain's subdomains must not capture postmaster mail.
+func TestSubdomainsDoNotCapturePostmasterMail(t *testing.T) {
+	for postmaster, want := range map[string]string{"": "mailbox/postmaster", "jansen@provider.example": "mailbox/jansen", "postmaster@mx.example": "account/piet"} {
+		f := newFixture(t)
+		f.cfg.Postmaster, f.hostedSubdomain = postmaster, "mx.example"
+		f.serve()
+		c := f.hello()
+		defer c.Close()
+		for i, rcpt := range []string{"Postmaster", "postmaster@mx.example", "abuse@MX.example", "info@mx.example"} {
+			c.cmd("MAIL FROM:<anna@a.example>", "250")
+			c.cmd("RCPT TO:<"+rcpt+">", "250")
+			c.cmd("DATA", "354")
+			c.cmd(".", "250")
+			if i == 3 {
+				want = "account/piet"
+			}
+			if got := f.stored()[i].Targets[0].Queue; string(got) != want {
+				t.Errorf("postmaster %q, %s: queue %s, want %s", postmaster, rcpt, got, want)
+			}
+		}
+	}
+}
+
 // The postmaster address is case-insensitive, like all local parts at the provider's domains.
 func TestTheAddressOfThePostmasterHasNoCase(t *testing.T) {
 	f := newFixture(t)
