@@ -144,8 +144,9 @@ func (s *session) failData(err error) error {
 		s.rejectionLogged = true
 		return s.replyError(r)
 	case errors.As(err, &f) && !f.HangUp:
-		s.logDataRefusal(s.onlyRecipient(), f.Reply, "")
-		s.recordMessageRejection(f.Reply, "")
+		sent := s.softBounce(&rejection{Reply: f.Reply}).Reply
+		s.logDataRefusal(s.onlyRecipient(), sent, "")
+		s.recordMessageRejection(sent, "")
 		s.rejectionLogged = true
 	case errors.Is(err, strict.ErrReset):
 	default:

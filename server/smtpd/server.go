@@ -359,6 +359,9 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	}
 	sess.conn, sess.trace = strict.New(c, cfg.connConfig, &s.pool, sess), s.deps.Traces.OpenInbound(l.name, client)
 	sess.conn.SetTrace(sess.trace)
+	if sess.fromUpstream {
+		sess.conn.SetSoftBounce(sess.isUpstream)
+	}
 	handedOff := false
 	defer func() {
 		if !handedOff {

@@ -1,5 +1,7 @@
 package smtpd
 
+import "bsmtpd/server/smtpd/strict"
+
 // An upstream MX host (filter.upstream_mx) passes on mail that it has already accepted, so a permanent rejection
 // would make it bounce the mail. It gets temporary replies instead, and keeps the mail queued (guarantee F19).
 
@@ -14,13 +16,7 @@ func (s *session) softBounce(r *rejection) *rejection {
 		return r
 	}
 	soft := *r
-	soft.Status[0] = 4
-	switch r.Code {
-	case 550, 552:
-		soft.Code -= 100
-	default:
-		soft.Code = 451
-	}
+	soft.Reply = strict.SoftBounce(r.Reply)
 	return &soft
 }
 

@@ -22,7 +22,7 @@ func startBehindUpstream(t *testing.T) *server {
 	}
 	t.Cleanup(zone.Serve(conn))
 	return startServer(t, harness.Settings{"filter.upstream_mx": []string{"127.0.0.1"}, "filter.ask.resolver": []string{conn.LocalAddr().String()},
-		"filter.defaults": []string{"recipients=off"}})
+		"filter.defaults": []string{"recipients=off"}, "smtpd.max_message": "64KiB", "smtpd.max_line": 998, "smtpd.bare_newline": "reject"})
 }
 
 // Postfix has accepted mail from several clients and passes it on. It bounces none of it.
@@ -40,11 +40,15 @@ func TestPostfixAsUpstreamMX(t *testing.T) {
 		"relayhost=["+strings.Replace(s.SMTP(), ":", "]:", 1), "smtpd_authorized_xclient_hosts=127.0.0.1",
 		"relay_domains=jansen.example full.example gone.example", "smtpd_relay_restrictions=reject_unauth_destination")
 	p.start()
+	const start = "[203.0.113.7]:" // Postfix breaks its Received header after 998 bytes, just before "by"
+	foldedHelo := start + strings.Repeat("0", 998-len("Received: from "+start)) + "by"
 	for _, m := range []struct{ subject, client, helo, to string }{
 		{"genuine", "203.0.113.7", "mail.pietersen.example", "info@jansen.example"},
 		{"genuine", "IPV6:2001:db8::7", "[198.51.100.1]", "info@jansen.example"},
 		{"forged", "203.0.113.8", "x (y [203.0.113.7]) by z", "info@jansen.example"},
 		{"forged", "203.0.113.8", "[203.0.113.7]", "info@jansen.example"},
+		{"forged", "203.0.113.8", foldedHelo, "info@jansen.example"},
+		{"too large", "203.0.113.7", "mail.pietersen.example", "info@jansen.example"},
 		{"blocked", "203.0.113.66", "mail.pietersen.example", "info@jansen.example"},
 		{"over quota", "203.0.113.7", "mail.pietersen.example", "info@full.example"},
 		{"unknown domain", "203.0.113.7", "mail.pietersen.example", "info@gone.example"},
@@ -54,6 +58,9 @@ func TestPostfixAsUpstreamMX(t *testing.T) {
 		c.expect("250", "EHLO "+m.helo)
 		msg := newMessage(m.subject, m.to)
 		msg.body = append([]byte("Received: from a (b [203.0.113.7]) by customer.example; Sat, 1 Jan 2000 10:00:00 +0000\r\n"), msg.body...)
+		if m.subject == "too large" {
+			msg.body = append(msg.body, strings.Repeat("text\r\n", 20_000)...)
+		}
 		if reply := c.sendData(msg); !strings.HasPrefix(reply, "250") {
 			t.Fatalf("Postfix replied %q", reply)
 		}
@@ -62,18 +69,18 @@ func TestPostfixAsUpstreamMX(t *testing.T) {
 	harness.Until(t, "Postfix has tried every message", func() bool {
 		data, _ := os.ReadFile(p.dir + "/log")
 		log = string(data)
-		return strings.Count(log, " status=") >= 7
+		return strings.Count(log, " status=") >= 9
 	})
-	if strings.Count(log, "status=sent") != 5 || strings.Count(log, "status=deferred") != 2 || strings.Contains(log, "status=bounced") {
-		t.Error("Postfix should have sent 5 messages and deferred 2")
+	if strings.Count(log, "status=sent") != 6 || strings.Count(log, "status=deferred") != 3 || strings.Contains(log, "status=bounced") {
+		t.Error("Postfix should have sent 6 messages and deferred 3")
 	}
 	for range 2 {
 		if got := string(dest.next().Body); !strings.Contains(got, "Subject: genuine") || !strings.Contains(got, "dmarc=pass") {
 			t.Errorf("delivered:\n%s", got)
 		}
 	}
-	if ids := strings.Fields(s.CLI("quarantine", "list", "-q")); len(ids) != 3 {
-		t.Errorf("in quarantine: %q, want 3 messages", ids)
+	if ids := strings.Fields(s.CLI("quarantine", "list", "-q")); len(ids) != 4 {
+		t.Errorf("in quarantine: %q, want 4 messages", ids)
 	}
 }
 
@@ -95,5 +102,29 @@ func TestUpstreamMailIsStoredForAllAccountsOrNone(t *testing.T) {
 	expectQueued(t, s.send(m))
 	if n := s.Queued(); n != 2 {
 		t.Errorf("%d messages queued, want 2", n)
+	}
+}
+
+// Guarantee F19: limits and syntax errors also defer the mail of an upstream MX host.
+func TestUpstreamMailThatViolatesALimitIsDeferred(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s := startBehindUpstream(t)
+	s.addCustomer("jansen", "127.0.0.1:1")
+	for name, text := range map[string]string{"long line": strings.Repeat("x", 2000), "NUL": "a\x00b", "size": strings.Repeat("text\r\n", 20_000)} {
+		m := newMessage(name, "info@jansen.example")
+		m.body = append(m.body, text+"\r\n"...)
+		if reply := s.send(m); !strings.HasPrefix(reply, "45") {
+			t.Errorf("%s: %q", name, reply)
+		}
+	}
+	c := connect(t, s.SMTP()).hello()
+	c.expect("451 4.5.2", "MAIL FROM:<anna\xff@pietersen.example>")
+	c.expect("451 4.5.4", "MAIL FROM:<anna@pietersen.example> UNKNOWN=1")
+	c.expect("250", "MAIL FROM:<anna@pietersen.example>")
+	c.expect("451 4.5.4", "RCPT TO:<info@jansen.example> NOTIFY=SOMETIMES")
+	c.expect("502", "STARTTLS") // other commands keep their replies
+	if n := s.Queued(); n != 0 {
+		t.Errorf("%d messages queued", n)
 	}
 }

@@ -139,6 +139,7 @@ type Conn struct {
 	sawCommand     bool // the client has sent a command
 	greeted        bool // EHLO or HELO was accepted; reset by STARTTLS
 	tlsState       *tls.ConnectionState
+	softBounce     func() bool // see SetSoftBounce; may be nil
 
 	msg message
 

@@ -79,6 +79,10 @@ func (c *Conn) sendFault(f *Fault) {
 	if c.mode == modeClosed {
 		return
 	}
+	if c.mustSoften(f.Code) {
+		soft := *f
+		soft.Reply, f = SoftBounce(f.Reply), &soft
+	}
 	c.out = appendReply(c.out, f.Reply)
 	c.hooks.Rejected(f)
 }

@@ -134,7 +134,9 @@ func (c *Conn) forwardReply(code int, b []byte) {
 		c.out = append(c.out, b...)
 		return
 	}
-	b = c.overrideReply(b)
+	if b = c.overrideReply(b); c.mustSoften(replyCode(b)) {
+		b = appendReply(nil, SoftBounce(parseReply(b)))
+	}
 	start := len(c.out)
 	c.out = append(c.out, b...)
 	makePrintable(c.out[start:])
@@ -184,7 +186,11 @@ func (c *Conn) sendHelloReply(b []byte) {
 		c.out = append(append(c.out, ' '), line...)
 		c.out = append(c.out, '\r', '\n')
 	}
-	add("SIZE " + strconv.FormatInt(c.maxMessage(), 10))
+	if c.isSoftBounce() {
+		add("SIZE")
+	} else {
+		add("SIZE " + strconv.FormatInt(c.maxMessage(), 10))
+	}
 	if c.cfg.TLS != nil && c.tlsState == nil {
 		add("STARTTLS")
 	}
