@@ -68,6 +68,10 @@ type model struct {
 	mirrors       *mirrorModel
 	ownership     *ownershipModel
 	screening     *screeningModel
+
+	// Whether the last write of an account or domain had a routing setting that prevents a downgrade.
+	accountRouting map[mail.Login]bool
+	domainRouting  map[mail.Domain]bool
 }
 
 func newModel() *model {
@@ -77,7 +81,7 @@ func newModel() *model {
 		domains:   map[mail.Domain]mail.Login{},
 		createdAt: map[mail.Login]mail.Time{},
 	}
-	m := &model{baseModel: base}
+	m := &model{baseModel: base, accountRouting: map[mail.Login]bool{}, domainRouting: map[mail.Domain]bool{}}
 	m.membership = newMembershipModel()
 	m.rules = newRuleModel(base, m.membership)
 	m.folders = newFolderModel(base)
@@ -112,6 +116,7 @@ func (m *model) putAccounts(c directory.PutAccounts, results []directory.PutResu
 		expectErr(results[i].Err(), it.IfVersion == 0 && exists, mail.Exists)
 		if results[i].Err() == nil {
 			m.accounts[it.Account.Login] = it.Account.Quota
+			m.accountRouting[it.Account.Login] = len(it.Account.RelayNetworks) > 0
 			if !exists {
 				m.limits.resetAccount(it.Account.Login)
 				m.createdAt[it.Account.Login] = m.now
@@ -129,9 +134,21 @@ func (m *model) putDomains(c directory.PutDomains, results []directory.PutResult
 				m.detachDomain(it.Domain.Name)
 			}
 			m.domains[it.Domain.Name] = it.Domain.Login
+			m.domainRouting[it.Domain.Name] = it.Domain.Subdomains
 			m.ownership.restore(it.Domain.Name)
 		}
 	}
+}
+
+// usesRouting reports whether an existing account or domain has a routing setting that prevents a downgrade.
+func (m *model) usesRouting() (used bool) {
+	for login := range m.accounts {
+		used = used || m.accountRouting[login]
+	}
+	for name := range m.domains {
+		used = used || m.domainRouting[name]
+	}
+	return used
 }
 
 // detachDomain updates all feature models for a domain that leaves its account.

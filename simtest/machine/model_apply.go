@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"maps"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
@@ -178,6 +179,9 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.detachDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.Downgrade:
+		if expectErr(r.Err, c.AfterLogin == "" && m.usesRouting(), mail.Conflict); r.Err != nil {
+			break
+		}
 		m.ownership.purgeRetained(func(directory.AccountDomain) bool { return true })
 		m.mirrors.downgrade()
 		if mustResult[machine.DowngradeResult](r).More {
@@ -193,6 +197,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		clear(m.rules.byID)
 		clear(m.notices.digestCursor)
 		clear(m.users.passkeys)
+		maps.DeleteFunc(m.users.sessions, func(_ users.Digest, s users.Session) bool { return s.Passkey != users.Digest{} })
 		clear(m.spool.grace.stoppedUntil)
 		m.announcements.active = nil
 		m.membership.downgrade()

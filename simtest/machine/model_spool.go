@@ -268,6 +268,14 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 		}
 		out = append(out, refusal)
 	}
+	if a.AllOrNone && slices.ContainsFunc(out, func(r spool.Refusal) bool { return r != spool.Accepted }) {
+		for i := range out {
+			if out[i] == spool.Accepted {
+				out[i] = spool.OtherTargetRefused
+			}
+		}
+		return out
+	}
 	return m.applyQuarantineLimits(a, out)
 }
 

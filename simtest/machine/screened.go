@@ -48,6 +48,10 @@ func (g *ruleGenerator) screenedCommand() proposal {
 		c := machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}
 		if g.rng.IntN(2) == 0 {
 			traced := machine.EnqueueTraced{Message: c, Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}
+			if traced.AllOrNone = g.rng.IntN(2) == 0; traced.AllOrNone {
+				e := &traced.Message.Relayed.Message.Enqueue
+				e.Targets = append(e.Targets, spool.Target{Queue: spool.AccountQueue(pick(g.rng, logins[1:]...)), To: []mail.Recipient{{Address: "info@example.com"}}})
+			}
 			return proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}, body}
 		}
 		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: c, Rules: g.screening()}, body}
@@ -83,6 +87,7 @@ func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply
 	stored, _ := r.Value.(spool.EnqueueResult)
 	switch c := p.payload.(type) {
 	case machine.Screened[machine.EnqueueTraced]:
+		c.Command.Message.Relayed.Message.AllOrNone = c.Command.AllOrNone
 		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueMirrored]{Command: c.Command.Message, Rules: c.Rules}, p.body}, r)
 	case machine.Screened[machine.EnqueueMirrored]:
 		if m.rules.checkUpToDate(c.Rules, r) {

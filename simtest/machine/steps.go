@@ -38,12 +38,19 @@ func (g *accountGenerator) putAccount(login mail.Login, quota int64) proposal {
 	if g.rng.IntN(4) == 0 {
 		version = 0
 	}
-	return proposal{payload: directory.PutAccounts{By: "op", Items: []directory.PutAccount{{IfVersion: version,
-		Account: directory.Account{Login: login, Quota: quota, Addresses: []netip.Addr{addr}, Access: accessTypes[login]}}}}}
+	a := directory.Account{Login: login, Quota: quota, Addresses: []netip.Addr{addr}, Access: accessTypes[login]}
+	if g.rng.IntN(6) == 0 {
+		a.FallbackRoute.Host = "backup.example"
+		a.RelayNetworks = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, login[0], 0, 0}), pick(g.rng, 16, 24))}
+	}
+	return proposal{payload: directory.PutAccounts{By: "op", Items: []directory.PutAccount{{IfVersion: version, Account: a}}}}
 }
 
 func (sim *simulation) putDomain(login mail.Login) proposal {
 	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(sim.rng, directory.KindPush, directory.KindMailbox, directory.KindCatchAll)}
+	if sim.rng.IntN(6) == 0 {
+		d.Subdomains, d.FallbackRoute.Host = true, "backup."+string(d.Name)
+	}
 	setter := directory.RouteUnstated
 	if d.Kind == directory.KindPush {
 		d.Route.Host = "mail." + string(d.Name)
