@@ -52,6 +52,22 @@ func NewDNS(servers []netip.AddrPort) DNS {
 	return r
 }
 
+// WithoutHostsFile returns a DNS that resolves names as other machines do, by ignoring the hosts file. Debian maps a
+// machine's own name to 127.0.1.1 there.
+func WithoutHostsFile(d DNS) DNS {
+	if r, ok := d.(*resolver); ok {
+		return queryOnlyResolver{r}
+	}
+	return d
+}
+
+// queryOnlyResolver is a resolver that always queries the name servers for addresses.
+type queryOnlyResolver struct{ *resolver }
+
+func (r queryOnlyResolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
+	return r.queryAddrs(ctx, name)
+}
+
 // serverAddrs returns the host:port addresses of the name servers.
 func (r *resolver) serverAddrs(conf dns.ClientConfig) (out []string) {
 	if r.servers != nil {
@@ -90,6 +106,10 @@ func (r *resolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, 
 	if list := r.files.lookupHost(name); len(list) > 0 {
 		return list, false, nil
 	}
+	return r.queryAddrs(ctx, name)
+}
+
+func (r *resolver) queryAddrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
 	var v4, v6 lookupResult
 	var err4, err6 error
 	var wg sync.WaitGroup

@@ -130,6 +130,19 @@ func TestAWildcardOfASearchDomainGetsNothing(t *testing.T) {
 	}
 }
 
+func TestWithoutHostsFile(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		if q.Qtype == dns.TypeA {
+			m.Answer = append(m.Answer, parseRR(t, q.Name+" 60 IN A 192.0.2.1"))
+		}
+	})
+	for want, d := range map[string]DNS{"192.0.2.7": r, "192.0.2.1": WithoutHostsFile(r)} {
+		if got, _, err := d.Addrs(t.Context(), "mail.inside.example"); err != nil || len(got) != 1 || got[0].String() != want {
+			t.Errorf("got %v, %v; want %s", got, err, want)
+		}
+	}
+}
+
 func TestNoRecordDiffersFromNoName(t *testing.T) {
 	r := startNameServer(t, func(string, dns.Question, *dns.Msg) {})
 	if _, _, err := r.MX(context.Background(), "customer.example"); !errors.Is(err, ErrNoRecord) || !IsNotFound(err) {

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/dnsrecords"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
+	"bsmtpd/host"
 )
 
 // Timing of the check of the provider's own DNS records.
@@ -99,7 +100,7 @@ func (h *OverviewHandler) verifyProviderDNS(ctx context.Context) []wire.Finding 
 		return c.findings
 	}
 	setup := h.Setup()
-	check := dnsrecords.ProviderCheck{DNS: h.DNS, Smarthost: setup.Smarthost, Provider: dnsrecords.Provider{Hostname: hostname, Addrs: setup.Addrs,
+	check := dnsrecords.ProviderCheck{DNS: host.WithoutHostsFile(h.DNS), Smarthost: setup.Smarthost, Provider: dnsrecords.Provider{Hostname: hostname, Addrs: setup.Addrs,
 		Domains: h.Node.Directory().ProviderDomains, MXHosts: h.Addresses.MXHosts(), Postmaster: setup.Postmaster}}
 	sources, _, _, _ := h.Addresses.OutboundSources(ctx) // after an error, the addresses of the host name are checked
 	for _, a := range sources {
