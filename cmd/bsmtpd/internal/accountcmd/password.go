@@ -35,8 +35,9 @@ fetching mail with ATRN.
 --import reads password hashes from another system, so that customers keep their
 passwords. It accepts a shadow file, an htpasswd file, a Dovecot passwd-file, or a table
 with the columns login (the account name) and hash (its password hash). Supported hashes
-are bcrypt, crypt(3) ($1$, $5$, $6$), argon2 and the LDAP schemes such as {SSHA}. {PLAIN}
-marks a plaintext password. If two lines refer to the same account, neither is imported.`,
+are yescrypt ($y$), bcrypt, crypt(3) ($1$, $5$, $6$), argon2 and the LDAP schemes such as
+{SSHA}. {PLAIN} marks a plaintext password. If two lines refer to the same account, neither
+is imported.`,
 		Example: `  bsmtpd account password jansen
   bsmtpd account password jansen --generate
   pwgen 16 1 | bsmtpd account password jansen --stdin

@@ -127,12 +127,12 @@ func (r *run) print(c *config.Config) error {
 	case r.serving:
 		r.printf("\nThe server is running. To check its setup, run:\n\n  %s\n", res.Next)
 	case c.ACME.Enabled():
-		r.printf("\nNext, once %s resolves to this machine, start the server:\n\n  %s\n", r.hostname, res.Next)
+		r.printf("\nNext, once %s resolves to this machine and the ports are open, start the server:\n\n  %s\n", r.hostname, res.Next)
 	default:
 		r.printf("\nNext, start the server:\n\n  %s\n", res.Next)
 	}
 	if len(res.Join) > 0 {
-		r.printf("\nThen run one of these commands on each other node. The token is a secret, and expires at %s.\n", output.Timestamp(res.TokenExpires))
+		r.printf("\nThen install bsmtpd on each other node, and run its command there as root.\nThe token is a secret, and expires at %s.\n", output.Timestamp(res.TokenExpires))
 		for _, command := range res.Join {
 			r.printf("\n  %s\n", command)
 		}
