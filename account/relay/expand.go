@@ -61,8 +61,8 @@ func (s ForwardSender) Notify(requested mail.Notify) mail.Notify {
 // Limits of one expansion. If they are exceeded, the mail is delivered to the forwarding address instead of to the
 // remaining targets.
 const (
-	maxExpansionTargets = 50
-	maxExpansionSteps   = 200
+	MaxExpansionTargets = 50
+	MaxExpansionSteps   = 200
 )
 
 // Expand follows the forwards for the address to, whose directory entry is d. It returns nil if the address is not
@@ -146,7 +146,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) e
 
 // expandTarget expands one target of a forward and reports whether mail can be delivered to it.
 func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
-	if x.steps++; x.steps > maxExpansionSteps || len(x.result.Targets) >= maxExpansionTargets {
+	if x.steps++; x.steps > MaxExpansionSteps || len(x.result.Targets) >= MaxExpansionTargets {
 		return false, nil
 	}
 	d, err := x.dir.Lookup(a)
@@ -192,7 +192,7 @@ func checkLoop(x expander, from mail.Address) error {
 	if isDomain(from) {
 		names[0] = wildcardLocalPart + from
 	}
-	for i := 0; i < len(names) && i < maxExpansionSteps; i++ {
+	for i := 0; i < len(names) && i < MaxExpansionSteps; i++ {
 		probe := expander{dir: x.dir, state: x.state, proposed: x.proposed}
 		d, err := probe.dir.Lookup(names[i])
 		if err != nil {

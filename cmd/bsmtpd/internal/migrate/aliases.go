@@ -31,7 +31,7 @@ type Forward struct {
 // aliasEntries returns the virtual aliases of a domain. Keys without a domain apply to myorigin and mydestination.
 func (p *planner) aliasEntries(d *Domain) []*postfix.Entry {
 	entries := slices.Clone(p.virtual.byDomain[d.Name])
-	if d.Name == p.origin || d.class == classLocal {
+	if d.Name == p.origin || p.classes[classLocal].Match(d.Name, false) != nil {
 		for _, e := range p.virtual.byDomain[""] {
 			if p.domains[e.Key] == nil && p.virtual.Lookup(e.Key+"@"+d.Name) == nil {
 				entries = append(entries, e)
@@ -49,14 +49,16 @@ func (p *planner) planAliases(d *Domain) {
 		aliases[local] = e
 	}
 	catchAll := p.planCatchAll(d, aliases)
-	for _, local := range slices.Sorted(maps.Keys(aliases)) {
-		if e := aliases[local]; local != "" {
-			p.addForward(d, local, e.Position, postfix.SplitList(e.Value), catchAll != nil)
+	for _, local := range slices.Sorted(maps.Keys(d.users)) { // first, in case the account reaches its limit of forwards
+		if e := aliases[local]; local != "" && e != nil {
+			p.addForward(d, local, e.Position, postfix.SplitAddresses(e.Value), catchAll != nil)
+		} else if local != "" {
+			p.addForward(d, local, d.users[local].source, []string{local + "@" + d.Name}, catchAll != nil)
 		}
 	}
-	for _, local := range slices.Sorted(maps.Keys(d.users)) {
-		if m := d.users[local]; local != "" && aliases[local] == nil {
-			p.addForward(d, local, m.source, []string{local + "@" + d.Name}, catchAll != nil)
+	for _, local := range slices.Sorted(maps.Keys(aliases)) {
+		if e := aliases[local]; local != "" && d.users[local] == nil {
+			p.addForward(d, local, e.Position, postfix.SplitAddresses(e.Value), catchAll != nil)
 		}
 	}
 	if catchAll != nil { // last, because the server would take it for a loop without the other forwards
@@ -71,9 +73,9 @@ func (p *planner) planAliases(d *Domain) {
 func (p *planner) planCatchAll(d *Domain, aliases map[string]*postfix.Entry) *Forward {
 	e := aliases[""]
 	if e == nil {
-		return nil
+		return p.planCatchAllMailbox(d)
 	}
-	targets := postfix.SplitList(e.Value)
+	targets := postfix.SplitAddresses(e.Value)
 	f, err := p.translateAlias(d, "", e.Position, targets, true)
 	if len(targets) == 1 && d.Login != "" {
 		local, domain, _ := postfix.SplitAddress(p.qualify(targets[0]))
@@ -101,6 +103,22 @@ func (p *planner) planCatchAll(d *Domain, aliases map[string]*postfix.Entry) *Fo
 		}
 	}
 	return &f
+}
+
+// planCatchAllMailbox returns the forward for a catch-all mailbox that belongs to a user, or nil if none is needed.
+func (p *planner) planCatchAllMailbox(d *Domain) *Forward {
+	m := d.users[""]
+	switch {
+	case m == nil:
+		return nil
+	case d.Login == "":
+		p.cfg.Problemf(m.source, "the mailbox of @%s is not translated, because the domain is in node.provider_domains", d.Name)
+		return nil
+	case m.Login == d.Login || len(p.server.ProviderDomains) == 0:
+		d.Kind = directory.KindCatchAll
+		return nil
+	}
+	return &Forward{From: "@" + d.Name, Source: m.source, To: []string{p.server.mailboxAddress(m.Login)}}
 }
 
 // checkRelayedCatchAll returns an error if some addresses of a push domain must bypass its catch-all forward f.
@@ -136,23 +154,75 @@ func (p *planner) addForward(d *Domain, local string, at postfix.Position, targe
 		return
 	}
 	f, err := p.translateAlias(d, local, at, targets, hasCatchAll)
-	switch {
-	case err != nil:
-		p.cfg.Problemf(at, "%s is not forwarded, because %v; %s", f.From, err, d.fate())
-		if m := d.users[local]; m != nil && m.Login != d.Login && d.Login != "" {
-			d.Kind = directory.KindCatchAll // listing the address would give it to the owner in later runs too
-		}
-	case len(f.To) > 0:
+	if err != nil {
+		f = p.fallBack(d, local, at, err, hasCatchAll)
+	} else if d.Login == "" {
+		p.checkNamesakes(local, f)
+	}
+	if len(f.To) > 0 {
 		d.Forwards = append(d.Forwards, f)
 	}
-	if err != nil || f.Keep {
+	if f.Keep {
 		d.Addresses = append(d.Addresses, local)
 	}
 }
 
+// fallBack reports an alias that cannot be translated, and returns what replaces it. Its mail goes to the address's
+// own mailbox if it has one, and otherwise to the domain's account instead of to a catch-all alias.
+func (p *planner) fallBack(d *Domain, local string, at postfix.Position, cause error, hasCatchAll bool) Forward {
+	f, login, fate := Forward{From: local + "@" + d.Name, Source: at}, d.Login, d.fate()
+	_, invalid := mail.ParseAddress(f.From)
+	canForward := invalid == nil && d.Login != "" && d.Kind != directory.KindPush && len(p.server.ProviderDomains) > 0
+	m := d.users[local]
+	if m != nil && canForward {
+		login, fate = m.Login, fmt.Sprintf("its mail goes to the mailbox of account %s", m.Login)
+	}
+	p.cfg.Problemf(at, "%s is not forwarded, because %v; %s", f.From, cause, fate)
+	switch {
+	case canForward && (login != d.Login || hasCatchAll):
+		f.To = []string{p.server.mailboxAddress(login)}
+		f.IncludesSelf, f.Own = true, f.To
+	case m != nil && m.Login != d.Login && d.Login != "":
+		d.Kind = directory.KindCatchAll // listing the address would give it to the owner in later runs too
+	default:
+		f.Keep = true
+	}
+	return f
+}
+
+// checkNamesakes reports addresses in node.provider_domains that have the same local part but different
+// destinations. They are one account's addresses, and it has only one forward.
+func (p *planner) checkNamesakes(local string, f Forward) {
+	if len(f.To) == 0 && f.Keep && !f.IncludesSelf || len(f.To) == 1 && !f.Keep && p.server.forwardKey(f.To[0]) == p.server.forwardKey(f.From) {
+		return // an alias for its namesake
+	}
+	first, ok := p.namesakes[local]
+	if !ok {
+		p.namesakes[local] = f
+	} else if describeTargets(first.To, first.Keep) != describeTargets(f.To, f.Keep) {
+		p.cfg.Problemf(f.Source, "%s and %s have different destinations, but are both addresses of account %s; remove one of the domains from node.provider_domains", first.From, f.From, local)
+	}
+}
+
+// checkDestination returns an error if only the old server can deliver to an address. bsmtpd would look up the
+// domain's MX records, and the mail would bounce.
+func (p *planner) checkDestination(address string) error {
+	_, domain, _ := postfix.SplitAddress(address)
+	if p.domainOf(address) != nil || p.server.domains[domain].Login != "" || slices.Contains(p.server.ProviderDomains, mail.Domain(domain)) {
+		return nil
+	}
+	if p.isHostName(domain) {
+		return fmt.Errorf("%s is the old server's own name", domain)
+	}
+	if e := p.router.override(address); e != nil {
+		return fmt.Errorf("%s needs the transport at %s (in the copied files, add its domain to relay_domains, or remove the destination or the transport)", address, e.Position)
+	}
+	return nil
+}
+
 // qualify normalizes the domain of an alias target, and appends myorigin if it has none.
 func (p *planner) qualify(target string) string {
-	local, domain, _ := postfix.SplitAddress(strings.TrimSuffix(strings.TrimPrefix(target, "<"), ">"))
+	local, domain, _ := postfix.SplitAddress(target)
 	domain = postfix.Normalize(cmp.Or(domain, p.origin))
 	if p.domains[domain] != nil || p.isUnixDomain(domain) {
 		local = strings.ToLower(local)
@@ -163,7 +233,7 @@ func (p *planner) qualify(target string) string {
 // isUnixDomain reports whether Postfix delivers a domain's mail to its Unix users.
 func (p *planner) isUnixDomain(domain string) bool {
 	d := p.domains[domain]
-	return domain == postfix.UnknownHost || p.classes[classLocal].Match(domain, false) != nil && (d == nil || d.Kind != directory.KindPush)
+	return domain == postfix.UnknownHost || p.classes[classLocal].Match(domain, false) != nil && (d == nil || d.Kind != directory.KindPush && d.class == classLocal)
 }
 
 // translateAlias returns the forward from an address, or from "@domain" if local is empty, to its targets. To is
@@ -215,25 +285,33 @@ func (p *planner) planLocalNames(d *Domain) {
 		return
 	}
 	names := map[string]postfix.Position{}
-	for _, m := range p.Mailboxes {
-		if !strings.Contains(m.Address, "@") {
-			names[m.Address] = m.source
-		}
-	}
 	for e := range slices.Concat(p.cfg.Maps("alias_maps"), p.localRecipients()).All() {
 		if local, domain, _ := postfix.SplitAddress(e.Key); local == "" {
 			d.Kind = directory.KindCatchAll
 		} else if domain == "" || domain == d.Name {
 			names[local] = e.Position
+			if other := p.localUsers[local]; domain != "" && other == "" {
+				p.localUsers[local] = e.Key
+			} else if domain != "" && other != e.Key {
+				p.cfg.Problemf(e.Position, "%s and %s both become Unix user %s; if they are different people, move their domains to virtual_mailbox_domains in a copy of main.cf", other, e.Key, local)
+			}
 		}
 	}
 	var catchAll []Forward
 	if n := len(d.Forwards) - 1; n >= 0 && strings.HasPrefix(d.Forwards[n].From, "@") {
 		d.Forwards, catchAll = d.Forwards[:n], []Forward{d.Forwards[n]}
 	}
-	for _, name := range slices.Sorted(maps.Keys(names)) {
+	add := func(name string, at postfix.Position) {
 		if p.virtual.Lookup(name+"@"+d.Name) == nil && p.virtual.Lookup(name) == nil {
-			p.addForward(d, name, names[name], []string{name + "@" + d.Name}, false)
+			p.addForward(d, name, at, []string{name + "@" + d.Name}, catchAll != nil)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		add(name, names[name])
+	}
+	for _, m := range p.Mailboxes { // now includes the Unix users that only an alias names, such as root
+		if _, listed := names[m.Address]; !listed && !strings.Contains(m.Address, "@") {
+			add(m.Address, m.source)
 		}
 	}
 	d.Forwards = append(d.Forwards, catchAll...)
@@ -241,5 +319,5 @@ func (p *planner) planLocalNames(d *Domain) {
 
 // deliversToItself reports whether the alias e of an address is nil or names only that address.
 func (p *planner) deliversToItself(d *Domain, local string, e *postfix.Entry) bool {
-	return e == nil || !slices.ContainsFunc(postfix.SplitList(e.Value), func(to string) bool { return p.qualify(to) != local+"@"+d.Name })
+	return e == nil || !slices.ContainsFunc(postfix.SplitAddresses(e.Value), func(to string) bool { return p.qualify(to) != local+"@"+d.Name })
 }

@@ -269,7 +269,7 @@ func (c *Changes) compareForward(d *Domain, f Forward, old wire.Forward) {
 			return
 		}
 		c.note(Add, object, f.Source, "%s", wants)
-	case has == own: // as set during the takeover
+	case has == own, has == describeTargets([]string{c.server.mailboxAddress(d.Login)}, false): // as set during the takeover, or by fallBack
 		c.note(Update, object, f.Source, "%s → %s", has, wants)
 	case !c.mayReplace(object, f.Source, "goes", has, wants):
 		return

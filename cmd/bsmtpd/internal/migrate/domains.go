@@ -69,6 +69,18 @@ func (p *planner) isHostName(domain string) bool {
 	return domain == p.hostname || domain == "localhost" || strings.HasPrefix(domain, "localhost.")
 }
 
+// isMailDomain reports whether the old server's hostname is also a domain that the Internet sends mail to.
+func (p *planner) isMailDomain(ctx context.Context) bool {
+	if _, err := mail.ParseDomain(p.hostname); err != nil || strings.HasPrefix(p.hostname, "localhost.") {
+		return false
+	}
+	if strings.Count(p.hostname, ".") == 1 || p.hostname == postfix.Normalize(p.cfg.Value("mydomain")) && strings.Contains(p.hostname, ".") {
+		return true
+	}
+	records, _ := p.router.lookupMX(ctx, p.hostname)
+	return len(records) > 0
+}
+
 // newDomain plans a domain's kind and route. It returns nil if the domain is not migrated.
 func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 	lookupName := name
@@ -80,6 +92,10 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		}
 		p.cfg.Notef(item.Position, "bsmtpd also accepts mail for %s itself, not only for its subdomains", name)
 	}
+	if name == "localdomain" && p.hostname == postfix.UnknownHost && !p.cfg.IsSet("mydomain") {
+		p.cfg.Problemf(item.Position, `mydomain is not known; in a copy of main.cf, add the output of "postconf myhostname mydomain"`)
+		return nil
+	}
 	if _, err := directory.CheckDomain(directory.Domain{Name: mail.Domain(name), Login: "x"}); err != nil && !p.isHostName(name) {
 		if c == classAlias && len(p.virtual.byDomain[name]) == 0 { // a local part, as below
 			return nil
@@ -88,7 +104,7 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		return nil
 	}
 	switch {
-	case c == classLocal && p.isHostName(name):
+	case c == classLocal && p.isHostName(name) && (name != p.hostname || !p.isMailDomain(ctx)):
 		if name == p.hostname && name != postfix.UnknownHost {
 			p.cfg.Notef(p.cfg.Position("myhostname"), "%s is the old server's own name and is not migrated; if it receives mail, add it as a domain", name)
 		}
@@ -109,6 +125,10 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", name, t.name)
 		return nil
 	case command == "lmtp", command == "virtual", command == "local", command == "pipe" && c != classRelay:
+		if c == classLocal && command != "local" && len(p.mailboxMaps.byDomain[name]) > 0 { // its users are not Unix users
+			d.class = classMailbox
+		}
+		d.usesPaths = command == "virtual" && !t.uncertain && p.cfg.Value("virtual_mailbox_base") != ""
 		return d
 	}
 	d.Kind = directory.KindPush

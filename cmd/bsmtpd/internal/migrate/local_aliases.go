@@ -35,6 +35,9 @@ func (x *localExpander) add(address string) {
 	} else if _, x.err = relay.ParseAddressOrDomain(address); x.err == nil && len(x.to) == relay.MaxForwardTargets {
 		x.err = fmt.Errorf("it has more than %d destinations (split it into several aliases)", relay.MaxForwardTargets)
 	}
+	if x.err == nil {
+		x.err = x.checkDestination(address)
+	}
 	x.to = append(x.to, address)
 }
 
@@ -60,7 +63,7 @@ func (x *localExpander) expand(e *postfix.Entry, follow func(target string)) boo
 		return true
 	}
 	x.seen[e], x.path = true, append(x.path, e)
-	for _, target := range postfix.SplitList(e.Value) {
+	for _, target := range postfix.SplitAddresses(e.Value) {
 		follow(target)
 	}
 	x.path = x.path[:len(x.path)-1]
@@ -69,7 +72,8 @@ func (x *localExpander) expand(e *postfix.Entry, follow func(target string)) boo
 
 // expandVirtual follows an address in mydestination; see virtual(5).
 func (x *localExpander) expandVirtual(name, domain string) {
-	e := cmp.Or(x.virtual.Lookup(name+"@"+domain), x.virtual.Lookup(name), x.virtual.Lookup("@"+domain))
+	base, _, _ := strings.Cut(name, "+")
+	e := cmp.Or(x.virtual.Lookup(name+"@"+domain), x.virtual.Lookup(base+"@"+domain), x.virtual.Lookup(name), x.virtual.Lookup(base), x.virtual.Lookup("@"+domain))
 	if !x.expand(e, func(target string) { x.follow(target, name) }) {
 		x.expandLocal(name)
 	}
@@ -80,10 +84,12 @@ func (x *localExpander) expandLocal(name string) {
 	if isCommandOrFile(name) {
 		x.err = errCommandOrFile
 	}
-	name, _, _ = strings.Cut(strings.TrimPrefix(name, `\`), "+")
-	isAlias := x.expand(x.cfg.Maps("alias_maps").Lookup(name), func(target string) {
-		if strings.Contains(target, "@") && !isCommandOrFile(target) {
-			x.follow(target, name)
+	aliases, tagged := x.cfg.Maps("alias_maps"), strings.TrimPrefix(name, `\`)
+	name, _, _ = strings.Cut(tagged, "+")
+	originIsLocal := x.isUnixDomain(x.origin) || x.isHostName(x.origin) // Postfix appends myorigin to a bare name
+	isAlias := x.expand(cmp.Or(aliases.Lookup(tagged), aliases.Lookup(name)), func(target string) {
+		if (strings.Contains(target, "@") || !originIsLocal) && !isCommandOrFile(target) {
+			x.follow(strings.TrimPrefix(target, `\`), name)
 		} else {
 			x.expandLocal(strings.ToLower(target))
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
 )
@@ -51,30 +52,64 @@ func (p *planner) planOwner(d *Domain) {
 	}
 }
 
-// findUsers fills d.users and returns the distinct mailboxes. Addresses with the same path share one.
+// pathOf returns the mailbox path of an entry of virtual_mailbox_maps, or "" if Postfix does not deliver to it.
+func (p *planner) pathOf(e *postfix.Entry) string {
+	_, name, _ := postfix.SplitAddress(e.Key)
+	if d := p.domains[name]; d == nil || d.class != classMailbox || !d.usesPaths || e.Value == "" {
+		return ""
+	}
+	return path.Clean(e.Value)
+}
+
+// findPrimaries chooses one of the addresses that share a mailbox path: the first that is not a catch-all.
+func (p *planner) findPrimaries() {
+	p.primaries = map[string]*postfix.Entry{}
+	for e := range p.mailboxMaps.All() {
+		name := p.pathOf(e)
+		if _, err := relay.ParseAddressOrDomain(e.Key); err != nil || name == "" {
+			continue
+		}
+		if first := p.primaries[name]; first == nil || first.Key[0] == '@' && e.Key[0] != '@' {
+			p.primaries[name] = e
+		}
+	}
+}
+
+// shareMailboxes gives each address the mailbox of its primary address, which may be in another domain.
+func (p *planner) shareMailboxes() {
+	for e := range p.mailboxMaps.All() {
+		primary := p.primaries[p.pathOf(e)]
+		if primary == nil || primary == e {
+			continue
+		}
+		local, domain, _ := postfix.SplitAddress(e.Key)
+		primaryLocal, primaryDomain, _ := postfix.SplitAddress(primary.Key)
+		if m := p.domains[primaryDomain].users[primaryLocal]; m != nil {
+			p.domains[domain].users[local] = m
+		}
+	}
+}
+
+// findUsers fills d.users and returns the domain's mailboxes. It leaves out addresses that share another's mailbox.
 func (p *planner) findUsers(d *Domain) []*Mailbox {
 	if d.Kind == directory.KindPush || d.class == classAlias {
 		return nil
 	}
 	var users []*Mailbox
-	byPath := map[string]*Mailbox{}
-	valueIsPath := p.router.transport(d.Name, d.class).service.Command == "virtual"
 	for _, e := range p.recipientMaps(d).byDomain[d.Name] {
 		local, _, _ := postfix.SplitAddress(e.Key)
 		if _, err := mail.ParseAddress(e.Key); err != nil && local != "" {
 			p.cfg.Problemf(e.Position, "%v", err)
 			continue
 		}
+		if primary := p.primaries[p.pathOf(e)]; primary != nil && primary != e {
+			continue
+		}
 		m := &Mailbox{Address: e.Key, source: e.Position}
-		if base := p.cfg.Value("virtual_mailbox_base"); base != "" && (valueIsPath || strings.Contains(e.Value, "/")) {
+		if base := p.cfg.Value("virtual_mailbox_base"); base != "" && (p.pathOf(e) != "" || strings.Contains(e.Value, "/")) {
 			m.configured = path.Join(base, e.Value)
 		}
-		if shared := byPath[path.Clean(e.Value)]; valueIsPath && shared != nil {
-			m = shared
-		} else {
-			byPath[path.Clean(e.Value)], users = m, append(users, m)
-		}
-		d.users[local] = m
+		d.users[local], users = m, append(users, m)
 	}
 	return users
 }
@@ -124,7 +159,17 @@ func (p *planner) unixUser(name string, at postfix.Position) mail.Login {
 	if a := p.Accounts[login]; a == nil || a.mailbox == nil {
 		p.addMailbox(&Mailbox{Login: login, Address: name, source: at})
 		p.cfg.Notef(at, "Unix user %s becomes account %s; its .forward file is not read", name, login)
-		p.noteExisting(login, "Unix user "+name, at)
+		if _, exists := p.server.accounts[login]; exists && p.isFirstRun() && !slices.ContainsFunc(p.server.ProviderDomains, func(d mail.Domain) bool { return p.isUnixDomain(string(d)) }) {
+			p.cfg.Problemf(at, "account %s already exists, and would get the mail of Unix user %s; unless they are the same person, rename the user in the copied files", login, name)
+		} else {
+			p.noteExisting(login, "Unix user "+name, at)
+		}
 	}
 	return login
+}
+
+// isFirstRun reports whether the plan adds domains, and the server has none of them yet.
+func (p *planner) isFirstRun() bool {
+	return slices.ContainsFunc(p.Domains, func(d *Domain) bool { return d.Login != "" }) &&
+		!slices.ContainsFunc(p.Domains, func(d *Domain) bool { return p.server.domains[d.Name].Login != "" })
 }

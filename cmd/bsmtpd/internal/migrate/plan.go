@@ -70,8 +70,9 @@ type Domain struct {
 	Recipients      []string // the recipient list of a push domain; nil to accept every address
 	Forwards        []Forward
 
-	class class
-	users map[string]*Mailbox // by local part
+	class     class
+	users     map[string]*Mailbox // by local part
+	usesPaths bool                // virtual(8) delivers its mail, to the paths in virtual_mailbox_maps
 }
 
 // class is a Postfix address class.
@@ -99,7 +100,10 @@ type planner struct {
 	canonical        addressMaps
 	origin, hostname string
 
-	domains map[string]*Domain
+	domains    map[string]*Domain
+	primaries  map[string]*postfix.Entry // for each path in virtual_mailbox_maps, the address that names its account
+	namesakes  map[string]Forward        // by local part, the first address planned in node.provider_domains
+	localUsers map[string]string         // by local part, the first full address in local_recipient_maps
 }
 
 // NewPlan translates a configuration. It uses server only to find the provider's domains and the accounts that
@@ -107,7 +111,7 @@ type planner struct {
 func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Options) (*Plan, error) {
 	p := &planner{Plan: &Plan{Accounts: map[mail.Login]*Account{}, config: cfg, headroom: opts.Headroom},
 		cfg: cfg, opts: opts, server: server, router: newRouter(cfg, opts.DNS), domains: map[string]*Domain{},
-		origin: cfg.Origin(), hostname: postfix.Normalize(cfg.Value("myhostname"))}
+		namesakes: map[string]Forward{}, localUsers: map[string]string{}, origin: cfg.Origin(), hostname: postfix.Normalize(cfg.Value("myhostname"))}
 	p.virtual = readAddressMaps(cfg, "virtual_alias_maps")
 	p.mailboxMaps = readAddressMaps(cfg, "virtual_mailbox_maps")
 	p.relayRecipients = readAddressMaps(cfg, "relay_recipient_maps")
@@ -118,9 +122,11 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	}
 
 	p.findDomains(ctx)
+	p.findPrimaries()
 	for _, d := range p.Domains {
 		p.planOwner(d)
 	}
+	p.shareMailboxes()
 	for _, d := range p.Domains {
 		p.planAliases(d)
 	}
@@ -131,7 +137,9 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p.planQueue()
 	for _, d := range p.Domains {
 		d.limitAddresses(cfg)
+		p.forwardCatchAll(d)
 	}
+	p.checkExpansions()
 	p.reportUnusedEntries()
 	p.measureMailboxes()
 	p.planSenders()
@@ -198,6 +206,18 @@ func (d *Domain) limitAddresses(cfg *postfix.Config) {
 	}
 	if d.Kind != directory.KindMailbox {
 		d.Addresses = nil
+	}
+}
+
+// forwardCatchAll replaces a catch-all domain that has forwards with a mailbox domain that forwards all other
+// addresses to its owner. In a catch-all domain, the owner would also get the mail for a forwarded address with a +tag.
+func (p *planner) forwardCatchAll(d *Domain) {
+	owner := p.server.mailboxAddress(d.Login)
+	if d.Kind != directory.KindCatchAll || d.Login == "" || owner == "" || len(d.Forwards) == 0 || !strings.Contains(p.cfg.Value("recipient_delimiter"), "+") {
+		return
+	}
+	if d.Kind = directory.KindMailbox; !strings.HasPrefix(d.Forwards[len(d.Forwards)-1].From, "@") {
+		d.Forwards = append(d.Forwards, Forward{From: "@" + d.Name, Source: d.Source, To: []string{owner}})
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -36,7 +37,7 @@ func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
 	switch name {
 	case "backup.example":
 		return []*net.MX{{Host: "primary.example.", Pref: 10}, {Host: "mx.old.example.", Pref: 20}, {Host: "worse.example.", Pref: 30}}, false, nil
-	case "moved.example", "filter.example":
+	case "moved.example", "filter.example", "shop.co.example":
 		return []*net.MX{{Host: "mx1.provider.example.", Pref: 10}}, false, nil
 	case "down.example":
 		return nil, false, errors.New("timeout")
@@ -44,11 +45,11 @@ func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
 	return nil, false, host.NotFoundError(name, host.ErrNoRecord)
 }
 
-// planFiles plans a configuration for an empty server. text is main.cf, followed by other files that each start with
-// a line "-- NAME". The file "queue" is the queue listing.
-func planFiles(t *testing.T, text string) (*Plan, *Changes, error) {
+// planFiles plans a configuration for a server with only the existing accounts. text is main.cf, followed by other
+// files that each start with a line "-- NAME". The file "queue" is the queue listing.
+func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Changes, error) {
 	t.Helper()
-	files, opts := memFS{mem: vfs.NewMem()}, Options{DNS: zone{}, Headroom: 10 << 20}
+	files, opts := memFS{mem: vfs.NewMem()}, Options{DNS: zone{}, Headroom: 10 << 20, Maildirs: []string{"/old/home/%n"}}
 	for part := range strings.SplitSeq("main.cf\ncompatibility_level = 3.6\nmyhostname = mx.old.example\n"+text, "\n-- ") {
 		name, content, _ := strings.Cut(part, "\n")
 		name = path.Join("/old", name)
@@ -68,7 +69,10 @@ func planFiles(t *testing.T, text string) (*Plan, *Changes, error) {
 		return nil, nil, err
 	}
 	opts.FS = files
-	server := &Server{ProviderDomains: []mail.Domain{"provider.example"}}
+	server := &Server{ProviderDomains: []mail.Domain{"provider.example", "provider2.example"}, accounts: map[mail.Login]wire.Account{}}
+	for _, login := range existing {
+		server.accounts[login] = wire.Account{Login: login}
+	}
 	plan, err := NewPlan(t.Context(), cfg, server, opts)
 	if err != nil {
 		return nil, nil, err
@@ -77,7 +81,6 @@ func planFiles(t *testing.T, text string) (*Plan, *Changes, error) {
 	return plan, changes, err
 }
 
-// Each case lists text that the plan must contain, and after "!" text that it must not contain. "$" ends a line.
 func TestPlan(t *testing.T) {
 	for _, c := range []struct{ name, files, want string }{
 		{"routes", `relay_domains = a.example b.example c.example d.example e.example f.example g.example
@@ -187,7 +190,7 @@ add account eva:
 forward info@provider.example: to eva@provider.example
 forward @alias.example: to @one.example
 virtual:8: problem: list@alias.example is not forwarded
-account alias.example, kind box, addresses list$`},
+forward list@alias.example: to alias.example@provider.example$`},
 
 		{"Unix users", `mydestination = $myhostname, localhost, old.example
 virtual_alias_domains = a.example
@@ -298,21 +301,26 @@ main.cf:7: problem: always_bcc
 !secret
 !queue_directory`},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			plan, changes, err := planFiles(t, c.files)
-			if err != nil {
-				t.Fatal(err)
-			}
-			got := report(plan, changes)
-			for want := range strings.SplitSeq(strings.TrimSpace(c.want), "\n") {
-				if text, absent := strings.CutPrefix(want, "!"); strings.Contains(got, strings.ReplaceAll(text, "$", "\n")) == absent {
-					t.Errorf("want %s", want)
-				}
-			}
-			if t.Failed() {
-				t.Log("\n" + got)
-			}
-		})
+		t.Run(c.name, func(t *testing.T) { checkPlan(t, c.files, c.want) })
+	}
+}
+
+// checkPlan plans files. Each line of want is text that the plan must contain, or after "!" text that it must not
+// contain. "$" ends a line.
+func checkPlan(t *testing.T, files, want string, existing ...mail.Login) {
+	t.Helper()
+	plan, changes, err := planFiles(t, files, existing...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := report(plan, changes)
+	for want := range strings.SplitSeq(strings.TrimSpace(want), "\n") {
+		if text, absent := strings.CutPrefix(want, "!"); strings.Contains(got, strings.ReplaceAll(text, "$", "\n")) == absent {
+			t.Errorf("want %s", want)
+		}
+	}
+	if t.Failed() {
+		t.Log("\n" + got)
 	}
 }
 

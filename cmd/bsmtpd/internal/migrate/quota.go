@@ -19,12 +19,7 @@ const headerBytes = 2 << 10
 // planQueue adds each queued message to the accounts that will receive it.
 func (p *planner) planQueue() {
 	var held, remote int
-	forwards := map[string]*Forward{}
-	for _, d := range p.Domains {
-		for i := range d.Forwards {
-			forwards[d.Forwards[i].From] = &d.Forwards[i]
-		}
-	}
+	forwards := p.forwardsByAddress()
 	for _, m := range p.opts.Queue {
 		logins, hasRemote := map[mail.Login]bool{}, false
 		for _, to := range m.Recipients {
@@ -51,6 +46,16 @@ func (p *planner) planQueue() {
 	if remote > 0 {
 		p.cfg.Notef(postfix.Position{File: p.opts.Queue[0].File}, "messages with recipients in other domains: %d; keep Postfix running until it has delivered them", remote)
 	}
+}
+
+func (p *planner) forwardsByAddress() map[string]*Forward {
+	forwards := map[string]*Forward{}
+	for _, d := range p.Domains {
+		for i := range d.Forwards {
+			forwards[d.Forwards[i].From] = &d.Forwards[i]
+		}
+	}
+	return forwards
 }
 
 // domainOf returns the planned domain that accepts an address, or nil if there is none.
@@ -122,6 +127,7 @@ func (p *planner) findAccounts(address string, forwards map[string]*Forward, log
 
 // measureMailboxes finds each mailbox on this host and adds its size to its account.
 func (p *planner) measureMailboxes() {
+	byPath := map[string][]*Mailbox{}
 	for _, m := range p.Mailboxes {
 		local, domain, _ := postfix.SplitAddress(m.Address)
 		var candidates []string
@@ -136,8 +142,16 @@ func (p *planner) measureMailboxes() {
 		for _, name := range candidates {
 			if size, err := p.mailboxSize(name); err == nil {
 				m.Path, m.Bytes = name, size
+				byPath[path.Clean(name)] = append(byPath[path.Clean(name)], m)
 				break
 			}
+		}
+	}
+	for _, m := range p.Mailboxes {
+		if users := byPath[path.Clean(m.Path)]; len(users) > 1 { // importing it would give one user's mail to another
+			p.cfg.Problemf(users[1].source, "%s would be the mailbox of both %s and %s, so it is not listed for import; correct --maildirs, or make one address an alias", m.Path, users[0].Address, users[1].Address)
+			m.Path, m.Bytes = "", 0
+			continue
 		}
 		p.Accounts[m.Login].MailboxBytes += m.Bytes
 		if m.Path == "" {

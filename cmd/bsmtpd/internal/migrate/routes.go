@@ -60,14 +60,7 @@ func (r *router) transport(domain string, c class) transport {
 	if t.nexthop == "" && c == classRelay {
 		t.nexthop, t.source = r.cfg.Value("relayhost"), r.cfg.Position("relayhost")
 	}
-	keys := []string{domain}
-	for _, parent := range postfix.Parents(domain) {
-		if r.cfg.MatchesSubdomains("transport_maps") {
-			keys = append(keys, parent)
-		}
-		keys = append(keys, "."+parent)
-	}
-	for _, key := range append(keys, "*") {
+	for _, key := range append(r.keys(domain), "*") {
 		e := r.transports.Lookup(key)
 		if e == nil {
 			continue
@@ -83,6 +76,36 @@ func (r *router) transport(domain string, c class) transport {
 	t.service = r.cfg.Service(t.name)
 	t.uncertain = r.transports.Shadowed(domain) || r.transports.Lookup(domain) == nil && r.transports.Incomplete(domain)
 	return t
+}
+
+// keys returns the keys that Postfix looks up for a domain in transport_maps, apart from "*".
+func (r *router) keys(domain string) []string {
+	keys := []string{domain}
+	for _, parent := range postfix.Parents(domain) {
+		if r.cfg.MatchesSubdomains("transport_maps") {
+			keys = append(keys, parent)
+		}
+		keys = append(keys, "."+parent)
+	}
+	return keys
+}
+
+// override returns the entry that makes Postfix deliver a remote address elsewhere than to its MX hosts, or nil if
+// there is none.
+func (r *router) override(address string) *postfix.Entry {
+	_, domain, _ := postfix.SplitAddress(address)
+	for _, key := range append([]string{postfix.Normalize(address)}, r.keys(domain)...) {
+		e := r.transports.Lookup(key)
+		if e == nil {
+			continue
+		}
+		name, nexthop, _ := strings.Cut(e.Value, ":")
+		if len(postfix.SplitList(nexthop)) == 0 && (name == "" || r.cfg.Service(name).Command == "smtp") {
+			return nil
+		}
+		return e
+	}
+	return nil
 }
 
 // routes returns a domain's route and fallback route. If there is no certain route, it reports a problem and returns

@@ -76,7 +76,7 @@ func (s *senderPlanner) planRestrictions(param string) {
 		warnOnly := i > 0 && words[i-1] == "warn_if_reject"
 		table := ""
 		switch {
-		case strings.HasPrefix(word, "check_") && i+1 < len(words), strings.Contains(word, "_rbl_") || strings.Contains(word, "_rhsbl_") || strings.Contains(word, "swl_"):
+		case strings.HasPrefix(word, "check_") && i+1 < len(words), strings.Contains(word, "_rbl") || strings.Contains(word, "_rhsbl") || strings.Contains(word, "swl_"):
 			if i++; i < len(words) {
 				table, at = words[i], s.cfg.WordPosition(param, words[i])
 			}
@@ -92,6 +92,8 @@ func (s *senderPlanner) planRestrictions(param string) {
 			"defer_unauth_destination", "reject_unlisted_recipient", "reject_unauth_pipelining"}, word):
 		case word == "check_sender_access" && table != "":
 			s.planTable(s.cfg.Table(param, table), table, at)
+		case word == "permit_mx_backup":
+			s.cfg.Problemf(at, "permit_mx_backup accepts domains that no table lists; in a copy of main.cf, add them to relay_domains and remove it")
 		case word == "reject_rbl_client": // the zone may contain an access key
 			s.cfg.Notef(at, "%s is not translated; list the zone in filter.ask.dnsbl", word)
 		default:

@@ -44,13 +44,7 @@ func (p *planner) planSettings() {
 	if size > defaultMaxMessage {
 		set("message_size_limit", "smtpd.max_message", fmt.Sprintf("%dMiB", size>>20+1))
 	}
-	forwards := 0
-	for _, d := range p.Domains {
-		if d.Login != "" {
-			forwards = max(forwards, len(d.Forwards))
-		}
-	}
-	if forwards > defaultMaxForwards {
+	if p.checkForwardCounts() > defaultMaxForwards {
 		set("virtual_alias_maps", "relay.max_forwards", strconv.Itoa(relay.MaxForwards))
 	}
 	p.reportUnreadParameters()

@@ -82,6 +82,7 @@ type Config struct {
 	expanding     map[string]bool
 	expandedBytes int
 	tables        map[string]*Table
+	originals     map[string]string // for each file that has been read, its name on the old server
 
 	findings []Finding
 	reported map[Finding]bool
@@ -98,7 +99,8 @@ type parameter struct {
 // Load reads main.cf and master.cf from dir, which may be a copy from another host.
 func Load(files host.FS, dir string) (*Config, error) {
 	c := &Config{fs: files, dir: path.Clean(dir), params: map[string]parameter{}, defaults: defaults(),
-		expanded: map[string]string{}, expanding: map[string]bool{}, tables: map[string]*Table{}, reported: map[Finding]bool{}}
+		expanded: map[string]string{}, expanding: map[string]bool{}, tables: map[string]*Table{},
+		originals: map[string]string{}, reported: map[Finding]bool{}}
 	lines, err := readLines(files, c.mainFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist; specify the directory that contains main.cf", c.mainFile())
@@ -153,8 +155,10 @@ func (c *Config) MatchesSubdomains(feature string) bool {
 func (c *Config) Origin() string {
 	origin := c.Value("myorigin")
 	if strings.HasPrefix(origin, "/") {
-		lines, _ := readLines(c.fs, c.resolve(origin, c.Position("myorigin")))
+		file := c.resolve(origin, c.Position("myorigin"))
+		lines, _ := readLines(c.fs, file)
 		if len(lines) == 0 {
+			c.Problemf(c.Position("myorigin"), "myorigin: %s is missing or empty, so aliases without a domain are not translated correctly; copy %s there", file, origin)
 			return UnknownHost
 		}
 		origin = lines[0].text
@@ -198,7 +202,27 @@ func (c *Config) Findings() []Finding {
 
 // resolve returns where a file that the configuration names is on this host. at is the place that names it.
 func (c *Config) resolve(name string, at Position) string {
-	if name = path.Clean(name); !path.IsAbs(name) {
+	name = path.Clean(name)
+	file := c.locate(name)
+	original := file
+	if file == "" {
+		file, original = path.Join(c.dir, path.Base(name)), name
+		if !c.exists(file) && c.exists(name) {
+			c.Problemf(at, "%s was read from this host, where it may differ from the old server's; copy that file to %s", name, file)
+			return name
+		}
+	}
+	if other := c.originals[file]; other == "" {
+		c.originals[file] = original
+	} else if other != original {
+		c.Problemf(at, "%s and %s are both read from %s; copy one of them under another name, and change it in the copy of main.cf", original, other, file)
+	}
+	return file
+}
+
+// locate returns the path of a file within the configuration directory or a copy of /etc, or "" if it is elsewhere.
+func (c *Config) locate(name string) string {
+	if !path.IsAbs(name) {
 		return path.Join(c.dir, name)
 	}
 	if strings.HasPrefix(name, c.dir+"/") {
@@ -214,12 +238,7 @@ func (c *Config) resolve(name string, at Position) string {
 			return inTree
 		}
 	}
-	copied := path.Join(c.dir, path.Base(name))
-	if c.exists(copied) || !c.exists(name) {
-		return copied
-	}
-	c.Notef(at, "%s was read from this host; if Postfix runs on another one, copy the file to %s", name, copied)
-	return name
+	return ""
 }
 
 func (c *Config) exists(name string) bool {

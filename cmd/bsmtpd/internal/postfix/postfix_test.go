@@ -179,3 +179,14 @@ func FuzzReadQueue(f *testing.F) {
 		}
 	})
 }
+
+func FuzzSplitAddresses(f *testing.F) {
+	f.Add(`A B <a@example.com>, "b \" c"@example.com (x (y) \)) |run <in # z`)
+	f.Fuzz(func(t *testing.T, s string) {
+		for _, word := range SplitAddresses(s) {
+			if word == "" || !strings.Contains(word, `"`) && strings.ContainsAny(word, " \t,<>(") {
+				t.Errorf("%q has the destination %q", s, word)
+			}
+		}
+	})
+}

@@ -145,8 +145,7 @@ func (c *Config) fill(t *Table, param, spec string, at Position) error {
 			return err
 		}
 		if param == "alias_maps" {
-			c.Notef(at, "alias_maps: %s does not exist, so local names are taken as Unix users; copy %s there", file, name)
-			return nil
+			return fmt.Errorf("%s does not exist, so local names are taken as Unix users; copy %s there", file, name)
 		}
 		return fmt.Errorf("%s does not exist; copy the table's text file there, or recreate it with: postmap -s %s", file, spec)
 	}
@@ -169,7 +168,7 @@ func exportAdvice(kind, file string) string {
 	case isSQL:
 		return fmt.Sprintf("export it with the columns and conditions of its query: %s > %s%s", command, file, exportSuffix)
 	case kind == "unix":
-		return fmt.Sprintf("export the users with: getent passwd | awk -F: '$3 >= 1000 { print $1 }' > %s%s", file, exportSuffix)
+		return fmt.Sprintf("export the users with: getent passwd | awk -F: '$3 == 0 || $3 >= 1000 { print $1 }' > %s%s", file, exportSuffix)
 	case kind == "ldap":
 		return fmt.Sprintf(`list its keys with "ldapsearch -LLL -b SEARCH_BASE FILTER ATTRIBUTE", one per line, and export it with: postmap -q - ldap:NAME < KEYS > %s%s`, file, exportSuffix)
 	}
@@ -199,6 +198,9 @@ func (c *Config) readTable(t *Table, file string, isAliases bool) error {
 
 // readExport reads the export of a database. As in Postfix, several results for a key are joined with commas.
 func (c *Config) readExport(t *Table, file string) error {
+	if info, err := c.fs.Stat(file); err == nil && info.Size() == 0 { // as the shell leaves it after a failed query
+		return fmt.Errorf("%s is empty; export the table again, or write a line with # in the file if it has no entries", file)
+	}
 	lines, err := readLines(c.fs, file)
 	values := map[string][]string{}
 	for _, l := range lines {
