@@ -37,10 +37,10 @@ type scannedFile struct {
 
 // OpenMaildir opens the Maildir at dir.
 func OpenMaildir(dir string, opts Options) (Source, error) {
-	abs, err := resolve(dir)
-	var root *os.Root
-	if err == nil {
-		root, err = os.OpenRoot(abs)
+	root, name, err := openExisting(dir)
+	if err == nil && name != "." {
+		root.Close()
+		err = errors.New("not a directory")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the Maildir %s: %w", dir, withoutPath(err))
@@ -114,12 +114,16 @@ type maildirFolder struct {
 	root  *os.Root
 	dir   string
 	files map[string]string // the current path of each unique name
+
+	// shadowed holds the unique names of other files that have been listed, by path. A file is among them if it was
+	// renamed meanwhile, or if a copy of the Maildir has kept its old name.
+	shadowed map[string]string
 }
 
 // list updates f.files. It lists new before cur, which is the direction in which files move. It lists both twice,
 // because a listing can miss a file that is being renamed.
 func (f *maildirFolder) list() error {
-	f.files = map[string]string{}
+	f.files, f.shadowed = map[string]string{}, map[string]string{}
 	for _, sub := range []string{"new", "cur", "new", "cur"} {
 		dir, err := f.root.OpenRoot(path.Join(f.dir, sub))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -133,9 +137,15 @@ func (f *maildirFolder) list() error {
 			return err
 		}
 		for _, e := range entries {
-			if !strings.HasPrefix(e.Name(), ".") {
-				f.files[uniqueName(e.Name())] = path.Join(f.dir, sub, e.Name())
+			if strings.HasPrefix(e.Name(), ".") {
+				continue
 			}
+			unique, file := uniqueName(e.Name()), path.Join(f.dir, sub, e.Name())
+			if other := f.files[unique]; other != "" {
+				f.shadowed[other] = unique
+			}
+			f.files[unique] = file
+			delete(f.shadowed, file)
 		}
 	}
 	return nil
@@ -181,7 +191,7 @@ func (d *maildir) scanFolder(l *Listing, dir, name string, progress scanProgress
 	if l.Folders = append(l.Folders, f); dir == "." {
 		l.GUID = uids.guid
 	}
-	listed := files.files
+	listed, shadowed := files.files, files.shadowed
 	for _, unique := range slices.Sorted(maps.Keys(listed)) {
 		if progress.ctx.Err() != nil {
 			return
@@ -199,6 +209,26 @@ func (d *maildir) scanFolder(l *Listing, dir, name string, progress scanProgress
 	slices.SortStableFunc(f.Messages, func(a, b *Message) int {
 		return cmp.Or(cmp.Compare(a.UID-1, b.UID-1), a.Date.Compare(b.Date)) // UID 0 wraps around and sorts last
 	})
+	for _, file := range slices.Sorted(maps.Keys(shadowed)) {
+		d.checkShadowed(l, file, dir+"/"+shadowed[file])
+	}
+}
+
+// checkShadowed reports a file that has the same unique name as the message d.known[key], but another content.
+func (d *maildir) checkShadowed(l *Listing, name, key string) {
+	var data []byte
+	file, info, err := openRegular(d.root, name)
+	if err == nil {
+		defer file.Close()
+		data, err = readMessageFile(file, info.Size())
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // it has been renamed
+	case err != nil:
+		l.problemf("%s: %v", d.location(name), withoutPath(err))
+	case len(data) > 0 && describe(data).SHA256 != d.known[key].SHA256:
+		l.problemf("%s: another message has the same file name up to the colon; rename this file", d.location(name))
+	}
 }
 
 // scanMessage returns the message with a unique name, or nil if it is gone, empty or unreadable.

@@ -156,15 +156,6 @@ func (l *Listing) setUIDL(f *Folder, m *Message, opts Options, saved, guid strin
 	}
 }
 
-// resolve returns the absolute path of an existing file, without symbolic links.
-func resolve(path string) (string, error) {
-	abs, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	return filepath.EvalSymlinks(abs)
-}
-
 // openRegular opens a regular file for reading. It does not block on a named pipe.
 func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)

@@ -65,23 +65,18 @@ func OpenMbox(paths []string, opts Options) (Source, error) {
 }
 
 func (s *mboxSet) add(p string) error {
-	abs, err := resolve(p)
-	if err != nil {
-		return err
-	}
-	info, err := os.Stat(abs)
+	root, name, err := openExisting(p)
 	switch {
 	case err != nil:
-	case info.IsDir() && s.dir == nil:
-		if s.dir, err = os.OpenRoot(abs); err == nil && (&maildir{root: s.dir}).isFolder(".") {
-			if cur, _ := s.dir.Stat("cur"); cur != nil && cur.IsDir() {
-				err = errors.New("this is a Maildir; use --maildir")
-			}
+	case name == "." && s.dir == nil:
+		s.dir = root
+		if cur, _ := root.Stat("cur"); cur != nil && cur.IsDir() {
+			err = errors.New("this is a Maildir; use --maildir")
 		}
-	case !info.IsDir() && s.inboxDir == nil:
-		s.inboxName = filepath.Base(abs)
-		s.inboxDir, err = os.OpenRoot(filepath.Dir(abs))
+	case name != "." && s.inboxDir == nil:
+		s.inboxDir, s.inboxName = root, name
 	default:
+		root.Close()
 		err = errors.New("a mailbox has one inbox file and one directory of folders; import others separately, with --merge and --folder")
 	}
 	return err
@@ -172,7 +167,7 @@ func (s *mboxSet) scanFile(l *Listing, root *os.Root, name, folder string, progr
 }
 
 func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string, progress scanProgress) error {
-	file, before, err := openRegular(root, name)
+	file, before, err := openUnlinked(root, name)
 	if err != nil {
 		return err
 	}
@@ -201,7 +196,7 @@ func readRange(root *os.Root, name string, start, end int64) ([]byte, error) {
 	if end-start > folders.MaxImportBytes {
 		return nil, errTooLarge
 	}
-	file, _, err := openRegular(root, name)
+	file, _, err := openUnlinked(root, name)
 	if err != nil {
 		return nil, withoutPath(err)
 	}

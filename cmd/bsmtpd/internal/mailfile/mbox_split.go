@@ -3,6 +3,7 @@ package mailfile
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"slices"
@@ -20,7 +21,10 @@ type mboxSpan struct {
 	start, end int64
 }
 
-var errNotMbox = errors.New(`not an mbox file: it does not start with a "From " line`)
+var (
+	errNotMbox     = errors.New(`not an mbox file: it does not start with a "From " line`)
+	errDamagedMbox = errors.New(`the file has text before its first "From " line; remove that text`)
+)
 
 // lineReader reads the lines of a file from any offset. It returns only the start of a long line.
 type lineReader struct {
@@ -63,7 +67,12 @@ func splitMbox(file io.ReaderAt, size int64) (spans []mboxSpan, err error) {
 		line, err = r.next()
 	}
 	if err == nil && len(line) > 0 && !bytes.HasPrefix(line, []byte("From ")) {
-		return nil, errNotMbox
+		for err == nil && len(line) > 0 {
+			if line, err = r.next(); isFromLine(line, false) {
+				return nil, errDamagedMbox
+			}
+		}
+		return nil, cmp.Or(err, errNotMbox)
 	}
 	for err == nil && len(line) > 0 {
 		span := mboxSpan{fromLine: strings.TrimSpace(string(line)), start: r.offset}

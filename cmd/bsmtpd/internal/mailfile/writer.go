@@ -34,12 +34,9 @@ type ReadFunc func(*Message) ([]byte, error)
 
 // Create returns a Writer for dir, which must be empty or not exist. names lists all folders that will be written.
 func Create(dir string, mbox bool, names []string) (*Writer, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	root, err := os.OpenRoot(dir)
+	root, err := createDir(dir)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot create %s: %w", dir, withoutPath(err))
 	}
 	if entries, err := fs.ReadDir(root.FS(), "."); err != nil || len(entries) > 0 {
 		root.Close()
