@@ -91,28 +91,36 @@ func (p *plan) identify(known []wire.ImportSource, records []wire.ImportedMessag
 		digest  string
 		nameCRC uint32
 	}
-	files := map[file]bool{}
-	p.each(func(_ *plannedFolder, m *plannedMessage) { files[file{m.digest, nameCRC(m.Message)}] = true })
-	recorded, shared := map[int]int{}, map[int]int{}
+	files, digests, uidls := map[file]bool{}, map[string]bool{}, map[string]bool{}
+	p.each(func(_ *plannedFolder, m *plannedMessage) {
+		files[file{m.digest, nameCRC(m.Message)}], digests[m.digest], uidls[m.UIDL] = true, true, true
+	})
+	recorded, shared, reusesUIDL := map[int]int{}, map[int]int{}, map[int]bool{}
 	for _, r := range records {
 		if recorded[r.Source]++; files[file{r.SHA256, r.NameCRC}] {
 			shared[r.Source]++
 		}
+		if r.UIDL != "" && uidls[r.UIDL] && !digests[r.SHA256] {
+			reusesUIDL[r.Source] = true
+		}
 	}
 	for _, s := range known {
+		// Mailboxes that were created in the same second have the same UIDVALIDITY, and copies of a skeleton also
+		// have the same GUID. The same UIDL then names different messages.
 		bothGUIDs, bothValidities := s.GUID != "" && p.source.GUID != "", s.UIDValidity != 0 && p.source.UIDValidity != 0
-		differs := bothGUIDs && s.GUID != p.source.GUID || bothValidities && s.UIDValidity != p.source.UIDValidity
-		sharesMost := 2*shared[s.Number] > recorded[s.Number]
+		differs := reusesUIDL[s.Number] || bothGUIDs && s.GUID != p.source.GUID || bothValidities && s.UIDValidity != p.source.UIDValidity
+		// One shared message proves little, because it may have been delivered to every user.
+		mostRecords, mostFiles := 2*shared[s.Number] > recorded[s.Number], 2*shared[s.Number] > len(files)
 		var same bool
 		switch {
-		case bothGUIDs && s.GUID == p.source.GUID:
+		case bothGUIDs && s.GUID == p.source.GUID && !reusesUIDL[s.Number]:
 			same = true
 		case s.Path != p.source.Path:
-			same = !differs && sharesMost
+			same = !differs && mostRecords && (mostFiles || bothValidities)
 		case differs: // Dovecot may have rebuilt its files
-			same = sharesMost
+			same = mostRecords && mostFiles
 		default:
-			same = bothValidities || shared[s.Number] > 0 || recorded[s.Number] == 0 || len(files) == 0
+			same = bothValidities || mostRecords || mostFiles || recorded[s.Number] == 0 || len(files) == 0
 		}
 		if same {
 			return s.Number
