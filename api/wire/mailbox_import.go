@@ -59,7 +59,7 @@ type ImportFolder struct {
 // ImportedFolder is the response to ImportFolder.
 type ImportedFolder struct {
 	ID        int64 `json:"id"`
-	KeepsUIDs bool  `json:"keeps_uids" doc:"the folder has taken over the source's UIDVALIDITY"`
+	KeepsUIDs bool  `json:"keeps_uids" doc:"the folder takes over the source's UIDVALIDITY when its import is complete"`
 }
 
 // ImportedMessage is the record of an imported message, as it last was in its source.

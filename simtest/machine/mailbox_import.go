@@ -136,7 +136,7 @@ func (mb *mailboxState) importFolder(cmd folders.ImportFolder, r machine.Reply) 
 	visible := slices.DeleteFunc(slices.Collect(maps.Values(mb.entries)), func(e *folderEntry) bool { return e.folder != id || e.hidden })
 	if link.source == cmd.Source && !link.final && cmd.UIDValidity != 0 && (cmd.Source == 1 || len(visible) == 0) {
 		link.final, link.uidValidity, link.reserved = true, cmd.UIDValidity, cmd.UIDNext
-		f.uidValidity, f.firstOwnUID, f.snapshots = cmd.UIDValidity, cmd.UIDNext+importUIDGap, nil
+		f.uidValidity, f.firstOwnUID, f.snapshots = 0, cmd.UIDNext+importUIDGap, nil // it gets an interim UIDVALIDITY
 		if len(visible) == 0 {
 			f.uidNext = 1
 		}
@@ -151,7 +151,7 @@ func (mb *mailboxState) importFolder(cmd folders.ImportFolder, r machine.Reply) 
 	}
 	if expected.KeepsUIDs {
 		if f.firstOwnUID = max(f.firstOwnUID, cmd.UIDNext+importUIDGap); cmd.Complete {
-			link.reserved, f.uidNext = 0, max(f.uidNext, cmd.UIDNext)
+			link.reserved, f.uidNext, f.uidValidity = 0, max(f.uidNext, cmd.UIDNext), cmd.UIDValidity
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package folders
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -12,6 +13,9 @@ import (
 // An imported folder takes over the UIDVALIDITY of its source, so that mail clients keep their caches. A UID must
 // then never name another message than it does on the old server, which may still be receiving mail. Messages that
 // do not keep their UID, including all that arrive here, are therefore numbered from uidGap above the source's UIDs.
+//
+// The first import adds UIDs below those that a client may already have seen, and such a client would never fetch
+// them. The folder therefore has an interim UIDVALIDITY until that import is complete.
 const (
 	uidGap = 100_000
 
@@ -37,7 +41,7 @@ type ImportFolder struct {
 // ImportFolderResult is the result of ImportFolder.
 type ImportFolderResult struct {
 	Folder    FolderID `cbor:"1,keyasint"`
-	KeepsUIDs bool     `cbor:"2,keyasint,omitempty"` // the folder has taken over the source's UIDVALIDITY
+	KeepsUIDs bool     `cbor:"2,keyasint,omitempty"` // the folder takes over the source's UIDVALIDITY
 }
 
 // Result implements command.WithResult.
@@ -77,6 +81,7 @@ func (cmd ImportFolder) Apply(tx *spool.Txn) (result ImportFolderResult, err err
 		if result.KeepsUIDs && cmd.UIDNext <= maxKeptUID {
 			if link.FirstOwnUID = max(link.FirstOwnUID, cmd.UIDNext+uidGap); cmd.Complete {
 				link.Reserved, f.UIDNext = 0, max(f.UIDNext, cmd.UIDNext)
+				link.InterimValidity, f.UIDValidity = 0, link.UIDValidity
 			}
 		}
 		u.notify()
@@ -116,14 +121,13 @@ func (cmd *ImportFolder) findOrCreate(u *update, mb *Mailbox) (_ *cachedFolder, 
 	return f, wasDeleted, err
 }
 
-// takeOverUIDs gives f the source's UIDVALIDITY, and renumbers its messages to make the source's UIDs available.
+// takeOverUIDs prepares f for the source's UIDVALIDITY, and renumbers its messages to make the source's UIDs available.
 // If it cannot, it ensures that the two values differ, so that clients discard the UIDs of the source.
 func (cmd *ImportFolder) takeOverUIDs(u *update, mb *Mailbox, f *cachedFolder, link *importedFolder) (err error) {
 	mb.LastUIDValidity = max(mb.LastUIDValidity, cmd.UIDValidity)
 	tooHigh := cmd.UIDNext > maxKeptUID || f.UIDNext > maxKeptUID
 	if f.UIDValidity == cmd.UIDValidity && (f.UIDNext > 1 || tooHigh) { // both were created in the same second
-		mb.LastUIDValidity = max(mb.LastUIDValidity+1, uint32(u.Now.Std().Unix()))
-		f.UIDValidity, link.FirstOwnUID = mb.LastUIDValidity, 1
+		f.UIDValidity, link.FirstOwnUID = mb.newUIDValidity(u.Now), 1
 		return nil
 	}
 	// A merged source must not invalidate the caches of the mailbox's first user.
@@ -134,7 +138,8 @@ func (cmd *ImportFolder) takeOverUIDs(u *update, mb *Mailbox, f *cachedFolder, l
 	for e := range (Reader{R: u.Tx}).Entries(cmd.Login, f.ID, UIDRange{1, MaxUID}, &err) {
 		existing = append(existing, e.UID)
 	}
-	f.UIDValidity = cmd.UIDValidity
+	f.UIDValidity = mb.newUIDValidity(u.Now)
+	link.InterimValidity = f.UIDValidity
 	link.UIDValidity, link.Reserved, link.FirstOwnUID = cmd.UIDValidity, cmd.UIDNext, cmd.UIDNext+uidGap
 	if f.Messages == 0 {
 		f.UIDNext = 1
@@ -152,7 +157,8 @@ func (cmd *ImportFolder) takeOverUIDs(u *update, mb *Mailbox, f *cachedFolder, l
 
 // matches reports whether f continues the UIDs of a source's folder.
 func (link *importedFolder) matches(f *cachedFolder, source int, uidValidity uint32) bool {
-	return link.Source == source && uidValidity != 0 && link.UIDValidity == uidValidity && f.UIDValidity == uidValidity
+	return link.Source == source && uidValidity != 0 && link.UIDValidity == uidValidity &&
+		f.UIDValidity == cmp.Or(link.InterimValidity, uidValidity)
 }
 
 // SourceUID is the UID of a message in the source of an import. The zero value means that it has none.

@@ -53,6 +53,8 @@ type importedFolder struct {
 	LastUID     UID    `cbor:"4,keyasint,omitempty"` // the highest UID that an imported message has kept
 	Reserved    UID    `cbor:"5,keyasint,omitempty"` // lower UIDs are reserved for the first import, until it is complete
 	FirstOwnUID UID    `cbor:"6,keyasint,omitempty"` // the lowest UID for a message that does not keep its UID
+
+	InterimValidity uint32 `cbor:"7,keyasint,omitempty"` // the folder's UIDVALIDITY until the first import is complete
 }
 
 var (

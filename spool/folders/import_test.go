@@ -89,3 +89,21 @@ func TestIMAPCopyDoesNotInheritAnImportedUIDL(t *testing.T) {
 	f.check(err)
 	wantSlice(t, "UIDLs", uidls, "old-uidl", "")
 }
+
+// A client that synchronizes during the import sees gaps, and would never fetch the UIDs that fill them later.
+func TestUIDValidityChangesWhenTheImportIsComplete(t *testing.T) {
+	f := newFixture(t)
+	f.fillInbox(1)
+	before, inbox := f.folder("INBOX").UIDValidity, folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 3}
+	f.importFolder(inbox)
+	f.importMessages(1)
+	if got := f.folder("INBOX").UIDValidity; got == before || got == sourceValidity {
+		t.Errorf("UIDVALIDITY %d during the import; want neither %d nor %d", got, before, sourceValidity)
+	}
+	f.importMessages(2)
+	inbox.Complete = true
+	if r := f.importFolder(inbox); !r.KeepsUIDs || f.folder("INBOX").UIDValidity != sourceValidity {
+		t.Errorf("result %+v, UIDVALIDITY %d; want %d", r, f.folder("INBOX").UIDValidity, sourceValidity)
+	}
+	f.wantUIDs("INBOX", 1, 2, 100_003)
+}

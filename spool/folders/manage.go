@@ -147,15 +147,20 @@ func (mb *Mailbox) createFolder(tx *spool.Txn, login mail.Login, f Folder) error
 	return mb.putWithNewValidity(tx, login, f)
 }
 
-// putWithNewValidity stores f with a new UIDVALIDITY. The value is based on the current time, so that it is not
-// reused after a backup is restored.
+// newUIDValidity assigns a UIDVALIDITY. The value is based on the current time, so that it is not reused after a
+// backup is restored.
+func (mb *Mailbox) newUIDValidity(now mail.Time) uint32 {
+	mb.LastUIDValidity = max(mb.LastUIDValidity+1, uint32(now.Std().Unix()))
+	return mb.LastUIDValidity
+}
+
+// putWithNewValidity stores f with a new UIDVALIDITY.
 func (mb *Mailbox) putWithNewValidity(tx *spool.Txn, login mail.Login, f Folder) error {
 	e, err := readEpoch(tx.Tx)
 	if err != nil {
 		return err
 	}
-	mb.LastUIDValidity = max(mb.LastUIDValidity+1, uint32(tx.Now.Std().Unix()))
-	f.UIDValidity, f.UIDOffset = mb.LastUIDValidity, e.UIDOffset
+	f.UIDValidity, f.UIDOffset = mb.newUIDValidity(tx.Now), e.UIDOffset
 	return tx.Tx.Set(folderKey(login, f.ID), kv.Encode(f))
 }
 
