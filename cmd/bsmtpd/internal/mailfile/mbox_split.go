@@ -24,6 +24,7 @@ type mboxSpan struct {
 var (
 	errNotMbox     = errors.New(`not an mbox file: it does not start with a "From " line`)
 	errDamagedMbox = errors.New(`the file has text before its first "From " line; remove that text`)
+	errBareCR      = errors.New("the lines of the file end in CR; convert them to LF")
 )
 
 // lineReader reads the lines of a file from any offset. It returns only the start of a long line.
@@ -73,6 +74,9 @@ func splitMbox(file io.ReaderAt, size int64) (spans []mboxSpan, err error) {
 			}
 		}
 		return nil, cmp.Or(err, errNotMbox)
+	}
+	if bytes.ContainsRune(bytes.TrimSpace(line), '\r') {
+		return nil, errBareCR
 	}
 	for err == nil && len(line) > 0 {
 		span := mboxSpan{fromLine: strings.TrimSpace(string(line)), start: r.offset}
