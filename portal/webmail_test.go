@@ -93,6 +93,18 @@ func TestACustomerReadsAndOrganizesMail(t *testing.T) {
 	}
 }
 
+// An import gives the UIDs on a page that is already open to other messages.
+func TestPageFromBeforeAnImportDeletesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
+	fx, b := startNodeWithMail(t)
+	shownValidity := func() string { return b.get("/my/mail/1").extract(`name="uid_validity" value="`, `"`) }
+	before := shownValidity()
+	fx.must(fx.admin.ImportFolder(t.Context(), "jansen", wire.ImportFolder{Source: 1, Name: "INBOX", UIDValidity: 77, UIDNext: 2, Complete: true}))
+	const newUID = "100002"
+	b.post("/my/mail/1", "do", "trash", "uid", newUID, "uid_validity", before).wantPage("/my/mail/1", "Nothing was changed", "The offer")
+	b.post("/my/mail/1", "do", "trash", "uid", newUID, "uid_validity", shownValidity()).wantPage("/my/mail/1", "moved to Trash")
+}
+
 func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	fx, b := startNodeWithMail(t)
 	b.get("/my/mail/write?folder=1&uid=1&all=1").wantPage("/my/mail/write", ", Anna &lt;anna@else.example&gt; wrote: &gt; Dear Kees")

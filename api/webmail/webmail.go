@@ -135,7 +135,7 @@ func (h *Handler) openFolder(ctx context.Context, in FolderPath) (*mailbox.Mailb
 }
 
 func folderToWire(f folders.Folder) wire.MailFolder {
-	out := wire.MailFolder{ID: int64(f.ID), Name: f.Name, Use: strings.ToLower(string(f.SpecialUse)), Messages: f.Messages, Unseen: f.Unseen}
+	out := wire.MailFolder{ID: int64(f.ID), Name: f.Name, Use: strings.ToLower(string(f.SpecialUse)), Messages: f.Messages, Unseen: f.Unseen, UIDValidity: f.UIDValidity}
 	switch f.ID {
 	case folders.Inbox:
 		out.Use = wire.UseInbox

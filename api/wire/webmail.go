@@ -31,6 +31,8 @@ type MailFolder struct {
 	Use      string `json:"use,omitempty" doc:"special use: inbox, waiting (the queue), drafts, sent, archive, junk or trash"`
 	Messages int64  `json:"messages"`
 	Unseen   int64  `json:"unseen"`
+
+	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"changes when an import renumbers the messages"`
 }
 
 // NewFolder is a request to create a folder.

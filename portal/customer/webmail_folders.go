@@ -162,6 +162,8 @@ func actOnMessages(req *web.Request) error {
 	switch {
 	case len(a.UIDs) == 0:
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
+	case req.Form("uid_validity") != "" && parseNumber(req.Form("uid_validity")) != int64(nav.Folder.UIDValidity): // the UIDs now name other messages
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text("messages.renumbered")})
 	case a.Action == "move" && a.To == 0:
 		return req.RedirectWithNote(req.Referrer(returnURL), web.Note{Kind: "look", Text: req.Text("messages.no-folder")})
 	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.ConfirmsDelete()):
