@@ -137,7 +137,7 @@ var (
 	customerOnlyOps = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
 
 	// Denied to all sessions.
-	mailboxCopyOps = []string{"get-mailbox-index", "list-folder-index", "list-imported-messages", "start-mailbox-import", "import-folder", "import-message", "update-imported-message"}
+	mailboxCopyOps = []string{"get-mailbox-index", "list-folder-index", "list-imported-messages", "start-mailbox-import", "import-folder", "import-message", "update-imported-message", "start-mailbox-export"}
 )
 
 // An entry in accountRequests for a renamed or unregistered operation would silently test nothing.

@@ -109,6 +109,12 @@ func (c *Client) StartMailboxImport(ctx context.Context, login mail.Login, s wir
 	return call[wire.ImportSource](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/import", nil, s)
 }
 
+// StartMailboxExport calls POST /accounts/{login}/mail/export to record an export of the mailbox in the audit log.
+func (c *Client) StartMailboxExport(ctx context.Context, login mail.Login, path string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/export", nil, wire.StartMailboxExport{Path: path})
+	return err
+}
+
 // ImportFolder calls POST /accounts/{login}/mail/import/folders to prepare a folder for imported messages, or complete
 // its import.
 func (c *Client) ImportFolder(ctx context.Context, login mail.Login, f wire.ImportFolder) (wire.ImportedFolder, error) {

@@ -5,6 +5,7 @@ package mailcopy
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -40,6 +41,7 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, op("POST", "/import/folders", "import-folder", "Prepare a folder for imported messages, or complete its import"), h.importFolder)
 	endpoint.Register(a, op("POST", "/folders/{folder}/import", "import-message", "Import the raw message in the request body"), h.importMessage)
 	endpoint.Register(a, op("POST", "/import/updates", "update-imported-message", "Update the flags or the folder of an imported message"), h.update)
+	endpoint.Register(a, op("POST", "/export", "start-mailbox-export", "Record an export of the mailbox in the audit log"), h.startExport)
 }
 
 // FolderPath holds the path parameters that identify a folder.
@@ -138,4 +140,18 @@ func (h *Handler) listFolder(ctx context.Context, in *FolderPath) (*huma.StreamR
 		}
 		return readErr
 	}), nil
+}
+
+func (h *Handler) startExport(ctx context.Context, in *struct {
+	endpoint.LoginPath
+	Body wire.StartMailboxExport
+}) (*struct{}, error) {
+	m, err := h.open(ctx, in.LoginPath)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.StartExport(ctx, endpoint.CallerOf(ctx).Name, in.Body.Path); err != nil {
+		return nil, fmt.Errorf("cannot export the mailbox because that cannot be recorded in the audit log: %w", err)
+	}
+	return nil, nil
 }

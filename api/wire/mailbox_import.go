@@ -46,6 +46,11 @@ type StartMailboxImport struct {
 	Merge  bool         `json:"merge,omitempty" doc:"add the source even if the account already has one"`
 }
 
+// StartMailboxExport is the request that records an export in the audit log.
+type StartMailboxExport struct {
+	Path string `json:"path" doc:"the destination, on the client's host"`
+}
+
 // ImportFolder is the request that prepares a folder for an import, or completes it.
 type ImportFolder struct {
 	Source      int    `json:"source" minimum:"1"`

@@ -224,6 +224,7 @@ var commands = map[Kind]commandSpec{
 	271: {1, 17, noCache, onSpool(folders.ImportFolder.Apply)},
 	272: {1, 17, noCache, onSpoolWithBody(folders.ImportMessage.Apply)},
 	273: {1, 17, noCache, onSpoolNoReply(folders.UpdateImported.Apply)},
+	274: {1, 17, noCache, handleNoReply[folders.StartExport](startExport)},
 
 	280: {1, 17, noCache, handleScreened((*txn).screenedEnqueueTraced)},
 	281: {1, 17, noCache, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},

@@ -75,3 +75,10 @@ func startImport(tx *txn, c folders.StartImport) (int, error) {
 	}
 	return source, err
 }
+
+func startExport(tx *txn, c folders.StartExport) error {
+	if err := c.Check(); err != nil {
+		return err
+	}
+	return tx.audit(c.By, "mailbox export", "account/"+string(c.Login), auditJSON(map[string]any{"destination": c.Path}), "")
+}

@@ -67,3 +67,8 @@ func (i Importer) Store(ctx context.Context, c folders.ImportMessage, r io.Reade
 		return i.m.store.ImportMail(ctx, c, body)
 	})
 }
+
+// StartExport records in the audit log that by is about to export the mailbox to path.
+func (m *Mailbox) StartExport(ctx context.Context, by, path string) error {
+	return command.Do(ctx, m.store, folders.StartExport{Login: m.Login, Path: path, By: by})
+}

@@ -56,6 +56,8 @@ func (g *mailboxGenerator) importCommand(login mail.Login) proposal {
 	uid := folders.SourceUID{UIDValidity: link.uidValidity, UID: link.lastUID + folders.UID(g.rng.IntN(3))}
 	key := folders.ImportKey{Copy: uint32(g.rng.IntN(4))}
 	switch n := g.rng.IntN(10); {
+	case n == 0 && g.rng.IntN(3) == 0:
+		return proposal{payload: folders.StartExport{Login: login, Path: pick(g.rng, "", "/export", "/export"), By: "op"}}
 	case n == 0:
 		return proposal{payload: folders.StartImport{Login: login, Number: g.rng.IntN(2), Source: folders.ImportSource{Path: "/mail"}, Merge: g.rng.IntN(2) == 0, By: "op"}}
 	case n < 4:
@@ -83,6 +85,8 @@ func (m *mailboxModel) applyImport(index uint64, p proposal, r machine.Reply) {
 				s.sources++
 			}
 		})
+	case folders.StartExport:
+		expectRejection(r, rejectIf(cmd.Path == "", mail.Invalid))
 	case folders.ImportFolder:
 		m.folders.withMailbox(cmd.Login, r, func(mb *mailboxState) { mb.importFolder(cmd, r) })
 	case folders.ImportMessage:

@@ -52,7 +52,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.users.apply(index, p, r)
 	case folders.Index, folders.SetCluster, folders.Manage, folders.StoreFlags, folders.Delete, folders.Transfer, folders.Append, folders.AcquireLease, folders.RenewLease, folders.ReleaseLease:
 		m.mailbox.apply(index, p, r)
-	case folders.StartImport, folders.ImportFolder, folders.ImportMessage, folders.UpdateImported:
+	case folders.StartImport, folders.StartExport, folders.ImportFolder, folders.ImportMessage, folders.UpdateImported:
 		m.mailbox.applyImport(index, p, r)
 	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.EnqueueMirrored, machine.Resend:
 		m.mirrors.apply(index, p, r)

@@ -146,3 +146,11 @@ func TestImportRefusesWhatTheOperatorMustDecide(t *testing.T) {
 		seen[line] = true
 	}
 }
+
+func TestImportAndExportAppearInTheCustomersAuditLog(t *testing.T) {
+	tier.Integration(t)
+	s, source, destination := newMailboxServer(t, ""), writeMaildir(t, "jansen", 77, 1), t.TempDir()
+	s.CLI("mailbox", "import", "jansen", "--maildir", source)
+	s.CLI("mailbox", "export", "jansen", "--mbox", destination)
+	expectOutput(t, s.Try("account", "audit", "jansen", "-o", "json"), 0, "mailbox import", `\"`+source, "mailbox export", destination)
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -66,6 +67,13 @@ type exportResult struct {
 }
 
 func (ex *exporter) run(ctx context.Context, mbox bool) error {
+	destination, err := filepath.Abs(ex.result.Path)
+	if err == nil {
+		err = ex.client.StartMailboxExport(ctx, ex.login, destination)
+	}
+	if err != nil {
+		return err
+	}
 	index, err := ex.client.MailboxIndex(ctx, ex.login)
 	if err != nil {
 		return err
