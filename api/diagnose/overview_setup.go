@@ -39,20 +39,23 @@ func (c *healthChecker) checkBackup(s Setup) {
 	}
 }
 
-// tlsProblems lists the node warnings about TLS, which get their own heading and severity.
+// tlsProblems lists the node warnings about TLS, which get their own heading and severity. A warning matches if it
+// contains both the setting and the text.
 var tlsProblems = []struct {
-	contains, heading string
-	verdict           wire.Verdict
+	setting, text, heading string
+	verdict                wire.Verdict
 }{
-	{wire.NoSTARTTLS, "STARTTLS is not offered on %s", wire.Warn},
-	{" expired on ", "A TLS certificate has expired on %s", wire.Bad},
-	{" expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
+	{"tls_cert", wire.NoSTARTTLS, "STARTTLS is not offered on %s", wire.Warn},
+	{"tls_cert", " expired on ", "A TLS certificate has expired on %s", wire.Bad},
+	{"tls_cert", " expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
+	{"acme: ", "the current certificate expired on ", "A TLS certificate has expired on %s", wire.Bad},
+	{"acme: ", "the current certificate expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
 }
 
 // reportTLSWarning reports a warning of the given nodes if it is about TLS, and returns whether it is.
 func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
 	for _, p := range tlsProblems {
-		if strings.Contains(warning, "tls_cert") && strings.Contains(warning, p.contains) {
+		if strings.Contains(warning, p.setting) && strings.Contains(warning, p.text) {
 			c.report("warning", p.verdict, "member/"+nodes[0], fmt.Sprintf(p.heading, strings.Join(nodes, ", ")), warning, "")
 			return true
 		}

@@ -41,12 +41,18 @@ func TestBackupCheck(t *testing.T) {
 }
 
 func TestExpiredCertificateIsAnError(t *testing.T) {
-	const warning = "smtpd.tls_cert: the certificate in cert.pem expired on 2001-01-01 00:00 UTC: renew it"
-	c := healthChecker{warnings: []string{warning}, nodesByWarning: map[string][]string{warning: {"mx2"}}}
-	c.reportWarnings()
-	c.reportTLSPassed(Setup{Public: true})
-	if len(c.findings) != 1 || c.findings[0].Verdict != wire.Bad || !strings.Contains(c.findings[0].Found, "expired on mx2") {
-		t.Errorf("%+v", c.findings)
+	const acmeFailure = "acme: cannot obtain a certificate for mx2.example.net (the order expired on Monday); the current certificate "
+	for warning, expired := range map[string]bool{
+		"smtpd.tls_cert: the certificate in cert.pem expired on 2001-01-01 00:00 UTC: renew it": true,
+		acmeFailure + "expired on 2001-01-01 00:00 UTC":                                         true,
+		acmeFailure + "expires on 2101-01-01 00:00 UTC":                                         false,
+	} {
+		c := healthChecker{warnings: []string{warning}, nodesByWarning: map[string][]string{warning: {"mx2"}}}
+		c.reportWarnings()
+		c.reportTLSPassed(Setup{Public: true})
+		if len(c.findings) != 1 || (c.findings[0].Verdict == wire.Bad) != expired || strings.Contains(c.findings[0].Found, "expired on mx2") != expired {
+			t.Errorf("%+v", c.findings)
+		}
 	}
 }
 

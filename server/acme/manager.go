@@ -83,7 +83,8 @@ func New(cfg Config, deps Deps) *Manager {
 }
 
 // Open loads the stored certificate, and creates the private key on first use. If there is no certificate yet, it
-// creates a self-signed one, so that clients that use opportunistic TLS can deliver mail.
+// creates a self-signed one, so that clients that use opportunistic TLS can deliver mail. It does the same if the key is
+// damaged or cannot be created.
 func (m *Manager) Open() (err error) {
 	if !m.cfg.Enabled() {
 		return nil
@@ -94,18 +95,15 @@ func (m *Manager) Open() (err error) {
 	if _, err := m.cfg.Roots(m.deps.Host.FS); err != nil {
 		return err
 	}
-	if err := m.store.open(); err != nil {
-		return fmt.Errorf("acme: %w", err)
+	var st state
+	cert, err := m.load(&st)
+	if err == nil { // otherwise Run tries again at once, and reports the error
+		st.failure = m.store.loadFailure(m.settingsDigest())
 	}
-	cert, directory, err := m.store.loadCertificate()
-	if err != nil {
-		m.deps.Log.Warn("cannot use the stored ACME certificate; ordering a new one", "error", err)
-	}
-	st := state{failure: m.store.loadFailure(m.settingsDigest())}
-	if cert != nil {
-		st.leaf, st.directory = cert.Leaf, directory
-	} else if cert, err = m.store.selfSigned(m.names); err != nil {
-		return fmt.Errorf("acme: create a temporary certificate: %w", err)
+	if cert == nil {
+		if cert, err = m.store.selfSigned(m.names); err != nil {
+			return fmt.Errorf("acme: create a temporary certificate: %w", err)
+		}
 	}
 	if time.Now().Before(m.renewalTime(st)) {
 		st.failure = failure{} // the node stopped between saving the certificate and deleting the failure
@@ -114,6 +112,21 @@ func (m *Manager) Open() (err error) {
 	m.certs = host.NewManagedCerts(cert)
 	m.certs.Config().GetConfigForClient = m.challenges.tlsConfig
 	return nil
+}
+
+// load opens the store, and records its certificate in st. The certificate is nil if there is no usable one.
+func (m *Manager) load(st *state) (*tls.Certificate, error) {
+	if err := m.store.open(); err != nil {
+		return nil, err
+	}
+	cert, directory, err := m.store.loadCertificate()
+	if err != nil {
+		m.deps.Log.Warn("cannot use the stored ACME certificate; ordering a new one", "error", err)
+	}
+	if cert != nil {
+		st.leaf, st.directory = cert.Leaf, directory
+	}
+	return cert, nil
 }
 
 // Certs returns the certificate for listeners that have no certificate file, or nil if ACME is disabled. Those
@@ -213,8 +226,10 @@ func (m *Manager) attempt(ctx context.Context, st state) {
 		st.failure = failure{Count: st.failure.Count + 1, Next: time.Now().Add(delay), Error: err.Error(), Settings: m.settingsDigest()}
 		m.deps.Log.Error("cannot obtain an ACME certificate", "names", m.names, "failures", st.failure.Count, "retry_in", delay, "error", err)
 	}
-	if err := m.store.saveFailure(st.failure); err != nil {
-		m.deps.Log.Warn("cannot record the outcome of the ACME order", "error", err)
+	if m.store.key != nil { // without a key the CA was not contacted, so a restart need not wait
+		if err := m.store.saveFailure(st.failure); err != nil {
+			m.deps.Log.Warn("cannot record the outcome of the ACME order", "error", err)
+		}
 	}
 	m.setState(st)
 }
@@ -222,6 +237,15 @@ func (m *Manager) attempt(ctx context.Context, st state) {
 // renew orders a certificate, starts using it and saves it. If only saving has failed before, it repeats just that,
 // because CAs limit the number of certificates.
 func (m *Manager) renew(ctx context.Context, st *state) error {
+	if m.store.key == nil {
+		cert, err := m.load(st)
+		if cert != nil {
+			m.certs.Set(cert)
+		}
+		if err != nil || time.Now().Before(m.renewalTime(*st)) {
+			return err
+		}
+	}
 	if st.unsaved == nil || !time.Now().Before(m.renewalTime(*st)) {
 		chain, err := m.order(ctx)
 		if err != nil {

@@ -210,13 +210,33 @@ func TestOrdersAgainIfTheStoredCertificateDoesNotFit(t *testing.T) {
 	}
 }
 
-func TestDamagedKeyIsNotReplaced(t *testing.T) {
-	runFixture(t, func(f *fixture) {
-		f.write(keyFile, "junk")
-		if err := f.newManager().Open(); err == nil || !strings.Contains(err.Error(), "acme/key.pem is not") {
-			f.t.Errorf("got %v", err)
-		}
-	})
+func TestDamagedKeyIsKeptAndDoesNotStopTheStart(t *testing.T) {
+	for name, resume := range map[string]func(*fixture){
+		"restart": (*fixture).restart,
+		"reload":  func(f *fixture) { f.m.RetryNow(); synctest.Wait() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runFixture(t, func(f *fixture) {
+				f.restart()
+				key, _ := host.ReadFile(f, "acme/"+keyFile, maxFileBytes)
+				f.write(keyFile, "junk")
+				f.restart()
+				f.wantWarning("acme/key.pem is not")
+				f.sleep(day)
+				if cert, _ := f.m.Certs().Config().GetCertificate(nil); cert.Leaf.VerifyHostname("mx1.example.com") != nil {
+					f.t.Error("there is no temporary certificate")
+				}
+				if kept, _ := host.ReadFile(f, "acme/"+keyFile, maxFileBytes); string(kept) != "junk" {
+					f.t.Error("the key was replaced")
+				}
+				f.write(keyFile, string(key))
+				resume(f)
+				f.wantWarning("")
+				f.wantServed(1)
+				f.wantOrders(0)
+			})
+		})
+	}
 }
 
 func TestFullDiskCausesNoSecondOrder(t *testing.T) {

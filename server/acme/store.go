@@ -41,7 +41,7 @@ type store struct {
 	fs     host.FS
 	dir    string
 	random io.Reader
-	key    crypto.Signer // the certificate's private key
+	key    crypto.Signer // the certificate's private key; nil until open has succeeded
 	keyPEM []byte
 }
 
@@ -138,18 +138,26 @@ func (s *store) saveCertificate(chain []byte, directory string) error {
 	return host.WriteFile(s.fs, s.path(certificateFile), append([]byte(directoryLabel+directory+"\n"), chain...))
 }
 
-// selfSigned returns a certificate for use until the CA has issued one. It is not stored.
-func (s *store) selfSigned(names []string) (*tls.Certificate, error) {
+// selfSigned returns a certificate for use until the CA has issued one. It is not stored. It gets a temporary key
+// if the store has none.
+func (s *store) selfSigned(names []string) (_ *tls.Certificate, err error) {
+	key := s.key
+	if key == nil {
+		if key, err = host.GenerateRSAKey(keyBits); err != nil {
+			return nil, err
+		}
+	}
 	now := time.Now()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(now.UnixNano()), Subject: pkix.Name{CommonName: "bsmtpd temporary certificate"}, DNSNames: names,
 		NotBefore: now.Add(-time.Hour), NotAfter: now.AddDate(1, 0, 0), ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	der, err := x509.CreateCertificate(s.random, template, template, s.key.Public(), s.key)
+	der, err := x509.CreateCertificate(s.random, template, template, key.Public(), key)
 	if err != nil {
 		return nil, err
 	}
-	return s.withKey(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	leaf, err := x509.ParseCertificate(der)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
 }
 
 // loadFailure returns the stored failure, or the zero value if there is none for these settings.
