@@ -100,8 +100,8 @@ type helperProcess struct {
 	err     error // why the helper stopped responding; permanent once set
 }
 
-// startHelper starts this program again with flag and command as its arguments.
-func startHelper(name, flag, command string, timeout time.Duration) (*helperProcess, error) {
+// startHelper starts this program again with args as its arguments.
+func startHelper(name string, timeout time.Duration, args ...string) (*helperProcess, error) {
 	program, err := executablePath()
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func startHelper(name, flag, command string, timeout time.Duration) (*helperProc
 	}
 	defer childStdout.Close()
 	setInheritedCloseOnExec()
-	cmd := &exec.Cmd{Path: program, Args: []string{"bsmtpd", flag, command}, Stdin: childStdin, Stdout: childStdout, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	cmd := &exec.Cmd{Path: program, Args: append([]string{"bsmtpd"}, args...), Stdin: childStdin, Stdout: childStdout, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := withoutPrivileges(cmd.Start); err != nil {
 		return nil, errors.Join(err, stdin.Close(), stdout.Close())
 	}

@@ -41,7 +41,7 @@ type KeyProcess struct {
 
 // StartKeyProcess starts this program again with KeyHelperFlag. The caller must close the result.
 func StartKeyProcess(command string) (*KeyProcess, error) {
-	p, err := startHelper("key", KeyHelperFlag, command, keyCommandTimeout)
+	p, err := startHelper("key", keyCommandTimeout, KeyHelperFlag, command)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func main() {
 		return
 	}
 	if servercmd.IsDNSHookProcess(os.Args) {
-		servercmd.RunDNSHookProcess(os.Args[2])
+		servercmd.RunDNSHookProcess(os.Args[2], os.Args[3:])
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
