@@ -78,13 +78,13 @@ func CheckCanCreate(fsys FS, dir string) error {
 	return nil
 }
 
-// OwnerName returns the user who owns name or, if name is missing, its parent directory. It returns "" if neither
+// OwnerName returns the user who owns name or, if name is missing or inaccessible, its parent directory. It returns "" if neither
 // exists.
 func OwnerName(fsys FS, name string) string {
 	if _, isSystem := fsys.(systemFS); isSystem {
-		for _, name := range []string{name + "/.", filepath.Dir(filepath.Clean(name)) + "/."} { // "/." follows a symbolic link
-			if uid, err := fileOwner(name); err == nil {
-				return UserName(uid)
+		for _, name := range []string{name, filepath.Dir(filepath.Clean(name))} {
+			if info, err := os.Stat(name); err == nil {
+				return UserName(int(info.Sys().(*syscall.Stat_t).Uid))
 			}
 		}
 	}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -35,7 +38,9 @@ identity, format and permissions of the data directory. To find damaged data, us
 "bsmtpd spool verify". If the server is stopped, ports that are in use cause a warning.
 
 Run as root, it reads the files as the server's user. By default that is node.user, or
-bsmtpd if that user owns the data directory.`,
+bsmtpd if that user owns the data directory. If that user cannot read a configuration file
+outside /etc/bsmtpd, this is only a warning, unless --user is given. Other users cannot
+check the data directory, and get a warning.`,
 		Example: `  bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump`,
 		Args: cli.ExactArgs(),
@@ -79,8 +84,11 @@ bsmtpd if that user owns the data directory.`,
 	return c
 }
 
-// serviceUser is the system user of the systemd unit.
-const serviceUser = "bsmtpd"
+// The system user and the configuration directory of the systemd unit.
+const (
+	serviceUser      = "bsmtpd"
+	serviceConfigDir = "/etc/bsmtpd"
+)
 
 // startCheck holds the flags that select the checks outside the configuration file.
 type startCheck struct {
@@ -94,54 +102,74 @@ func (s startCheck) run(ctx context.Context, a *cli.App, source config.Options, 
 		warnings, err = checkFiles(a, c)
 		return errors.Join(err, node.CheckKey(a.Host, c.Node))
 	}
-	if s.configOnly {
-		err = checkConfigured()
+	name, setting := s.serverUser(a, c.Node)
+	isOtherUser := name != "" && name != host.UserName(os.Geteuid()) && name != strconv.Itoa(os.Geteuid())
+	if cannotSwitch := isOtherUser && os.Geteuid() != 0 && s.user == ""; s.configOnly || cannotSwitch {
+		if err = checkConfigured(); !s.configOnly {
+			warnings = append(warnings, fmt.Sprintf("the data directory was not checked; for that, run this command as root or as %s", name))
+		}
 		return warnings, err
 	}
-	checkAll := func() error {
-		err := checkConfigured()
-		dirWarnings, dirErr := node.CheckDataDir(a.Host, c.Node)
-		if warnings = append(warnings, dirWarnings...); dirErr == nil {
-			dirErr = node.CheckLocalSetup(a.Host, c)
+	var user *sandbox.User
+	if name != "" {
+		if user, err = sandbox.TargetUser(name); err != nil {
+			return nil, fmt.Errorf("%s: %w", setting, err)
 		}
-		return errors.Join(err, dirErr)
 	}
-	switch user, userErr := s.serverUser(a, c.Node); {
-	case userErr != nil:
-		return nil, userErr
-	case user == nil:
-		err = checkAll()
-	default:
-		err = user.Impersonate(func() error {
-			_, err := config.Load(source)
-			return errors.Join(err, checkAll())
-		})
-		if err != nil {
-			err = fmt.Errorf("%w\nchecked as user %s; if the server runs as another user, name it with --user", err, user.Name)
+	checkDataDir := func() error {
+		dirWarnings, err := node.CheckDataDir(a.Host, c.Node)
+		if warnings = append(warnings, dirWarnings...); err != nil {
+			return err
 		}
+		return node.CheckLocalSetup(a.Host, c)
+	}
+	if user == nil {
+		err = errors.Join(checkConfigured(), checkDataDir())
+		return append(warnings, node.ListenWarnings(ctx, a.Host, c)...), err
+	}
+	_, statErr := a.Host.FS.Stat(c.Node.DataDir)
+	rootCreatesDir := c.Node.User != "" && errors.Is(statErr, fs.ErrNotExist) // see switchUser
+	err = user.Impersonate(func() error {
+		err := checkConfigured()
+		if s.isPrivateDraft(source) {
+			warnings = append(warnings, fmt.Sprintf("user %s cannot read %s, so the server does not start with the file as it is", user.Name, source.File))
+		} else if _, loadErr := config.Load(source); loadErr != nil {
+			err = errors.Join(loadErr, err)
+		}
+		if !rootCreatesDir {
+			err = errors.Join(err, checkDataDir())
+		}
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("%w\nchecked as user %s; if the server runs as another user, name it with --user", err, user.Name)
+	} else if rootCreatesDir {
+		err = checkDataDir()
 	}
 	return append(warnings, node.ListenWarnings(ctx, a.Host, c)...), err
 }
 
-// serverUser returns the user as which the server would run, or nil to check as the current user.
-func (s startCheck) serverUser(a *cli.App, c config.Node) (*sandbox.User, error) {
-	name, setting := s.user, "--user"
+// isPrivateDraft reports whether the current user cannot read a configuration file that is not the service's.
+// Deployment tools validate such a temporary copy before they install it. With --user, every file must be readable.
+func (s startCheck) isPrivateDraft(source config.Options) bool {
+	if s.user != "" || source.File == "" || filepath.Dir(source.File) == serviceConfigDir {
+		return false
+	}
+	_, err := config.ReadFile(source.FS, source.File)
+	return errors.Is(err, fs.ErrPermission)
+}
+
+// serverUser returns the user as which the server would run, or "" if that is unknown, and the setting that names it.
+func (s startCheck) serverUser(a *cli.App, c config.Node) (name, setting string) {
 	switch {
-	case name != "":
-	case os.Geteuid() != 0:
-		return nil, nil
+	case s.user != "":
+		return s.user, "--user"
 	case c.User != "":
-		name, setting = c.User, "node.user"
+		return c.User, "node.user"
 	case host.OwnerName(a.Host.FS, c.DataDir) == serviceUser:
-		name = serviceUser
-	default:
-		return nil, nil
+		return serviceUser, "owner of node.data_dir"
 	}
-	user, err := sandbox.TargetUser(name)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, err)
-	}
-	return user, nil
+	return "", ""
 }
 
 // checkFiles loads the certificates and tokens that the configuration names.

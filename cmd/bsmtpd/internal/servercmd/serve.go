@@ -103,7 +103,7 @@ func configSource(a *cli.App, file string, overrides []string) (config.Options, 
 	o.DataDir = a.Getenv(cli.EnvData)
 	// An installed server runs in its own working directory. A command that is given its configuration file runs
 	// elsewhere, so the relative default would be wrong.
-	if o.DataDir == "" && filepath.Dir(file) == "/etc/bsmtpd" {
+	if o.DataDir == "" && filepath.Dir(file) == serviceConfigDir {
 		o.DataDir = a.DefaultDataDir()
 	}
 	return o, nil
