@@ -219,11 +219,7 @@ func (n *Node) closeListeners() error {
 // Run serves until ctx is canceled or a fatal error occurs, which it returns. It closes the data directory before
 // it returns.
 func (n *Node) Run(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	go n.cancelOnFatal(ctx, cancel)
-	n.diskSpace.Check()
-	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout,
+	return n.run(ctx,
 		tier{{"leadership transfer", n.resignOnStop}},
 		tier{{"smtpd", n.whenReady(n.smtpd.Run)}, {"login events", n.whenReady(n.loginEvents.Run)}, {"pickup", n.whenReady(n.pickup.Run)}, {"pop3", n.whenReady(n.servePOP3)}, {"imap", n.whenReady(n.serveIMAP)}},
 		tier{
@@ -259,6 +255,15 @@ func (n *Node) Run(ctx context.Context) error {
 		},
 		tier{{"api", n.api.Run}},
 	)
+}
+
+// run runs the given components as Run describes.
+func (n *Node) run(ctx context.Context, tiers ...tier) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go n.cancelOnFatal(ctx, cancel)
+	n.diskSpace.Check()
+	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout, tiers...)
 	if n.ready.Swap(false) {
 		n.log.Info("stopped", "node", n.opts.Config.Node.Name)
 	} else {

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 
-	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
@@ -22,19 +21,25 @@ import (
 // ParseJoinToken parses the output of "bsmtpd cluster token".
 func ParseJoinToken(text string) (pki.Token, error) { return pki.ParseToken(text) }
 
-// JoinAndInherit is like Join, but passes the member's settings to save before it completes the join. It does not
-// call save if the node is already a member.
-func JoinAndInherit(ctx context.Context, h host.Host, c config.Node, address, token, version string, save func(config.Inheritance) error) (bootstrap.JoinResult, error) {
-	return join(ctx, h, c, address, token, version, func(settings []byte) error {
+// FetchInheritance begins a join and returns the member's settings. The node cannot start until Join has completed
+// the join with the same token, so the caller can save the settings first. The result is nil if the node is already a
+// member.
+func FetchInheritance(ctx context.Context, h host.Host, c config.Node, address, token, version string) (*config.Inheritance, error) {
+	var in config.Inheritance
+	errFetched := errors.New("the settings have been fetched")
+	_, err := join(ctx, h, c, address, token, version, func(settings []byte) error {
 		if len(settings) == 0 {
 			return fmt.Errorf("the member at %s runs an older build that does not send its settings; upgrade it and run this command again", address)
 		}
-		var in config.Inheritance
 		if err := json.Unmarshal(settings, &in); err != nil {
 			return fmt.Errorf("cannot parse the settings of the member at %s: %w", address, err)
 		}
-		return save(in)
+		return errFetched
 	})
+	if errors.Is(err, errFetched) {
+		return &in, nil
+	}
+	return nil, err
 }
 
 // joinSettings implements cluster.Options.JoinSettings.
@@ -61,8 +66,8 @@ func InspectDataDir(h host.Host, dir string) (initialized, hasPeers bool, err er
 }
 
 // RunIsolated runs a node on c's data directory while f runs, and creates the directory if it is missing or empty.
-// The node listens only on its admin socket and on random loopback ports. It connects to nothing, so it must not have
-// peers.
+// The node serves only its admin socket, so queued mail is not delivered, expired or bounced. It connects to nothing,
+// so it must not have peers.
 func RunIsolated(ctx context.Context, h host.Host, c *config.Config, version string, f func(context.Context) error) error {
 	isolated := config.Default()
 	isolated.Node, isolated.Spool, isolated.History, isolated.Quota = c.Node, c.Spool, c.History, c.Quota
@@ -78,12 +83,13 @@ func RunIsolated(ctx context.Context, h host.Host, c *config.Config, version str
 	if err != nil {
 		return err
 	}
+	defer n.smtpd.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
 	go func() {
 		defer stop()
-		done <- n.Run(ctx)
+		done <- n.run(ctx, tier{{"startup", n.start}}, tier{{"api", n.api.Run}})
 	}()
 	select {
 	case <-n.readyCh:
@@ -110,7 +116,7 @@ func (i isolatedNet) Dial(ctx context.Context, network string, local netip.Addr,
 	return i.Net.Dial(ctx, network, local, address)
 }
 
-// isolatedDNS is a host.DNS whose lookups fail temporarily, so that no queued message bounces.
+// isolatedDNS is a host.DNS whose lookups fail temporarily.
 type isolatedDNS struct{}
 
 func isolatedLookup(name string) error {

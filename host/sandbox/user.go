@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+
+	"bsmtpd/host"
 )
 
 // User is a system user that the process can switch to.
@@ -96,18 +98,7 @@ func (u *User) setIDs() error {
 	return syscall.Setuid(u.uid)
 }
 
-// Impersonate calls fn with the effective user and groups of u, and then restores those of root. The change applies to
-// the whole process.
+// Impersonate calls fn as u; see host.Impersonate.
 func (u *User) Impersonate(fn func() error) error {
-	groups, err := syscall.Getgroups()
-	if err != nil {
-		return err
-	}
-	gid := os.Getegid()
-	if err = errors.Join(syscall.Setgroups(u.groups), syscall.Setegid(u.gid), syscall.Seteuid(u.uid)); err != nil {
-		err = fmt.Errorf("cannot act as user %s: %w", u.Name, err)
-	} else {
-		err = fn()
-	}
-	return errors.Join(err, syscall.Seteuid(0), syscall.Setegid(gid), syscall.Setgroups(groups))
+	return host.Impersonate(u.uid, u.gid, u.groups, fn)
 }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+
+	"bsmtpd/host"
 )
 
 // CheckReadable returns an error if u cannot read a file, or cannot enter a directory. For a missing path it checks
@@ -35,6 +37,19 @@ func (u User) CheckReadable(name string) error {
 		return fmt.Errorf("the server's user %s cannot read %s; give its group access to that path and its parents (see namei -l %[2]s)", u.Name, name)
 	}
 	return nil
+}
+
+// Impersonate calls fn as u; see host.Impersonate. Root must not open the files in u's data directory itself, because
+// u could replace them with links to root's files.
+func (u User) Impersonate(fn func() error) error {
+	if u.Name == "" {
+		return fn()
+	}
+	var groups []int
+	for _, id := range u.groups() {
+		groups = append(groups, int(id))
+	}
+	return host.Impersonate(u.uid, u.gid, groups, fn)
 }
 
 func (u User) groups() (ids []uint32) {

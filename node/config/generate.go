@@ -105,7 +105,8 @@ func HasSettings(file []byte) bool {
 // a command or a local address.
 var inheritedKeys = []string{
 	"node.provider_domains", "node.cluster.election", "smtpd.postmaster", "smtpd.max_message",
-	"relay.sign.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts", "portal.name", "portal.url",
+	"relay.sign.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts",
+	"portal.enabled", "portal.name", "portal.url", "portal.require_factor",
 	"acme.directory", "acme.email", "acme.names", "acme.eab_key_id", "acme.eab_key",
 }
 
@@ -117,6 +118,11 @@ func isInherited(path string) bool {
 	return slices.Contains(inheritedKeys, path) || slices.Contains(inheritedSections, section)
 }
 
+// isCopiedIndirectly reports whether a setting reaches a new node through another field or key of Inheritance.
+func isCopiedIndirectly(path string) bool {
+	return slices.Contains([]string{"login.radius.listen", "login.radius.clients", "acme.ca_file", "acme.eab_key_file"}, path)
+}
+
 // Inheritance is the part of a member's configuration that "bsmtpd quickstart --join" copies to a new node. It
 // contains secrets.
 type Inheritance struct {
@@ -124,6 +130,7 @@ type Inheritance struct {
 	RADIUSListen  string            `json:"radius_listen"`
 	RADIUSClients []RADIUSClient    `json:"radius_clients,omitempty"`
 	ACMERoots     []byte            `json:"acme_roots,omitempty"` // contents of acme.ca_file
+	Omitted       []string          `json:"omitted,omitempty"`    // keys of the other settings that differ from the default
 }
 
 // RADIUSClient is an item of login.radius.clients, with the secret read from its file.
@@ -138,7 +145,11 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
 	for _, k := range configSchema.keysInOrder() {
 		v := current.FieldByIndex(k.index)
-		if !isInherited(k.path) || reflect.DeepEqual(v.Interface(), defaults.FieldByIndex(k.index).Interface()) {
+		if isCopiedIndirectly(k.path) || reflect.DeepEqual(v.Interface(), defaults.FieldByIndex(k.index).Interface()) {
+			continue
+		}
+		if !isInherited(k.path) {
+			in.Omitted = append(in.Omitted, k.path)
 			continue
 		}
 		n := compactNode(k, v)
@@ -166,4 +177,9 @@ func (in Inheritance) KnownSettings() map[string]string {
 	maps.Copy(known, in.Settings)
 	maps.DeleteFunc(known, func(path, _ string) bool { return configSchema.keys[path] == nil || !isInherited(path) })
 	return known
+}
+
+// KnownOmissions returns the keys in Omitted that this build has.
+func (in Inheritance) KnownOmissions() []string {
+	return slices.DeleteFunc(slices.Clone(in.Omitted), func(path string) bool { return configSchema.keys[path] == nil })
 }

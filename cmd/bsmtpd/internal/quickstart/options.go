@@ -226,7 +226,7 @@ func parsePostmaster(text, domain, hostname string) (mail.Address, error) {
 	}
 	login, err := mail.ParseLogin(address.Local())
 	if err != nil {
-		return "", cli.Usagef("--postmaster %s: the local part becomes an account's login: %v", text, err)
+		return "", cli.Usagef("--postmaster %s: the local part becomes an account's login or alias: %v", text, err)
 	}
 	own, err := parseHostname(string(address.Domain()))
 	if err != nil {

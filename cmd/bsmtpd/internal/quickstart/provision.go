@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	operatorName = "admin"
+	operatorName               = "admin"
+	postmasterLogin mail.Login = "postmaster"
 
 	// postmasterQuota leaves space for years of notifications and of DMARC and TLS reports.
 	postmasterQuota = 1 << 30
@@ -60,16 +61,41 @@ func (r *run) addDKIMKey(ctx context.Context, cl *client.Client, domain mail.Dom
 	return err
 }
 
+// postmasterAccount returns the account for the postmaster's address. On a new server its login is postmaster, and any
+// other local part becomes an alias. The server defers mail for unknown users at the provider's domain only until it
+// has an account with another login, and the users have yet to be imported.
+func (r *run) postmasterAccount(ctx context.Context, cl *client.Client) (wire.Account, error) {
+	local := r.postmaster.Local()
+	account := wire.Account{Login: mail.Login(local), Quota: postmasterQuota}
+	if account.Login == postmasterLogin {
+		return account, nil
+	}
+	switch existing, err := cl.Account(ctx, postmasterLogin); {
+	case err == nil && slices.Contains(existing.Aliases, local):
+		return existing.Account, nil
+	case mail.KindOf(err) != mail.NotFound:
+		return account, err
+	}
+	for _, err := range cl.Accounts(ctx, client.Page{}) {
+		return account, err
+	}
+	account.Login, account.Aliases = postmasterLogin, []string{local}
+	return account, nil
+}
+
 func (r *run) addPostmaster(ctx context.Context, cl *client.Client) error {
-	name := mail.Login(r.postmaster.Local())
-	_, err := cl.Account(ctx, name)
-	if err == nil {
+	account, err := r.postmasterAccount(ctx, cl)
+	if err != nil {
+		return err
+	}
+	name := account.Login
+	if _, err = cl.Account(ctx, name); err == nil {
 		r.result.Mailbox = &login{Name: string(name)}
 	}
 	if mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	if _, err := cl.AddAccount(ctx, wire.Account{Login: name, Quota: postmasterQuota}); err != nil {
+	if _, err := cl.AddAccount(ctx, account); err != nil {
 		return err
 	}
 	password, err := cl.SetPassword(ctx, name, "", wire.SetPassword{})

@@ -149,6 +149,36 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 	}
 }
 
+// With any other account, the server would reject mail for the provider's users before they have been imported.
+func TestTheOnlyAccountIsThePostmasters(t *testing.T) {
+	m := newMachine(t)
+	for range 2 {
+		if r := m.mustRun("mx1.example.net", "--postmaster", "ops@example.net"); r.Mailbox.Name != "postmaster" {
+			t.Fatalf("mailbox %q", r.Mailbox.Name)
+		}
+	}
+}
+
+func TestRootDoesNotFollowLinksOfTheServersUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	const nobody = 65534
+	m := newMachine(t)
+	m.write("private", "root's file")
+	args := []string{"mx1.example.net", "--postmaster", "postmaster@example.net"}
+	if err := errors.Join(os.Chmod(m.dir, 0o755), os.Mkdir(m.path("data"), 0o700), os.Chown(m.path("data"), nobody, nobody)); err != nil {
+		t.Fatal(err)
+	}
+	m.mustRun(args...)
+	if err := errors.Join(os.Remove(m.path("data/state/LOCK")), os.Symlink(m.path("private"), m.path("data/state/LOCK"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.run(args...); err == nil || m.read("private") != "root's file" {
+		t.Errorf("error %v; the link's target now contains %q", err, m.read("private"))
+	}
+}
+
 func TestRefusalsChangeNothing(t *testing.T) {
 	certs := newMachine(t)
 	pem, _ := selfSigned(host.RandReader(host.System().Rand("")), "other.example.net", time.Now())
@@ -214,6 +244,7 @@ func TestQuestions(t *testing.T) {
 func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	member := config.Default()
 	member.Filter.Defaults, member.Quota.Default, member.ACME.Directory = []string{"spam=quarantine"}, 1<<30, "https://ca.example/dir"
+	member.Portal.Require2FA, member.Node.Encryption.KeyFile, member.Delivery.Smarthost, member.Node.Name = true, "/key", "out.example.net", "mx1"
 	in, err := member.Inheritance(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -233,6 +264,13 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 		c.ACME.Directory != member.ACME.Directory || c.SMTPD.TLSCert != "" || radius.Listen != ":1813" ||
 		radius.Clients[0].SecretFile != "/conf/radius.secret" || radius.Clients[0].Secret != in.RADIUSClients[0].Secret || radius.Clients[1].Secret != in.RADIUSClients[1].Secret {
 		t.Errorf("configuration:\n%s", p.text)
+	}
+	if !c.Portal.Require2FA {
+		t.Error("staff could log in to the new node without a second factor")
+	}
+	r.warnOfDifferences(p, &in)
+	if w := r.result.Warnings; len(w) != 2 || !strings.HasSuffix(w[0], ": node.encryption.key_file, delivery.smarthost") || !strings.Contains(w[1], "unencrypted") {
+		t.Errorf("warnings: %q", w)
 	}
 }
 

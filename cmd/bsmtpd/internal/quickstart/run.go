@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -178,7 +179,8 @@ func (r *run) setUpFirstNode(ctx context.Context, current []byte) (*config.Confi
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
 	}
-	if err := node.RunIsolated(ctx, r.app.Host, p.config, cli.Version(), provision); err != nil || repeated {
+	err = r.user.Impersonate(func() error { return node.RunIsolated(ctx, r.app.Host, p.config, cli.Version(), provision) })
+	if err != nil || repeated {
 		return p.config, err
 	}
 	return p.config, r.write(p)
@@ -196,25 +198,43 @@ func (r *run) join(ctx context.Context) (*config.Config, error) {
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
 	}
-	joined, err := node.JoinAndInherit(ctx, r.app.Host, p.config.Node, r.invitation.member, r.invitation.token, cli.Version(), func(in config.Inheritance) (err error) {
-		if p, err = r.newPlan(&in); err != nil {
-			return err
-		}
-		if err := r.checkReadable(p); err != nil {
-			return err
-		}
-		return r.write(p)
+	var in *config.Inheritance
+	err = r.user.Impersonate(func() (err error) {
+		in, err = node.FetchInheritance(ctx, r.app.Host, p.config.Node, r.invitation.member, r.invitation.token, cli.Version())
+		return err
 	})
 	switch {
 	case err != nil:
 		return nil, err
-	case joined.AlreadyMember:
+	case in == nil:
 		return nil, fmt.Errorf("data directory %s already belongs to this cluster, but %s has no settings; restore that file, or copy and adapt another node's", r.dataDir, r.configFile)
 	}
+	if p, err = r.newPlan(in); err != nil {
+		return nil, err
+	}
+	if err := r.checkReadable(p); err != nil {
+		return nil, err
+	}
+	if err := r.write(p); err != nil {
+		return nil, err
+	}
+	r.warnOfDifferences(p, in)
+	return r.resumeJoin(ctx)
+}
+
+// warnOfDifferences warns about the member's settings that do not fit the new node or that it lacks.
+func (r *run) warnOfDifferences(p *plan, in *config.Inheritance) {
 	if mx := p.config.API.MXHosts; len(mx) > 0 && !slices.Contains(mx, r.hostname) {
 		r.warn("api.mx_hosts does not list %s; if it is to be an MX host, add it there on every node and publish an MX record", r.hostname)
 	}
-	return p.config, nil
+	missing := slices.DeleteFunc(in.KnownOmissions(), func(key string) bool { _, set := p.values[key]; return set })
+	if len(missing) > 0 {
+		r.warn("these settings of the member were not copied; before you start this node, add those that it needs to %s: %s", r.configFile, strings.Join(missing, ", "))
+	}
+	memberHasKey := slices.Contains(missing, "node.encryption.key_file") || slices.Contains(missing, "node.encryption.key_command")
+	if e := p.config.Node.Encryption; memberHasKey && e.KeyFile == "" && e.KeyCommand == "" {
+		r.warn("the member has an encryption key, but without one this node stores all mail unencrypted; see doc/howto/encryption.md")
+	}
 }
 
 // checkInvitation finds the common reasons for a failed join while the service is still running.
@@ -241,6 +261,12 @@ func (r *run) resumeJoin(ctx context.Context) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = node.Join(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version())
-	return conf, err
+	user, err := setup.ServerUser(conf.Node.User, conf.Node.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	return conf, user.Impersonate(func() error {
+		_, err := node.Join(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version())
+		return err
+	})
 }
