@@ -179,7 +179,13 @@ func (in Inheritance) KnownSettings() map[string]string {
 	return known
 }
 
-// KnownOmissions returns the keys in Omitted that this build has.
-func (in Inheritance) KnownOmissions() []string {
-	return slices.DeleteFunc(slices.Clone(in.Omitted), func(path string) bool { return configSchema.keys[path] == nil })
+// MissingFrom returns the keys in Omitted that have their default value in c.
+func (in Inheritance) MissingFrom(c *Config) (missing []string) {
+	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
+	for _, k := range configSchema.keysInOrder() {
+		if slices.Contains(in.Omitted, k.path) && reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
+			missing = append(missing, k.path)
+		}
+	}
+	return missing
 }

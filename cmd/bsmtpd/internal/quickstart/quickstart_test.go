@@ -268,7 +268,7 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	if !c.Portal.Require2FA {
 		t.Error("staff could log in to the new node without a second factor")
 	}
-	r.warnOfDifferences(p, &in)
+	r.warnOfDifferences(c, &in)
 	if w := r.result.Warnings; len(w) != 2 || !strings.HasSuffix(w[0], ": node.encryption.key_file, delivery.smarthost") || !strings.Contains(w[1], "unencrypted") {
 		t.Errorf("warnings: %q", w)
 	}

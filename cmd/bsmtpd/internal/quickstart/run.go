@@ -80,7 +80,7 @@ func (r *run) setUp(ctx context.Context) (*config.Config, error) {
 	case r.invitation == nil:
 		return r.setUpFirstNode(ctx, current)
 	case configured:
-		return r.resumeJoin(ctx)
+		return r.resumeJoin(ctx, nil)
 	}
 	return r.join(ctx)
 }
@@ -218,21 +218,20 @@ func (r *run) join(ctx context.Context) (*config.Config, error) {
 	if err := r.write(p); err != nil {
 		return nil, err
 	}
-	r.warnOfDifferences(p, in)
-	return r.resumeJoin(ctx)
+	return r.resumeJoin(ctx, in)
 }
 
 // warnOfDifferences warns about the member's settings that do not fit the new node or that it lacks.
-func (r *run) warnOfDifferences(p *plan, in *config.Inheritance) {
-	if mx := p.config.API.MXHosts; len(mx) > 0 && !slices.Contains(mx, r.hostname) {
+func (r *run) warnOfDifferences(c *config.Config, in *config.Inheritance) {
+	if mx := c.API.MXHosts; len(mx) > 0 && !slices.Contains(mx, r.hostname) {
 		r.warn("api.mx_hosts does not list %s; if it is to be an MX host, add it there on every node and publish an MX record", r.hostname)
 	}
-	missing := slices.DeleteFunc(in.KnownOmissions(), func(key string) bool { _, set := p.values[key]; return set })
+	missing := in.MissingFrom(c)
 	if len(missing) > 0 {
 		r.warn("these settings of the member were not copied; before you start this node, add those that it needs to %s: %s", r.configFile, strings.Join(missing, ", "))
 	}
 	memberHasKey := slices.Contains(missing, "node.encryption.key_file") || slices.Contains(missing, "node.encryption.key_command")
-	if e := p.config.Node.Encryption; memberHasKey && e.KeyFile == "" && e.KeyCommand == "" {
+	if e := c.Node.Encryption; memberHasKey && e.KeyFile == "" && e.KeyCommand == "" {
 		r.warn("the member has an encryption key, but without one this node stores all mail unencrypted; see doc/howto/encryption.md")
 	}
 }
@@ -255,8 +254,9 @@ func (r *run) checkInvitation(ctx context.Context) error {
 	return conn.Close()
 }
 
-// resumeJoin completes a join whose configuration has been written. It changes nothing if the join is complete.
-func (r *run) resumeJoin(ctx context.Context) (*config.Config, error) {
+// resumeJoin completes a join whose configuration has been written. It changes nothing if the join is complete. in is
+// nil if an earlier run fetched the member's settings.
+func (r *run) resumeJoin(ctx context.Context, in *config.Inheritance) (*config.Config, error) {
 	conf, err := config.Load(config.Options{FS: r.app.Host.FS, File: r.configFile})
 	if err != nil {
 		return nil, err
@@ -265,8 +265,14 @@ func (r *run) resumeJoin(ctx context.Context) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return conf, user.Impersonate(func() error {
-		_, err := node.Join(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version())
+	return conf, user.Impersonate(func() (err error) {
+		if in == nil {
+			if in, err = node.FetchInheritance(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version()); in == nil {
+				return err
+			}
+		}
+		r.warnOfDifferences(conf, in)
+		_, err = node.Join(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version())
 		return err
 	})
 }
