@@ -228,7 +228,7 @@ func (r *run) warnOfDifferences(c *config.Config, in *config.Inheritance) {
 	}
 	missing := in.MissingFrom(c)
 	if len(missing) > 0 {
-		r.warn("these settings of the member were not copied; before you start this node, add those that it needs to %s: %s", r.configFile, strings.Join(missing, ", "))
+		r.warn("the member has settings that were not copied; add the required ones to %s before you start this node: %s", r.configFile, strings.Join(missing, ", "))
 	}
 	memberHasKey := slices.Contains(missing, "node.encryption.key_file") || slices.Contains(missing, "node.encryption.key_command")
 	if e := c.Node.Encryption; memberHasKey && e.KeyFile == "" && e.KeyCommand == "" {
