@@ -47,7 +47,7 @@
 //	proposing commands           commands commands_spool intake protocol propose outbox forward
 //	consistent reads and lag     freshness
 //	RPCs between nodes           rpc
-//	membership and addresses     members members_auth members_address join
+//	membership and addresses     members members_auth members_address join standalone
 //	certificates and the CA      identity certificates
 //	reconciliation and status    members_reconcile status
 //	Raft and leadership          raft raft_transport leader leaderless resign

@@ -25,6 +25,9 @@ func TestAFollowerReadsWhatWasAnsweredElsewhere(t *testing.T) {
 		if a, err := f.Directory().Account(login); a == nil {
 			t.Fatalf("%s is not there: %v", login, err)
 		}
+		if err := l.CatchUp(t.Context()); err != nil { // a follower can apply an entry before the leader does
+			t.Fatal(err)
+		}
 		if after := l.Freshness(); l.IsLeader() && (fresh.Index < before.Index || fresh.Index > after.Index || fresh.Age < 0 || after.Age != 0) {
 			t.Fatalf("the follower has %+v, and the leader had %+v and has %+v", fresh, before, after)
 		}
@@ -86,17 +89,17 @@ func TestANodeThatIsBehindDoesNotKeepAMessageForEachTry(t *testing.T) {
 		t.Error("it still invites senders")
 	}
 	<-slow.stateLock
-	tc.eventually("it takes mail again", func() error {
-		_, err := slow.sendMail(t.Context(), "at last", "jansen")
-		return err
-	})
 	tc.waitConverged()
 	var err error
 	kept := 0
 	for range slow.Spool().Messages("account/jansen", 0, &err) {
 		kept++
 	}
-	if err != nil || kept > 3 { // a second attempt may be in flight when the lag is detected
-		t.Errorf("%d messages are kept of 8 tries with one and one with another: %v", kept, err)
+	if err != nil || kept > 2 { // a second attempt may be in flight when the lag is detected
+		t.Errorf("8 attempts stored %d messages: %v", kept, err)
 	}
+	tc.eventually("it takes mail again", func() error {
+		_, err := slow.sendMail(t.Context(), "at last", "jansen")
+		return err
+	})
 }
