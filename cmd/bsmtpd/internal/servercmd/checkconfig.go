@@ -71,7 +71,7 @@ check the data directory, and get a warning.`,
 			case dump || err != nil:
 				return err
 			case file == "":
-				return a.PrintResult(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid")
+				return a.PrintResult(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid; to check a file, use --config")
 			}
 			return a.PrintResult(map[string]bool{"ok": true}, "%s is valid", file)
 		},
