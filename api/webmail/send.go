@@ -99,12 +99,16 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 	isOwn := func(a mail.Address) bool { ok, _ := h.ownsAddress(mbox.Login, a); return ok } // only for a suggestion; sendMessage checks again
 	var d wire.Draft
 	if in.UID != 0 {
+		f, err := mbox.Folder(folders.FolderID(in.Folder))
+		if err != nil {
+			return nil, err
+		}
 		msg, header, err := h.readMessage(ctx, MessagePath{FolderPath{in.LoginPath, in.Folder}, in.UID})
 		if err != nil {
 			return nil, err
 		}
 		d = mailview.Reply(msg, header, in.All, isOwn)
-		if d.Folder, d.UID = in.Folder, in.UID; msg.Recipient != "" && isOwn(msg.Recipient) {
+		if d.Folder, d.UID, d.UIDValidity = in.Folder, in.UID, f.UIDValidity; msg.Recipient != "" && isOwn(msg.Recipient) {
 			d.From = string(msg.Recipient)
 		}
 	}
@@ -188,8 +192,9 @@ func (h *Handler) saveSentCopy(ctx context.Context, mbox *mailbox.Mailbox, d *wi
 	if err == nil {
 		_, err = mbox.Append(ctx, sent.ID, bytes.NewReader(msg.Data), int64(len(msg.Data)), 0, folders.FlagSet{Flags: folders.Seen})
 	}
-	if d.UID != 0 { // errors are ignored: the original may have been pushed or deleted
-		_ = mbox.StoreFlags(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
+	if f, ferr := mbox.Folder(folders.FolderID(d.Folder)); d.UID != 0 && ferr == nil { // errors are ignored: the original may have been pushed or deleted
+		ref := folders.Ref{ID: f.ID, UIDValidity: cmp.Or(d.UIDValidity, f.UIDValidity)}
+		_ = mbox.StoreFlags(ctx, ref, []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
 	}
 	if err == nil {
 		return ""

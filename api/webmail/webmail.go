@@ -1,6 +1,7 @@
 package webmail
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -221,20 +222,21 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 			uids = append(uids, folders.UID(n))
 		}
 	}
+	ref := folders.Ref{ID: f.ID, UIDValidity: cmp.Or(in.Body.UIDValidity, f.UIDValidity)}
 	switch in.Body.Action {
 	case "seen":
-		err = mbox.StoreFlags(ctx, f.ID, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
+		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
 	case "unseen":
-		err = mbox.StoreFlags(ctx, f.ID, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
+		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
 	case "delete":
-		uids, err = mbox.Delete(ctx, f.ID, uids, false)
+		uids, err = mbox.Delete(ctx, ref, uids, false)
 	default:
-		uids, err = moveMessages(ctx, mbox, f.ID, uids, &in.Body)
+		uids, err = moveMessages(ctx, mbox, ref, uids, &in.Body)
 	}
 	return &endpoint.Response[wire.LettersDone]{Body: wire.LettersDone{Done: len(uids)}}, err
 }
 
-func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.FolderID, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
+func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.Ref, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
 	to := folders.FolderID(a.To)
 	if a.Action == "trash" {
 		trash, err := ensureSpecialFolder(ctx, mbox, folders.Trash)
@@ -243,9 +245,9 @@ func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.Folde
 		}
 		to = trash.ID
 	}
-	if to == 0 || to == from || to == folders.Waiting {
+	if to == 0 || to == from.ID || to == folders.Waiting {
 		return nil, mail.Fail(mail.Invalid, "to: specify a folder other than the source folder and the queue folder")
 	}
-	result, err := mbox.Move(ctx, from, uids, to)
+	result, err := mbox.Move(ctx, from, uids, folders.Ref{ID: to})
 	return result.UIDs, err
 }

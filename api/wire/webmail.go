@@ -113,6 +113,8 @@ type LetterAction struct {
 	Action string  `json:"action" enum:"seen,unseen,move,trash,delete" doc:"delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
 	UIDs   []int64 `json:"uids" minItems:"1" maxItems:"500"`
 	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"destination folder ID for move"`
+
+	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"the folder's uid_validity when the UIDs were read; the action fails if an import has renumbered the folder since"`
 }
 
 // LettersDone is the response to LetterAction.
@@ -131,6 +133,8 @@ type Draft struct {
 	References string `json:"references,omitempty" doc:"Message-IDs of the thread, ending with the message being replied to"`
 	Folder     int64  `json:"folder,omitempty" minimum:"0" maximum:"4294967295" doc:"folder of the message being replied to, which is then flagged as answered"`
 	UID        int64  `json:"uid,omitempty" minimum:"0" maximum:"4294967295"`
+
+	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"the folder's uid_validity when uid was read"`
 }
 
 // LetterSent is the result of sending a Draft.

@@ -42,7 +42,8 @@ import (
 //	    them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Txn.Wording)
 //	17  subdomains, fallback routes and relay networks (account/directory); imported DKIM keys (relay.PutDKIM)
-//	    and mailboxes (spool/folders); the history records Message-IDs (EnqueueTraced)
+//	    and mailboxes (spool/folders); the history records Message-IDs (EnqueueTraced);
+//	    commands on an imported folder carry its UIDVALIDITY (folders.Selection)
 const ProtocolVersion = 17 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field

@@ -153,7 +153,7 @@ func actOnMessages(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	a := wire.LetterAction{Action: req.Form("do"), To: parseNumber(req.Form("to"))}
+	a := wire.LetterAction{Action: req.Form("do"), To: parseNumber(req.Form("to")), UIDValidity: nav.Folder.UIDValidity}
 	for _, uid := range req.HTTP.PostForm["uid"] {
 		a.UIDs = append(a.UIDs, parseNumber(uid))
 	}

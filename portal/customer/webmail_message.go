@@ -54,7 +54,7 @@ func showMessage(req *web.Request) error {
 	// A browser prefetch must not mark the message as read.
 	if !p.Mail.Seen && req.HTTP.Method == http.MethodGet && req.HTTP.Header.Get("Sec-Purpose") == "" {
 		// Ignore errors, so that the message can be read even while the cluster cannot commit changes.
-		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}})
+		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}, UIDValidity: p.Folder.UIDValidity})
 	}
 	p.Title, p.Current = cmp.Or(p.Mail.Subject, req.Text("quarantine.no-subject")), "mail"
 	if p.AsHTML = p.Mail.HTML && req.Query("text") == ""; p.AsHTML {
@@ -213,7 +213,8 @@ func attributionLine(req *web.Request, msg *wire.LetterHead) string {
 // sendMessage sends the composed message. On any error, it shows the form again with the user's input.
 func sendMessage(req *web.Request) error {
 	d := wire.Draft{Key: req.Form("key"), From: req.Form("from"), To: req.Form("to"), Cc: req.Form("cc"), Subject: req.Form("subject"),
-		Text: req.HTTP.PostFormValue("text"), References: req.Form("references"), Folder: parseNumber(req.Form("folder")), UID: parseNumber(req.Form("uid"))}
+		Text: req.HTTP.PostFormValue("text"), References: req.Form("references"), Folder: parseNumber(req.Form("folder")), UID: parseNumber(req.Form("uid")),
+		UIDValidity: uint32(parseNumber(req.Form("uid_validity")))}
 	sent, err := req.API.SendLetter(req.Ctx, req.Login(), d)
 	if err != nil {
 		kind := mail.KindOf(err)

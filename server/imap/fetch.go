@@ -64,7 +64,7 @@ func (s *session) markSeen(uids []folders.UID) {
 	if len(uids) == 0 || s.w.Flush() != nil || s.closeErr != nil {
 		return
 	}
-	if err := s.mailbox.StoreFlags(s.ctx, s.view.folder, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen}); err != nil {
+	if err := s.mailbox.StoreFlags(s.ctx, s.view.ref(), uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen}); err != nil {
 		s.view.needsResync = true
 		s.logFailure(err)
 	}

@@ -122,7 +122,7 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 		}
 	}
 	if err == nil {
-		err = s.mailbox.StoreFlags(s.ctx, v.folder, v.uids(ranges), op, flagSet)
+		err = s.mailbox.StoreFlags(s.ctx, v.ref(), v.uids(ranges), op, flagSet)
 	}
 	if v.needsResync = v.needsResync || err != nil; err != nil || flags.Silent {
 		return s.toIMAPError(err)

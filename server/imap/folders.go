@@ -58,9 +58,13 @@ func (s backend) Rename(name, to string, _ *imap.RenameOptions) error {
 	if err != nil {
 		return s.toIMAPError(err)
 	}
-	uids, err := s.mailbox.UIDs(&folders.Folder{ID: folders.Inbox, UIDNext: folders.MaxUID})
+	inbox, err := s.mailbox.Folder(folders.Inbox)
+	if err != nil {
+		return s.toIMAPError(err)
+	}
+	uids, err := s.mailbox.UIDs(&inbox)
 	if err == nil {
-		_, err = s.mailbox.Move(s.ctx, folders.Inbox, uids, created.ID)
+		_, err = s.mailbox.Move(s.ctx, inbox.Ref(), uids, created.Ref())
 	}
 	return s.toIMAPError(err)
 }

@@ -107,7 +107,7 @@ func (s backend) Expunge(_ *imapserver.ExpungeWriter, set *imap.UIDSet) (err err
 		}
 	}
 	if err == nil {
-		_, err = s.mailbox.Delete(s.ctx, v.folder, deleted, true)
+		_, err = s.mailbox.Delete(s.ctx, v.ref(), deleted, true)
 	}
 	return s.toIMAPError(err)
 }
@@ -151,7 +151,7 @@ func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap
 		s.sendUpdates(true) // RFC 2180 section 4.4.1
 		return nil, err
 	}
-	result, err := op(s.mailbox, s.ctx, s.view.folder, uids, to.ID)
+	result, err := op(s.mailbox, s.ctx, s.view.ref(), uids, to.Ref())
 	if len(result.UIDs) == 0 {
 		return nil, s.toIMAPError(err)
 	}
@@ -159,7 +159,7 @@ func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap
 }
 
 // transferFunc is the signature of Mailbox.Copy and Mailbox.Move.
-type transferFunc func(b *mailbox.Mailbox, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)
+type transferFunc func(b *mailbox.Mailbox, ctx context.Context, from folders.Ref, uids []folders.UID, to folders.Ref) (folders.EditResult, error)
 
 func toUIDSet(uids []folders.UID) (set imap.UIDSet) {
 	for _, uid := range uids {

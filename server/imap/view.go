@@ -33,6 +33,8 @@ type view struct {
 	keywords    []string
 }
 
+func (v *view) ref() folders.Ref { return folders.Ref{ID: v.folder, UIDValidity: v.uidValidity} }
+
 // slot is one message in a view.
 type slot struct {
 	uid   folders.UID

@@ -32,7 +32,7 @@ func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
 			fx.Enqueue(spool.MailboxQueue("jansen"), "Subject: test\r\n\r\n", "jansen@example.net")
 		}
 		mbox := openMailbox(t, fx)
-		_, err := mbox.Delete(t.Context(), folders.Inbox, []folders.UID{1}, false) // as IMAP and webmail do
+		_, err := mbox.Delete(t.Context(), folders.Ref{ID: folders.Inbox}, []folders.UID{1}, false) // as IMAP and webmail do
 		check(err)
 		wantKept(1)
 

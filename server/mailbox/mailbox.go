@@ -21,7 +21,8 @@ const (
 )
 
 // Mailbox gives a Session access to its account's folders. It holds no resources and need not be closed. An
-// operation on many messages uses several commands, so it may be partly applied after an error.
+// operation on many messages uses several commands, so it may be partly applied after an error. It fails with
+// mail.Conflict if an import has renumbered the folder since its folders.Ref was read.
 type Mailbox struct {
 	*Session
 	reader folders.Reader
@@ -147,7 +148,7 @@ func (m *Mailbox) RemoveFolder(ctx context.Context, name string) error {
 	if f.ID > folders.Waiting {
 		uids, err := m.UIDs(&f)
 		if err == nil {
-			_, err = m.Delete(ctx, f.ID, uids, false)
+			_, err = m.Delete(ctx, f.Ref(), uids, false)
 		}
 		if err != nil {
 			return err
@@ -165,37 +166,41 @@ func (m *Mailbox) UIDs(f *folders.Folder) (uids []folders.UID, err error) {
 }
 
 // StoreFlags sets, adds or clears flags on messages.
-func (m *Mailbox) StoreFlags(ctx context.Context, folder folders.FolderID, uids []folders.UID, op folders.FlagOp, flags folders.FlagSet) error {
+func (m *Mailbox) StoreFlags(ctx context.Context, folder folders.Ref, uids []folders.UID, op folders.FlagOp, flags folders.FlagSet) error {
 	for batch := range slices.Chunk(uids, folders.MaxEntries) {
-		if err := command.Do(ctx, m.store, folders.StoreFlags{Selection: m.selection(folder, batch), Op: op, FlagSet: flags}); err != nil {
+		selection, err := m.reader.Select(m.Login, folder, batch)
+		if err == nil {
+			err = command.Do(ctx, m.store, folders.StoreFlags{Selection: selection, Op: op, FlagSet: flags})
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *Mailbox) selection(folder folders.FolderID, uids []folders.UID) folders.Selection {
-	return folders.Selection{Login: m.Login, Folder: folder, UIDs: uids}
-}
-
 // Delete deletes messages and returns their UIDs. If onlyFlagged is set, it deletes only those with the Deleted
 // flag. It returns mail.Conflict if they are being pushed and the push does not stop in time.
-func (m *Mailbox) Delete(ctx context.Context, folder folders.FolderID, uids []folders.UID, onlyFlagged bool) ([]folders.UID, error) {
+func (m *Mailbox) Delete(ctx context.Context, folder folders.Ref, uids []folders.UID, onlyFlagged bool) ([]folders.UID, error) {
 	result, err := inBatches(ctx, uids, folders.MaxEntries, func(batch []folders.UID) (folders.EditResult, error) {
-		return m.store.DeleteMail(ctx, folders.Delete{Selection: m.selection(folder, batch), OnlyFlagged: onlyFlagged, By: m.actor, KeepLimit: m.service.keepLimit()})
+		selection, err := m.reader.Select(m.Login, folder, batch)
+		if err != nil {
+			return folders.EditResult{}, err
+		}
+		return m.store.DeleteMail(ctx, folders.Delete{Selection: selection, OnlyFlagged: onlyFlagged, By: m.actor, KeepLimit: m.service.keepLimit()})
 	})
 	return result.UIDs, err
 }
 
 // Move moves messages to another folder. Messages moved out of Waiting are no longer pushed. The result lists the
 // moved messages even if there is an error.
-func (m *Mailbox) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
-	return m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to, Move: true, By: m.actor})
+func (m *Mailbox) Move(ctx context.Context, from folders.Ref, uids []folders.UID, to folders.Ref) (folders.EditResult, error) {
+	return m.transfer(ctx, from, uids, folders.Transfer{To: to.ID, Move: true, By: m.actor})
 }
 
 // Copy copies messages to another folder. On failure it deletes the copies already made (RFC 3501 section 6.4.7).
-func (m *Mailbox) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
-	result, err := m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to})
+func (m *Mailbox) Copy(ctx context.Context, from folders.Ref, uids []folders.UID, to folders.Ref) (folders.EditResult, error) {
+	result, err := m.transfer(ctx, from, uids, folders.Transfer{To: to.ID})
 	if err != nil {
 		_, derr := m.Delete(context.WithoutCancel(ctx), to, result.DestUIDs, false)
 		return folders.EditResult{}, errors.Join(err, derr)
@@ -203,7 +208,10 @@ func (m *Mailbox) Copy(ctx context.Context, from folders.FolderID, uids []folder
 	return result, nil
 }
 
-func (m *Mailbox) transfer(ctx context.Context, uids []folders.UID, c folders.Transfer) (folders.EditResult, error) {
+func (m *Mailbox) transfer(ctx context.Context, from folders.Ref, uids []folders.UID, c folders.Transfer) (_ folders.EditResult, err error) {
+	if c.Selection, err = m.reader.Select(m.Login, from, nil); err != nil {
+		return folders.EditResult{}, err
+	}
 	return inBatches(ctx, uids, c.MaxMessages(), func(batch []folders.UID) (folders.EditResult, error) {
 		if c.Selection.UIDs = batch; !c.Move {
 			if err := m.checkMessageLimit(len(batch)); err != nil {

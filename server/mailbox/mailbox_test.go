@@ -91,7 +91,7 @@ func TestCopyOverQuotaIsRolledBack(t *testing.T) {
 		inbox, _ := b.Folder(folders.Inbox)
 		archive, _ := b.FolderByName("Archive")
 		uids, _ := b.UIDs(&inbox)
-		if _, err := b.Copy(t.Context(), folders.Inbox, uids, archive.ID); mail.KindOf(err) != mail.OverQuota {
+		if _, err := b.Copy(t.Context(), inbox.Ref(), uids, archive.Ref()); mail.KindOf(err) != mail.OverQuota {
 			t.Errorf("the copy ends with %v", err)
 		}
 		archive, _ = b.Folder(archive.ID)

@@ -93,7 +93,7 @@ func TestQuotaLimitsMessageCount(t *testing.T) {
 		}
 		copyAll := func() error {
 			uids, _ := b.UIDs(&folders.Folder{ID: folders.Inbox, UIDNext: folders.MaxUID})
-			_, err := b.Copy(ctx, folders.Inbox, uids, folders.Inbox)
+			_, err := b.Copy(ctx, folders.Ref{ID: folders.Inbox}, uids, folders.Ref{ID: folders.Inbox})
 			return err
 		}
 		err = appendOne()

@@ -275,7 +275,7 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 			t.Fatal(err)
 		}
 		archive, _ := b.FolderByName("Archive")
-		if _, err := b.Move(ctx, folders.Inbox, []folders.UID{1}, archive.ID); err != nil {
+		if _, err := b.Move(ctx, folders.Ref{ID: folders.Inbox}, []folders.UID{1}, archive.Ref()); err != nil {
 			t.Fatal(err)
 		}
 		own := "Delivered-To: me@example.org\n\nas I have stored it\n"

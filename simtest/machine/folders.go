@@ -273,7 +273,7 @@ func (mb *mailboxState) rename(a folders.Manage, r machine.Reply) {
 }
 
 func (mb *mailboxState) storeFlags(g folders.StoreFlags, r machine.Reply) {
-	if expectRejection(r, rejectIf(mb.folders[g.Selection.Folder] == nil, mail.NotFound)) {
+	if expectRejection(r, rejectIf(mb.folders[g.Selection.Folder] == nil, mail.NotFound), rejectIf(mb.isStale(g.Selection), mail.Conflict)) {
 		return
 	}
 	for _, uid := range g.Selection.UIDs {
@@ -295,7 +295,7 @@ func (mb *mailboxState) storeFlags(g folders.StoreFlags, r machine.Reply) {
 
 // deleteMessages models folders.Delete, which must not remove mail that may be in transit (invariant 2).
 func (m *mailboxModel) deleteMessages(mb *mailboxState, d folders.Delete, r machine.Reply) {
-	if expectRejection(r, rejectIf(mb.folders[d.Selection.Folder] == nil, mail.NotFound)) {
+	if expectRejection(r, rejectIf(mb.folders[d.Selection.Folder] == nil, mail.NotFound), rejectIf(mb.isStale(d.Selection), mail.Conflict)) {
 		return
 	}
 	var expected folders.EditResult
@@ -358,7 +358,8 @@ func (m *mailboxModel) mergeRecipient(mb *mailboxState, folderID folders.FolderI
 // needs no quota.
 func (m *mailboxModel) transfer(mb *mailboxState, index uint64, t folders.Transfer, r machine.Reply) {
 	login, from, created := t.Selection.Login, t.Selection.Folder, 0
-	if expectRejection(r, rejectIf(t.To == folders.Waiting, mail.Denied), rejectIf(mb.folders[t.To] == nil || mb.folders[from] == nil, mail.NotFound), rejectIf(!t.Move && !m.fitsQuota(mb, t), mail.OverQuota)) {
+	if expectRejection(r, rejectIf(t.To == folders.Waiting, mail.Denied), rejectIf(mb.folders[t.To] == nil || mb.folders[from] == nil, mail.NotFound),
+		rejectIf(mb.isStale(t.Selection), mail.Conflict), rejectIf(!t.Move && !m.fitsQuota(mb, t), mail.OverQuota)) {
 		return
 	}
 	var expected folders.EditResult

@@ -78,6 +78,9 @@ func (g *mailboxGenerator) randomSelection(login mail.Login) folders.Selection {
 	}
 	keys := slices.SortedFunc(maps.Keys(mb.entries), copyKey.compare)
 	s.Folder = mb.entries[pick(g.rng, keys...)].folder
+	if f := mb.folders[s.Folder]; f != nil && mb.imports.isRenumbered(s.Folder) {
+		s.UIDValidity = f.uidValidity
+	}
 	for _, i := range g.rng.Perm(len(keys)) {
 		if e := mb.entries[keys[i]]; e.folder == s.Folder && len(s.UIDs) < 3 {
 			s.UIDs = append(s.UIDs, e.uid)

@@ -47,6 +47,19 @@ func (s *importState) link(id folders.FolderID) *importLink {
 	return nil
 }
 
+func (s *importState) isRenumbered(id folders.FolderID) bool {
+	link := s.link(id)
+	return link != nil && link.uidValidity != 0
+}
+
+// isStale reports whether a selection lacks the UIDVALIDITY that its folder requires.
+func (mb *mailboxState) isStale(s folders.Selection) bool {
+	if f := mb.folders[s.Folder]; f == nil || s.UIDValidity != 0 {
+		return f != nil && s.UIDValidity != f.uidValidity
+	}
+	return mb.imports.isRenumbered(s.Folder)
+}
+
 func (g *mailboxGenerator) importCommand(login mail.Login) proposal {
 	g.seq++
 	link := &importLink{folder: folders.FolderID(1 + g.rng.IntN(8)), source: 1 + g.rng.IntN(2), name: pick(g.rng, folderNames...)}

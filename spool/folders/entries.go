@@ -23,6 +23,10 @@ type Selection struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Folder FolderID   `cbor:"2,keyasint"`
 	UIDs   []UID      `cbor:"3,keyasint"`
+
+	// UIDValidity is the UIDVALIDITY under which the client knows the UIDs. It is set only for a folder that an import
+	// has renumbered; see Reader.Select.
+	UIDValidity uint32 `cbor:"4,keyasint,omitempty"`
 }
 
 // each calls fn for each selected entry that exists. It returns an error if the selection has more than limit UIDs.
@@ -76,6 +80,9 @@ type StoreFlags struct {
 // NoResult implements command.WithoutResult.
 func (StoreFlags) NoResult() {}
 
+// MinProtocol returns the protocol version that the command needs.
+func (cmd StoreFlags) MinProtocol() int { return cmd.Selection.minProtocol() }
+
 // Apply updates the flags and keywords of the selected entries.
 func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
@@ -85,6 +92,9 @@ func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 		return err
 	}
 	return updateIndexed(tx, cmd.Selection.Login, func(u *update) error {
+		if err := cmd.Selection.checkUIDValidity(u); err != nil {
+			return err
+		}
 		return cmd.Selection.each(u, MaxEntries, func(f *cachedFolder, e *Entry) error {
 			updated := e.FlagSet.With(cmd.Op, cmd.FlagSet)
 			if updated.Flags == e.FlagSet.Flags && slices.Equal(updated.Keywords, e.FlagSet.Keywords) {
@@ -140,7 +150,7 @@ type Delete struct {
 }
 
 // MinProtocol returns the protocol version that the command needs.
-func (d Delete) MinProtocol() int { return keepLimitVersion(d.KeepLimit) }
+func (d Delete) MinProtocol() int { return max(keepLimitVersion(d.KeepLimit), d.Selection.minProtocol()) }
 
 func keepLimitVersion(limit int64) int {
 	if limit != 0 {
@@ -152,6 +162,9 @@ func keepLimitVersion(limit int64) int {
 // Apply removes the selected copies from the folder and the spool.
 func (d Delete) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, d.Selection.Login, func(u *update) error {
+		if err := d.Selection.checkUIDValidity(u); err != nil {
+			return err
+		}
 		removal, entriesByID := spool.RemoveOptions{Kind: spool.DispositionDeleted, By: d.By, MaxTrashBytes: d.KeepLimit}, map[mail.ID][]Entry{}
 		var messages []mail.ID
 		err := d.Selection.each(u, MaxEntries, func(f *cachedFolder, e *Entry) error {
@@ -225,6 +238,9 @@ type Transfer struct {
 // Result implements command.WithResult.
 func (Transfer) Result() (_ EditResult) { return }
 
+// MinProtocol returns the protocol version that the command needs.
+func (t Transfer) MinProtocol() int { return t.Selection.minProtocol() }
+
 // MaxMessages returns the maximum number of UIDs that t may select.
 func (t *Transfer) MaxMessages() int {
 	if t.Move && t.Selection.Folder != Waiting {
@@ -237,6 +253,9 @@ func (t *Transfer) MaxMessages() int {
 func (t Transfer) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, t.Selection.Login, func(u *update) error {
 		to, err := u.targetFolder(t.To)
+		if err == nil {
+			err = t.Selection.checkUIDValidity(u)
+		}
 		if err != nil {
 			return err
 		}

@@ -231,7 +231,10 @@ func (f *fixture) folder(name string) folders.Folder {
 
 func (f *fixture) selection(folder string, uids ...folders.UID) folders.Selection {
 	f.t.Helper()
-	return folders.Selection{Login: login, Folder: f.folder(folder).ID, UIDs: uids}
+	current := f.folder(folder)
+	s, err := f.reader.Select(login, current.Ref(), uids)
+	f.check(err)
+	return s
 }
 
 func (f *fixture) move(from, to string, uids ...folders.UID) folders.EditResult {

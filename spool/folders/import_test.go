@@ -107,3 +107,26 @@ func TestUIDValidityChangesWhenTheImportIsComplete(t *testing.T) {
 	}
 	f.wantUIDs("INBOX", 1, 2, 100_003)
 }
+
+func TestCommandFromBeforeARenumberingChangesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.fillInbox(1)
+	before, onLaggingNode := f.folder("INBOX"), f.selection("INBOX", 1)
+	if got := (folders.Delete{Selection: onLaggingNode}).MinProtocol(); got != 11 {
+		t.Errorf("a deletion without an import needs protocol version %d; want 11", got)
+	}
+	f.importFolder(folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 2})
+	f.importMessages(1)
+	fromOldSession, err := f.reader.Select(login, before.Ref(), []folders.UID{1})
+	f.check(err)
+	for _, s := range []folders.Selection{onLaggingNode, fromOldSession} {
+		wantKind(t, "flagging", f.run(folders.StoreFlags{Selection: s, Op: folders.FlagsAdd, FlagSet: folders.FlagSet{Flags: folders.Deleted}}.Apply), mail.Conflict)
+		_, err = apply(f, folders.Transfer{Selection: s, To: f.folder("Trash").ID, Move: true}.Apply)
+		wantKind(t, "a move", err, mail.Conflict)
+		_, err = apply(f, folders.Delete{Selection: s}.Apply)
+		wantKind(t, "a deletion", err, mail.Conflict)
+	}
+	f.wantUIDs("INBOX", 1, 100_002)
+	f.delete("INBOX", 1)
+	f.wantUIDs("INBOX", 100_002)
+}
