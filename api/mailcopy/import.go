@@ -47,7 +47,7 @@ func (h *Handler) start(ctx context.Context, in *struct {
 	}
 	s := in.Body.Source
 	s.Number, err = m.Importer().Start(ctx, folders.StartImport{Number: s.Number, Merge: in.Body.Merge, By: endpoint.CallerOf(ctx).Name,
-		Source: folders.ImportSource{Path: s.Path, GUID: s.GUID, UIDValidity: s.UIDValidity}})
+		Source: folders.ImportSource{Path: s.Path, GUID: s.GUID, UIDValidity: s.UIDValidity, SharesUIDLs: s.SharesUIDLs}})
 	return &endpoint.Response[wire.ImportSource]{Body: s}, err
 }
 

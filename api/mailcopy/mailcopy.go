@@ -79,7 +79,7 @@ func (h *Handler) getIndex(ctx context.Context, in *endpoint.LoginPath) (*endpoi
 		return nil, err
 	}
 	for i, s := range sources {
-		out.Sources = append(out.Sources, wire.ImportSource{Number: i + 1, Path: s.Path, GUID: s.GUID, UIDValidity: s.UIDValidity})
+		out.Sources = append(out.Sources, wire.ImportSource{Number: i + 1, Path: s.Path, GUID: s.GUID, UIDValidity: s.UIDValidity, SharesUIDLs: s.SharesUIDLs})
 	}
 	if out.UsedBytes, out.QuotaBytes, err = m.Quota(); err != nil {
 		return nil, err
@@ -118,6 +118,10 @@ func (h *Handler) listFolder(ctx context.Context, in *FolderPath) (*huma.StreamR
 	if err != nil {
 		return nil, err
 	}
+	keepUIDLs, err := m.Importer().KeepsUIDLs()
+	if err != nil {
+		return nil, err
+	}
 	page := func(after *folders.Entry, err *error) iter.Seq[folders.Entry] {
 		uids := folders.UIDRange{From: 1, To: folders.MaxUID}
 		if after != nil {
@@ -132,7 +136,7 @@ func (h *Handler) listFolder(ctx context.Context, in *FolderPath) (*huma.StreamR
 				continue
 			}
 			if err == nil {
-				err = emit(wire.IndexedMessage{ID: e.ID.String(), UID: uint32(e.UID), UIDL: msg.UIDL(), Size: msg.Size, Date: e.Date.Std().UTC(), Flags: e.FlagSet.Names()})
+				err = emit(wire.IndexedMessage{ID: e.ID.String(), UID: uint32(e.UID), UIDL: msg.UIDL(keepUIDLs), Size: msg.Size, Date: e.Date.Std().UTC(), Flags: e.FlagSet.Names()})
 			}
 			if err != nil {
 				return err

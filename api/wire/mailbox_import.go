@@ -38,6 +38,7 @@ type ImportSource struct {
 	Path        string `json:"path"`
 	GUID        string `json:"guid,omitempty" doc:"Dovecot's GUID of the inbox"`
 	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"UIDVALIDITY of the inbox"`
+	SharesUIDLs bool   `json:"shares_uidls,omitempty" doc:"the source may use another source's POP3 UIDLs for other messages; all imported messages of the account then get new UIDLs"`
 }
 
 // StartMailboxImport is the request that starts or resumes an import.

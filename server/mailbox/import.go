@@ -24,6 +24,9 @@ func (i Importer) Sources() ([]folders.ImportSource, error) {
 	return i.m.reader.ImportSources(i.m.Login)
 }
 
+// KeepsUIDLs reports whether imported messages keep their UIDLs; see folders.Reader.KeepsImportedUIDLs.
+func (i Importer) KeepsUIDLs() (bool, error) { return i.m.reader.KeepsImportedUIDLs(i.m.Login) }
+
 // Imported iterates over the records of imported messages; see folders.Reader.Imported.
 func (i Importer) Imported(after *folders.Imported, err *error) iter.Seq[folders.Imported] {
 	return i.m.reader.Imported(i.m.Login, after, err)

@@ -63,6 +63,14 @@ type Listing struct {
 	importedUIDL string
 }
 
+func newListing(c folders.Copy, m *spool.Message, keepImportedUIDL bool) Listing {
+	l := Listing{Copy: c, Size: sizeFor(m, c.To), arrived: m.Arrived}
+	if keepImportedUIDL {
+		l.importedUIDL = folders.ImportedUIDL(m, c.To)
+	}
+	return l
+}
+
 // UIDL returns the copy's unique ID, which is permanent and the same on every node. It has 30 characters,
 // alphanumeric except for one dot, unless the message was imported with its UIDL.
 func (l *Listing) UIDL() string {
@@ -144,6 +152,10 @@ func (l *Lease) waitForPush(ctx context.Context) (folders.LeaseResult, error) {
 
 // loadListings fills Listings from the mailbox and optionally the queue, omitting copies filed in other folders.
 func (l *Lease) loadListings(includeQueue bool) (err error) {
+	keepUIDLs, err := l.service.deps.Folders.KeepsImportedUIDLs(l.Login)
+	if err != nil {
+		return err
+	}
 	filed := map[folders.Copy]bool{}
 	for c := range l.service.deps.Folders.FiledCopies(l.Login, &err) {
 		filed[c] = true
@@ -167,7 +179,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 					last = to
 				}
 				if c := (folders.Copy{ID: m.ID, To: last, Queued: name.IsAccount()}); !filed[c] {
-					l.Listings = append(l.Listings, Listing{Copy: c, Size: sizeFor(&m, to), arrived: m.Arrived, importedUIDL: folders.ImportedUIDL(&m, to)})
+					l.Listings = append(l.Listings, newListing(c, &m, keepUIDLs))
 				}
 			}
 		}

@@ -42,9 +42,10 @@ func (s *Session) Message(c folders.Copy) (*Message, error) {
 	return nil, errGone()
 }
 
-// UIDL returns the ID under which POP3 lists the message.
-func (m *Message) UIDL() string {
-	return (&Listing{Copy: m.Copy, arrived: m.Arrived, importedUIDL: folders.ImportedUIDL(&m.record, m.To)}).UIDL()
+// UIDL returns the ID under which POP3 lists the message. keepImported is the result of Importer.KeepsUIDLs.
+func (m *Message) UIDL(keepImported bool) string {
+	l := newListing(m.Copy, &m.record, keepImported)
+	return l.UIDL()
 }
 
 func errGone() error { return mail.Fail(mail.NotFound, "the message no longer exists") }

@@ -150,7 +150,9 @@ type Delete struct {
 }
 
 // MinProtocol returns the protocol version that the command needs.
-func (d Delete) MinProtocol() int { return max(keepLimitVersion(d.KeepLimit), d.Selection.minProtocol()) }
+func (d Delete) MinProtocol() int {
+	return max(keepLimitVersion(d.KeepLimit), d.Selection.minProtocol())
+}
 
 func keepLimitVersion(limit int64) int {
 	if limit != 0 {

@@ -45,6 +45,7 @@ func (cmd StartImport) Apply(tx *spool.Txn) (number int, err error) {
 		case number < 0 || number > len(sources):
 			return errorf(mail.Invalid, "account %s has no import source %d", cmd.Login, number)
 		case number > 0:
+			cmd.Source.SharesUIDLs = cmd.Source.SharesUIDLs || sources[number-1].SharesUIDLs
 			sources[number-1] = cmd.Source
 		case len(sources) > 0 && !cmd.Merge:
 			return errorf(mail.Conflict, "account %s already has mail from %s; request a merge to add another user's mail", cmd.Login, sources[0].Path)

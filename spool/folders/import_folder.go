@@ -72,8 +72,12 @@ func (cmd ImportFolder) Apply(tx *spool.Txn) (result ImportFolderResult, err err
 				link.FirstOwnUID = 1
 			}
 		}
+		shared, err := cmd.retireSharedValidity(u, &mb)
+		if err != nil {
+			return err
+		}
 		if link.Source == cmd.Source && link.FirstOwnUID == 0 && cmd.UIDValidity != 0 {
-			if err := cmd.takeOverUIDs(u, &mb, f, &link); err != nil {
+			if err := cmd.takeOverUIDs(u, &mb, f, &link, shared); err != nil {
 				return err
 			}
 		}
@@ -121,17 +125,46 @@ func (cmd *ImportFolder) findOrCreate(u *update, mb *Mailbox) (_ *cachedFolder, 
 	return f, wasDeleted, err
 }
 
+// retireSharedValidity gives a new UIDVALIDITY to the folders of other sources that have, or are about to get, that of
+// cmd. Otherwise the UIDs that this source's clients have cached would name another user's messages. Folder names are
+// ignored, because an import can place a folder under another name. It reports whether another source has taken over
+// the value.
+func (cmd *ImportFolder) retireSharedValidity(u *update, mb *Mailbox) (shared bool, err error) {
+	if cmd.UIDValidity == 0 {
+		return false, nil
+	}
+	mb.LastUIDValidity = max(mb.LastUIDValidity, cmd.UIDValidity)
+	links := slices.Collect(importedFolderTable.Scan(u.Tx, accountRange(importedFolderPrefix, cmd.Login), &err))
+	if err != nil {
+		return false, err
+	}
+	for _, link := range links {
+		if link.Source == cmd.Source {
+			continue
+		}
+		shared = shared || link.UIDValidity == cmd.UIDValidity
+		f, err := u.folder(link.ID)
+		if err == nil && (f.UIDValidity == cmd.UIDValidity || link.matches(f, link.Source, cmd.UIDValidity)) {
+			f.UIDValidity = mb.newUIDValidity(u.Now)
+			err = u.Tx.Set(folderKey(cmd.Login, f.ID), kv.Encode(&f.Folder))
+		}
+		if err != nil && mail.KindOf(err) != mail.NotFound { // a link outlives its folder
+			return false, err
+		}
+	}
+	return shared, nil
+}
+
 // takeOverUIDs prepares f for the source's UIDVALIDITY, and renumbers its messages to make the source's UIDs available.
 // If it cannot, it ensures that the two values differ, so that clients discard the UIDs of the source.
-func (cmd *ImportFolder) takeOverUIDs(u *update, mb *Mailbox, f *cachedFolder, link *importedFolder) (err error) {
-	mb.LastUIDValidity = max(mb.LastUIDValidity, cmd.UIDValidity)
-	tooHigh := cmd.UIDNext > maxKeptUID || f.UIDNext > maxKeptUID
-	if f.UIDValidity == cmd.UIDValidity && (f.UIDNext > 1 || tooHigh) { // both were created in the same second
+func (cmd *ImportFolder) takeOverUIDs(u *update, mb *Mailbox, f *cachedFolder, link *importedFolder, shared bool) (err error) {
+	unusable := shared || cmd.UIDNext > maxKeptUID || f.UIDNext > maxKeptUID
+	if f.UIDValidity == cmd.UIDValidity && (f.UIDNext > 1 || unusable) { // both were created in the same second
 		f.UIDValidity, link.FirstOwnUID = mb.newUIDValidity(u.Now), 1
 		return nil
 	}
 	// A merged source must not invalidate the caches of the mailbox's first user.
-	if tooHigh || f.Messages > MaxRenumbered || cmd.Source > 1 && f.Messages > 0 {
+	if unusable || f.Messages > MaxRenumbered || cmd.Source > 1 && f.Messages > 0 {
 		return nil
 	}
 	var existing []UID

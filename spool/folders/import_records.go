@@ -3,6 +3,7 @@ package folders
 import (
 	"encoding/binary"
 	"iter"
+	"slices"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -19,6 +20,9 @@ type ImportSource struct {
 	Path        string `cbor:"1,keyasint"`
 	GUID        string `cbor:"2,keyasint,omitempty"` // Dovecot's GUID of the inbox
 	UIDValidity uint32 `cbor:"3,keyasint,omitempty"` // of the inbox
+
+	// SharesUIDLs means that the source may use the POP3 UIDLs of another source for other messages. It is never reset.
+	SharesUIDLs bool `cbor:"4,keyasint,omitempty"`
 }
 
 // ImportKey identifies an imported message within an account by its content.
@@ -79,6 +83,13 @@ func importedKey(login mail.Login, key ImportKey) []byte {
 // ImportSources returns the sources of an account's imports. Source n has index n-1.
 func (r Reader) ImportSources(login mail.Login) ([]ImportSource, error) {
 	return sourceTable.GetOrZero(r.R, accountKey(sourcePrefix, login))
+}
+
+// KeepsImportedUIDLs reports whether POP3 lists an account's imported messages under their old UIDLs. It does not once
+// two sources share UIDLs, because a client would take another user's message for one that it has fetched, and delete it.
+func (r Reader) KeepsImportedUIDLs(login mail.Login) (bool, error) {
+	sources, err := r.ImportSources(login)
+	return !slices.ContainsFunc(sources, func(s ImportSource) bool { return s.SharesUIDLs }), err
 }
 
 // Imported yields the records of an account's imported messages in key order. It starts behind after, unless that

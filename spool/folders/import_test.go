@@ -130,3 +130,24 @@ func TestCommandFromBeforeARenumberingChangesNothing(t *testing.T) {
 	f.delete("INBOX", 1)
 	f.wantUIDs("INBOX", 100_002)
 }
+
+func TestUIDValidityOfTwoUsersIsUsedByNoFolder(t *testing.T) {
+	for _, target := range []string{"INBOX", "Anna"} {
+		for _, firstIsComplete := range []bool{true, false} {
+			f := newFixture(t)
+			first := folders.ImportFolder{Name: "INBOX", UIDValidity: sourceValidity, UIDNext: 2, Complete: firstIsComplete}
+			second := folders.ImportFolder{Source: 2, Name: target, UIDValidity: sourceValidity, UIDNext: 2, Complete: true}
+			f.importFolder(first)
+			f.importMessages(1)
+			f.importFolder(second)
+			want := f.folder("INBOX").UIDValidity
+			first.Complete = true
+			f.importFolder(first) // both imports are repeated
+			f.importFolder(second)
+			if got := f.folder("INBOX").UIDValidity; got != want || got == sourceValidity || f.folder(target).UIDValidity == sourceValidity {
+				t.Errorf("merge into %s, first import complete %t: INBOX has UIDVALIDITY %d and then %d, and the target has %d",
+					target, firstIsComplete, want, got, f.folder(target).UIDValidity)
+			}
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -144,6 +145,23 @@ func TestImportRefusesWhatTheOperatorMustDecide(t *testing.T) {
 			t.Errorf("two messages have the %s", line)
 		}
 		seen[line] = true
+	}
+}
+
+// Both users have the same UIDVALIDITY and UIDLs, and the same first message.
+func TestMergeInvalidatesUIDsAndUIDLsThatBothUsersHave(t *testing.T) {
+	tier.Integration(t)
+	s := newMailboxServer(t, "")
+	anna, bob := s.addMailbox(t, "anna"), writeMaildir(t, "bobb", 77, 3)
+	writeFile(t, bob+"/cur/1:2,", testMessage("anna1"))
+	s.CLI("mailbox", "import", "anna", "--maildir", writeMaildir(t, "anna", 77, 3))
+	cached := anna.clientView()
+	s.CLI("mailbox", "import", "anna", "--maildir", bob, "--merge")
+	anna.expectMessages("INBOX", 5)
+	for _, line := range anna.clientView("INBOX") {
+		if slices.Contains(cached, line) || strings.Contains(line, "UIDVALIDITY 77,") {
+			t.Errorf("a client of the second user would trust its cache: %s", line)
+		}
 	}
 }
 

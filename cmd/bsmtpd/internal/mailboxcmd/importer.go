@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"bsmtpd/api/client"
@@ -90,6 +91,7 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 	if p.source.Number = im.sourceNumber; im.sourceNumber == 0 {
 		p.source.Number = p.identify(index.Sources, records)
 	}
+	p.source.SharesUIDLs = p.sharesUIDLs(index.Sources, records)
 	p.match(records, im.reimport)
 	if err := im.matchUnrecorded(ctx, p, index.Folders); err != nil {
 		return nil, err
@@ -100,6 +102,9 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 			"an account has one mailbox: import into an account of its own, or add --merge to combine the two",
 			im.login, index.Sources[0].Path, listing.Path)
 	}
+	if p.source.SharesUIDLs && !p.isOwnExport && !slices.ContainsFunc(index.Sources, func(s wire.ImportSource) bool { return s.SharesUIDLs }) {
+		im.warn("the UIDs or UIDLs overlap with those of another user in this mailbox; the mail clients of both will download the mail again")
+	}
 	for _, text := range listing.Warnings {
 		im.warn(text)
 	}
@@ -109,7 +114,7 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 // execute carries out a plan.
 func (im *importer) execute(ctx context.Context, p *plan) error {
 	firstPass := im.sourceNumber == 0
-	if firstPass {
+	if firstPass || p.source.SharesUIDLs {
 		source, err := im.client.StartMailboxImport(ctx, im.login, wire.StartMailboxImport{Source: p.source, Merge: im.merge})
 		if err != nil {
 			return err
@@ -135,7 +140,9 @@ func (im *importer) execute(ctx context.Context, p *plan) error {
 
 func (im *importer) importFolder(ctx context.Context, f *plannedFolder, progress func()) error {
 	request := wire.ImportFolder{Source: im.sourceNumber, Name: f.Name, UIDValidity: f.UIDValidity, UIDNext: f.UIDNext, Subscribe: f.Subscribed}
-	if f.isOwnExport { // the folder has already used these UIDs
+	// The folder of an export has already used these UIDs. A merged source may only resemble an export, because two
+	// users can have the same UIDVALIDITY and the same first message.
+	if f.isOwnExport && im.sourceNumber == 1 {
 		request.UIDValidity = 0
 	}
 	if f.uploads+f.updates == 0 && f.deleted > 0 && f.deleted == len(f.messages) { // do not recreate a folder that was deleted here
@@ -146,7 +153,7 @@ func (im *importer) importFolder(ctx context.Context, f *plannedFolder, progress
 		return err
 	}
 	if !target.KeepsUIDs && request.UIDValidity != 0 && f.uploads > 0 {
-		im.warn(fmt.Sprintf("folder %q cannot keep its UIDVALIDITY because of the mail that it already has; IMAP clients will download it again", f.Name))
+		im.warn(fmt.Sprintf("folder %q cannot keep its UIDVALIDITY because of the mail that the mailbox already has; IMAP clients will download it again", f.Name))
 	}
 	for _, m := range f.messages {
 		switch m.action {

@@ -129,6 +129,19 @@ func (p *plan) identify(known []wire.ImportSource, records []wire.ImportedMessag
 	return 0
 }
 
+// sharesUIDLs reports whether a POP3 client of the plan's source could mistake a message of another source for one
+// that it has fetched. UIDLs normally derive from the UIDVALIDITY, so this includes mail that has left the source.
+func (p *plan) sharesUIDLs(known []wire.ImportSource, records []wire.ImportedMessage) bool {
+	digests := map[string]string{}
+	p.each(func(_ *plannedFolder, m *plannedMessage) { digests[m.UIDL] = m.digest })
+	return slices.ContainsFunc(known, func(s wire.ImportSource) bool {
+		return s.Number != p.source.Number && s.UIDValidity != 0 && s.UIDValidity == p.source.UIDValidity
+	}) || slices.ContainsFunc(records, func(r wire.ImportedMessage) bool {
+		digest, ok := digests[r.UIDL]
+		return ok && r.UIDL != "" && r.Source != p.source.Number && r.SHA256 != digest
+	})
+}
+
 // match pairs messages with records, and sets their actions. With reimport, it ignores the records of deleted
 // messages.
 func (p *plan) match(records []wire.ImportedMessage, reimport bool) {

@@ -54,3 +54,22 @@ func TestSecondUserIsNotTakenForTheFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestSharedUIDLsAreDetected(t *testing.T) {
+	known := []wire.ImportSource{{Number: 1, UIDValidity: 7}}
+	for _, c := range []struct {
+		name   string
+		second *plan
+		uidl   string // of the first user's message
+		want   bool
+	}{
+		{"same UIDVALIDITY, other UIDs", inboxPlan("/b", "", 7, 5, "x"), "1.7", true},
+		{"same UIDL by another format", inboxPlan("/b", "", 8, 1, "x"), "1.8", true},
+		{"unrelated", inboxPlan("/b", "", 8, 1, "x"), "1.7", false},
+		{"no UIDLs", inboxPlan("/b", "", 0, 0, "x"), "", false},
+	} {
+		if got := c.second.sharesUIDLs(known, []wire.ImportedMessage{{SHA256: "a", Source: 1, UIDL: c.uidl}}); got != c.want {
+			t.Errorf("%s: shares UIDLs = %t; want %t", c.name, got, c.want)
+		}
+	}
+}
