@@ -1,6 +1,7 @@
 package history
 
 import (
+	"crypto/md5"
 	"fmt"
 	"net/netip"
 	"strconv"
@@ -53,6 +54,7 @@ func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
 			w := Writer{Tx: overlay, Now: startTime + mail.Time(i)*1000, CommandID: mail.NewID(uint64(i/batchSize+1), j-i)}
 			a := attempts[j%len(attempts)]
 			a.Login = login(j)
+			a.Headers.MessageID = fmt.Sprintf("%x@%s", md5.Sum(strconv.AppendInt(nil, int64(j), 10)), a.Helo) // random in practice
 			if err := w.RecordArrival(w.CommandID, &a); err != nil {
 				tb.Fatal(err)
 			}
