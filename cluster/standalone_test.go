@@ -43,8 +43,7 @@ func (fx *fixture) startAs(name string) {
 // end.
 func powerCutsDuring(disk *vfs.MemFS, step int64, op func(host.Host)) (cuts []*vfs.MemFS) {
 	fs := &countingFS{FS: host.MemFS(disk)}
-	var cut func()
-	cut = func() {
+	cut := func() {
 		cuts = append(cuts, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(len(cuts)), 7))}))
 		fs.hookAt.Store(fs.n.Load() + step)
 	}

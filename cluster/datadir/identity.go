@@ -162,9 +162,6 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if err := json.Unmarshal(data, &id); err != nil || id.Cluster == "" || id.Node == "" {
 		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName)))
 	}
-	if node != "" && id.Node != node {
-		return Identity{}, WrongNodeError(dir, id.Node, node)
-	}
 	if id.Format < OldestFormat || id.Format > NewestFormat {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade.md", dir, max(1, id.Format), Format+protocolOffset))
 	}
@@ -180,6 +177,9 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 				return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %q lacks the subdirectory %s, so accepted mail is missing; restore it from a backup before starting the node", dir, id.Node, sub))
 			}
 		}
+	}
+	if node != "" && id.Node != node { // checked last, because the errors above also prevent a rename
+		return Identity{}, WrongNodeError(dir, id.Node, node)
 	}
 	return id, nil
 }

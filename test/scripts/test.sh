@@ -18,6 +18,7 @@ if ! command -v "$go" >/dev/null; then
 	exit 1
 fi
 work=$(mktemp -d)
+chmod 711 "$work" # some tests run the program as another user
 trap 'rm -rf "$work"' EXIT
 steps=$work/steps
 : >"$steps"
