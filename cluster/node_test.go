@@ -167,7 +167,7 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 		{"an empty directory", "exists but is empty", func(fs vfs.FS) { fs.RemoveAll("/data"); fs.MkdirAll("/data", 0o700) }},
 		{"another program's directory", "does not belong to bsmtpd", func(fs vfs.FS) { fs.Remove("/data/identity.json") }},
 		{"another node's directory", `belongs to node "n2"`, func(fs vfs.FS) {
-			host.WriteFile(fs, "/data/identity.json", []byte(`{"cluster":"c","node":"n2","ready":true}`))
+			host.WriteFile(fs, "/data/identity.json", []byte(`{"cluster":"c","node":"n2","ready":true,"format":7}`))
 		}},
 		{"a lost log", "lacks the subdirectory log", func(fs vfs.FS) { fs.RemoveAll("/data/log") }},
 		{"a lost state", "lacks the subdirectory state", func(fs vfs.FS) { fs.RemoveAll("/data/state") }},

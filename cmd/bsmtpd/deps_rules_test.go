@@ -176,6 +176,7 @@ var ioExceptions = []struct{ packages, names, reason string }{
 	{"cmd/bsmtpd/internal/output", "golang.org/x/sys/unix.* os/signal.*", "detects and controls the terminal"},
 	{"cmd/bsmtpd/internal/demo", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo acts as the server's peers"},
 	{"cmd/bsmtpd/internal/mailfile", "os.Lstat os.OpenRoot os.Readlink path/filepath.Abs", "needs file times and types, and must not follow links out of a user's directory"},
+	{"cmd/bsmtpd/internal/mailboxcmd", "path/filepath.Abs", "the audit log names the directory of an export"},
 	{"filter/classifier/train", "*", "a build tool that writes the base model"},
 	{"test/...", "*", "runs the built program and its peers"},
 }
