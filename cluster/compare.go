@@ -235,11 +235,11 @@ func findMismatches(nodesBySum map[string][]string, compared int, index uint64) 
 	}
 	slices.Sort(nodes)
 	if majority == "" {
-		return nodes, fmt.Sprintf("the replicas on nodes %s differ at Raft log entry %d, with no majority; see \"Nodes that differ\" in doc/howto/backup.md", strings.Join(nodes, ", "), index)
+		return nodes, fmt.Sprintf("the replicas on nodes %s differ at Raft log entry %d, with no majority; see \"Nodes that differ\" in doc/howto/recovery.md", strings.Join(nodes, ", "), index)
 	}
 	return nodes, fmt.Sprintf("the replica on node %s differs from the majority at Raft log entry %d; "+
 		"it may lack accounts or mail, or hold their only copy; "+
-		"keep its data directory and run \"bsmtpd cluster resync\" on it (see \"Nodes that differ\" in doc/howto/backup.md)", strings.Join(nodes, ", "), index)
+		"keep its data directory and run \"bsmtpd cluster resync\" on it (see \"Nodes that differ\" in doc/howto/recovery.md)", strings.Join(nodes, ", "), index)
 }
 
 func (n *comparer) warning() string {

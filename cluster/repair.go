@@ -177,7 +177,7 @@ type keptState struct {
 }
 
 func (k keptState) warning() string {
-	return fmt.Sprintf(`this node was repaired from its peers, but %v. Keep %s: it may hold the only copy of some messages. Extract them with "bsmtpd spool salvage NEWDIR --data %[2]s" (see "Mail in a former state" in doc/howto/backup.md), then remove it`, k.reason, k.dir)
+	return fmt.Sprintf(`this node was repaired from its peers, but %v. Keep %s: it may hold the only copy of some messages. Extract them with "bsmtpd spool salvage NEWDIR --data %[2]s" (see "Mail in a former state" in doc/howto/recovery.md), then remove it`, k.reason, k.dir)
 }
 
 // keptWarnings returns a warning for each kept state that still exists.

@@ -167,14 +167,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Cluster nodes have inconsistent data: accounts or mail may be missing on one"
-          action: "Run 'bsmtpd status' to identify the nodes. See 'Nodes that differ' in doc/howto/backup.md."
+          action: "Run 'bsmtpd status' to identify the nodes. See 'Nodes that differ' in doc/howto/recovery.md."
 
       - alert: BsmtpdDiskDamage
         expr: increase(bsmtpd_state_damage_total[1h]) > 0 or increase(bsmtpd_state_dropped_ranges_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "Disk corruption detected on {{ $labels.instance }}"
-          action: "Run 'bsmtpd status' to check whether mail is affected. See 'Disk corruption' in doc/howto/backup.md."
+          action: "Run 'bsmtpd status' to check whether mail is affected. See 'Disk corruption' in doc/howto/recovery.md."
 
       - alert: BsmtpdPlannerFull
         expr: increase(bsmtpd_delivery_list_full_total[15m]) > 0

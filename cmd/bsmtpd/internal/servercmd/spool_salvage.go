@@ -75,7 +75,7 @@ func showSalvageResult(a *cli.App, s *node.SalvageResult) error {
 	}
 	next := fmt.Sprintf("move %s away, put %s in its place, and start the server", s.From, s.To)
 	if replacedStateDir.MatchString(filepath.Base(s.From)) {
-		next = `do not replace the node's data directory with it; see doc/howto/backup.md`
+		next = `do not replace the node's data directory with it; see doc/howto/recovery.md`
 	}
 	err := a.PrintResult(s, "%s holds %s; %s", s.To, output.Plural(s.Messages, "message"), next)
 	if err == nil && s.Lost > 0 {
