@@ -22,7 +22,7 @@ import (
 //	magic
 //	uvarint   header length, followed by the Header in CBOR
 //	for each record, in key order:
-//	  1 byte    kindRecord or kindLost
+//	  1 byte    kindRecord, kindLost or kindRef
 //	  uvarint   key length
 //	  uvarint   value length
 //	  key, value
@@ -34,11 +34,14 @@ import (
 // log position, padded with zeros to the announced length. The receiver stores that position, so reading the body
 // returns an error.
 //
+// In FormatRefs, a chunk that travels separately is replaced by a reference (kindRef); see ChunkRef.encode.
+//
 // legacyFormat also omits the local-part index, which the receiver rebuilds (Reader.Import). It is used for members
 // below MinProtocol.
 const (
 	magic        = "bsmtpd rows\n"
-	Format       = 2 // current value of Header.Format
+	Format       = 2 // Header.Format of a stream with all bodies
+	FormatRefs   = 3 // Header.Format of a stream that may omit bodies
 	legacyFormat = 1
 
 	MinProtocol = 2 // lowest protocol version that reads Format; see machine.ProtocolVersion
@@ -46,6 +49,7 @@ const (
 	kindEnd    = 0
 	kindRecord = 1
 	kindLost   = 2
+	kindRef    = 3
 
 	trailerBytes = 1 + 8 + sha256.Size
 )
@@ -62,7 +66,7 @@ const DataFormat = 2
 
 // Header describes the contents of a stream.
 type Header struct {
-	Format     int       `cbor:"1,keyasint"` // Format or legacyFormat
+	Format     int       `cbor:"1,keyasint"` // Format, FormatRefs or legacyFormat
 	DataFormat int       `cbor:"2,keyasint"` // DataFormat, or the active protocol version, which older builds refuse
 	Cluster    string    `cbor:"3,keyasint"`
 	Node       string    `cbor:"4,keyasint"` // the node that wrote the stream
@@ -105,8 +109,8 @@ func (h Header) excludes(key []byte) bool {
 
 func (h Header) check() error {
 	switch {
-	case h.Format != Format && h.Format != legacyFormat:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the backup or snapshot has format %d, but this build reads format %d; use the build that wrote it", h.Format, Format))
+	case h.Format < legacyFormat || h.Format > FormatRefs:
+		return mail.Fail(mail.Denied, fmt.Sprintf("the backup or snapshot has format %d, but this build reads formats up to %d; use the build that wrote it", h.Format, FormatRefs))
 	case h.DataFormat != DataFormat && h.Protocol() == 0:
 		return mail.Fail(mail.Denied, fmt.Sprintf("the records have format %d, but this build reads format %d; use the build that wrote them", h.DataFormat, DataFormat))
 	}

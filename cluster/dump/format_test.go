@@ -42,7 +42,7 @@ func TestAStreamOfRowsOutOfOrderIsRefused(t *testing.T) {
 			t.Errorf("%q: %v; want %s", c.records, err, c.want)
 		}
 	}
-	for _, header := range []Header{{Format: 3, DataFormat: DataFormat}, {Format: 2, DataFormat: DataFormat + 1}} {
+	for _, header := range []Header{{Format: FormatRefs + 1, DataFormat: DataFormat}, {Format: 2, DataFormat: DataFormat + 1}} {
 		if err := readAndDiscard(header.Encode()); mail.KindOf(err) != mail.Denied || !strings.Contains(err.Error(), "use the build") {
 			t.Errorf("%+v: %v", header, err)
 		}

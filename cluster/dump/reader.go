@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
@@ -21,10 +22,15 @@ import (
 type Reader struct {
 	Header Header
 
+	// OnRef is called for each reference to an omitted chunk, in key order with the records. If it is nil, a stream
+	// of FormatRefs is refused.
+	OnRef func(ChunkRef) error
+
 	r   *bufio.Reader
 	sum hash.Hash
 
 	key, value []byte // the current record
+	isRef      bool   // the current record is a reference
 	prevKey    []byte
 	Records    uint64
 	LostChunks uint64 // records that represent unreadable chunks
@@ -92,6 +98,9 @@ func (in *Reader) readUvarint(limit uint64) (uint64, error) {
 // Each calls put for every record in key order, and then verifies the trailer. The slices are valid only until put
 // returns.
 func (in *Reader) Each(put func(key, value []byte) error) error {
+	if in.Header.Format == FormatRefs && in.OnRef == nil {
+		return mail.Fail(mail.Denied, "this is a state without message bodies, not a complete backup")
+	}
 	for {
 		more, err := in.next()
 		if err != nil {
@@ -100,10 +109,23 @@ func (in *Reader) Each(put func(key, value []byte) error) error {
 		if !more {
 			return in.readTrailer()
 		}
-		if err := put(in.key, in.value); err != nil {
+		if in.isRef {
+			err = in.putRef()
+		} else {
+			err = put(in.key, in.value)
+		}
+		if err != nil {
 			return err
 		}
 	}
+}
+
+func (in *Reader) putRef() error {
+	ref, ok := decodeRef(in.key, in.value)
+	if !ok {
+		return DamageErrorf("record %d (%q) is not a valid reference to a body", in.Records, in.key)
+	}
+	return in.OnRef(ref)
 }
 
 func (in *Reader) next() (more bool, err error) {
@@ -114,7 +136,8 @@ func (in *Reader) next() (more bool, err error) {
 	if kind[0] == kindEnd {
 		return false, nil
 	}
-	if kind[0] != kindRecord && kind[0] != kindLost {
+	in.isRef = kind[0] == kindRef && in.Header.Format == FormatRefs
+	if kind[0] != kindRecord && kind[0] != kindLost && !in.isRef {
 		return false, DamageErrorf("invalid record type after record %d", in.Records)
 	}
 	klen, err := in.readUvarint(maxKeyBytes)

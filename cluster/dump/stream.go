@@ -33,6 +33,10 @@ type Source struct {
 	Live     kv.Reader    // the current state, for chunks that are copied out of the log meanwhile
 	Log      body.Log     // reads body chunks; should have its own cache
 
+	// Omit, if not nil, selects FormatRefs. It reports whether the stream has only a reference to a chunk. It is
+	// called twice for each chunk, and must return the same result.
+	Omit func(ChunkRef) bool
+
 	CheckValid func() error        // fails if a state replacement has invalidated Snapshot
 	OnClose    func(complete bool) // called by Close; complete means that the stream reached its end
 }
@@ -44,7 +48,7 @@ type Stream struct {
 	src      Source
 	excluded []string // key prefixes to omit
 
-	next    func() (k, v []byte, ok bool)
+	next    func() (record, bool)
 	stop    func()
 	scanErr error // error of next
 
@@ -76,7 +80,9 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 		return s, err
 	}
 	format := Format
-	if slices.Contains(excluded, directory.LocalPartPrefix) {
+	if src.Omit != nil {
+		format = FormatRefs
+	} else if slices.Contains(excluded, directory.LocalPartPrefix) {
 		format = legacyFormat
 	}
 	s.Header = Header{Format: format, DataFormat: DataFormat, Cluster: src.Cluster, Node: src.Node, Applied: m.Applied(), Now: m.Now(), Term: src.Term}
@@ -89,7 +95,9 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 			return s, err
 		}
 		length := v.Len
-		if pos, ok := logPosToInline(k, v.Bytes); ok {
+		if ref := src.omits(k, v); ref != nil {
+			length = len(ref)
+		} else if pos, ok := logPosToInline(k, v.Bytes); ok {
 			length = 1 + int(pos.Len)
 		}
 		if length > maxValueBytes || len(k) > maxKeyBytes {
@@ -103,7 +111,7 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.next, s.stop = iter.Pull2(src.Snapshot.Scan([]byte{0}, []byte{0xff}, &s.scanErr))
+	s.next, s.stop = iter.Pull(src.records(&s.scanErr))
 	s.add(s.Header.Encode())
 	return s, nil
 }
@@ -161,7 +169,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 // fill appends the next records to buf, and the trailer after the last one.
 func (s *Stream) fill() error {
 	for len(s.buf) < readAhead {
-		k, v, ok := s.next()
+		r, ok := s.next()
 		switch {
 		case s.scanErr != nil:
 			return s.scanErr
@@ -170,8 +178,8 @@ func (s *Stream) fill() error {
 			s.add(trailer)
 			s.add(s.sum.Sum(nil))
 			s.err = io.EOF
-		case s.includes(k):
-			if err := s.addRecord(k, v); err != nil {
+		case s.includes(r.key):
+			if err := s.addRecord(r); err != nil {
 				return err
 			}
 		}
@@ -187,14 +195,18 @@ func (s *Stream) add(b []byte) {
 	s.buf = append(s.buf, b...)
 }
 
-func (s *Stream) addRecord(k, v []byte) error {
+func (s *Stream) addRecord(r record) error {
+	k, v := r.key, r.value
 	kind, length := byte(kindRecord), len(v)
 	pos, inLog := logPosToInline(k, v)
+	if r.omitted {
+		kind, inLog = kindRef, false
+	}
 	var chunk []byte
 	if inLog {
 		length = 1 + int(pos.Len)
 		var err error
-		if chunk, err = s.fetchChunk(k, pos); err != nil {
+		if chunk, err = s.src.readFromLog(k, pos); err != nil {
 			return err
 		}
 	}
@@ -221,14 +233,14 @@ func (s *Stream) addRecord(k, v []byte) error {
 	return nil
 }
 
-// fetchChunk reads a chunk from the log, or from the live state if it has since been copied out. It returns nil if
+// readFromLog reads a chunk from the log, or from the live state if it has since been copied out. It returns nil if
 // the chunk is unreadable, which includes a truncated chunk whose message has been deleted meanwhile.
-func (s *Stream) fetchChunk(key []byte, pos body.LogPos) ([]byte, error) {
-	chunk, err := s.src.Log.Chunk(pos)
+func (src Source) readFromLog(key []byte, pos body.LogPos) ([]byte, error) {
+	chunk, err := src.Log.Chunk(pos)
 	if err == nil || mail.KindOf(err) == mail.Unavailable { // the log is closed
 		return chunk, err
 	}
-	v, err := s.src.Live.Get(key)
+	v, err := src.Live.Get(key)
 	if err != nil && !kv.IsDamage(err) {
 		return nil, err
 	}

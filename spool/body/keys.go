@@ -1,6 +1,7 @@
 package body
 
 import (
+	"bytes"
 	"encoding/binary"
 
 	"bsmtpd/internal/kv"
@@ -46,4 +47,15 @@ func stagedKey(expiry mail.Time, id ID) []byte {
 // stagedUpperBound returns the exclusive upper key bound for the staged bodies that expire at or before expiry.
 func stagedUpperBound(expiry mail.Time) []byte {
 	return appendUint64([]byte(stagedPrefix), uint64(expiry)+1)
+}
+
+// ChunkKey returns the key of chunk n of a body.
+func ChunkKey(id ID, n int) []byte { return chunkKey(id, n) }
+
+// ParseChunkKey returns the body and chunk number in a key. ok is false if it is not the key of a chunk.
+func ParseChunkKey(key []byte) (id ID, n int, ok bool) {
+	if !bytes.HasPrefix(key, []byte(chunkPrefix)) {
+		return 0, 0, false
+	}
+	return parseChunkKey(key)
 }
