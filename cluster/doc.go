@@ -20,6 +20,7 @@
 //	machine        the state machine: applies commands identically on every replica
 //	membership     member records and join tokens
 //	migrate        data directory upgrades and downgrades, and the index of all such code
+//	pack           many chunks in one immutable object, compressed, encrypted and readable by range
 //	pki            built-in certificate authority
 //	raftlog        the Raft log on disk
 //	rafttransport  Raft's network transport, with early commit notification

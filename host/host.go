@@ -8,8 +8,9 @@
 //
 // Sub-packages:
 //
-//	sandbox  drops privileges and restricts file access and system calls
-//	setup    file ownership, interface addresses and systemd, for "bsmtpd quickstart"
+//	objstore  stores named objects in a directory or in S3
+//	sandbox   drops privileges and restricts file access and system calls
+//	setup     file ownership, interface addresses and systemd, for "bsmtpd quickstart"
 package host
 
 import (

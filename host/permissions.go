@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -144,4 +145,17 @@ func groupName(gid int) string {
 		return g.Name
 	}
 	return strconv.Itoa(gid)
+}
+
+// MakePrivate makes an open file accessible only to its owner. Unlike FS.Chmod, it cannot be redirected by a symbolic
+// link. It does nothing on a file system without permission bits.
+func MakePrivate(f vfs.File) error {
+	if f.Fd() == vfs.InvalidFd {
+		return nil
+	}
+	err := unix.Fchmod(int(f.Fd()), 0o600)
+	if errors.Is(err, unix.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return os.NewSyscallError("fchmod", err)
 }
