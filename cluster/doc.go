@@ -22,6 +22,7 @@
 //	migrate        data directory upgrades and downgrades, and the index of all such code
 //	pack           many chunks in one immutable object, compressed, encrypted and readable by range
 //	pki            built-in certificate authority
+//	prefetch       bodies that a follower stores ahead of a snapshot
 //	raftlog        the Raft log on disk
 //	rafttransport  Raft's network transport, with early commit notification
 //	snapshots      local snapshots, and those received from another node

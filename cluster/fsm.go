@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 
@@ -86,6 +87,10 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 	}
 	f.node.stateLock <- struct{}{}
 	defer func() { <-f.node.stateLock }()
+	last := logs[len(logs)-1]
+	if err := prefetch.BeforeApply(f.node.db, machine.Position{Index: last.Index, Term: last.Term}); err != nil {
+		return nil, nil, err
+	}
 	tx := f.node.db.BeginSized(size)
 	results := make([]machine.ApplyResult, len(logs))
 	var effects []spool.Effect

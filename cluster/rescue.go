@@ -54,6 +54,9 @@ func (n *Node) rescue() (res RescueResult, err error) {
 	if res.Tail, err = n.applyTail(); err != nil {
 		return res, err
 	}
+	if err := n.discardPrefetched(); err != nil { // the new cluster uses their IDs for other mail
+		return res, err
+	}
 	res.Entry = n.fsm.machine.Applied()
 	if err := n.dropMembers(); err != nil {
 		return res, fmt.Errorf("drop the members: %w", err)

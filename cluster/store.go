@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/traffic"
@@ -202,4 +203,14 @@ func (n *store) writeLocal(change func(tx kv.Tx) error) error {
 		return err
 	}
 	return tx.Commit()
+}
+
+// discardPrefetched deletes the body chunks that were fetched for a snapshot, and their prefetch.Marker.
+func (n *store) discardPrefetched() error {
+	n.stateLock <- struct{}{}
+	defer func() { <-n.stateLock }()
+	if err := n.Failed(); err != nil {
+		return err
+	}
+	return prefetch.Discard(n.db)
 }

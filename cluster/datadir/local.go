@@ -11,6 +11,7 @@ import (
 // (spool/local.go), they are:
 //
 //	own/form           LocalFormat, once the records of an older directory are migrated
+//	own/prefetch       a prefetch.Marker, while the store may hold chunks of entries that are not applied yet
 //	own/shelf/<entry>  a retained segment, by its first index
 //	own/stream         the Origin: the snapshot from which the state was installed
 //	own/flow<minute>   message counts for one minute of the last day; see TrafficPrefix

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"iter"
 
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 )
@@ -66,8 +67,25 @@ func refOf(key []byte, v kv.SizedValue) (r ChunkRef, ok bool) {
 }
 
 // Chunks yields the chunks of a state in key order, starting at the key from, or at the first chunk if from is nil.
-// It does not read their data. A read error ends the sequence and is stored in *err.
+// It does not read their data. Like a Stream, it skips prefetched chunks (package prefetch). A read error ends the
+// sequence and is stored in *err.
 func Chunks(state *kv.Snapshot, from []byte, err *error) iter.Seq[ChunkRef] {
+	return func(yield func(ChunkRef) bool) {
+		prefetched, findErr := prefetch.Find(state)
+		if findErr != nil {
+			*err = findErr
+			return
+		}
+		for ref := range StoredChunks(state, from, err) {
+			if (len(prefetched) == 0 || !prefetched.Contains(ref.Key())) && !yield(ref) {
+				return
+			}
+		}
+	}
+}
+
+// StoredChunks is like Chunks, but includes prefetched chunks.
+func StoredChunks(state *kv.Snapshot, from []byte, err *error) iter.Seq[ChunkRef] {
 	return func(yield func(ChunkRef) bool) {
 		lower, upper := body.ChunkKeyRange()
 		if bytes.Compare(from, lower) > 0 {
@@ -122,36 +140,41 @@ func (src Source) omits(key []byte, v kv.SizedValue) []byte {
 	return nil
 }
 
-// records yields all records of src.Snapshot in key order, without reading the data of omitted chunks.
-func (src Source) records(err *error) iter.Seq[record] {
+// records yields the records of src.Snapshot in key order, without reading the data of omitted or prefetched chunks.
+func (src Source) records(prefetched prefetch.Keys, err *error) iter.Seq[record] {
 	return func(yield func(record) bool) {
-		scan := func(lower, upper []byte) bool {
-			for k, v := range src.Snapshot.Scan(lower, upper, err) {
+		scan := func(keys kv.Range) bool {
+			for k, v := range src.Snapshot.Scan(keys.From, keys.To, err) {
 				if !yield(record{key: k, value: v}) {
 					return false
 				}
 			}
 			return *err == nil
 		}
-		if src.Omit == nil {
-			scan([]byte{0}, []byte{0xff})
-			return
+		scanChunks := func(keys kv.Range) bool {
+			if src.Omit == nil {
+				return scan(keys)
+			}
+			for k, v := range src.Snapshot.ScanSizes(keys.From, keys.To, body.LogPosBytes, err) {
+				r := record{key: k, value: src.omits(k, v)}
+				if r.omitted = r.value != nil; !r.omitted {
+					r.value, *err = src.Snapshot.Get(k)
+				}
+				if *err != nil || !yield(r) {
+					return false
+				}
+			}
+			return *err == nil
 		}
 		from, to := body.ChunkKeyRange()
-		if !scan([]byte{0}, from) {
+		if !scan(kv.Range{From: []byte{0}, To: from}) {
 			return
 		}
-		for k, v := range src.Snapshot.ScanSizes(from, to, body.LogPosBytes, err) {
-			r := record{key: k, value: src.omits(k, v)}
-			if r.omitted = r.value != nil; !r.omitted {
-				r.value, *err = src.Snapshot.Get(k)
-			}
-			if *err != nil || !yield(r) {
+		for _, keys := range prefetched.Outside(kv.Range{From: from, To: to}) {
+			if !scanChunks(keys) {
 				return
 			}
 		}
-		if *err == nil {
-			scan(to, []byte{0xff})
-		}
+		scan(kv.Range{From: to, To: []byte{0xff}})
 	}
 }

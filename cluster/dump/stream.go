@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -87,8 +88,12 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	}
 	s.Header = Header{Format: format, DataFormat: DataFormat, Cluster: src.Cluster, Node: src.Node, Applied: m.Applied(), Now: m.Now(), Term: src.Term}
 	s.Header.DataFormat = max(DataFormat, m.Protocol())
+	prefetched, err := prefetch.Find(src.Snapshot)
+	if err != nil {
+		return s, err
+	}
 	for k, v := range src.Snapshot.ScanSizes([]byte{0}, []byte{0xff}, body.LogPosBytes, &err) {
-		if !s.includes(k) {
+		if !s.includes(k) || prefetched.Contains(k) {
 			continue
 		}
 		if err := s.probe(k, v); err != nil {
@@ -111,7 +116,7 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.next, s.stop = iter.Pull(src.records(&s.scanErr))
+	s.next, s.stop = iter.Pull(src.records(prefetched, &s.scanErr))
 	s.add(s.Header.Encode())
 	return s, nil
 }

@@ -3,6 +3,7 @@ package body
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -148,4 +149,28 @@ func (r Reader) HasExpired(now mail.Time) (found bool, err error) {
 		return true, nil
 	}
 	return false, err
+}
+
+// FutureChunkKeys returns the key ranges of the chunks that only the log entries after applied can create, in order:
+// the next chunks of each staged body and, last, all chunks of later bodies.
+func (r Reader) FutureChunkKeys(applied uint64) (keys []kv.Range, err error) {
+	later := ID(mail.NewID(applied+1, 0))
+	for key := range r.R.Scan([]byte(stagedPrefix), kv.PrefixEnd([]byte(stagedPrefix)), &err) {
+		if len(key) != len(stagedKey(0, 0)) {
+			continue
+		}
+		id := ID(binary.BigEndian.Uint64(key[len(stagedPrefix)+8:]))
+		c, err := readRefCount(r.R, id)
+		if err != nil && !isCorrupt(err) {
+			return nil, err
+		}
+		if c.StagedUntil != 0 && id < later {
+			keys = append(keys, kv.Range{From: chunkKey(id, c.Chunks), To: Keys(id).To})
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(keys, func(a, b kv.Range) int { return bytes.Compare(a.From, b.From) })
+	return append(keys, kv.Range{From: chunkKey(later, 0), To: kv.PrefixEnd([]byte(chunkPrefix))}), nil
 }

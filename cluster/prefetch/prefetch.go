@@ -1,0 +1,121 @@
+// Package prefetch tracks the body chunks that a follower stores before it has applied the log entries that create
+// them. A follower that needs a snapshot fetches the bodies first, and writes them to its state store as ordinary
+// chunk records together with a [Marker]. Such a prefetched chunk is not part of the replicated state: [Find] and
+// [Hide] let readers of the whole state skip it, and [Discard] deletes it. No command reads a chunk, so it cannot
+// change a command's result.
+package prefetch
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/kv"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+)
+
+// Marker is the node-local record which says that the state store may hold prefetched chunks. It is the position of
+// the last entry in the newest state from which chunks were listed.
+type Marker struct {
+	Index uint64 `cbor:"1,keyasint"`
+	Term  uint64 `cbor:"2,keyasint"` // term of the entry at Index
+}
+
+const markerKey = spool.LocalPrefix + "prefetch"
+
+// Load reads the Marker, and reports whether there is one. An undecodable record yields the zero Marker, which
+// belongs to no history.
+func Load(r kv.Reader) (m Marker, found bool, err error) {
+	v, err := r.Get([]byte(markerKey))
+	if err != nil || v == nil {
+		return Marker{}, false, err
+	}
+	if kv.Decode(v, &m) != nil {
+		return Marker{}, true, nil
+	}
+	return m, true, nil
+}
+
+// Write stores the Marker, unless the stored one has a higher index. Call it in every transaction that writes
+// prefetched chunks. Call Discard first if the stored Marker belongs to another history.
+func (m Marker) Write(tx kv.Tx) error {
+	old, _, err := Load(tx)
+	if err != nil || old.Index > m.Index {
+		return err
+	}
+	return tx.Set([]byte(markerKey), kv.Encode(m))
+}
+
+// Keys is the sorted list of the key ranges in which a state store may hold prefetched chunks, and holds nothing
+// else.
+type Keys []kv.Range
+
+// Find returns the Keys of a state, which must not change during the call. They are empty if it has no Marker.
+func Find(r kv.Reader) (Keys, error) {
+	if _, found, err := Load(r); err != nil || !found {
+		return nil, err
+	}
+	m, err := machine.Load(r)
+	if err != nil {
+		return nil, err
+	}
+	return body.Reader{R: r}.FutureChunkKeys(m.Applied())
+}
+
+// Contains reports whether key is that of a prefetched chunk.
+func (k Keys) Contains(key []byte) bool {
+	i, found := slices.BinarySearchFunc(k, key, func(r kv.Range, key []byte) int { return bytes.Compare(r.From, key) })
+	return found || i > 0 && k[i-1].Contains(key)
+}
+
+// Discard durably deletes all prefetched chunks and the Marker, if there is one. There must be no concurrent writes.
+func Discard(db *kv.Store) error {
+	keys, err := Find(db)
+	if err == nil && len(keys) > 0 {
+		err = discard(db, keys)
+	}
+	if err != nil {
+		return fmt.Errorf("discard the message bodies that were fetched for a snapshot: %w", err)
+	}
+	return nil
+}
+
+func discard(db *kv.Store, keys Keys) error {
+	// The last range may hold all of the cluster's mail. The others are the ends of single bodies.
+	if err := db.Drop(keys[len(keys)-1]); err != nil {
+		return err
+	}
+	state := db.Snapshot()
+	defer state.Close()
+	tx := db.Begin()
+	err := tx.Delete([]byte(markerKey))
+	for _, r := range keys[:len(keys)-1] {
+		var scanErr error
+		for key := range state.ScanSizes(r.From, r.To, 0, &scanErr) {
+			err = errors.Join(err, tx.Delete(bytes.Clone(key)))
+		}
+		err = errors.Join(err, scanErr)
+	}
+	if err != nil {
+		return errors.Join(err, tx.Discard())
+	}
+	if err := tx.Commit(); err != nil {
+		return err
+	}
+	return db.Flush()
+}
+
+// BeforeApply must be called before log entries are applied, with the position of the last one. It keeps the
+// prefetched chunks only if that entry precedes the Marker in the same term. The entries up to the Marker then
+// create exactly these chunks again. Entries of another term may belong to another history, in which nothing would
+// ever delete them.
+func BeforeApply(db *kv.Store, last machine.Position) error {
+	m, found, err := Load(db)
+	if err != nil || !found || last.Term == m.Term && last.Index < m.Index {
+		return err
+	}
+	return Discard(db)
+}
