@@ -1,8 +1,6 @@
 package pack
 
 import (
-	"sync"
-
 	"github.com/klauspost/compress/zstd"
 )
 
@@ -35,14 +33,14 @@ func (c *compressor) compress(data []byte) (payload []byte, flags byte) {
 	return c.buf, flagZstd
 }
 
-var decoders = sync.Pool{New: func() any {
-	return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxChunkSize), zstd.WithDecodeAllCapLimit(true)))
-}}
+// decompressor decompresses chunks, one at a time. The zero value is ready for use.
+type decompressor struct{ decoder *zstd.Decoder }
 
 // decompress decodes a payload of about length bytes, and fails for a much larger one.
-func decompress(payload []byte, length int) ([]byte, error) {
+func (d *decompressor) decompress(payload []byte, length int) ([]byte, error) {
 	const slack = 16 // lets the decoder copy in whole words
-	d := decoders.Get().(*zstd.Decoder)
-	defer decoders.Put(d)
-	return d.DecodeAll(payload, make([]byte, 0, length+slack))
+	if d.decoder == nil {
+		d.decoder = must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxChunkSize), zstd.WithDecodeAllCapLimit(true)))
+	}
+	return d.decoder.DecodeAll(payload, make([]byte, 0, length+slack))
 }

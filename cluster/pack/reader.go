@@ -91,6 +91,7 @@ func (r *Reader) readRun(ctx context.Context, entries []Entry, run []int, fn fun
 	if readErr == nil {
 		defer body.Close()
 	}
+	var d decompressor
 	for _, i := range run {
 		e := entries[i]
 		var data []byte
@@ -101,7 +102,7 @@ func (r *Reader) readRun(ctx context.Context, entries []Entry, run []int, fn fun
 		err := readErr
 		switch err {
 		case nil:
-			data, err = r.sealer.open(data, e.Name, e.Offset)
+			data, err = r.sealer.open(&d, data, e.Name, e.Offset)
 			err = r.errorAt(e.Offset, err)
 		case io.EOF, io.ErrUnexpectedEOF:
 			err = r.errorAt(e.Offset, corrupt("the pack is truncated"))

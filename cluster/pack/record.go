@@ -74,7 +74,7 @@ func (s sealer) appendRecord(pack, name, payload []byte, flags byte, length int)
 }
 
 // open returns the chunk in a record that was read at offset. It overwrites record, and the result may be part of it.
-func (s sealer) open(record, name []byte, offset uint32) ([]byte, error) {
+func (s sealer) open(d *decompressor, record, name []byte, offset uint32) ([]byte, error) {
 	if !Intact(record) {
 		return nil, corrupt("checksum mismatch")
 	}
@@ -102,7 +102,7 @@ func (s sealer) open(record, name []byte, offset uint32) ([]byte, error) {
 	}
 	if flags&flagZstd != 0 {
 		var err error
-		if payload, err = decompress(payload, int(length)); err != nil {
+		if payload, err = d.decompress(payload, int(length)); err != nil {
 			return nil, corrupt("decompress: %v", err)
 		}
 	}
