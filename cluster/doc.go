@@ -25,6 +25,7 @@
 //	prefetch       bodies that a follower stores ahead of a snapshot
 //	raftlog        the Raft log on disk
 //	rafttransport  Raft's network transport, with early commit notification
+//	repository     incremental backups in a directory or an object store
 //	snapshots      local snapshots, and those received from another node
 //	traffic        per-minute message counts for the last day
 //
@@ -57,7 +58,7 @@
 //	restarts with old data       peer_logs rollback
 //	divergence and resync        diverged diverged_requeue resync
 //	replica comparison           compare
-//	snapshots and backups        snapshot backup snapshot_install catchup
+//	snapshots and backups        snapshot backup backup_source snapshot_install catchup
 //	rescue and downgrade         rescue downgrade
 //	mixed-version tests          next
 package cluster

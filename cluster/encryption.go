@@ -20,8 +20,9 @@ type encryption struct {
 	*bodies
 	keyStoreLock chan struct{} // capacity 1; locks keyStore
 	keyStore     *atrest.KeyStore
-	rekeyWake    chan struct{}              // capacity 1; wakes rekeyLoop
-	backupKey    atomic.Pointer[atrest.Key] // nil if backups are not encrypted
+	rekeyWake    chan struct{}                  // capacity 1; wakes rekeyLoop
+	backupKey    atomic.Pointer[atrest.Key]     // nil if backups are not encrypted
+	keyring      atomic.Pointer[atrest.Keyring] // from the last successful ApplyKeys
 
 	encStatusMu sync.Mutex // guards the fields below
 	encStatus   EncryptionStatus
@@ -85,6 +86,9 @@ func (n *encryption) ApplyKeys(keyring atrest.Keyring, newDataKey bool) error {
 	if changed && err != nil && !n.keyStore.IsIntact() {
 		n.setRekeyError(err)
 		n.wakeRekey() // rekeyLoop repairs the key store
+	}
+	if err == nil {
+		n.keyring.Store(&keyring)
 	}
 	if !changed || err != nil {
 		return err

@@ -137,6 +137,8 @@ type Node struct {
 
 	keptStates atomic.Pointer[[]keptState] // nil until removeDamagedStates has run
 
+	backupRunning atomic.Bool // see repository.Source.Running
+
 	closeOnce sync.Once
 	closeErr  error
 }

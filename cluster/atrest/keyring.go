@@ -18,7 +18,7 @@ import (
 // MaxKeyFileBytes limits the size of a key file and of a key command's output.
 const MaxKeyFileBytes = 64 << 10
 
-// Key is an operator's key. It is used only to wrap other keys.
+// Key is an operator's key. It is used only to wrap or derive other keys.
 type Key struct{ secret [keyBytes]byte }
 
 // Name returns a short identifier for messages and the status. It reveals nothing about the key.
@@ -29,6 +29,9 @@ func (k Key) Name() string {
 
 // String returns the key's name, so that the secret is not logged by accident.
 func (k Key) String() string { return k.Name() }
+
+// Derive derives the key for one purpose (HKDF, RFC 5869).
+func (k Key) Derive(purpose string) [keyBytes]byte { return derive(k.secret[:], purpose, nil) }
 
 // NewKey generates a key, and also returns it as a line for a key file.
 func NewKey(rng io.Reader) (key Key, text string) {
@@ -80,6 +83,17 @@ func (r Keyring) ShouldEncrypt() bool { return len(r.Keys) > 0 && !r.DecryptOnly
 // Has reports whether the keyring contains the key with the given name.
 func (r Keyring) Has(name string) bool {
 	return slices.ContainsFunc(r.Keys, func(k Key) bool { return k.Name() == name })
+}
+
+// Find returns the key with the given name. If there is none, the error has kind mail.Denied and says that subject
+// is encrypted with that key.
+func (r Keyring) Find(subject, name string) (Key, error) {
+	for _, k := range r.Keys {
+		if k.Name() == name {
+			return k, nil
+		}
+	}
+	return Key{}, r.missingKeyError(subject, name)
 }
 
 // missingKeyError returns the error for data that is encrypted with a key that the keyring lacks.

@@ -18,6 +18,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 
 	"github.com/hashicorp/raft"
 )
@@ -32,22 +34,38 @@ type RestoreOptions struct {
 	Now  mail.Time // current wall time
 
 	Keyring atrest.Keyring // decrypts the backup and encrypts the directory
+
+	// SuspendDelivery suspends all delivery until the operator resumes it. Mail that was delivered after the backup
+	// was made would otherwise be delivered again as soon as the node starts.
+	SuspendDelivery bool
 }
 
 // Restore creates a data directory from the output of cluster.Node.Backup. The result is the only node of a new
 // cluster, with all mail, accounts and settings, but no member records. An incomplete or damaged backup is rejected
 // and leaves no files behind.
 func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
+	return RestoreParts(h, o, func() (*dump.Reader, error) {
+		plaintext, err := atrest.Unseal(r, o.Keyring)
+		if err != nil {
+			return nil, err
+		}
+		return dump.Open(plaintext)
+	}, nil)
+}
+
+// ChunkSource calls put with the record of each body chunk, in key order.
+type ChunkSource func(put func(key, value []byte) error) error
+
+// RestoreParts is like Restore for the stream that open returns. If chunks is not nil, it supplies the body chunks,
+// and the stream must have none.
+func RestoreParts(h host.Host, o RestoreOptions, open func() (*dump.Reader, error), chunks ChunkSource) (dump.Info, error) {
 	created, err := prepareTarget(h, o.Dir)
 	if err != nil {
 		return dump.Info{}, err
 	}
-	var in *dump.Reader
-	if r, err = atrest.Unseal(r, o.Keyring); err == nil {
-		in, err = dump.Open(r)
-	}
+	in, err := open()
 	if err == nil {
-		err = restoreState(h, o, in)
+		err = restoreState(h, o, in, chunks)
 	}
 	if err != nil {
 		return dump.Info{}, errors.Join(restoreError(err), removePartialRestore(h.FS, o.Dir, created))
@@ -103,18 +121,39 @@ func removePartialRestore(fsys host.FS, dir string, created bool) error {
 	return nil
 }
 
-func restoreState(h host.Host, o RestoreOptions, in *dump.Reader) error {
+func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSource) error {
+	firstChunk, _ := body.ChunkKeyRange()
 	return createSingleNode(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
 		meta := snapshots.SingleNodeMeta(o.Node, in.Header.Applied, in.Header.Term)
-		return meta, db.Replace(scratch, func(put func(key, value []byte) error) error {
+		err := db.Replace(scratch, func(put func(key, value []byte) error) error {
 			return in.Import(LocalRecords(originOf(meta)), func(key, value []byte) error {
+				if chunks != nil && bytes.Compare(key, firstChunk) >= 0 { // true at the latest for the local records
+					if err := chunks(put); err != nil {
+						return err
+					}
+					chunks = nil
+				}
 				if bytes.HasPrefix(key, []byte(membership.Prefix)) {
 					return nil
 				}
 				return put(key, value)
 			})
 		})
+		if err == nil && o.SuspendDelivery {
+			err = suspendDelivery(db, max(o.Now, in.Header.Now))
+		}
+		return meta, err
 	})
+}
+
+// suspendDelivery suspends all delivery in a state that no node has opened yet.
+func suspendDelivery(db *kv.Store, now mail.Time) error {
+	tx := db.Begin()
+	suspend := spool.Suspend{Scope: spool.ScopeAll, By: "restore", Reason: "restored from a backup; check the queues before resuming"}
+	if err := suspend.Apply(&spool.Txn{Tx: tx, Now: now}); err != nil {
+		return errors.Join(err, tx.Discard())
+	}
+	return tx.Commit()
 }
 
 // originOf is the Origin of a state that ends exactly at a snapshot.

@@ -65,6 +65,16 @@ func (m *Machine) recordTerm(tx kv.Tx, p Position, protocol int) error {
 	return tx.Set(key, kv.Encode(t))
 }
 
+// Terms returns the term records of a state, oldest first.
+func Terms(r kv.Reader) (terms []Term, err error) {
+	for k, v := range r.Scan([]byte(termPrefix), kv.PrefixEnd([]byte(termPrefix)), &err) {
+		if t, ok := DecodeTerm(k, v); ok {
+			terms = append(terms, t)
+		}
+	}
+	return terms, err
+}
+
 // NewestTerm returns the highest Raft term of which a state has a record, or 0.
 func NewestTerm(r kv.Reader) (term uint64, err error) {
 	for k, v := range r.Scan([]byte(termPrefix), kv.PrefixEnd([]byte(termPrefix)), &err) {

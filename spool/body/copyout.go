@@ -199,5 +199,11 @@ func DecodeInline(key, value []byte) (chunk []byte, ok bool) {
 // EncodeInline returns the record value for an inline chunk. It is one byte longer than the chunk.
 func EncodeInline(chunk []byte) []byte { return encodeChunk(chunk) }
 
+// EncodeLost returns the record value for a chunk whose data is lost, in a state whose Raft log begins after the
+// entry that created the body. Reading the body then returns an error.
+func EncodeLost(id ID, length int, checksum uint32) []byte {
+	return LogPos{Index: uint64(id) / (mail.MaxPlace + 1), Len: uint32(length), Checksum: checksum}.encode()
+}
+
 // LogPosBytes is the length of the record value of a log-resident chunk.
 const LogPosBytes = logPosLen

@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/repository"
+)
+
+// BackupSource returns the input of repository.Create, with the current key. The backup has the same contents as
+// that of Backup.
+func (n *Node) BackupSource() repository.Source {
+	return repository.Source{
+		Cluster: n.identity.Cluster, Node: n.identity.Node, Key: n.backupKey.Load(),
+		Snapshot: n.backupSnapshot, Exclude: []string{membership.Prefix}, Recover: n.dropDamage,
+		Applied: func() uint64 { return n.progress().applied }, Running: &n.backupRunning,
+	}
+}
+
+// backupSnapshot implements repository.Source.Snapshot.
+func (n *Node) backupSnapshot(pinLog bool) (dump.Source, error) {
+	if err := n.Failed(); err != nil {
+		return dump.Source{}, err
+	}
+	if pinLog {
+		return n.streamSource(false)
+	}
+	epoch := n.streams.currentEpoch()
+	return dump.Source{
+		Snapshot: n.db.Snapshot(), Live: n.db, Log: bodystore.New(n.logs.WAL, n.retained, n.reportDamage),
+		CheckValid: func() error { return n.streams.checkEpoch(epoch) },
+		OnClose:    func(bool) {},
+	}, nil
+}
+
+// BackupKeyring returns the operator's current keys, for reading a backup.
+func (n *Node) BackupKeyring() atrest.Keyring {
+	if keyring := n.keyring.Load(); keyring != nil {
+		return *keyring
+	}
+	return n.opts.Keyring
+}
