@@ -2,10 +2,14 @@ package cluster
 
 import (
 	"io"
+	"net/http"
 	"sync"
 
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
+	"bsmtpd/spool/body"
 
 	"github.com/hashicorp/raft"
 )
@@ -170,4 +174,35 @@ func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor logPosition)
 func (t *catchUpTransport) acceptsLeader(term uint64) bool {
 	current, err := t.node.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	return err == nil && term >= current && t.node.Failed() == nil
+}
+
+// bodySync connects a Node to package bodysync.
+type bodySync struct {
+	client bodysync.Client
+	server bodysync.Server
+	calls  callGate // the RPC handlers that use the stores
+}
+
+func (n *Node) openBodySync() {
+	n.bodySync.client = bodysync.Client{HTTP: n.Client()}
+	n.bodySync.server = bodysync.Server{State: n.db, IsLeader: n.leadsTerm,
+		NewLog: func() body.Log { return bodystore.New(n.logs.WAL, n.retained, n.reportDamage) }}
+}
+
+// guard wraps an RPC handler, so that the stores are not closed while it runs.
+func (s *bodySync) guard(handler http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !s.calls.begin() {
+			http.Error(w, "the node is stopping", http.StatusServiceUnavailable)
+			return
+		}
+		defer s.calls.active.Done()
+		handler(w, r)
+	}
+}
+
+// leadsTerm reports whether this node is the leader of a term.
+func (n *leaderState) leadsTerm(term uint64) bool {
+	leader, current := n.leaderAndTerm()
+	return leader == n.opts.Node && current == term
 }

@@ -98,6 +98,7 @@ func (n *Node) closeStores() error {
 	if n.link != nil {
 		errs = append(errs, n.link.Close())
 	}
+	n.bodySync.calls.closeAndWait(n.failing)
 	n.logGuard.applied.close()
 	if n.retained != nil {
 		n.retained.Close()

@@ -8,6 +8,7 @@
 //	atrest         encryption at rest: keys, state files and backups
 //	barrier        shares one read barrier among many callers
 //	bodystore      reads message bodies from the log and from retained segments
+//	bodysync       transfers message bodies between members, for catch-up and repair
 //	bootstrap      creates or joins a cluster before the first start
 //	clock          cluster time, which never goes backwards
 //	datadir        layout and consistency checks of the data directory

@@ -133,6 +133,7 @@ type Node struct {
 
 	fsm      *fsm
 	dropper  dropper
+	bodySync bodySync // transfers message bodies between members
 	recovery recovery // requeues mail from diverged state
 
 	keptStates atomic.Pointer[[]keptState] // nil until removeDamagedStates has run
@@ -299,6 +300,7 @@ func (n *Node) open() error {
 	if err := n.openLink(); err != nil {
 		return err
 	}
+	n.openBodySync()
 	return n.startRaft()
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/link"
 	"bsmtpd/mail"
 )
@@ -39,6 +40,8 @@ func (n *Node) handler() http.Handler {
 	mux.HandleFunc("GET "+pathStatus, n.serveStatus)
 	mux.HandleFunc("POST "+pathMoved, n.serveAddressUpdate)
 	mux.HandleFunc("GET "+pathDigest, n.serveDigest)
+	mux.HandleFunc("POST "+bodysync.PathList, n.bodySync.guard(n.bodySync.server.ServeList))
+	mux.HandleFunc("POST "+bodysync.PathFetch, n.bodySync.guard(n.bodySync.server.ServeFetch))
 	extra := http.NewServeMux()
 	for path, h := range n.opts.RPCHandlers { //deterministic: each has its own path
 		extra.Handle(path, h)

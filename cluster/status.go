@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
@@ -60,6 +61,8 @@ type SelfStatus struct {
 	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
 
 	Encryption EncryptionStatus `json:"encryption,omitzero"`
+
+	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUp
 
 	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // nil from older builds
 }

@@ -17,6 +17,9 @@ const (
 	maxTerms   = 1000      // limit on term records; the oldest is deleted first
 )
 
+// TermRecordsProtocol is the first protocol version that writes term records.
+const TermRecordsProtocol = 14
+
 // Term describes the entries that a state has applied in one Raft term.
 type Term struct {
 	Number  uint64    `cbor:"-"`
@@ -46,7 +49,7 @@ func DecodeTerm(key, value []byte) (t Term, ok bool) {
 
 // recordTerm adds the entry at p to the record of its term.
 func (m *Machine) recordTerm(tx kv.Tx, p Position, protocol int) error {
-	if protocol < 14 || p.Term == 0 {
+	if protocol < TermRecordsProtocol || p.Term == 0 {
 		return nil
 	}
 	key := termKey(p.Term)
@@ -77,12 +80,18 @@ func Terms(r kv.Reader) (terms []Term, err error) {
 
 // NewestTerm returns the highest Raft term of which a state has a record, or 0.
 func NewestTerm(r kv.Reader) (term uint64, err error) {
+	p, err := LastCommandEntry(r)
+	return p.Term, err
+}
+
+// LastCommandEntry returns the last entry in the term records of a state, or the zero Position.
+func LastCommandEntry(r kv.Reader) (p Position, err error) {
 	for k, v := range r.Scan([]byte(termPrefix), kv.PrefixEnd([]byte(termPrefix)), &err) {
 		if t, ok := DecodeTerm(k, v); ok {
-			term = t.Number
+			p = Position{t.Last, t.Number}
 		}
 	}
-	return term, err
+	return p, err
 }
 
 // HistoryExcludes reports whether the history of a state cannot contain an entry of the given index and term.

@@ -3,6 +3,7 @@ package body
 import (
 	"bytes"
 	"encoding/binary"
+	"iter"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -141,6 +142,18 @@ func (w Writer) dropDamaged(id ID) error {
 		}
 	}
 	return err
+}
+
+// Staged yields the IDs of the staged bodies, in no particular order. A read error ends the sequence and is stored
+// in *err.
+func (r Reader) Staged(err *error) iter.Seq[ID] {
+	return func(yield func(ID) bool) {
+		for key := range r.R.Scan([]byte(stagedPrefix), kv.PrefixEnd([]byte(stagedPrefix)), err) {
+			if len(key) >= len(stagedPrefix)+8+8 && !yield(ID(binary.BigEndian.Uint64(key[len(stagedPrefix)+8:]))) {
+				return
+			}
+		}
+	}
 }
 
 // HasExpired reports whether any staged body has expired at now.
