@@ -74,7 +74,8 @@ func TestPathSaysHowToGetMissingData(t *testing.T) {
 		{"corpus/spam", "skip: ", `"External test data" in CONTRIBUTING.md`},
 		{"axe", "skip: ", "test/scripts/peers.sh"},
 		{"exim", "skip: ", "test/scripts/peers.sh"},
-		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe or exim"},
+		{"minio", "skip: ", "micromamba"},
+		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe, exim or minio"},
 	} {
 		if got := outcome(t, c.name); !strings.HasPrefix(got, c.prefix) || !strings.Contains(got, c.advice) {
 			t.Errorf("%s: got %q, want %q with %q", c.name, got, c.prefix, c.advice)

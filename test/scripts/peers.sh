@@ -2,7 +2,8 @@
 # Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
 # Rspamd, clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB
 # download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it is
-# unpacked into .cache/exim. No service is started.
+# unpacked into .cache/exim. Debian has no S3 server, so micromamba installs MinIO from conda-forge into .cache/minio.
+# No service is started.
 #
 # Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
 # an argument. Tests that need them are skipped.
@@ -142,6 +143,12 @@ unpack_axe() {
 	rm -rf "$dir"
 }
 
+minio=$root/.cache/minio
+install_minio() {
+	rm -rf "$minio" && mkdir -p "$root/.cache" &&
+		micromamba create -y -q -p "$minio" --override-channels -c conda-forge minio-server </dev/null >"$log" 2>&1
+}
+
 runs_exim() { [ -x "$exim/usr/sbin/exim4" ] && "$exim/usr/sbin/exim4" -C /dev/null -bV >/dev/null 2>&1; }
 
 log=$(mktemp)
@@ -181,6 +188,14 @@ if [ ! -e "$axe" ] && command -v npm >/dev/null; then
 		tail -n 3 "$log"
 	fi
 fi
+if [ ! -x "$minio/bin/minio" ] && command -v micromamba >/dev/null; then
+	echo "installing minio-server into .cache/minio"
+	if ! install_minio; then
+		echo "micromamba create failed; its last lines:"
+		tail -n 3 "$log"
+	fi
+fi
+[ -x "$minio/bin/minio" ] || left_out "a real S3 server: no .cache/minio/bin/minio (conda-forge package minio-server, which needs micromamba in PATH)"
 [ -e "$axe" ] || left_out "whether everybody can use the pages: no .cache/axe/axe.min.js (npm package axe-core)"
 runs_exim || left_out "deliveries to a real Exim: no .cache/exim/usr/sbin/exim4 (Debian package exim4-daemon-light, unpacked)"
 exit 0

@@ -1,0 +1,108 @@
+// Package s3server runs a real S3 server, MinIO, on loopback. test/scripts/peers.sh installs it.
+package s3server
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"bsmtpd/host/objstore/s3"
+	"bsmtpd/test/external"
+	"bsmtpd/test/harness"
+)
+
+// The credentials, the region and the bucket of every Server.
+const (
+	AccessKey = "test-access-key"
+	SecretKey = "test/secret+key"
+	Region    = "test-1"
+	Bucket    = "backups"
+)
+
+// Server is a MinIO server with one bucket.
+type Server struct {
+	Endpoint string // such as http://127.0.0.1:20001
+
+	t       testing.TB
+	program string
+	dir     string
+	proc    *harness.Process
+}
+
+// Start starts a server with an empty bucket, and stops it when the test ends. It skips the test if MinIO is not
+// installed. The caller declares the test's tier.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	s := &Server{t: t, program: external.Path(t, "minio"), dir: t.TempDir(), Endpoint: "http://" + harness.FreeAddr(t, "127.0.0.1")}
+	t.Cleanup(s.Kill)
+	s.Restart()
+	return s
+}
+
+// URL returns the location of a prefix in the bucket. It includes the endpoint.
+func (s *Server) URL(prefix string) string { return s.Endpoint + "/" + Bucket + "/" + prefix }
+
+// Config returns the settings with which a client reaches the server.
+func (s *Server) Config() s3.Config {
+	return s3.Config{Endpoint: s.Endpoint, AccessKey: AccessKey, SecretKey: SecretKey}
+}
+
+// Env returns the environment variables with which a client reaches the server.
+func (s *Server) Env() []string {
+	return []string{"AWS_ENDPOINT_URL=" + s.Endpoint, "AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey}
+}
+
+// Kill ends the server abruptly, if it is running.
+func (s *Server) Kill() {
+	if s.proc != nil {
+		s.proc.Kill()
+		s.proc = nil
+	}
+}
+
+// Restart starts the server again, with the same address and objects, and waits until it serves the bucket.
+func (s *Server) Restart() {
+	s.t.Helper()
+	s.Kill()
+	address := strings.TrimPrefix(s.Endpoint, "http://")
+	var err error
+	s.proc, err = harness.StartWith(func(cmd *exec.Cmd) error {
+		// The server inherits no settings, and makes no outbound connections.
+		cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH"),
+			"MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_SITE_REGION=" + Region,
+			"MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off",
+			"MINIO_CI_CD=on", // allocates less memory in advance
+		}
+		return cmd.Start()
+	}, []string{s.program, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(s.dir, "certs"), filepath.Join(s.dir, "data")})
+	if err == nil {
+		err = s.proc.WaitUntil(func() error { return s.createBucket(address) })
+	}
+	if err != nil {
+		s.t.Fatalf("start MinIO: %v", err)
+	}
+}
+
+// createBucket returns nil once the bucket exists and the server accepts writes.
+func (s *Server) createBucket(address string) error {
+	if err := harness.CheckListening(address); err != nil {
+		return err
+	}
+	client, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: Region,
+		Transport: &http.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: harness.Timeout}, MaxRetries: 1})
+	if err != nil {
+		return err
+	}
+	err = client.MakeBucket(s.t.Context(), Bucket, minio.MakeBucketOptions{Region: Region})
+	if err != nil && minio.ToErrorResponse(err).Code != "BucketAlreadyOwnedByYou" {
+		return fmt.Errorf("create the bucket: %w", err)
+	}
+	return nil
+}
