@@ -32,6 +32,10 @@ type bench struct {
 	dirSeq            int    // number of directories created by newDir
 	measurements      []measurement
 	startedAt         time.Time
+
+	storeBytes       int64      // mail in the store-* scenarios (-store)
+	store            *mailStore // nil until a scenario needs it
+	smallStoreMemory peakMemory // result of store-small; zero if it has not run
 }
 
 const (
@@ -112,6 +116,11 @@ func requireFiles(files ...string) error {
 
 // close removes the working directory, unless -keep is set.
 func (b *bench) close() {
+	if b.store != nil {
+		if err := b.store.close(); err != nil {
+			b.logf("cannot remove the mail store: %v", err)
+		}
+	}
 	if b.keepDir {
 		b.logf("keeping the working directory: %s", b.dir)
 		return

@@ -126,8 +126,8 @@ func (s *bsmtpd) configPath() string { return filepath.Join(s.dir, "etc", "bsmtp
 // all of the cluster's data.
 const startupTimeout = 4 * time.Minute
 
-// launch starts bsmtpd on the existing data directory and waits for its SMTP greeting.
-func (s *bsmtpd) launch(ctx context.Context) error {
+// spawn starts bsmtpd on the existing data directory.
+func (s *bsmtpd) spawn() error {
 	var err error
 	if s.log, err = os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644); err != nil {
 		return err
@@ -143,6 +143,21 @@ func (s *bsmtpd) launch(ctx context.Context) error {
 	}
 	if !s.sharedGroup {
 		s.procs.rootPID = cmd.Process.Pid
+	}
+	return nil
+}
+
+// kill sends SIGKILL to the node if it is running, and waits until it has exited.
+func (s *bsmtpd) kill() {
+	if s.proc != nil {
+		s.proc.kill()
+	}
+}
+
+// launch calls spawn and waits for the node's SMTP greeting.
+func (s *bsmtpd) launch(ctx context.Context) error {
+	if err := s.spawn(); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
 	defer cancel()

@@ -22,6 +22,9 @@ type bulkSender struct {
 	to          func(i int) string // the recipient of message i
 	messages    []testMessage      // sent in rotation; nil means random messages
 	accepted    atomic.Int64
+
+	// compose, if not nil, returns message i and its recipient, in place of size, to and messages.
+	compose func(i int) (m testMessage, to string)
 }
 
 // send sends the messages with numbers in [from, end). It returns nil early if stop is closed, and returns an error
@@ -74,13 +77,8 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		if i >= end {
 			return exchange(c, r, "QUIT\r\n", "221")
 		}
-		m := testMessage{from: sender}
-		if s.messages != nil {
-			m = s.messages[i%len(s.messages)]
-		} else {
-			m.data = randomMessage(rng, s.size)
-		}
-		envelope := "MAIL FROM:<" + m.from + ">\r\nRCPT TO:<" + s.to(i) + ">\r\nDATA\r\n"
+		m, to := s.message(rng, i)
+		envelope := "MAIL FROM:<" + m.from + ">\r\nRCPT TO:<" + to + ">\r\nDATA\r\n"
 		if err := exchange(c, r, envelope, "250", "250", "354"); err != nil {
 			return err
 		}
@@ -95,6 +93,17 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		}
 		s.accepted.Add(1)
 	}
+}
+
+// message returns message i and its recipient.
+func (s *bulkSender) message(rng *rand.Rand, i int) (m testMessage, to string) {
+	switch {
+	case s.compose != nil:
+		return s.compose(i)
+	case s.messages != nil:
+		return s.messages[i%len(s.messages)], s.to(i)
+	}
+	return testMessage{sender, randomMessage(rng, s.size)}, s.to(i)
 }
 
 // exchange sends request, unless it is empty, and reads one reply for each prefix in want. It returns an error if a

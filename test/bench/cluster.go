@@ -156,9 +156,7 @@ func (c *localCluster) addrs() []string {
 // stop kills all nodes. Their data is no longer needed, so there is no graceful shutdown.
 func (c *localCluster) stop() {
 	for _, s := range c.nodes {
-		if s.proc != nil {
-			s.proc.kill()
-		}
+		s.kill()
 		s.stop()
 	}
 	c.procs.terminate()

@@ -13,6 +13,6 @@
 // only bsmtpd is measured. Comparisons use smtp-source and smtp-sink from that package to send and receive mail.
 // Built-in clients and servers cover what those tools cannot: many accounts, a slow link and per-message timing.
 //
-// Everything runs on loopback, under one working directory, in processes that exit with this one. No directory is
+// Everything runs on loopback, under one working directory, in processes that exit with this one. Queues are not
 // removed until the end of the run, because ext4 creates files slowly for minutes after many have been deleted.
 package main

@@ -1,16 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"bsmtpd/mail"
 )
 
 // scenario is a named benchmark that records one or more measurements.
@@ -56,6 +60,13 @@ func scenarios() []scenario {
 		{"join3", "a node joins two that hold 200,000 messages of 4 KiB", 8 * time.Minute, join3},
 		{"rolling3", "rolling restart of three nodes under load", 5 * time.Minute, rolling3},
 		{"roundtrip", "single-message latency and idle CPU use of a three-node cluster", 5 * time.Minute, roundtrip},
+		{"store-small", "a node joins one that holds a tenth of -store, under load; memory use", 5 * time.Minute, joinSmallStore},
+		{"store-join", "a node joins one that holds -store, under load; writes, disk use, speed and memory use", 12 * time.Minute, withStore(joinStore)},
+		{"store-resume", "a joining node is killed halfway; bytes received again", 12 * time.Minute, withStore(resumeJoin)},
+		{"store-missed", "a follower with an 80 % full disk has missed 100 MB, and the log is truncated; bytes received", 10 * time.Minute, withStore(catchUpMissed)},
+		{"store-backup", "a second backup after 1 % of new mail; size and duration", 10 * time.Minute, withStore(backUpStore)},
+		{"store-restore", "restore an account of 100 MB from a backup; bytes read", 10 * time.Minute, withStore(restoreAccount)},
+		{"store-accept", "acceptance rate during a backup", 8 * time.Minute, withStore(acceptDuringBackup)},
 	}
 }
 
@@ -69,12 +80,19 @@ func main() {
 func run(args []string) error {
 	b := &bench{out: os.Stdout}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	only := flags.String("only", "", "comma-separated scenarios to run (default: all)")
+	only := flags.String("only", "", "comma-separated scenarios to run, or patterns such as store-* (default: all)")
 	list := flags.Bool("list", false, "list the scenarios and exit")
 	flags.BoolVar(&b.quick, "quick", false, "run a smoke test with small counts and one round; the figures are not valid")
 	flags.BoolVar(&b.skipPostfix, "alone", false, "measure bsmtpd without Postfix")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
 	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, and 2*N messages in join3; storm duration scales with N")
+	flags.Func("store", "keep `SIZE` of mail in mailboxes in the store-* scenarios (default 10GB, or 30MB with -quick)", func(text string) error {
+		size, err := mail.ParseSize(text)
+		if b.storeBytes = int64(size); err == nil && size < 10e6 {
+			return errors.New("use at least 10MB")
+		}
+		return err
+	})
 	flags.BoolVar(&b.keepDir, "keep", false, "keep the working directory")
 	flags.StringVar(&b.binary, "bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
 	flags.StringVar(&b.resultsDir, "results", ".cache/bench", "directory for results")
@@ -88,6 +106,7 @@ func run(args []string) error {
 	if b.customers < 1000 || b.customers > 1_000_000 {
 		return fmt.Errorf("-customers: %d is out of range; use 1000 to 1000000", b.customers)
 	}
+	b.storeBytes = cmp.Or(b.storeBytes, fullOrQuick[int64](b, 10e9, 30e6))
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q; see -help", flags.Arg(0))
 	}
@@ -97,7 +116,7 @@ func run(args []string) error {
 	}
 	if *list {
 		for _, s := range selected {
-			fmt.Fprintf(b.out, "%-10s %s\n", s.name, s.description)
+			fmt.Fprintf(b.out, "%-17s %s\n", s.name, s.description)
 		}
 		return nil
 	}
@@ -111,22 +130,23 @@ func run(args []string) error {
 	return errors.Join(ctx.Err(), b.report())
 }
 
-// selectScenarios returns the scenarios named in the comma-separated list only, or all of them if it is empty.
+// selectScenarios returns the scenarios that match the comma-separated patterns in only, or all of them if it is empty.
 func selectScenarios(only string) ([]scenario, error) {
 	all := scenarios()
 	if only == "" {
 		return all, nil
 	}
-	names := strings.Split(only, ",")
-	var out []scenario
-	for _, s := range all {
-		if i := slices.Index(names, s.name); i >= 0 {
-			out = append(out, s)
-			names = slices.Delete(names, i, i+1)
+	selected := map[string]bool{}
+	for pattern := range strings.SplitSeq(only, ",") {
+		found := false
+		for _, s := range all {
+			if ok, _ := path.Match(pattern, s.name); ok {
+				selected[s.name], found = true, true
+			}
+		}
+		if !found {
+			return nil, fmt.Errorf("unknown scenario %q; see -list", pattern)
 		}
 	}
-	if len(names) > 0 {
-		return nil, fmt.Errorf("unknown scenario %q; see -list", names[0])
-	}
-	return out, nil
+	return slices.DeleteFunc(all, func(s scenario) bool { return !selected[s.name] }), nil
 }

@@ -133,21 +133,70 @@ func watchMemory(g *processGroup, interval time.Duration) (stop func() memoryUsa
 	return sync.OnceValue(func() memoryUsage { close(quit); return <-done })
 }
 
-// diskUsage returns the disk space allocated to a directory tree, in bytes.
+// diskUsage returns the disk space allocated to a directory tree, in bytes. Hard links count once.
 func diskUsage(dir string) (int64, error) {
 	var sum int64
+	linked := map[uint64]bool{}
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return nil // files may be deleted during the walk
 		}
 		if i, err := d.Info(); err == nil {
-			if s, ok := i.Sys().(*syscall.Stat_t); ok {
+			if s, ok := i.Sys().(*syscall.Stat_t); ok && !linked[s.Ino] {
 				sum += s.Blocks * 512
+				if s.Nlink > 1 {
+					linked[s.Ino] = true
+				}
 			}
 		}
 		return nil
 	})
 	return sum, err
+}
+
+// watchDiskUsage samples the diskUsage of dir ten times a second until stop is called. stop returns the maximum, and
+// may be called more than once.
+func watchDiskUsage(dir string) (stop func() int64) {
+	quit, done := make(chan struct{}), make(chan int64)
+	go func() {
+		for peak := int64(0); ; {
+			usage, _ := diskUsage(dir)
+			peak = max(peak, usage)
+			select {
+			case <-time.After(100 * time.Millisecond):
+			case <-quit:
+				done <- peak
+				return
+			}
+		}
+	}()
+	return sync.OnceValue(func() int64 { close(quit); return <-done })
+}
+
+// resetPeakRSS sets a process's peak RSS (VmHWM) to its current RSS; see proc_pid_clear_refs(5).
+func resetPeakRSS(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
+}
+
+// parseIOCounter returns the named counter from text that contains the lines of /proc/PID/io.
+func parseIOCounter(text, name string) (int64, error) {
+	for line := range strings.Lines(text) {
+		if value, ok := strings.CutPrefix(line, name+":"); ok {
+			return strconv.ParseInt(strings.TrimSpace(value), 10, 64)
+		}
+	}
+	return 0, fmt.Errorf("no I/O counter %s in %q", name, text)
+}
+
+// loopbackBytes returns the bytes that have passed the loopback interface of this network namespace.
+func loopbackBytes() (n int64, err error) {
+	text, err := os.ReadFile("/proc/self/net/dev")
+	if err != nil {
+		return 0, err
+	}
+	_, counters, _ := strings.Cut(string(text), " lo:")
+	_, err = fmt.Sscan(counters, &n)
+	return n, err
 }
 
 // countFiles counts the regular files in the given directory trees.
