@@ -67,9 +67,16 @@ type testCluster []*server
 
 func newTestCluster(t testing.TB, count int, build string) testCluster {
 	t.Helper()
+	return newTestClusterWith(t, count, build, nil)
+}
+
+// newTestClusterWith is like newTestCluster, with additional settings for every node.
+func newTestClusterWith(t testing.TB, count int, build string, settings harness.Settings) testCluster {
+	t.Helper()
 	var tc testCluster
 	for i := range count {
 		s := newServer(t, i+1)
+		s.Set(settings)
 		s.useBuild(build)
 		if i == 0 {
 			s.InitCluster()
