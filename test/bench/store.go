@@ -107,6 +107,11 @@ func (s *mailStore) fill(ctx context.Context) error {
 	}
 	s.b.logf("    stored %s MB in %d messages for %d accounts in %s; at most %s messages/s are accepted and delivered",
 		formatMB(s.mail.storedBytes), len(s.mail.stored), s.mail.accounts+1, time.Since(start).Round(time.Second), formatNumber(s.maxRate))
+	if first, _ := s.firstLogIndex(); first <= 1 { // a new node would replay the log of a small store
+		if err := s.leader.api.Snapshot(ctx); err != nil {
+			return err
+		}
+	}
 	s.leader.stop() // a new process holds no memory from the fill
 	return s.startLeader(ctx)
 }

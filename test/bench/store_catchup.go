@@ -221,14 +221,19 @@ func (s *mailStore) missMail(ctx context.Context, bytes int64) error {
 		if err := errors.Join(err, s.leader.api.Snapshot(ctx)); err != nil {
 			return false, err
 		}
-		segments, err := filepath.Glob(filepath.Join(s.leader.dataDir(), "log", "*"+raftlog.Suffix))
-		if err != nil || len(segments) == 0 {
-			return false, err
-		}
-		name, _, _ := strings.Cut(filepath.Base(segments[0]), "-") // the segment's first index
-		first, err := strconv.ParseUint(name, 10, 64)
+		first, err := s.firstLogIndex()
 		return first > applied+1, err
 	})
+}
+
+// firstLogIndex returns the index at which the leader's oldest log segment begins.
+func (s *mailStore) firstLogIndex() (uint64, error) {
+	segments, _ := filepath.Glob(filepath.Join(s.leader.dataDir(), "log", "*"+raftlog.Suffix))
+	if len(segments) == 0 {
+		return 0, errors.New("the leader has no log segments")
+	}
+	index, _, _ := strings.Cut(filepath.Base(segments[0]), "-")
+	return strconv.ParseUint(index, 10, 64)
 }
 
 func (s *mailStore) leaderApplied(ctx context.Context) (uint64, error) {
