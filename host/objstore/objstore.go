@@ -24,8 +24,8 @@ const (
 	MaxNameDepth  = 6 // segments in a name
 )
 
-// Store holds objects by name; see [CheckName]. Its methods are safe for concurrent use. Their errors are *Error, or
-// the error of the context.
+// Store holds objects by name; see [CheckName]. A name must not be used for both an object and a directory. The methods
+// are safe for concurrent use. Their errors are *Error, or the error of the context.
 type Store interface {
 	// Put creates or replaces an object. The object is durable when Put returns nil. After an error or a crash it
 	// has either the old or the new content. Put neither modifies data nor uses it after returning.

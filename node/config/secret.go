@@ -21,7 +21,7 @@ const maxSecretBytes = 64 << 10
 const dnsblKey = "filter.ask.dnsbl"
 
 // privateFileKey matches the keys that name files that must not be world-readable.
-var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file)$`)
+var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file|credentials_file)$`)
 
 // loadSecrets reads the secrets that are kept in separate files. If a secret key "x" has a sibling "x_file", the
 // contents of that file, without trailing white space, become the value of x. Private key files are only checked

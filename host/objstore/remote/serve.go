@@ -53,6 +53,9 @@ func Serve(ctx context.Context, store objstore.Store, exchange Exchange) error {
 
 // call performs one exchange and passes the reply to handle. It fails if the server is silent for peerTimeout.
 func (c *client) call(ctx context.Context, h header, data []byte, handle func(header, io.Reader) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	watchdog := time.AfterFunc(peerTimeout, func() { c.end(errSilent) })
 	defer watchdog.Stop()
 	h.Length, h.Checksum = int64(len(data)), crc32.ChecksumIEEE(data)

@@ -1,0 +1,240 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/host/objstore"
+	"bsmtpd/host/objstore/storetest"
+)
+
+// These tests cover the failures that a real server does not produce on demand; see also package test/s3server.
+
+// pipeNet connects every Dial to one in-memory listener.
+type pipeNet struct {
+	host.Net
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (n *pipeNet) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	n.conns <- server
+	return client, nil
+}
+
+func (n *pipeNet) Accept() (net.Conn, error) {
+	select {
+	case c := <-n.conns:
+		return c, nil
+	case <-n.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (n *pipeNet) Close() error   { n.once.Do(func() { close(n.closed) }); return nil }
+func (n *pipeNet) Addr() net.Addr { return &net.TCPAddr{} }
+
+// fakeService runs test with a fake clock and a store whose requests, numbered from 1, go to handle.
+func fakeService(t *testing.T, handle func(n int, w http.ResponseWriter, r *http.Request), test func(t *testing.T, s objstore.Store, requests *atomic.Int32)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int32
+		network := &pipeNet{conns: make(chan net.Conn), closed: make(chan struct{})}
+		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(int(requests.Add(1)), w, r) })}
+		go server.Serve(network)
+		defer time.Sleep(time.Hour) // lets stalled handlers end
+		defer server.Close()
+		s, err := Open(host.Host{Net: network}, "http://s3.test/mail/p", Config{Region: "test", AccessKey: "id", SecretKey: "HIDDEN"}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		test(t, s, &requests)
+	})
+}
+
+func replyError(w http.ResponseWriter, status int, code, message string) {
+	w.Header().Set("Content-Type", "application/xml")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", code, message)
+}
+
+func TestRepliesAreClassifiedAndRetriesAreBounded(t *testing.T) {
+	for _, c := range []struct {
+		status   int
+		code     string
+		kind     error
+		text     string
+		requests int32
+	}{
+		{403, "QuotaExceeded", objstore.ErrFull, "quota", 1},
+		{400, "XMinioAdminBucketQuotaExceeded", objstore.ErrFull, "quota", 1},
+		{507, "XMinioStorageFull", objstore.ErrFull, "no free space", 1},
+		{403, "AccessDenied", objstore.ErrDenied, "needs permission", 1},
+		{400, "ExpiredToken", objstore.ErrDenied, "expired", 1},
+		{301, "PermanentRedirect", objstore.ErrInvalid, "region", 1},
+		{400, "EntityTooLarge", objstore.ErrInvalid, "EntityTooLarge: a [secret] b", 1},
+		{503, "SlowDown", objstore.ErrUnreachable, "SlowDown", maxAttempts},
+		{500, "InternalError", objstore.ErrUnreachable, "keeps failing", maxAttempts},
+	} {
+		fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "http://other.test/")
+			replyError(w, c.status, c.code, "a HIDDEN\nb")
+		}, func(t *testing.T, s objstore.Store, requests *atomic.Int32) {
+			err := s.Put(t.Context(), "a", []byte("x"))
+			if !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.text) || strings.Contains(err.Error(), "HIDDEN") || requests.Load() != c.requests {
+				t.Errorf("%s: %d requests: %v", c.code, requests.Load(), err)
+			}
+		})
+	}
+}
+
+func TestWebServerIsNotAnEmptyStore(t *testing.T) {
+	for _, status := range []int{http.StatusOK, http.StatusNotFound} {
+		fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			io.WriteString(w, "<html></html>")
+		}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+			_, getErr := s.Get(t.Context(), "a", 0, 1)
+			for i, err := range []error{getErr, s.Put(t.Context(), "a", nil), s.List(t.Context(), "", nil)} {
+				if !errors.Is(err, objstore.ErrInvalid) || !strings.Contains(err.Error(), "not an S3 service") {
+					t.Errorf("status %d, operation %d: %v", status, i, err)
+				}
+			}
+		})
+	}
+}
+
+func TestStalledUploadIsRepeatedAndASlowOneIsNot(t *testing.T) {
+	data := storetest.Data(1 << 20)
+	var stored bytes.Buffer
+	fakeService(t, func(n int, w http.ResponseWriter, r *http.Request) {
+		if n == 1 {
+			time.Sleep(time.Hour)
+			return
+		}
+		for err := error(nil); err == nil; time.Sleep(stallTimeout / 3) {
+			_, err = io.CopyN(&stored, r.Body, 128<<10)
+		}
+	}, func(t *testing.T, s objstore.Store, requests *atomic.Int32) {
+		s.(*Store).transport.reached.Store(true)
+		if err := s.Put(t.Context(), "a", data); err != nil || requests.Load() != 2 || !bytes.Equal(stored.Bytes(), data) {
+			t.Errorf("%d requests stored %d bytes: %v", requests.Load(), stored.Len(), err)
+		}
+	})
+}
+
+func TestSilentServiceFailsAfterOneTimeout(t *testing.T) {
+	fakeService(t, func(int, http.ResponseWriter, *http.Request) { time.Sleep(time.Hour) }, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+		start := time.Now()
+		if err := s.Delete(t.Context(), "a"); !errors.Is(err, objstore.ErrUnreachable) || time.Since(start) > 2*stallTimeout {
+			t.Errorf("after %v: %v", time.Since(start), err)
+		}
+	})
+}
+
+// cutWriter ends a response after 1,000 bytes.
+type cutWriter struct {
+	http.ResponseWriter
+	stall bool
+}
+
+func (w cutWriter) Write(p []byte) (int, error) {
+	w.ResponseWriter.Write(p[:1000])
+	http.NewResponseController(w.ResponseWriter).Flush()
+	if w.stall {
+		time.Sleep(time.Hour)
+	}
+	return 0, io.ErrClosedPipe
+}
+
+func TestInterruptedDownload(t *testing.T) {
+	data := storetest.Data(50_000)
+	for _, c := range []struct {
+		name            string
+		cuts            int
+		stall           bool
+		replace, ignore bool
+		want            string
+	}{
+		{name: "closed", cuts: 3},
+		{name: "stalled", cuts: 2, stall: true},
+		{name: "always closed", cuts: 100, want: "unreachable"},
+		{name: "replaced", cuts: 1, replace: true, want: "replaced"},
+		{name: "range ignored", ignore: true, want: "range requests"},
+	} {
+		fakeService(t, func(n int, w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("ETag", fmt.Sprintf(`"%v"`, c.replace && n > 1))
+			if n <= c.cuts {
+				w = cutWriter{w, c.stall}
+			}
+			if c.ignore {
+				r.Header.Del("Range")
+			}
+			http.ServeContent(w, r, "", time.Now(), bytes.NewReader(data))
+		}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+			got := make([]byte, 40_000)
+			err := objstore.ReadAt(t.Context(), s, "a", got, 7)
+			if c.want == "" && (err != nil || !bytes.Equal(got, data[7:40_007])) ||
+				c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || errors.Is(err, io.ErrUnexpectedEOF)) {
+				t.Errorf("%s: got %v, want %q", c.name, err, c.want)
+			}
+		})
+	}
+}
+
+func TestListingContinuesAfterAFailure(t *testing.T) {
+	fakeService(t, func(n int, w http.ResponseWriter, r *http.Request) {
+		switch query := r.URL.Query(); {
+		case n == 2:
+			replyError(w, 503, "SlowDown", "")
+		case query.Get("start-after") == "" && query.Get("continuation-token") == "":
+			io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>"+
+				"<Contents><Key>p/</Key></Contents><Contents><Key>p/a</Key></Contents></ListBucketResult>")
+		default:
+			io.WriteString(w, "<ListBucketResult><Contents><Key>p/b</Key></Contents></ListBucketResult>")
+		}
+	}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+		names := ""
+		if err := s.List(t.Context(), "", func(o objstore.Object) error { names += o.Name; return nil }); err != nil || names != "ab" {
+			t.Errorf("listed %q: %v", names, err)
+		}
+	})
+}
+
+func TestPrivateCA(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	h := offlineHost(t, map[string]string{"/ca": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))})
+	h.Net = host.System().Net
+	for _, c := range []struct{ endpoint, ca, want string }{
+		{server.URL, "/ca", "<nil>"}, {server.URL, "", "ca_file"}, {strings.Replace(server.URL, "https", "http", 1), "", "requires TLS"},
+	} {
+		s, err := Open(h, c.endpoint+"/mail", Config{Region: "test", AccessKey: "id", SecretKey: "secret", CAFile: c.ca}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Put(t.Context(), "a", nil); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s with CA file %q: got %v, want %s", c.endpoint, c.ca, err, c.want)
+		}
+	}
+}
