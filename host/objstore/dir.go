@@ -205,10 +205,10 @@ func (d *Dir) List(ctx context.Context, dir string, fn func(Object) error) error
 		return err
 	}
 	return d.walk(ctx, dir, func(name string, info fs.FileInfo) error {
-		if !validName(name) {
-			return nil
+		if o, listed := Describe(dir, name, info.Size(), info.ModTime()); listed {
+			return fn(o)
 		}
-		return fn(Object{Name: name, Size: info.Size(), Modified: info.ModTime()})
+		return nil
 	})
 }
 
@@ -217,7 +217,7 @@ func (d *Dir) isFile(name string) bool {
 	return err == nil && !info.IsDir()
 }
 
-// walk calls fn for the objects and temporary files below dir.
+// walk calls fn for the files below dir. It treats a directory with an invalid name as a file.
 func (d *Dir) walk(ctx context.Context, dir string, fn func(name string, info fs.FileInfo) error) error {
 	entries, err := d.fs.List(d.path(dir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -230,18 +230,15 @@ func (d *Dir) walk(ctx context.Context, dir string, fn func(name string, info fs
 	for _, entry := range entries {
 		name := path.Join(dir, entry)
 		valid := validName(name)
-		if !valid && !strings.HasPrefix(entry, tempPrefix) {
-			continue
-		}
 		info, err := d.fs.Stat(d.path(name))
 		switch {
-		case errors.Is(err, fs.ErrNotExist): // deleted meanwhile
+		case errors.Is(err, fs.ErrNotExist), err != nil && !valid: // deleted meanwhile, or not an object
 			err = nil
 		case err != nil:
 			err = d.explain("list", name, err)
 		case info.IsDir() && valid:
 			err = d.walk(ctx, name, fn)
-		case info.Mode().IsRegular():
+		case info.Mode().IsRegular() || !valid:
 			err = fn(name, info)
 		}
 		if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -254,7 +251,7 @@ func (d *Dir) walk(ctx context.Context, dir string, fn func(name string, info fs
 // RemoveAbandoned deletes the temporary files of writers that crashed.
 func (d *Dir) RemoveAbandoned(ctx context.Context) error {
 	return d.walk(ctx, "", func(name string, info fs.FileInfo) error {
-		if validName(name) || time.Since(info.ModTime()) < abandonedAge {
+		if !strings.HasPrefix(path.Base(name), tempPrefix) || time.Since(info.ModTime()) < abandonedAge {
 			return nil
 		}
 		if err := d.fs.Remove(d.path(name)); !errors.Is(err, fs.ErrNotExist) {

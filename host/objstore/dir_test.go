@@ -99,7 +99,7 @@ func TestDirNamesTheCauseAndKeepsTheOldObject(t *testing.T) {
 func TestDirRemovesOnlyItsOwnLeftovers(t *testing.T) {
 	root, old := t.TempDir(), time.Now().Add(-2*time.Hour)
 	must(t, os.Mkdir(root+"/packs", 0o700))
-	files := map[string]bool{"packs/.bsmtpd-tmp-old": false, "packs/.bsmtpd-tmp-new": true, "packs/object": true, ".profile": true, "README": true}
+	files := map[string]bool{"packs/.bsmtpd-tmp-old": false, "packs/.bsmtpd-tmp-new": true, "packs/object": true, ".profile": true, "README\n": true, "lost+found": true}
 	for name := range files {
 		must(t, os.WriteFile(root+"/"+name, nil, 0o600))
 		if !strings.HasSuffix(name, "new") {
@@ -115,8 +115,8 @@ func TestDirRemovesOnlyItsOwnLeftovers(t *testing.T) {
 		}
 	}
 	var listed []string
-	must(t, store.List(t.Context(), "", func(o objstore.Object) error { listed = append(listed, o.Name); return nil }))
-	if fmt.Sprint(listed) != "[packs/object]" {
+	must(t, store.List(t.Context(), "", func(o objstore.Object) error { listed = append(listed, fmt.Sprint(o.Name, ":", o.Foreign)); return nil }))
+	if fmt.Sprint(listed) != "[README :true packs/object:false]" {
 		t.Errorf("listed %q", listed)
 	}
 }

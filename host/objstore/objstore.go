@@ -13,8 +13,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // Limits of every Store.
@@ -36,7 +38,7 @@ type Store interface {
 	Get(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 
 	// List calls fn for each object below dir, at any depth and in no particular order. The empty dir stands for the
-	// whole store. Entries with invalid names are skipped. An error from fn ends the listing and is returned as is.
+	// whole store; only that listing includes foreign entries. An error from fn ends the listing and is returned as is.
 	// fn may use the store; objects that are added or deleted during the listing may or may not be listed.
 	List(ctx context.Context, dir string, fn func(Object) error) error
 
@@ -55,6 +57,40 @@ type Object struct {
 	Name     string
 	Size     int64
 	Modified time.Time // by the store's clock
+
+	// Foreign marks a file or directory with an invalid name, which another program created. It shows that the
+	// location is not empty. Its Name is only for messages.
+	Foreign bool
+}
+
+// Describe returns the Object for an entry that a listing of dir has found, and whether to list it. It is for
+// implementations of Store.
+func Describe(dir, name string, size int64, modified time.Time) (o Object, listed bool) {
+	if validName(name) {
+		return Object{Name: name, Size: size, Modified: modified}, dir == "" || strings.HasPrefix(name, dir+"/")
+	}
+	if dir != "" {
+		return o, false
+	}
+	for segment := range strings.SplitSeq(name, "/") {
+		if segment == "" || segment[0] == '.' || slices.Contains(systemNames, segment) {
+			return o, false // an S3 folder marker, a hidden or temporary file, or part of an empty volume
+		}
+	}
+	return Object{Name: Printable(name, MaxNameLength), Foreign: true}, true
+}
+
+// systemNames are directories that file systems and file servers create by themselves.
+var systemNames = []string{"lost+found", "System Volume Information", "$RECYCLE.BIN", "#recycle", "#snapshot", "@eaDir", "@Recycle"}
+
+// Printable makes text from a store safe for logs and terminals, and shortens it to at most limit bytes.
+func Printable(text string, limit int) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, strings.ToValidUTF8(text[:min(len(text), limit)], "?"))
 }
 
 // The kinds of Error, for errors.Is.

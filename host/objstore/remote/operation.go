@@ -103,7 +103,7 @@ func (op *operation) receive() {
 		op.unread = p.data
 		switch {
 		case p.Error != "":
-			op.err = objstore.NewError(op.store, op.verb, op.request.Name, errorKinds[p.Kind], errors.New(printable(p.Error)))
+			op.err = objstore.NewError(op.store, op.verb, op.request.Name, errorKinds[p.Kind], errors.New(objstore.Printable(p.Error, maxErrorSize)))
 		case p.Last:
 			op.err = io.EOF
 		}

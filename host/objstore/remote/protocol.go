@@ -18,9 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
-	"unicode"
 
 	"bsmtpd/host/objstore"
 )
@@ -89,6 +87,16 @@ type listed struct {
 	Name     string    `json:"name"`
 	Size     int64     `json:"size"`
 	Modified time.Time `json:"modified"`
+	Foreign  bool      `json:"foreign,omitempty"`
+}
+
+// valid reports whether a listing of dir may contain o.
+func (o listed) valid(dir string) bool {
+	if o.Foreign {
+		return dir == "" && o.Name == objstore.Printable(o.Name, objstore.MaxNameLength)
+	}
+	object, ok := objstore.Describe(dir, o.Name, o.Size, o.Modified)
+	return ok && !object.Foreign && o.Size >= 0
 }
 
 func (h header) encode() []byte {
@@ -121,15 +129,5 @@ func (h *header) setError(err error) {
 	} else if ok && e.Kind != nil {
 		err = e.Kind
 	}
-	h.Error = printable(err.Error())
-}
-
-// printable makes the other side's text safe for logs and terminals.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, s[:min(len(s), maxErrorSize)])
+	h.Error = objstore.Printable(err.Error(), maxErrorSize)
 }

@@ -234,7 +234,7 @@ type listingStore struct {
 
 func (s listingStore) List(_ context.Context, _ string, fn func(objstore.Object) error) error {
 	for i := range s.objects {
-		if err := fn(objstore.Object{Name: fmt.Sprintf("%0150d", i)}); err != nil {
+		if err := fn(objstore.Object{Name: fmt.Sprintf("%0150d", i), Foreign: i%2 == 1}); err != nil {
 			return err
 		}
 	}
@@ -242,10 +242,10 @@ func (s listingStore) List(_ context.Context, _ string, fn func(objstore.Object)
 }
 
 func TestLongListingReportsALateError(t *testing.T) {
-	s, count := NewStore("/repo", false), 0
+	s, foreign := NewStore("/repo", false), map[bool]int{}
 	serve(t.Context(), t, s, listingStore{objects: 6000, err: objstore.ErrDenied}, direct(s))
-	if err := s.List(t.Context(), "", func(objstore.Object) error { count++; return nil }); !errors.Is(err, objstore.ErrDenied) || count != 6000 {
-		t.Errorf("%d objects: %v", count, err)
+	if err := s.List(t.Context(), "", func(o objstore.Object) error { foreign[o.Foreign]++; return nil }); !errors.Is(err, objstore.ErrDenied) || foreign[false] != 3000 || foreign[true] != 3000 {
+		t.Errorf("listed %v: %v", foreign, err)
 	}
 	if err := s.List(t.Context(), "dir", nil); err == nil || !strings.Contains(err.Error(), "invalid listing") {
 		t.Errorf("objects outside the directory: %v", err)

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"strings"
 	"sync"
 	"time"
 
@@ -41,7 +40,7 @@ var _ objstore.Store = (*Store)(nil)
 // NewStore returns a Store that waits for a client. label is the location of the client's store, for messages. The
 // caller must pass the client's requests to Exchange, and call Close at the end.
 func NewStore(label string, readOnly bool) *Store {
-	s := &Store{label: printable(label), readOnly: readOnly, active: map[uint64]*operation{},
+	s := &Store{label: objstore.Printable(label, maxErrorSize), readOnly: readOnly, active: map[uint64]*operation{},
 		slots: make(chan struct{}, maxOperations), putSlots: make(chan struct{}, maxPuts), queue: make(chan *operation)}
 	s.session, s.end = context.WithCancelCause(context.Background())
 	s.watchdog = time.AfterFunc(peerTimeout, func() {
@@ -120,7 +119,7 @@ func (s *Store) List(ctx context.Context, dir string, fn func(objstore.Object) e
 			return err
 		}
 		var o listed
-		if err != nil || json.Unmarshal(line, &o) != nil || objstore.CheckName(o.Name) != nil || o.Size < 0 || dir != "" && !strings.HasPrefix(o.Name, dir+"/") {
+		if err != nil || json.Unmarshal(line, &o) != nil || !o.valid(dir) {
 			return objstore.NewError(s, "list", dir, nil, errors.New("the command sent an invalid listing"))
 		}
 		if err := cmp.Or(fn(objstore.Object(o)), ctx.Err()); err != nil {

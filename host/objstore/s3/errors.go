@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/minio/minio-go/v7"
 
@@ -151,10 +150,5 @@ func (s *Store) clean(text string) string {
 			text = strings.ReplaceAll(text, secret, "[secret]")
 		}
 	}
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, text[:min(len(text), maxMessageLength)])
+	return objstore.Printable(text, maxMessageLength)
 }

@@ -158,11 +158,12 @@ func (s *Store) List(ctx context.Context, dir string, fn func(objstore.Object) e
 				return o.Err
 			}
 			options.StartAfter, r.attempts = o.Key, 0
-			name := strings.TrimPrefix(o.Key, s.location.prefix)
-			if !strings.HasPrefix(o.Key, options.Prefix) || objstore.CheckName(name) != nil {
+			name, inStore := strings.CutPrefix(o.Key, s.location.prefix)
+			object, listed := objstore.Describe(dir, name, o.Size, o.LastModified)
+			if !inStore || !listed {
 				continue
 			}
-			if fnErr = fn(objstore.Object{Name: name, Size: o.Size, Modified: o.LastModified}); fnErr != nil {
+			if fnErr = fn(object); fnErr != nil {
 				return nil
 			}
 		}

@@ -209,11 +209,11 @@ func TestListingContinuesAfterAFailure(t *testing.T) {
 			io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>"+
 				"<Contents><Key>p/</Key></Contents><Contents><Key>p/a</Key></Contents></ListBucketResult>")
 		default:
-			io.WriteString(w, "<ListBucketResult><Contents><Key>p/b</Key></Contents></ListBucketResult>")
+			io.WriteString(w, "<ListBucketResult><Contents><Key>p/b</Key></Contents><Contents><Key>p/cC</Key></Contents></ListBucketResult>")
 		}
 	}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
 		names := ""
-		if err := s.List(t.Context(), "", func(o objstore.Object) error { names += o.Name; return nil }); err != nil || names != "ab" {
+		if err := s.List(t.Context(), "", func(o objstore.Object) error { names += fmt.Sprint(o.Name, ":", o.Foreign, " "); return nil }); err != nil || names != "a:false b:false cC:true " {
 			t.Errorf("listed %q: %v", names, err)
 		}
 	})
