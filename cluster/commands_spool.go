@@ -256,6 +256,16 @@ func (n *proposer) ImportMail(ctx context.Context, c folders.ImportMessage, body
 	return propose[folders.UID](ctx, n, c, data)
 }
 
+// RestoreMail stores messages from a backup. data holds the bodies that have not been staged with StageBody.
+func (n *proposer) RestoreMail(ctx context.Context, c machine.RestoreMail, data []byte) ([]mail.ID, error) {
+	return propose[[]mail.ID](ctx, n, c, data)
+}
+
+// StageBody stages a body for RestoreMail. It reads exactly size bytes.
+func (n *proposer) StageBody(ctx context.Context, size int64, body io.Reader) (spool.BodyID, error) {
+	return n.stage(ctx, size, body)
+}
+
 // readUpload returns the data of a message that can accompany its command. It stages a larger one, and sets c.Staged.
 func (n *proposer) readUpload(ctx context.Context, c *folders.Append, body io.Reader) (data []byte, err error) {
 	if c.Size > spool.ChunkBytes {

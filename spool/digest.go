@@ -41,7 +41,11 @@ func (c Digest) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
 	if err != nil || out.ID == 0 && len(c.Notice.Targets) > 0 {
 		return out, err
 	}
-	return out, txn.Tx.Set(digestKey(c.Queue), kv.Encode(DigestPosition{UpTo: c.UpTo, At: txn.Now}))
+	return out, txn.putDigestPosition(c.Queue, DigestPosition{UpTo: c.UpTo, At: txn.Now})
+}
+
+func (txn *Txn) putDigestPosition(queue QueueName, p DigestPosition) error {
+	return txn.Tx.Set(digestKey(queue), kv.Encode(p))
 }
 
 // DigestPosition returns the digest position of a quarantine. An undecodable record is treated as missing, because

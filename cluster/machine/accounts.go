@@ -102,6 +102,11 @@ func removeAccount(tx *txn, c directory.RemoveAccount) error {
 			return err
 		}
 	}
+	if tx.Since(18) {
+		if err := directory.DeleteRestoreState(tx.Tx, c.Login); err != nil {
+			return err
+		}
+	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
 		if err := tx.DeleteQueue(q); err != nil {
 			return err

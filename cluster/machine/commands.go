@@ -228,6 +228,12 @@ var commands = map[Kind]commandSpec{
 
 	280: {1, 17, noCache, handleScreened((*txn).screenedEnqueueTraced)},
 	281: {1, 17, noCache, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
+
+	290: {1, 18, accountCache, handle[StartRestore](startRestore)},
+	291: {1, 18, accountCache, handle[RestoreSettings](restoreSettings)},
+	292: {1, 18, noCache, handle[RestoreFolders](restoreFolders)},
+	293: {1, 18, noCache, handleWithBody[RestoreMail](restoreMail)},
+	294: {1, 18, noCache, handleNoReply[AuditBackup](auditBackup)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

@@ -44,7 +44,8 @@ import (
 //	17  subdomains, fallback routes and relay networks (account/directory); imported DKIM keys (relay.PutDKIM)
 //	    and mailboxes (spool/folders); the history records Message-IDs (EnqueueTraced);
 //	    commands on an imported folder carry its UIDVALIDITY (folders.Selection)
-const ProtocolVersion = 17 + newer
+//	18  an account, folder or message can be restored from a backup (StartRestore)
+const ProtocolVersion = 18 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.

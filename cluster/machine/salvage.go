@@ -136,7 +136,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 func (c *Command) storesMail() bool {
 	reply := commands[c.kind].replyType
 	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{}) ||
-		c.kind == KindOf(folders.ImportMessage{})
+		c.kind == KindOf(folders.ImportMessage{}) || c.kind == KindOf(RestoreMail{})
 }
 
 // Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.

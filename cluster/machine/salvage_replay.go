@@ -219,6 +219,8 @@ func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 			id = payload.Staged
 		case folders.Append:
 			id = payload.Staged
+		case spool.RestoredMessage:
+			id = payload.Staged
 		case catalog.StagedCopy:
 			id = payload.Body
 		default:

@@ -69,6 +69,8 @@ type model struct {
 	ownership     *ownershipModel
 	screening     *screeningModel
 
+	restores map[mail.Login]directory.RestoreState // of the accounts that have been restored
+
 	// Whether the last write of an account or domain had a routing setting that prevents a downgrade.
 	accountRouting map[mail.Login]bool
 	domainRouting  map[mail.Domain]bool
@@ -82,6 +84,7 @@ func newModel() *model {
 		createdAt: map[mail.Login]mail.Time{},
 	}
 	m := &model{baseModel: base, accountRouting: map[mail.Login]bool{}, domainRouting: map[mail.Domain]bool{}}
+	m.restores = map[mail.Login]directory.RestoreState{}
 	m.membership = newMembershipModel()
 	m.rules = newRuleModel(base, m.membership)
 	m.folders = newFolderModel(base)
@@ -179,6 +182,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 		return
 	}
 	delete(m.accounts, c.Login)
+	delete(m.restores, c.Login)
 	m.ownership.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
 	m.clients.servers.removeAccount(c.Login)
 	m.port25.removeAccount(c.Login)

@@ -54,6 +54,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.mailbox.apply(index, p, r)
 	case folders.StartImport, folders.StartExport, folders.ImportFolder, folders.ImportMessage, folders.UpdateImported:
 		m.mailbox.applyImport(index, p, r)
+	case machine.StartRestore, machine.RestoreSettings, machine.RestoreFolders, machine.RestoreMail, machine.AuditBackup:
+		m.applyRestore(index, p, r)
 	case catalog.Configure, catalog.StoreCopies, catalog.CountPasswordAttempt, catalog.ReportResend, catalog.ConfirmDestroyed, catalog.Expire, machine.EnqueueMirrored, machine.Resend:
 		m.mirrors.apply(index, p, r)
 	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.HoldQueued, rulebook.ReleaseSuspended, rulebook.CountRejections, machine.EnqueueWithRules:

@@ -1,0 +1,289 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// AccountBackup holds the settings that are restored together with a removed account. They include all credentials,
+// so that a later restore never has a reason to add one.
+type AccountBackup struct {
+	Account  directory.Account       `cbor:"1,keyasint"`
+	Filter   FilterBackup            `cbor:"2,keyasint,omitzero"`
+	Forwards []relay.RestoredForward `cbor:"3,keyasint,omitempty"` // of the mailbox
+	Servers  []ServerBackup          `cbor:"4,keyasint,omitempty"`
+	Secrets  []credentials.Item      `cbor:"5,keyasint,omitempty"`
+	TOTP     credentials.Cleartext   `cbor:"6,keyasint,omitempty"`
+}
+
+// ServerBackup is a relay.Server.
+type ServerBackup struct {
+	Name string `cbor:"1,keyasint"`
+	Note string `cbor:"2,keyasint,omitempty"`
+}
+
+// FilterBackup holds the filter settings of an account or domain.
+type FilterBackup struct {
+	Settings     policy.Settings `cbor:"1,keyasint,omitempty"`
+	ListEnforced bool            `cbor:"2,keyasint,omitempty"` // see policy.Reader.ListEnforced
+}
+
+// DomainBackup holds a domain and all that decides where its mail goes, which is therefore restored atomically.
+type DomainBackup struct {
+	Domain     directory.Domain        `cbor:"1,keyasint"`
+	Filter     FilterBackup            `cbor:"2,keyasint,omitzero"`
+	Forwards   []relay.RestoredForward `cbor:"3,keyasint,omitempty"`
+	DKIM       []relay.DKIMKey         `cbor:"4,keyasint,omitempty"`
+	Recipients []string                `cbor:"5,keyasint,omitempty"`
+	Lifetimes  spool.Lifetimes         `cbor:"6,keyasint,omitzero"`
+	Addresses  []netip.Addr            `cbor:"7,keyasint,omitempty"` // the account's fixed addresses in the backup
+}
+
+// RestoreSettings is the command that adds a domain or list entries to a recreated account. It replaces nothing, and
+// fails with mail.Conflict once the account is complete.
+type RestoreSettings struct {
+	Token  RestoreToken  `cbor:"1,keyasint"`
+	Domain *DomainBackup `cbor:"2,keyasint,omitempty"`
+	Lists  []lists.Entry `cbor:"3,keyasint,omitempty"` // at most lists.MaxBatch
+	Last   bool          `cbor:"4,keyasint,omitempty"` // the account is complete afterward
+	By     string        `cbor:"5,keyasint"`
+}
+
+// Result implements command.WithResult.
+func (RestoreSettings) Result() (_ RestoreSettingsResult) { return }
+
+// RestoreSettingsResult is the result of RestoreSettings.
+type RestoreSettingsResult struct {
+	DomainAdded bool     `cbor:"1,keyasint,omitempty"`
+	Omitted     []string `cbor:"2,keyasint,omitempty"` // as in StartRestoreResult
+}
+
+// settingsRestore restores settings of one account. After a failure that must end the command, its methods do
+// nothing.
+type settingsRestore struct {
+	tx      *txn
+	login   mail.Login
+	by      string
+	omitted []string
+	err     error
+}
+
+// try applies one part, and reports whether it succeeded. A rejected part changes nothing and is listed as omitted.
+func (r *settingsRestore) try(part string, apply func(kv.Tx) error) bool {
+	if r.err != nil {
+		return false
+	}
+	overlay := kv.NewOverlay(r.tx.Tx)
+	switch err := apply(overlay); {
+	case err == nil:
+		r.err = overlay.Apply()
+		return r.err == nil
+	case kv.IsDamage(err) || !isCommandError(err):
+		r.err = err
+	default:
+		r.omitted = append(r.omitted, part+": "+err.Error())
+	}
+	return false
+}
+
+// checkAddress returns mail.Exists if an IP address is a fixed address or server of another account.
+func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
+	owner, err := directory.Reader{R: tx}.ByAddress(ip)
+	if err == nil && (owner == "" || owner == r.login) {
+		var client relay.Client
+		client, _, err = relay.Reader{R: tx}.ByAddress(ip)
+		owner = client.Login
+	}
+	if err == nil && owner != "" && owner != r.login {
+		err = mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", ip, owner))
+	}
+	return err
+}
+
+// dropTakenRoutes clears the routes to former addresses of the account that now belong to another one.
+func (r *settingsRestore) dropTakenRoutes(of string, former []netip.Addr, routes ...*directory.Route) {
+	for _, route := range routes {
+		ip, _ := netip.ParseAddr(route.Host)
+		if slices.Contains(former, ip) && !r.try("route of "+of, func(tx kv.Tx) error { return r.checkAddress(tx, ip) }) {
+			*route = directory.Route{}
+		}
+	}
+}
+
+// withoutTaken returns a without the aliases, addresses and networks that now belong to other accounts.
+func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
+	taken := func(part string, only directory.Account) bool {
+		only.Login = r.login
+		return !r.try(part, func(tx kv.Tx) error { return directory.CheckUnique(tx, &only) })
+	}
+	r.dropTakenRoutes("the account", a.Addresses, &a.Route, &a.FallbackRoute)
+	a.Aliases = slices.DeleteFunc(a.Aliases, func(alias string) bool { return taken("alias "+alias, directory.Account{Aliases: []string{alias}}) })
+	a.RelayNetworks = slices.DeleteFunc(a.RelayNetworks, func(n netip.Prefix) bool {
+		return taken("relay network "+n.String(), directory.Account{RelayNetworks: []netip.Prefix{n}})
+	})
+	a.Addresses = slices.DeleteFunc(a.Addresses, func(ip netip.Addr) bool {
+		return !r.try("fixed address", func(tx kv.Tx) error { return r.checkAddress(tx, ip) })
+	})
+	return a
+}
+
+// recreateAccount adds the account of c, and returns the settings that it has omitted.
+func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
+	b := c.Account
+	switch owner, err := (directory.Reader{R: tx.Tx}).LocalPartOwner(string(c.Login)); {
+	case err != nil:
+		return nil, err
+	case owner != "" && owner != c.Login:
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer, as an alias of account %s; nothing was restored", c.Login, owner))
+	case b == nil || b.Account.Login != c.Login:
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has been removed; restore the whole account", c.Login))
+	}
+	r := settingsRestore{tx: tx, login: c.Login, by: c.By}
+	a := r.withoutTaken(b.Account)
+	if r.err != nil {
+		return nil, r.err
+	}
+	results, err := putAccounts(tx, directory.PutAccounts{Items: []directory.PutAccount{{Account: a}}, By: c.By, RouteBy: directory.RouteSetterOf(a.CustomerRoute, a.PartnerRoute)})
+	if err == nil {
+		err = results[0].Err()
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.restoreFilter(policy.Scope{Login: c.Login}, b.Filter)
+	r.try("forward of the mailbox", func(tx kv.Tx) error { return relay.RestoreForwards(tx, c.Login, "", b.Forwards) })
+	r.restoreCredentials(b)
+	return r.omitted, r.err
+}
+
+func (r *settingsRestore) restoreCredentials(b *AccountBackup) {
+	now := r.tx.Now
+	for _, s := range b.Servers {
+		r.try("server "+s.Name, func(tx kv.Tx) error {
+			_, server, err := relay.PutServer{Login: r.login, Name: s.Name, Note: s.Note, MaxServers: relay.MaxServers, By: r.by}.Apply(tx, now)
+			if err != nil || !server.Address().IsValid() {
+				return err
+			}
+			return r.checkAddress(tx, server.Address())
+		})
+	}
+	protected := b.TOTP == "" || r.try("2FA, and therefore the password", func(tx kv.Tx) error {
+		return users.PutTOTP{Principal: users.AccountPrincipal(r.login), Secret: b.TOTP, OwnerCreated: now}.Apply(tx, now)
+	})
+	for _, item := range b.Secrets {
+		if item.Login = r.login; !protected && item.Server == "" && item.Hash != "" {
+			continue
+		}
+		r.try("secret of "+item.Client().String(), func(tx kv.Tx) error {
+			results, err := credentials.Put{Items: []credentials.Item{item}, By: r.by}.Apply(tx, now, r.tx.clientAccountCreated)
+			if err != nil {
+				return err
+			}
+			return results[0].Err()
+		})
+	}
+}
+
+func (r *settingsRestore) restoreFilter(scope policy.Scope, b FilterBackup) {
+	r.try("filter settings of "+scope.String(), func(tx kv.Tx) error {
+		put := policy.Put{Scope: scope, Set: b.Settings}
+		result, err := put.Apply(tx)
+		if err == nil && b.ListEnforced {
+			_, err = put.MarkEnforced(tx, result)
+		}
+		return err
+	})
+}
+
+func restoreSettings(tx *txn, c RestoreSettings) (out RestoreSettingsResult, err error) {
+	state, err := tx.checkToken(c.Token)
+	if err != nil {
+		return out, err
+	}
+	if !state.Incomplete {
+		return out, mail.Fail(mail.Conflict, fmt.Sprintf("a restore does not change the settings of the existing account %s", c.Token.Login))
+	}
+	r := settingsRestore{tx: tx, login: c.Token.Login, by: c.By}
+	if c.Domain != nil {
+		out.DomainAdded = r.addDomain(c.Domain)
+	}
+	r.addListEntries(c.Lists)
+	if out.Omitted = r.omitted; r.err != nil || !c.Last {
+		return out, r.err
+	}
+	state.Incomplete = false
+	return out, directory.PutRestoreState(tx.Tx, r.login, state)
+}
+
+// addDomain adds a domain unless it exists or another account receives its mail as a subdomain.
+func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
+	d, exists := b.Domain, false
+	name := "domain " + string(d.Name)
+	free := r.try(name, func(tx kv.Tx) error {
+		other, err := directory.Reader{R: tx}.DomainFor(d.Name)
+		if exists = other != nil && other.Name == d.Name; other != nil && other.Login != r.login {
+			return mail.Fail(mail.Exists, fmt.Sprintf("it now belongs to account %s", other.Login))
+		}
+		return err
+	})
+	if !free || exists {
+		return false
+	}
+	d.Login = r.login
+	if r.dropTakenRoutes(name, b.Addresses, &d.Route, &d.FallbackRoute); r.err != nil {
+		return false
+	}
+	results, err := putDomains(r.tx, directory.PutDomains{Items: []directory.PutDomain{{Domain: d}}, By: r.by, RouteBy: directory.RouteSetterOf(d.CustomerRoute, d.PartnerRoute)})
+	if r.err = err; !r.try(name, func(kv.Tx) error { return results[0].Err() }) {
+		return false
+	}
+	r.restoreFilter(policy.Scope{Login: r.login, Domain: d.Name}, b.Filter)
+	r.try("DKIM keys and forwards of "+name, func(tx kv.Tx) error {
+		return errors.Join(relay.RestoreDKIM(tx, r.login, d.Name, b.DKIM), relay.RestoreForwards(tx, r.login, d.Name, b.Forwards))
+	})
+	if len(b.Recipients) > 0 {
+		r.try("recipient list of "+name, func(tx kv.Tx) error {
+			_, err := learned.ChangeRecipients{By: r.by, Domain: d.Name, Replace: true, Add: b.Recipients}.Apply(tx, r.tx.Now, r.login)
+			return err
+		})
+	}
+	r.try("queue lifetime of "+name, func(tx kv.Tx) error {
+		inner := r.tx.Txn
+		inner.Tx = tx
+		_, _, err := spool.SetLifetimes{Domain: d.Name, Lifetimes: b.Lifetimes}.Apply(&inner, spool.AccountQueue(r.login), inner.Now)
+		return err
+	})
+	return r.err == nil
+}
+
+// addListEntries adds the entries that are missing and have not expired. It skips those of domains that the account
+// has not got back.
+func (r *settingsRestore) addListEntries(entries []lists.Entry) {
+	for _, e := range entries {
+		e.Account = r.login
+		r.try("list entry "+e.Key().String(), func(tx kv.Tx) error {
+			checkOwner := directory.Reader{R: tx}.CheckOwner
+			if old, err := (lists.Reader{R: tx}).Entry(e.Key()); err != nil || old != nil || !e.IsActive(r.tx.Now) {
+				return err
+			}
+			results, err := lists.Put{Items: []lists.Item{{Entry: e}}, By: r.by}.Apply(tx, r.tx.Now, checkOwner)
+			if err != nil || mail.KindOf(results[0].Err()) == mail.NotFound {
+				return err
+			}
+			return results[0].Err()
+		})
+	}
+}
