@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"strings"
 
 	"bsmtpd/cluster/pack"
 	"bsmtpd/host/objstore"
@@ -170,5 +171,5 @@ func describeDamage(err error) string {
 	if errors.Is(err, objstore.ErrNotFound) {
 		return "missing"
 	}
-	return "damaged (" + err.Error() + ")"
+	return "damaged (" + strings.Replace(err.Error(), pack.ErrCorrupt.Error()+": ", "", 1) + ")"
 }

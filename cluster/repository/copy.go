@@ -220,6 +220,9 @@ func (c *creation) writeCheckpoint(ctx context.Context, p *bodyPass) (err error)
 	if checkpoint.Index, err = c.flushIndex(ctx, p.index); err != nil {
 		return err
 	}
+	if err := c.lock.check(ctx); err != nil {
+		return err
+	}
 	if p.checkpointPacks == 0 {
 		c.temporary = append(c.temporary, name)
 	}

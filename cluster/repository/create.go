@@ -68,13 +68,13 @@ func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptio
 	if err := c.repo.initialize(ctx); err != nil {
 		return CreateResult{}, err
 	}
-	l, err := c.repo.acquireLock(ctx, c.manifest.ID, lockOwner{src.Cluster, src.Node})
-	if err != nil {
+	var err error
+	if c.lock, err = c.repo.acquireLock(ctx, c.manifest.ID, lockOwner{src.Cluster, src.Node}); err != nil {
 		return CreateResult{}, err
 	}
-	defer l.release(ctx)
+	defer c.lock.release(ctx)
 	defer c.out.wait() // after an error, an upload may still be running
-	if err := c.run(ctx, l); err != nil {
+	if err := c.run(ctx); err != nil {
 		return CreateResult{}, fmt.Errorf("the backup was not completed: %w", err)
 	}
 	c.result.Backup = c.manifest.Backup
@@ -85,6 +85,7 @@ func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptio
 type creation struct {
 	repo     *Repository
 	src      Source
+	lock     *lock
 	manifest manifest
 	result   CreateResult
 
@@ -124,7 +125,7 @@ func (c *creation) warn(text string, args ...any) {
 	}
 }
 
-func (c *creation) run(ctx context.Context, l *lock) error {
+func (c *creation) run(ctx context.Context) error {
 	c.progress.begin(phaseRepository, 0)
 	if err := c.findBases(ctx); err != nil {
 		return err
@@ -135,7 +136,7 @@ func (c *creation) run(ctx context.Context, l *lock) error {
 			err = c.copySnapshot(ctx)
 		}
 		if err == nil {
-			return c.commit(ctx, l)
+			return c.commit(ctx)
 		}
 		fork, ok := errors.AsType[*forkError](err)
 		if !ok || fork.base.own {
@@ -232,10 +233,10 @@ func (c *creation) addBase(ctx context.Context, dir, id string, terms []term) (*
 }
 
 // commit writes the manifest, after checking that all its packs still exist.
-func (c *creation) commit(ctx context.Context, l *lock) error {
+func (c *creation) commit(ctx context.Context) error {
 	stored, err := c.repo.listPacks(ctx, packDir)
 	if err == nil {
-		err = l.check(ctx)
+		err = c.lock.check(ctx)
 	}
 	if err != nil {
 		return err
@@ -251,7 +252,7 @@ func (c *creation) commit(ctx context.Context, l *lock) error {
 		return err
 	}
 	// A prune that deletes the lock after this check sees the manifest.
-	if err := l.check(ctx); errors.Is(err, errLockLost) {
+	if err := c.lock.check(ctx); errors.Is(err, errLockLost) {
 		return errors.Join(err, c.repo.store.Delete(ctx, name))
 	} else if err != nil {
 		return err

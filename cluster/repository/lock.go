@@ -60,7 +60,7 @@ func (r *Repository) acquireLock(ctx context.Context, id string, owner lockOwner
 	go func() {
 		defer close(l.done)
 		for host.Sleep(heartbeat, heartbeatInterval) == nil {
-			_ = r.store.Put(heartbeat, backupObject(lockDir, id)+heartbeatSuffix, nil) // check detects the consequences
+			_ = r.store.Put(heartbeat, backupObject(lockDir, id)+heartbeatSuffix, token) // check detects the consequences
 		}
 	}()
 	if err := r.store.Put(ctx, backupObject(lockDir, id), token); err != nil {
