@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/reclaim"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -40,6 +41,8 @@ type bodies struct {
 	truncateEagerly atomic.Bool         // the next truncation keeps as little as possible
 	readFailures    failureCounter      // used only by the goroutine that truncates the log
 	reclaimWake     chan struct{}       // capacity 1; signaled by ReclaimSpace
+	deletions       reclaim.Tracker     // decides when an idle node reclaims space
+	trimRequests    chan trimRequest    // see reclaimIdle
 	rekeyRequests   chan chan error     // see rekeyLog
 }
 
@@ -105,10 +108,13 @@ func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, e
 	return nil
 }
 
+// keptSegments returns the number of segments that add up to Options.LogBytes.
+func (n *bodies) keptSegments() int { return max(1, int(n.opts.LogBytes/int64(n.opts.SegmentBytes))) }
+
 // truncatableSegments returns the removable segments up to entry last, in one group per truncation step.
 func (n *bodies) truncatableSegments(last uint64) (groups [][]types.SegmentInfo) {
 	sealed, total := n.logs.SealedSegments()
-	keep := max(1, int(n.opts.LogBytes/int64(n.opts.SegmentBytes)))
+	keep := n.keptSegments()
 	if n.truncateEagerly.Swap(false) || n.ResourceShortage() != nil {
 		keep = 1
 	}

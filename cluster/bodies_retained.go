@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path"
@@ -11,14 +10,13 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
-	"bsmtpd/spool/body"
 
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// This file retains and releases log segments, and reclaims the disk space of deleted mail.
+// This file retains and releases log segments.
 
 const (
 	pruneInterval     = time.Minute // between checks of a batch of retained segments
@@ -137,35 +135,4 @@ func (n *bodies) releaseSegment(f bodystore.Segment) error {
 	err := n.retained.Remove(f)
 	n.updateRetainedMetric()
 	return err
-}
-
-// reclaimInterval is the minimum time between two compactions by reclaimLoop.
-const reclaimInterval = time.Minute
-
-// ReclaimSpace requests a compaction that frees the space of deleted bodies in the state store. It does not block.
-// The database normally compacts only after many writes, which never come on a node that defers mail for lack of
-// space.
-func (n *bodies) ReclaimSpace() {
-	select {
-	case n.reclaimWake <- struct{}{}:
-	default:
-	}
-}
-
-func (n *bodies) reclaimLoop() {
-	for {
-		select {
-		case <-n.stop:
-			return
-		case <-n.reclaimWake:
-		}
-		// The bodies are stored in blob files outside the tables, so the compaction does not copy them.
-		from, to := body.ChunkKeyRange()
-		if err := n.db.Compact(n.ctx, from, to); err != nil && n.ctx.Err() == nil {
-			n.log.Warn("cannot reclaim the disk space of deleted mail; retrying later", "error", err)
-		}
-		wait, cancel := context.WithTimeout(n.ctx, reclaimInterval)
-		<-wait.Done()
-		cancel()
-	}
 }

@@ -27,6 +27,7 @@
 //	raftlog        the Raft log on disk
 //	rafttransport  Raft's network transport, with early commit notification
 //	repository     incremental backups in a directory or an object store
+//	reclaim        decides when an idle node frees the space of deleted mail
 //	snapshots      local snapshots, and those received from another node
 //	traffic        per-minute message counts for the last day
 //
@@ -45,7 +46,7 @@
 //
 //	node lifecycle               node base close metrics
 //	storage and corruption       store damage repair
-//	message bodies in the log    bodies bodies_retained bodies_expiry bodies_rekey
+//	message bodies in the log    bodies bodies_retained bodies_expiry bodies_rekey bodies_reclaim
 //	encryption at rest           encryption
 //	applying log entries         fsm
 //	proposing commands           commands commands_spool intake protocol propose outbox forward

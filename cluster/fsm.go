@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/prefetch"
+	"bsmtpd/cluster/reclaim"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 
@@ -81,8 +82,9 @@ func (f *fsm) logDamage(effects []spool.Effect) {
 }
 
 func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
-	size := 0
+	size, logBytes := 0, 0
 	for _, l := range logs {
+		logBytes += len(l.Data)
 		size += min(len(l.Data), 4<<10) + len(l.Data)/8 // estimated size of the records; bodies stay in the log
 	}
 	f.node.stateLock <- struct{}{}
@@ -92,6 +94,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 		return nil, nil, err
 	}
 	tx := f.node.db.BeginSized(size)
+	first, _ := f.node.logs.FirstIndex() // fails only when the node is closing
+	observed := &reclaim.Tx{Tx: tx, FirstIndex: first}
 	results := make([]machine.ApplyResult, len(logs))
 	var effects []spool.Effect
 	for i, l := range logs {
@@ -103,7 +107,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 			continue
 		}
 		var err error
-		if results[i], err = f.machine.Apply(tx, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
+		if results[i], err = f.machine.Apply(observed, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
 			return nil, nil, err
 		}
 		if err := f.node.requireProtocol(f.machine.Protocol()); err != nil {
@@ -120,11 +124,13 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 			}
 			f.node.comparer.queueComparison(l.Index, f.node.db)
 			tx = f.node.db.BeginSized(size)
+			observed.Tx = tx
 		}
 	}
 	if err := errors.Join(f.node.trafficCounter.Write(tx), tx.Commit()); err != nil {
 		return nil, nil, err
 	}
+	f.node.deletions.Add(observed.Work, int64(logBytes))
 	f.node.published.directoryVersion.Store(f.machine.DirectoryVersion())
 	if f.node.published.membersVersion.Swap(f.machine.MembersVersion()) != f.machine.MembersVersion() || f.node.view.Load().isSuperseded(f.machine.Applied()) {
 		f.node.onMembersChanged(f.machine.Applied())

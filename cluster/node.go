@@ -277,6 +277,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 
 	n.store.base, n.stateLock = &n.base, make(chan struct{}, 1)
 	n.bodies.store, n.reclaimWake, n.rekeyRequests = &n.store, make(chan struct{}, 1), make(chan chan error)
+	n.trimRequests = make(chan trimRequest)
 	n.encryption.bodies, n.keyStoreLock, n.rekeyWake = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.rpcClient.store = &n.store
 	n.members.rpcClient, n.reconcileWake, n.recheckWake, n.unknownPeers.refreshWake = &n.rpcClient, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)

@@ -24,6 +24,8 @@ func (n *Node) snapshotLoop() {
 			n.pruneRetained(false)
 		case done := <-n.rekeyRequests:
 			done <- n.rekeyStep()
+		case req := <-n.trimRequests:
+			req.complete <- n.trimLog(req.work)
 		case <-n.fsm.snapshotDue:
 			if n.truncateEagerly.Load() {
 				n.pruneRetained(true) // prune first, because it may free more space than it needs

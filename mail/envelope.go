@@ -103,6 +103,9 @@ func NewID(index uint64, position int) ID {
 	return ID(index<<idPositionBits | uint64(position))
 }
 
+// Index returns the index of the log entry that assigned the ID.
+func (id ID) Index() uint64 { return uint64(id) >> idPositionBits }
+
 var idEncoding = base32.HexEncoding.WithPadding(base32.NoPadding)
 
 // String formats the ID as 13 characters that sort in the same order as the IDs.

@@ -15,7 +15,6 @@ import (
 	"iter"
 	"math/bits"
 	"slices"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -87,6 +86,7 @@ type Store struct {
 	fs       vfs.FS
 	dir      string
 	splits   [][]byte
+	blobs    *blobPolicy
 	onDamage func(*DamageError) // from Options.OnDamage; may be nil
 }
 
@@ -109,8 +109,8 @@ func Open(dir string, o Options) (*Store, error) {
 	// cache left, and would read the same few account records from disk for every recipient.
 	cache := pebble.NewCache(o.CacheBytes + maxMemTables*int64(o.MemTableBytes))
 	defer cache.Unref()
-	var rewriteBlobs atomic.Bool // see canOpenBlobFiles
-	db, err := pebble.Open(dir, pebbleOptions(o, cache, &rewriteBlobs))
+	blobs := &blobPolicy{}
+	db, err := pebble.Open(dir, pebbleOptions(o, cache, blobs))
 	if errors.Is(err, syscall.EAGAIN) { // the directory is locked
 		return nil, fmt.Errorf("the state store in %s is in use by another bsmtpd process; stop it, or specify another data directory: %w", dir, err)
 	}
@@ -120,12 +120,12 @@ func Open(dir string, o Options) (*Store, error) {
 	if err := checkBlobFiles(db, o.FS, dir); err != nil && !o.AllowIncomplete {
 		return nil, errors.Join(fmt.Errorf("open the state store in %s: %w", dir, err), db.Close())
 	}
-	s := &Store{db: db, live: liveView{db: db}, fs: o.FS, dir: dir, splits: o.Splits, onDamage: o.OnDamage}
-	rewriteBlobs.Store(!o.ReadOnly && s.canOpenBlobFiles())
+	s := &Store{db: db, live: liveView{db: db}, fs: o.FS, dir: dir, splits: o.Splits, blobs: blobs, onDamage: o.OnDamage}
+	blobs.enabled.Store(!o.ReadOnly && s.canOpenBlobFiles())
 	return s, nil
 }
 
-func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *pebble.Options {
+func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Options {
 	opts := &pebble.Options{
 		FS:                          markerSyncFS{preallocFS{o.FS}},
 		Cache:                       cache,
@@ -152,15 +152,11 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	// files they are not rewritten by every compaction. A small MaxBlobReferenceDepth would rewrite them as soon as
 	// their keys are compacted. A large one costs only locality, and bodies are read one at a time.
 	opts.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		garbageRatio := 1.0 // never rewrite blob files
-		if rewriteBlobs.Load() {
-			garbageRatio = 0.3
-		}
 		return pebble.ValueSeparationPolicy{
 			Enabled:               true,
 			MinimumSize:           MinBlobBytes,
 			MaxBlobReferenceDepth: 1000,
-			TargetGarbageRatio:    garbageRatio,
+			TargetGarbageRatio:    blobs.garbageRatio(),
 			RewriteMinimumAge:     0,
 		}
 	}

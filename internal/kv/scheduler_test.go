@@ -3,7 +3,6 @@ package kv
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -13,7 +12,7 @@ import (
 
 func TestACompactionCanBeCancelledWhileItWaitsForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		opts := pebbleOptions(Options{FS: vfs.NewMem()}, nil, new(atomic.Bool))
+		opts := pebbleOptions(Options{FS: vfs.NewMem()}, nil, &blobPolicy{})
 		db, err := pebble.Open("state", opts)
 		if err != nil {
 			t.Fatal(err)

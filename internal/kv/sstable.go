@@ -27,6 +27,10 @@ type sortedTable struct {
 	file  string
 	keys  Range // for a virtual table, this is only part of the file
 
+	size         int64 // bytes on disk, without blob files
+	rawSize      int64 // uncompressed bytes of its keys and of the values that are not in blob files
+	noTombstones bool  // false if that is not known
+
 	// blobs prepares the reading of values that are stored in blob files.
 	blobs func() (*blob.ValueFetcher, sstable.TableBlobContext)
 }
@@ -41,6 +45,15 @@ func (s *Store) sortedRuns() (runs [][]sortedTable, release func()) {
 		for m := range version.Levels[level].All() {
 			t := sortedTable{store: s, file: s.fs.PathJoin(s.dir, m.TableBacking.DiskFileNum.String()+".sst"),
 				keys: Range{bytes.Clone(m.Smallest().UserKey), successor(m.Largest().UserKey)}}
+			t.size, t.rawSize = int64(m.Size), int64(m.Size)
+			if m.StatsValid() { // pebble loads the statistics in the background
+				t.noTombstones = m.Stats.NumDeletions == 0
+				t.rawSize = int64(m.Stats.RawKeySize + m.Stats.RawValueSize)
+				for _, ref := range m.BlobReferences {
+					t.rawSize -= int64(ref.ValueSize)
+				}
+				t.rawSize = max(t.rawSize, t.size)
+			}
 			t.blobs = func() (*blob.ValueFetcher, sstable.TableBlobContext) {
 				return sstable.LoadValBlobContext(&version.BlobFiles, newBlobOpener(s, m.TableBacking.DiskFileNum), &m.BlobReferences)
 			}
