@@ -22,6 +22,7 @@
 //	membership     member records and join tokens
 //	migrate        data directory upgrades and downgrades, and the index of all such code
 //	pack           many chunks in one immutable object, compressed, encrypted and readable by range
+//	partial        restores one account, folder or message from a backup into the running cluster
 //	pki            built-in certificate authority
 //	prefetch       bodies that a follower stores ahead of a snapshot
 //	raftlog        the Raft log on disk

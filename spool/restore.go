@@ -175,15 +175,13 @@ func (m *RestoredMessage) removeFromTrash(txn *Txn, q QueueName) error {
 	return txn.putTrash(e)
 }
 
-// DecodeMessageRecord decodes a record of a state stream. ok is false if it is not the record of a message.
-func DecodeMessageRecord(key, value []byte) (m Message, ok bool, err error) {
-	if len(key) < len(messagePrefix) || string(key[:len(messagePrefix)]) != messagePrefix {
-		return m, false, nil
-	}
+// DecodeMessageRecord decodes a record of a state stream whose key starts with "m/". The result has the queue and ID
+// even if the value is damaged.
+func DecodeMessageRecord(key, value []byte) (m Message, err error) {
 	queue, id, err := parseMessageKey(key)
 	if err == nil {
 		m, err = decodeMessage(QueueName(queue), id, value)
 	}
 	m.Queue, m.ID = QueueName(queue), id
-	return m, true, err
+	return m, err
 }

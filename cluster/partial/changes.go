@@ -1,0 +1,114 @@
+package partial
+
+import (
+	"encoding/json"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// credential is a setting that gives access to an account or its mail.
+type credential struct {
+	kind credentialKind
+	name string // of the server or domain, or the forwarded address
+}
+
+type credentialKind int
+
+const (
+	passwordCredential credentialKind = iota
+	totpCredential
+	atrnCredential
+	serverCredential
+	forwardCredential
+	dkimCredential
+)
+
+// changes is what the audit log records about an account since a backup. A credential that has been changed since
+// then is not restored, because the change may have revoked it.
+type changes struct {
+	credentials map[credential]bool
+	unknown     bool               // the log does not reach back to the backup
+	removed     *directory.Account // the account when it was removed; nil if that is not recorded
+}
+
+func (c *changes) has(kind credentialKind, name string) bool {
+	return c.unknown || c.credentials[credential{kind, name}]
+}
+
+// readChanges reads the audit records after a time. domains are those of the account.
+func readChanges(dir directory.Reader, login mail.Login, domains map[mail.Domain]bool, since mail.Time) (*changes, error) {
+	c := &changes{credentials: map[credential]bool{}}
+	var err error
+	for rec := range dir.AuditNewest(0, &err) {
+		if c.unknown = rec.At > since && rec.Seq > 1; rec.At <= since {
+			break
+		}
+		domain, isDomain := strings.CutPrefix(rec.Object, "domain/")
+		switch {
+		case rec.Object == "account/"+string(login):
+			c.addAccountRecord(&rec)
+		case isDomain && domains[mail.Domain(domain)] && strings.HasPrefix(rec.Action, "dkim ") && rec.Action != "dkim sign":
+			c.credentials[credential{dkimCredential, domain}] = true
+		case rec.Action == "password import":
+			for name := range strings.SplitSeq(rec.After, "\n") {
+				if client, err := relay.ParseClient(name); err == nil && client.Login == login {
+					c.credentials[credential{passwordCredential, client.Server}] = true
+				}
+			}
+		}
+	}
+	if isUndecodable(err) {
+		c.unknown, err = true, nil
+	}
+	return c, err
+}
+
+// addAccountRecord adds an audit record about the account. Records arrive newest first.
+func (c *changes) addAccountRecord(rec *directory.AuditRecord) {
+	var attrs struct {
+		Server, For string
+		From        mail.Address
+	}
+	_ = json.Unmarshal([]byte(rec.Before+rec.After), &attrs) // the account's own password has no attributes
+	switch rec.Action {
+	case "password set", "password remove", "password revoke":
+		if attrs.For != "" {
+			c.credentials[credential{atrnCredential, ""}] = true
+		} else {
+			c.credentials[credential{passwordCredential, attrs.Server}] = true
+		}
+	case "factor set", "factor remove": // the password must not return without its second factor
+		c.credentials[credential{totpCredential, ""}] = true
+		c.credentials[credential{passwordCredential, ""}] = true
+	case "relay server remove":
+		c.credentials[credential{serverCredential, attrs.Server}] = true
+	case "forward add", "forward remove":
+		if from, err := relay.ParseAddressOrDomain(string(attrs.From)); err == nil {
+			c.credentials[credential{forwardCredential, string(relay.NormalizeAddress(from))}] = true
+		}
+	case "account remove":
+		if a := new(directory.Account); json.Unmarshal([]byte(rec.Before), a) == nil {
+			c.removed = a
+		}
+	}
+}
+
+// hasForward reports whether a forward has been changed. The log names the forward of the mailbox by any of the
+// mailbox's addresses, which backup resolves.
+func (c *changes) hasForward(from mail.Address, backup directory.Reader) bool {
+	if from != "" || c.unknown {
+		return c.has(forwardCredential, string(from))
+	}
+	for changed := range c.credentials {
+		if changed.kind != forwardCredential {
+			continue
+		}
+		if d, _ := backup.Domain(mail.Address(changed.name).Domain()); d == nil || !d.IsPushed() {
+			return true
+		}
+	}
+	return false
+}
