@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
+	"bsmtpd/spool/body"
 )
 
 // Expendable is a kind of record that mail does not depend on. A node drops such records when
@@ -27,9 +28,11 @@ func HistoryKeys() kv.Range { return kv.Prefix("H") }
 func removedAccountKeys() kv.Range { return kv.Prefix("Hg/") }
 
 // SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
-// of the records, out of the blocks that mail depends on.
+// of the records, out of the blocks that mail depends on. They also give the body chunks their own files, which a
+// snapshot installation leaves in place.
 func SplitKeys() [][]byte {
-	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To}
+	chunksFrom, chunksTo := body.ChunkKeyRange()
+	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo}
 }
 
 // expendableKinds lists the kinds that a key may belong to. Key prefixes never change.

@@ -130,15 +130,23 @@ func (s *Store) unreadableValues(d *DamageError) (Gaps, error) {
 // Drop durably deletes a range without reading it. It deletes all versions in all files, so no
 // older version of a record becomes visible. Open snapshots lose the range too.
 func (s *Store) Drop(r Range) error {
+	if err := s.checkExcise(r); err != nil {
+		return err
+	}
+	if err := s.db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
+		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, wrapDamage(err))
+	}
+	return nil
+}
+
+// checkExcise returns an error if excising a range would also lose records outside it; see sortedTable.canExcise.
+func (s *Store) checkExcise(r Range) error {
 	runs, release := s.sortedRuns()
 	defer release()
 	for _, t := range slices.Concat(runs...) {
 		if !t.canExcise(r) {
 			return &DamageError{File: t.file, Err: fmt.Errorf("the records next to the range from %q to %q cannot be read", r.From, r.To)}
 		}
-	}
-	if err := s.db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
-		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, wrapDamage(err))
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
@@ -31,36 +32,118 @@ const ingestTableBytes = 64 << 20
 // The new records are first written to scratchDir, which must be on the Store's file system and used for nothing
 // else. Its contents are deleted. Replace invalidates existing snapshots, so close them all first.
 func (s *Store) Replace(scratchDir string, fill func(put func(key, value []byte) error) error) error {
-	if err := s.fs.RemoveAll(scratchDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("clear %s: %w", scratchDir, err)
-	}
-	if err := s.fs.MkdirAll(scratchDir, 0o700); err != nil {
-		return fmt.Errorf("create %s: %w", scratchDir, err)
-	}
-	t := tableWriter{fs: s.fs, dir: scratchDir, format: s.db.TableFormat(), splits: s.splits}
-	err := errors.Join(fill(t.put), t.finish())
-	if err == nil {
-		span := pebble.KeyRange{Start: firstKey, End: endKey}
-		err = s.live.withFrozen(func() error {
-			_, err := s.db.IngestAndExcise(context.Background(), t.names, nil, nil, span)
+	return s.withScratchDir(scratchDir, func() error {
+		t := s.newTableWriter(scratchDir, "")
+		if err := errors.Join(fill(t.put), t.finish(endKey)); err != nil {
 			return err
-		})
+		}
+		return s.live.withFrozen(func() error { return s.ingest(t.names, Range{firstKey, endKey}) })
+	})
+}
+
+// withScratchDir calls replace with an empty directory, and removes it afterward.
+func (s *Store) withScratchDir(dir string, replace func() error) error {
+	if err := s.fs.RemoveAll(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("clear %s: %w", dir, err)
 	}
-	if err != nil {
-		err = fmt.Errorf("replace the contents of the state store: %w", err)
+	if err := s.fs.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("create %s: %w", dir, err)
 	}
-	if rerr := s.fs.RemoveAll(scratchDir); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) && err == nil {
-		return fmt.Errorf("clear %s: %w", scratchDir, rerr)
+	defer s.fs.RemoveAll(dir) // its error is ignored, because an error must mean that nothing has changed
+	if err := replace(); err != nil {
+		return fmt.Errorf("replace the contents of the state store: %w", wrapDamage(err))
 	}
+	return nil
+}
+
+// ingest atomically and durably drops the records in cut, without reading them, and adds the tables.
+func (s *Store) ingest(tables []string, cut Range) error {
+	_, err := s.db.IngestAndExcise(context.Background(), tables, nil, nil, pebble.KeyRange{Start: cut.From, End: cut.To})
 	return err
+}
+
+// Replacement receives the new records for Store.ReplaceAround. The keys of all calls must be in ascending order.
+type Replacement struct {
+	kept    Range
+	lastKey []byte
+
+	// Pebble can excise only one range atomically, which is the one below kept. The tables for the keys above kept
+	// therefore hide the old records with range tombstones. A copy without tombstones then replaces them in a second
+	// step that changes no record, but frees the old files at once, even damaged ones that no compaction could read.
+	lower, upper, upperCopy *tableWriter
+}
+
+// Put adds a record.
+func (r *Replacement) Put(key, value []byte) error {
+	if err := checkOrder(&r.lastKey, key); err != nil {
+		return err
+	}
+	if bytes.Compare(key, r.kept.To) < 0 {
+		return r.lower.put(key, value)
+	}
+	return errors.Join(r.upper.put(key, value), r.upperCopy.put(key, value))
+}
+
+// Delete deletes a record in the kept range.
+func (r *Replacement) Delete(key []byte) error {
+	if !r.kept.Contains(key) {
+		return fmt.Errorf("record %q is outside the kept range", key)
+	}
+	if err := checkOrder(&r.lastKey, key); err != nil {
+		return err
+	}
+	return r.lower.delete(key)
+}
+
+// ReplaceAround is like Replace, except that a record in the range kept stays unless fill puts or deletes it. Such
+// records are neither read nor rewritten. Both ends of kept should be in Options.Splits. The disk space of records
+// that are deleted in kept is freed by later compactions.
+func (s *Store) ReplaceAround(scratchDir string, kept Range, fill func(*Replacement) error) error {
+	below, above := Range{firstKey, kept.From}, Range{kept.To, endKey}
+	return s.withScratchDir(scratchDir, func() error {
+		if err := s.Flush(); err != nil { // the kept records must be as durable as the new ones
+			return err
+		}
+		r := &Replacement{kept: kept, lower: s.newTableWriter(scratchDir, "lower-"), upper: s.newTableWriter(scratchDir, "upper-"),
+			upperCopy: s.newTableWriter(scratchDir, "copy-")}
+		r.upper.hideFrom = above.From
+		if err := errors.Join(fill(r), r.lower.finish(kept.To), r.upper.finish(endKey), r.upperCopy.finish(endKey)); err != nil {
+			return err
+		}
+		return s.live.withFrozen(func() error {
+			if err := s.checkExcise(below); err != nil {
+				return err
+			}
+			if err := s.ingest(slices.Concat(r.lower.names, r.upper.names), below); err != nil {
+				return err
+			}
+			if s.checkExcise(above) == nil {
+				s.ingest(r.upperCopy.names, above) // if this fails, compactions remove the hidden records
+			}
+			return nil
+		})
+	})
+}
+
+// checkOrder returns an error unless key is valid and sorts after *last. It then copies key to *last.
+func checkOrder(last *[]byte, key []byte) error {
+	if bytes.Compare(key, firstKey) < 0 || bytes.Compare(key, endKey) >= 0 || bytes.Compare(key, *last) <= 0 {
+		return fmt.Errorf("record %q does not sort after record %q", key, *last)
+	}
+	*last = append((*last)[:0], key...)
+	return nil
 }
 
 // tableWriter writes sorted records to tables that pebble can ingest.
 type tableWriter struct {
 	fs     vfs.FS
-	dir    string
+	prefix string // of the tables' paths
 	format sstable.TableFormat
 	splits [][]byte
+
+	// hideFrom, if not nil, makes the tables delete all older records from this key on. Each table has a range
+	// tombstone up to the first key of the next. The tombstone does not affect the records of its own table.
+	hideFrom []byte
 
 	names   []string
 	w       *sstable.Writer // nil if no table is open
@@ -68,40 +151,66 @@ type tableWriter struct {
 	lastKey []byte
 }
 
+func (s *Store) newTableWriter(dir, namePrefix string) *tableWriter {
+	return &tableWriter{fs: s.fs, prefix: s.fs.PathJoin(dir, namePrefix+"table-"), format: s.db.TableFormat(), splits: s.splits}
+}
+
 func (t *tableWriter) put(key, value []byte) error {
-	if bytes.Compare(key, firstKey) < 0 || bytes.Compare(key, endKey) >= 0 || bytes.Compare(key, t.lastKey) <= 0 {
-		return fmt.Errorf("record %q does not sort after record %q", key, t.lastKey)
-	}
-	if split := nextSplit(t.splits, t.lastKey); split != nil && bytes.Compare(key, split) >= 0 {
-		if err := t.finish(); err != nil {
-			return err
-		}
-	}
-	if t.w == nil {
-		name := t.fs.PathJoin(t.dir, fmt.Sprintf("%06d.sst", len(t.names)))
-		f, err := t.fs.Create(name, vfs.WriteCategoryUnspecified)
-		if err != nil {
-			return err
-		}
-		t.names = append(t.names, name)
-		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: t.format, Compression: compression()})
-	}
-	if err := t.w.Set(key, value); err != nil {
+	if err := t.advance(key, len(value)); err != nil {
 		return err
 	}
-	t.lastKey = append(t.lastKey[:0], key...)
-	if t.bytes += len(key) + len(value); t.bytes >= ingestTableBytes {
-		return t.finish()
+	return t.w.Set(key, value)
+}
+
+func (t *tableWriter) delete(key []byte) error {
+	if err := t.advance(key, 0); err != nil {
+		return err
 	}
+	return t.w.Delete(key)
+}
+
+// advance prepares the table that receives the next record.
+func (t *tableWriter) advance(key []byte, valueLen int) error {
+	split := nextSplit(t.splits, t.lastKey)
+	if err := checkOrder(&t.lastKey, key); err != nil {
+		return err
+	}
+	if t.w != nil && (t.bytes >= ingestTableBytes || split != nil && bytes.Compare(key, split) >= 0) {
+		if err := t.finish(key); err != nil {
+			return err
+		}
+	}
+	t.bytes += len(key) + valueLen
+	return t.open()
+}
+
+// open creates a table, unless one is open.
+func (t *tableWriter) open() error {
+	if t.w != nil {
+		return nil
+	}
+	name := fmt.Sprintf("%s%06d.sst", t.prefix, len(t.names))
+	f, err := t.fs.Create(name, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	t.names = append(t.names, name)
+	t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: t.format, Compression: compression()})
 	return nil
 }
 
-// finish completes and syncs the open table, if there is one.
-func (t *tableWriter) finish() error {
-	if t.w == nil {
-		return nil
+// finish completes and syncs the table for the keys below end.
+func (t *tableWriter) finish(end []byte) (err error) {
+	if t.hideFrom != nil {
+		if err := t.open(); err != nil {
+			return err
+		}
+		end = bytes.Clone(end)
+		err, t.hideFrom = t.w.DeleteRange(t.hideFrom, end), end
 	}
-	err := t.w.Close()
+	if t.w != nil {
+		err = errors.Join(err, t.w.Close())
+	}
 	t.w, t.bytes = nil, 0
 	return err
 }

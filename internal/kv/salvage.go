@@ -19,6 +19,10 @@ func (s *Store) Salvage(knownGaps Gaps, put func(key, value []byte) error, onLos
 	defer release()
 	for _, run := range runs {
 		c := &cursor{}
+		var readErr error
+		if c.tombstones, readErr = tombstonesOf(run, knownGaps); readErr != nil {
+			return readErr
+		}
 		var stop func()
 		c.next, stop = iter.Pull(versions(run, knownGaps, &err))
 		defer stop()
@@ -37,7 +41,8 @@ func (s *Store) Salvage(knownGaps Gaps, put func(key, value []byte) error, onLos
 			break
 		}
 		key = append(key[:0], newest.key...)
-		if !newest.deleted {
+		newer := cursors[:slices.Index(cursors, newest)]
+		if !newest.deleted && !slices.ContainsFunc(newer, func(c *cursor) bool { return c.hides(key) }) {
 			switch value, verr := newest.value(); {
 			case isTransient(verr):
 				return verr
@@ -63,6 +68,34 @@ type cursor struct {
 	version
 	valid bool
 	next  func() (version, bool)
+
+	tombstones []rangeTombstone // of the whole run
+}
+
+// hides reports whether the run has deleted a range that contains key.
+func (c *cursor) hides(key []byte) bool {
+	return slices.ContainsFunc(c.tombstones, func(t rangeTombstone) bool { return t.Contains(key) })
+}
+
+// tombstonesOf returns the range tombstones of a sorted run. It skips the tables that are known to be unreadable.
+func tombstonesOf(run []sortedTable, knownGaps Gaps) (all []rangeTombstone, err error) {
+	for _, t := range run {
+		r, err := t.open()
+		switch {
+		case err == nil:
+			all = append(all, r.tombstones...)
+			r.close()
+		case isTransient(err):
+			return nil, err
+		case !slices.ContainsFunc(knownGaps, func(k Gap) bool { return k.Covers(t.keys) }):
+			return nil, newDamageDuringSalvage(t.file)
+		}
+	}
+	return all, nil
+}
+
+func newDamageDuringSalvage(file string) error {
+	return &DamageError{File: file, Err: errors.New("a block has become unreadable during the salvage; copy the data directory to a healthy disk, and run the salvage again")}
 }
 
 func (c *cursor) advance() { c.version, c.valid = c.next() }
@@ -75,7 +108,7 @@ func versions(run []sortedTable, knownGaps Gaps, errp *error) iter.Seq[version] 
 			gaps, err := run[i].walk(func(v version) bool { more = yield(v); return more })
 			for _, gap := range gaps {
 				if !slices.ContainsFunc(knownGaps, func(k Gap) bool { return k.Covers(gap.Range) }) {
-					err = &DamageError{File: gap.File, Err: errors.New("a block has become unreadable during the salvage; copy the data directory to a healthy disk, and run the salvage again")}
+					err = newDamageDuringSalvage(gap.File)
 				}
 			}
 			if err != nil {

@@ -54,6 +54,9 @@ func (s *Store) sortedRuns() (runs [][]sortedTable, release func()) {
 				}
 				t.rawSize = max(t.rawSize, t.size)
 			}
+			if m.Largest().IsExclusiveSentinel() { // the end of a range tombstone
+				t.keys.To = bytes.Clone(m.Largest().UserKey)
+			}
 			t.blobs = func() (*blob.ValueFetcher, sstable.TableBlobContext) {
 				return sstable.LoadValBlobContext(&version.BlobFiles, newBlobOpener(s, m.TableBacking.DiskFileNum), &m.BlobReferences)
 			}
@@ -127,6 +130,15 @@ type tableReader struct {
 	keys   Range
 	reader *sstable.Reader
 	values *blob.ValueFetcher
+
+	tombstones []rangeTombstone
+}
+
+// rangeTombstone deletes the records in a range that are in older tables, or have a lower sequence number. Only
+// Store.ReplaceAround writes one, and it stays only if that call is interrupted.
+type rangeTombstone struct {
+	Range
+	seq pebble.SeqNum
 }
 
 func (t sortedTable) open() (*tableReader, error) {
@@ -140,12 +152,30 @@ func (t sortedTable) open() (*tableReader, error) {
 	if r.reader, err = sstable.NewReader(context.Background(), f, o.MakeReaderOptions()); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+	if err := r.readTombstones(); err != nil {
+		return nil, errors.Join(err, r.reader.Close())
+	}
 	var blobs sstable.TableBlobContext
 	r.values, blobs = t.blobs()
 	if r.Iterator, err = r.reader.NewIter(sstable.NoTransforms, t.keys.From, t.keys.To, blobs); err != nil {
 		return nil, errors.Join(err, r.reader.Close())
 	}
 	return r, nil
+}
+
+// readTombstones fills r.tombstones.
+func (r *tableReader) readTombstones() error {
+	it, err := r.reader.NewRawRangeDelIter(context.Background(), sstable.NoFragmentTransforms, sstable.NoReadEnv)
+	if err != nil || it == nil {
+		return err
+	}
+	defer it.Close()
+	span, err := it.First()
+	for ; span != nil; span, err = it.Next() {
+		from, to := slices.MaxFunc([][]byte{span.Start, r.keys.From}, bytes.Compare), slices.MinFunc([][]byte{span.End, r.keys.To}, bytes.Compare)
+		r.tombstones = append(r.tombstones, rangeTombstone{Range{bytes.Clone(from), bytes.Clone(to)}, span.LargestSeqNum()})
+	}
+	return err
 }
 
 // close closes the table. It ignores errors, because nothing was written and read errors have already been handled.
@@ -181,6 +211,7 @@ func (t sortedTable) walk(visit func(version) bool) (gaps []Gap, err error) {
 			}
 			last = append(last[:0], kv.K.UserKey...)
 			live := kv.Kind() == pebble.InternalKeyKindSet || kv.Kind() == pebble.InternalKeyKindSetWithDelete
+			live = live && !slices.ContainsFunc(r.tombstones, func(t rangeTombstone) bool { return t.seq > kv.SeqNum() && t.Contains(last) })
 			value := func() ([]byte, error) { v, _, err := kv.Value(nil); return v, err }
 			if !visit(version{last, !live, value}) {
 				return gaps, nil
@@ -261,5 +292,10 @@ func (t sortedTable) canExcise(cut Range) bool {
 		return false
 	}
 	defer r.close()
-	return (!before || r.SeekLT(cut.From, 0) != nil) && (!after || r.SeekGE(cut.To, 0) != nil)
+	return (!before || r.SeekLT(cut.From, 0) != nil || r.endsInTombstone()) && (!after || r.SeekGE(cut.To, 0) != nil || r.endsInTombstone())
+}
+
+// endsInTombstone reports whether a seek found no record because the rest of the table is only a range tombstone.
+func (r *tableReader) endsInTombstone() bool {
+	return len(r.tombstones) > 0 && r.Error() == nil
 }
