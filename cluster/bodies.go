@@ -44,6 +44,16 @@ type bodies struct {
 	deletions       reclaim.Tracker     // decides when an idle node reclaims space
 	trimRequests    chan trimRequest    // see reclaimIdle
 	rekeyRequests   chan chan error     // see rekeyLog
+
+	// segmentLock, with capacity 1, is held while segments are retained, released or removed from the front of the
+	// log, and during a snapshot installation. It is acquired before stateLock.
+	segmentLock chan struct{}
+}
+
+// lockSegments acquires segmentLock.
+func (n *bodies) lockSegments() (unlock func()) {
+	n.segmentLock <- struct{}{}
+	return func() { <-n.segmentLock }
 }
 
 // Spool returns a reader for this node's replica of the spool.
@@ -89,11 +99,12 @@ func (n *bodies) truncateLog(last uint64) error {
 // truncateSegments preserves the bodies in each group of segments and then removes the group. The groups must be
 // the front of the log as it was in the given streamTracker epoch.
 func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, epoch uint64) error {
+	defer n.lockSegments()()
+	if n.streams.checkEpoch(epoch) != nil { // a snapshot has replaced the state, and Raft deletes this log
+		return nil
+	}
 	for _, group := range groups {
 		err := n.preserveBodies(group, lowSpace)
-		if n.streams.checkEpoch(epoch) != nil { // a snapshot has replaced the state, and Raft deletes this log
-			return nil
-		}
 		if readErr := (*logReadError)(nil); errors.As(err, &readErr) {
 			n.log.Error("cannot truncate the Raft log because it holds unreadable mail; retrying several times before the segment is set aside", "error", err)
 			return nil

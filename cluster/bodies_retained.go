@@ -33,32 +33,42 @@ func (n *bodies) retainSegment(s types.SegmentInfo, lowSpace, force bool) (retai
 	if !force && n.HasMirrors() { // see bodies_expiry.go
 		return false, nil
 	}
-	epoch := n.streams.currentEpoch()
-	dir := path.Join(n.opts.Dir, datadir.LogDir)
-	info, err := n.host.FS.Stat(path.Join(dir, segment.FileName(s)))
+	f, err := n.describeSegment(s)
 	if err != nil {
 		return false, err
 	}
-	key, _ := n.logs.SegmentKey(s)
-	f := bodystore.NewSegment(s, info.Size(), key)
 	if liveBytes, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex); err != nil || liveBytes < f.MinLiveBytes(lowSpace) && !force {
 		return false, err
 	}
-	if err := n.retained.Link(dir, f); err != nil { // no space for the directory entry, or no support for hard links
-		n.log.Warn("cannot retain a Raft log segment; copying its mail to the state store instead", "error", err)
-		return false, nil
-	}
-	if err := n.diskRetrier.Retry("a retained segment", func() error { return host.SyncDir(n.host.FS, n.retained.Dir) }); err != nil {
+	if linked, err := n.linkSegment(f); !linked {
 		return false, err
 	}
 	err = n.writeLocal(func(tx kv.Tx) error {
-		if err := n.streams.checkEpoch(epoch); err != nil { // the record would name a deleted file, and the next start would fail
-			return errors.Join(err, n.retained.Remove(f))
-		}
 		n.retained.Add(f)
 		return tx.Set(f.Key(), kv.Encode(f))
 	})
 	n.updateRetainedMetric()
+	return err == nil, err
+}
+
+// describeSegment returns the record that a sealed log segment would have as a retained segment.
+func (n *bodies) describeSegment(s types.SegmentInfo) (bodystore.Segment, error) {
+	info, err := n.host.FS.Stat(path.Join(n.opts.Dir, datadir.LogDir, segment.FileName(s)))
+	if err != nil {
+		return bodystore.Segment{}, err
+	}
+	key, _ := n.logs.SegmentKey(s)
+	return bodystore.NewSegment(s, info.Size(), key), nil
+}
+
+// linkSegment durably links a log segment into the directory of the retained segments. If it returns false without
+// an error, the caller must copy out the segment's mail.
+func (n *bodies) linkSegment(f bodystore.Segment) (linked bool, err error) {
+	if err := n.retained.Link(path.Join(n.opts.Dir, datadir.LogDir), f); err != nil { // no space for the directory entry, or no support for hard links
+		n.log.Warn("cannot retain a Raft log segment; copying its mail to the state store instead", "error", err)
+		return false, nil
+	}
+	err = n.diskRetrier.Retry("a retained segment", func() error { return host.SyncDir(n.host.FS, n.retained.Dir) })
 	return err == nil, err
 }
 
@@ -109,7 +119,7 @@ func (n *bodies) pruneRetained(lowSpace bool) {
 func (n *bodies) handlePruneResult(f bodystore.Segment, epoch uint64, err error) (proceed bool) {
 	readErr := (*logReadError)(nil)
 	switch {
-	case n.streams.checkEpoch(epoch) != nil: // a snapshot has replaced the state, so no record refers to a segment
+	case n.streams.checkEpoch(epoch) != nil: // a snapshot has replaced the state, and with it the list of segments
 		return false
 	case errors.As(err, &readErr), kv.IsDamage(err):
 		n.log.Error("cannot read a retained segment; keeping it and retrying later", "file", f.Name(), "error", err)
@@ -123,6 +133,10 @@ func (n *bodies) handlePruneResult(f bodystore.Segment, epoch uint64, err error)
 
 // releaseSegment copies out the live chunks of a retained segment and deletes the file.
 func (n *bodies) releaseSegment(f bodystore.Segment) error {
+	defer n.lockSegments()()
+	if !n.retained.Has(f.MinIndex) { // a snapshot installation has dropped it
+		return nil
+	}
 	if err := n.copyOut(f.MinIndex-1, f.MaxIndex, false); err != nil {
 		return err
 	}

@@ -106,39 +106,6 @@ func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
 	}
 }
 
-// A follower installs a snapshot while it truncates its log or prunes retained segments.
-func TestStateIsReplacedWhileSegmentsAreRetained(t *testing.T) {
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<30)
-	disk := &retainedHookFS{}
-	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
-	for n := range 3 * trailingLogs {
-		if _, err := fx.sendMail(testBody(n, 1000), "jansen"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	replaceState := func(string) error { // as fsm.Restore does
-		disk.hook.Store(nil)
-		fx.node.stateLock <- struct{}{}
-		defer func() { <-fx.node.stateLock }()
-		defer fx.node.streams.beginReplace()()
-		return fx.node.retained.Clear()
-	}
-	disk.setHook(replaceState)
-	fx.node.takeSnapshot()
-	if files, _ := fx.node.retained.Size(); files != 0 {
-		t.Errorf("%d files are kept for rows that are gone", files)
-	}
-	fx.node.takeSnapshot()
-	disk.setHook(replaceState)
-	fx.node.pruneRetained(true)
-	if err := fx.node.Failed(); err != nil {
-		t.Error(err)
-	}
-	fx.crash(1)
-	fx.start(false)
-}
-
 // A backup contains the bodies of all messages that were queued when it started.
 func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
 	fx, ids := newRetainedFixture(t)

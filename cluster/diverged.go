@@ -93,9 +93,9 @@ func (n *logGuard) findConflict(args *raft.AppendEntriesRequest) (index uint64, 
 	return 0, false
 }
 
-// checkHistory wraps the function that stores the records of the leader's snapshot. It fails, before
+// checkHistory returns a function that checks each record of the leader's snapshot. It fails, before
 // the local state is replaced, if the snapshot's history lacks the last entry that this node has applied.
-func (n *logGuard) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byte) error) func(key, value []byte) error {
+func (n *logGuard) checkHistory(meta *raft.SnapshotMeta) func(key, value []byte) error {
 	applied := n.applied.load()
 	return func(key, value []byte) error {
 		if t, ok := machine.DecodeTerm(key, value); ok && t.Excludes(applied.Index, applied.Term) {
@@ -103,7 +103,7 @@ func (n *logGuard) checkHistory(meta *raft.SnapshotMeta, put func(key, value []b
 			n.markDiverged(min(t.First-1, applied.Index), term, logPosition{meta.Index, meta.Term})
 			return errDiverged
 		}
-		return put(key, value)
+		return nil
 	}
 }
 

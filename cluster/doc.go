@@ -14,6 +14,7 @@
 //	datadir        layout and consistency checks of the data directory
 //	dump           the whole state as a stream, for a follower or a backup
 //	fulldisk       monitors free disk space, and waits for space or file descriptors
+//	install        replaces a follower's state with a snapshot, keeping the bodies that it holds
 //	keysource      loads and monitors the key file or key command for encryption at rest
 //	leadership     transfers leadership on request, from any member
 //	link           TLS transport between nodes

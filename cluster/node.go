@@ -278,6 +278,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.store.base, n.stateLock = &n.base, make(chan struct{}, 1)
 	n.bodies.store, n.reclaimWake, n.rekeyRequests = &n.store, make(chan struct{}, 1), make(chan chan error)
 	n.trimRequests = make(chan trimRequest)
+	n.segmentLock = make(chan struct{}, 1)
 	n.encryption.bodies, n.keyStoreLock, n.rekeyWake = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.rpcClient.store = &n.store
 	n.members.rpcClient, n.reconcileWake, n.recheckWake, n.unknownPeers.refreshWake = &n.rpcClient, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
@@ -337,20 +338,16 @@ func (n *Node) openStores() error {
 		return err
 	}
 	n.snaps = snapshots.New(n.host.FS, n.stateFS, path.Join(n.opts.Dir, datadir.SnapshotDir),
-		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, NewStream: n.openFollowerStream, Accept: n.acceptSnapshot})
+		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, NewStream: n.openFollowerStream, Accept: n.acceptSnapshot, CopyBytes: n.installCopyBytes})
 	if err := n.openApplied(); err != nil {
+		return err
+	}
+	if n.retained, err = bodystore.OpenRetained(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.RetainedDir), n.db); err != nil {
 		return err
 	}
 	if err := n.finishInstall(); err != nil {
 		return err
 	}
-	if n.retained, err = bodystore.OpenRetained(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.RetainedDir), n.db); err == nil {
-		err = n.retained.RemoveOrphans()
-	}
-	if err != nil {
-		return err
-	}
-	n.updateRetainedMetric()
 	n.chunks = bodystore.New(n.logs.WAL, n.retained, n.reportDamage)
 	m, err := machine.Load(n.db)
 	if err != nil {

@@ -1,32 +1,42 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"path"
+	"slices"
 
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/install"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
 )
 
-// A snapshot stream is installed atomically: its records replace the whole state (kv.Store.Replace), together with
-// a datadir.Origin record that names the snapshot. Raft then deletes the log, which ends before the new state, and
-// the leader continues with the entry after the snapshot. After a crash at any point, the next start recovers as
-// follows:
+// A snapshot stream is installed atomically (package install): its records replace the state, together with a
+// datadir.Origin record that names the snapshot. If the stream refers to bodies that this node holds, the same write
+// makes them independent of the log: it adds the records of the segments that were linked into shelf/ just before,
+// and copies out the other log-resident chunks. Raft then deletes the log, and the leader continues with the entry
+// after the snapshot. After a crash at any point, the next start recovers as follows:
 //
 //	Found at startup                            Action
+//	prefetched chunks                           keep them for the next attempt; see package prefetch
 //	ID.rows without ID.install                  delete the incomplete stream
 //	ID.install, state not yet replaced          install it; on failure keep the old state, and the leader resends
 //	ID.install, state already replaced          write ID.json
+//	file in shelf/ without a record             delete it; only the old state or the failed attempt needed it
 //	log starts at or before the snapshot index  delete the log, which predates the snapshot
 //	log is empty or ends before the state       keep it; Raft sends the rest, and applied entries are skipped
 
-// installSnapshot replaces the whole state with the records of a stream. After an error the state is unchanged.
+// installSnapshot replaces the state with the records of a stream. After an error the replicated state is unchanged.
+// Either way, the caller must then call removeUnusedSegments. It must hold segmentLock and stateLock, unless the node
+// is starting.
 func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 	in, err := dump.Open(r)
 	if err != nil {
@@ -38,18 +48,86 @@ func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 	if err := n.requireProtocol(in.Header.Protocol()); err != nil {
 		return err
 	}
-	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Header.Applied}
-	err = n.db.Replace(n.snaps.TablesDir(), func(put func(key, value []byte) error) error {
-		return in.Import(datadir.LocalRecords(o), n.checkHistory(meta, put))
-	})
-	if err != nil {
+	target := install.Target{
+		DB: n.db, ScratchDir: n.snaps.TablesDir(), Log: bodystore.New(n.logs.WAL, n.retained, n.reportDamage), Check: n.checkHistory(meta),
+		Local: datadir.LocalRecords(datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Header.Applied}),
+	}
+	if in.Header.Format == dump.FormatRefs {
+		target.Segments, target.Retain = n.retainableSegments(meta.Index), n.retainForInstall
+	}
+	res, err := target.Install(in)
+	if errors.Is(err, install.ErrForeignPrefetch) {
+		return errors.Join(err, prefetch.Discard(n.db))
+	} else if err != nil {
 		return err
 	}
-	if in.LostChunks > 0 {
-		n.log.Error("the snapshot lacks message bodies that the sending node could not read", "node", in.Header.Node, "chunks", in.LostChunks)
+	n.retained.Reset(res.Retained)
+	n.logGuard.applied.advance(logPosition{meta.Index, meta.Term})
+	n.metrics.copiedOutBytes.Add(float64(res.CopiedBytes))
+	if in.Header.Format == dump.FormatRefs {
+		n.ReclaimSpace() // for the bodies that were deleted meanwhile
 	}
-	n.log.Info("installed a snapshot from another node", "node", in.Header.Node, "entry", in.Header.Applied, "rows", in.Records)
+	if res.LostChunks > 0 {
+		n.log.Error("the installed snapshot lacks message bodies that could not be read", "node", in.Header.Node, "chunks", res.LostChunks)
+	}
+	n.log.Info("installed a snapshot from another node", "node", in.Header.Node, "entry", in.Header.Applied, "rows", in.Records, "bodies_kept", mail.Size(res.KeptBytes))
 	return nil
+}
+
+// retainableSegments returns the segments that may be retained segments after the installation of a snapshot that
+// ends at index, oldest first. Such a segment must not overlap the new log, and must hold only committed entries.
+// Segments with little live mail are included, because copying it needs disk space; pruneRetained releases them later.
+func (n *Node) retainableSegments(index uint64) []bodystore.Segment {
+	segments := slices.DeleteFunc(n.retained.All(), func(f bodystore.Segment) bool { return f.MaxIndex > index })
+	if mirrors, err := n.Mirrors().HasMirrors(); mirrors || err != nil { // see bodies_expiry.go
+		return segments
+	}
+	sealed, _ := n.logs.SealedSegments()
+	for _, s := range sealed {
+		if s.MaxIndex > min(index, n.logGuard.applied.load().Index) || n.retained.Has(s.MinIndex) {
+			continue
+		}
+		if f, err := n.describeSegment(s); err == nil { // otherwise its mail is copied out
+			segments = append(segments, f)
+		}
+	}
+	slices.SortFunc(segments, func(a, b bodystore.Segment) int { return cmp.Compare(a.MinIndex, b.MinIndex) })
+	return segments
+}
+
+// retainForInstall implements install.Target.Retain.
+func (n *Node) retainForInstall(f bodystore.Segment) bool {
+	if n.retained.Has(f.MinIndex) {
+		return true
+	}
+	linked, _ := n.linkSegment(f) // after any error, the mail is copied out instead
+	return linked
+}
+
+// installCopyBytes implements snapshots.Node.CopyBytes. It includes mail that the snapshot no longer has.
+func (n *Node) installCopyBytes(index uint64) (int64, error) {
+	first, err := n.logs.FirstIndex()
+	if err != nil || first == 0 {
+		return 0, err
+	}
+	after, applied := first-1, n.progress().applied
+	for _, f := range n.retainableSegments(index) {
+		after = max(after, f.MaxIndex)
+	}
+	if after >= applied {
+		return 0, nil
+	}
+	return n.Spool().Bodies().BytesInLog(after, applied)
+}
+
+// removeUnusedSegments deletes the retained files that the state does not refer to. After a fatal error it deletes
+// nothing, because it is then unknown which state is on disk.
+func (n *Node) removeUnusedSegments() error {
+	if err := n.Failed(); err != nil {
+		return err
+	}
+	n.updateRetainedMetric()
+	return n.diskRetrier.Retry("cleanup of retained segments", n.retained.RemoveOrphans)
 }
 
 // commitInstall saves the metadata of an installed snapshot and deletes its stream file.
@@ -71,12 +149,13 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return err
 	}
+	defer n.lockSegments()()
 	n.stateLock <- struct{}{}
 	defer func() { <-n.stateLock }()
 	defer n.streams.beginReplace()()
 	if err := n.installSnapshot(metas[0], r); err != nil {
 		n.log.Error("cannot install the snapshot; the leader will send it again", "error", err)
-		return errors.Join(err, n.snaps.DiscardStreams())
+		return errors.Join(err, n.snaps.DiscardStreams(), n.removeUnusedSegments())
 	}
 	if err := f.reload(metas[0]); err != nil {
 		n.fail(fmt.Errorf("install snapshot: %w", err))
@@ -104,10 +183,9 @@ func (f *fsm) reload(meta *raft.SnapshotMeta) error {
 	n.outbox.failAll()
 	n.clock.AdvanceTo(m.Now())
 	n.metrics.applied.Set(float64(m.Applied()))
-	if err := errors.Join(n.diskRetrier.Retry("cleanup of retained segments", n.retained.Clear), n.logs.MarkSuperseded(meta.Index, meta.Term)); err != nil {
+	if err := errors.Join(n.removeUnusedSegments(), n.logs.MarkSuperseded(meta.Index, meta.Term)); err != nil {
 		return err
 	}
-	n.updateRetainedMetric()
 	return n.commitInstall(meta)
 }
 
@@ -129,7 +207,7 @@ func (n *Node) finishInstall() error {
 		err = n.snaps.DiscardStreams()
 	}
 	if err == nil {
-		err = n.snaps.RemoveTables()
+		err = errors.Join(n.snaps.RemoveTables(), n.removeUnusedSegments())
 	}
 	if err != nil {
 		return fmt.Errorf("finish installing snapshot: %w", err)
@@ -142,7 +220,8 @@ func (n *Node) finishInstall() error {
 func (n *Node) resumeInstall(meta *raft.SnapshotMeta) bool {
 	f, err := n.snaps.OpenStream(meta.ID)
 	if err == nil {
-		err = errors.Join(n.installSnapshot(meta, f), f.Close())
+		defer f.Close() // the file is only read
+		err = n.installSnapshot(meta, f)
 	}
 	if err != nil {
 		n.log.Warn("cannot install a previously received snapshot; the leader will send it again", "error", err)

@@ -255,14 +255,13 @@ func (r *Retained) Remove(seg Segment) error {
 	return r.removeFile(seg.Name())
 }
 
-// Clear deletes all retained segments. Call it after a snapshot has replaced the state, when no record refers to
-// them.
-func (r *Retained) Clear() error {
+// Reset registers the segments of a state that a snapshot has installed, in place of all others. RemoveOrphans then
+// deletes the files of those others.
+func (r *Retained) Reset(segments []Segment) {
 	r.mu.Lock()
-	r.segments = nil
+	defer r.mu.Unlock()
+	r.segments = slices.Clone(segments)
 	r.closeIf(func(openSegment) bool { return true })
-	r.mu.Unlock()
-	return r.RemoveOrphans()
 }
 
 // NextBatch returns up to n segments, cycling through all of them over successive calls.

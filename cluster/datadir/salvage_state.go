@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
@@ -30,7 +31,9 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 		s.gaps = nil
 	} else {
 		origin, _ = LoadOrigin(s.state) // if unreadable, assume that the log belongs to this state
-		if err := db.Replace(scratch, func(put func(key, value []byte) error) error { return s.copyRecords(put, &minApplied) }); err != nil {
+		if err := db.Replace(scratch, func(put func(key, value []byte) error) error {
+			return s.copyRecords(put, s.findPrefetched(origin), &minApplied)
+		}); err != nil {
 			return nil, err
 		}
 	}
@@ -86,9 +89,25 @@ func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 	return machine.Position{Index: index, Term: entry.Term}, entry.Data, true
 }
 
+// findPrefetched returns the keys of the chunks that were fetched for a snapshot. They must not be salvaged: they belong
+// to no message, and the new cluster uses their IDs for other mail.
+func (s *salvage) findPrefetched(origin Origin) prefetch.Keys {
+	if keys, err := prefetch.Find(s.state); err == nil {
+		return keys
+	}
+	applied, err := machine.LoadApplied(s.state)
+	if err != nil || applied == 0 {
+		if _, found, _ := prefetch.Load(s.state); !found {
+			return nil
+		}
+		applied = max(s.log.Last, s.snapshotIndex, origin.Applied) // the replay overwrites the prefetched chunks up to here
+	}
+	return prefetch.Keys{body.KeysAfter(applied)}
+}
+
 // copyRecords passes the replicated records to put, with the bodies from the log. An unreadable chunk becomes an
 // empty record. It raises minApplied to the newest entry that has stored a body.
-func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uint64) error {
+func (s *salvage) copyRecords(put func(key, value []byte) error, prefetched prefetch.Keys, minApplied *uint64) error {
 	chunks := bodystore.New(s.log, nil, nil)
 	var stale []kv.Range // an older version of these could be deleted history, or a session that has ended
 	for _, gap := range s.gaps {
@@ -103,10 +122,14 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uin
 		if _, isLocal := spool.FromLegacyLocalKey(key, value); isLocal || spool.IsLocalKey(key) || slices.ContainsFunc(stale, func(r kv.Range) bool { return r.Contains(key) }) {
 			return nil
 		}
-		if id, ok := body.IDFromKey(key); ok {
+		if prefetched.Contains(key) {
+			return nil
+		}
+		pos, inLog := body.DecodeLogPos(key, value)
+		if id, ok := body.IDFromKey(key); ok && (inLog || len(prefetched) == 0) { // a prefetched chunk proves nothing
 			*minApplied = max(*minApplied, machine.LogIndexOf(id))
 		}
-		if pos, ok := body.DecodeLogPos(key, value); ok {
+		if inLog {
 			value = nil
 			if chunk, err := chunks.Chunk(pos); err == nil {
 				value = body.EncodeInline(chunk)

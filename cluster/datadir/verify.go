@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
@@ -255,7 +256,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	}
 	c := Check{Name: "mail"}
 	lost := false
-	reader := spool.Reader{R: db}
+	reader := spool.Reader{R: v.hidePrefetched(db)}
 	if v.log != nil {
 		reader.Log = bodystore.New(v.log, v.checkRetained(db), nil)
 	}
@@ -281,6 +282,16 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	v.checkDirectory(db)
 	v.checkQuota(db, reader)
 	v.checkFolders(db)
+}
+
+// hidePrefetched returns the state without the bodies that were fetched for a snapshot, and reports them.
+func (v *verifier) hidePrefetched(db *kv.Store) kv.Reader {
+	if _, found, _ := prefetch.Load(db); found {
+		v.add(Check{Name: "fetched bodies", OK: true, Warning: true, Summary: "this node was copying message bodies from another node; they are not checked",
+			Advice: "safe to start: the server continues to catch up"})
+	}
+	state, _ := prefetch.Hide(db) // an error hides nothing, and the other checks report the damage
+	return state
 }
 
 // reportDamagedBlocks reports which records the damaged blocks may hold.

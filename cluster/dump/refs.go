@@ -51,9 +51,9 @@ func decodeRef(key, value []byte) (r ChunkRef, ok bool) {
 	return r, r.Len >= 0 && r.Len < maxValueBytes
 }
 
-// refOf returns the reference to a chunk record, as yielded by ScanSizes with a limit of body.LogPosBytes. ok is
+// RefOf returns the reference to a chunk record, as yielded by ScanSizes with a limit of body.LogPosBytes. ok is
 // false for any other record.
-func refOf(key []byte, v kv.SizedValue) (r ChunkRef, ok bool) {
+func RefOf(key []byte, v kv.SizedValue) (r ChunkRef, ok bool) {
 	if r.Body, r.N, ok = body.ParseChunkKey(key); !ok {
 		return r, false
 	}
@@ -95,7 +95,7 @@ func StoredChunks(state *kv.Snapshot, from []byte, err *error) iter.Seq[ChunkRef
 			return
 		}
 		for k, v := range state.ScanSizes(lower, upper, body.LogPosBytes, err) {
-			if ref, ok := refOf(k, v); ok && !yield(ref) {
+			if ref, ok := RefOf(k, v); ok && !yield(ref) {
 				return
 			}
 		}
@@ -134,7 +134,7 @@ func (src Source) omits(key []byte, v kv.SizedValue) []byte {
 	if src.Omit == nil {
 		return nil
 	}
-	if ref, ok := refOf(key, v); ok && src.Omit(ref) {
+	if ref, ok := RefOf(key, v); ok && src.Omit(ref) {
 		return ref.encode()
 	}
 	return nil

@@ -57,16 +57,9 @@ type Reply struct {
 // Load returns a Machine initialized from the state in r.
 func Load(r kv.Reader) (*Machine, error) {
 	m := &Machine{settings: initialSettings()}
-	v, err := r.Get([]byte(appliedKey))
+	err := m.loadApplied(r)
 	if err != nil {
 		return nil, err
-	}
-	if v != nil {
-		if len(v) != 16 {
-			return nil, fmt.Errorf("record %s has %d bytes instead of 16: the state store is damaged", appliedKey, len(v))
-		}
-		m.applied = binary.BigEndian.Uint64(v)
-		m.now = mail.Time(binary.BigEndian.Uint64(v[8:]))
 	}
 	if m.protocol, err = ActiveProtocol(r); err != nil {
 		return nil, err
@@ -80,10 +73,31 @@ func Load(r kv.Reader) (*Machine, error) {
 	if m.feedLogins, err = (events.Reader{R: r}).EnabledLogins(); err != nil {
 		return nil, err
 	}
-	if v, err = r.Get([]byte(settingsKey)); err != nil || v == nil {
+	v, err := r.Get([]byte(settingsKey))
+	if err != nil || v == nil {
 		return m, err
 	}
 	return m, kv.Decode(v, &m.settings)
+}
+
+// LoadApplied returns the index of the last entry that a state has applied. Unlike Load, it reads only one record.
+func LoadApplied(r kv.Reader) (uint64, error) {
+	var m Machine
+	err := m.loadApplied(r)
+	return m.applied, err
+}
+
+func (m *Machine) loadApplied(r kv.Reader) error {
+	v, err := r.Get([]byte(appliedKey))
+	if err != nil || v == nil {
+		return err
+	}
+	if len(v) != 16 {
+		return fmt.Errorf("record %s has %d bytes instead of 16: the state store is damaged", appliedKey, len(v))
+	}
+	m.applied = binary.BigEndian.Uint64(v)
+	m.now = mail.Time(binary.BigEndian.Uint64(v[8:]))
+	return nil
 }
 
 // Reload reinitializes m from r after its state has been replaced. It advances DirectoryVersion and MembersVersion.

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
@@ -31,6 +32,9 @@ func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err err
 		return 0, err
 	}
 	if err = checkDowngradable(h, dir, db); err == nil {
+		err = prefetch.Discard(db) // the older build would take them for part of the state
+	}
+	if err == nil {
 		moved, err = DowngradeLocalRecords(db)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {

@@ -58,11 +58,11 @@ func Find(r kv.Reader) (Keys, error) {
 	if _, found, err := Load(r); err != nil || !found {
 		return nil, err
 	}
-	m, err := machine.Load(r)
+	applied, err := machine.LoadApplied(r)
 	if err != nil {
 		return nil, err
 	}
-	return body.Reader{R: r}.FutureChunkKeys(m.Applied())
+	return body.Reader{R: r}.FutureChunkKeys(applied)
 }
 
 // Contains reports whether key is that of a prefetched chunk.

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
 )
 
 // receiver saves a snapshot stream from another node to a file.
@@ -21,15 +22,20 @@ type receiver struct {
 	verifier *dump.Verifier
 }
 
-// minFreeBytes is the disk space that must remain after storing a stream and the state built from it.
-const minFreeBytes = 64 << 20
+// The disk space that must remain after storing a stream and the state built from it is the disk's size divided by
+// reserveDivisor, but at most maxReserveBytes.
+const (
+	reserveDivisor  = 16
+	maxReserveBytes = 64 << 20
+)
 
-func newReceiver(store *Store, id string) (*receiver, error) {
+func newReceiver(store *Store, meta *raft.SnapshotMeta) (*receiver, error) {
 	if err := store.DiscardStreams(); err != nil {
 		return nil, err
 	}
-	f, err := store.streamFS.Create(store.filePath(id, streamSuffix), vfs.WriteCategoryUnspecified)
-	return &receiver{store: store, id: id, f: f, verifier: dump.NewVerifier(store.checkHeader)}, err
+	f, err := store.streamFS.Create(store.filePath(meta.ID, streamSuffix), vfs.WriteCategoryUnspecified)
+	verifier := dump.NewVerifier(func(header dump.Header) error { return store.checkHeader(header, meta.Index) })
+	return &receiver{store: store, id: meta.ID, f: f, verifier: verifier}, err
 }
 
 // Write implements io.Writer.
@@ -45,13 +51,24 @@ func (r *receiver) Write(p []byte) (int, error) {
 }
 
 // checkHeader rejects a stream that comes from another cluster or does not fit on the disk.
-func (s *Store) checkHeader(header dump.Header) error {
+func (s *Store) checkHeader(header dump.Header, index uint64) error {
 	if header.Cluster != s.node.Cluster {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", header.Node, header.Cluster, s.node.Name, s.node.Cluster))
 	}
-	// The data is stored twice: as the stream file and as the state built from it.
-	need := uint64(header.Bytes)*2 + minFreeBytes
-	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.TotalBytes > 0 && u.AvailBytes < need {
+	u, err := s.fs.GetDiskUsage(s.dir)
+	if err != nil || u.TotalBytes == 0 { // if the space is unknown, a write fails at worst
+		return nil
+	}
+	// The data is stored twice: as the stream file and as the state built from it. Omitted bodies are not part of it.
+	need := uint64(header.Bytes)*2 + min(u.TotalBytes/reserveDivisor, maxReserveBytes)
+	if header.Format == dump.FormatRefs {
+		copied, err := s.node.CopyBytes(index)
+		if err != nil {
+			return err
+		}
+		need += uint64(copied)
+	}
+	if u.AvailBytes < need {
 		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), header.Node))
 	}
 	return nil

@@ -47,6 +47,10 @@ type Node struct {
 
 	// Accept returns an error if a received snapshot that ends at index must be refused.
 	Accept func(index uint64) error
+
+	// CopyBytes returns how much body data the node must copy out of its Raft log to install a snapshot that ends at
+	// index and refers to the bodies that it holds.
+	CopyBytes func(index uint64) (int64, error)
 }
 
 // New returns the snapshot store of a running node. Received streams are stored through streamFS, which may encrypt
@@ -254,7 +258,7 @@ func (s *sink) Write(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if s.receiver, err = newReceiver(s.store, s.meta.ID); err != nil {
+		if s.receiver, err = newReceiver(s.store, &s.meta); err != nil {
 			return 0, err
 		}
 	}

@@ -108,7 +108,8 @@ func (r Reader) firstChunks(after, through uint64, err *error) iter.Seq[LogChunk
 // logIndexPrefix.
 func (r Reader) laterChunks(after, through uint64, err *error) iter.Seq[LogChunk] {
 	return func(yield func(LogChunk) bool) {
-		for k := range r.R.Scan(appendUint64([]byte(logIndexPrefix), after+1), appendUint64([]byte(logIndexPrefix), through+1), err) {
+		keys := LogIndexKeys(after, through)
+		for k := range r.R.Scan(keys.From, keys.To, err) {
 			c, ok := parseLogIndexKey(k)
 			if !ok {
 				continue

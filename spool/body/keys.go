@@ -40,6 +40,16 @@ func logIndexKey(index uint64, id ID, n int) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n))
 }
 
+// KeysAfter returns the range of the chunks of all bodies that begin in a log entry after index.
+func KeysAfter(index uint64) kv.Range {
+	return kv.Range{From: chunkKey(mail.NewID(index+1, 0), 0), To: kv.PrefixEnd([]byte(chunkPrefix))}
+}
+
+// LogIndexKeys returns the range of the index records for the log entries in (after, through].
+func LogIndexKeys(after, through uint64) kv.Range {
+	return kv.Range{From: appendUint64([]byte(logIndexPrefix), after+1), To: appendUint64([]byte(logIndexPrefix), through+1)}
+}
+
 func stagedKey(expiry mail.Time, id ID) []byte {
 	return appendUint64(appendUint64([]byte(stagedPrefix), uint64(expiry)), uint64(id))
 }

@@ -185,5 +185,5 @@ func (r Reader) FutureChunkKeys(applied uint64) (keys []kv.Range, err error) {
 		return nil, err
 	}
 	slices.SortFunc(keys, func(a, b kv.Range) int { return bytes.Compare(a.From, b.From) })
-	return append(keys, kv.Range{From: chunkKey(later, 0), To: kv.PrefixEnd([]byte(chunkPrefix))}), nil
+	return append(keys, KeysAfter(applied)), nil
 }

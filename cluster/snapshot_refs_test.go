@@ -1,0 +1,347 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/install"
+	"bsmtpd/cluster/prefetch"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+	"bsmtpd/test/tier"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft-wal/segment"
+)
+
+// emptyLog is a Raft log that has lost all chunks.
+type emptyLog struct{}
+
+func (emptyLog) Chunk(body.LogPos) ([]byte, error) { return nil, mail.Fail(mail.NotFound, "lost") }
+
+func TestInstallSnapshotWithoutBodies(t *testing.T) {
+	t.Parallel()
+	fx := newRefsFixture(t, atrest.Keyring{})
+	stream := fx.stream(nil)
+
+	t.Run("segments stay", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		before := f.node.retained.All()
+		inState, _ := f.countChunks()
+		f.must(f.install(stream))
+		f.wantLeaderState()
+		after := f.node.retained.All()
+		if after[len(after)-1].MinIndex <= before[len(before)-1].MaxIndex {
+			t.Error("no segment of the log was retained")
+		}
+		if !slices.ContainsFunc(before, func(s bodystore.Segment) bool { return !slices.Contains(after, s) }) {
+			t.Error("a segment without mail is still retained")
+		}
+		if now, inLog := f.countChunks(); now > inState+25 || inLog < 80 { // a segment has room for 25
+			t.Errorf("%d chunks are in the state store (before: %d), and %d in segments", now, inState, inLog)
+		}
+		for _, s := range after { // finds the later chunks of large bodies by their index
+			f.must(f.node.releaseSegment(s))
+		}
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	t.Run("part of the bodies inline", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		f.setChunk(fx.firstNew, nil)
+		f.must(f.install(fx.stream(func(src *dump.Source) {
+			src.Omit = func(ref dump.ChunkRef) bool { return ref.Body < fx.lastOld && ref.N == 0 }
+		})))
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	t.Run("no hard links", func(t *testing.T) {
+		disk := &unreadableFS{}
+		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
+		disk.noLinks.Store(true)
+		sealed, _ := f.node.logs.SealedSegments()
+		disk.name.Store(segment.FileName(sealed[len(sealed)-1]))
+		if err := f.install(stream); err == nil || !strings.Contains(err.Error(), "preserve the mail") {
+			t.Errorf("with a read error in the log: %v", err)
+		}
+		disk.name.Store("")
+		f.must(f.install(stream))
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	for name, omit := range map[string]func(dump.ChunkRef) bool{"with references": func(dump.ChunkRef) bool { return false }, "whole": nil} {
+		t.Run("chunks that the leader has lost, "+name, func(t *testing.T) {
+			f := fx.newFollower(t, nil)
+			f.setChunk(fx.firstNew, body.EncodeInline(bytes.Repeat([]byte("?"), len(fx.bodies[fx.firstNew]))))
+			f.must(f.install(fx.stream(func(src *dump.Source) { src.Log, src.Omit = emptyLog{}, omit })))
+			rest := maps.Clone(fx.bodies)
+			delete(rest, fx.firstNew)
+			f.wantBodies(rest)
+			if data, err := f.node.Spool().Bodies().ReadSmall(fx.firstNew, int64(len(fx.bodies[fx.firstNew]))); err == nil {
+				t.Errorf("other data stands in for a lost chunk: %.20q", data)
+			}
+			f.wantNoOrphans()
+			f.must(f.node.closeStores())
+		})
+	}
+
+	t.Run("a chunk that the follower has lost", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		lost, err := fx.node.db.Get(body.ChunkKey(fx.firstNew, 0)) // a position in the leader's log
+		f.must(err)
+		f.setChunk(fx.firstNew, lost)
+		f.must(f.install(stream))
+		if _, err := f.node.Spool().Bodies().ReadSmall(fx.firstNew, int64(len(fx.bodies[fx.firstNew]))); mail.KindOf(err) != mail.Broken {
+			t.Errorf("reading it returns %v", err)
+		}
+		f.must(f.node.closeStores())
+	})
+
+	t.Run("during truncation and pruning", func(t *testing.T) {
+		disk := &retainedHookFS{}
+		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
+		sealed, _ := f.node.logs.SealedSegments()
+		epoch, retained := f.node.streams.currentEpoch(), f.node.retained.All()
+		var others sync.WaitGroup
+		disk.setHook(func(string) error { // the installation links its first segment
+			disk.hook.Store(nil)
+			others.Go(func() {
+				if err := f.node.truncateSegments(slices.Collect(slices.Chunk(sealed, 1)), false, epoch); err != nil {
+					t.Error(err)
+				}
+			})
+			for _, s := range retained {
+				others.Go(func() {
+					if err := f.node.releaseSegment(s); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			runtime.Gosched()
+			return nil
+		})
+		f.must(f.install(stream))
+		others.Wait()
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	t.Run("free space", func(t *testing.T) {
+		disk := &sizedFS{}
+		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = d; return disk })
+		disk.usage = vfs.DiskUsage{TotalBytes: 16 << 20, AvailBytes: 1<<20 + 2*uint64(len(stream))} // not enough for the end of the log
+		if err := f.install(stream); mail.KindOf(err) != mail.Limit {
+			t.Errorf("on a full disk: %v", err)
+		}
+		disk.usage.AvailBytes += 20 << 10
+		if err := f.install(fx.stream(func(src *dump.Source) { src.Omit = nil })); mail.KindOf(err) != mail.Limit {
+			t.Errorf("with all bodies: %v", err)
+		}
+		f.must(f.install(stream))
+		f.closeAndVerify()
+	})
+
+	t.Run("refused", func(t *testing.T) { testRefusedReferences(t, fx, stream) })
+	t.Run("prefetched chunks", func(t *testing.T) { testPrefetchedChunks(t, fx) })
+}
+
+// sizedFS reports a given disk usage.
+type sizedFS struct {
+	vfs.FS
+	usage vfs.DiskUsage
+}
+
+func (f *sizedFS) GetDiskUsage(string) (vfs.DiskUsage, error) { return f.usage, nil }
+
+// A held chunk that is missing or may be other mail fails the installation, and leaves the old state intact.
+func testRefusedReferences(t *testing.T, fx *refsFixture, stream []byte) {
+	setMarker := func(m prefetch.Marker) func(*refsFollower) {
+		return func(f *refsFollower) { f.must(f.node.writeLocal(m.Write)) }
+	}
+	for _, c := range []struct {
+		name, want string
+		change     func(*refsFollower)
+	}{
+		{"missing", "does not hold", func(f *refsFollower) { f.setChunk(fx.firstNew, nil) }},
+		{"another length", install.ErrForeignPrefetch.Error(), func(f *refsFollower) { f.setChunk(fx.firstNew, body.EncodeInline(make([]byte, 2000))) }},
+		{"another history", install.ErrForeignPrefetch.Error(), setMarker(prefetch.Marker{Index: fx.at.Index, Term: fx.at.Term + 1})},
+		{"a later listing", "newer snapshot", setMarker(prefetch.Marker{Index: fx.at.Index + 1, Term: fx.at.Term})},
+		{"another checksum", "differs between", func(f *refsFollower) {
+			pos, err := f.node.db.Get(body.ChunkKey(fx.lastOld, 0))
+			f.must(err)
+			pos[len(pos)-1] ^= 1
+			f.setChunk(fx.lastOld, pos)
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := fx.newFollower(t, nil)
+			c.change(f)
+			if err := f.install(stream); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+			intact := maps.Clone(fx.oldBodies)
+			delete(intact, fx.lastOld)
+			f.wantBodies(intact)
+			f.wantNoOrphans()
+			_, kept, err := prefetch.Load(f.node.db)
+			if foreign := c.want == install.ErrForeignPrefetch.Error(); kept == foreign || err != nil {
+				t.Errorf("the prefetched chunks are kept: %v, %v", kept, err)
+			}
+			if !kept {
+				f.must(errors.Join(f.prefetchAll(), f.install(stream)))
+				f.wantLeaderState()
+			}
+			f.must(f.node.closeStores())
+		})
+	}
+}
+
+// Nothing that reads the whole state may see prefetched chunks, and they never outlast their history.
+func testPrefetchedChunks(t *testing.T, fx *refsFixture) {
+	plain := fx.open(t, fx.cloneBehind(), nil)
+	wantBackup, _ := plain.backup()
+	applied := plain.node.progress().applied
+	wantHash := plain.closeAndVerify()
+
+	t.Run("backup, listing and verify", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		if got, _ := f.backup(); !bytes.Equal(got, wantBackup) {
+			t.Errorf("the backup has %d bytes instead of %d", len(got), len(wantBackup))
+		}
+		var err error
+		state := f.node.db.Snapshot()
+		listed, stored := slices.Collect(dump.Chunks(state, nil, &err)), slices.Collect(dump.StoredChunks(state, nil, &err))
+		if f.must(errors.Join(err, state.Close())); len(stored)-len(listed) != 22 { // 20 messages, one large, and the staged body
+			t.Errorf("%d of %d chunks are listed", len(listed), len(stored))
+		}
+		if f.closeAndVerify() != wantHash {
+			t.Error("the hash has changed")
+		}
+	})
+
+	t.Run("log replay", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		for index := applied + 1; index <= fx.at.Index; index++ {
+			entry := new(raft.Log)
+			f.must(errors.Join(fx.node.logs.GetLog(index, entry), f.node.logs.StoreLog(entry)))
+			f.node.fsm.Apply(entry)
+			if _, found, _ := prefetch.Load(f.node.db); found != (index < fx.at.Index) {
+				t.Fatalf("after entry %d, the marker exists: %v", index, found)
+			}
+		}
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	t.Run("entry of another term", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		f.node.fsm.Apply(&raft.Log{Index: applied + 1, Term: fx.at.Term + 1, Type: raft.LogConfiguration})
+		f.wantOnlyOldChunks()
+	})
+
+	t.Run("rescue", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		_, err := f.node.rescue()
+		f.must(err)
+		f.wantOnlyOldChunks()
+	})
+
+	for _, damage := range []string{"", "own/prefetch", "0/applied"} {
+		t.Run("salvage "+damage, func(t *testing.T) {
+			f := fx.newFollower(t, nil)
+			if f.must(f.node.closeStores()); damage != "" {
+				damageMiddleOf(t, f.disk, damage)
+			}
+			h, _ := fx.hostAndOptions(f.disk)
+			res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1})
+			if f.must(err); res.Messages != int64(len(fx.oldBodies)) {
+				t.Errorf("%d messages instead of %d: %+v", res.Messages, len(fx.oldBodies), res.Findings)
+			}
+			fx.verifyDisk(t, f.disk, "/new")
+		})
+	}
+}
+
+// wantOnlyOldChunks checks that the prefetched chunks are gone, and nothing else. It closes the follower.
+func (f *refsFollower) wantOnlyOldChunks() {
+	f.t.Helper()
+	f.wantBodies(f.leader.oldBodies)
+	if _, found, err := prefetch.Load(f.node.db); found || err != nil {
+		f.t.Errorf("the marker is left, %v", err)
+	}
+	from, to := body.ChunkKeyRange()
+	keys, err := kv.Keys(f.node.db, kv.Range{From: from, To: to}, kv.NoLimit)
+	if want := len(f.leader.oldBodies) + 3; len(keys) != want || err != nil { // two are large, and one body is staged
+		f.t.Errorf("%d chunks instead of %d, %v", len(keys), want, err)
+	}
+	f.must(f.node.closeStores())
+}
+
+// After a power cut at any file operation, the follower has its old state or the leader's, with all mail.
+func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
+	tier.LongUnderRace(t)
+	for name, keyring := range map[string]atrest.Keyring{"plain": {}, "encrypted": testKeyring(1)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fx := newRefsFixture(t, keyring)
+			stream, recorder := fx.stream(nil), &crashRecorder{}
+			f := fx.newFollower(t, recorder.wrap)
+			disks := recorder.record(func() { f.must(f.install(stream)) })
+			f.wantLeaderState()
+			newHash, oldHash := f.closeAndVerify(), fx.verifyDisk(t, fx.behind, "/data")
+			if names := plaintextFiles(f.disk); name == "encrypted" && len(names) > 0 {
+				t.Errorf("plaintext in %v", names)
+			}
+			seen := map[string]int{}
+			for i := 0; i < len(disks); i += tier.Pick(9, 3, 1) {
+				hash := fx.verifyDisk(t, disks[i], "/data")
+				if hash != oldHash && hash != newHash {
+					t.Fatalf("cut %d: neither the old state nor the new one", i)
+				}
+				f := fx.open(t, disks[i], nil)
+				installed := f.node.progress().applied == fx.at.Index
+				if seen[fmt.Sprintf("replaced before the start: %v, after it: %v", hash == newHash, installed)]++; !installed {
+					f.wantBodies(fx.oldBodies)
+					f.wantNoOrphans()
+					f.must(f.install(stream)) // the prefetched chunks are still there
+				}
+				f.wantLeaderState()
+				if f.closeAndVerify() != newHash {
+					t.Errorf("cut %d: the installed state is not durable", i)
+				}
+			}
+			if t.Log(len(disks), seen); len(seen) != 3 {
+				t.Errorf("the cuts have left only %v", seen)
+			}
+		})
+	}
+}
+
+// record returns the disk images of the power cuts during work.
+func (r *crashRecorder) record(work func()) []*vfs.MemFS {
+	r.mu.Lock()
+	r.enabled, r.disks = true, nil
+	r.mu.Unlock()
+	work()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.enabled = false
+	return r.disks
+}
