@@ -12,6 +12,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/prefetch"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
@@ -47,7 +48,7 @@ func newRefsFixture(t *testing.T, keyring atrest.Keyring) *refsFixture {
 	fx.node = n
 	fx.must(n.WaitReady(t.Context()))
 	fx.addAccount("jansen", 1<<30)
-	ids := fx.add(2*trailingLogs, 2*trailingLogs/3)
+	ids := fx.add(2*trailingLogs, trailingLogs-4)
 	fx.deliver(ids[:20]...) // the rest of their segment is copied out
 	fx.truncateLog()
 	ids = append(ids, fx.add(30, 10)...)
@@ -60,7 +61,9 @@ func newRefsFixture(t *testing.T, keyring atrest.Keyring) *refsFixture {
 	fx.must(n.db.Flush())
 	fx.behind, fx.oldBodies = fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))}), maps.Clone(fx.bodies)
 
-	fx.deliver(slices.Concat(ids[20:22], ids[30:75], ids[len(ids)-3:])...) // empties at least one retained segment
+	emptied := n.retained.All()[0]
+	fx.deliver(slices.DeleteFunc(slices.Clone(ids[20:]), func(id mail.ID) bool { return machine.LogIndexOf(id) > emptied.MaxIndex })...)
+	fx.deliver(ids[len(ids)-3:]...)
 	_, err = propose[spool.StageResult](t.Context(), &n.proposer, spool.Stage{Body: staged.Body, N: 1}, []byte(randomText(2, 500)))
 	fx.must(err)
 	fx.firstNew = fx.add(20, 5)[0]

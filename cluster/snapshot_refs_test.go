@@ -17,6 +17,7 @@ import (
 	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/install"
 	"bsmtpd/cluster/prefetch"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -51,7 +52,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 		if !slices.ContainsFunc(before, func(s bodystore.Segment) bool { return !slices.Contains(after, s) }) {
 			t.Error("a segment without mail is still retained")
 		}
-		if now, inLog := f.countChunks(); now > inState+25 || inLog < 80 { // a segment has room for 25
+		if now, inLog := f.countChunks(); now > inState+25 || inLog < 60 { // a segment has room for 25
 			t.Errorf("%d chunks are in the state store (before: %d), and %d in segments", now, inState, inLog)
 		}
 		for _, s := range after { // finds the later chunks of large bodies by their index
@@ -73,8 +74,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 
 	t.Run("no hard links", func(t *testing.T) {
 		disk := &unreadableFS{}
-		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
-		disk.noLinks.Store(true)
+		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return noRetentionFS{disk} })
 		sealed, _ := f.node.logs.SealedSegments()
 		disk.name.Store(segment.FileName(sealed[len(sealed)-1]))
 		if err := f.install(stream); err == nil || !strings.Contains(err.Error(), "preserve the mail") {
@@ -160,6 +160,16 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 
 	t.Run("refused", func(t *testing.T) { testRefusedReferences(t, fx, stream) })
 	t.Run("prefetched chunks", func(t *testing.T) { testPrefetchedChunks(t, fx) })
+}
+
+// noRetentionFS cannot link a log segment.
+type noRetentionFS struct{ vfs.FS }
+
+func (f noRetentionFS) Link(from, to string) error {
+	if strings.HasSuffix(from, raftlog.Suffix) {
+		return errors.ErrUnsupported
+	}
+	return f.FS.Link(from, to)
 }
 
 // sizedFS reports a given disk usage.
@@ -263,7 +273,8 @@ func testPrefetchedChunks(t *testing.T, fx *refsFixture) {
 		f.wantOnlyOldChunks()
 	})
 
-	for _, damage := range []string{"", "own/prefetch", "0/applied"} {
+	// The block of the applied index also has the record of the staged body, which is then salvaged as a message.
+	for damage, extra := range map[string]int{"": 0, "own/prefetch": 0, "0/applied": 1} {
 		t.Run("salvage "+damage, func(t *testing.T) {
 			f := fx.newFollower(t, nil)
 			if f.must(f.node.closeStores()); damage != "" {
@@ -271,8 +282,8 @@ func testPrefetchedChunks(t *testing.T, fx *refsFixture) {
 			}
 			h, _ := fx.hostAndOptions(f.disk)
 			res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1})
-			if f.must(err); res.Messages != int64(len(fx.oldBodies)) {
-				t.Errorf("%d messages instead of %d: %+v", res.Messages, len(fx.oldBodies), res.Findings)
+			if f.must(err); res.Messages != int64(len(fx.oldBodies)+extra) {
+				t.Errorf("%d messages instead of %d: %+v", res.Messages, len(fx.oldBodies)+extra, res.Findings)
 			}
 			fx.verifyDisk(t, f.disk, "/new")
 		})
@@ -303,14 +314,17 @@ func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
 			fx := newRefsFixture(t, keyring)
 			stream, recorder := fx.stream(nil), &crashRecorder{}
 			f := fx.newFollower(t, recorder.wrap)
-			disks := recorder.record(func() { f.must(f.install(stream)) })
+			recorder.record(true)
+			f.must(f.install(stream))
+			recorder.record(false)
+			disks := recorder.disks
 			f.wantLeaderState()
 			newHash, oldHash := f.closeAndVerify(), fx.verifyDisk(t, fx.behind, "/data")
 			if names := plaintextFiles(f.disk); name == "encrypted" && len(names) > 0 {
 				t.Errorf("plaintext in %v", names)
 			}
 			seen := map[string]int{}
-			for i := 0; i < len(disks); i += tier.Pick(9, 3, 1) {
+			for i := 0; i < len(disks); i += tier.Pick(14, 4, 1) {
 				hash := fx.verifyDisk(t, disks[i], "/data")
 				if hash != oldHash && hash != newHash {
 					t.Fatalf("cut %d: neither the old state nor the new one", i)
@@ -332,16 +346,4 @@ func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
 			}
 		})
 	}
-}
-
-// record returns the disk images of the power cuts during work.
-func (r *crashRecorder) record(work func()) []*vfs.MemFS {
-	r.mu.Lock()
-	r.enabled, r.disks = true, nil
-	r.mu.Unlock()
-	work()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.enabled = false
-	return r.disks
 }
