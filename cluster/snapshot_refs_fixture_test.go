@@ -50,7 +50,7 @@ func newRefsFixture(t *testing.T, keyring atrest.Keyring) *refsFixture {
 	fx.addAccount("jansen", 1<<30)
 	ids := fx.add(2*trailingLogs, trailingLogs-4)
 	fx.deliver(ids[:20]...) // the rest of their segment is copied out
-	fx.truncateLog()
+	n.takeSnapshot()
 	ids = append(ids, fx.add(30, 10)...)
 	staged, err := propose[spool.StageResult](t.Context(), &n.proposer, spool.Stage{}, []byte(randomText(1, 500)))
 	fx.must(err)

@@ -50,7 +50,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 			t.Error("no segment of the log was retained")
 		}
 		if !slices.ContainsFunc(before, func(s bodystore.Segment) bool { return !slices.Contains(after, s) }) {
-			t.Error("a segment without mail is still retained")
+			t.Errorf("a segment without mail is still retained: %v", after)
 		}
 		if now, inLog := f.countChunks(); now > inState+25 || inLog < 60 { // a segment has room for 25
 			t.Errorf("%d chunks are in the state store (before: %d), and %d in segments", now, inState, inLog)
