@@ -8,9 +8,12 @@
 //
 // Sub-packages:
 //
-//	objstore  stores named objects in a directory or in S3
-//	sandbox   drops privileges and restricts file access and system calls
-//	setup     file ownership, interface addresses and systemd, for "bsmtpd quickstart"
+//	objstore            named objects that are written whole and read by range, in a directory
+//	objstore/remote     an object store that a client serves to the server
+//	objstore/s3         an object store in an S3-compatible bucket
+//	objstore/storetest  the conformance test for object stores
+//	sandbox             drops privileges and restricts file access and system calls
+//	setup               file ownership, interface addresses and systemd, for "bsmtpd quickstart"
 package host
 
 import (

@@ -31,6 +31,8 @@ const (
 	maxPutAttempts  = 5 // a concurrent Delete may remove the object's empty directory
 )
 
+var errVanished = errors.New("the directory has disappeared; check that the file system is mounted")
+
 // Dir is a Store with one file per object. Several processes may share it. New files and directories are accessible
 // only to their owner. What root creates in an existing directory gets that directory's owner, so that root and the
 // server's user can share a store.
@@ -40,13 +42,14 @@ type Dir struct {
 	fs   host.FS
 	root string
 
+	written     atomic.Bool // a Put has succeeded
 	tempCount   atomic.Uint64
 	nextCleanup atomic.Int64 // Unix time
 }
 
 var _ Store = (*Dir)(nil)
 
-// NewDir returns the store in the directory root. A missing directory is an empty store, and Put creates it.
+// NewDir returns the store in the directory root. A missing directory is an empty store, and the first Put creates it.
 func NewDir(fsys host.FS, root string) *Dir { return &Dir{fs: fsys, root: path.Clean(root)} }
 
 // String implements Store.
@@ -66,6 +69,9 @@ func (d *Dir) Put(ctx context.Context, name string, data []byte) error {
 	err := d.put(ctx, name, data)
 	for attempt := 1; attempt < maxPutAttempts && errors.Is(err, fs.ErrNotExist); attempt++ {
 		err = d.put(ctx, name, data)
+	}
+	if err == nil {
+		d.written.Store(true)
 	}
 	return d.explain("write", name, err)
 }
@@ -97,6 +103,10 @@ func (d *Dir) put(ctx context.Context, name string, data []byte) error {
 // makeDir creates the store's directory dir and its parents.
 func (d *Dir) makeDir(dir string) error {
 	if dir == "." {
+		// A new root would let a job succeed although its earlier objects are gone.
+		if _, err := d.fs.Stat(d.root); d.written.Load() && errors.Is(err, fs.ErrNotExist) {
+			return errVanished
+		}
 		return d.makeRoot(d.root)
 	}
 	if err := d.makeDir(path.Dir(dir)); err != nil {
@@ -289,6 +299,9 @@ func (d *Dir) explain(op, name string, err error) error {
 		return err
 	}
 	var kind error
+	if err == errVanished {
+		kind = ErrUnreachable
+	}
 	errno, _ := errors.AsType[syscall.Errno](err)
 	switch errno {
 	case syscall.ENOSPC, syscall.EDQUOT:

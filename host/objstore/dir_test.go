@@ -121,23 +121,18 @@ func TestDirRemovesOnlyItsOwnLeftovers(t *testing.T) {
 	}
 }
 
-func TestDirKeepsObjectsWhileTheirDirectoryIsRemoved(t *testing.T) {
-	for _, fsys := range []host.FS{host.System().FS, host.MemFS(vfs.NewMem())} {
-		store := objstore.NewDir(fsys, t.TempDir())
-		var workers sync.WaitGroup
-		for i := range 3 {
-			workers.Go(func() {
-				name := fmt.Sprint("packs/ab/", i)
-				for range 20 {
-					err := store.Put(t.Context(), name, []byte("x"))
-					_, readErr := objstore.ReadAll(t.Context(), store, name, 1)
-					if err := errors.Join(err, readErr, store.Delete(t.Context(), name)); err != nil {
-						t.Error(err)
-					}
-				}
-			})
+func TestDirRecreatesASubdirectoryButNotTheRoot(t *testing.T) {
+	mem := vfs.NewMem()
+	var concurrentDelete sync.Once
+	store := withInjector(mem, func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate {
+			concurrentDelete.Do(func() { must(t, mem.Remove("/new/repo/packs/ab")) })
 		}
-		workers.Wait()
+		return nil
+	})
+	must(t, store.Put(t.Context(), "packs/ab/object", nil), mem.RemoveAll("/new/repo"))
+	if err := store.Put(t.Context(), "manifest", nil); !errors.Is(err, objstore.ErrUnreachable) {
+		t.Errorf("after the root was removed: %v", err)
 	}
 }
 
