@@ -16,10 +16,12 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/migrate"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/test/tier"
 )
 
@@ -282,5 +284,26 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 	h, o := offlineOptions(fx.disk, "/data", "n1")
 	if id, _, err := datadir.LoadIdentity(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
 		t.Errorf("the data directory was not upgraded for filter records: format %d, %v", id.Format, err)
+	}
+}
+
+func TestDowngradeDiscardsPrefetchedChunks(t *testing.T) {
+	fx := &fixture{t: t, disk: legacyDisk(t)}
+	fx.start(false)
+	_, err := fx.node.Downgrade(t.Context(), "test")
+	fx.must(err)
+	key := body.ChunkKey(mail.NewID(1<<20, 0), 0)
+	fx.must(fx.node.writeLocal(func(tx kv.Tx) error {
+		return errors.Join(tx.Set(key, body.EncodeInline([]byte("mail"))), prefetch.Marker{Index: 1 << 20, Term: 1}.Write(tx))
+	}))
+	fx.must(errors.Join(fx.node.db.Flush(), fx.node.Close()))
+	h, o := offlineOptions(fx.disk, "/data", "n1")
+	_, err = migrate.Downgrade(h, o.Dir, fx.node.Identity())
+	fx.must(err)
+	db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
+	fx.must(err)
+	defer db.Close()
+	if value, err := db.Get(key); value != nil || err != nil {
+		t.Errorf("the chunk is left: %q, %v", value, err)
 	}
 }

@@ -394,7 +394,7 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 	}
 }
 
-// In a small spool, one block holds the records and the index of all messages, and another one their bodies.
+// In a small spool, one block holds the records and the index of all messages. Their bodies are lost too.
 func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	t.Parallel()
 	const queue = "account/jansen"
@@ -418,7 +418,9 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	fx.must(errors.Join(fx.node.db.Flush(), fx.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
 	fx.node.Close()
 	damageMiddleOf(t, fx.disk, "m/")
-	damageMiddleOf(t, fx.disk, "b/")
+	for _, id := range []mail.ID{old, kept} { // their bodies are in different files
+		damageMiddleOf(t, fx.disk, string(body.ChunkKey(id, 0)))
+	}
 	after, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
 	after.wantBodies(map[mail.ID]string{kept: "in the log"})
 	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || res.Messages != 1 {

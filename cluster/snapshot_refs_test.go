@@ -62,6 +62,33 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 		f.closeAndVerify()
 	})
 
+	t.Run("uncommitted entries", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		applied := f.node.progress().applied
+		f.node.logs.RequestSeal() // the segment with the newest mail then ends before the snapshot
+		for index := applied + 1; index <= fx.at.Index+5; index++ {
+			f.must(f.node.logs.StoreLog(&raft.Log{Index: index, Term: fx.at.Term, Data: make([]byte, 1000)}))
+		}
+		f.must(f.install(stream))
+		if all := f.node.retained.All(); all[len(all)-1].MaxIndex > applied {
+			t.Errorf("%+v is retained, but the last applied entry was %d", all[len(all)-1], applied)
+		}
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
+	t.Run("mirror", func(t *testing.T) {
+		f := fx.newFollower(t, nil)
+		f.must(f.node.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte("mirm/jansen.example"), nil) }))
+		before := f.node.retained.All()
+		f.must(f.install(stream))
+		if all := f.node.retained.All(); all[len(all)-1] != before[len(before)-1] {
+			t.Errorf("%+v is newly retained, with the plaintext of delivered mail", all[len(all)-1])
+		}
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
 	t.Run("part of the bodies inline", func(t *testing.T) {
 		f := fx.newFollower(t, nil)
 		f.setChunk(fx.firstNew, nil)
