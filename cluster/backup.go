@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/raftlog"
@@ -26,8 +27,8 @@ const (
 	maxLogPin = 10 * time.Minute
 
 	// logPinAfterSnapshot is how long the log stays pinned after a snapshot was sent. The follower needs time to
-	// install the snapshot, and then needs the entries that were appended meanwhile. Without them it would need
-	// another snapshot.
+	// install the snapshot, and then needs the entries that were appended meanwhile. A follower that needs longer, or
+	// more log than maxPinnedLogFactor allows, relies on followerPin.
 	logPinAfterSnapshot = 2 * time.Minute
 
 	// maxPinnedLogFactor limits the size of a pinned log, as a multiple of Options.LogBytes.
@@ -84,6 +85,18 @@ func (n *bodies) isLogPinned() bool {
 		int64(segments)*int64(n.opts.SegmentBytes) < maxPinnedLogFactor*n.opts.LogBytes+n.opts.SnapshotBytes
 }
 
+// followerPin returns the first entry that is kept for a follower that is catching up, and whether there is one. The
+// pin is ignored if resources are short, or if the log beyond Options.LogBytes is larger than the free space.
+func (n *bodies) followerPin() (index uint64, found bool) {
+	if index, found = n.pins.Oldest(time.Now()); !found || n.truncateEagerly.Load() || n.ResourceShortage() != nil {
+		return 0, false
+	}
+	_, segments := n.logs.SealedSegments()
+	excess := int64(segments)*int64(n.opts.SegmentBytes) - n.opts.LogBytes
+	disk, err := n.host.FS.GetDiskUsage(n.opts.Dir)
+	return index, err != nil || disk.TotalBytes == 0 || excess < int64(disk.AvailBytes)
+}
+
 // beginReplace starts a replacement of the state. It invalidates all open streams and any that are opened before
 // end is called, because their database snapshots do not survive the replacement.
 func (s *streamTracker) beginReplace() (end func()) {
@@ -136,6 +149,20 @@ func (n *bodies) openFollowerStream() (*dump.Stream, error) {
 	if protocol < dump.MinProtocol {
 		return dump.NewStream(src, directory.LocalPartPrefix)
 	}
+	return dump.NewStream(src)
+}
+
+// openCatchUpStream is like openFollowerStream, but refers to the bodies that the follower holds. coverage is nil if
+// those are unknown.
+func (n *bodies) openCatchUpStream(coverage *bodysync.Coverage) (*dump.Stream, error) {
+	if coverage == nil {
+		return n.openFollowerStream()
+	}
+	src, err := n.streamSource(true)
+	if err != nil {
+		return nil, err
+	}
+	src.Omit = coverage.Omit()
 	return dump.NewStream(src)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/reclaim"
 	"bsmtpd/cluster/snapshots"
@@ -38,6 +39,7 @@ type bodies struct {
 	chunks          *bodystore.Log      // reads body chunks from the log
 	retained        *bodystore.Retained // segments retained after truncation
 	streams         streamTracker       // open state streams, which pin the log
+	pins            bodysync.Pins       // followers that are catching up from a snapshot
 	truncateEagerly atomic.Bool         // the next truncation keeps as little as possible
 	readFailures    failureCounter      // used only by the goroutine that truncates the log
 	reclaimWake     chan struct{}       // capacity 1; signaled by ReclaimSpace
@@ -91,6 +93,9 @@ func (n *bodies) truncateToSnapshot() error {
 func (n *bodies) truncateLog(last uint64) error {
 	if n.isLogPinned() {
 		return nil
+	}
+	if first, pinned := n.followerPin(); pinned {
+		last = min(last, first-1)
 	}
 	lowSpace, epoch := n.truncateEagerly.Load() || n.ResourceShortage() != nil, n.streams.currentEpoch()
 	return n.truncateSegments(n.truncatableSegments(last), lowSpace, epoch)

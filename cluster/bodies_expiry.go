@@ -18,8 +18,8 @@ import (
 // older than Options.MaxLogAge, and segments are not retained.
 //
 // A segment is sealed after a quarter of MaxLogAge, and truncated half of MaxLogAge later. A node that is down for
-// less than that half can still catch up from the log. The last quarter is a margin for backups that pin the log,
-// and for slow disks.
+// less than that half can still catch up from the log. The last quarter is a margin for backups and followers that
+// pin the log, and for slow disks.
 
 // logAgeChecks is the minimum number of age checks per Options.MaxLogAge.
 const logAgeChecks = 16
@@ -45,7 +45,8 @@ func (n *Node) truncateExpired() {
 	for old > 0 && age(sealed[old-1].SealTime) < n.opts.MaxLogAge/2 {
 		old--
 	}
-	if old == 0 || n.isLogPinned() || n.streams.hasOpen() && age(sealed[0].SealTime) < n.opts.MaxLogAge/3*2 {
+	_, catchingUp := n.followerPin()
+	if old == 0 || n.isLogPinned() || (catchingUp || n.streams.hasOpen()) && age(sealed[0].SealTime) < n.opts.MaxLogAge/3*2 {
 		return
 	}
 	n.truncateEarly(sealed[:old], epoch, func(types.SegmentInfo) bool { return false })

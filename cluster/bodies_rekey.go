@@ -64,7 +64,8 @@ func (n *Node) rekeyStep() (spaceErr error) {
 	if len(sealed) > 0 {
 		mustWait := func(next types.SegmentInfo) bool {
 			spaceErr = n.checkFreeSpace("a Raft log segment", int64(next.IndexStart))
-			return spaceErr != nil || n.streams.pinsLog()
+			first, pinned := n.followerPin()
+			return spaceErr != nil || n.streams.pinsLog() || pinned && next.MaxIndex >= first
 		}
 		if mustWait(sealed[0]) {
 			return spaceErr

@@ -1,16 +1,22 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"io"
 	"net/http"
 	"sync"
+	"time"
 
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 )
 
@@ -70,12 +76,22 @@ func (t *catchUpTransport) serve() {
 }
 
 func (t *catchUpTransport) handle(rpc raft.RPC) {
+	follower, onResponse := t.node.bodySync.follower, func(raft.RPCResponse) {}
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		rpc.Command = t.trim(*req)
+		onResponse = func(r raft.RPCResponse) {
+			if resp, ok := r.Response.(*raft.AppendEntriesResponse); ok && resp.Success && len(req.Entries) > 0 {
+				follower.EntriesAccepted()
+			}
+		}
 	case *raft.InstallSnapshotRequest:
+		var finish func(error)
+		rpc.Reader, finish = follower.ReceiveSnapshot(string(req.ID), req.Size, rpc.Reader)
+		onResponse = func(r raft.RPCResponse) { finish(r.Error) }
 		if t.hasSnapshot(req) {
 			_, err := io.Copy(io.Discard, rpc.Reader)
+			finish(err)
 			rpc.Respond(&raft.InstallSnapshotResponse{Term: req.Term, Success: err == nil}, err)
 			return
 		}
@@ -91,6 +107,7 @@ func (t *catchUpTransport) handle(rpc raft.RPC) {
 	}
 	select {
 	case resp := <-done:
+		onResponse(resp)
 		rpc.Respond(resp.Response, resp.Error)
 	case <-t.closed:
 	}
@@ -160,7 +177,7 @@ func (t *catchUpTransport) entry(index uint64) (logPosition, bool) {
 // node's history. Terms never decrease along a log, so an earlier entry cannot have a later
 // term. The anchor has been applied unless it equals the entry, so a conflict stops the node.
 func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor logPosition) bool {
-	if !t.acceptsLeader(leaderTerm) {
+	if !t.node.acceptsLeader(leaderTerm) {
 		return false
 	}
 	if entry == anchor || entry.Index < anchor.Index && entry.Term <= anchor.Term {
@@ -171,22 +188,42 @@ func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor logPosition)
 }
 
 // acceptsLeader reports whether this node may acknowledge a request of the given term.
-func (t *catchUpTransport) acceptsLeader(term uint64) bool {
-	current, err := t.node.logs.GetUint64([]byte(raftlog.CurrentTermKey))
-	return err == nil && term >= current && t.node.Failed() == nil
+func (n *store) acceptsLeader(term uint64) bool {
+	current, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
+	return err == nil && term >= current && n.Failed() == nil
 }
 
 // bodySync connects a Node to package bodysync.
 type bodySync struct {
-	client bodysync.Client
-	server bodysync.Server
-	calls  callGate // the RPC handlers that use the stores
+	client   bodysync.Client
+	server   bodysync.Server
+	follower *bodysync.Follower
+	attempts bodysync.Attempts // used while this node is the leader
+	calls    callGate          // the RPC handlers that use the stores
 }
 
 func (n *Node) openBodySync() {
 	n.bodySync.client = bodysync.Client{HTTP: n.Client()}
 	n.bodySync.server = bodysync.Server{State: n.db, IsLeader: n.leadsTerm,
 		NewLog: func() body.Log { return bodystore.New(n.logs.WAL, n.retained, n.reportDamage) }}
+	n.bodySync.follower = bodysync.NewFollower(replica{n}, &n.bodySync.server, n.bodySync.client, n.log)
+}
+
+// CatchUpProgress returns this node's progress while it is catching up from a snapshot, and otherwise nil.
+func (n *Node) CatchUpProgress() *bodysync.Progress {
+	if n.IsLeader() {
+		return nil
+	}
+	return n.bodySync.follower.Progress()
+}
+
+// servePrepare serves bodysync.PathPrepare. A diverged node responds as it does to a Raft RPC.
+func (n *Node) servePrepare(w http.ResponseWriter, r *http.Request) {
+	if n.diverged.Load() {
+		http.Error(w, errDiverged.Error(), http.StatusConflict)
+		return
+	}
+	n.bodySync.follower.ServePrepare(w, r)
 }
 
 // guard wraps an RPC handler, so that the stores are not closed while it runs.
@@ -205,4 +242,57 @@ func (s *bodySync) guard(handler http.HandlerFunc) http.HandlerFunc {
 func (n *leaderState) leadsTerm(term uint64) bool {
 	leader, current := n.leaderAndTerm()
 	return leader == n.opts.Node && current == term
+}
+
+// replica adapts a Node to bodysync.Replica.
+type replica struct{ *Node }
+
+// AcceptsLeader implements bodysync.Replica.
+func (n replica) AcceptsLeader(term uint64) bool { return n.acceptsLeader(term) }
+
+// Write implements bodysync.Replica.
+func (n replica) Write(change func(kv.Tx) error) error { return n.writeLocal(change) }
+
+// DiscardPrefetched implements bodysync.Replica.
+func (n replica) DiscardPrefetched() error { return n.discardPrefetched() }
+
+// DiskUsage implements bodysync.Replica.
+func (n replica) DiskUsage() (vfs.DiskUsage, error) { return n.host.FS.GetDiskUsage(n.opts.Dir) }
+
+// ReclaimSpace implements bodysync.Replica.
+func (n replica) ReclaimSpace() {
+	n.RequestTruncation()
+	n.Node.ReclaimSpace()
+}
+
+// HasEntry implements bodysync.Replica.
+func (n replica) HasEntry(index uint64) bool {
+	first, ferr := n.logs.FirstIndex()
+	last, lerr := n.logs.LastIndex()
+	return ferr == nil && lerr == nil && first <= index && index <= last || n.retained.Has(index)
+}
+
+// Diverge implements bodysync.Replica.
+func (n replica) Diverge(index uint64, a bodysync.Attempt, leaderEntry bodysync.Position) error {
+	if n.markDiverged(index, a.Term, logPosition(leaderEntry)); !n.diverged.Load() {
+		return errors.New("the node has a newer leader")
+	}
+	return errDiverged
+}
+
+// Replay implements bodysync.Replica. After a crash, Raft replays the log only when a leader's entries continue it.
+// The node would otherwise fetch up to Options.SnapshotBytes of mail that is already in its log.
+func (n replica) Replay(ctx context.Context, a bodysync.Attempt) bodysync.Position {
+	last := n.logGuard.applied.load()
+	var entry raft.Log
+	if n.progress().applied >= last.Index || n.logs.WAL.GetLog(last.Index, &entry) != nil || entry.Term != last.Term {
+		return bodysync.Position(last)
+	}
+	n.trans.NotifyEarlierCommit(ctx, a.Leader, a.Term, last.Index, last.Term)
+	for applied, since := uint64(0), time.Now(); applied < last.Index && time.Since(since) < raftTimeout && host.Sleep(ctx, leaderPollInterval) == nil; {
+		if now := n.progress().applied; now != applied {
+			applied, since = now, time.Now()
+		}
+	}
+	return bodysync.Position(last)
 }

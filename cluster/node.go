@@ -232,6 +232,7 @@ func open(h host.Host, o Options) (*Node, error) {
 		for _, loop := range []func(){n.memberRefreshLoop, n.leaderlessLoop, n.advertiseLoop, n.watchQuorum, n.clockLoop, n.rollbackCheckLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.removeDamagedStates} {
 			n.wg.Go(loop)
 		}
+		n.wg.Go(func() { n.bodySync.follower.Run(n.ctx) })
 	}
 	n.wg.Add(1)
 	go n.snapshotLoop()

@@ -45,7 +45,11 @@ func (n *Node) startRaft() error {
 	if err := n.checkRollback(); err != nil {
 		return fmt.Errorf("check the Raft log for a rollback: %w", err)
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stableStore(), n.snaps, trans)
+	var snaps raft.SnapshotStore = n.snaps
+	if n.trans != nil {
+		snaps = deferredSnapshots{n.snaps}
+	}
+	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stableStore(), snaps, trans)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}

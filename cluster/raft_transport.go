@@ -1,16 +1,23 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/rafttransport"
+	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 )
 
@@ -36,7 +43,8 @@ func (n *leaderState) isDiskStalled() bool {
 var errStalled = errors.New("this node's disk is stalled")
 
 // guardedTransport wraps the Raft transport. It suppresses the heartbeats of a stalled leader, records the
-// followers' responses, delays snapshot retries and restricts this node's vote requests.
+// followers' responses, prepares followers for snapshots, delays snapshot retries and restricts this node's vote
+// requests.
 type guardedTransport struct {
 	*rafttransport.Transport
 	node *Node
@@ -61,6 +69,9 @@ func (t *guardedTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	t.node.recordPeerDivergence(string(id), err == nil && resp.Success && len(args.Entries) > 0, err)
 	if err == nil && resp.Success {
 		t.node.recordFollowerLog(string(id), key, args)
+		if end := lastPositionOf(args); end.Index > 0 { // not a heartbeat
+			t.node.pins.Accepted(time.Now(), string(id), end.Index, args.LeaderCommitIndex)
+		}
 	}
 	return err
 }
@@ -98,7 +109,18 @@ func (b *snapshotBackoff) next(node string, failed bool) time.Duration {
 
 // InstallSnapshot implements raft.Transport.
 func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
+	var err error
+	if _, deferred := data.(deferredStream); deferred {
+		err = t.catchUp(string(id), args, resp)
+	} else {
+		err = t.Transport.InstallSnapshot(id, target, args, resp, data)
+	}
+	switch {
+	case errors.Is(err, errNewerSnapshot): // resp reports a rejection, so Raft opens the newest snapshot at once
+		return nil
+	case errors.Is(err, errNotReplicating), t.node.ctx.Err() != nil:
+		return err
+	}
 	t.node.recordPeerDivergence(string(id), false, err)
 	failed := err != nil || !resp.Success && resp.Term <= args.Term
 	pause := t.node.snapshotBackoff.next(string(id), failed)
@@ -145,4 +167,110 @@ func (n *leaderState) awaitSnapshotRetry(node string, term uint64, pause time.Du
 			return
 		}
 	}
+}
+
+// deferredSnapshots is the snapshot store that Raft uses with a guardedTransport. It does not create the stream for a
+// follower, because its contents depend on the bodies that the follower is about to fetch.
+type deferredSnapshots struct{ *snapshots.Store }
+
+// deferredStream is the empty placeholder for that stream.
+type deferredStream struct{ io.ReadCloser }
+
+// Open implements raft.SnapshotStore.
+func (s deferredSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	hasID := func(meta *raft.SnapshotMeta) bool { return meta.ID == id }
+	received, err := s.PendingInstalls()
+	if err != nil || slices.ContainsFunc(received, hasID) {
+		return s.Store.Open(id)
+	}
+	metas, err := s.List()
+	if i := slices.IndexFunc(metas, hasID); i >= 0 {
+		return metas[i], deferredStream{http.NoBody}, nil
+	}
+	return nil, nil, errors.Join(fmt.Errorf("snapshot %s no longer exists", id), err)
+}
+
+var (
+	errNewerSnapshot  = errors.New("there is a newer snapshot")
+	errNotReplicating = errors.New("this node is no longer the leader, or the other node has been removed")
+)
+
+// catchUp brings a follower up to a snapshot; see package bodysync. Raft usually calls it twice. The first call waits
+// while the follower fetches bodies, and returns errNewerSnapshot. The second sends that snapshot.
+func (t *guardedTransport) catchUp(node string, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse) error {
+	n := t.node
+	ctx, cancel := context.WithCancelCause(n.ctx)
+	defer cancel(nil)
+	key := n.memberKey(node)
+	go func() {
+		for host.Sleep(ctx, snapshotRetryPoll) == nil {
+			if _, member := n.address(node); !member || !n.leadsTerm(args.Term) || !bytes.Equal(key, n.memberKey(node)) {
+				cancel(errNotReplicating)
+			}
+		}
+	}()
+	coverage, prepared := n.bodySync.attempts.Take(node, args.Term)
+	if !prepared {
+		n.pins.Release(node)
+		var err error
+		if coverage, err = n.prepareFollower(ctx, node, args.Term); err != nil {
+			return err
+		}
+	}
+	n.pins.Hold(node, args.LastLogIndex)
+	defer func() { n.pins.Sent(time.Now(), node) }()
+	if !prepared && n.refreshSnapshot() > args.LastLogIndex {
+		n.bodySync.attempts.Put(node, args.Term, coverage)
+		return errNewerSnapshot
+	}
+	return t.sendState(ctx, node, coverage, args, resp)
+}
+
+// prepareFollower waits until a follower has fetched the bodies that it lacks. It returns nil and no error if the
+// follower needs a snapshot with all bodies, because its build is older or a fork could go unnoticed.
+func (n *Node) prepareFollower(ctx context.Context, node string, term uint64) (*bodysync.Coverage, error) {
+	if protocol, err := n.CommonProtocol(); err != nil || protocol < machine.TermRecordsProtocol {
+		return nil, err
+	}
+	return n.bodySync.client.AwaitPrepared(ctx, node, n.bodySync.attempts.Next(n.opts.Node, term), func(err error) {
+		n.log.Info("a node is too far behind for the Raft log; it gets a snapshot when it is reachable", "node", node, "error", err)
+	})
+}
+
+// refreshSnapshot takes a snapshot, and returns the index of the newest one. The follower receives the entries after
+// that index from the log, so with an older snapshot it would receive their bodies twice.
+func (n *Node) refreshSnapshot() (index uint64) {
+	if n.raftCalls.begin() {
+		if n.raft.Snapshot().Error() == nil { // after a failure the previous snapshot will do
+			n.metrics.snapshots.Inc()
+		}
+		n.raftCalls.active.Done()
+	}
+	metas, _ := n.snaps.List()
+	return snapshots.LastIndex(metas)
+}
+
+// sendState sends the current state as a snapshot, without the bodies that coverage includes. It may be nil.
+func (t *guardedTransport) sendState(ctx context.Context, node string, coverage *bodysync.Coverage, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse) error {
+	n, id, target := t.node, raft.ServerID(node), raft.ServerAddress(node)
+	stream, err := n.openCatchUpStream(coverage)
+	if err != nil {
+		return fmt.Errorf("create a snapshot for another node: %w", err)
+	}
+	defer stream.Close()
+	if stream.Header.Applied < args.LastLogIndex {
+		return fmt.Errorf("a snapshot covers entry %d, but the state store ends at %d", args.LastLogIndex, stream.Header.Applied)
+	}
+	if args.Size = stream.Size(); coverage == nil { // an older build does not report its progress
+		return t.Transport.InstallSnapshot(id, target, args, resp, stream)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		cancel(bodysync.AwaitStall(ctx, func(ctx context.Context) (*bodysync.Progress, error) {
+			status, err := n.fetchStatus(ctx, node)
+			return status.CatchUp, err
+		}))
+	}()
+	return rafttransport.SendSnapshot(ctx, n.link.Raft(), id, target, args, resp, stream)
 }

@@ -42,6 +42,7 @@ func (n *Node) handler() http.Handler {
 	mux.HandleFunc("GET "+pathDigest, n.serveDigest)
 	mux.HandleFunc("POST "+bodysync.PathList, n.bodySync.guard(n.bodySync.server.ServeList))
 	mux.HandleFunc("POST "+bodysync.PathFetch, n.bodySync.guard(n.bodySync.server.ServeFetch))
+	mux.HandleFunc("POST "+bodysync.PathPrepare, n.bodySync.guard(n.servePrepare))
 	extra := http.NewServeMux()
 	for path, h := range n.opts.RPCHandlers { //deterministic: each has its own path
 		extra.Handle(path, h)

@@ -62,7 +62,7 @@ type SelfStatus struct {
 
 	Encryption EncryptionStatus `json:"encryption,omitzero"`
 
-	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUp
+	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUpProgress
 
 	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // nil from older builds
 }
@@ -148,7 +148,7 @@ func (n *Node) SelfStatus() SelfStatus {
 	if id := n.certs.identity.Load(); id != nil {
 		s.CAFingerprint = pki.FingerprintOf(id.CA).String()
 	}
-	s.Warnings, s.Encryption = n.Warnings(), n.Encryption()
+	s.Warnings, s.Encryption, s.CatchUp = n.Warnings(), n.Encryption(), n.CatchUpProgress()
 	if n.opts.Warnings != nil {
 		s.Warnings = append(s.Warnings, n.opts.Warnings()...)
 	}

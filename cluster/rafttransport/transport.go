@@ -64,11 +64,16 @@ func (t *Transport) deliver(ctx context.Context, rpc raft.RPC) {
 
 // NotifyCommit informs the local Raft instance that leader has committed the entry at index in its own term.
 func (t *Transport) NotifyCommit(ctx context.Context, leader string, term, index uint64) {
+	t.NotifyEarlierCommit(ctx, leader, term, index, term)
+}
+
+// NotifyEarlierCommit is like NotifyCommit, for a committed entry of any term up to the leader's.
+func (t *Transport) NotifyEarlierCommit(ctx context.Context, leader string, term, index, entryTerm uint64) {
 	name := []byte(leader)
 	t.deliver(ctx, raft.RPC{
 		Command: &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name},
-			Term:      term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
+			Term:      term, PrevLogEntry: index, PrevLogTerm: entryTerm, LeaderCommitIndex: index,
 		},
 		RespChan: make(chan raft.RPCResponse, 1), // the response is never read
 	})

@@ -206,5 +206,8 @@ func EncodeLost(id ID, length int, checksum uint32) []byte {
 	return LogPos{Index: uint64(id) / (mail.MaxPlace + 1), Len: uint32(length), Checksum: checksum}.encode()
 }
 
+// AppendInline appends the result of EncodeInline to b.
+func AppendInline(b, chunk []byte) []byte { return append(append(b, tagInline), chunk...) }
+
 // LogPosBytes is the length of the record value of a log-resident chunk.
 const LogPosBytes = logPosLen
