@@ -39,6 +39,8 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 			errs["authority"] = errOf(c.Rotate(ctx, ""))
 			errs["data key"] = errOf(c.ExchangeKey(ctx))
 			errs["backup"] = errOf(c.Backup(ctx, io.Discard, nil))
+			errs["repository backup"] = c.CreateBackup(ctx, wire.CreateBackup{}, nil)
+			errs["account restore"] = c.RestoreAccount(ctx, wire.RestoreAccount{BackupAccount: wire.BackupAccount{Login: "nobody"}}, nil)
 		}
 		return errs
 	}

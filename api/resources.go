@@ -6,6 +6,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/api/accounts"
+	"bsmtpd/api/backups"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
@@ -29,6 +30,7 @@ type resources struct {
 	addresses    topology.Addresses
 	sources      topology.SourceHandler
 	cluster      nodes.ClusterHandler
+	backups      backups.Handler
 	trace        nodes.TraceHandler
 	accounts     accounts.Handler
 	domains      accounts.DomainHandler
@@ -89,6 +91,7 @@ func (s *Server) connectResources() {
 		Log: s.log, RotateKey: d.RotateKey, Cluster: d.Cluster,
 		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
+	r.backups = backups.Handler{Service: d.Backups, Streams: &r.streams}
 	r.trace = nodes.TraceHandler{
 		Node: d.Node, Tracer: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
@@ -265,6 +268,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.audit.Register(a)
 	r.cluster.RegisterCluster(a)
 	r.cluster.RegisterKey(a)
+	r.backups.Register(a)
 	r.users.Register(a)
 	r.sessions.RegisterSessions(a)
 	r.sessions.RegisterPasskeys(a)

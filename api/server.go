@@ -5,6 +5,7 @@
 // Sub-packages:
 //
 //	accounts    accounts, domains, their settings, import and export, and the audit log
+//	backups     jobs on backup repositories
 //	client      Go client
 //	diagnose    status, overview, explanations, setup advice, search and route tests
 //	domaindns   DNS checks and monitoring of customer domains
@@ -42,6 +43,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/api/accounts"
+	"bsmtpd/api/backups"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
@@ -107,6 +109,7 @@ type Deps struct {
 	DNSWatch   domaindns.Monitor       // nil disables DNS monitoring
 	Rules      filtering.RuleStore     // operator rules; nil if there are none
 	Events     tracking.EventService   // event feeds and webhooks
+	Backups    backups.Service         // nil disables backup repositories
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // may be nil

@@ -51,5 +51,9 @@ login:
 #   pop3: {listen: [":110"], listen_tls: [":995"]}
 #   imap: {listen: [":143"], listen_tls: [":993"]}
 
+# Daily incremental backups, preferably on another disk. See doc/howto/backup.md.
+# backup:
+#   repo: /var/backups/bsmtpd
+
 bounce:
   locale: en

@@ -69,6 +69,7 @@ func (n *Node) build() error {
 	}
 	n.buildDelivery(b)
 	n.buildHousekeeper(b)
+	n.buildBackups(b.cfg)
 	n.buildAPI(b)
 	n.leadership.subscribe(
 		n.delivery.SetLeader,
@@ -275,7 +276,7 @@ func (n *Node) buildAPI(b *buildState) {
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
 		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
-		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Setup: n.describeSetup,
+		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Setup: n.describeSetup, Backups: n.backups,
 		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect,
 		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
 	})

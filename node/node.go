@@ -4,6 +4,7 @@
 //
 // Sub-packages:
 //
+//	backup        scheduled backups, and the jobs on backup repositories
 //	clusteradmin  the cluster operations of the API: status, join tokens, node removal and backups
 //	config        loads, validates and watches the configuration
 //	housekeeping  the leader's periodic expiry, key rotation and migration tasks
@@ -50,6 +51,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy/resolver"
+	"bsmtpd/node/backup"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
 	"bsmtpd/server/acme"
@@ -125,6 +127,7 @@ type Node struct {
 	problemNotifier  *notice.ProblemNotifier
 	digester         *notice.Digester
 	quotaNotifier    *notice.QuotaNotifier
+	backups          *backup.Service
 	api              *api.Server
 	portal           *portal.Server
 	configWatcher    *config.Watcher
@@ -248,6 +251,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"problem notices", n.whenReady(n.problemNotifier.Run)},
 			{"quota warnings", n.whenReady(n.quotaNotifier.Run)},
 			{"digests", n.whenReady(n.digester.Run)},
+			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},
 			{"disk space", n.whenReady(n.diskSpace.Run)},
 			{"queue metrics", n.whenReady(n.queueMetrics.Run)},
 			{"config", n.whenReady(n.watchConfig)},

@@ -118,6 +118,15 @@ func JoinWithRetry(ctx context.Context, h host.Host, c config.Node, address, tok
 // Restore creates the data directory of a new single-node cluster from a backup. The directory must be missing or
 // empty. If progress is not nil, it is called with the phase and the number of bytes read.
 func Restore(h host.Host, c config.Node, backup io.Reader, progress func(phase string, done int64)) (BackupInfo, error) {
+	return restore(h, c, backup, false, progress)
+}
+
+// RestoreSuspended is like Restore, but the new cluster starts with all delivery suspended.
+func RestoreSuspended(h host.Host, c config.Node, backup io.Reader, progress func(phase string, done int64)) (BackupInfo, error) {
+	return restore(h, c, backup, true, progress)
+}
+
+func restore(h host.Host, c config.Node, backup io.Reader, suspend bool, progress func(phase string, done int64)) (BackupInfo, error) {
 	if progress == nil {
 		progress = func(string, int64) {}
 	}
@@ -125,7 +134,8 @@ func Restore(h host.Host, c config.Node, backup io.Reader, progress func(phase s
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return datadir.Restore(withDataDirOwner(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring}, &progressReader{r: backup, progress: progress})
+	return datadir.Restore(withDataDirOwner(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, SuspendDelivery: suspend},
+		&progressReader{r: backup, progress: progress})
 }
 
 // progressReader reports the total number of bytes read to a callback.

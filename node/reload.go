@@ -66,6 +66,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if err := n.smtpd.SetRelayConfig(c.Relay.RelayConfig); err != nil {
 		n.log.Error("cannot apply relay settings", "error", err)
 	}
+	n.backups.SetConfig(c.Backup)
 	n.portal.SetConfig(c.Portal)
 	n.applyPortalConfig(&c.Portal)
 	n.setCatalog(c)

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/mirror"
 	"bsmtpd/cluster/leadership"
 	"bsmtpd/delivery/dispatch"
+	"bsmtpd/node/backup"
 )
 
 // rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
@@ -14,6 +15,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
+	handlers[backup.Route] = http.HandlerFunc(n.serveBackupStatus)
 	maps.Copy(handlers, n.traces.Handlers())
 	maps.Copy(handlers, n.acme.Handlers())
 	return handlers

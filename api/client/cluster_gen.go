@@ -10,6 +10,17 @@ import (
 	"bsmtpd/api/wire"
 )
 
+// Backups calls GET /backups to list the backups in the configured repository.
+func (c *Client) Backups(ctx context.Context) (wire.BackupList, error) {
+	return call[wire.BackupList](ctx, c, http.MethodGet, "/backups", nil, nil)
+}
+
+// CancelBackupJob calls DELETE /backups/jobs/{job} to cancel a backup job that the caller started.
+func (c *Client) CancelBackupJob(ctx context.Context, job string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/backups/jobs/"+esc(job), nil, nil)
+	return err
+}
+
 // Status calls GET /status to get the node's health and totals.
 func (c *Client) Status(ctx context.Context) (wire.Status, error) {
 	return call[wire.Status](ctx, c, http.MethodGet, "/status", nil, nil)

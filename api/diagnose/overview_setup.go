@@ -25,7 +25,7 @@ type Setup struct {
 
 // checkBackup reports a missing or old backup. A trial server needs none, until its first one is made.
 func (c *healthChecker) checkBackup(s Setup) {
-	const advice = "Run this daily on one node: bsmtpd cluster backup FILE. If you back up in another way, set node.max_backup_age to 0."
+	const advice = "Set backup.repo for scheduled backups, or run this daily on one node: bsmtpd backup create --repo DIR. If you back up in another way, set node.max_backup_age to 0."
 	last := c.system.cluster.Backup
 	switch {
 	case s.MaxBackupAge == 0, last == nil && s.Trial:

@@ -7,7 +7,7 @@
 //	internal/root        the command tree, help, aliases, shell completion and manual pages
 //	internal/cli         what commands share: streams, global flags, the API client, prompts and exit codes
 //	internal/output      tables, CSV, progress meters and value formatting
-//	internal/servercmd   check-config, cluster, key, serve, spool
+//	internal/servercmd   backup, check-config, cluster, key, serve, spool
 //	internal/accountcmd  account, dns, domain, forward, migrate, recipients, usage, user
 //	internal/queuecmd    delivery, login, mailbox, mirror, queue, rule
 //	internal/mailboxcmd  mailbox import and mailbox export

@@ -176,6 +176,22 @@ groups:
           summary: "Disk corruption detected on {{ $labels.instance }}"
           action: "Run 'bsmtpd status' to check whether mail is affected. See 'Disk corruption' in doc/howto/recovery.md."
 
+      - alert: BsmtpdBackupFailing
+        expr: bsmtpd_backup_failing > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Scheduled backups or their pruning fail on {{ $labels.instance }}"
+          action: "Run 'bsmtpd status' for the cause. Mail is not affected. See doc/howto/backup.md."
+
+      - alert: BsmtpdBackupOld
+        expr: time() - max by (job) (bsmtpd_backup_last_success_timestamp_seconds > 0) > max by (job) (bsmtpd_backup_max_age_seconds > 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The last backup is older than node.max_backup_age"
+          action: "Run 'bsmtpd backup create', and check the schedule. If you back up in another way, set node.max_backup_age to 0."
+
       - alert: BsmtpdPlannerFull
         expr: increase(bsmtpd_delivery_list_full_total[15m]) > 0
         for: 15m

@@ -36,6 +36,7 @@ import (
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
+	"bsmtpd/node/backup"
 	"bsmtpd/portal"
 	"bsmtpd/server/acme"
 	"bsmtpd/server/loginevents"
@@ -69,6 +70,8 @@ type Config struct {
 	Events webhook.Config `key:"events" doc:"Account event feeds and webhooks. Use the same settings on all nodes. See doc/reference/api.md."`
 
 	Auth auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
+
+	Backup backup.Config `key:"backup" doc:"Scheduled, incremental backups. In a cluster, one of the nodes that have a repository makes each backup. See doc/howto/backup.md."`
 
 	Spool   Spool   `key:"spool" doc:"Retry schedules and queue lifetimes. In a cluster, the leader's settings apply to every node."`
 	History History `key:"history" doc:"The message history, which records the outcome of each message for \"bsmtpd history search\"."`
@@ -156,7 +159,7 @@ type Node struct {
 	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
 	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
 	CheckDNS        bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
-	MaxBackupAge    time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last \"bsmtpd cluster backup\" at which \"bsmtpd status --all\" and the dashboard warn. 0: never warn."`
+	MaxBackupAge    time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
 	Log             Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
 	LowSpace        LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
 	Cluster         Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`

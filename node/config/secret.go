@@ -100,6 +100,9 @@ func (l *loader) warnings(c *Config) (out []string) {
 	if key := c.Mailbox.KeyRequiringTLS(); key != "" && c.Mailbox.TLSCert == "" && !c.hasDefaultCert() {
 		out = append(out, "mailbox."+key+": customers cannot log in without a TLS certificate; set mailbox.tls_cert and mailbox.tls_key")
 	}
+	if c.Backup.IsScheduled() && c.Node.MaxBackupAge > 0 && c.Backup.Every >= c.Node.MaxBackupAge {
+		out = append(out, "backup.every: the interval is not shorter than node.max_backup_age, so each backup is reported as overdue; raise node.max_backup_age")
+	}
 	if l.inlineSecret != "" && l.isWorldAccessible(l.opts.File) {
 		out = append(out, fmt.Sprintf("%s is world-readable and contains a secret (%s); run \"chgrp bsmtpd %[1]s && chmod 640 %[1]s\", using the server's group",
 			l.opts.File, l.inlineSecret))

@@ -121,6 +121,9 @@ func (a *App) DefaultDataDir() string {
 	return installDir + "/data"
 }
 
+// IsRemote reports whether the server is selected by its URL, so that local files may belong to another server.
+func (a *App) IsRemote() bool { return a.serverURL() != "" }
+
 func (a *App) serverURL() string {
 	switch {
 	case a.server != "":

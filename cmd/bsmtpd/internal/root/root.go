@@ -66,6 +66,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		accountcmd.AccountCommand(a),
 		monitorcmd.AuditCommand(a),
 		filtercmd.AllowCommand(a),
+		servercmd.BackupCommand(a),
 		filtercmd.BlockCommand(a),
 		queuecmd.DeliveryCommand(a),
 		relaycmd.DKIMCommand(a),

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/sandbox"
 	"bsmtpd/node"
+	"bsmtpd/node/backup"
 	"bsmtpd/node/config"
 )
 
@@ -36,6 +37,7 @@ changes nothing, and is safe while the server runs.
 It checks the settings, the secrets, the certificates and the encryption key, and the
 identity, format and permissions of the data directory. To find damaged data, use
 "bsmtpd spool verify". If the server is stopped, ports that are in use cause a warning.
+So does an unusable backup repository; an S3 service is not contacted.
 
 Run as root, it reads the files as the server's user. By default that is node.user, or
 bsmtpd if that user owns the data directory. If that user cannot read a configuration file
@@ -117,6 +119,9 @@ func (s startCheck) run(ctx context.Context, a *cli.App, source config.Options, 
 		}
 	}
 	checkDataDir := func() error {
+		if err := backup.CheckRepo(ctx, a.Host, c.Backup, c.Node.DataDir, a.Getenv); err != nil {
+			warnings = append(warnings, fmt.Sprintf("backups will fail: %v", err))
+		}
 		dirWarnings, err := node.CheckDataDir(a.Host, c.Node)
 		if warnings = append(warnings, dirWarnings...); err != nil {
 			return err

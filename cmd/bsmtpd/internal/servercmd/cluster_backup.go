@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/host"
+	"bsmtpd/host/objstore/s3"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
 )
@@ -31,7 +32,8 @@ func clusterBackup(a *cli.App) *cobra.Command {
 		Short: "Create a consistent backup of a running cluster",
 		Long: `Write a point-in-time backup of all accounts, settings, queues and messages to a file.
 Mail flow is not interrupted. The file receives its final name only when it is complete.
-It contains customers' mail and is readable only by you.
+It contains customers' mail and is readable only by you. For incremental backups, and to
+restore single accounts, use "bsmtpd backup" instead.
 
 If the node uses encryption at rest, the backup is compressed and encrypted with that
 node's key, and cannot be restored without that key.
@@ -209,6 +211,7 @@ func copyProgress(a *cli.App, label string) func(done, total int64) {
 
 func clusterRestore(a *cli.App) *cobra.Command {
 	var o offlineFlags
+	var suspend bool
 	c := &cobra.Command{
 		Use:   "restore {FILE | -}",
 		Short: "Restore a backup as a new single-node cluster",
@@ -228,25 +231,36 @@ there, the data directory is encrypted whether or not the backup was.`,
 			if err != nil {
 				return err
 			}
+			if info, err := a.Host.FS.Stat(args[0]); err == nil && info.IsDir() || err != nil && s3.IsURL(args[0]) {
+				return cli.Usagef("%s is not a backup file; restore from a repository with \"bsmtpd backup restore --repo %s\"", args[0], output.ShellQuote(args[0]))
+			}
 			f, err := a.Open(args[0])
 			if err != nil {
 				return err
 			}
 			defer f.Close()
-			info, err := node.Restore(a.Host, conf.Node, f, checkProgress(a))
+			if err := createDataDirForUser(conf.Node); err != nil {
+				return err
+			}
+			restore := node.Restore
+			if suspend {
+				restore = node.RestoreSuspended
+			}
+			info, err := restore(a.Host, conf.Node, f, checkProgress(a))
 			clearProgress(a)
 			if err != nil {
 				return err
 			}
-			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records},
+			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records, "delivery_suspended": suspend},
 				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serveCommandLine(a)); err != nil {
 				return err
 			}
-			a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
+			printRestoreNotes(a, suspend)
 			return lostChunksError(info)
 		},
 	}
 	o.addTo(c, a)
+	c.Flags().BoolVar(&suspend, "suspend-delivery", false, suspendDeliveryHelp)
 	return c
 }
 

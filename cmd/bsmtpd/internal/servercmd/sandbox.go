@@ -2,9 +2,11 @@ package servercmd
 
 import (
 	"fmt"
+	"os"
 
 	"bsmtpd/host"
 	"bsmtpd/host/sandbox"
+	"bsmtpd/node/backup"
 	"bsmtpd/node/config"
 )
 
@@ -40,8 +42,24 @@ func switchUser(source config.Options, conf *config.Config, canCreateDir bool, p
 	return created, nil
 }
 
+// createDataDirForUser creates a missing data directory for node.user, if this process is root. The files of a restore
+// inherit the directory's owner.
+func createDataDirForUser(c config.Node) error {
+	if c.User == "" || os.Geteuid() != 0 {
+		return nil
+	}
+	user, err := sandbox.TargetUser(c.User)
+	if err != nil || user == nil {
+		return nil // the restore works without the user, and the server reports the problem when it starts
+	}
+	if _, err := user.CreateDir(c.DataDir); err != nil {
+		return fmt.Errorf("create the data directory for %s: %w", user.Name, err)
+	}
+	return nil
+}
+
 // sandboxFunc returns the function that sandboxes this process once its node has been constructed.
-func sandboxFunc(source config.Options, conf *config.Config, inherited *host.InheritedSockets) func() (host.SandboxStatus, error) {
+func sandboxFunc(h host.Host, source config.Options, conf *config.Config, inherited *host.InheritedSockets) func() (host.SandboxStatus, error) {
 	settings := conf.Node.Sandbox
 	policy := sandbox.Policy{Privileges: sandbox.Mode(settings.Privileges), Landlock: sandbox.Mode(settings.Landlock), Seccomp: sandbox.Mode(settings.Seccomp)}
 	if source.File != "" {
@@ -60,6 +78,10 @@ func sandboxFunc(source config.Options, conf *config.Config, inherited *host.Inh
 	return func() (host.SandboxStatus, error) {
 		if err := inherited.CheckAllUsed(); err != nil {
 			return host.SandboxStatus{}, err
+		}
+		// Setting up the sandbox opens each directory, so a backup disk that does not respond must stay outside.
+		if dir := conf.Backup.Dir(); dir != "" && backup.ProbeDir(h, conf.Backup, conf.Node.DataDir) == nil {
+			policy.WriteDirs = append(policy.WriteDirs, dir)
 		}
 		return sandbox.ConfineNode(policy)
 	}

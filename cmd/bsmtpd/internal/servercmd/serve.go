@@ -172,7 +172,7 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 		log.Warn("configuration warning", "why", w)
 	}
 	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: logWriter.Err, Version: cli.Version(), Init: init || created,
-		EnterSandbox: sandboxFunc(source, conf, inherited)})
+		EnterSandbox: sandboxFunc(a.Host, source, conf, inherited)})
 	if err != nil {
 		return err
 	}

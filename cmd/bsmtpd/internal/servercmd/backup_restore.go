@@ -1,0 +1,202 @@
+package servercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+	"bsmtpd/node"
+	"bsmtpd/node/backup"
+)
+
+const suspendDeliveryHelp = `start with all delivery suspended, until "bsmtpd delivery resume all"`
+
+func backupRestore(a *cli.App) *cobra.Command {
+	var f repoFlags
+	var account accountFlags
+	var partial wire.RestoreAccount
+	var full backup.RestoreOptions
+	c := &cobra.Command{
+		Use:   "restore [BACKUP]",
+		Short: "Restore an account, folder or message, or a whole server",
+		Long: `Restore from BACKUP, by default the latest one.
+
+With --account, add what that account is missing to the running cluster. Nothing is
+overwritten, so it is safe to repeat the command. Mail that was queued is restored on hold.
+A removed account is recreated, but the restore is refused if its login now belongs to
+another customer. The exit code is 1 if a message could not be restored.
+
+Without --account, create the data directory of a new single-node cluster. The directory
+must be new or empty. An encrypted backup needs its key in node.encryption. Never run
+nodes of the old cluster alongside the new one, because both would deliver the same mail.`,
+		Example: `  bsmtpd backup restore --account jansen --dry-run
+  bsmtpd backup restore 20261123 --account jansen --folder Invoices
+  bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --suspend-delivery`,
+		Args: cli.OptionalArgs("BACKUP"),
+		RunE: backupRunE(a, "interrupted; it is safe to run the restore again", func(c *cobra.Command, args []string) (err error) {
+			if partial.BackupAccount, err = account.parse(c, args, "message", "dry-run"); err != nil {
+				return err
+			}
+			if err := rejectBackupFile(a, partial.Backup); err != nil {
+				return err
+			}
+			if partial.Login == "" {
+				full.Backup = partial.Backup
+				return restoreServer(c.Context(), a, &f, full)
+			}
+			if full.SuspendDelivery || full.AllowDamaged {
+				return cli.Usagef("--suspend-delivery and --allow-damaged apply only to a full restore, without --account")
+			}
+			return restoreAccount(c.Context(), a, &f, partial)
+		}),
+	}
+	f.addTo(c, a)
+	account.addTo(c, "restore only this account, into the running cluster", "restore only this folder and its subfolders")
+	flags := c.Flags()
+	flags.StringSliceVar(&partial.Messages, "message", nil, "restore only the message with this ID (repeatable)")
+	flags.BoolVar(&partial.DryRun, "dry-run", false, "with --account, show what would be restored")
+	flags.BoolVar(&full.SuspendDelivery, "suspend-delivery", false, "after a full restore, "+suspendDeliveryHelp)
+	flags.BoolVar(&full.AllowDamaged, "allow-damaged", false, "complete a full restore even if some messages are missing from the repository")
+	return c
+}
+
+// rejectBackupFile returns an error if the argument BACKUP names a file in the working directory.
+func rejectBackupFile(a *cli.App, name string) error {
+	if info, err := a.Host.FS.Stat(name); name != "" && name != wire.LatestBackup && err == nil && !info.IsDir() {
+		return cli.Usagef("%s is a file, not a backup ID; restore a backup file with \"bsmtpd cluster restore\"", name)
+	}
+	return nil
+}
+
+func restoreAccount(ctx context.Context, a *cli.App, f *repoFlags, r wire.RestoreAccount) error {
+	if r.Folder != "" && len(r.Messages) > 0 {
+		return cli.Usagef("use either --folder or --message")
+	}
+	for i, id := range r.Messages {
+		r.Messages[i] = strings.TrimSpace(id)
+		if _, err := mail.ParseID(r.Messages[i]); err != nil {
+			return cli.Usagef("--message: %v; see \"bsmtpd backup list --account %s --messages\"", err, r.Login)
+		}
+	}
+	store, err := f.openForServer(ctx, a, false)
+	if err != nil {
+		return err
+	}
+	job, err := newServerJob(a, store)
+	if err != nil {
+		return err
+	}
+	r.BackupSource = job.source()
+	last, err := job.run(ctx, func(ctx context.Context, on eventFunc) error { return job.client.RestoreAccount(ctx, r, on) })
+	if last.Restored == nil {
+		return errOrNoResult(err)
+	}
+	if err = errors.Join(err, printAccountRestored(a, last.Restored)); err != nil || last.Restored.Complete {
+		return err
+	}
+	return fmt.Errorf("the restore is incomplete: %d over the quota, %d damaged", last.Restored.OverQuota, last.Restored.Damaged)
+}
+
+func printAccountRestored(a *cli.App, r *wire.AccountRestored) error {
+	verb := "restored"
+	if r.DryRun {
+		verb = "would restore"
+	}
+	var details []string
+	add := func(n int, text string) {
+		if n > 0 {
+			details = append(details, text)
+		}
+	}
+	if r.AccountCreated {
+		details = append(details, "the removed account")
+	}
+	add(r.Domains, output.Plural(int64(r.Domains), "domain"))
+	add(r.Folders, output.Plural(int64(r.Folders), "folder"))
+	what := strings.Join(append(details, fmt.Sprintf("%s (%s)", output.Plural(int64(r.Restored), "message"), output.Size(r.Bytes))), ", ")
+	details = []string{fmt.Sprintf("%s from backup %s for %s: %s", verb, output.Sanitize(r.Backup), r.Login, what)}
+	add(r.Held, fmt.Sprintf("%d on hold", r.Held))
+	add(r.Quarantined, fmt.Sprintf("%d in quarantine", r.Quarantined))
+	add(r.Present, fmt.Sprintf("%d already present", r.Present))
+	add(r.Moved, fmt.Sprintf("%d of those in another folder", r.Moved))
+	if err := a.PrintResult(r, "%s", strings.Join(details, "; ")); err != nil || a.JSON() {
+		return err
+	}
+	for _, m := range r.Skipped {
+		a.Note("not restored: %s", output.Sanitize(describeUnavailable(m)))
+	}
+	for _, note := range r.Notes {
+		a.Note("%s", output.Sanitize(note))
+	}
+	return nil
+}
+
+// serverRestored is the JSON output of a full restore.
+type serverRestored struct {
+	ID                string                    `json:"id"`
+	Data              string                    `json:"data"`
+	Node              string                    `json:"node"`
+	At                time.Time                 `json:"at"`
+	Records           int64                     `json:"rows"`
+	DeliverySuspended bool                      `json:"delivery_suspended"`
+	Lost              []wire.UnavailableMessage `json:"lost,omitempty"`
+	MoreLost          int                       `json:"more_lost,omitempty"`
+}
+
+func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.RestoreOptions) error {
+	if a.IsRemote() && f.file == "" {
+		return cli.Usagef("a full restore creates a local data directory, so it needs --config or --data; to restore into the running server, add --account LOGIN")
+	}
+	conf, err := f.loadConfig(a)
+	if err != nil {
+		return err
+	}
+	if f.repo == "" && conf.Backup.Repo == "" {
+		return cli.Usagef("a full restore needs --repo, or a --config with backup.repo; to restore into the running server, add --account LOGIN")
+	}
+	repo, err := f.openWith(ctx, a, conf, false)
+	if err != nil {
+		return err
+	}
+	if err := createDataDirForUser(conf.Node); err != nil {
+		return err
+	}
+	repo.Cluster = "" // the new cluster has no backups
+	r, err := node.RestoreFromRepo(ctx, a.Host, conf.Node, repo.Repo, o)
+	if clearProgress(a); err != nil {
+		if node.ClusterID(a.Host, conf.Node.DataDir) != "" {
+			return fmt.Errorf("%w\nto restore into the running server, add --account LOGIN", err)
+		}
+		return err
+	}
+	result := serverRestored{r.Backup.ID, conf.Node.DataDir, conf.Node.Name, r.Backup.At, r.Records, o.SuspendDelivery, r.Messages, r.MoreMessages}
+	if err := a.PrintResult(result, "restored %s from backup %s of cluster %s taken at %s; start the node with \"%s\", then add other nodes",
+		conf.Node.DataDir, output.Sanitize(r.Backup.ID), output.Sanitize(r.Backup.Cluster), output.Timestamp(r.Backup.At), f.serveCommandLine(a)); err != nil {
+		return err
+	}
+	printWarnings(a, r.Warnings)
+	printRestoreNotes(a, o.SuspendDelivery)
+	for _, m := range r.Messages {
+		a.Note("lost: %s", output.Sanitize(describeUnavailable(m)))
+	}
+	if lost := len(r.Messages) + r.MoreMessages; lost > 0 {
+		return fmt.Errorf("the server can start, but the data of %s is lost", output.Plural(int64(lost), "message"))
+	}
+	return nil
+}
+
+// printRestoreNotes prints what an operator must do after a full restore.
+func printRestoreNotes(a *cli.App, suspended bool) {
+	a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
+	if suspended {
+		a.Note("delivery is suspended; review the queues, then run \"bsmtpd delivery resume all\"")
+	}
+}

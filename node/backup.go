@@ -1,0 +1,69 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/keysource"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/node/backup"
+	"bsmtpd/node/config"
+)
+
+func (n *Node) buildBackups(c *config.Config) {
+	n.backups = backup.New(c.Backup, backup.Deps{
+		Host: n.opts.Host, Cluster: n.cluster, Getenv: n.opts.getenv, Log: n.log, Metrics: n.reg,
+		Mail:    backup.MailDisk{Dir: c.Node.DataDir, MinFree: func() int64 { return int64(n.appliedConfig.Load().Node.LowSpace.SoftBytes) }},
+		IsReady: func() bool { return len(n.NotReady()) == 0 },
+		MaxAge:  func() time.Duration { return n.appliedConfig.Load().Node.MaxBackupAge },
+	})
+}
+
+// getenv returns the value of a variable in the environment from which the configuration was loaded.
+func (o *Options) getenv(name string) string {
+	for _, v := range slices.Backward(o.Source.Environ) {
+		if value, ok := strings.CutPrefix(v, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// serveBackupStatus handles another node's RPC about scheduled backups. It replies 503 unless this node is ready.
+func (n *Node) serveBackupStatus(w http.ResponseWriter, r *http.Request) {
+	if !n.ready.Load() {
+		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
+		return
+	}
+	n.backups.ServeStatus(w, r)
+}
+
+// UnlockRepo gives repo the configured encryption keys.
+func UnlockRepo(h host.Host, c config.Node, repo *backup.Repo) (err error) {
+	repo.Keyring, err = keysource.Load(h, keyConfig(c))
+	return err
+}
+
+// ClusterID returns the ID of the cluster to which the data directory belongs, or "" if it cannot be read.
+func ClusterID(h host.Host, dataDir string) string {
+	id, _, err := datadir.LoadIdentity(h, dataDir, "", true)
+	if err != nil {
+		return ""
+	}
+	return id.Cluster
+}
+
+// RestoreFromRepo creates the data directory of a new single-node cluster from a backup in a repository. The
+// directory must be missing or empty. It sets the directory, node name and time in o.
+func RestoreFromRepo(ctx context.Context, h host.Host, c config.Node, repo backup.Repo, o backup.RestoreOptions) (_ backup.Restored, err error) {
+	if repo.Keyring, err = keysource.LoadDurable(h, keyConfig(c)); err != nil {
+		return backup.Restored{}, err
+	}
+	o.Dir, o.Node, o.Now = c.DataDir, c.Name, mail.At(time.Now())
+	return repo.Restore(ctx, withDataDirOwner(h, c), o)
+}

@@ -1,0 +1,94 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+)
+
+const (
+	statusPath = "/v1/backup"
+
+	// Route is the pattern under which a node registers Service.ServeStatus for the other nodes.
+	Route = "GET " + statusPath
+
+	peerTimeout    = 5 * time.Second
+	maxStatusBytes = 4 << 10
+)
+
+// peerStatus is what nodes report to each other about scheduled backups.
+type peerStatus struct {
+	Node    string    `json:"node"`
+	Due     bool      `json:"due"`     // the node is about to make this period's backup, unless another one does
+	Running bool      `json:"running"` // it is making a backup in its configured repository
+	Last    time.Time `json:"last"`    // when it last did so, or the zero time if that is unknown
+}
+
+// peerSummary combines the status of the other nodes for one period.
+type peerSummary struct {
+	running   bool // one is making a backup
+	done      bool // one has made the period's backup
+	preferred bool // one that has precedence over this node will make it
+}
+
+func summarizePeers(peers []peerStatus, self string, p period) (out peerSummary) {
+	for _, peer := range peers {
+		out.running = out.running || peer.Running
+		out.done = out.done || p.contains(peer.Last)
+		out.preferred = out.preferred || peer.Due && peer.Node < self
+	}
+	return out
+}
+
+// ServeStatus answers another node's query about scheduled backups.
+func (s *Service) ServeStatus(w http.ResponseWriter, r *http.Request) {
+	at, err := time.Parse(time.RFC3339Nano, r.URL.Query().Get("at"))
+	if err != nil {
+		http.Error(w, "invalid time", http.StatusBadRequest)
+		return
+	}
+	status := s.schedule.status(at)
+	status.Due = status.Due && s.deps.IsReady()
+	json.NewEncoder(w).Encode(status)
+}
+
+// queryPeers returns the status of the nodes that answer. An older build does not, and makes no scheduled backups.
+func (s *Service) queryPeers(ctx context.Context, at time.Time) (out []peerStatus) {
+	client := s.deps.Cluster.Client()
+	if client == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards out
+	var wg sync.WaitGroup
+	for _, peer := range s.deps.Cluster.PeerNames() {
+		wg.Go(func() {
+			if status, ok := queryPeer(ctx, client, peer, at); ok {
+				mu.Lock()
+				defer mu.Unlock()
+				out = append(out, status)
+			}
+		})
+	}
+	wg.Wait()
+	return out
+}
+
+func queryPeer(ctx context.Context, client *http.Client, peer string, at time.Time) (status peerStatus, ok bool) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+peer+statusPath+"?at="+url.QueryEscape(at.Format(time.RFC3339Nano)), nil)
+	if err != nil {
+		return status, false
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return status, false
+	}
+	defer resp.Body.Close()
+	ok = resp.StatusCode == http.StatusOK && json.NewDecoder(io.LimitReader(resp.Body, maxStatusBytes)).Decode(&status) == nil
+	return status, ok
+}

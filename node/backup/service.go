@@ -1,0 +1,279 @@
+// Package backup runs a node's backups. [Service] performs the jobs of the API, and makes and prunes scheduled backups
+// as [Config] says. [Repo] has the operations that the command line also performs without a server. Package
+// cluster/repository implements the repository format.
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"bsmtpd/api/backups"
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/partial"
+	"bsmtpd/cluster/repository"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+)
+
+// Deps holds the dependencies of a Service.
+type Deps struct {
+	Host    host.Host
+	Cluster *cluster.Node
+	Getenv  func(string) string // for the S3 credentials
+	Mail    MailDisk
+
+	IsReady func() bool          // reports whether the node is fit to make a backup
+	MaxAge  func() time.Duration // the setting node.max_backup_age
+
+	Log     *slog.Logger
+	Metrics *metric.Registry
+}
+
+// Service runs the backup jobs of one node.
+type Service struct {
+	deps       Deps
+	cfg        atomic.Pointer[Config]
+	configured *configuredRepo
+	restorer   *partial.Restorer
+	schedule   *scheduler
+	wake       chan struct{} // capacity 1; the settings have changed
+	metrics    metrics
+
+	creating  atomic.Bool // a backup is running; each pins a snapshot of the state store
+	backingUp atomic.Bool // that backup uses the configured repository
+
+	mu       sync.Mutex // orders the start of a job and the shutdown
+	stopping context.Context
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+}
+
+var _ backups.Service = (*Service)(nil)
+
+const (
+	scheduleActor = "backup schedule" // in the audit log
+	recordTimeout = 10 * time.Second
+
+	maxAuditedBackups = 20 // IDs in the audit record of one pruning
+)
+
+var errBackupRunning = mail.Fail(mail.Limit, "a backup is already running on this node; wait for it to finish")
+
+// New returns a Service. It does not access the repository.
+func New(cfg Config, d Deps) *Service {
+	s := &Service{deps: d, configured: newConfiguredRepo(cfg, d), restorer: partial.New(d.Cluster), wake: make(chan struct{}, 1)}
+	s.cfg.Store(&cfg)
+	s.stopping, s.stop = context.WithCancel(context.Background())
+	s.schedule = &scheduler{node: d.Cluster.Identity().Node, config: s.config, now: func() time.Time { return d.Cluster.Now().Std() },
+		jobs: serviceJobs{s}, peers: s.queryPeers, log: d.Log,
+		onFailure: func(operation string) { s.metrics.failures.WithLabelValues(operation).Inc() }}
+	s.metrics = newMetrics(s)
+	return s
+}
+
+func (s *Service) config() Config { return *s.cfg.Load() }
+
+// SetConfig applies the reloadable settings.
+func (s *Service) SetConfig(cfg Config) {
+	if *s.cfg.Swap(&cfg) == cfg {
+		return
+	}
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run follows the schedule from when ready is closed. When ctx is canceled, it cancels all jobs and waits for them.
+func (s *Service) Run(ctx context.Context, ready <-chan struct{}) error {
+	select {
+	case <-ready:
+		s.schedule.run(ctx, s.wake)
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	s.stop()
+	s.mu.Unlock()
+	s.running.Wait()
+	return nil
+}
+
+// Warnings describes failed scheduled backups.
+func (s *Service) Warnings() []string { return s.schedule.warnings() }
+
+// withRepo runs a job on its repository, and cancels it at shutdown.
+func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(context.Context, Repo, *jobStore) error) (err error) {
+	s.mu.Lock()
+	if err = s.stopping.Err(); err == nil {
+		s.running.Add(1)
+		defer s.running.Done()
+	}
+	s.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.stopping, cancel)()
+
+	store := job.Store
+	if err == nil && store == nil {
+		store, err = s.configured.open(ctx, s.config())
+	}
+	if err == nil {
+		store := newJobStore(ctx, store)
+		cl := s.deps.Cluster
+		err = run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Progress: job.Progress}, store)
+	}
+	if err != nil && s.stopping.Err() != nil {
+		return &mail.Error{Kind: mail.Unavailable, Err: mail.ErrEnding}
+	}
+	return explain(err)
+}
+
+// List implements backups.Service.
+func (s *Service) List(ctx context.Context) (list wire.BackupList, err error) {
+	err = s.withRepo(ctx, backups.Job{}, func(ctx context.Context, repo Repo, _ *jobStore) error {
+		list, err = repo.List(ctx)
+		return err
+	})
+	return list, err
+}
+
+// Verify implements backups.Service.
+func (s *Service) Verify(ctx context.Context, job backups.Job, ids []string) (result wire.BackupsVerified, err error) {
+	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {
+		result, err = repo.Verify(ctx, ids)
+		return err
+	})
+	return result, err
+}
+
+// Create implements backups.Service.
+func (s *Service) Create(ctx context.Context, job backups.Job) (wire.BackupCreated, error) {
+	created, err := s.create(ctx, job)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, errBackupRunning) && !errors.Is(err, errNoRepo) {
+		s.metrics.failures.WithLabelValues(operationBackup).Inc()
+		s.deps.Log.Warn("backup failed", "by", job.By, "error", err)
+	}
+	return created, err
+}
+
+func (s *Service) create(ctx context.Context, job backups.Job) (out wire.BackupCreated, err error) {
+	if !s.creating.CompareAndSwap(false, true) {
+		return out, errBackupRunning
+	}
+	defer s.creating.Store(false)
+	isConfigured, start := job.Store == nil, time.Now()
+	s.backingUp.Store(isConfigured)
+	defer s.backingUp.Store(false)
+	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, store *jobStore) error {
+		if isConfigured {
+			if err := s.configured.checkNotEmptied(ctx, repo); err != nil {
+				return err
+			}
+		}
+		if err := s.deps.Cluster.Barrier(ctx); err != nil {
+			return fmt.Errorf("cannot confirm that this node's data is current: %w", err)
+		}
+		result, err := repository.Create(ctx, store, s.deps.Cluster.BackupSource(), repository.CreateOptions{Options: repo.options(), Progress: repo.progress})
+		if isConfigured && errors.Is(err, syscall.EROFS) {
+			return adviseOnDir(store.String(), err)
+		}
+		if err != nil {
+			return err
+		}
+		out = wire.BackupCreated{Backup: backupToWire(result.Backup), Repo: store.String(), Parent: result.Parent,
+			ReadBytes: store.readBytes.Load(), Seconds: time.Since(start).Seconds(), Warnings: result.Warnings}
+		s.recordBackup(ctx, job.By, out)
+		if isConfigured {
+			s.configured.markUsed(store.String())
+			s.schedule.recordBackup(out.Backup)
+		}
+		return nil
+	})
+	return out, err
+}
+
+// recordBackup reports a new backup to the log, the metrics and the cluster. The backup is valid even if that fails.
+func (s *Service) recordBackup(ctx context.Context, by string, b wire.BackupCreated) {
+	s.deps.Log.Info("backup completed", "backup", b.ID, "repo", b.Repo, "by", by, "bytes", b.WrittenBytes, "took", time.Duration(b.Seconds*float64(time.Second)))
+	for _, w := range b.Warnings {
+		s.deps.Log.Warn("backup warning", "backup", b.ID, "warning", w)
+	}
+	s.metrics.duration.Set(b.Seconds)
+	s.metrics.size.Set(float64(b.Bytes))
+	s.metrics.written.Add(float64(b.WrittenBytes))
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := command.Do(ctx, s.deps.Cluster, membership.RecordBackup{Node: b.Node, Bytes: b.WrittenBytes, By: by}); err != nil {
+		s.deps.Log.Warn("cannot record the backup in the cluster state", "error", err)
+	}
+}
+
+// Prune implements backups.Service.
+func (s *Service) Prune(ctx context.Context, job backups.Job, r wire.PruneBackups) (result wire.BackupsPruned, err error) {
+	if r.Keep == (wire.BackupRetention{}) && len(r.Remove) == 0 {
+		r.Keep = s.config().Keep.Wire()
+	}
+	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {
+		if result, err = repo.Prune(ctx, r); r.DryRun || len(result.Removed) == 0 {
+			return err
+		}
+		var ids []string
+		for _, b := range result.Removed {
+			ids = append(ids, b.ID)
+		}
+		s.deps.Log.Info("backups pruned", "repo", result.Repo, "by", job.By, "removed", ids, "bytes", result.FreedBytes)
+		audit := machine.AuditBackup{By: job.By, Action: machine.BackupPrune,
+			Description: fmt.Sprintf("%d deleted: %s", len(ids), strings.Join(ids[:min(len(ids), maxAuditedBackups)], " "))}
+		if err := command.Do(ctx, s.deps.Cluster, audit); err != nil {
+			s.deps.Log.Warn("cannot record the pruning in the audit log", "error", err)
+		}
+		return err
+	})
+	if err == nil && !r.DryRun {
+		s.schedule.recordPrune(nil)
+	}
+	return result, err
+}
+
+// serviceJobs runs the scheduler's jobs on the configured repository.
+type serviceJobs struct{ s *Service }
+
+func (j serviceJobs) newestIn(ctx context.Context, p period) (newest *wire.Backup, err error) {
+	list, err := j.s.List(ctx)
+	for i, b := range list.Backups {
+		if b.Cluster == j.s.deps.Cluster.Identity().Cluster && p.contains(b.At) {
+			newest = &list.Backups[i]
+		}
+	}
+	return newest, err
+}
+
+func (j serviceJobs) backup(ctx context.Context) (wire.Backup, error) {
+	created, err := j.s.create(ctx, backups.Job{By: scheduleActor})
+	return created.Backup, err
+}
+
+func (j serviceJobs) prune(ctx context.Context) error {
+	result, err := j.s.Prune(ctx, backups.Job{By: scheduleActor}, wire.PruneBackups{})
+	for _, w := range result.Warnings {
+		j.s.deps.Log.Warn("pruning warning", "repo", result.Repo, "warning", w)
+	}
+	if errors.Is(err, repository.ErrEmpty) {
+		return nil // the first backup has failed
+	}
+	return err
+}
+
+func (j serviceJobs) isBackingUp() bool { return j.s.backingUp.Load() }
