@@ -28,6 +28,7 @@ type job struct {
 	token      machine.RestoreToken
 	live       *inventory
 	result     Result
+	outbound   int // restored outbound messages
 }
 
 // Restore adds the selected mail that an account lacks, and recreates the account if it was removed. With an error,
@@ -244,7 +245,10 @@ func (j *job) noteNextSteps() {
 		tense = "would be"
 	}
 	if r.Held.Messages > 0 {
-		r.notef("Restored queue mail %s on hold, because it may have been delivered since the backup. To review it, run: bsmtpd queue list --account %s --state hold", tense, j.Login)
+		r.notef("Restored queue mail %s on hold, because it may have been delivered since the backup. Review it with \"bsmtpd queue list --account %s --state hold\", and then release or remove it.", tense, j.Login)
+	}
+	if j.outbound > 0 {
+		r.notef(`The held mail includes outbound mail (%s), which "bsmtpd queue list --state hold" shows.`, plural(j.outbound))
 	}
 	if r.OverQuota.Messages > 0 {
 		r.notef(`%s of mail (%s) does not fit in the quota and stays in the backup. Raise the quota with "bsmtpd account set %s --quota SIZE", and repeat the restore.`,

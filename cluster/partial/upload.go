@@ -192,6 +192,9 @@ func (u *uploader) flush(ctx context.Context) error {
 }
 
 func (u *uploader) count(m spool.RestoredMessage) {
+	if m.Queue.IsOutbound() {
+		u.outbound++
+	}
 	switch {
 	case m.Queue.IsQuarantine():
 		u.result.Quarantined.add(m.Message.Size)

@@ -39,7 +39,8 @@ type simulation struct {
 	model          *model
 	bugs           *plantedBugs
 
-	acknowledged []copyKey
+	acknowledged  []copyKey
+	restoreWeight int // of stepRestore; 0 in most runs, which leaves their steps to the rarer commands
 
 	delivery   *deliverySimulator
 	relayGen   *relayGenerator
@@ -77,6 +78,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 		stats: stats{kinds: map[uint64]int{}, refused: map[uint64]int{}, faults: map[string]int{}}}
 	m := newModel()
 	sim := &simulation{environment: env, model: m, bugs: bugs}
+	if seed%8 == 5 {
+		sim.restoreWeight = 10
+	}
 	newStore := func(usePebble bool) store {
 		if usePebble {
 			return newPebbleStore()
