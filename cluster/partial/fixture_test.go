@@ -272,7 +272,8 @@ func (f *fixture) tryRestore(b *repository.Reader, req Request) (Result, error) 
 	return New(f.node).Restore(f.Context(), b, req)
 }
 
-// restore runs a restore, and checks how many messages it has restored and how many were present.
+// restore runs a restore, and checks how many messages it has restored and how many were present. It
+// also verifies the state.
 func (f *fixture) restore(b *repository.Reader, req Request, restored, present int) Result {
 	f.Helper()
 	r, err := f.tryRestore(b, req)
@@ -280,6 +281,10 @@ func (f *fixture) restore(b *repository.Reader, req Request, restored, present i
 	if r.Mailbox.Messages+r.Held.Messages+r.Quarantined.Messages != restored || r.Present.Messages != present {
 		f.Fatalf("result %+v, want %d restored and %d present", r, restored, present)
 	}
+	_, err = f.node.Spool().Verify(func(fault spool.Inconsistency) { f.Errorf("%+v", fault) }, nil)
+	f.must(err)
+	_, err = f.node.Folders().Verify(func(fault string) { f.Error(fault) })
+	f.must(err)
 	return r
 }
 

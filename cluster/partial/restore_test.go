@@ -162,6 +162,12 @@ func TestOnlyMissingRecipientsReturn(t *testing.T) {
 	f.fill("INBOX", 1, 500)
 	b := f.backup()
 	f.expunge("INBOX", 1)
+	later := f.backup()
+	f.expunge("INBOX", 1)
+	f.restore(later, Request{Messages: []mail.ID{id}}, 1, 0)
+	if trash, err := f.node.Spool().TrashByID(id); err != nil || len(trash) != 1 || len(trash[0].Message.To) != 1 || trash[0].Message.To[0].Address != "a@isp.example" {
+		t.Errorf("the trash has %+v: %v", trash, err)
+	}
 	f.restore(b, Request{Messages: []mail.ID{id}}, 1, 0)
 	if all := f.entries("INBOX"); len(all) != 4 || all[3].To != "a@isp.example" {
 		t.Errorf("INBOX has %+v", all)
