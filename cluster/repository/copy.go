@@ -29,9 +29,9 @@ const (
 const (
 	pageChunks = 32 << 10 // chunks that the first pass lists from one snapshot
 
-	// The first pass continues with the mail that has arrived meanwhile, until a round has few packs.
-	maxRounds       = 4
-	smallRoundPacks = 2
+	// The first pass continues in rounds with the mail that has arrived meanwhile, as long as that fills a pack and
+	// each round is at most half as large as the one before.
+	maxRounds = 8
 
 	// A checkpoint is written after minCheckpointPacks, and less often as its list of packs grows.
 	minCheckpointPacks = 4
@@ -94,18 +94,36 @@ func (c *creation) copyBodies(ctx context.Context) error {
 	c.progress.begin(phaseBodies, 0)
 	c.bases.rewind(ctx)
 	p := bodyPass{index: newIndexWriter(ctx, c.out)}
-	for range maxRounds {
-		before := p.packs
-		if err := c.copyRound(ctx, &p); err != nil {
-			return err
+	for round, again := 0, true; again && round < maxRounds; round++ {
+		before := p.index.bytes
+		err := c.copyRound(ctx, &p)
+		if limit := (p.index.bytes - before) / 2; err == nil {
+			again, err = c.backlogIsBetween(p.from, int64(c.out.packBytes), limit)
 		}
-		if p.packs-before < smallRoundPacks {
-			break
+		if err != nil {
+			return err
 		}
 	}
 	index, err := c.flushIndex(ctx, p.index)
 	c.addOwnBase(index)
 	return err
+}
+
+// backlogIsBetween reports whether the total length of the chunks from a key on is within the given bounds.
+func (c *creation) backlogIsBetween(from []byte, low, high int64) (bool, error) {
+	if low > high {
+		return false, nil
+	}
+	var backlog int64
+	err := c.withSnapshot(func(s dump.Source) (err error) {
+		for ref := range dump.Chunks(s.Snapshot, from, &err) {
+			if backlog += int64(ref.Len); backlog > high {
+				break
+			}
+		}
+		return err
+	})
+	return low <= backlog && backlog <= high, err
 }
 
 // copyRound packs the bodies from the position of p up to the newest that exists when the round begins.

@@ -132,7 +132,7 @@ func TestSecondBackupCostsOnlyWhatIsNew(t *testing.T) {
 
 func TestMailFlowsDuringABackup(t *testing.T) {
 	s, store := newServer(t, atrest.Keyring{}), newStore()
-	old := s.add(40, 4000)
+	old := s.add(60, 4000)
 	var want mailSet
 	pinnedReads, pages := 0, 0
 	_, err := createFrom(t.Context(), store, intercept(s.source(), func(snapshot *dump.Source, pinned bool) {
@@ -148,6 +148,19 @@ func TestMailFlowsDuringABackup(t *testing.T) {
 		t.Errorf("read %d chunks while the log was pinned, and used %d snapshots", pinnedReads, pages)
 	}
 	wantBackup(t, open(t, store, s.keyring), "", want)
+}
+
+func TestBackupDoesNotChaseMailThatArrivesFaster(t *testing.T) {
+	s, store := newServer(t, atrest.Keyring{}), newStore()
+	s.add(4, testPackBytes)
+	snapshots := 0
+	_, err := createFrom(t.Context(), store, intercept(s.source(), func(*dump.Source, bool) {
+		if snapshots++; snapshots > 10 {
+			t.Fatal("the first pass does not end")
+		}
+		s.add(2, testPackBytes)
+	}))
+	must(t, err)
 }
 
 // brokenLog cannot read some chunks.

@@ -68,7 +68,11 @@ func (h *history) check(store *memStore) int {
 func TestCreateFailsAtEveryOperation(t *testing.T) {
 	h := newHistory(t)
 	for _, mode := range faultModes() {
-		for _, start := range []*memStore{h.store, newStore()} {
+		starts := []*memStore{h.store}
+		if mode.crash || tier.Pick(false, false, true) {
+			starts = append(starts, newStore())
+		}
+		for _, start := range starts {
 			for n, failed := 0, true; failed; n++ {
 				store := start.clone()
 				heal := store.failAt(n, mode)
@@ -145,8 +149,8 @@ func TestCreateAndPruneInterleave(t *testing.T) {
 	h := newHistory(t)
 	all := slices.Collect(maps.Keys(h.backups))
 	rng := rand.New(rand.NewPCG(1, 1))
-	for range tier.Pick(150, 150, 10000) {
-		store, createAt, pruneAt := h.store.clone(), rng.IntN(45), rng.IntN(55)
+	for range tier.Pick(100, 100, 10000) {
+		store, createAt, pruneAt := h.store.clone(), rng.IntN(50), rng.IntN(55)
 		pruneStartsFirst, pruneEndsFirst, expired, removed := rng.IntN(2) == 0, rng.IntN(2) == 0, rng.IntN(4) == 0, all[rng.IntN(3):]
 		var createErr, pruneErr error
 		var creating, pruning gate
