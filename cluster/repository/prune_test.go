@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -188,6 +189,37 @@ func TestCreateAndPruneInterleave(t *testing.T) {
 		if got := h.check(store); got != want || createErr != nil || pruneErr != nil {
 			t.Fatalf("create at %d, prune at %d: %d backups, want %d; %v; %v", createAt, pruneAt, got, want, createErr, pruneErr)
 		}
+	}
+}
+
+func TestBackupCompletesAtEveryOperationOfPrune(t *testing.T) {
+	h := newHistory(t)
+	prune(t, open(t, h.store, atrest.Keyring{}), repository.PruneOptions{}) // deletes the checkpoint
+	h.purge(slices.Sorted(maps.Keys(h.mail))[4:]...)                        // a backup this small writes no checkpoint
+	for n, reached := 0, true; reached; n++ {
+		store := h.store.clone()
+		writer, ready, proceed, done := &memStore{contents: store.contents}, make(chan struct{}), make(chan struct{}), make(chan error)
+		writer.before = func(op, name string) error {
+			if op == "put" && strings.HasPrefix(name, "backups/") {
+				close(ready)
+				<-proceed
+			}
+			return nil
+		}
+		go func() { _, err := h.tryBackup(writer); done <- err }()
+		<-ready
+		r, count := open(t, store, atrest.Keyring{}), 0
+		finish := sync.OnceFunc(func() { close(proceed); must(t, <-done) })
+		store.before = func(_, _ string) error {
+			if count++; count > n {
+				finish()
+			}
+			return nil
+		}
+		prune(t, r, keepLast(1))
+		reached, store.before = count > n, nil
+		finish()
+		h.check(store)
 	}
 }
 
