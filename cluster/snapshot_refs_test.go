@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
+	"time"
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/bodystore"
@@ -141,31 +140,29 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 		f.must(f.node.closeStores())
 	})
 
-	t.Run("during truncation and pruning", func(t *testing.T) {
+	t.Run("during a truncation", func(t *testing.T) {
 		disk := &retainedHookFS{}
 		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
 		sealed, _ := f.node.logs.SealedSegments()
 		epoch, retained := f.node.streams.currentEpoch(), f.node.retained.All()
-		var others sync.WaitGroup
-		disk.setHook(func(string) error { // the installation links its first segment
+		installed := make(chan error, 1)
+		disk.setHook(func(string) error { // the truncation has begun to retain a segment
 			disk.hook.Store(nil)
-			others.Go(func() {
-				if err := f.node.truncateSegments(slices.Collect(slices.Chunk(sealed, 1)), false, epoch); err != nil {
-					t.Error(err)
-				}
-			})
-			for _, s := range retained {
-				others.Go(func() {
-					if err := f.node.releaseSegment(s); err != nil {
-						t.Error(err)
-					}
-				})
+			go func() { installed <- f.install(stream) }()
+			if time.Sleep(200 * time.Millisecond); len(installed) > 0 {
+				t.Error("the installation did not wait")
 			}
-			runtime.Gosched()
 			return nil
 		})
-		f.must(f.install(stream))
-		others.Wait()
+		groups := slices.Collect(slices.Chunk(sealed, 1))
+		if f.must(f.node.truncateSegments(groups[:2], false, epoch)); disk.hook.Load() != nil {
+			t.Fatal("no segment was retained")
+		}
+		f.must(<-installed)
+		f.must(f.node.truncateSegments(groups[2:], false, epoch)) // work that was planned before the installation
+		for _, s := range retained {
+			f.must(f.node.releaseSegment(s))
+		}
 		f.wantLeaderState()
 		f.closeAndVerify()
 	})
