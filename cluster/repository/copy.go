@@ -227,8 +227,13 @@ func (c *creation) flushIndex(ctx context.Context, w *indexWriter) (chunkIndex, 
 // addOwnBase makes an index of this backup available to later passes.
 func (c *creation) addOwnBase(index chunkIndex) {
 	c.bases.addOwn(index)
-	for _, p := range index.Parts {
-		c.temporary = append(c.temporary, packObject(indexDir, p.Pack.ID))
+	c.addTemporary(indexDir, index.Parts)
+}
+
+// addTemporary schedules the parts of a stream for deletion once the backup is complete.
+func (c *creation) addTemporary(dir string, parts []part) {
+	for _, p := range parts {
+		c.temporary = append(c.temporary, packObject(dir, p.Pack.ID))
 	}
 }
 
@@ -238,20 +243,20 @@ func (c *creation) writeCheckpoint(ctx context.Context, p *bodyPass) (err error)
 	if checkpoint.Index, err = c.flushIndex(ctx, p.index); err != nil {
 		return err
 	}
-	if err := c.lock.check(ctx); err != nil {
-		return err
-	}
 	if p.checkpointPacks == 0 {
 		c.temporary = append(c.temporary, name)
 	}
 	p.checkpointPacks = p.packs
-	return c.out.put(ctx, name, checkpoint.encode(c.out.keys))
+	return c.publish(ctx, name, &checkpoint)
 }
+
+// errRecordsDropped means that the node has dropped damaged records from an open snapshot (kv.Store.Drop).
+var errRecordsDropped = errors.New("the node dropped damaged records while they were being copied; check its disk and try again")
 
 // copySnapshot is the second pass. It completes the manifest.
 //
 // The node truncates its log despite the pin if the disk is nearly full, and with it the bodies that were delivered
-// after the snapshot. The pass then starts again, without pauses.
+// after the snapshot. The pass then starts again, without pauses. It also does so after errRecordsDropped.
 func (c *creation) copySnapshot(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
 		s, stream, err := c.openState()
@@ -262,7 +267,9 @@ func (c *creation) copySnapshot(ctx context.Context) error {
 		vanished, err := c.writeIndex(ctx, s)
 		retry := vanished && attempt < maxSnapshots
 		if err == nil && !retry {
-			err = c.writeState(ctx, stream)
+			if err = c.writeState(ctx, stream); errors.Is(err, errRecordsDropped) && attempt < maxSnapshots {
+				err, retry = nil, true
+			}
 		}
 		if invalid := s.CheckValid(); invalid != nil {
 			err = invalid
@@ -342,6 +349,10 @@ func (c *creation) writeState(ctx context.Context, stream *dump.Stream) error {
 			return err
 		}
 		c.progress.add(n)
+	}
+	if stream.Info().Bytes != stream.Size() { // a restore would reject the stream
+		c.addTemporary(stateDir, w.parts)
+		return errRecordsDropped
 	}
 	err := w.flush()
 	c.manifest.State, c.manifest.StateBytes = w.parts, stream.Size()

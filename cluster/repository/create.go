@@ -143,8 +143,7 @@ func (c *creation) run(ctx context.Context) error {
 			return err
 		}
 		c.warn("%v, so all messages were copied again", fork)
-		c.result.Parent = ""
-		c.bases.list = slices.DeleteFunc(c.bases.list, func(b *base) bool { return !b.own })
+		c.result.Parent, c.bases.list = "", nil // this backup's own indexes may include the parent's data
 	}
 }
 
@@ -232,29 +231,33 @@ func (c *creation) addBase(ctx context.Context, dir, id string, terms []term) (*
 	return m, nil
 }
 
+// publish writes a manifest or checkpoint. It deletes the object again if the lock was lost meanwhile, because a prune
+// may then be deleting its packs. A prune that deletes the lock later lists the object.
+func (c *creation) publish(ctx context.Context, name string, m *manifest) error {
+	if err := c.lock.check(ctx); err != nil {
+		return err
+	}
+	putErr := c.out.put(ctx, name, m.encode(c.out.keys)) // a failed request may have taken effect
+	err := c.lock.check(ctx)
+	if errors.Is(err, errLockLost) {
+		return errors.Join(err, c.repo.store.Delete(ctx, name))
+	}
+	return cmp.Or(putErr, err)
+}
+
 // commit writes the manifest, after checking that all its packs still exist.
 func (c *creation) commit(ctx context.Context) error {
 	stored, err := c.repo.listPacks(ctx, packDir)
-	if err == nil {
-		err = c.lock.check(ctx)
-	}
 	if err != nil {
 		return err
 	}
 	for _, p := range c.manifest.Index.Packs {
 		if stored[p.Pack.ID] != p.Size {
-			return errorf(mail.Conflict, "object %s has changed or disappeared meanwhile; try again", packObject(packDir, p.Pack.ID))
+			return cmp.Or(c.lock.check(ctx), errorf(mail.Conflict, "object %s has changed or disappeared meanwhile; try again", packObject(packDir, p.Pack.ID)))
 		}
 	}
-	name := backupObject(manifestDir, c.manifest.ID)
 	c.manifest.WrittenBytes = c.out.written
-	if err := c.repo.store.Put(ctx, name, c.manifest.encode(c.out.keys)); err != nil {
-		return err
-	}
-	// A prune that deletes the lock after this check sees the manifest.
-	if err := c.lock.check(ctx); errors.Is(err, errLockLost) {
-		return errors.Join(err, c.repo.store.Delete(ctx, name))
-	} else if err != nil {
+	if err := c.publish(ctx, backupObject(manifestDir, c.manifest.ID), &c.manifest); err != nil {
 		return err
 	}
 	for _, name := range c.temporary {

@@ -12,6 +12,10 @@ import (
 // Latest is the name of the newest backup.
 const Latest = "latest"
 
+// minNameLength is the length of the shortest abbreviation of an ID. A shorter name is more likely a number of backups
+// or days, and must not select a backup to delete.
+const minNameLength = 4
+
 // List returns all backups, oldest first.
 func (r *Repository) List(ctx context.Context) ([]Backup, error) {
 	backups, _, err := r.list(ctx, manifestDir, func(*manifest) {})
@@ -52,6 +56,9 @@ func (r *Repository) find(backups []Backup, name string) (Backup, error) {
 	want := strings.ToLower(strings.TrimSpace(name))
 	if want == "" || want == Latest {
 		return r.latest(backups)
+	}
+	if len(want) < minNameLength {
+		return Backup{}, errorf(mail.Invalid, `%q is too short for a backup ID; specify at least %d characters of an ID from "bsmtpd backup list"`, name, minNameLength)
 	}
 	var found []Backup
 	for _, b := range backups {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -111,12 +112,15 @@ func (r *Repository) listLocks(ctx context.Context) (map[string]time.Time, error
 }
 
 // runningBackup returns the ID of a backup that holds a lock, or "". Unless dryRun is set, it deletes expired locks.
-func (r *Repository) runningBackup(ctx context.Context, dryRun bool) (running string, err error) {
+//
+// It leaves the expired locks of the listed backups, whose manifests protect their packs. Such a backup may only be
+// paused. Without its lock it would delete its manifest, although retention has already counted it.
+func (r *Repository) runningBackup(ctx context.Context, listed []string, dryRun bool) (running string, err error) {
 	locks, err := r.listLocks(ctx)
 	for id, heartbeat := range locks {
 		if time.Since(heartbeat).Abs() < lockLifetime {
 			running = max(running, id)
-		} else if err == nil && !dryRun {
+		} else if err == nil && !dryRun && !slices.Contains(listed, id) {
 			err = r.deleteLock(ctx, id)
 		}
 	}

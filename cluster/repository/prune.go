@@ -179,7 +179,7 @@ func (r *Repository) findGarbage(ctx context.Context, dryRun bool, removed []Bac
 			delete(garbage[damagedDir], p.Pack.ID)
 		})
 	}
-	if running, err = r.runningBackup(ctx, dryRun); err != nil || running != "" {
+	if running, err = r.runningBackup(ctx, ids, dryRun); err != nil || running != "" {
 		return nil, running, err
 	}
 	if dryRun {

@@ -299,6 +299,31 @@ func TestIncompleteBackupDoesNotDisplaceACompleteOne(t *testing.T) {
 	}
 }
 
+func TestBackupWithDamagedStateOrIndexDoesNotDisplaceAGoodOne(t *testing.T) {
+	s, intact := newServer(t, atrest.Keyring{}), newStore()
+	s.add(1, 1000)
+	good, shared := s.backup(intact).ID, intact.names("")
+	s.backup(intact)
+	for _, dir := range []string{"state/", "index/"} {
+		store := intact.clone()
+		store.edit(slices.DeleteFunc(store.names(dir), func(name string) bool { return slices.Contains(shared, name) })[0], flipMiddle)
+		r := open(t, store, s.keyring)
+		verify(t, r)
+		prune(t, r, keepLast(1))
+		wantBackup(t, r, good, s.mail)
+	}
+}
+
+// An operator may mean a number of backups or days, which must not be taken for the start of an ID.
+func TestPruneDoesNotTakeANumberForABackup(t *testing.T) {
+	s, store := newServer(t, atrest.Keyring{}), newStore()
+	id := s.backup(store).ID
+	for _, name := range []string{id[:1], id[:3], id[17:18]} {
+		_, err := open(t, store, s.keyring).Prune(t.Context(), repository.PruneOptions{Remove: []string{name}})
+		wantError(t, err, mail.Invalid, "too short")
+	}
+}
+
 func TestWrongClockDoesNotEvictTheNewestBackup(t *testing.T) {
 	s, store := newServer(t, atrest.Keyring{}), newStore()
 	s.backup(store)

@@ -105,12 +105,12 @@ func TestLockLivesAsLongAsItsHeartbeat(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
-		if running, err := r.runningBackup(t.Context(), false); running != id || err != nil || l.check(t.Context()) != nil {
+		if running, err := r.runningBackup(t.Context(), nil, false); running != id || err != nil || l.check(t.Context()) != nil {
 			t.Fatalf("running: %q, %v", running, err)
 		}
 		l.stop()
 		time.Sleep(lockLifetime)
-		if running, err := r.runningBackup(t.Context(), false); running != "" || err != nil || l.check(t.Context()) == nil {
+		if running, err := r.runningBackup(t.Context(), nil, false); running != "" || err != nil || l.check(t.Context()) == nil {
 			t.Fatalf("running: %q, %v", running, err)
 		}
 	})

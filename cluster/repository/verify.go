@@ -52,7 +52,8 @@ func (b BackupReport) OK() bool { return b.Error == "" && b.LostBodies == 0 }
 // Verify reads all data of the backups, and reports the damage in its result. It reads an intact pack of bodies only
 // once. Without a backup's key it checks only the checksums, and reports that the key is missing.
 //
-// Verify marks damaged packs in the repository, so that the next backup writes their chunks again.
+// Verify marks damaged packs in the repository, so that the next backup writes their chunks again, and so that
+// retention does not count their backups as complete.
 func (r *Repository) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, error) {
 	v := verification{repo: r, checked: map[pack.ID]error{}, progress: progressMeter{report: o.Progress}}
 	v.result.Backups = []BackupReport{}
@@ -190,7 +191,7 @@ func (v *verification) checkPack(ctx context.Context, dir string, p part, reader
 
 	_, marked := v.marked[p.Pack.ID]
 	switch marker := packObject(damagedDir, p.Pack.ID); {
-	case dir != packDir || v.cannotMark:
+	case v.cannotMark:
 	case damage == nil && marked && reader != nil: // replaced with a good copy
 		_ = v.repo.store.Delete(ctx, marker) // a leftover marker costs only a second copy of the chunks
 	case damage != nil && !marked && !errors.Is(damage, objstore.ErrNotFound):

@@ -212,7 +212,7 @@ func TestFindAcceptsShortNames(t *testing.T) {
 			t.Errorf("%q is %s, %v; want %s", name, b.ID, err, want)
 		}
 	}
-	_, err := r.Find(t.Context(), first[:2])
+	_, err := r.Find(t.Context(), first[:4])
 	wantError(t, err, mail.Invalid, "matches 2 backups")
 	_, err = r.Verify(t.Context(), repository.VerifyOptions{Backups: []string{"../x"}})
 	wantError(t, err, mail.NotFound, "has no backup")
