@@ -157,7 +157,7 @@ func (d *Dir) writeFile(ctx context.Context, name string, data []byte) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	return cmp.Or(err, f.Close())
+	return cmp.Or(err, f.Close(), ctx.Err()) // the sync may have hung for a long time
 }
 
 // Get implements Store. It does not follow a symbolic link in place of the object.
@@ -227,9 +227,22 @@ func (d *Dir) isFile(name string) bool {
 	return err == nil && !info.IsDir()
 }
 
+// isBrokenLink reports whether a top-level name is a symbolic link whose target is missing. Delete never removes a
+// top-level directory, so no other name can be listed but missing.
+func (d *Dir) isBrokenLink(name string) bool {
+	if entries, _ := d.fs.List(d.root); !slices.Contains(entries, name) {
+		return false
+	}
+	_, err := d.fs.Stat(d.path(name))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
 // walk calls fn for the files below dir. It treats a directory with an invalid name as a file.
 func (d *Dir) walk(ctx context.Context, dir string, fn func(name string, info fs.FileInfo) error) error {
 	entries, err := d.fs.List(d.path(dir))
+	if errors.Is(err, fs.ErrNotExist) && d.isBrokenLink(dir) {
+		err = errVanished
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return ctx.Err()
 	}

@@ -2,6 +2,7 @@ package objstore_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -93,6 +94,32 @@ func TestDirNamesTheCauseAndKeepsTheOldObject(t *testing.T) {
 				t.Errorf("%v left %q and the files %q", errno, data, files)
 			}
 		}
+	}
+}
+
+// The caller of a Put that hangs may cancel it and continue, so the object must not appear when the sync returns.
+func TestDirStoresNothingAfterACancellationDuringTheSync(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	store := withInjector(vfs.NewMem(), func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileSync && strings.Contains(op.Path, "-tmp-") {
+			cancel()
+		}
+		return nil
+	})
+	putErr := store.Put(ctx, "a", []byte("late"))
+	if _, err := objstore.ReadAll(t.Context(), store, "a", 10); !errors.Is(putErr, context.Canceled) || !errors.Is(err, objstore.ErrNotFound) {
+		t.Errorf("write: %v; read: %v", putErr, err)
+	}
+}
+
+// An empty listing would make the caller conclude that the objects were deleted.
+func TestDirDoesNotListABrokenLinkAsEmpty(t *testing.T) {
+	root := t.TempDir()
+	must(t, os.Symlink(root+"/unmounted/backups", root+"/backups"))
+	err := objstore.NewDir(host.System().FS, root).List(t.Context(), "backups", func(objstore.Object) error { return nil })
+	if !errors.Is(err, objstore.ErrUnreachable) {
+		t.Errorf("got %v", err)
 	}
 }
 
