@@ -83,9 +83,9 @@ func (r *Repository) takeInventory(ctx context.Context) (inventory, error) {
 	return v, nil
 }
 
-// isComplete reports whether all objects of a backup exist, and none is known to be damaged.
+// isComplete reports whether a backup has no lost chunks, and all its objects exist and are not known to be damaged.
 func (v inventory) isComplete(m *manifest) bool {
-	complete := true
+	complete := m.LostChunks == 0
 	m.eachObject(func(dir string, p part) {
 		_, damaged := v[damagedDir][p.Pack.ID]
 		complete = complete && !damaged && v[dir][p.Pack.ID] == p.Size

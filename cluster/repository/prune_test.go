@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/repository"
 	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
@@ -312,6 +313,20 @@ func TestBackupWithDamagedStateOrIndexDoesNotDisplaceAGoodOne(t *testing.T) {
 		prune(t, r, keepLast(1))
 		wantBackup(t, r, good, s.mail)
 	}
+}
+
+// The first backup with a new key cannot take an unreadable body from an earlier backup, which has the only copy.
+func TestBackupWithUnreadableBodiesDoesNotDisplaceAGoodOne(t *testing.T) {
+	s, store := newServer(t, testKeyring(1)), newStore()
+	ids := s.add(2, 1000)
+	good, keys := s.backup(store).ID, testKeyring(2, 1)
+	src := intercept(s.source(), func(s *dump.Source, _ bool) { breakBodies(s, ids[0]) })
+	src.Key = &keys.Keys[0]
+	_, err := createFrom(t.Context(), store, src)
+	must(t, err)
+	r := open(t, store, keys)
+	prune(t, r, keepLast(1))
+	wantBackup(t, r, good, s.mail)
 }
 
 // An operator may mean a number of backups or days, which must not be taken for the start of an ID.

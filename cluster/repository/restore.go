@@ -118,7 +118,7 @@ func (r *restoration) readBatch(ctx context.Context, batch []entry) ([][]byte, e
 	})
 }
 
-// readChunks reads the chunks of a batch pack by pack, except those that are recorded as lost. It calls visit with
+// readChunks reads the chunks of a batch pack by pack, and skips the lost ones. It calls visit with
 // the position of each in batch, and either its data or the reason why it is unreadable.
 func (b *Reader) readChunks(ctx context.Context, batch []entry, visit func(i int, data []byte, damage error) error) error {
 	var packs []*packInfo

@@ -84,7 +84,7 @@ type bases struct {
 	warn func(format string, args ...any)
 
 	list            []*base           // in order of preference
-	stored, damaged map[pack.ID]int64 // the packs that exist, and those that Verify has marked
+	stored, damaged map[pack.ID]int64 // the packs that exist, and the packs that Verify has marked
 }
 
 // addOwn adds an index that this backup has written. It takes precedence over the others.
@@ -166,7 +166,7 @@ type rewritePlan struct {
 	budget int64 // remaining bytes
 }
 
-// planRewrite selects among the parent's packs, beginning with those that have the smallest live share.
+// planRewrite selects among the parent's packs, in ascending order of their live share.
 func planRewrite(packs []*packInfo, now mail.Time) rewritePlan {
 	var live, dead int64
 	var candidates []*packInfo

@@ -80,7 +80,7 @@ func Describe(dir, name string, size int64, modified time.Time) (o Object, liste
 	return Object{Name: Printable(name, MaxNameLength), Foreign: true}, true
 }
 
-// systemNames are directories that file systems and file servers create by themselves.
+// systemNames are directories that file systems and file servers create automatically.
 var systemNames = []string{"lost+found", "System Volume Information", "$RECYCLE.BIN", "#recycle", "#snapshot", "@eaDir", "@Recycle"}
 
 // Printable makes text from a store safe for logs and terminals, and shortens it to at most limit bytes.

@@ -220,7 +220,7 @@ func replacementIsAtomic(t *testing.T, s objstore.Store) {
 				err := s.Put(t.Context(), "dir/object", Data(size+i))
 				got, getErr := get(t.Context(), s, "dir/object", 0, objstore.ToEnd)
 				if err = errors.Join(err, getErr); err != nil || len(got) < size || !bytes.Equal(got, Data(len(got))) {
-					t.Errorf("read %d bytes that nobody wrote: %v", len(got), err)
+					t.Errorf("read %d bytes that match no write: %v", len(got), err)
 				}
 			}
 		})
