@@ -64,9 +64,6 @@ func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 	n.retained.Reset(res.Retained)
 	n.logGuard.applied.advance(logPosition{meta.Index, meta.Term})
 	n.metrics.copiedOutBytes.Add(float64(res.CopiedBytes))
-	if in.Header.Format == dump.FormatRefs {
-		n.ReclaimSpace() // for the bodies that were deleted meanwhile
-	}
 	if res.LostChunks > 0 {
 		n.log.Error("the installed snapshot lacks message bodies that could not be read", "node", in.Header.Node, "chunks", res.LostChunks)
 	}
