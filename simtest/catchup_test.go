@@ -16,6 +16,9 @@ import (
 // snapshotInstalled is logged by a node that has replaced its state with the leader's snapshot.
 const snapshotInstalled = "installed a snapshot from another node"
 
+// fetchingBodies is logged by a node that begins to fetch bodies ahead of a snapshot.
+const fetchingBodies = "catching up: fetching the mail that this node lacks"
+
 // slowSync is a Raft log sync delay that exceeds the timeout of a Raft request.
 const slowSync = 40 * time.Second
 

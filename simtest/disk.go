@@ -28,6 +28,8 @@ type disk struct {
 	failAtOp atomic.Int64 // value of ops at which onFail is called; 0 for never
 	onFail   func()       // called by the writing goroutine, before the write
 
+	onWrite atomic.Pointer[func()] // if set, called before every write operation
+
 	syncDelay atomic.Int64          // duration of a Raft log sync, in nanoseconds
 	writeErr  atomic.Pointer[error] // if set, writes fail with this error; see canInjectError
 	failedAt  atomic.Int64          // when writes began to fail, in Unix nanoseconds
@@ -60,6 +62,9 @@ func (d *disk) failAfter(n int64, onFail func()) {
 // beginWrite counts a write operation on the named file, triggers a fault that is due, and returns the injected
 // error, if any.
 func (d *disk) beginWrite(name string) error {
+	if f := d.onWrite.Load(); f != nil {
+		(*f)()
+	}
 	if d.ops.Add(1) == d.failAtOp.Load() {
 		d.onFail()
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -18,6 +19,8 @@ import (
 //
 // An address that belongs to no machine behaves as if it were unrouted: it never responds.
 type Net struct {
+	onWrite atomic.Pointer[func(*conn)] // if set, called before every write to a connection
+
 	mu          sync.Mutex // guards the fields below; never held while blocking
 	changed     chan struct{}
 	owners      map[netip.Addr]*Machine

@@ -24,6 +24,7 @@ func (sim *simulation) clusterEvents() []weightedEvent {
 	return []weightedEvent{
 		{6, sim.partitionMinority}, {4, sim.isolateLeader}, {5, sim.partitionOneWay}, {4, sim.pauseNode}, {5, sim.resetNodeConns}, {4, sim.slowNodeLinks}, {1, sim.crashAllNodes},
 		{3, sim.transferLeadership}, {2, sim.replaceNode}, {2, sim.toggleLearner}, {4, sim.compactLog}, {2, sim.checkBackup},
+		{4, sim.leaveNodeBehind},
 	}
 }
 
@@ -151,6 +152,41 @@ func (sim *simulation) compactLog() {
 		return
 	}
 	sim.w.countFault("the log is cut")
+}
+
+// leaveNodeBehind stops a follower while mail is stored and the other nodes truncate their logs. When it starts again,
+// it must fetch the bodies that it lacks. Its slow links give other faults time to hit that transfer.
+func (sim *simulation) leaveNodeBehind() {
+	w, n := sim.w, sim.randomNode()
+	for w.cluster.leader() == n {
+		n = sim.randomNode()
+	}
+	if n.isDown() || n.removed {
+		return
+	}
+	if sim.clearDiskFault(n); n.isDown() {
+		return
+	}
+	w.countFault("a node falls behind the log")
+	n.Stop()
+	for range 3 {
+		w.Send(w.NewMessage(50_000, "jansen@"+providerDomain))
+	}
+	if leader := w.cluster.leader(); leader != nil {
+		w.Logf("entries are appended: %v", leader.appendPastTrailingEntries())
+	}
+	w.Sleep(time.Second)
+	for _, other := range w.cluster.nodes {
+		if !other.isDown() {
+			err := other.callAPI(func(ctx context.Context, a *client.Client) error { return a.Snapshot(ctx) })
+			w.Logf("cluster snapshot at %s: %v", other.name, err)
+		}
+	}
+	l := nodeLink
+	l.Rate = 5_000 + sim.rng.IntN(100_000)
+	n.setPeerLinks(l)
+	sim.after(sim.randomDuration(2*time.Minute, 10*time.Minute), func() { n.setPeerLinks(nodeLink) })
+	sim.startLater(n, time.Minute)
 }
 
 // toggleLearner restarts a voter as a learner, or the learner as a voter. There is at most one learner, so that two

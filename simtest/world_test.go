@@ -50,12 +50,19 @@ func TestClusterWorld(t *testing.T) {
 			RunCluster(t, clusterSize(s), s, simulationConfig(s), func(w *World) {
 				sim := newSimulation(w)
 				checkMirror := sim.setUpMirror()
+				sim.leaveNodeBehind()
 				sim.run(faultDuration(s, tier.Pick(20*time.Minute, 40*time.Minute, 90*time.Minute)))
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()
-				for range w.journal.count("installed a snapshot from another node") {
-					w.countFault("a node is sent all rows")
+				for range w.journal.count(snapshotInstalled) {
+					w.countFault("a node installs a snapshot")
+				}
+				for range w.journal.count(fetchingBodies) {
+					w.countFault("a node fetches bodies")
+				}
+				if w.journal.count(fetchingBodies) == 0 || w.journal.count(snapshotInstalled) == 0 {
+					w.Errorf("no node has fetched bodies and installed a snapshot")
 				}
 				t.Log(w.Summary())
 				t.Log(w.Coverage())
