@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -23,6 +24,8 @@ type disk struct {
 	host.FS
 	mem *vfs.MemFS
 	log *logDisk
+
+	linksLog bool // Raft log segments can be hard-linked, so that nodes retain them instead of copying mail out
 
 	ops      atomic.Int64
 	failAtOp atomic.Int64 // value of ops at which onFail is called; 0 for never
@@ -50,7 +53,9 @@ const logDirName = dataDir + "/log"
 // afterCrash returns the disk as it would be after a power failure now. Synced data survives. Each unsynced block
 // and directory entry survives with a probability of percent in 100.
 func (d *disk) afterCrash(percent int, rng *rand.Rand) *disk {
-	return newDiskFrom(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
+	next := newDiskFrom(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
+	next.linksLog = d.linksLog
+	return next
 }
 
 // failAfter arranges for onFail to be called at the nth write operation from now.
@@ -196,6 +201,31 @@ func (d *disk) moveLog(to string) error {
 	clear(d.log.files)
 	clear(d.log.synced)
 	return errors.Join(err, host.SyncDir(d.FS, path.Dir(to)), host.SyncDir(d.FS, dataDir))
+}
+
+// Link implements vfs.FS. A link to a Raft log segment is a copy in the main file system, which is equivalent because
+// only sealed segments are linked. As with any link, the new name is not durable until its directory is synced.
+func (d *disk) Link(from, to string) error {
+	if err := d.beginWrite(to); err != nil {
+		return err
+	}
+	if !isLogFile(from) || !d.linksLog {
+		return d.FS.Link(from, to)
+	}
+	segment, err := d.log.open(from, false, false)
+	if err != nil {
+		return err
+	}
+	temp := "/" + path.Base(from)
+	f, err := d.FS.Create(temp, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, segment)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = d.FS.Link(temp, to)
+	}
+	return errors.Join(err, d.FS.Remove(temp))
 }
 
 // Remove implements vfs.FS.

@@ -32,6 +32,7 @@ type transferCase struct {
 	fault     func(*transfer) // called by the goroutine that is about to take the step
 	joins     bool            // the follower is a new node
 	encrypted bool
+	noLinks   bool  // the file system lacks hard links, so all bodies are copied out of the log
 	keepsLog  bool  // the third node keeps its log, so it needs no snapshot if it becomes the leader
 	stride    int64 // distance between the steps that the long tier tries; 0 means 1
 }
@@ -40,6 +41,7 @@ var transferCases = []transferCase{
 	{name: "follower crashes", fault: (*transfer).crashFollower},
 	{name: "encrypted joining node crashes", fault: (*transfer).crashFollower, joins: true, encrypted: true},
 	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, stride: 5},
+	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, stride: 5},
 	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 5},
 	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, stride: 5},
 	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, stride: 5},
@@ -149,6 +151,9 @@ func (tr *transfer) fallBehind() {
 	w := tr.w
 	w.journal.allowError("a node needs a snapshot but does not accept it") // the leader sends snapshots to nodes that are down
 	w.journal.allowError("cannot record end of delivery session")
+	for _, n := range w.cluster.nodes {
+		n.disk.linksLog = !tr.noLinks
+	}
 	for _, name := range []string{"jansen", "pietersen"} {
 		w.AddAccount(name)
 		w.SetOffline(name)
@@ -157,7 +162,7 @@ func (tr *transfer) fallBehind() {
 	tr.store(100_000, 100_000)
 	w.must("send", w.Send(w.NewMessage(140_000, "devries"))) // its segment is copied out
 	w.truncateLogs(w.cluster.nodes...)
-	tr.store(30_000)
+	tr.store(140_000, 30_000) // a sealed segment and the open one
 	w.Sleep(time.Second)
 	tr.follower.Stop()
 	tr.store(body.ChunkBytes+60_000, 150_000)
