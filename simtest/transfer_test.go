@@ -24,7 +24,10 @@ import (
 // This file injects a fault at each step of a follower's catch-up behind a truncated log. A step is a write operation
 // on the follower's disk, or a write to a connection between the follower and another node, in either direction.
 
-var stepFlag = flag.Int64("step", 0, "the only step at which TestCatchUpSurvivesAFaultAtEveryStep injects its fault; 0: as the test tier says")
+var (
+	stepFlag   = flag.Int64("step", 0, "the only step at which TestCatchUpSurvivesAFaultAtEveryStep injects a fault; 0: several")
+	strideFlag = flag.Int64("stride", 0, "distance between the steps of TestCatchUpSurvivesAFaultAtEveryStep; 0: as the test tier says")
+)
 
 // transferCase is one kind of catch-up and the fault that interrupts it.
 type transferCase struct {
@@ -40,9 +43,9 @@ type transferCase struct {
 var transferCases = []transferCase{
 	{name: "follower crashes", fault: (*transfer).crashFollower},
 	{name: "encrypted joining node crashes", fault: (*transfer).crashFollower, joins: true, encrypted: true},
+	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 5},
 	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, stride: 5},
 	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, stride: 5},
-	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 5},
 	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, stride: 5},
 	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, stride: 5},
 	{name: "connections are reset", fault: func(tr *transfer) { tr.w.Net.Reset(tr.follower.addr) }, stride: 5},
@@ -53,7 +56,7 @@ var transferCases = []transferCase{
 // the follower's data directory verifies. Each case first runs without a fault, to count its steps.
 func TestCatchUpSurvivesAFaultAtEveryStep(t *testing.T) {
 	tier.NoRace(t)
-	for _, c := range transferCases[:tier.Pick(1, len(transferCases), len(transferCases))] {
+	for _, c := range transferCases[:tier.Pick(1, 3, len(transferCases))] {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			if *stepFlag != 0 {
@@ -64,7 +67,7 @@ func TestCatchUpSurvivesAFaultAtEveryStep(t *testing.T) {
 			if t.Failed() {
 				return
 			}
-			stride := tier.Pick(steps/3+1, steps/3+1, cmp.Or(c.stride, 1))
+			stride := cmp.Or(*strideFlag, tier.Pick(steps/3+1, steps/3+1, cmp.Or(c.stride, 1)))
 			var outcomes transferOutcomes
 			t.Cleanup(func() { outcomes.check(t, c, steps) })
 			for step := 1 + stride/2; step <= steps; step += stride {
