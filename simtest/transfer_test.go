@@ -13,7 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/bodysync"
+	"bsmtpd/api/client"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/host"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
@@ -153,6 +154,7 @@ func (c transferCase) run(t *testing.T, step int64) (result transferResult) {
 func (tr *transfer) fallBehind() {
 	w := tr.w
 	w.journal.allowError("a node needs a snapshot but does not accept it") // the leader sends snapshots to nodes that are down
+	w.journal.allowError("cannot fetch mail from the leader")
 	w.journal.allowError("cannot record end of delivery session")
 	for _, n := range w.cluster.nodes {
 		n.disk.linksLog = !tr.noLinks
@@ -174,6 +176,7 @@ func (tr *transfer) fallBehind() {
 	} else {
 		w.truncateLogs(tr.leader, tr.third)
 	}
+	w.Sleep(15 * time.Second) // a pending request would carry entries to the follower
 	if tr.joins {
 		w.must("remove a node", tr.follower.RemoveFromCluster(tr.leader))
 		tr.follower.Replace(tr.follower.name)
@@ -210,33 +213,43 @@ func (tr *transfer) catchUp() transferResult {
 	var flow sync.WaitGroup
 	flowing, fetched := false, false
 	w.SleepUntil(10*time.Minute, "the follower catches up", func() bool {
-		for _, n := range w.cluster.nodes {
-			if n.hasCrashed() {
-				n.reap()
-				n.verifyDisk()
-				n.StartAsync()
-			}
+		fetched = fetched && !tr.follower.hasCrashed() // count only bodies that survive a crash
+		tr.restartCrashed()
+		if tr.follower.isDown() {
+			return false
 		}
 		status := tr.follower.status()
 		if !flowing && status.CatchUp != nil {
 			flowing = true
 			tr.startFlow(&flow)
 		}
-		if p := status.CatchUp; p != nil && p.Phase == bodysync.PhaseBodies && p.Done > 0 {
-			fetched = true
-		}
+		_, found, err := prefetch.Load(tr.follower.proc.node.Cluster().StateStore())
+		w.must("read the marker of fetched bodies", err)
+		fetched = fetched || found
 		return status.Applied >= want && status.CatchUp == nil
 	})
 	w.Sleep(100 * time.Millisecond) // Raft deletes the old log after the installation
 	disk.onWrite.Store(nil)
 	w.Net.onWrite.Store(nil)
+	tr.restartCrashed()
 	flow.Wait()
 
 	steps, installed := tr.steps.Load(), w.journal.count(snapshotInstalled) > 0
 	if tr.faultStep == 0 && (!installed || !fetched) {
-		w.Fatalf("the follower did not fetch bodies (%v) and install a snapshot (%v)", fetched, installed)
+		w.Errorf("the follower did not fetch bodies (%v) and install a snapshot (%v)", fetched, installed)
 	}
 	return transferResult{steps: steps, faulted: steps >= tr.faultStep, fellBack: fetched && !installed}
+}
+
+// restartCrashed verifies the disk of each node that has crashed, and starts the node.
+func (tr *transfer) restartCrashed() {
+	for _, n := range tr.w.cluster.nodes {
+		if n.hasCrashed() {
+			n.reap()
+			n.verifyDisk()
+			n.StartAsync()
+		}
+	}
 }
 
 // step counts a step that is about to be taken, and injects the fault if it is due.
@@ -271,10 +284,21 @@ func (tr *transfer) startFlow(flow *sync.WaitGroup) {
 	w := tr.w
 	w.SetOnline("pietersen")
 	w.Server("pietersen").SetBehavior(Behavior{Delay: 40 * time.Millisecond})
-	w.nas.TryLogin("pietersen", w.Server("pietersen").addr)
 	flow.Go(func() {
-		for _, size := range []int{2_000, body.ChunkBytes + 10_000, 20_000, 2_000, 20_000, 2_000} {
-			w.Send(w.NewMessage(size, "jansen"), w.NewMessage(3_000, "devries"))
+		c := client.Socket(tr.leaderProc.machine, dataDir+"/admin.sock")
+		defer c.Close()
+		_, err := c.RetryQueue(w.t.Context(), "account/pietersen")
+		w.Logf("retry pietersen: %v", err)
+	})
+	flow.Go(func() {
+		for i, size := range []int{2_000, body.ChunkBytes + 10_000, 20_000, 2_000, 20_000, 2_000} {
+			// The follower would delay the message until it has caught up.
+			if c, err := w.dialNode(w.senders, []*Node{tr.leader, tr.third}[i%2], dialTimeout); err == nil {
+				if c.send(w.NewMessage(size, "jansen")) == nil {
+					c.send(w.NewMessage(3_000, "devries"))
+				}
+				c.conn.Close()
+			}
 			w.SleepUnlessDone(250 * time.Millisecond)
 		}
 	})
@@ -300,6 +324,7 @@ func (p pause) Read([]byte) (int, error) {
 func (tr *transfer) check() {
 	w := tr.w
 	tr.follower.setPeerLinks(nodeLink)
+	w.SleepUntil(2*time.Minute, "there is a leader", func() bool { return w.cluster.leader() != nil })
 	w.checker.Check()
 	w.checkStoredBodies()
 	tr.follower.proc.crash(0)
