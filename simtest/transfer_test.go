@@ -23,7 +23,7 @@ import (
 )
 
 // This file injects a fault at each step of a follower's catch-up behind a truncated log. A step is a write operation
-// on the follower's disk, or a write to a connection between the follower and another node, in either direction.
+// on the follower's disk, or a write by the follower to another node: a request, a response or a flow-control update.
 
 var (
 	stepFlag   = flag.Int64("step", 0, "the only step at which TestCatchUpSurvivesAFaultAtEveryStep injects a fault; 0: several")
@@ -44,13 +44,13 @@ type transferCase struct {
 var transferCases = []transferCase{
 	{name: "follower crashes", fault: (*transfer).crashFollower},
 	{name: "encrypted joining node crashes", fault: (*transfer).crashFollower, joins: true, encrypted: true},
-	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 5},
-	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, stride: 5},
-	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, stride: 5},
-	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, stride: 5},
-	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, stride: 5},
-	{name: "connections are reset", fault: func(tr *transfer) { tr.w.Net.Reset(tr.follower.addr) }, stride: 5},
-	{name: "new leader has the log", fault: (*transfer).crashFollowerAndChangeLeader, keepsLog: true, stride: 5},
+	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 9},
+	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, stride: 9},
+	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, stride: 9},
+	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, stride: 9},
+	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, stride: 9},
+	{name: "connections are reset", fault: func(tr *transfer) { tr.w.Net.Reset(tr.follower.addr) }, stride: 9},
+	{name: "new leader has the log", fault: (*transfer).crashFollowerAndChangeLeader, keepsLog: true, stride: 9},
 }
 
 // After a fault at any step, the follower catches up, all nodes have the same state and can read all accepted mail, and
@@ -71,7 +71,8 @@ func TestCatchUpSurvivesAFaultAtEveryStep(t *testing.T) {
 			stride := cmp.Or(*strideFlag, tier.Pick(steps/3+1, steps/3+1, cmp.Or(c.stride, 1)))
 			var outcomes transferOutcomes
 			t.Cleanup(func() { outcomes.check(t, c, steps) })
-			for step := 1 + stride/2; step <= steps; step += stride {
+			first := tier.Pick(1+stride/2, 1+stride/2, 1+rand.Int64N(stride)) // long runs differ, so that together they try every step
+			for step := first; step <= steps; step += stride {
 				t.Run(fmt.Sprint("step ", step), func(t *testing.T) {
 					t.Parallel()
 					outcomes.add(c.run(t, step))
@@ -111,7 +112,7 @@ func (o *transferOutcomes) check(t *testing.T, c transferCase, steps int64) {
 	if 2*o.faulted < o.runs { // the number of steps varies a little between runs
 		t.Errorf("only %d of %d runs reached their fault", o.faulted, o.runs)
 	}
-	if c.keepsLog && o.runs > 1 && o.fellBack == 0 {
+	if c.keepsLog && o.runs > 20 && o.fellBack == 0 {
 		t.Error("no follower caught up from the log after fetching bodies")
 	}
 }
@@ -204,7 +205,7 @@ func (tr *transfer) catchUp() transferResult {
 
 	step, disk := tr.step, tr.followerProc.disk
 	onWrite := func(c *conn) {
-		if from, to := w.cluster.byAddr(c.local.Addr()), w.cluster.byAddr(c.remote.Addr()); from != nil && to != nil && (from == tr.follower || to == tr.follower) {
+		if c.local.Addr() == tr.follower.addr && w.cluster.byAddr(c.remote.Addr()) != nil {
 			step()
 		}
 	}

@@ -144,6 +144,7 @@ type simulation struct {
 func newSimulation(w *World) *simulation {
 	sim := &simulation{w: w, rng: w.random.stream("town"), held: map[string]bool{}}
 	w.journal.allowError("low disk space")
+	w.journal.allowError("this node cannot catch up; retrying") // the leader is unreachable, or the disk is full
 	w.journal.allowError("cannot record end of delivery session")
 	sim.senderMX = w.AddRemoteMX(senderDomain)
 	for _, name := range []string{"jansen", "pietersen", "devries", "bakker", "visser", "mulder"} {
