@@ -111,6 +111,8 @@ func (s *mailStore) emptyLargeAccount(ctx context.Context) error {
 	return err
 }
 
+const maxBackupDuration = 15 * time.Second
+
 // acceptDuringBackup compares the maximum acceptance rate during a first backup with that before and after it.
 func acceptDuringBackup(ctx context.Context, s *mailStore) error {
 	repo, err := s.b.newDir("repo")
@@ -123,7 +125,7 @@ func acceptDuringBackup(ctx context.Context, s *mailStore) error {
 		return err
 	}
 	// A backup of a large store is canceled, to limit the duration and the disk space.
-	backupCtx, cancel := context.WithTimeout(ctx, 3*s.rateDuration())
+	backupCtx, cancel := context.WithTimeout(ctx, maxBackupDuration)
 	defer cancel()
 	ended, result := make(chan time.Time, 1), make(chan error, 1)
 	var written int64
