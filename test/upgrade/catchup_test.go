@@ -69,7 +69,11 @@ func (tc testCluster) catchUp(t *testing.T, store *mailStore, leader, follower *
 	}
 	follower.useBuild(build)
 	follower.Start()
-	if err := follower.Process().WaitForLog("installed a snapshot from another node"); err != nil {
+	installed := "installed a snapshot from another node"
+	if build == buildProtocol13 {
+		installed = "all rows were taken from another node"
+	}
+	if err := follower.Process().WaitForLog(installed); err != nil {
 		t.Fatal(err)
 	}
 	tc.waitHealthy(t)
