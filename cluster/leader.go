@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/rafttransport"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/mail"
 )
 
 // leaderState is the component of a Node that holds the Raft instance and tracks leadership.
@@ -28,6 +29,7 @@ type leaderState struct {
 	leaderlessReason atomic.Pointer[string] // see LeaderlessReason
 	departure        departure
 	snapshotBackoff  snapshotBackoff
+	catchingUp       sync.Map // for each follower that is catching up from a snapshot, the term in which it began
 	raftCalls        callGate
 }
 
@@ -164,6 +166,11 @@ func (n *proposer) proposeSettings(ctx context.Context) error {
 
 // TransferLeadership transfers leadership to the named node or, if to is empty, to the most up-to-date one.
 func (n *leaderState) TransferLeadership(ctx context.Context, to string) error {
+	// Raft rejects all commands during a transfer. Its timeout does not end a second transfer to a follower whose
+	// replication is still busy, so the cluster would stop until that follower has caught up.
+	if term, found := n.catchingUp.Load(to); found && term == n.raft.CurrentTerm() {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is still catching up; see \"bsmtpd cluster status\" for its progress", to))
+	}
 	if !n.raftCalls.begin() {
 		return errStopping
 	}

@@ -71,6 +71,9 @@ func (t *guardedTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 		t.node.recordFollowerLog(string(id), key, args)
 		if end := lastPositionOf(args); end.Index > 0 { // not a heartbeat
 			t.node.pins.Accepted(time.Now(), string(id), end.Index, args.LeaderCommitIndex)
+			if end.Index >= args.LeaderCommitIndex {
+				t.node.catchingUp.CompareAndDelete(string(id), args.Term)
+			}
 		}
 	}
 	return err
@@ -109,6 +112,7 @@ func (b *snapshotBackoff) next(node string, failed bool) time.Duration {
 
 // InstallSnapshot implements raft.Transport.
 func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	t.node.catchingUp.Store(string(id), args.Term)
 	var err error
 	if _, deferred := data.(deferredStream); deferred {
 		err = t.catchUp(string(id), args, resp)
