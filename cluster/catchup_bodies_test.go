@@ -10,7 +10,9 @@ import (
 
 	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/prefetch"
 	"bsmtpd/host"
+	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -169,4 +171,36 @@ func TestLogIsKeptForAFollowerWithinTheFreeSpace(t *testing.T) {
 	if first := truncate(); first <= 50 {
 		t.Errorf("the disk is nearly full, and the log begins at %d", first)
 	}
+}
+
+// Raft rejects all commands during a transfer, and a second one would last until the follower has caught up.
+func TestLeadershipIsNotTransferredToANodeThatIsCatchingUp(t *testing.T) {
+	tc, lagging := newLaggingCluster(t, 10)
+	lagging, disk := tc.bootWithFullDisk(lagging)
+	leader := tc.leader()
+	for range 3 {
+		if err := leader.TransferLeadership(t.Context(), lagging.name); mail.KindOf(err) != mail.Conflict {
+			t.Errorf("the transfer returned %v", err)
+		}
+		if err := leader.Barrier(t.Context()); err != nil {
+			t.Errorf("the cluster commits nothing: %v", err)
+		}
+	}
+	disk.free.Store(1 << 39)
+	tc.eventually("the node takes over", func() error { return leader.TransferLeadership(t.Context(), lagging.name) })
+}
+
+// A new leader that has applied less than the previous one can apply no more until the follower completes its quorum.
+func TestCatchUpFromALeaderThatIsBehindThePrefetchedMail(t *testing.T) {
+	tc, lagging := newLaggingCluster(t, 10)
+	lagging, disk := tc.bootWithFullDisk(lagging)
+	first := tc.leader()
+	at, err := bodysync.PositionOf(first.db)
+	at.Index += 1000
+	if err := errors.Join(err, lagging.writeLocal(prefetch.Marker(at).Write)); err != nil {
+		t.Fatal(err)
+	}
+	tc.kill(first)
+	disk.free.Store(1 << 39)
+	tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
 }

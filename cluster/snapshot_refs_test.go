@@ -216,7 +216,7 @@ func testRefusedReferences(t *testing.T, fx *refsFixture, stream []byte) {
 		{"missing", "does not hold", func(f *refsFollower) { f.setChunk(fx.firstNew, nil) }},
 		{"another length", install.ErrForeignPrefetch.Error(), func(f *refsFollower) { f.setChunk(fx.firstNew, body.EncodeInline(make([]byte, 2000))) }},
 		{"another history", install.ErrForeignPrefetch.Error(), setMarker(prefetch.Marker{Index: fx.at.Index, Term: fx.at.Term + 1})},
-		{"a later listing", "newer snapshot", setMarker(prefetch.Marker{Index: fx.at.Index + 1, Term: fx.at.Term})},
+		{"a later term", install.ErrForeignPrefetch.Error(), setMarker(prefetch.Marker{Index: fx.at.Index + 1, Term: fx.at.Term + 1})},
 		{"another checksum", "differs between", func(f *refsFollower) {
 			pos, err := f.node.db.Get(body.ChunkKey(fx.lastOld, 0))
 			f.must(err)

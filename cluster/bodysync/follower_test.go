@@ -308,3 +308,17 @@ func TestPinsLastWhileAFollowerMakesProgress(t *testing.T) {
 		t.Errorf("the log is kept from %v, want %v", got, want)
 	}
 }
+
+// The term records of a leader that has not applied the marker's term say nothing about the marker's branch.
+func TestPrefetchedMailOfALaterTermIsDiscarded(t *testing.T) {
+	for term, want := range map[uint64]int{2: 19, 3: 9} {
+		testPair(t, func(t *testing.T, net *network, former, follower *member) {
+			former.receive("a", 2, 20, term, 200)
+			follower.mustPrepare(1)
+			net.add("n1").receive("a", 2, 10, 2, 200)
+			if follower.mustPrepare(2); len(follower.chunks()) != want {
+				t.Errorf("term %d: %d chunks are left, want %d", term, len(follower.chunks()), want)
+			}
+		})
+	}
+}

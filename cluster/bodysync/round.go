@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/prefetch"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -72,9 +73,11 @@ func (r *round) run(ctx context.Context, from chunkID) error {
 func (r *round) eachPage(ctx context.Context, from chunkID, visit func(page) error) error {
 	for {
 		req := listRequest{Term: r.Term, From: from, Below: r.below}
+		var marker prefetch.Marker
 		if r.below == 0 {
-			marker, found, err := prefetch.Load(r.f.local.State)
-			if err != nil {
+			var found bool
+			var err error
+			if marker, found, err = prefetch.Load(r.f.local.State); err != nil {
 				return err
 			}
 			if found && marker.Index == 0 { // undecodable, so the branch is unknown
@@ -91,7 +94,7 @@ func (r *round) eachPage(ctx context.Context, from chunkID, visit func(page) err
 			switch {
 			case p.Excluded[0]:
 				return r.diverge(r.applied.Index)
-			case p.Excluded[1]:
+			case p.Excluded[1], marker.IsUnconfirmedBy(machine.Position(p.At)):
 				return r.discardPrefetched()
 			}
 		}

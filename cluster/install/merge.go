@@ -29,8 +29,9 @@ type merger struct {
 	out        *kv.Replacement
 	result     *Result
 	marker     prefetch.Marker
-	prefetched prefetch.Keys // empty if there is no marker
-	segmentUse []segmentUse  // for each of Segments
+	prefetched prefetch.Keys    // empty if there is no marker
+	last       machine.Position // the last entry in the stream's term records so far
+	segmentUse []segmentUse     // for each of Segments
 
 	held heldCursor
 }
@@ -59,7 +60,7 @@ func (c *heldCursor) advance() error {
 
 func (t Target) merge(in *dump.Reader, old *kv.Snapshot, out *kv.Replacement, res *Result) (err error) {
 	m := &merger{Target: t, old: old, out: out, result: res, segmentUse: make([]segmentUse, len(t.Segments))}
-	if err := m.loadMarker(in.Header); err != nil {
+	if err := m.loadMarker(); err != nil {
 		return err
 	}
 	var stop func()
@@ -71,23 +72,22 @@ func (t Target) merge(in *dump.Reader, old *kv.Snapshot, out *kv.Replacement, re
 	in.OnRef = m.keep
 	var localErr error
 	err = in.Import(m.localRecords(&localErr), t.checked(old, res, m.put))
+	// The stream may end before the marker: a new leader can apply nothing more while its quorum lacks this node.
+	if err == nil && m.marker.IsUnconfirmedBy(m.last) {
+		return ErrForeignPrefetch
+	}
 	return cmp.Or(err, localErr, m.deleteBefore(chunkKeys().To))
 }
 
-// loadMarker reads the prefetch.Marker, and returns an error if the stream cannot confirm its history.
-func (m *merger) loadMarker(header dump.Header) (err error) {
+// loadMarker reads the prefetch.Marker, and returns an error if its history is unknown.
+func (m *merger) loadMarker() (err error) {
 	if m.marker, _, err = prefetch.Load(m.old); err == nil {
 		m.prefetched, err = prefetch.Find(m.old)
 	}
-	switch {
-	case err != nil:
-		return err
-	case len(m.prefetched) > 0 && m.marker.Term == 0:
+	if err == nil && len(m.prefetched) > 0 && m.marker.Term == 0 {
 		return ErrForeignPrefetch
-	case m.marker.Index > header.Applied:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("the snapshot ends at entry %d, but the message bodies were fetched for entry %d; a newer snapshot is needed", header.Applied, m.marker.Index))
 	}
-	return nil
+	return err
 }
 
 // deleteBefore deletes the held chunks that sort before key, which the stream has passed without naming them.
@@ -102,8 +102,11 @@ func (m *merger) deleteBefore(key []byte) error {
 
 // put stores a record that comes with its value. It overwrites a held chunk.
 func (m *merger) put(key, value []byte) error {
-	if term, ok := machine.DecodeTerm(key, value); ok && len(m.prefetched) > 0 && term.Excludes(m.marker.Index, m.marker.Term) {
-		return ErrForeignPrefetch
+	if term, ok := machine.DecodeTerm(key, value); ok && len(m.prefetched) > 0 {
+		if term.Excludes(m.marker.Index, m.marker.Term) {
+			return ErrForeignPrefetch
+		}
+		m.last = machine.Position{Index: term.Last, Term: term.Number}
 	}
 	err := m.deleteBefore(key)
 	if err == nil && bytes.Equal(m.held.key, key) {

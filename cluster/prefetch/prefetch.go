@@ -49,6 +49,12 @@ func (m Marker) Write(tx kv.Tx) error {
 	return tx.Set([]byte(markerKey), kv.Encode(m))
 }
 
+// IsUnconfirmedBy reports whether a state whose last applied command is at last cannot tell if the Marker belongs to
+// its history. A state that ends earlier in the Marker's own term can, because a term has only one leader.
+func (m Marker) IsUnconfirmedBy(last machine.Position) bool {
+	return m.Index > last.Index && m.Term > last.Term
+}
+
 // Keys is the sorted list of the key ranges in which a state store may hold prefetched chunks, and holds nothing
 // else.
 type Keys []kv.Range
