@@ -146,6 +146,7 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 	// Without pebble's write-ahead log, an ingested table that is queued behind the memtables would be lost in a
 	// crash, so Replace would return before its result is durable.
 	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
+	opts.EventListener.BlobFileRewriteEnd = blobs.onRewrite
 	opts.Experimental.CompactionScheduler = newScheduler()
 	opts.CompactionConcurrencyRange = func() (lower, upper int) { return 1, 1 } // see newScheduler
 	// Bodies copied out of the Raft log (spool/body/copyout.go) are large, written once and deleted once. In blob

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 )
 
 // Pebble frees the space of deleted records as a side effect of new writes. This file frees it without them, in two
@@ -27,17 +29,34 @@ const (
 
 	blobRewritePoll  = 100 * time.Millisecond
 	blobRewriteStall = 30 * time.Second // how long RewriteBlobs waits for the next file
+	blobRewritePause = time.Hour        // after a rewrite that has freed nothing
 )
 
 // blobPolicy controls pebble's rewriting of blob files.
 type blobPolicy struct {
 	enabled atomic.Bool             // see canOpenBlobFiles
 	target  atomic.Pointer[float64] // replaces defaultGarbageRatio during Store.RewriteBlobs
+
+	futileAt atomic.Pointer[time.Time] // when a rewrite last freed nothing; nil if none has
+}
+
+// onRewrite pauses rewriting after a rewrite that has freed nothing. If an excise has cut a table, pebble counts part
+// of its blob values as garbage, but a rewrite keeps them all until the table is compacted. Pebble would rewrite the
+// same file forever.
+func (p *blobPolicy) onRewrite(info pebble.BlobFileRewriteInfo) {
+	if info.Err == nil && info.Output.ValueSize >= info.Input.ValueSize {
+		p.futileAt.Store(new(time.Now()))
+	}
+}
+
+func (p *blobPolicy) isPaused() bool {
+	at := p.futileAt.Load()
+	return at != nil && time.Since(*at) < blobRewritePause
 }
 
 // garbageRatio returns the value for pebble.ValueSeparationPolicy.TargetGarbageRatio.
 func (p *blobPolicy) garbageRatio() float64 {
-	if !p.enabled.Load() {
+	if !p.enabled.Load() || p.isPaused() {
 		return 1 // never rewrite blob files
 	}
 	if target := p.target.Load(); target != nil {
@@ -198,6 +217,7 @@ func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() b
 	if needBytes > freeBytes {
 		return false, nil
 	}
+	s.blobs.futileAt.Store(nil) // other files may have become worthwhile
 	s.blobs.target.Store(&target)
 	defer s.blobs.target.Store(nil)
 	if err := s.Flush(); err != nil { // pebble picks compactions after a flush
@@ -211,7 +231,7 @@ func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() b
 		if garbage < least {
 			least, progressAt = garbage, time.Now()
 		}
-		if float64(garbage) <= target*float64(m.ValueSize) || time.Since(progressAt) > blobRewriteStall {
+		if float64(garbage) <= target*float64(m.ValueSize) || s.blobs.isPaused() || time.Since(progressAt) > blobRewriteStall {
 			return true, nil
 		}
 		select {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -71,5 +72,29 @@ func TestDeletedValuesAreReclaimedWhereItPays(t *testing.T) {
 				t.Errorf("%d records are left: %v", len(keys), err)
 			}
 		})
+	}
+}
+
+func TestABlobFileIsNotRewrittenForeverAfterADrop(t *testing.T) {
+	s := openOn(t, vfs.NewMem(), Options{})
+	defer s.Close()
+	b := s.Begin()
+	var err error
+	for i := range 2000 {
+		err = errors.Join(err, b.Set(fmt.Appendf(nil, "b/%04d", i), make([]byte, MinBlobBytes)))
+	}
+	if err := errors.Join(err, b.Commit(), s.Flush(), s.Compact(t.Context(), firstKey, endKey), s.Drop(Range{[]byte("b/0100"), endKey})); err != nil {
+		t.Fatal(err)
+	}
+	const maxRewrites = 3
+	rewrites := func() int64 { return s.db.Metrics().Compact.BlobFileRewriteCount }
+	for start := time.Now(); !s.blobs.isPaused() && rewrites() <= maxRewrites; time.Sleep(time.Millisecond) {
+		if time.Since(start) > time.Minute {
+			t.Fatal("pebble does not try to rewrite the file; the workaround may be obsolete")
+		}
+	}
+	time.Sleep(100 * time.Millisecond) // further rewrites would follow at once
+	if n := rewrites(); n > maxRewrites {
+		t.Errorf("the file was rewritten %d times", n)
 	}
 }
