@@ -27,6 +27,7 @@ type AccountBackup struct {
 	Servers  []ServerBackup          `cbor:"4,keyasint,omitempty"`
 	Secrets  []credentials.Item      `cbor:"5,keyasint,omitempty"`
 	TOTP     credentials.Cleartext   `cbor:"6,keyasint,omitempty"`
+	Blocked  []string                `cbor:"7,keyasint,omitempty"` // the relay.Client.Server of each relay.Unsafe client
 }
 
 // ServerBackup is a relay.Server.
@@ -166,6 +167,12 @@ func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	r.restoreFilter(policy.Scope{Login: c.Login}, b.Filter)
 	r.try("forward of the mailbox", func(tx kv.Tx) error { return relay.RestoreForwards(tx, c.Login, "", b.Forwards) })
 	r.restoreCredentials(b)
+	for _, server := range b.Blocked { // a failure must end the command, or the server could send again
+		if r.err == nil {
+			block := relay.SetStatus{Client: relay.Client{Login: c.Login, Server: server}, Status: relay.Unsafe, Reason: "blocked before the account was restored", By: c.By}
+			r.err = setServerStatus(tx, block)
+		}
+	}
 	return r.omitted, r.err
 }
 
@@ -270,7 +277,7 @@ func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
 }
 
 // addListEntries adds the entries that are missing and have not expired. It skips those of domains that the account
-// has not got back.
+// no longer has.
 func (r *settingsRestore) addListEntries(entries []lists.Entry) {
 	for _, e := range entries {
 		e.Account = r.login

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -91,22 +92,7 @@ func (s *settingsReader) account() (*machine.AccountBackup, error) {
 		return nil, err
 	}
 	b := &machine.AccountBackup{Account: *s.backup.account, Forwards: s.forwardsOf("")}
-	a := &b.Account
-	if s.isTaken(a.Contact) {
-		s.withhold("contact address "+string(a.Contact), "it now belongs to another account")
-		a.Contact = ""
-	}
-	last := s.changes.removed
-	a.Addresses = slices.DeleteFunc(slices.Clone(a.Addresses), func(ip netip.Addr) bool {
-		return last != nil && !slices.Contains(last.Addresses, ip) && s.withholdIf(true, "fixed address "+ip.String())
-	})
-	a.RelayNetworks = slices.DeleteFunc(slices.Clone(a.RelayNetworks), func(n netip.Prefix) bool {
-		return s.withholdIf(s.changes.unknown || last != nil && !slices.Contains(last.RelayNetworks, n), "relay network "+n.String())
-	})
-	if last != nil && last.Inactive != "" && a.Inactive == "" {
-		a.Inactive = last.Inactive
-		s.withhold("the active status", "the account was disabled after the backup, with the reason \""+a.Inactive+"\"")
-	}
+	s.withholdFromAccount(&b.Account)
 	var err error
 	for server := range (relay.Reader{R: s.dir.R}).Servers(s.Login, &err) {
 		if !s.withholdIf(s.changes.has(serverCredential, server.Name), "server "+server.Name) {
@@ -116,7 +102,65 @@ func (s *settingsReader) account() (*machine.AccountBackup, error) {
 	if err == nil {
 		b.Filter, err = s.filterOf("")
 	}
-	return b, cmp.Or(err, s.addSecrets(b))
+	return b, cmp.Or(err, s.addBlocked(b), s.addSecrets(b))
+}
+
+// withholdFromAccount clears the fields of a that give access to the account or its mail, if they have been changed.
+func (s *settingsReader) withholdFromAccount(a *directory.Account) {
+	withholdUnless := func(what string, kept func(directory.Account) bool) bool {
+		return s.withholdIf(s.changes.wasDropped(kept), what)
+	}
+	switch what := "contact address " + string(a.Contact); { // it receives login links
+	case a.Contact == "":
+	case s.isTaken(a.Contact):
+		s.withhold(what, "it now belongs to another account")
+		a.Contact = ""
+	case withholdUnless(what, func(last directory.Account) bool { return last.Contact == a.Contact }):
+		a.Contact = ""
+	}
+	a.Addresses = slices.DeleteFunc(slices.Clone(a.Addresses), func(ip netip.Addr) bool {
+		return withholdUnless("fixed address "+ip.String(), func(last directory.Account) bool { return slices.Contains(last.Addresses, ip) })
+	})
+	a.RelayNetworks = slices.DeleteFunc(slices.Clone(a.RelayNetworks), func(n netip.Prefix) bool {
+		return withholdUnless("relay network "+n.String(), func(last directory.Account) bool { return slices.Contains(last.RelayNetworks, n) })
+	})
+	s.withholdRoutes("the account", func(host string) bool {
+		return s.changes.wasDropped(func(last directory.Account) bool { return last.Route.Host == host || last.FallbackRoute.Host == host })
+	}, &a.Route, &a.FallbackRoute)
+	for _, last := range s.changes.removals {
+		if last.Inactive != "" && a.Inactive == "" {
+			a.Inactive = last.Inactive
+			s.withhold("the active status", "the account was disabled after the backup, with the reason \""+a.Inactive+"\"")
+		}
+	}
+}
+
+// withholdRoutes clears the routes to hosts that the customer has stopped using, which may now be someone else's.
+func (s *settingsReader) withholdRoutes(of string, wasDropped func(host string) bool, routes ...*directory.Route) {
+	for _, route := range routes {
+		if route.Host != "" && s.withholdIf(wasDropped(route.Host), "route "+route.String()+" of "+of) {
+			*route = directory.Route{}
+		}
+	}
+}
+
+// addBlocked adds the servers that were blocked for sending spam, in the backup or after it.
+func (s *settingsReader) addBlocked(b *machine.AccountBackup) (err error) {
+	blocked := map[relay.Client]bool{}
+	for rep := range (relay.Reader{R: s.dir.R}).Reputations(s.Login, &err) {
+		blocked[rep.Client] = rep.Status == relay.Unsafe
+	}
+	maps.Copy(blocked, s.changes.blocked)
+	for client, isBlocked := range blocked {
+		if isBlocked {
+			b.Blocked = append(b.Blocked, client.Server)
+		}
+	}
+	slices.Sort(b.Blocked)
+	for _, server := range b.Blocked {
+		s.withhold("the permission of "+relay.Client{Login: s.Login, Server: server}.String()+" to send mail", "it was blocked, and stays blocked")
+	}
+	return err
 }
 
 // addSecrets adds the password, the secrets of b.Servers, the ATRN secret and the 2FA secret.
@@ -176,6 +220,9 @@ func (s *settingsReader) forwardsOf(domain mail.Domain) (restored []relay.Restor
 
 func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, error) {
 	b := &machine.DomainBackup{Domain: d, Forwards: s.forwardsOf(d.Name), Addresses: s.backup.account.Addresses}
+	s.withholdRoutes("domain "+string(d.Name), func(host string) bool {
+		return s.changes.wasDroppedFromDomain(d.Name, func(last directory.Domain) bool { return last.Route.Host == host || last.FallbackRoute.Host == host })
+	}, &b.Domain.Route, &b.Domain.FallbackRoute)
 	dkim, err1 := relay.Reader{R: s.dir.R}.DKIM(s.Login, d.Name)
 	if dkim != nil && !s.withholdIf(s.changes.has(dkimCredential, string(d.Name)), "the DKIM key of "+string(d.Name)) {
 		b.DKIM = dkim.Keys
@@ -214,7 +261,7 @@ func (s *settingsReader) restoreRest(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	s.result.notef("A recreated account has no passkeys, webhooks, mirrors, rules, port 25 exception or history. Set up again what it needs.")
+	s.result.notef("A recreated account has no passkeys, webhooks, mirrors, rules, port 25 exception or history. Set them up again if needed.")
 	return s.propose(ctx, machine.RestoreSettings{Last: true})
 }
 

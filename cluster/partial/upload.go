@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -135,7 +136,7 @@ func (u *uploader) add(ctx context.Context, copies []*mailCopy, body []byte) err
 	return nil
 }
 
-// errorRecorder records the error of a reader, so that it can be told from the errors of the reader's consumer.
+// errorRecorder records the error of a reader, to distinguish it from the errors of the reader's consumer.
 type errorRecorder struct {
 	r   io.Reader
 	err error
@@ -157,9 +158,12 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	if m.Message.To = nil; msg.Queue.IsQuarantine() {
 		m.Retention = msg.Expires.Sub(u.backupTime)
 	}
+	noDSN := msg.Queue.IsPushed() && u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
-		to.LastReply = mail.Reply{}
+		if to.LastReply = (mail.Reply{}); noDSN {
+			to.Notify = mail.NotifyNever
+		}
 		m.Message.To = append(m.Message.To, to)
 		if f := u.folders[c.folder]; msg.Queue.IsMailbox() || c.entry.Date != 0 {
 			m.Placements = append(m.Placements, spool.Placement{To: c.to, Date: c.date(), Flags: uint8(c.entry.FlagSet.Flags), Keywords: c.entry.FlagSet.Keywords,
@@ -167,6 +171,13 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 		}
 	}
 	return m
+}
+
+// isSenderReassigned reports whether the sender's address is a mailbox of another account that is newer than msg.
+// Package bounce discards a DSN in that case, but cannot detect it once the message has a new arrival time.
+func (u *uploader) isSenderReassigned(msg *spool.Message) bool {
+	dest, err := u.cluster.Directory().Lookup(msg.From)
+	return err == nil && dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.CreatedAfter(msg.Arrived)
 }
 
 // flush proposes the batch.

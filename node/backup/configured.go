@@ -61,6 +61,8 @@ func adviseOnDir(dir string, err error) error {
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("backup.repo: %w; if it is new, run \"install -d -o %s -m 700 %s\"; then restart the server", err, host.UserName(os.Geteuid()), dir)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("backup.repo: %w; check the directory's owner, and restart the server if the directory was unavailable at startup", err)
 	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("backup.repo: %w; under systemd, add the directory to ReadWritePaths with \"systemctl edit bsmtpd\"", err)
 	}

@@ -153,7 +153,7 @@ func (r Repo) openBackup(ctx context.Context, name string) (*repository.Reader, 
 	return reader, explain(err)
 }
 
-// resolve replaces "latest" or an empty name with the ID of the own cluster's newest backup, if there is one.
+// resolve replaces "latest" or an empty name with the ID of r.Cluster's newest backup, if there is one.
 func (r Repo) resolve(all []repository.Backup, name string) string {
 	if name != "" && !strings.EqualFold(name, wire.LatestBackup) {
 		return name

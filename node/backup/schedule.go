@@ -215,7 +215,7 @@ func (s *scheduler) status(at time.Time) peerStatus {
 	return out
 }
 
-// warnings describes the failures that an operator must look into.
+// warnings describes the failures that need an operator's attention.
 func (s *scheduler) warnings() (out []string) {
 	if !s.config().IsScheduled() {
 		return nil
