@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/bodyrepair"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/logadapter"
@@ -27,6 +28,7 @@ type base struct {
 	metrics     metrics
 	diskRetrier *fulldisk.Retrier
 	damage      damageStats
+	bodyRepair  bodyrepair.Repairer
 
 	identityLock chan struct{} // capacity 1; locks the identity file during an update
 
@@ -115,6 +117,7 @@ type damageStats struct {
 	mu     sync.Mutex // guards the fields below
 	count  int64
 	last   *kv.DamageError
+	other  *kv.DamageError // the latest damage that base.bodyRepair cannot fix
 	logged time.Time
 }
 
@@ -131,21 +134,33 @@ func salvageAdvice(dir string) string {
 func (n *base) reportDamage(d *kv.DamageError) {
 	n.metrics.badReads.Inc()
 	now := time.Now()
+	report, inBody := bodyrepair.ReportOf(d)
+	if inBody {
+		n.bodyRepair.Report(report)
+	}
 	n.damage.mu.Lock()
 	n.damage.count++
-	n.damage.last = d
+	if n.damage.last = d; !inBody {
+		n.damage.other = d
+	}
 	quiet := now.Sub(n.damage.logged) < damageLogInterval
 	if !quiet {
 		n.damage.logged = now
 	}
 	count := n.damage.count
 	n.damage.mu.Unlock()
-	select {
-	case n.damage.found <- struct{}{}:
-	default:
+	if !inBody {
+		n.damage.wakeRepair()
 	}
 	if !quiet {
-		n.log.Error("the spool is damaged: this node cannot deliver the affected messages", "error", d, "failed_reads", count, "do", n.damageAdvice())
+		n.log.Error("the spool is damaged: this node cannot deliver the affected messages", "error", d, "failed_reads", count, "do", n.damageAdvice(inBody))
+	}
+}
+
+func (s *damageStats) wakeRepair() {
+	select {
+	case s.found <- struct{}{}:
+	default:
 	}
 }
 
@@ -153,12 +168,25 @@ func (n *base) reportDamage(d *kv.DamageError) {
 // was found since the start.
 func (n *base) DamageWarning() string {
 	n.damage.mu.Lock()
-	last, count := n.damage.last, n.damage.count
+	last, other, count := n.damage.last, n.damage.other, n.damage.count
 	n.damage.mu.Unlock()
 	if last == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, n.damageAdvice())
+	var advice string
+	switch chunks, complete := n.bodyRepair.Repaired(); {
+	case other != nil:
+		last, advice = other, n.damageAdvice(false)
+	case n.bodyRepair.Failure() == nil && n.bodyRepair.Warning() != "": // the damaged file is gone, so a resync would not help
+		advice = "check the disk and its kernel log"
+	case !complete:
+		advice = n.damageAdvice(n.bodyRepair.Failure() == nil)
+	case chunks > 0:
+		advice = fmt.Sprintf("the message data was repaired from other members (chunks: %d), but check the disk and its kernel log", chunks)
+	default:
+		advice = "no stored message is affected, but check the disk and its kernel log"
+	}
+	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, advice)
 }
 
 // stateLogger returns the logger for the state store. A fatal error stops the node.

@@ -191,8 +191,9 @@ func (c *failureCounter) isExhausted(first uint64) bool {
 // copyOut copies the live chunks of the log entries in (after, through] to the state store. They are durable after
 // the next flush. It works in batches, between which commands are applied.
 //
-// A corrupt chunk is skipped, and later reads of it fail. An I/O error ends the copy with a logReadError, unless
-// skipUnreadable is set, in which case the chunk is also treated as lost.
+// A corrupt chunk is skipped. Its record keeps its length and checksum, and reads of it fail until package bodyrepair
+// has fetched it from a peer. An I/O error ends the copy with a logReadError, unless skipUnreadable is set, in which
+// case the chunk is also treated as lost.
 func (n *bodies) copyOut(after, through uint64, skipUnreadable bool) error {
 	return n.copyOutBatches(after, through, skipUnreadable, copyOutBatchBytes)
 }

@@ -6,6 +6,7 @@ import (
 	"path"
 	"time"
 
+	"bsmtpd/cluster/bodyrepair"
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
@@ -23,6 +24,38 @@ const (
 	pruneBatchDivisor = 16          // a batch is the number of retained segments divided by this
 	minPruneBatch     = 8           // segments added to every batch
 )
+
+// openBodies opens the retained segments and the reader of log-resident chunks. A node with peers starts even if
+// segments are missing, and fetches their mail.
+func (n *bodies) openBodies() (err error) {
+	n.retained, err = bodystore.OpenRetained(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.RetainedDir), n.db)
+	if missing, ok := errors.AsType[*bodystore.MissingError](err); ok && n.canRepair() {
+		for _, f := range missing.Segments {
+			n.reportDamage(&kv.DamageError{Part: "retained segment " + f.Name(), Entry: f.MinIndex, Err: errors.New("the file is missing or truncated")})
+		}
+	} else if err != nil {
+		return err
+	}
+	n.chunks = bodystore.New(n.logs.WAL, n.retained, n.reportDamage)
+	n.chunks.OnLost = func(index uint64) { n.bodyRepair.Report(bodyrepair.Report{Entry: index}) }
+	return nil
+}
+
+// segmentOf returns the first and last entry of the segment that holds an entry, in the log or retained.
+func (n *bodies) segmentOf(index uint64) (first, last uint64, ok bool) {
+	tail, hasTail := n.logs.Tail() // a segment moves from the tail to the sealed ones, and from there to the retained
+	if end, err := n.logs.LastIndex(); err == nil && hasTail && tail.MinIndex <= index && index <= end {
+		return tail.MinIndex, end, true
+	}
+	sealed, _ := n.logs.SealedSegments()
+	for _, s := range sealed {
+		if s.MinIndex <= index && index <= s.MaxIndex {
+			return s.MinIndex, s.MaxIndex, true
+		}
+	}
+	f, ok := n.retained.Find(index)
+	return f.MinIndex, f.MaxIndex, ok
+}
 
 // retainSegment retains a segment that is about to be truncated, if enough of it is live or force is set. The
 // record of the retained segment is durable after the next flush.

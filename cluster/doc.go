@@ -7,6 +7,7 @@
 //
 //	atrest         encryption at rest: keys, state files and backups
 //	barrier        shares one read barrier among many callers
+//	bodyrepair     replaces damaged or missing message bodies with copies from other members
 //	bodystore      reads message bodies from the log and from retained segments
 //	bodysync       transfers message bodies between members, for catch-up and repair
 //	bootstrap      creates or joins a cluster before the first start

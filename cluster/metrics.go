@@ -19,6 +19,8 @@ type metrics struct {
 	snapshots         prometheus.Counter
 	snapshotErrors    prometheus.Counter
 	badReads          prometheus.Counter
+	repairedChunks    prometheus.Counter
+	unrepairedChunks  prometheus.Gauge
 	dropped           prometheus.Counter
 	copiedOutBytes    prometheus.Counter
 	retainedBytes     prometheus.Gauge
@@ -50,6 +52,8 @@ func newMetrics(r *metric.Registry) metrics {
 		applied:           r.Gauge("log_applied_index", "Index of the last Raft log entry applied to the state store."),
 		snapshots:         r.Counter("log_snapshots_total", "Snapshots taken. Each flushes the state store and truncates the Raft log."),
 		badReads:          r.Counter("state_damage_total", "State store reads that failed on a damaged block or a missing file."),
+		repairedChunks:    r.Counter("cluster_repaired_chunks_total", "Damaged or missing chunks of message data that were replaced with another member's copy."),
+		unrepairedChunks:  r.Gauge("cluster_unrepaired_chunks", "Chunks of message data that are unreadable on this node and that no other member has supplied."),
 		dropped:           r.Counter("state_dropped_ranges_total", "Damaged key ranges that were dropped from the state store because mail does not depend on them."),
 		copiedOutBytes:    r.Counter("log_brought_home_bytes_total", "Bytes of queued mail copied to the state store when the Raft log was truncated."),
 		retainedBytes:     r.Gauge("log_shelf_bytes", "Size of the Raft log segments retained after truncation because most of their mail is still queued."),

@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/clock"
 	"bsmtpd/cluster/datadir"
@@ -229,7 +228,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.damageLoop)
 	n.wg.Go(n.resyncLoop)
 	if n.link != nil {
-		for _, loop := range []func(){n.memberRefreshLoop, n.leaderlessLoop, n.advertiseLoop, n.watchQuorum, n.clockLoop, n.rollbackCheckLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.removeDamagedStates} {
+		for _, loop := range []func(){n.memberRefreshLoop, n.leaderlessLoop, n.advertiseLoop, n.watchQuorum, n.clockLoop, n.rollbackCheckLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.bodyRepairLoop, n.removeDamagedStates} {
 			n.wg.Go(loop)
 		}
 		n.wg.Go(func() { n.bodySync.follower.Run(n.ctx) })
@@ -324,7 +323,7 @@ func (n *Node) openStores() error {
 	if u, err := n.host.FS.GetDiskUsage(n.opts.Dir); err == nil && u.TotalBytes > 0 {
 		n.opts.LogBytes = min(n.opts.LogBytes, int64(u.TotalBytes/logDiskDivisor))
 	}
-	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.dataKeys, n.identity.Ready, n.log, n.stateLogger())
+	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.dataKeys, n.identity.Ready, n.canRepair(), n.log, n.stateLogger())
 	if err != nil {
 		return err
 	}
@@ -343,13 +342,12 @@ func (n *Node) openStores() error {
 	if err := n.openApplied(); err != nil {
 		return err
 	}
-	if n.retained, err = bodystore.OpenRetained(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.RetainedDir), n.db); err != nil {
+	if err := n.openBodies(); err != nil {
 		return err
 	}
 	if err := n.finishInstall(); err != nil {
 		return err
 	}
-	n.chunks = bodystore.New(n.logs.WAL, n.retained, n.reportDamage)
 	m, err := machine.Load(n.db)
 	if err != nil {
 		return err

@@ -11,14 +11,18 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/cluster/bodyrepair"
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/reclaim"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 )
 
-// A node with peers repairs damage that it cannot drop by a resync (resync.go).
+// A node with peers fetches damaged message bodies from them while it runs (package bodyrepair). It repairs other
+// damage that it cannot drop by a resync (resync.go), and also bodies that it has failed to fetch.
 
 // repairInterval is how often a node that still serves checks whether it can stop for a repair.
 const repairInterval = 5 * time.Second
@@ -31,9 +35,14 @@ func (n *base) canRepair() bool {
 	return !n.opts.offline && !n.opts.standalone && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
 }
 
-// damageAdvice returns the operator's next step for damage that has not stopped the node.
-func (n *base) damageAdvice() string {
-	if n.canRepair() {
+// damageAdvice returns the operator's next step for damage that has not stopped the node. fetching means that
+// base.bodyRepair is working on it.
+func (n *base) damageAdvice(fetching bool) string {
+	switch {
+	case !n.canRepair():
+	case fetching:
+		return "check the disk; " + selfRepairText + " by fetching the affected message data"
+	default:
 		return "check the disk; " + selfRepairText + " when all of them are healthy and form a quorum without it"
 	}
 	return salvageAdvice(n.opts.Dir)
@@ -84,6 +93,13 @@ func (n *Node) repairLoop() {
 				break
 			}
 			if n.canRepair() && n.peersAreHealthy() {
+				// The peer that was missing may just have returned.
+				if n.bodyRepair.Pass(n.ctx, n.bodyRepairNode()); n.ctx.Err() != nil || !n.peersAreHealthy() {
+					continue
+				}
+				if d = n.persistentDamage(); d == nil {
+					break
+				}
 				n.Resign(n.ctx)
 				n.fail(d)
 				return
@@ -119,11 +135,40 @@ func (m *MemberStatus) isHealthy() bool {
 	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
 }
 
-// persistentDamage returns the damage that was found last, if reading it again fails too.
+// bodyRepairLoop fetches damaged and lost message bodies from the peers.
+func (n *Node) bodyRepairLoop() { n.bodyRepair.Run(n.ctx, n.bodyRepairNode()) }
+
+func (n *Node) bodyRepairNode() bodyrepair.Node {
+	return bodyrepair.Node{
+		DB: n.db, Log: n.log, Segment: n.segmentOf, WriteLocal: n.writeLocal,
+		NewLog: func() body.Log { return bodystore.New(n.logs.WAL, n.retained, nil) },
+		Epoch:  n.streams.currentEpoch, CheckEpoch: n.streams.checkEpoch,
+		Peers: n.PeerNames, Fetch: n.bodySync.client.Fetch,
+		OnRepaired: func() {
+			n.deletions.Add(reclaim.Everything, 0) // releases a retained segment that has no mail left
+			select {
+			case n.fsm.snapshotDue <- struct{}{}: // the next start must not replay a damaged entry
+			default:
+			}
+		},
+		OnFailed:       n.damage.wakeRepair,
+		RepairedChunks: n.metrics.repairedChunks, UnrepairedChunks: n.metrics.unrepairedChunks,
+	}
+}
+
+// persistentDamage returns damage that only a resync can repair, or nil.
 func (n *Node) persistentDamage() *kv.DamageError {
+	return cmp.Or(n.otherDamage(), n.bodyRepair.Failure())
+}
+
+// otherDamage returns the damage outside message bodies that was found last, if reading it again fails too.
+func (n *Node) otherDamage() *kv.DamageError {
 	n.damage.mu.Lock()
-	d := n.damage.last
+	d := n.damage.other
 	n.damage.mu.Unlock()
+	if d == nil {
+		return nil
+	}
 	if d.Retry != nil {
 		if kv.IsDamage(d.Retry()) {
 			return d

@@ -62,14 +62,6 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 		tc.start(victim)
 		repaired()
 	}
-	// logged stores a message, followed by another so that it is not the last in the log.
-	logged := func(seed uint64) (spool.Item, string) {
-		text := randomText(seed, 400)
-		it := tc.leader().storeMessage(t, "account/jansen", text)
-		tc.leader().storeMessage(t, "account/jansen", "next")
-		tc.waitConverged()
-		return it, text
-	}
 
 	// A start finds this damage.
 	victim.Close()
@@ -87,21 +79,14 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	stopsForRepair("apply: ")
 
 	// A start finds this damage in the log, because no snapshot covers it.
-	_, text := logged(200)
+	text := randomText(200, 400)
+	tc.leader().storeMessage(t, "account/jansen", text)
+	tc.leader().storeMessage(t, "account/jansen", "next") // so that the damaged entry is not the last
+	tc.waitConverged()
 	tc.kill(victim)
 	damageInLog(t, victim.disk, text)
 	victim = tc.boot(victim)
 	repaired()
-
-	// Only a reader finds this damage in the log.
-	it, text := logged(201)
-	victim.Close()
-	damageInLog(t, victim.disk, text)
-	tc.start(victim)
-	if _, err := victim.Spool().Bodies().ReadSmall(it.ID, int64(len(text))); !kv.IsDamage(err) {
-		t.Fatalf("reading the body: %v", err)
-	}
-	stopsForRepair("Raft log entry")
 
 	// Only a reader finds this damage in the state store.
 	victim.Close()

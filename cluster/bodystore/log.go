@@ -22,6 +22,9 @@ import (
 // because new mail for an online customer is read within milliseconds, and the messages of a queue tend to be
 // adjacent in the log.
 type Log struct {
+	// OnLost is called with the log entry of each lost chunk that a reader finds. It may be nil.
+	OnLost func(index uint64)
+
 	source   combinedLog
 	onDamage func(*kv.DamageError)
 
@@ -119,7 +122,7 @@ func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	default:
 		return cloneIfSmall(data, data[p.Offset:end:end]), nil
 	}
-	d := &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", p.Index), Err: err}
+	d := &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", p.Index), Entry: p.Index, Err: err}
 	d.Retry = func() error {
 		_, err := New(l.source.log, l.source.retained, nil).Chunk(p)
 		return err
@@ -128,6 +131,13 @@ func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 		l.onDamage(d)
 	}
 	return nil, d
+}
+
+// ReportLost implements body.LossReporter.
+func (l *Log) ReportLost(p body.LogPos) {
+	if l.OnLost != nil {
+		l.OnLost(p.Index)
+	}
 }
 
 // combinedLog reads entries from the log, falling back to the retained segments.

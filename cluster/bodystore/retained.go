@@ -91,9 +91,11 @@ func (seg Segment) MinLiveBytes(lowSpace bool) int64 {
 }
 
 // OpenRetained loads the Segment records from state, and checks that their files in dir exist and are complete.
+// If the only fault is that some are not, the error is a *MissingError and the result is usable.
 func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) (*Retained, error) {
 	r := &Retained{fs: fsys, keys: keys, Dir: dir}
 	var err error
+	var missing MissingError
 	for k, v := range spool.ScanLocal(state, []byte(retainedPrefix), &err) {
 		var seg Segment
 		if derr := kv.Decode(v, &seg); derr != nil {
@@ -101,10 +103,12 @@ func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) 
 		}
 		name := path.Join(r.Dir, seg.Name())
 		switch info, serr := fsys.Stat(name); {
+		case errors.Is(serr, fs.ErrNotExist):
+			missing.add(seg, fmt.Errorf("a retained segment with queued mail is missing: %w", serr))
 		case serr != nil:
-			return r, fmt.Errorf("a retained segment with queued mail is missing: %w", serr)
+			return r, fmt.Errorf("a retained segment with queued mail is inaccessible: %w", serr)
 		case info.Size() < seg.Bytes:
-			return r, fmt.Errorf("retained segment %s holds queued mail, but has %d bytes instead of %d", name, info.Size(), seg.Bytes)
+			missing.add(seg, fmt.Errorf("retained segment %s holds queued mail, but has %d bytes instead of %d", name, info.Size(), seg.Bytes))
 		}
 		if seg.DataKey != 0 { // without the key, its mail would be mistaken for corrupt
 			if _, err := keys.Derive(seg.DataKey, "log", nil); err != nil {
@@ -113,8 +117,26 @@ func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) 
 		}
 		r.segments = append(r.segments, seg)
 	}
+	if err == nil && missing.first != nil {
+		err = &missing
+	}
 	return r, err
 }
+
+// MissingError reports retained segments whose files are missing or truncated.
+type MissingError struct {
+	Segments []Segment
+	first    error // describes Segments[0]
+}
+
+func (e *MissingError) add(seg Segment, err error) {
+	if e.Segments = append(e.Segments, seg); e.first == nil {
+		e.first = err
+	}
+}
+
+func (e *MissingError) Error() string { return e.first.Error() }
+func (e *MissingError) Unwrap() error { return e.first }
 
 // RemoveOrphans deletes segment files that have no record. They are left by a crash before the record became
 // durable or after it was deleted.
@@ -228,6 +250,16 @@ func (r *Retained) Has(index uint64) bool {
 	defer r.mu.Unlock()
 	_, found := r.find(index)
 	return found
+}
+
+// Find returns the retained segment that contains the entry with the given index.
+func (r *Retained) Find(index uint64) (Segment, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i, found := r.find(index); found {
+		return r.segments[i], true
+	}
+	return Segment{}, false
 }
 
 // Link hard-links a segment file from logDir into r.Dir.

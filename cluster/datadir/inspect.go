@@ -28,8 +28,9 @@ import (
 // The check must precede opening the stores: raft-wal overwrites what it considers a torn write, and Pebble deletes
 // files that are not in its manifest. A rejected directory must stay intact for investigation.
 //
-// ready is Identity.Ready. stateLogger receives Pebble's log output.
-func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *slog.Logger, stateLogger pebble.Logger) (uint64, error) {
+// ready is Identity.Ready. With hasPeers, missing retained segments are accepted, because the node can fetch their
+// mail. stateLogger receives Pebble's log output.
+func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready, hasPeers bool, logger *slog.Logger, stateLogger pebble.Logger) (uint64, error) {
 	snaps := snapshots.NewOffline(fsys, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
@@ -51,7 +52,7 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *sl
 		if log.MarkerProblem != "" {
 			logger.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.MarkerProblem)
 		}
-		applied, origin, err := peekState(fsys, dir, keys, stateLogger)
+		applied, origin, err := peekState(fsys, dir, keys, hasPeers, stateLogger)
 		if errors.Is(err, syscall.EAGAIN) { // locked by another process, not damaged
 			return 0, err
 		}
@@ -94,8 +95,8 @@ const salvageAdvice = `"bsmtpd spool salvage" recovers every readable message`
 const restoreAdvice = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all problems`
 
 // peekState opens the state store read-only and returns its applied index and origin. It also checks that the
-// retained segments exist.
-func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, origin Origin, err error) {
+// retained segments exist, unless the node has peers.
+func peekState(fsys host.FS, dir string, keys *atrest.Keys, hasPeers bool, log pebble.Logger) (applied uint64, origin Origin, err error) {
 	db, err := OpenState(fsys, dir, log, kv.Options{FS: keys.WrapFS(fsys), ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		return 0, origin, err
@@ -109,6 +110,9 @@ func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 	}
 	if err == nil {
 		_, err = bodystore.OpenRetained(fsys, keys, path.Join(dir, RetainedDir), db)
+		if _, missing := errors.AsType[*bodystore.MissingError](err); missing && hasPeers {
+			err = nil
+		}
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return 0, origin, err

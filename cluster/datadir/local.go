@@ -12,6 +12,7 @@ import (
 //
 //	own/form           LocalFormat, once the records of an older directory are migrated
 //	own/prefetch       a prefetch.Marker, while the store may hold chunks of entries that are not applied yet
+//	own/repair         pending repairs of message bodies; see package bodyrepair
 //	own/shelf/<entry>  a retained segment, by its first index
 //	own/stream         the Origin: the snapshot from which the state was installed
 //	own/flow<minute>   message counts for one minute of the last day; see TrafficPrefix

@@ -19,6 +19,9 @@ type DamageError struct {
 	Key  []byte // the record's key, if only its value in a blob file is unreadable
 	Err  error
 
+	// Entry is the index of the log entry, if a body chunk cannot be read from the Raft log.
+	Entry uint64
+
 	// Retry repeats the read of a Part, without any cache.
 	Retry func() error
 }

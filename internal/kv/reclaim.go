@@ -211,7 +211,10 @@ func (c *runCursor) close() {
 // of all files is above a target, so RewriteBlobs lowers that target for a while.
 func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() bool) (complete bool, err error) {
 	target, needBytes := s.planBlobRewrite()
-	if needBytes == 0 || !s.blobs.enabled.Load() {
+	if needBytes == 0 {
+		return true, nil
+	}
+	if s.CheckBlobFooters(); !s.blobs.enabled.Load() {
 		return true, nil
 	}
 	if needBytes > freeBytes {

@@ -44,6 +44,11 @@ type Log interface {
 	Chunk(p LogPos) ([]byte, error)
 }
 
+// LossReporter is a Log that is notified of lost chunks, whose record names an entry that the log no longer has.
+type LossReporter interface {
+	ReportLost(p LogPos)
+}
+
 // The first byte of a chunk record is a tag.
 const (
 	tagInline = 0 // the chunk's data follows
@@ -137,6 +142,9 @@ func (r Reader) readChunk(id ID, n int) ([]byte, error) {
 			return chunk, err
 		}
 		if retried {
+			if l, ok := r.Log.(LossReporter); ok {
+				l.ReportLost(pos)
+			}
 			return nil, corruptError(fmt.Sprintf("chunk %d of body %s", n, id), err)
 		}
 	}
