@@ -2,10 +2,12 @@ package node
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
 )
 
@@ -18,6 +20,9 @@ func (n *Node) admit() error {
 	}
 	if err := n.cluster.Failed(); err != nil {
 		return mail.Fail(mail.Unavailable, "the mail store has failed")
+	}
+	if n.cluster.CatchUpProgress() != nil {
+		return mail.Fail(mail.Unavailable, "this node is behind the others and accepts no mail until it has caught up")
 	}
 	if err := n.cluster.CheckLag(); err != nil {
 		return err
@@ -46,7 +51,9 @@ func (n *Node) NotReady() []string {
 	if reason := n.cluster.LeaderlessReason(); reason != "" {
 		reasons = append(reasons, "no leader, so mail cannot be stored: "+reason)
 	}
-	if err := n.cluster.CheckLag(); err != nil {
+	if progress := n.catchUpText(); progress != "" {
+		reasons = append(reasons, progress)
+	} else if err := n.cluster.CheckLag(); err != nil {
 		reasons = append(reasons, err.Error())
 	}
 	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.Unavailable {
@@ -58,14 +65,25 @@ func (n *Node) NotReady() []string {
 // startupReason returns the reason that NotReady reports before startup completes and after shutdown.
 func (n *Node) startupReason() string {
 	if n.scheduler.Load() != nil { // otherwise the components may not exist yet
+		var details []string
 		if warning, active := n.cluster.RollbackWarning(); active {
-			return "starting; " + warning
+			details = append(details, warning)
+		} else if reason := n.cluster.LeaderlessReason(); reason != "" {
+			details = append(details, "no leader yet: "+reason)
 		}
-		if reason := n.cluster.LeaderlessReason(); reason != "" {
-			return "starting; no leader yet: " + reason
+		if progress := n.catchUpText(); progress != "" {
+			details = append(details, progress)
+		}
+		if len(details) > 0 {
+			return "starting; " + strings.Join(details, "; ")
 		}
 	}
 	return "starting or stopping"
+}
+
+// catchUpText describes this node's catch-up, or returns "" if there is none.
+func (n *Node) catchUpText() string {
+	return clusteradmin.CatchUpToWire(n.cluster.CatchUpProgress()).String()
 }
 
 // maxClockSkew is the largest offset from the other nodes' clocks that causes no warning.

@@ -52,6 +52,7 @@ import (
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/backup"
+	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
 	"bsmtpd/server/acme"
@@ -93,6 +94,7 @@ type Node struct {
 	hostname string
 
 	cluster          *cluster.Node
+	catchUp          *clusteradmin.CatchUpMonitor
 	diskSpace        *fulldisk.Monitor
 	queueMetrics     *queuemetrics.Collector
 	filter           *filter.Filter
@@ -199,6 +201,9 @@ func (n *Node) openCluster() error {
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered,
 		OnFatal: func(err error) { n.fatalErr <- err },
 	})
+	if err == nil {
+		n.catchUp = clusteradmin.NewCatchUpMonitor(n.cluster.CatchUpProgress, n.log, n.reg)
+	}
 	return err
 }
 
@@ -227,6 +232,7 @@ func (n *Node) Run(ctx context.Context) error {
 		tier{{"smtpd", n.whenReady(n.smtpd.Run)}, {"login events", n.whenReady(n.loginEvents.Run)}, {"pickup", n.whenReady(n.pickup.Run)}, {"pop3", n.whenReady(n.servePOP3)}, {"imap", n.whenReady(n.serveIMAP)}},
 		tier{
 			{"startup", n.start},
+			{"catch-up monitor", n.catchUp.Run},
 			{"delivery", n.whenReady(n.delivery.Run)},
 			{"ACME challenges", n.acme.Serve},
 			{"ACME orders", n.whenReady(n.acme.Run)},

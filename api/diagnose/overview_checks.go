@@ -99,6 +99,11 @@ func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 	case !m.Reachable:
 		c.report("node "+m.Node, wire.Bad, subject, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
 		return
+	case !m.Ready && m.CatchUp != nil && m.CatchUp.Cause != "":
+		c.report("node "+m.Node, wire.Bad, subject, m.Node+" cannot catch up", strings.Join(m.Reasons, "; "), "Fix the reported cause. The node then resumes automatically.")
+		return
+	case !m.Ready && m.CatchUp != nil:
+		c.report("node "+m.Node, wire.Warn, subject, m.Node+" is catching up", strings.Join(m.Reasons, "; "), "Wait, and keep the other nodes running. The node accepts mail when it has caught up.")
 	case !m.Ready && strings.Contains(strings.Join(m.Reasons, " "), wire.NoSpace):
 		c.report("node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), c.freeSpaceAdvice(m))
 		return

@@ -1,8 +1,12 @@
 package wire
 
 import (
+	"cmp"
+	"fmt"
 	"net/netip"
 	"time"
+
+	"bsmtpd/mail"
 )
 
 // Cluster is the status of a cluster and its members, as reported by one node.
@@ -77,6 +81,53 @@ type ClusterMember struct {
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled or not reported"`
 
 	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
+
+	CatchUp *CatchUp `json:"catch_up,omitempty" doc:"progress of a node that is new or has missed too much of the Raft log; absent otherwise"`
+}
+
+// CatchUp is the progress of a node that fetches mail and a snapshot from the other nodes.
+type CatchUp struct {
+	Phase          string `json:"phase" doc:"comparing (finding the mail that the node lacks), bodies (fetching it), state (receiving the snapshot) or installing"`
+	Source         string `json:"source" doc:"the node that sends the data"`
+	DoneBytes      int64  `json:"done_bytes" doc:"bytes transferred in this phase"`
+	TotalBytes     int64  `json:"total_bytes" doc:"bytes to transfer in this phase, which grow as mail arrives; 0 if unknown"`
+	BytesPerSecond int64  `json:"bytes_per_second" doc:"recent transfer rate; 0 if unknown"`
+	RemainingMS    int64  `json:"remaining_ms" doc:"estimated milliseconds until this phase ends; 0 if unknown"`
+	Cause          string `json:"cause,omitempty" doc:"why the node is stuck: disk_space, source, install or local; absent if it is not"`
+	Stuck          string `json:"stuck,omitempty" doc:"explanation of the cause, and the next step"`
+}
+
+// catchUpPhases describes the values of CatchUp.Phase.
+var catchUpPhases = map[string]string{
+	"comparing": "finding the mail that this node lacks", "bodies": "fetching mail",
+	"state": "receiving the snapshot", "installing": "installing the snapshot",
+}
+
+// String describes the progress in one line. It returns "" if c is nil.
+func (c *CatchUp) String() string {
+	if c == nil {
+		return ""
+	}
+	text, amount := "catching up from "+c.Source, ""
+	if c.TotalBytes > 0 && c.Phase != "installing" {
+		amount = fmt.Sprintf("%s of %s (%d%%)", mail.Size(c.DoneBytes), mail.Size(c.TotalBytes), 100*c.DoneBytes/c.TotalBytes)
+	}
+	switch {
+	case c.Cause != "" && amount != "":
+		return text + " is stuck at " + amount + ": " + c.Stuck
+	case c.Cause != "":
+		return text + " is stuck: " + c.Stuck
+	}
+	if text += ": " + cmp.Or(catchUpPhases[c.Phase], c.Phase); amount != "" {
+		text += ", " + amount
+	}
+	if c.BytesPerSecond > 0 {
+		text += fmt.Sprintf(", %s/s", mail.Size(c.BytesPerSecond))
+	}
+	if c.RemainingMS > 0 {
+		text += fmt.Sprintf(", about %s left", (time.Duration(c.RemainingMS) * time.Millisecond).Round(time.Second))
+	}
+	return text
 }
 
 // ClusterToken is a join token, with which new nodes join the cluster.

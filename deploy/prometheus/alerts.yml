@@ -192,6 +192,23 @@ groups:
           summary: "The last backup is older than node.max_backup_age"
           action: "Run 'bsmtpd backup create', and check the schedule. If you back up in another way, set node.max_backup_age to 0."
 
+      - alert: BsmtpdMailUnreadable
+        expr: bsmtpd_cluster_unrepaired_chunks > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read some mail, and no other node has supplied it"
+          action: "Start any nodes that are down. See 'Automatic repair from peers' in doc/howto/recovery.md."
+
+      - alert: BsmtpdCatchUpStuck
+        # The cause may change between attempts, so it is not a label of the alert.
+        expr: max without (cause) (max_over_time(bsmtpd_cluster_catch_up_stuck[2m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot catch up, so the cluster has one copy fewer"
+          action: "Run 'bsmtpd cluster status' for the cause. See 'Catch up after an outage' in doc/howto/cluster.md."
+
       - alert: BsmtpdPlannerFull
         expr: increase(bsmtpd_delivery_list_full_total[15m]) > 0
         for: 15m

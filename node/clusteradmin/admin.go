@@ -1,6 +1,7 @@
 // Package clusteradmin performs the cluster operations that the API offers: status, join tokens, node removal, CA
 // rotation, leadership transfer, log compaction, protocol downgrade and backups. [Admin] implements them on a
-// [cluster.Node]. [EncryptionToWire] and [SandboxToWire] convert a node's status to its API form.
+// [cluster.Node]. [EncryptionToWire] and [SandboxToWire] convert a node's status to its API form, and
+// [CatchUpMonitor] logs and measures its catch-up.
 package clusteradmin
 
 import (

@@ -52,6 +52,7 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
 	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
 	out.Rules, out.Encryption, out.Confinement = s.SharedSettings, EncryptionToWire(s.Encryption), SandboxToWire(s.Sandbox)
+	out.CatchUp = CatchUpToWire(s.CatchUp)
 	out.Lag = leaderIndex - min(leaderIndex, s.Applied)
 	out.ClockOffMS = m.ClockOffset.Milliseconds()
 	switch {

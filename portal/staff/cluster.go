@@ -57,7 +57,7 @@ func newNodeRow(m wire.ClusterMember) nodeRow {
 		return r
 	}
 	r.Problems = append(r.Problems, m.Reasons...)
-	if m.Lag > maxLag {
+	if m.Lag > maxLag && m.CatchUp == nil { // Reasons describes a catch-up
 		r.Warnings = append(r.Warnings, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
 	}
 	if skew := time.Duration(m.ClockOffMS) * time.Millisecond; skew > maxClockSkew || skew < -maxClockSkew {

@@ -59,6 +59,9 @@ median of all nodes' clocks.
 A node shown as "learner" has a full copy of the data but does not vote. A node shown as
 "joining" has been admitted to the cluster but does not receive data yet.
 
+A node that is new or far behind fetches the mail that it lacks. The line below it then
+shows its progress and the time remaining, or why it is stuck.
+
 The exit code is 1 if there is no leader, or if a node is unreachable, is not ready or has
 an incorrect clock.`,
 		Example: `  bsmtpd cluster status
