@@ -16,7 +16,7 @@ import (
 // storedMail is a cluster with small log segments, and the messages in it.
 type storedMail struct {
 	*testCluster
-	ids   []mail.ID
+	ids   []body.ID
 	texts []string
 }
 
@@ -29,7 +29,12 @@ func newStoredMail(t *testing.T, nodes int) *storedMail {
 			size = body.ChunkBytes + 3000 // its second chunk is in another segment
 		}
 		text := randomText(i, size)
-		s.ids, s.texts = append(s.ids, s.leader().storeMessage(t, "account/jansen", text).ID), append(s.texts, text)
+		it := s.leader().storeMessage(t, "account/jansen", text)
+		m, _, err := s.leader().Spool().Message(it.Queue, it.ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.ids, s.texts = append(s.ids, m.Body), append(s.texts, text)
 	}
 	s.waitConverged()
 	return s
@@ -100,7 +105,7 @@ func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
 	s := newStoredMail(t, 3)
 	victim := s.followers()[0]
 
-	// In the log. The reader finds one of two damaged messages in a segment.
+	// In the log. The reader finds one of three damaged messages, and at least one other is in the same segment.
 	victim.Close()
 	damageInLog(t, victim.disk, s.texts[100])
 	damageInLog(t, victim.disk, s.texts[101])
@@ -129,7 +134,11 @@ func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
 	// In a blob file.
 	s.copyOutAll(victim)
 	victim.Close()
-	damageMiddleOf(t, victim.disk, "b/")
+	for name, data := range allFiles(victim.disk, "/data/state") {
+		if strings.HasSuffix(name, kv.BlobSuffix) {
+			flipBit(t, victim.disk, name, int64(len(data)/2))
+		}
+	}
 	s.start(victim)
 	if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
 		t.Fatalf("reading the bodies: %v", err)
@@ -149,19 +158,16 @@ func TestABodyThatIsLostInATruncationIsFetchedWhenAPeerReturns(t *testing.T) {
 	victim.Close()
 	peer.Close()
 	damageInLog(t, victim.disk, s.texts[1][body.ChunkBytes:])
-	s.start(victim)
+	victim = s.boot(victim)
 	s.copyOutAll(victim)
 	s.truncate(victim, 30)
 	s.waitWarning(victim, "message data is unreadable on this node (chunks: 1), and no other member has supplied it ("+peer.name)
-	if err := victim.db.Flush(); err != nil {
-		t.Fatal(err)
-	}
 
-	victim.Close()
-	s.start(peer)
-	s.start(victim)
+	s.kill(victim)
+	s.boot(peer)
+	victim = s.boot(victim)
 	s.wantRepaired(victim, 0)
-	if w := victim.Warnings(); len(w) > 0 {
-		t.Errorf("the node warns of %q", w)
+	if w := victim.bodyRepair.Warning(); w != "" {
+		t.Errorf("the node warns: %s", w)
 	}
 }

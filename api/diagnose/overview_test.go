@@ -61,7 +61,9 @@ func TestOtherNodesWarningsAreReported(t *testing.T) {
 	checker := healthChecker{h: h, queues: &queueStats{}, system: &systemStats{}, nodesByWarning: map[string][]string{}}
 	const typo, expired = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
 	checker.system.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
-		member("n2", typo, expired), member("n3", expired, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
+		member("n2", typo, expired), member("n3", expired, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB"),
+		{Node: "n5", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies"}},
+		{Node: "n6", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies", Cause: "disk_space"}}}}
 	checker.run()
 	var problems []string
 	for _, f := range checker.findings {
@@ -70,7 +72,8 @@ func TestOtherNodesWarningsAreReported(t *testing.T) {
 		}
 	}
 	got := strings.Join(problems, "; ")
-	want := "warn Low disk space on n2: 900MiB free; warn Low disk space on n3: 900MiB free; bad n4 is deferring new mail: disk nearly full; warn Warning on n2; warn Warning on n2, n3"
+	want := "warn Low disk space on n2: 900MiB free; warn Low disk space on n3: 900MiB free; bad n4 is deferring new mail: disk nearly full; " +
+		"warn n5 is catching up; bad n6 cannot catch up; warn Warning on n2; warn Warning on n2, n3"
 	if got != want {
 		t.Errorf("told: %s\nwant: %s", got, want)
 	}

@@ -7,6 +7,7 @@
 package bodyrepair
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -213,16 +214,26 @@ func (r *Repairer) Pass(ctx context.Context, n Node) (failures int) {
 	return failures
 }
 
+// savePending durably records the reports that have to be repeated.
 func savePending(n Node, reports []Report) error {
-	return n.WriteLocal(func(tx kv.Tx) error {
-		if len(reports) > 0 {
-			return tx.Set([]byte(pendingKey), kv.Encode(reports))
+	key := []byte(pendingKey)
+	var value []byte
+	if len(reports) > 0 {
+		value = kv.Encode(reports)
+	}
+	if old, err := n.DB.Get(key); err == nil && bytes.Equal(old, value) {
+		return nil
+	}
+	err := n.WriteLocal(func(tx kv.Tx) error {
+		if value == nil {
+			return tx.Delete(key)
 		}
-		if v, err := tx.Get([]byte(pendingKey)); v == nil && err == nil {
-			return nil
-		}
-		return tx.Delete([]byte(pendingKey))
+		return tx.Set(key, value)
 	})
+	if err != nil {
+		return err
+	}
+	return n.DB.Flush()
 }
 
 // publish logs the result of a pass and updates the metrics.
