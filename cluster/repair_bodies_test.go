@@ -136,7 +136,7 @@ func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
 	victim.Close()
 	for name, data := range allFiles(victim.disk, "/data/state") {
 		if strings.HasSuffix(name, kv.BlobSuffix) {
-			flipBit(t, victim.disk, name, int64(len(data)/2))
+			flipBit(t, victim.disk, name, int64(len(data)/10*9)) // in a small block, which pebble examines quickly
 		}
 	}
 	s.start(victim)

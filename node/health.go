@@ -136,7 +136,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.backups.Warnings()...)
 	out = append(out, n.postmaster.Warnings()...)
 	out = append(out, n.mirror.Load().Warnings()...)
-	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil {
+	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil && n.cluster.CatchUpProgress() == nil {
 		deferred := "all mail"
 		if len(n.opts.Config.Node.ProviderDomains) > 0 {
 			deferred = "all mail except to the provider's own addresses"

@@ -52,6 +52,17 @@ type chunk struct {
 	dump.ChunkRef
 	record []byte          // its log position, encoded; nil if its value is in a blob file
 	damage *kv.DamageError // set by unreadable, unless the chunk is lost
+	stored bool            // set by fetch
+}
+
+// isIn reports whether the chunk's record is unchanged. It does not read a blob value: pebble spends seconds on
+// each read of a large damaged block, in search of a flipped bit.
+func (c chunk) isIn(state *kv.Snapshot) (found bool, err error) {
+	key := c.Key()
+	for _, v := range state.ScanSizes(key, kv.PrefixEnd(key), body.LogPosBytes, &err) {
+		found = bytes.Equal(v.Bytes, c.record) && (c.record != nil || v.Len == c.Len+1)
+	}
+	return found && err == nil, err
 }
 
 func (p *pass) run(reports []Report) (err error) {
@@ -162,7 +173,7 @@ func (p *pass) repair(suspects []chunk) error {
 			refusal, err = p.fetch(peer, at, bad)
 		}
 		if err == nil {
-			bad, at, err = p.unreadable(bad)
+			bad, err = p.remaining(bad)
 		}
 	}
 	for _, c := range bad {
@@ -171,6 +182,23 @@ func (p *pass) repair(suspects []chunk) error {
 		}
 	}
 	return err
+}
+
+// remaining returns the chunks that have neither been stored nor changed otherwise.
+func (p *pass) remaining(chunks []chunk) (left []chunk, err error) {
+	state := p.DB.Snapshot()
+	defer state.Close()
+	for _, c := range chunks {
+		if c.stored {
+			continue
+		}
+		if found, err := c.isIn(state); err != nil {
+			return nil, err
+		} else if found {
+			left = append(left, c)
+		}
+	}
+	return left, p.CheckEpoch(p.epoch)
 }
 
 // unreadable returns the chunks that cannot be read, and the log position of the state in which they exist.
@@ -220,6 +248,7 @@ func (p *pass) fetch(peer string, at bodysync.Position, chunks []chunk) (refusal
 			return nil
 		}
 		err = p.store(peer, chunks[i], data)
+		chunks[i].stored = err == nil
 		return err
 	})
 	if rpcErr != nil && err == nil {
@@ -236,14 +265,10 @@ func (p *pass) store(peer string, c chunk, data []byte) error {
 		if err := p.CheckEpoch(p.epoch); err != nil {
 			return err
 		}
-		v, err := tx.Get(key)
-		if c.record == nil {
-			d, ok := errors.AsType[*kv.DamageError](err)
-			unchanged = ok && d.Key != nil // the record exists, and only its value is unreadable
-		} else {
-			unchanged = bytes.Equal(v, c.record)
-		}
-		if !unchanged {
+		state := p.DB.Snapshot()
+		defer state.Close()
+		var err error
+		if unchanged, err = c.isIn(state); !unchanged {
 			return err
 		}
 		return tx.Set(key, body.EncodeInline(data))
