@@ -48,6 +48,9 @@ type Cluster interface {
 // Restorer restores and lists the accounts in backups. To bound its memory, it runs one restore and one listing at a
 // time; further calls wait.
 type Restorer struct {
+	// CheckSpace returns an error if the node's disk is too full for new mail, which ends a restore. It may be nil.
+	CheckSpace func() error
+
 	cluster            Cluster
 	restoring, listing semaphore
 	memoryLimit        int64

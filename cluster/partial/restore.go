@@ -23,6 +23,8 @@ type job struct {
 	source  *repository.Reader
 	budget  memoryBudget
 
+	checkSpace func() error // see Restorer.CheckSpace
+
 	backup     *extract
 	backupTime mail.Time // the cluster time of the last change that the backup contains
 	token      machine.RestoreToken
@@ -50,7 +52,7 @@ func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Reques
 	if req.Progress == nil {
 		req.Progress = func(Progress) {}
 	}
-	j := &job{Request: req, cluster: r.cluster, source: b, budget: memoryBudget(r.memoryLimit)}
+	j := &job{Request: req, cluster: r.cluster, source: b, budget: memoryBudget(r.memoryLimit), checkSpace: r.CheckSpace}
 	err := j.run(ctx)
 	return j.result, err
 }

@@ -385,3 +385,20 @@ func TestListPagesThroughAnAccount(t *testing.T) {
 	_, err := New(f.node).List(t.Context(), b, ListRequest{Login: "janse"})
 	f.wantError(err, mail.NotFound, "has no account janse")
 }
+
+func TestRestoreStopsWhenTheDiskIsNearlyFull(t *testing.T) {
+	f := newFixture(t)
+	f.fill("INBOX", spool.MaxRestoreBatch+1, 500)
+	b := f.backup()
+	f.purge(mailboxQueue)
+	r := New(f.node)
+	r.CheckSpace = func() error {
+		if len(f.messages(mailboxQueue)) > 0 {
+			return mail.Fail(mail.LowSpace, "low on disk space")
+		}
+		return nil
+	}
+	_, err := r.Restore(t.Context(), b, Request{Login: login})
+	f.wantError(err, mail.LowSpace, "repeat the restore")
+	f.restore(b, Request{}, 1, spool.MaxRestoreBatch)
+}

@@ -2,6 +2,7 @@ package partial
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 
@@ -110,6 +111,11 @@ func (u *uploader) readSmall(ctx context.Context, copies []*mailCopy) ([]byte, e
 
 // add adds a message to the batch.
 func (u *uploader) add(ctx context.Context, copies []*mailCopy, body []byte) error {
+	if u.checkSpace != nil {
+		if err := u.checkSpace(); err != nil {
+			return fmt.Errorf("%w; free some space, and repeat the restore", err)
+		}
+	}
 	if len(u.data)+len(body) > spool.ChunkBytes {
 		if err := u.flush(ctx); err != nil {
 			return err

@@ -34,8 +34,9 @@ type Deps struct {
 	Getenv  func(string) string // for the S3 credentials
 	Mail    MailDisk
 
-	IsReady func() bool          // reports whether the node is fit to make a backup
-	MaxAge  func() time.Duration // the setting node.max_backup_age
+	CheckSpace func() error         // returns an error if the data directory's disk is too full for new mail
+	IsReady    func() bool          // reports whether the node is fit to make a backup
+	MaxAge     func() time.Duration // the setting node.max_backup_age
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
@@ -74,6 +75,7 @@ var errBackupRunning = mail.Fail(mail.Limit, "a backup is already running on thi
 // New returns a Service. It does not access the repository.
 func New(cfg Config, d Deps) *Service {
 	s := &Service{deps: d, configured: newConfiguredRepo(cfg, d), restorer: partial.New(d.Cluster), wake: make(chan struct{}, 1)}
+	s.restorer.CheckSpace = d.CheckSpace
 	s.cfg.Store(&cfg)
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.schedule = &scheduler{node: d.Cluster.Identity().Node, config: s.config, now: func() time.Time { return d.Cluster.Now().Std() },
