@@ -19,7 +19,10 @@ import (
 // maxPageKeys is the number of records that are scanned with one database snapshot.
 const maxPageKeys = 1 << 16
 
-var errNoPeers = errors.New("the cluster has no other member")
+var (
+	errNoPeers      = errors.New("the cluster has no other member")
+	errUnverifiable = errors.New("the member's copy cannot be verified until all nodes are upgraded")
+)
 
 // result is the outcome of a pass.
 type result struct {
@@ -243,6 +246,9 @@ func (p *pass) fetch(peer string, at bodysync.Position, chunks []chunk) (refusal
 		refs[i] = c.ChunkRef
 	}
 	rpcErr := p.Fetch(p.ctx, peer, at, refs, func(i int, data []byte, failure error) error {
+		if failure == nil && at.Index == 0 && !refs[i].HasChecksum { // the member may be on another branch of the log
+			failure = errUnverifiable
+		}
 		if failure != nil {
 			refusal = fmt.Errorf("%s: %w", peer, failure)
 			return nil

@@ -163,13 +163,14 @@ func (r *Repairer) Run(ctx context.Context, n Node) {
 	}
 }
 
-// resume loads the reports that were pending when the node stopped.
+// resume loads the reports that were pending when the node stopped. It always asks for the lost chunks, because the
+// node may have stopped before it recorded a report for them.
 func (r *Repairer) resume(n Node) {
 	var reports []Report
 	if v, err := n.DB.Get([]byte(pendingKey)); err != nil || v != nil && kv.Decode(v, &reports) != nil {
-		reports = []Report{{}}
+		reports = nil
 	}
-	for _, report := range reports {
+	for _, report := range append(reports, Report{}) {
 		r.Report(report)
 	}
 }

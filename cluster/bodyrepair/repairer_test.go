@@ -133,3 +133,34 @@ func TestAFailedRepairIsReportedAndResumedAfterARestart(t *testing.T) {
 		t.Errorf("repaired: %t, pending: %q, %v", fx.isRepaired(), pending, err)
 	}
 }
+
+// A node may stop between losing a chunk and the end of the first pass, which records the pending repairs.
+func TestALostChunkIsFetchedAfterARestartWithoutAReport(t *testing.T) {
+	fx := newFixture(t)
+	fx.serve = func(string) error { return nil }
+	fx.node.Segment = func(uint64) (uint64, uint64, bool) { return 0, 0, false }
+	var restarted Repairer
+	restarted.resume(fx.node)
+	if restarted.Pass(t.Context(), fx.node); !fx.isRepaired() {
+		t.Error("the chunk is still lost")
+	}
+}
+
+// Without a log position, a peer on another branch would supply other mail of the same length.
+func TestAChunkWithoutAChecksumNeedsALogPosition(t *testing.T) {
+	for at, want := range map[bodysync.Position]bool{{}: false, {Index: entry, Term: 1}: true} {
+		fx := newFixture(t)
+		damaged := body.EncodeInline(make([]byte, len(fx.data)))
+		if err := fx.node.WriteLocal(func(tx kv.Tx) error { return tx.Set(fx.key, damaged) }); err != nil {
+			t.Fatal(err)
+		}
+		p := pass{Node: fx.node, ctx: t.Context()}
+		p.Fetch = func(_ context.Context, _ string, _ bodysync.Position, _ []dump.ChunkRef, fn func(int, []byte, error) error) error {
+			return fn(0, fx.data, nil)
+		}
+		refusal, err := p.fetch("a", at, []chunk{{ChunkRef: dump.ChunkRef{Body: mail.NewID(entry, 0), Len: len(fx.data)}}})
+		if err != nil || fx.isRepaired() != want || (refusal == nil) != want {
+			t.Errorf("at %v: written: %t, %v, %v", at, fx.isRepaired(), refusal, err)
+		}
+	}
+}

@@ -49,8 +49,8 @@ func (m Marker) Write(tx kv.Tx) error {
 	return tx.Set([]byte(markerKey), kv.Encode(m))
 }
 
-// IsUnconfirmedBy reports whether a state whose last applied command is at last cannot tell if the Marker belongs to
-// its history. A state that ends earlier in the Marker's own term can, because a term has only one leader.
+// IsUnconfirmedBy reports whether the term records of a state, which end at last, neither confirm nor exclude the
+// Marker. An earlier entry of the Marker's own term confirms it, because a term has only one leader.
 func (m Marker) IsUnconfirmedBy(last machine.Position) bool {
 	return m.Index > last.Index && m.Term > last.Term
 }
