@@ -61,7 +61,8 @@ func startRestore(tx *txn, c StartRestore) (out StartRestoreResult, err error) {
 		state = directory.RestoreState{AccountCreated: tx.Now, Customer: c.Customer, Incomplete: true}
 		out.Omitted, err = recreateAccount(tx, c)
 	} else if state, err = dir.RestoreState(a); err == nil && state.Customer != c.Customer {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer: the account in the backup was created on %s, and the present one on %s; nothing was restored",
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer: the account in the backup was created on %s, and the present one on %s; nothing was restored; "+
+			"if it is the same customer, remove the present account while it is still empty, and repeat the restore",
 			c.Login, c.Customer.Std().UTC().Format(time.RFC3339), state.Customer.Std().UTC().Format(time.RFC3339)))
 	}
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -42,8 +43,8 @@ func (r *Repository) list(ctx context.Context, dir string, visit func(*manifest)
 	return backups, highest, err
 }
 
-// Find returns the backup with the given name: an ID, the unique start of an ID or of its random suffix, or Latest.
-// An empty name means Latest.
+// Find returns the backup with the given name: an ID, the unique start of an ID or of its random suffix, a date with
+// one backup, or Latest. An empty name means Latest.
 func (r *Repository) Find(ctx context.Context, name string) (Backup, error) {
 	backups, err := r.List(ctx)
 	if err != nil {
@@ -56,6 +57,9 @@ func (r *Repository) find(backups []Backup, name string) (Backup, error) {
 	want := strings.ToLower(strings.TrimSpace(name))
 	if want == "" || want == Latest {
 		return r.latest(backups)
+	}
+	if day, err := time.Parse(time.DateOnly, want); err == nil {
+		want = day.Format("20060102t")
 	}
 	if len(want) < minNameLength {
 		return Backup{}, errorf(mail.Invalid, `%q is too short for a backup ID; specify at least %d characters of an ID from "bsmtpd backup list"`, name, minNameLength)

@@ -138,7 +138,7 @@ func (r *Repository) checkConfig(ctx context.Context) error {
 // notRepositoryError returns the error for a location that has neither a config object nor a manifest.
 func (r *Repository) notRepositoryError(ctx context.Context) error {
 	err := r.store.List(ctx, "", func(o objstore.Object) error {
-		return errorf(mail.Denied, "%s is not a backup repository, and is not empty (it contains %q); specify a repository, or a new or empty location", r.name, o.Name)
+		return errorf(mail.Denied, "%s is not a backup repository, and is not empty (it contains %q); check the path, or use an empty location for a new repository", r.name, o.Name)
 	})
 	if err != nil {
 		return err

@@ -216,6 +216,12 @@ func TestFindAcceptsShortNames(t *testing.T) {
 	wantError(t, err, mail.Invalid, "matches 2 backups")
 	_, err = r.Verify(t.Context(), repository.VerifyOptions{Backups: []string{"../x"}})
 	wantError(t, err, mail.NotFound, "has no backup")
+	day := first[:4] + "-" + first[4:6] + "-" + first[6:8]
+	if b, err := r.Find(t.Context(), day); first[:8] == second[:8] {
+		wantError(t, err, mail.Invalid, "matches 2 backups")
+	} else if b.ID != first { // midnight has passed
+		t.Errorf("%q is %s, %v; want %s", day, b.ID, err, first)
+	}
 	prune(t, r, repository.PruneOptions{Remove: []string{first, "latest"}})
 	_, err = r.Verify(t.Context(), repository.VerifyOptions{})
 	wantError(t, err, mail.NotFound, "has no backups")

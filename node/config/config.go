@@ -225,7 +225,7 @@ type Raft struct {
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
 	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
 	RetainBytes   mail.Size     `key:"keep_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
-	Retention     time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then receives a full snapshot."`
+	Retention     time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
 }
 
 // Store holds the settings of the state store.

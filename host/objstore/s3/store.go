@@ -41,7 +41,7 @@ func Open(h host.Host, location string, cfg Config, getenv func(string) string) 
 	}
 	s, err := newStore(h, location, cfg, getenv)
 	if err != nil {
-		return nil, &objstore.Error{Kind: objstore.ErrInvalid, Op: "open", Location: "the store", Err: err}
+		return nil, &objstore.Error{Kind: objstore.ErrInvalid, Op: "open", Location: "the S3 location", Err: err}
 	}
 	return s, nil
 }

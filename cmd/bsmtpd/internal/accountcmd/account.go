@@ -386,8 +386,9 @@ func accountRemove(a *cli.App) *cobra.Command {
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
 
 Removal deletes the account's settings and mail history, so its messages can no longer be
-traced. Afterward, you cannot restore the customer's deleted mail or
-removed domains (see "bsmtpd domain removed").
+traced. Afterward, the customer's deleted mail and removed domains (see
+"bsmtpd domain removed") can be restored only from a backup, with
+"bsmtpd backup restore --account LOGIN".
 
 To stop accepting mail without deleting anything, use
 "bsmtpd account set LOGIN --inactive REASON".`,

@@ -29,7 +29,8 @@ With --repo, they use another one, with your own file permissions and S3 credent
 (AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY). With --repo or --config, list, verify, prune
 and a full restore need no running server.
 
-BACKUP is an ID from "bsmtpd backup list", the unique start of one, or "latest".`,
+BACKUP is an ID from "bsmtpd backup list", the unique start of one, a date such as
+2026-11-23, or "latest".`,
 		backupCreate(a), backupList(a), backupVerify(a), backupRestore(a), backupPrune(a))
 }
 
@@ -190,8 +191,8 @@ func backupCreate(a *cli.App) *cobra.Command {
 		Use:   "create",
 		Short: "Back up a running server or cluster",
 		Long: `Make a point-in-time backup of all accounts, settings, queues and messages. Mail flow is
-not interrupted. An empty location becomes a repository, and a missing directory in --repo
-is created.
+not interrupted. An empty location becomes a repository. The directory in --repo is created
+if its parent exists.
 
 If the node uses encryption at rest, it encrypts the backup with its key. This command
 needs no key, but a restore does.

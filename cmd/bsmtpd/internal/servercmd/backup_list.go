@@ -20,6 +20,8 @@ func backupList(a *cli.App) *cobra.Command {
 		Short: "List the backups, or an account's mail in one",
 		Long: `List the backups in a repository, oldest first. MAIL is the size of the messages in a
 backup, WRITTEN is what it added to the repository, and KEY names its encryption key.
+PROBLEM shows only what is known without reading the mail. To find damage, run
+"bsmtpd backup verify".
 
 With --account, list that account's folders in BACKUP (default: latest). Add --folder for
 the messages in one folder, or --messages for all. The names and IDs are those that

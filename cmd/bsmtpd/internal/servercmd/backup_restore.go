@@ -178,7 +178,7 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 		return err
 	}
 	result := serverRestored{r.Backup.ID, conf.Node.DataDir, conf.Node.Name, r.Backup.At, r.Records, o.SuspendDelivery, r.Messages, r.MoreMessages}
-	if err := a.PrintResult(result, "restored %s from backup %s of cluster %s taken at %s; start the node with \"%s\", then add other nodes",
+	if err := a.PrintResult(result, "restored %s from backup %s of cluster %s taken at %s; start the node with \"%s\", then join any other nodes to it",
 		conf.Node.DataDir, output.Sanitize(r.Backup.ID), output.Sanitize(r.Backup.Cluster), output.Timestamp(r.Backup.At), f.serveCommandLine(a)); err != nil {
 		return err
 	}

@@ -93,7 +93,11 @@ func printBackupsVerified(a *cli.App, r wire.BackupsVerified) (err error) {
 	printWarnings(a, r.Warnings)
 	if !r.OK {
 		bad := len(slices.DeleteFunc(slices.Clone(r.Backups), func(b wire.VerifiedBackup) bool { return b.OK }))
-		return fmt.Errorf("%s has problems that affect %d of %s", r.Repo, bad, output.Plural(int64(len(r.Backups)), "backup"))
+		err := fmt.Errorf("%s has problems that affect %d of %s", r.Repo, bad, output.Plural(int64(len(r.Backups)), "backup"))
+		if len(r.Problems) > 0 {
+			return fmt.Errorf("%w\ncheck its storage; unless the newest backup is OK, make a new one, which includes all mail that the server still has", err)
+		}
+		return err
 	}
 	if a.JSON() || a.CSV() {
 		return nil

@@ -252,7 +252,7 @@ there, the data directory is encrypted whether or not the backup was.`,
 				return err
 			}
 			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records, "delivery_suspended": suspend},
-				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serveCommandLine(a)); err != nil {
+				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then join any other nodes to it", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serveCommandLine(a)); err != nil {
 				return err
 			}
 			printRestoreNotes(a, suspend)
