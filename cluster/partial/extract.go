@@ -176,7 +176,7 @@ func (e *extract) checkFound() error {
 	}
 	for _, id := range e.messages {
 		if !found[id] {
-			return errorf(mail.NotFound, "account %s has no message %s in backup %s; it may have been deleted before, or have another ID there: bsmtpd backup list %[3]s --account %[1]s", e.login, id, e.backup)
+			return errorf(mail.NotFound, "account %s has no message %s in backup %s; it may have been deleted earlier, or have another ID there; to see its messages, run: bsmtpd backup list %[3]s --account %[1]s --messages", e.login, id, e.backup)
 		}
 	}
 	return nil
