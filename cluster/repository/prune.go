@@ -44,6 +44,10 @@ func (r *Repository) Prune(ctx context.Context, o PruneOptions) (PruneResult, er
 	if err != nil {
 		return result, err
 	}
+	if len(remove)+len(result.Kept) == 0 { // the manifests may be missing only temporarily
+		result.Warnings = append(result.Warnings, "no space was freed, because the repository has no backup")
+		return result, nil
+	}
 	for _, b := range remove {
 		if !o.DryRun {
 			if err := r.store.Delete(ctx, backupObject(manifestDir, b.ID)); err != nil {

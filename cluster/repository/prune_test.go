@@ -289,6 +289,19 @@ func TestUnreadableManifestProtectsAllPacks(t *testing.T) {
 	wantNoGarbage(t, h.store, h.keyring)
 }
 
+// The manifests may be missing only for now, as after an incomplete copy of the repository.
+func TestRepositoryWithoutManifestsKeepsItsPacks(t *testing.T) {
+	h := newHistory(t)
+	for _, name := range h.store.names("backups/") {
+		delete(h.store.objects, name)
+	}
+	before := h.store.names("")
+	result := prune(t, open(t, h.store, atrest.Keyring{}), keepLast(1))
+	if wantWarning(t, result.Warnings, "has no backup"); !slices.Equal(h.store.names(""), before) {
+		t.Errorf("%+v", result)
+	}
+}
+
 func TestIncompleteBackupDoesNotDisplaceACompleteOne(t *testing.T) {
 	s, store := newServer(t, atrest.Keyring{}), newStore()
 	s.backup(store)

@@ -58,6 +58,7 @@ func TestPausedBackupSurvivesThePruneThatCountedIt(t *testing.T) {
 // backup has finished.
 func TestLateCheckpointIsNotReused(t *testing.T) {
 	s, store := newServer(t, atrest.Keyring{}), newStore()
+	s.backup(store) // prune deletes no packs in a repository without a backup
 	s.add(5, testPackBytes)
 	deleting, resume, pruned := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	pruner := &memStore{contents: store.contents}
