@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/reclaim"
 	"bsmtpd/cluster/snapshots"
@@ -105,8 +106,12 @@ func (n *bodies) truncateLog(last uint64) error {
 // the front of the log as it was in the given streamTracker epoch.
 func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, epoch uint64) error {
 	defer n.lockSegments()()
-	if n.streams.checkEpoch(epoch) != nil { // a snapshot has replaced the state, and Raft deletes this log
+	if len(groups) == 0 || n.streams.checkEpoch(epoch) != nil {
 		return nil
+	}
+	// Raft deletes a log that predates an installed snapshot, but only after the epoch has advanced.
+	if o, err := datadir.LoadOrigin(n.db); err != nil || o.SupersedesLog(groups[0][0].MinIndex) {
+		return err
 	}
 	for _, group := range groups {
 		err := n.preserveBodies(group, lowSpace)

@@ -140,6 +140,18 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 		f.must(f.node.closeStores())
 	})
 
+	t.Run("truncation planned before the old log is deleted", func(t *testing.T) {
+		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { return d })
+		sealed, _ := f.node.logs.SealedSegments()
+		f.must(f.install(stream))
+		for _, s := range f.node.retained.All() { // a truncation then needs the segment's file in the log
+			f.must(f.node.releaseSegment(s))
+		}
+		f.must(f.node.truncateSegments(slices.Collect(slices.Chunk(sealed, 1)), false, f.node.streams.currentEpoch()))
+		f.wantLeaderState()
+		f.closeAndVerify()
+	})
+
 	t.Run("during a truncation", func(t *testing.T) {
 		disk := &retainedHookFS{}
 		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
