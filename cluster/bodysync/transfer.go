@@ -23,16 +23,16 @@ const (
 	maxFetchBytes = 16 << 20 // data per request
 	maxWriteBytes = 1 << 20  // data per transaction, plus at most one chunk
 
-	// The state store is flushed this many times in a transfer. A crash loses at most two of those parts.
+	// The state store is flushed up to this many times in a transfer. A crash loses one of those parts, and what has
+	// arrived during the last flushes.
 	flushesPerTransfer = 64
 )
 
 // transfer fetches and stores the missing chunks of a round.
 type transfer struct {
 	*round
-	group      *errgroup.Group
 	flushBytes int64         // bytes between flushes
-	flushing   chan struct{} // capacity 1; held during a flush
+	flushDue   chan struct{} // capacity 1; requests a flush
 
 	mu        sync.Mutex // guards the fields below and gaps
 	remaining int64
@@ -46,14 +46,33 @@ type job struct {
 }
 
 func newTransfer(r *round) *transfer {
-	return &transfer{round: r, flushBytes: max(r.missingBytes/flushesPerTransfer, maxWriteBytes/4), flushing: make(chan struct{}, 1), remaining: r.missingBytes}
+	return &transfer{round: r, flushBytes: max(r.missingBytes/flushesPerTransfer, maxWriteBytes/4), flushDue: make(chan struct{}, 1), remaining: r.missingBytes}
 }
 
+// run fetches the chunks, and flushes them in the background. Fetching does not wait for the flushes, whose latency
+// would otherwise make even a small round so slow that the rounds never get shorter.
 func (t *transfer) run(ctx context.Context) error {
-	t.group, ctx = errgroup.WithContext(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error {
+		defer close(t.flushDue)
+		return t.fetchAll(ctx)
+	})
+	group.Go(func() error {
+		for range t.flushDue {
+			if err := t.f.local.State.Flush(); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return group.Wait()
+}
+
+func (t *transfer) fetchAll(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
 	jobs := make(chan job)
 	for range parallelFetches {
-		t.group.Go(func() error {
+		group.Go(func() error {
 			w := &chunkWriter{transfer: t}
 			for j := range jobs {
 				if err := t.fetch(ctx, j, w); err != nil {
@@ -63,11 +82,11 @@ func (t *transfer) run(ctx context.Context) error {
 			return nil
 		})
 	}
-	t.group.Go(func() error {
+	group.Go(func() error {
 		defer close(jobs)
 		return t.eachPage(ctx, t.firstMissing, func(p page) error { return t.queue(ctx, p, jobs) })
 	})
-	return t.group.Wait()
+	return group.Wait()
 }
 
 // queue divides the missing chunks of a page into jobs.
@@ -154,7 +173,7 @@ func (t *transfer) fetchFrom(ctx context.Context, node string, j job, w *chunkWr
 	return lacking, err
 }
 
-// stored counts written bytes, and starts a flush if one is due. It waits for the previous flush first.
+// stored counts written bytes, and requests a flush if one is due.
 func (t *transfer) stored(bytes int64) {
 	t.mu.Lock()
 	t.remaining -= bytes
@@ -165,11 +184,10 @@ func (t *transfer) stored(bytes int64) {
 	}
 	t.mu.Unlock()
 	if due {
-		t.flushing <- struct{}{}
-		t.group.Go(func() error {
-			defer func() { <-t.flushing }()
-			return t.f.local.State.Flush()
-		})
+		select {
+		case t.flushDue <- struct{}{}:
+		default:
+		}
 	}
 }
 
