@@ -178,8 +178,8 @@ func (g *gaps) add(id chunkID) {
 // checkUnchanged returns errOutdated unless a state ends at the given entry. Applying entries or installing a
 // snapshot can delete chunks that the comparison has found.
 func checkUnchanged(state kv.Reader, index uint64) error {
-	m, err := machine.Load(state)
-	if err == nil && m.Applied() != index {
+	applied, err := machine.LoadApplied(state)
+	if err == nil && applied != index {
 		err = errOutdated
 	}
 	return err
