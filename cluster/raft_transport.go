@@ -120,7 +120,11 @@ func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerA
 		err = t.Transport.InstallSnapshot(id, target, args, resp, data)
 	}
 	switch {
-	case errors.Is(err, errNewerSnapshot): // resp reports a rejection, so Raft opens the newest snapshot at once
+	case errors.Is(err, errNewerSnapshot):
+		// After a reported rejection, Raft would pause for up to ten seconds, and the mail of that time would be sent
+		// twice. After a success it probes the follower's log, and then opens the newest snapshot. The report cannot
+		// commit anything, because a snapshot holds only committed entries.
+		*resp = raft.InstallSnapshotResponse{Term: args.Term, Success: true}
 		return nil
 	case errors.Is(err, errNotReplicating), t.node.ctx.Err() != nil:
 		return err
