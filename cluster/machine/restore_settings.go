@@ -238,7 +238,7 @@ func restoreSettings(tx *txn, c RestoreSettings) (out RestoreSettingsResult, err
 // addDomain adds a domain unless it exists or another account receives its mail as a subdomain.
 func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
 	d, exists := b.Domain, false
-	name := "domain " + string(d.Name)
+	name := fmt.Sprintf("domain %s", d.Name)
 	free := r.try(name, func(tx kv.Tx) error {
 		other, err := directory.Reader{R: tx}.DomainFor(d.Name)
 		if exists = other != nil && other.Name == d.Name; other != nil && other.Login != r.login {
