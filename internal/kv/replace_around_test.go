@@ -216,11 +216,21 @@ func TestReplaceAroundDropsDamagedTables(t *testing.T) {
 
 // A crash at any point leaves the old records or the new ones, for Salvage too, which reads the tables directly.
 func TestPowerCutDuringReplaceAround(t *testing.T) {
+	// Background compactions shift the operation numbers, so a pass can miss the moment between the two steps.
+	for range 30 {
+		if cutPowerDuringReplaceAround(t) > 0 {
+			return
+		}
+	}
+	t.Error("no crash has left a range tombstone")
+}
+
+// cutPowerDuringReplaceAround tries a crash at each operation, and returns how many came between the two steps.
+func cutPowerDuringReplaceAround(t *testing.T) (hidden int) {
 	flushed, unflushed := randomRecords(1, 10, 2, 1500, "a/", "k/", "x/", "z/"), records{"k/00003": "in the memtable"}
 	old := maps.Clone(flushed)
 	maps.Copy(old, unflushed)
 	changes := records{"a/00001": "new", "k/00001": "new", "k/00002": "", "x/00002": "new", "z/00001": "new"}
-	hidden := 0 // crashes between the two steps
 	for cut, done := int64(1), false; !done; cut++ {
 		disk := vfs.NewCrashableMem()
 		var crashed atomic.Pointer[vfs.MemFS]
@@ -268,9 +278,7 @@ func TestPowerCutDuringReplaceAround(t *testing.T) {
 		}
 		s.Close()
 	}
-	if hidden == 0 {
-		t.Error("no crash has left a range tombstone")
-	}
+	return hidden
 }
 
 func TestReadersSeeOneStateDuringReplaceAround(t *testing.T) {
