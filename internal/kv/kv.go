@@ -147,7 +147,9 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 	// crash, so Replace would return before its result is durable.
 	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	opts.EventListener.BlobFileRewriteEnd = blobs.onRewrite
-	opts.Experimental.CompactionScheduler = newScheduler()
+	compactions := newScheduler()
+	opts.Experimental.CompactionScheduler = compactions
+	opts.AddEventListener(pebble.EventListener{BackgroundError: compactions.onBackgroundError})
 	opts.CompactionConcurrencyRange = func() (lower, upper int) { return 1, 1 } // see newScheduler
 	// Bodies copied out of the Raft log (spool/body/copyout.go) are large, written once and deleted once. In blob
 	// files they are not rewritten by every compaction. A small MaxBlobReferenceDepth would rewrite them as soon as
