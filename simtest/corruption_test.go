@@ -41,8 +41,8 @@ func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 	})
 }
 
-// A member detects damage at startup, or as the leader when it delivers the damaged mail. It copies its peers'
-// state, and nothing bounces (doc/design/storage.md).
+// A member detects damage at startup, or as the leader when it delivers the damaged mail. It fetches a damaged body
+// from its peers, or else copies their state, and nothing bounces (doc/design/storage.md).
 func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -79,9 +79,11 @@ func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 				if victim.isDown() {
 					victim.Restart()
 				}
-				w.SleepUntil(2*time.Minute, "the resync ends", func() bool {
-					return w.journal.count("resync: this node has caught up with the leader") > 0
-				})
+				repaired := "resync: this node has caught up with the leader"
+				if name == "body in log" {
+					repaired = "repaired damaged or missing message data from other members; check the disk"
+				}
+				w.SleepUntil(2*time.Minute, "the repair ends", func() bool { return w.journal.count(repaired) > 0 })
 				w.cluster.WaitConverged(time.Minute)
 				w.cluster.checkReplicas() // the damaged message is still queued for the second account
 				w.SetOnline("pietersen")
