@@ -110,6 +110,8 @@ type Repairer struct {
 
 func (r *Repairer) init() {
 	r.once.Do(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
 		r.wake, r.passLock, r.reports = make(chan struct{}, 1), make(chan struct{}, 1), map[string]Report{}
 	})
 }
