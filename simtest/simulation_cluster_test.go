@@ -182,6 +182,8 @@ func (sim *simulation) leaveNodeBehind() {
 			w.Logf("cluster snapshot at %s: %v", other.name, err)
 		}
 	}
+	// A request that was built before the truncation still carries the entries until its connection attempt times out.
+	w.Sleep(30 * time.Second)
 	l := nodeLink
 	l.Rate = 5_000 + sim.rng.IntN(100_000)
 	n.setPeerLinks(l)
