@@ -1,13 +1,17 @@
 package partial
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
+	"bsmtpd/mail/srs"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
@@ -80,26 +84,34 @@ func TestRestoredMailDoesNotBounceToAnotherCustomer(t *testing.T) {
 	f := newFixture(t)
 	f.putAccount(directory.Account{Login: "smit"})
 	f.putAccount(directory.Account{Login: "bakker"})
-	for _, from := range []mail.Address{"smit@isp.example", "bakker@isp.example", "jansen@isp.example"} {
-		body := text(string(from), 500)
-		m := spool.EnqueueFiltered{Copies: []spool.Copy{{}}, Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from},
-			Targets: []spool.Target{target(accountQueue, "a@jansen.example")}, Size: int64(len(body))}}
+	keys := srs.Keys{bytes.Repeat([]byte("k"), keyring.MinSecretBytes)}
+	propose(f, relay.PutSRSKey{Secret: keys[0]})
+	rewritten, _ := keys.Forward("smit@isp.example", "isp.example", f.node.Now())
+	unchanged, _ := keys.Forward("bakker@isp.example", "isp.example", f.node.Now())
+	store := func(q spool.QueueName, from mail.Address) {
+		body, c := text(string(from), 500), spool.Copy{Expires: f.node.Now().Add(time.Hour), QuarantineLimit: 1 << 30}
+		m := spool.EnqueueFiltered{Copies: []spool.Copy{c}, Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from},
+			Targets: []spool.Target{target(q, "a@jansen.example")}, Size: int64(len(body))}}
 		_, err := f.node.StoreMessage(f.Context(), intake.Message{Mail: m}, strings.NewReader(body), nil)
 		f.must(err)
 	}
+	for _, from := range []mail.Address{"smit@isp.example", "bakker@isp.example", "jansen@isp.example", rewritten, unchanged} {
+		store(accountQueue, from)
+	}
+	store(quarantineQueue, "smit@isp.example") // it can bounce after a release
 	b := f.backup()
 	f.removeAccount()
 	f.must(f.node.RemoveAccount(f.Context(), directory.RemoveAccount{Login: "smit", By: "test"}))
 	f.putAccount(directory.Account{Login: "smit"})
 
-	f.restore(b, Request{}, 3, 0)
+	f.restore(b, Request{}, 6, 0)
 	var silent []mail.Address
-	for _, m := range f.messages(accountQueue) {
+	for _, m := range append(f.messages(accountQueue), f.messages(quarantineQueue)...) {
 		if m.To[0].Notify == mail.NotifyNever {
 			silent = append(silent, m.From)
 		}
 	}
-	if !slices.Equal(silent, []mail.Address{"smit@isp.example"}) {
+	if !slices.Equal(silent, []mail.Address{"smit@isp.example", rewritten, "smit@isp.example"}) {
 		t.Errorf("no DSN goes to %q, want only the reassigned address", silent)
 	}
 }

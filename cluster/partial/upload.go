@@ -7,8 +7,10 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/mail/srs"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -164,7 +166,7 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	if m.Message.To = nil; msg.Queue.IsQuarantine() {
 		m.Retention = msg.Expires.Sub(u.backupTime)
 	}
-	noDSN := msg.Queue.IsPushed() && u.isSenderReassigned(msg)
+	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
 		if to.LastReply = (mail.Reply{}); noDSN {
@@ -179,11 +181,23 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	return m
 }
 
-// isSenderReassigned reports whether the sender's address is a mailbox of another account that is newer than msg.
+// isSenderReassigned reports whether a DSN would go to a mailbox of another account that is newer than msg.
 // Package bounce discards a DSN in that case, but cannot detect it once the message has a new arrival time.
 func (u *uploader) isSenderReassigned(msg *spool.Message) bool {
-	dest, err := u.cluster.Directory().Lookup(msg.From)
+	dest, err := u.cluster.Directory().Lookup(u.originalSender(msg.From))
 	return err == nil && dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.CreatedAfter(msg.Arrived)
+}
+
+// originalSender reverses the cluster's own SRS addresses, as the routing of a DSN does.
+func (u *uploader) originalSender(from mail.Address) mail.Address {
+	if !srs.IsAddress(from) {
+		return from
+	}
+	origin, err := relay.Reader{R: u.cluster.Spool().R}.ReverseSRS(from, u.cluster.Now())
+	if err != nil {
+		return from
+	}
+	return u.originalSender(origin)
 }
 
 // flush proposes the batch.
