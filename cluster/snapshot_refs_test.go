@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -180,13 +181,14 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 	})
 
 	t.Run("free space", func(t *testing.T) {
-		disk := &sizedFS{}
+		disk := &smallDiskFS{}
+		disk.free.Store(16 << 20)
 		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = d; return disk })
-		disk.usage = vfs.DiskUsage{TotalBytes: 16 << 20, AvailBytes: 1<<20 + 2*uint64(len(stream))} // not enough for the end of the log
+		disk.free.Store(1<<20 + 2*uint64(len(stream))) // not enough for the end of the log
 		if err := f.install(stream); mail.KindOf(err) != mail.Limit {
 			t.Errorf("on a full disk: %v", err)
 		}
-		disk.usage.AvailBytes += 20 << 10
+		disk.free.Add(20 << 10)
 		if err := f.install(fx.stream(func(src *dump.Source) { src.Omit = nil })); mail.KindOf(err) != mail.Limit {
 			t.Errorf("with all bodies: %v", err)
 		}
@@ -208,13 +210,15 @@ func (f noRetentionFS) Link(from, to string) error {
 	return f.FS.Link(from, to)
 }
 
-// sizedFS reports a given disk usage.
-type sizedFS struct {
+// smallDiskFS is a disk of 16 MiB with a given amount of free space.
+type smallDiskFS struct {
 	vfs.FS
-	usage vfs.DiskUsage
+	free atomic.Uint64 // compactions read it in the background
 }
 
-func (f *sizedFS) GetDiskUsage(string) (vfs.DiskUsage, error) { return f.usage, nil }
+func (f *smallDiskFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{TotalBytes: 16 << 20, AvailBytes: f.free.Load()}, nil
+}
 
 // A held chunk that is missing or may be other mail fails the installation, and leaves the old state intact.
 func testRefusedReferences(t *testing.T, fx *refsFixture, stream []byte) {
