@@ -1,21 +1,13 @@
-// Package bodystore reads message bodies from the Raft log. [Log] reads and verifies body chunks. [Retained]
-// manages the segment files that are kept after log truncation, each described by a [Segment] record.
+// Package bodystore reads message bodies from the Raft log. [Log] and [Scanner] read and verify body chunks.
+// [Retained] manages the segment files that are kept after log truncation, each described by a [Segment] record.
 package bodystore
 
 import (
 	"bytes"
-	"errors"
-	"fmt"
-	"os"
 	"sync"
 
-	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/internal/kv"
-	"bsmtpd/mail"
 	"bsmtpd/spool/body"
-
-	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
 )
 
 // Log reads body chunks from the Raft log and the retained segments. It caches recently applied or read entries,
@@ -25,18 +17,12 @@ type Log struct {
 	// OnLost is called with the log entry of each lost chunk that a reader finds. It may be nil.
 	OnLost func(index uint64)
 
-	source   combinedLog
-	onDamage func(*kv.DamageError)
+	source source
 
 	mu    sync.Mutex // guards the fields below
 	cache map[uint64][]byte
 	order []uint64 // keys of cache, oldest first
 	bytes int
-}
-
-// entryReader is the subset of raft.LogStore that reads entries.
-type entryReader interface {
-	GetLog(index uint64, l *raft.Log) error
 }
 
 // Limits of the entry cache.
@@ -50,7 +36,7 @@ var _ body.Log = (*Log)(nil)
 // New returns a Log that reads from log and retained. It calls onDamage for each unreadable chunk. Both retained
 // and onDamage may be nil.
 func New(log entryReader, retained *Retained, onDamage func(*kv.DamageError)) *Log {
-	return &Log{source: combinedLog{log, retained}, onDamage: onDamage, cache: map[uint64][]byte{}}
+	return &Log{source: source{log, retained, onDamage}, cache: map[uint64][]byte{}}
 }
 
 // Cache adds an entry to the cache. The caller must not modify data afterward.
@@ -78,17 +64,11 @@ func (l *Log) entry(index uint64) ([]byte, error) {
 	if data != nil {
 		return data, nil
 	}
-	var entry raft.Log
-	err := l.source.GetLog(index, &entry)
+	data, err := l.source.data(index, new([]byte))
 	if err == nil {
-		l.Cache(index, entry.Data)
+		l.Cache(index, data)
 	}
-	return entry.Data, err
-}
-
-// isTruncated reports whether err means that the entry was truncated before or during the read.
-func isTruncated(err error) bool {
-	return errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, os.ErrClosed)
+	return data, err
 }
 
 // cloneIfSmall copies a chunk that is less than half of its entry. A caller that keeps the chunk, as a delivery
@@ -103,34 +83,11 @@ func cloneIfSmall(entry, chunk []byte) []byte {
 // Chunk implements body.Log. It reports corruption to onDamage as well as returning it.
 func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	data, err := l.entry(p.Index)
-	switch {
-	case isTruncated(err):
-		return nil, &mail.Error{Op: "read a body", Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
-	case errors.Is(err, wal.ErrClosed):
-		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: fmt.Errorf("the Raft log: %w", err)}
+	chunk, err := l.source.extract(p, data, err)
+	if err != nil {
+		return nil, err
 	}
-	if fulldisk.IsTransient(err) { // retained segments are opened on demand, which needs a descriptor
-		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: err}
-	}
-	end := uint64(p.Offset) + uint64(p.Len)
-	switch {
-	case err != nil:
-	case end > uint64(len(data)):
-		err = fmt.Errorf("the entry has %d bytes, but a body should end at offset %d", len(data), end)
-	case !p.Matches(data[p.Offset:end]):
-		err = errors.New("body checksum mismatch")
-	default:
-		return cloneIfSmall(data, data[p.Offset:end:end]), nil
-	}
-	d := &kv.DamageError{Part: fmt.Sprintf("Raft log entry %d", p.Index), Entry: p.Index, Err: err}
-	d.Retry = func() error {
-		_, err := New(l.source.log, l.source.retained, nil).Chunk(p)
-		return err
-	}
-	if l.onDamage != nil {
-		l.onDamage(d)
-	}
-	return nil, d
+	return cloneIfSmall(data, chunk), nil
 }
 
 // ReportLost implements body.LossReporter.
@@ -138,19 +95,4 @@ func (l *Log) ReportLost(p body.LogPos) {
 	if l.OnLost != nil {
 		l.OnLost(p.Index)
 	}
-}
-
-// combinedLog reads entries from the log, falling back to the retained segments.
-type combinedLog struct {
-	log      entryReader
-	retained *Retained
-}
-
-// GetLog implements entryReader.
-func (c combinedLog) GetLog(index uint64, entry *raft.Log) error {
-	err := c.log.GetLog(index, entry)
-	if c.retained != nil && isTruncated(err) {
-		err = c.retained.GetLog(index, entry)
-	}
-	return err
 }

@@ -164,14 +164,14 @@ func (r *Retained) removeFile(name string) error {
 	return nil
 }
 
-// GetLog reads an entry from a retained segment, like raft.LogStore.GetLog.
-func (r *Retained) GetLog(index uint64, entry *raft.Log) error {
+// data reads the data of an entry in a retained segment; see raftlog.Reader.Data.
+func (r *Retained) data(index uint64, buf *[]byte) ([]byte, error) {
 	reader, err := r.reader(index)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer reader.Release()
-	return reader.Entry(index, entry)
+	return reader.Data(index, buf)
 }
 
 // reader returns a reader for the segment that contains index. The caller must release it.

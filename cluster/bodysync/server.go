@@ -31,7 +31,7 @@ const (
 // from the state store and the log.
 type Server struct {
 	State    *kv.Store
-	NewLog   func() body.Log        // returns a reader with its own cache, for one request
+	NewLog   func() body.Log        // returns a reader for one request; it may reuse the memory of a chunk
 	IsLeader func(term uint64) bool // reports whether this node is the leader of a term
 }
 
@@ -159,8 +159,8 @@ func (s *Server) awaitEntry(ctx context.Context, entry Position) error {
 	}
 }
 
-// readChunks calls fn for each chunk, with its data or with ErrAbsent or ErrUnreadable. It reads the log-resident
-// chunks last and in log order, so that each entry is loaded once.
+// readChunks calls fn for each chunk, with its data or with ErrAbsent or ErrUnreadable. The data is valid only
+// during the call. It reads the log-resident chunks last and in log order, so that each entry is loaded once.
 func (s *Server) readChunks(refs []dump.ChunkRef, fn func(i int, data []byte, err error) error) error {
 	type logChunk struct {
 		i     int

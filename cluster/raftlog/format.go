@@ -117,15 +117,7 @@ var errEntry = errors.New("the entry cannot be decoded")
 
 // decrypt converts a stored entry, in place, to the form that raft-wal decodes: plaintext without extensions.
 func (c *segmentCipher) decrypt(entry []byte) ([]byte, error) {
-	rest := entry
-	for range 3 {
-		_, n := binary.Uvarint(rest)
-		if n <= 0 {
-			return nil, errEntry
-		}
-		rest = rest[n:]
-	}
-	data, rest, ok := cutBytes(rest)
+	data, rest, ok := cutData(entry)
 	extensions, timestamp, extOK := cutBytes(rest)
 	if !ok || !extOK || len(extensions) < c.counterLen() {
 		return nil, errEntry
@@ -134,6 +126,18 @@ func (c *segmentCipher) decrypt(entry []byte) ([]byte, error) {
 		cipher.NewCTR(c.block, extensions[:aes.BlockSize]).XORKeyStream(data, data)
 	}
 	return append(append(entry[:len(entry)-len(rest)], 0), timestamp...), nil
+}
+
+// cutData returns the data of an encoded entry, and the fields that follow it.
+func cutData(entry []byte) (data, rest []byte, ok bool) {
+	for range 3 { // index, term and type
+		_, n := binary.Uvarint(entry)
+		if n <= 0 {
+			return nil, nil, false
+		}
+		entry = entry[n:]
+	}
+	return cutBytes(entry)
 }
 
 func cutBytes(b []byte) (field, rest []byte, ok bool) {

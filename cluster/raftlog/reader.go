@@ -15,8 +15,6 @@ import (
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -86,6 +84,26 @@ func readHeader(f io.ReaderAt) (header [segmentHeaderLen]byte, err error) {
 
 // GetLog implements types.SegmentReader.
 func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
+	b, _ := r.bufPool.Get().(*[]byte)
+	if b == nil {
+		b = new([]byte)
+	}
+	entry, err := r.encodedEntry(index, b)
+	if err != nil {
+		return nil, err
+	}
+	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.bufPool.Put(b) }}, nil
+}
+
+// Data returns the data of the entry at index without copying it. The result is a part of *buf, which grows as needed.
+func (r *Reader) Data(index uint64, buf *[]byte) ([]byte, error) {
+	entry, err := r.encodedEntry(index, buf)
+	data, _, _ := cutData(entry) // decrypt has checked the encoding
+	return data, err
+}
+
+// encodedEntry reads the entry at index into *buf.
+func (r *Reader) encodedEntry(index uint64, buf *[]byte) ([]byte, error) {
 	if !r.Acquire() {
 		return nil, fmt.Errorf("read Raft log entry %d: %w", index, os.ErrClosed)
 	}
@@ -94,15 +112,11 @@ func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	if index < max(r.info.BaseIndex, r.info.MinIndex) || index > l.last {
 		return nil, types.ErrNotFound
 	}
-	b, _ := r.bufPool.Get().(*[]byte)
-	if b == nil {
-		b = new([]byte)
-	}
-	entry, err := r.read(l, index, b)
+	entry, err := r.read(l, index, buf)
 	if err != nil {
 		return nil, fmt.Errorf("read Raft log entry %d: %w", index, err)
 	}
-	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.bufPool.Put(b) }}, nil
+	return entry, nil
 }
 
 // read reads and decrypts an entry into *buf, which it grows as needed.
@@ -146,16 +160,6 @@ func readFull(f io.ReaderAt, p []byte, off int64) error {
 		return err
 	}
 	return nil
-}
-
-// Entry reads and decodes the entry at index.
-func (r *Reader) Entry(index uint64, dst *raft.Log) error {
-	raw, err := r.GetLog(index)
-	if err != nil {
-		return err
-	}
-	defer raw.Close()
-	return new(wal.BinaryCodec).Decode(raw.Bs, dst)
 }
 
 // Acquire adds a reference. It returns false if the file is already closed.

@@ -226,7 +226,7 @@ func TestSegmentsAreReadWhileTheyFill(t *testing.T) {
 // raft-wal may close a segment during a read, and may hand a closed segment to a new reader.
 func TestASegmentIsClosedByItsLastReader(t *testing.T) {
 	file := &closeCounter{}
-	r := newReader(file, types.SegmentInfo{}, layout{}, nil)
+	r := newReader(file, types.SegmentInfo{}, layout{}, new(sync.Pool))
 	if !r.Acquire() {
 		t.Fatal("an open segment cannot be read")
 	}
