@@ -1,7 +1,7 @@
 package link
 
 import (
-	"crypto/tls"
+	"bufio"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -21,6 +21,9 @@ type conn struct {
 	mu       sync.Mutex // guards isClosed and onClose
 	isClosed bool
 	onClose  func(*conn)
+
+	writeMu sync.Mutex    // guards batch
+	batch   *bufio.Writer // collects writes during batchWrites
 
 	// The fields below are set before the conn is added to the peerTable, and are immutable afterward.
 	peer     pki.Peer
@@ -45,6 +48,16 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.lastRead.Store(time.Now().UnixNano())
 	}
 	return n, err
+}
+
+// Write implements net.Conn.
+func (c *conn) Write(p []byte) (int, error) {
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
+	if c.batch != nil {
+		return c.batch.Write(p)
+	}
+	return c.Conn.Write(p)
 }
 
 // Close implements net.Conn. Later calls return the result of the first.
@@ -79,7 +92,7 @@ func (c *conn) idleTime(now time.Time) time.Duration {
 
 // underlyingConn returns the conn beneath a TLS connection of this package, or nil.
 func underlyingConn(c net.Conn) *conn {
-	t, ok := c.(*tls.Conn)
+	t, ok := c.(interface{ NetConn() net.Conn })
 	if !ok {
 		return nil
 	}

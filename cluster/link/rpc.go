@@ -73,15 +73,16 @@ func (l *Link) Client() *http.Client { return l.rpc.client }
 
 func (r *rpcLayer) open(l *Link) {
 	r.backlog, r.closed, r.dialFailures = make(chan net.Conn, rpcBacklog), make(chan struct{}), map[string]dialFailure{}
-	var h2 http.Protocols
+	var h2, plainH2 http.Protocols
 	h2.SetHTTP2(true)
+	plainH2.SetUnencryptedHTTP2(true) // the server gets only batchingConns, and does not see their TLS
 	handler := l.opts.RPCHandler
 	if handler == nil {
 		handler = http.NotFoundHandler()
 	}
 	r.server = &http.Server{
 		Handler:           handler,
-		Protocols:         &h2,
+		Protocols:         &plainH2,
 		ReadHeaderTimeout: l.opts.HandshakeTimeout,
 		IdleTimeout:       l.opts.RPCIdleTimeout,
 		MaxHeaderBytes:    maxRPCHeaderBytes,
@@ -141,7 +142,7 @@ func (l *Link) dialRPC(ctx context.Context, address string) (*tls.Conn, error) {
 
 func (r *rpcLayer) deliver(tc *tls.Conn) {
 	select {
-	case r.backlog <- tc:
+	case r.backlog <- newBatchingConn(tc):
 	case <-r.closed:
 		tc.NetConn().Close()
 	case <-time.After(lingerTimeout):
