@@ -19,6 +19,9 @@ type preallocFS struct{ vfs.FS }
 // bufio.Writer. All earlier writes are at least this large.
 const maxFinalWrite = 4096
 
+// maxSpareBytes limits the space that is preallocated in addition.
+const maxSpareBytes = 512 << 10
+
 // Create implements vfs.FS.
 func (p preallocFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, c)
@@ -60,6 +63,8 @@ func (f *blobFile) reserve(bytes int64) error {
 	if end <= f.reserved {
 		return nil
 	}
+	// A call for each block would cost a third as much CPU time as the writing. What remains unused stays allocated.
+	end += min(f.size/16, maxSpareBytes)
 	err := f.Preallocate(f.reserved, end-f.reserved)
 	for errors.Is(err, syscall.EINTR) {
 		err = f.Preallocate(f.reserved, end-f.reserved)
