@@ -2,6 +2,7 @@ package partial
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -181,23 +182,30 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	return m
 }
 
-// isSenderReassigned reports whether a DSN would go to a mailbox of another account that is newer than msg.
-// Package bounce discards a DSN in that case, but cannot detect it once the message has a new arrival time.
+// isSenderReassigned reports whether a DSN could go to the mailbox of another account that was created after msg
+// arrived. Package bounce discards such a DSN, but cannot detect it once the message has a new arrival time.
 func (u *uploader) isSenderReassigned(msg *spool.Message) bool {
-	dest, err := u.cluster.Directory().Lookup(u.originalSender(msg.From))
-	return err == nil && dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.CreatedAfter(msg.Arrived)
+	from, err := u.originalSender(msg.From)
+	if err != nil {
+		return true
+	}
+	dest, err := u.cluster.Directory().Lookup(from)
+	return err != nil || dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.CreatedAfter(msg.Arrived)
 }
 
 // originalSender reverses the cluster's own SRS addresses, as the routing of a DSN does.
-func (u *uploader) originalSender(from mail.Address) mail.Address {
+func (u *uploader) originalSender(from mail.Address) (mail.Address, error) {
 	if !srs.IsAddress(from) {
-		return from
+		return from, nil
 	}
-	origin, err := relay.Reader{R: u.cluster.Spool().R}.ReverseSRS(from, u.cluster.Now())
-	if err != nil {
-		return from
+	switch origin, err := (relay.Reader{R: u.cluster.Spool().R}).ReverseSRS(from, u.cluster.Now()); {
+	case err == nil:
+		return u.originalSender(origin)
+	case errors.Is(err, srs.ErrNotSRS), errors.Is(err, srs.ErrForged), errors.Is(err, srs.ErrExpired):
+		return from, nil
+	default:
+		return "", err
 	}
-	return u.originalSender(origin)
 }
 
 // flush proposes the batch.
