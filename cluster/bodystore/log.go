@@ -64,8 +64,10 @@ func (l *Log) entry(index uint64) ([]byte, error) {
 	if data != nil {
 		return data, nil
 	}
-	data, err := l.source.data(index, new([]byte))
+	var buf []byte
+	data, err := l.source.data(index, &buf)
 	if err == nil {
+		data = cloneIfSmall(buf[:cap(buf)], data)
 		l.Cache(index, data)
 	}
 	return data, err
