@@ -15,7 +15,7 @@ const (
 var batchPool = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, batchBytes) }}
 
 // batchingConn is a TLS connection that sends the records of a large write together. Package tls makes a system call
-// for each record, which costs more than the encryption. It allows only one writer at a time.
+// for each record, which costs more than the encryption. Calls of Write must not overlap.
 type batchingConn struct {
 	net.Conn // a *tls.Conn, whose other methods must stay hidden from net/http
 	raw      *conn

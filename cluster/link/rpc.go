@@ -75,7 +75,7 @@ func (r *rpcLayer) open(l *Link) {
 	r.backlog, r.closed, r.dialFailures = make(chan net.Conn, rpcBacklog), make(chan struct{}), map[string]dialFailure{}
 	var h2, plainH2 http.Protocols
 	h2.SetHTTP2(true)
-	plainH2.SetUnencryptedHTTP2(true) // the server gets only batchingConns, and does not see their TLS
+	plainH2.SetUnencryptedHTTP2(true) // batchingConn handles TLS for the server
 	handler := l.opts.RPCHandler
 	if handler == nil {
 		handler = http.NotFoundHandler()

@@ -19,7 +19,7 @@ type preallocFS struct{ vfs.FS }
 // bufio.Writer. All earlier writes are at least this large.
 const maxFinalWrite = 4096
 
-// maxSpareBytes limits the space that is preallocated in addition.
+// maxSpareBytes limits the space that a blob file preallocates beyond what its next writes need.
 const maxSpareBytes = 512 << 10
 
 // Create implements vfs.FS.
@@ -63,7 +63,7 @@ func (f *blobFile) reserve(bytes int64) error {
 	if end <= f.reserved {
 		return nil
 	}
-	// A call for each block would cost a third as much CPU time as the writing. What remains unused stays allocated.
+	// The spare space saves a system call for most blocks. Any of it that remains unused stays allocated.
 	end += min(f.size/16, maxSpareBytes)
 	err := f.Preallocate(f.reserved, end-f.reserved)
 	for errors.Is(err, syscall.EINTR) {
