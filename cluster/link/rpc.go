@@ -26,6 +26,7 @@ type rpcLayer struct {
 	server    *http.Server
 	client    *http.Client
 	transport *http.Transport
+	writers   sync.Pool // for batchingConn
 
 	mu           sync.Mutex // guards dialFailures; never held while dialing
 	dialFailures map[string]dialFailure
@@ -142,7 +143,7 @@ func (l *Link) dialRPC(ctx context.Context, address string) (*tls.Conn, error) {
 
 func (r *rpcLayer) deliver(tc *tls.Conn) {
 	select {
-	case r.backlog <- newBatchingConn(tc):
+	case r.backlog <- newBatchingConn(tc, &r.writers):
 	case <-r.closed:
 		tc.NetConn().Close()
 	case <-time.After(lingerTimeout):
