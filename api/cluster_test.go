@@ -216,9 +216,9 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "write the backup: no space") {
 		t.Error(err)
 	}
-	for len(fx.server.resources.cluster.BackupSlots) > 0 { // wait for the server to notice the disconnect
-		time.Sleep(time.Millisecond)
-	}
+	slots := fx.server.resources.cluster.BackupSlots
+	slots <- struct{}{} // waits until the handler has noticed the disconnect and returned the only slot
+	<-slots
 	fc.err = mail.Fail(mail.LowSpace, "no room to keep the rows of this moment")
 	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.LowSpace, "no room")
