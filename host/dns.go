@@ -11,6 +11,10 @@ import (
 // domains' mail. If the name does not exist or has no record of the requested type, the error satisfies IsNotFound.
 // All other errors are temporary.
 //
+// Names and TXT records have no zone file escapes. A TXT record is the concatenation of its strings and may contain
+// any byte. Names are printable ASCII: a published name that cannot be written that way keeps its escapes, and is not
+// found if it is looked up.
+//
 // The signed result reports that a resolver on this machine validated the whole answer with DNSSEC. The AD bit of a
 // remote resolver is ignored, because it can be altered in transit.
 type DNS interface {

@@ -94,7 +94,7 @@ func (r *resolver) MX(ctx context.Context, domain string) ([]*net.MX, bool, erro
 	var out []*net.MX
 	for _, rr := range res.records {
 		mx := rr.(*dns.MX)
-		out = append(out, &net.MX{Host: mx.Mx, Pref: mx.Preference})
+		out = append(out, &net.MX{Host: unescapeName(mx.Mx), Pref: mx.Preference})
 	}
 	slices.SortStableFunc(out, func(a, b *net.MX) int { return cmp.Compare(a.Pref, b.Pref) })
 	return out, res.signed, nil
@@ -156,7 +156,7 @@ func (r *resolver) TXT(ctx context.Context, name string) ([]string, error) {
 	res, err := r.lookup(ctx, name, dns.TypeTXT)
 	var out []string
 	for _, rr := range res.records {
-		out = append(out, strings.Join(rr.(*dns.TXT).Txt, ""))
+		out = append(out, unescape(strings.Join(rr.(*dns.TXT).Txt, "")))
 	}
 	return out, err
 }
@@ -169,12 +169,12 @@ func (r *resolver) PTR(ctx context.Context, addr netip.Addr) ([]string, error) {
 	res, err := r.lookup(ctx, name, dns.TypePTR)
 	var out []string
 	for _, rr := range res.records {
-		out = append(out, rr.(*dns.PTR).Ptr)
+		out = append(out, unescapeName(rr.(*dns.PTR).Ptr))
 	}
 	return out, err
 }
 
-// toFQDN converts name to a fully qualified ASCII name and reports whether it is valid.
+// toFQDN converts name to a fully qualified ASCII name in presentation format, and reports whether it is valid.
 func toFQDN(name string) (string, bool) {
 	name = strings.TrimSuffix(name, ".")
 	if strings.ContainsFunc(name, func(r rune) bool { return r > 0x7f }) {
@@ -184,9 +184,10 @@ func toFQDN(name string) (string, bool) {
 		}
 		name = a
 	}
-	if name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`\"();@$`, r) }) {
+	if name == "" || !isPlainName(name) {
 		return "", false
 	}
+	name = escapeName(name)
 	_, ok := dns.IsDomainName(name)
 	return dns.Fqdn(name), ok
 }

@@ -36,8 +36,8 @@ func (r *resolver) CNAME(ctx context.Context, name string) (string, bool, error)
 	if err != nil && (!IsNotFound(err) || res.name == "") {
 		return "", false, err
 	}
-	target := strings.ToLower(strings.TrimSuffix(res.name, "."))
-	if fqdn, _ := toFQDN(name); strings.EqualFold(target+".", fqdn) {
+	target := strings.ToLower(strings.TrimSuffix(unescapeName(res.name), "."))
+	if fqdn, _ := toFQDN(name); strings.EqualFold(res.name, fqdn) {
 		return target, false, nil
 	}
 	first, err := r.lookup(ctx, name, dns.TypeCNAME)

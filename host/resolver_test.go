@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -229,4 +230,81 @@ func TestTLSAFollowsCNAME(t *testing.T) {
 	if name, _, err := r.CNAME(ctx, "mail.host.example"); name != "mail.host.example" || err != nil {
 		t.Errorf("no alias: %q, %v", name, err)
 	}
+}
+
+func TestTXTRecordsHaveNoEscapes(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		m.Answer = []dns.RR{parseRR(t, q.Name+` 60 IN TXT "v=DMARC1;\009p=reject; \"a\" \\" "065 \195\169\255\000"`)}
+	})
+	want := "v=DMARC1;\tp=reject; \"a\" \\065 \u00e9\xff\x00"
+	if got, err := r.TXT(t.Context(), "_dmarc.shop.example"); err != nil || len(got) != 1 || got[0] != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+// SPF macros put the sender's local part into a name (RFC 7208 section 7.3).
+func TestQueriesWithSpecialCharacters(t *testing.T) {
+	r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+		wire := make([]byte, 255)
+		dns.PackDomainName(q.Name, wire, 0, nil, false)
+		header := dns.RR_Header{Name: q.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}
+		m.Answer = []dns.RR{&dns.RFC3597{Hdr: header, Rdata: hex.EncodeToString(wire[:1+wire[0]])}} // the first label
+	})
+	for c := byte(' '); c <= '~'; c++ {
+		if c == '.' || c == '\\' {
+			continue
+		}
+		label := "o" + string(c) + "brien"
+		if got, err := r.TXT(t.Context(), label+".shop.example"); err != nil || len(got) != 1 || got[0] != label {
+			t.Errorf("query for %q: the server saw %q, %v", label, got, err)
+		}
+	}
+}
+
+func TestNamesInAnswers(t *testing.T) {
+	for published, want := range map[string]string{
+		`o\'brien.shop.example.`:   "o'brien.shop.example.",
+		`mail\ 1.shop.example.`:    "mail 1.shop.example.",
+		`mail\.bank.example.`:      `mail\.bank.example.`,
+		`a\013\010b.shop.example.`: `a\013\010b.shop.example.`,
+		`a\\b.shop.example.`:       `a\\b.shop.example.`,
+	} {
+		r := startNameServer(t, func(_ string, q dns.Question, m *dns.Msg) {
+			header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET}
+			switch q.Qtype {
+			case dns.TypeMX:
+				m.Answer = []dns.RR{&dns.MX{Hdr: header, Mx: published}}
+			case dns.TypePTR:
+				m.Answer = []dns.RR{&dns.PTR{Hdr: header, Ptr: published}}
+			default:
+				header.Rrtype = dns.TypeCNAME
+				m.Answer = []dns.RR{&dns.CNAME{Hdr: header, Target: published}}
+			}
+		})
+		if mx, _, err := r.MX(t.Context(), "shop.example"); err != nil || mx[0].Host != want {
+			t.Errorf("MX %s: %v, %v", published, mx, err)
+		}
+		if names, err := r.PTR(t.Context(), netip.MustParseAddr("192.0.2.1")); err != nil || names[0] != want {
+			t.Errorf("PTR %s: %q, %v", published, names, err)
+		}
+		if target, _, err := r.CNAME(t.Context(), "alias.shop.example"); err != nil || target+"." != want {
+			t.Errorf("CNAME %s: %q, %v", published, target, err)
+		}
+	}
+}
+
+// FuzzUnescape checks that unescape reverses the DNS library's escaping of a TXT string.
+func FuzzUnescape(f *testing.F) {
+	f.Add([]byte("a\\065\"\t1\xff\\"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		text = text[:min(len(text), 255)]
+		data := append([]byte{byte(len(text))}, text...)
+		rr, _, err := dns.UnpackRRWithHeader(dns.RR_Header{Rrtype: dns.TypeTXT, Rdlength: uint16(len(data))}, data, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := unescape(rr.(*dns.TXT).Txt[0]); got != string(text) {
+			t.Errorf("got %q, want %q", got, text)
+		}
+	})
 }

@@ -35,6 +35,24 @@ func (r Record) ZoneEntry() string {
 	return fmt.Sprintf("%s. IN TXT (\n\t%s )\n", r.Name, strings.Join(pieces, "\n\t"))
 }
 
+// Printable returns a copy of published records for display. Each byte outside printable ASCII is written as \DDD, as
+// in a zone file, which also reveals a tab or a no-break space that invalidates a record.
+func Printable(records []string) []string {
+	out := slices.Clone(records)
+	for i, text := range records {
+		var b strings.Builder
+		for _, c := range []byte(text) {
+			if c < ' ' || c > '~' {
+				fmt.Fprintf(&b, `\%03d`, c)
+			} else {
+				b.WriteByte(c)
+			}
+		}
+		out[i] = b.String()
+	}
+	return out
+}
+
 // State is the result of comparing a published record with the expected one.
 type State string
 

@@ -2,8 +2,6 @@ package dnswatch
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -135,14 +133,13 @@ func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) 
 	return findings.Finding{Verdict: findings.NoAnswer}
 }
 
-// truncateRecords returns a copy of found, limited to maxFoundRecords and maxRecordBytes.
+// truncateRecords returns a printable copy of found, limited to maxFoundRecords and maxRecordBytes.
 func truncateRecords(found []string) []string {
-	found = slices.Clone(found[:min(len(found), maxFoundRecords)])
+	found = dnsrecords.Printable(found[:min(len(found), maxFoundRecords)])
 	for i, text := range found {
 		if len(text) > maxRecordBytes {
-			text = text[:maxRecordBytes] + "…"
+			found[i] = text[:maxRecordBytes] + "…"
 		}
-		found[i] = strings.ToValidUTF8(text, "?")
 	}
 	return found
 }

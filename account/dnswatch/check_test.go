@@ -141,3 +141,10 @@ func TestTheRecordOfAKeyIsWatchedOnceItSigns(t *testing.T) {
 		}
 	})
 }
+
+func TestFindingsShowUnprintableBytesAsEscapes(t *testing.T) {
+	got := truncateRecords([]string{"v=spf1\tmx \"a\"\u00a0-all\r\n\xff"})
+	if want := `v=spf1\009mx "a"\194\160-all\013\010\255`; len(got) != 1 || got[0] != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

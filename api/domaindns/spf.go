@@ -40,7 +40,7 @@ func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*en
 // records that do. The suggestions are empty if DNS could not be read.
 func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
 	published := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
-	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, published.Records...), Problems: append([]string{}, published.Problems...), Unknown: published.LookupError,
+	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, dnsrecords.Printable(published.Records)...), Problems: append([]string{}, published.Problems...), Unknown: published.LookupError,
 		Lookups: published.Lookups, Voids: published.VoidLookups, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
 	for _, t := range published.Terms {
 		out.Terms = append(out.Terms, wire.SPFTerm(t))

@@ -32,13 +32,14 @@ func (s *DNSServer) Add(name, rrType, value string) error {
 	return nil
 }
 
-// AddTXT adds a TXT record of any length.
+// AddTXT adds a TXT record with exactly the bytes of text, which may have any length.
 func (s *DNSServer) AddTXT(name, text string) error {
-	var chunks []string // at most 255 bytes each
+	var data []byte
 	for ; len(text) > 255; text = text[255:] {
-		chunks = append(chunks, text[:255])
+		data = append(append(data, 255), text[:255]...)
 	}
-	return s.Add(name, "TXT", `"`+strings.Join(append(chunks, text), `" "`)+`"`)
+	data = append(append(data, byte(len(text))), text...)
+	return s.Add(name, "TXT", fmt.Sprintf(`\# %d %x`, len(data), data)) // RFC 3597 section 5
 }
 
 // Has reports whether name has a record of the given type.
