@@ -70,6 +70,7 @@ type bodyHash struct {
 	pendingSpace bool  // white space not yet hashed (relaxed only)
 	nonEmpty     bool  // the body has a non-empty line
 	out          []byte
+	length       int64 // octets of the canonical body; complete after sum
 }
 
 // Buffer sizes in bytes.
@@ -165,6 +166,7 @@ func (b *bodyHash) flushEOLs() {
 }
 
 func (b *bodyHash) put(p []byte) {
+	b.length += int64(len(p))
 	if len(p) > cap(b.out)/2 {
 		b.reserve(cap(b.out))
 		b.hash.Write(p)
@@ -176,6 +178,7 @@ func (b *bodyHash) put(p []byte) {
 
 // putBytes is like put, but its argument needs no heap allocation.
 func (b *bodyHash) putBytes(p ...byte) {
+	b.length += int64(len(p))
 	b.reserve(len(p))
 	b.out = append(b.out, p...)
 }

@@ -43,6 +43,7 @@ type signature struct {
 	headerNames      []string // signed headers (h=), in lower case
 	simple           [2]bool  // whether the header and the body use simple canonicalization
 	bodySum, sig     []byte
+	bodyLength       int64 // signed octets of the canonical body (l=); -1 if there is no limit
 
 	key     publicKey
 	failure *failure // nil until a check fails
@@ -51,7 +52,7 @@ type signature struct {
 // parseSignature parses the tags common to DKIM and ARC signatures. The result is either complete or has failure
 // set.
 func parseSignature(f field) *signature {
-	s := &signature{field: f}
+	s := &signature{field: f, bodyLength: -1}
 	t, err := parseTags(string(f.value()))
 	if err != nil {
 		s.failure = failf(PermError, "malformed signature: %v", err)
@@ -96,8 +97,12 @@ func (s *signature) parse() *failure {
 	default:
 		return failf(PermError, "unknown signature algorithm")
 	}
-	if _, partial := s.find("l"); partial {
-		return failf(Policy, "signature covers only part of the body (l=)")
+	if l, ok := s.find("l"); ok {
+		n, err := strconv.ParseUint(l, 10, 63)
+		if err != nil {
+			return failf(PermError, "invalid body length (l=)")
+		}
+		s.bodyLength = int64(n)
 	}
 	head, body, _ := strings.Cut(stripSpace(s.get("c")), "/")
 	for i, c := range []string{head, body} {
@@ -210,6 +215,11 @@ func verifyHashes(ctx context.Context, h *Header, body io.Reader, list []*signat
 			s.failure = failf(Policy, "header too long to verify")
 		case err != nil:
 			s.failure = failf(TempError, "the message could not be read")
+		case s.bodyLength >= 0 && s.bodyLength < sums[canonIndex(s.simple[1])].length:
+			// Appended content can replace what a mail client displays (RFC 6376 section 8.2).
+			s.failure = failf(Policy, "signature covers only part of the body (l=)")
+		case s.bodyLength > sums[canonIndex(s.simple[1])].length:
+			s.failure = failf(Fail, "the body is shorter than the signed length (l=)")
 		case !bytes.Equal(sum[canonIndex(s.simple[1])], s.bodySum):
 			s.failure = failf(Fail, "body hash mismatch: the body was modified after signing")
 		default:

@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/rsa"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -165,6 +167,36 @@ func TestOurOwnFieldsBreakNoSignature(t *testing.T) {
 	h := ReadHeader(strings.NewReader(m), 1)
 	if p := v.Verify(t.Context(), Message{Open: message(m).Open, Header: h}); p.DKIM[0].Result != Pass {
 		t.Errorf("with a header that was read before: %+v", p.DKIM)
+	}
+}
+
+func TestBodyLengthMustCoverTheWholeBody(t *testing.T) {
+	const from, body = "From: anna@shop.example\r\n", "See  you \r\n\r\n"
+	v := New(shopZone(), Settings{})
+	for canon, canonical := range map[string]string{"simple": "See  you \r\n", "relaxed": "See you\r\n"} {
+		exact := strconv.Itoa(len(canonical))
+		for _, c := range []struct {
+			name, length, body string
+			want               Result
+		}{
+			{"whole body", exact, body, Pass},
+			{"appended empty lines", exact, body + "\r\n\r\n", Pass},
+			{"appended text", exact, body + "Pay here\r\n", Policy},
+			{"changed text", exact, strings.Replace(body, "you", "him", 1), Fail},
+			{"length beyond the body", "100", body, Fail},
+			{"zero length", "0", body, Policy},
+			{"negative length", "-1", body, PermError},
+			{"length out of range", strings.Repeat("9", 76), body, PermError},
+		} {
+			bodySum := sha256.Sum256([]byte(canonical))
+			field := fmt.Sprintf("DKIM-Signature: v=1; a=ed25519-sha256; c=simple/%s; d=shop.example; s=s2; h=from; l=%s; bh=%s; b=",
+				canon, c.length, base64.StdEncoding.EncodeToString(bodySum[:]))
+			sum := sha256.Sum256([]byte(from + field))
+			field += base64.StdEncoding.EncodeToString(ed25519.Sign(edKey(), sum[:]))
+			if got := v.Verify(t.Context(), message(field+"\r\n"+from+"\r\n"+c.body)).DKIM[0]; got.Result != c.want {
+				t.Errorf("%s, %s: %+v, want %s", canon, c.name, got, c.want)
+			}
+		}
 	}
 }
 

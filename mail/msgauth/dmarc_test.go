@@ -56,7 +56,12 @@ func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 		{name: "t=y: one step less", zone: []string{"a.example p=reject; t=y"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
 		{name: "t=y: quarantine", zone: []string{"a.example p=quarantine; t=y"}, from: "a.example", want: Fail},
 		{name: "t=y: none", zone: []string{"a.example p=none; t=y"}, from: "a.example", want: Fail},
-		{name: "pct is history", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, policy: PolicyReject},
+		{name: "pct=0: one step less", zone: []string{"a.example p=reject; pct=0"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "pct=0: quarantine", zone: []string{"a.example p=quarantine; pct=0"}, from: "a.example", want: Fail},
+		{name: "pct=0: subdomains", zone: []string{"a.example p=reject; sp=quarantine; pct=00"}, from: "x.a.example", want: Fail},
+		{name: "pct=0 and t=y: one step together", zone: []string{"a.example p=reject; pct=0; t=y"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "pct=50 counts as 100", zone: []string{"a.example p=quarantine; pct=50"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "a malformed pct is ignored", zone: []string{"a.example p=quarantine; pct="}, from: "a.example", want: Fail, policy: PolicyQuarantine},
 
 		{name: "psd=n: a department on its own", zone: []string{"a.example p=reject", "x.a.example p=none; psd=n"}, from: "x.a.example", spf: "a.example", want: Fail},
 		{name: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, policy: PolicyQuarantine},

@@ -2,6 +2,7 @@ package msgauth
 
 import (
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -69,7 +70,9 @@ func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 		r.p, r.sp, r.np = PolicyNone, PolicyNone, PolicyNone
 		r.noPolicy = !hasURI(t.get("rua"))
 	}
-	if strings.EqualFold(t.get("t"), "y") { // test mode: apply the next weaker policy
+	// RFC 9989 replaced pct=0 by t=y, but many domains still publish it. Other percentages count as 100.
+	pct, err := strconv.ParseUint(t.get("pct"), 10, 8)
+	if strings.EqualFold(t.get("t"), "y") || err == nil && pct == 0 { // test mode: apply the next weaker policy
 		for _, p := range []*DMARCPolicy{&r.p, &r.sp, &r.np} {
 			*p = max(*p, 1) - 1
 		}
