@@ -77,6 +77,9 @@ type Options struct {
 	// header is the beginning of the message. If Screen is nil, there must be no rules.
 	Screen func(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error)
 
+	// SignNotice returns the DKIM-Signature headers for the notice that a command carries, or "". It may be nil.
+	SignNotice func(ctx context.Context, message []byte) string
+
 	// Sandbox returns the sandbox restrictions of this process, for SelfStatus.
 	Sandbox func() *host.SandboxStatus
 

@@ -211,6 +211,9 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) 
 			return zero, err
 		}
 	}
+	if sign := n.opts.SignNotice; sign != nil && len(data) > 0 {
+		payload, data = machine.PrependToNotice(payload, data, func() string { return sign(ctx, data) })
+	}
 	c, err := machine.NewCommand(payload, data)
 	if err != nil {
 		return zero, err

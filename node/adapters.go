@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"io"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
@@ -61,12 +60,6 @@ var _ endpoint.Replica = replicaAdapter{}
 func (a replicaAdapter) AsOf() wire.AsOf {
 	f := a.Freshness()
 	return wire.AsOf{Node: a.Identity().Node, Index: f.Index, Time: f.At.Std(), Age: f.Age}
-}
-
-// composeBounce composes the DSN for a message that was never queued.
-func (n *Node) composeBounce(pending spool.PendingDSN, original io.Reader) ([]byte, error) {
-	dsn, err := n.bounce.ComposeUnqueued(pending, original)
-	return dsn.Body, err
 }
 
 func (n *Node) diskUsage() (diagnose.Disk, error) {

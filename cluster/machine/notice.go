@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"reflect"
+
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -53,4 +55,26 @@ func (n notice) enqueue(tx *txn, body []byte) (spool.EnqueueResult, error) {
 		return tx.Enqueue(n.message, body)
 	}
 	return tx.EnqueueNotice(n.message, body)
+}
+
+// PrependToNotice returns a command and its body with the result of headers prepended to the command's notice, which
+// is a field "Notice spool.Enqueue". Commands that store submitted or received mail have no such field. They are
+// returned unchanged, and so is a notice that would no longer fit in a command.
+func PrependToNotice(payload any, body []byte, headers func() string) (any, []byte) {
+	t := reflect.TypeOf(payload)
+	if t.Kind() != reflect.Struct {
+		return payload, body
+	}
+	field, ok := t.FieldByName("Notice")
+	if !ok || field.Type != reflect.TypeFor[spool.Enqueue]() {
+		return payload, body
+	}
+	prefix := headers()
+	if prefix == "" || len(prefix)+len(body) > spool.ChunkBytes {
+		return payload, body
+	}
+	changed := reflect.New(t).Elem()
+	changed.Set(reflect.ValueOf(payload))
+	changed.FieldByIndex(field.Index).Addr().Interface().(*spool.Enqueue).Size += int64(len(prefix))
+	return changed.Interface(), append([]byte(prefix), body...)
 }

@@ -20,7 +20,7 @@ import (
 
 // SignConfig holds the DKIM signing settings.
 type SignConfig struct {
-	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"Fallback signing domain, owned by the provider. It signs mail whose From domain has no DKIM key, so that receivers can identify the provider. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no fallback signature."`
+	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"Fallback signing domain, owned by the provider. It signs mail whose From domain has no DKIM key, so that receivers can identify the provider. That includes bounces and notices. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no fallback signature."`
 }
 
 func (c SignConfig) check() error {
