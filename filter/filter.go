@@ -13,6 +13,7 @@
 //	lists                blocklists and allowlists
 //	lists/cache          in-memory cache of those lists
 //	outbound             checks and DKIM signing of outbound mail
+//	outbound/arf         parses feedback loop complaints
 //	outbound/reputation  collects abuse signals and acts on reputation changes
 //	policy               customers' filter settings, and the verdict on a message
 //	probe                DNS blocklist queries and recipient callouts

@@ -170,6 +170,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		RelayTester:   n.port25,
 		Verifier:      serverRegistrar{n},
 		CaseReplies:   n.port25,
+		FeedbackLoop:  n.outbound.NewFeedbackLoop(cl),
 		CheckRules:    n.ruleEnforcer.CheckRecipient,
 		Traces:        n.traces,
 		DefaultCerts:  n.acme.Certs(),

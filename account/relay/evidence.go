@@ -11,12 +11,13 @@ const (
 	UnknownRecipients AbuseKind = 4 // too many of its recipients do not exist
 	Burst             AbuseKind = 5 // its sending rate is far above its previous peak; only before ReputationVersion
 	Blocklisted       AbuseKind = 6 // its IP address is on a DNSBL
+	Complaint         AbuseKind = 7 // a recipient reported its mail through a feedback loop
 )
 
 var abuseDescriptions = [...]string{"", "it has sent a virus", "it has sent spam", "others call its mail spam", "many of its recipients do not exist",
-	"it sends far more than it ever has", "its address is in a block list"}
+	"it sends far more than it ever has", "its address is in a block list", "recipients report its mail as spam"}
 
-var abuseLabels = [...]string{"", "virus", "spam", "called-spam", "strangers", "burst", "block-list"}
+var abuseLabels = [...]string{"", "virus", "spam", "called-spam", "strangers", "burst", "block-list", "complaint"}
 
 // Label returns a one-word name for use in metrics and message catalog keys.
 func (k AbuseKind) Label() string {

@@ -20,6 +20,7 @@ import (
 //	Rlb/<login>\0<server>               BurstAlarm, until its notice is queued
 //	Rlc/<login>\0                       rateCounters: the account's messages within RateWindow
 //	Rld/<login>\0<server>               dailyRecipients
+//	Rlf/<login>\0<server>               []complaint: recent feedback loop complaints
 //	Rlh/<login>\0<server>               sendProfile: the server's sending rate and status
 //	Rlk/<login>\0<server>\0<number>     one bucket of the server's correspondents, before ReputationVersion
 //	Rln/<login>\0<server>               unknownRecipients of today and yesterday
@@ -34,6 +35,7 @@ const (
 	burstAlarmPrefix          = "Rlb/"
 	rateCounterPrefix         = "Rlc/"
 	dailyRecipientsPrefix     = "Rld/"
+	complaintPrefix           = "Rlf/"
 	profilePrefix             = "Rlh/"
 	legacyCorrespondentPrefix = "Rlk/"
 	unknownRecipientsPrefix   = "Rln/"
@@ -339,7 +341,7 @@ func deleteServers(tx kv.Tx, login mail.Login) error {
 		}
 	}
 	for _, table := range [...]string{burstAlarmPrefix, rateCounterPrefix, dailyRecipientsPrefix, profilePrefix, legacyCorrespondentPrefix, unknownRecipientsPrefix,
-		correspondentPrefix, rejectionPrefix, reputationPrefix, spfProblemPrefix} {
+		complaintPrefix, correspondentPrefix, rejectionPrefix, reputationPrefix, spfProblemPrefix} {
 		if err == nil {
 			err = kv.DeletePrefix(tx, accountKey(table, login))
 		}

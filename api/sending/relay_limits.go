@@ -92,7 +92,11 @@ func reputationToWire(rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
 	if rep.StatusAt(now) != rep.Status { // the suspect status has expired
 		out = &wire.RelayStatus{Status: relay.Safe.String(), Since: rep.LastEvidence.Add(relay.SuspectTTL).Std()}
 	}
+	out.Complaints = rep.Complaints(now)
 	for _, evidence := range slices.Backward(rep.Evidence) {
+		if evidence.Kind == relay.Complaint && out.Complaints > 0 {
+			out.LatestComplaint = evidence.Detail
+		}
 		out.Evidence = append(out.Evidence, wire.RelayEvidence{What: evidence.Kind.String(), Words: evidence.Detail, At: evidence.At.Std(), Times: evidence.Count})
 	}
 	return out

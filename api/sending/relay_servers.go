@@ -56,8 +56,8 @@ func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, h.serverToWire), nil
 }
 
-// senders yields an account's registered servers, followed by its other senders whose reputation is not safe. These
-// are removed servers and the account itself, when it sends with its password.
+// senders yields an account's registered servers, followed by its other senders that are not safe or have recent
+// complaints. These are removed servers, hosts in relay networks and the account itself, when it sends with its password.
 func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Server] {
 	reader, now := h.Node.Relay(), h.Node.Now()
 	return func(yield func(relay.Server) bool) {
@@ -67,7 +67,7 @@ func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Se
 			}
 		}
 		for reputation := range reader.Reputations(login, errp) {
-			if reputation.StatusAt(now) == relay.Safe {
+			if reputation.StatusAt(now) == relay.Safe && reputation.Complaints(now) == 0 {
 				continue
 			}
 			if r, err := reader.Server(reputation.Client); err != nil || r != nil {

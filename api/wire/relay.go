@@ -56,6 +56,9 @@ type RelayStatus struct {
 	By       string          `json:"by,omitempty" doc:"the operator who set the status; empty if it was set automatically"`
 	Why      string          `json:"why,omitempty"`
 	Evidence []RelayEvidence `json:"evidence,omitempty" doc:"abuse signals, newest first"`
+
+	Complaints      int    `json:"complaints,omitempty" doc:"feedback loop complaints about the mail of the week before the latest one; 0 once that is a week old"`
+	LatestComplaint string `json:"latest_complaint,omitempty" doc:"the reporter's domain and the Message-ID"`
 }
 
 // RelayEvidence is an abuse signal recorded for a sending server.

@@ -108,6 +108,7 @@ var commands = map[Kind]commandSpec{
 	78:                 {1, 6, noCache, handleNotice[SendAbuseNotice]()},
 	300:                {1, 19, noCache, handle[relay.RecordFailures](recordFailures)},
 	301:                {1, 19, noCache, handleNotice[SendBurstAlarm]()},
+	360:                {1, 20, noCache, handle[relay.RecordComplaint](recordComplaint)},
 	81:                 {2, 6, noCache, handle[relay.PutDKIM](putDKIM)},
 	82:                 {1, 6, noCache, handleNoReply[relay.ChangeDKIM](changeDKIM)},
 	83:                 {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},

@@ -48,6 +48,22 @@ func recordFailures(tx *txn, c relay.RecordFailures) ([]relay.StatusChange, erro
 	return changes, tx.recordStatusChanges(changes)
 }
 
+// recordComplaint records a feedback loop complaint, and returns the resulting reputation change.
+func recordComplaint(tx *txn, c relay.RecordComplaint) ([]relay.StatusChange, error) {
+	a, err := directory.Reader{R: tx.Tx}.Account(c.Message.Client.Login)
+	if err := ignoreUndecodable(err); err != nil {
+		return nil, err
+	}
+	if a == nil || a.CreatedAfter(c.Message.Submitted) {
+		return nil, mail.Fail(mail.NotFound, "the sending account no longer exists")
+	}
+	changes, err := c.Apply(tx.Tx, tx.Now)
+	if err != nil {
+		return nil, err
+	}
+	return changes, tx.recordStatusChanges(changes)
+}
+
 // recordStatusChanges calls recordReputationChange for changes that result from evidence.
 func (tx *txn) recordStatusChanges(changes []relay.StatusChange) error {
 	for _, ch := range changes {

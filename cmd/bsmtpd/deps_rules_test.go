@@ -50,7 +50,7 @@ const statePackages = `
 	account/directory account/dnswatch/findings account/events account/mirror/catalog
 	account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/learned filter/lists
-	filter/policy filter/rulebook
+	filter/outbound/arf filter/policy filter/rulebook
 	delivery/ippool server/intake cluster/machine cluster/membership`
 
 const stateLeaves = "mail mail/idn internal/kv internal/textfile"

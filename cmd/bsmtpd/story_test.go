@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/smtp"
 	"net/textproto"
@@ -242,7 +243,8 @@ func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 	}))
 }
 
-// smtpClientMain implements the smtpsend program, an SMTP client that sends one message and prints the result.
+// smtpClientMain implements the smtpsend program, an SMTP client that sends one message and prints the result. It
+// sends its standard input, or else a short text.
 func smtpClientMain() {
 	addr, from, to := os.Args[1], os.Args[2], os.Args[3:]
 	check := func(err error) {
@@ -262,7 +264,10 @@ func smtpClientMain() {
 	}
 	data, err := c.Data()
 	check(err)
-	fmt.Fprintf(data, "From: %s\r\nTo: %s\r\nSubject: a letter\r\n\r\nHello\r\n", from, strings.Join(to, ", "))
+	n, err := io.Copy(data, os.Stdin)
+	if check(err); n == 0 {
+		fmt.Fprintf(data, "From: %s\r\nTo: %s\r\nSubject: a letter\r\n\r\nHello\r\n", from, strings.Join(to, ", "))
+	}
 	check(data.Close())
 	fmt.Println("taken")
 }

@@ -43,6 +43,7 @@ var dataSteps = []struct {
 	{"scanned", (*transaction).scan},              // viruses and spam
 	{"limits", (*transaction).checkDataLimits},    // all sending limits
 	{"missing", (*transaction).addMissingHeaders}, // headers that large receivers require
+	{"feedback", (*transaction).addFeedbackID},    // the header by which complaints are traced
 	{"signed", (*transaction).addSignature},       // DKIM, over the final message
 	{"tls", (*transaction).readTLSRequired},       // the TLS-Required header
 	{"answers", (*transaction).checkSenderDomain}, // whether bounces can reach the sender

@@ -1,5 +1,6 @@
 // Package outbound checks customers' outbound mail before it is accepted. A Checker applies the sending limits of
 // package relay, scans the message, adds missing headers and signs it with DKIM. chain.go lists the steps in order.
+// A FeedbackLoop traces later complaints about that mail.
 package outbound
 
 import (
@@ -52,6 +53,7 @@ type Config struct {
 	Sign       SignConfig       `key:"sign" doc:"DKIM signing of outbound mail."`
 	Plans      Plans            `key:"plans" doc:"Sending limits. Mail over a limit is deferred with 450 4.7.1. See doc/howto/relay.md for how mail is counted."`
 	Reputation ReputationConfig `key:"trust" doc:"Reputation of customer servers."`
+	Complaints ComplaintsConfig `key:"complaints" doc:"Spam complaints from the feedback loops (FBL) of mailbox providers."`
 	SPF        SPFConfig        `key:"spf" doc:"SPF checks for customer domains."`
 }
 
@@ -61,7 +63,7 @@ func (c Config) Check() error {
 	if c.MaxServers < 1 || c.MaxServers > relay.MaxServers {
 		errs = append(errs, errors.New("max_servers: use 1 to 100"))
 	}
-	return errors.Join(append(errs, c.Sign.check(), c.SPF.check(), runChecks(c.Plans.check, c.Reputation.check))...)
+	return errors.Join(append(errs, c.Sign.check(), c.SPF.check(), runChecks(c.Plans.check, c.Reputation.check, c.Complaints.check))...)
 }
 
 // Checker applies sending limits, scanning and DKIM signing to outbound mail. Each node has one. Create it with

@@ -21,6 +21,7 @@ var labels = map[string]map[string]string{
 	"signal": {
 		"it has sent a virus": "virus sent", "it has sent spam": "spam sent", "others call its mail spam": "rejected as spam by receivers",
 		"many of its recipients do not exist": "many unknown recipients", "it sends far more than it ever has": "unusually high volume", "its address is in a block list": "listed on a DNSBL",
+		"recipients report its mail as spam": "spam complaint from a recipient",
 	},
 }
 

@@ -124,6 +124,9 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 	if accepted, r := s.matchVerification(to.Address); accepted || r != nil {
 		return r
 	}
+	if r := s.matchComplaintAddress(path, &to); r != nil {
+		return r
+	}
 	if r := s.matchCaseReply(&to); r != nil {
 		return r
 	}

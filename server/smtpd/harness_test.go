@@ -122,6 +122,7 @@ type fixture struct {
 	odmrAuth       Authenticator
 	relayTester    RelayTester
 	caseReplies    CaseReplies
+	feedbackLoop   FeedbackLoop
 
 	hostedSubdomain mail.Domain // a name that piet receives mail for as a subdomain
 }
@@ -146,7 +147,7 @@ func (f *fixture) serve() *fixture {
 		Postmaster: func(context.Context) (*directory.Account, error) {
 			return &directory.Account{Login: directory.Postmaster}, nil
 		},
-		Barrier: f.barrier, Filter: f.filter, OnDemand: f.onDemand, ODMRAuth: f.odmrAuth, RelayTester: f.relayTester, CaseReplies: f.caseReplies,
+		Barrier: f.barrier, Filter: f.filter, OnDemand: f.onDemand, ODMRAuth: f.odmrAuth, RelayTester: f.relayTester, CaseReplies: f.caseReplies, FeedbackLoop: f.feedbackLoop,
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: f.reg})
 	check(f.t, err)
 	if f.beforeListen != nil {

@@ -54,7 +54,7 @@ func (h mxHandler) mail(s *session, env *mail.Envelope) error {
 }
 
 func (h mxHandler) data(s *session) (routedMessage, error) {
-	if !s.tx.filter.NeedsScan() && len(s.tx.forwards) == 0 {
+	if !s.tx.filter.NeedsScan() && len(s.tx.forwards) == 0 && s.tx.complaintRcpt == "" {
 		return s.tx.routeRecipients(nil)
 	}
 	outcomes := make([]policy.Outcome, len(s.tx.to))
@@ -67,8 +67,8 @@ func (h mxHandler) data(s *session) (routedMessage, error) {
 	return s.tx.routeRecipients(outcomes)
 }
 
-// filterMessage fills outcomes with the filter's result for each customer recipient, and then prepares the
-// forwards.
+// filterMessage fills outcomes with the filter's result for each customer recipient, and then reads any
+// complaint and prepares the forwards.
 func (h mxHandler) filterMessage(ctx context.Context, s *session, msg policy.Message, outcomes []policy.Outcome) error {
 	var to []mail.Address
 	for i := range s.tx.to {
@@ -89,6 +89,9 @@ func (h mxHandler) filterMessage(ctx context.Context, s *session, msg policy.Mes
 				outcomes[i], results = results[0], results[1:]
 			}
 		}
+	}
+	if err := s.readComplaint(ctx, msg, outcomes); err != nil {
+		return err
 	}
 	return h.prepareForwards(ctx, s, msg, outcomes)
 }

@@ -58,6 +58,7 @@ type Deps struct {
 	RelayTester    RelayTester           // nil disables open relay tests
 	Verifier       AddressVerifier       // nil disables one-time codes for sending servers
 	CaseReplies    CaseReplies           // nil disables replies to abuse cases
+	FeedbackLoop   FeedbackLoop          // nil disables reading complaints
 	Auth           Authenticator         // nil disables AUTH
 	OnDemand       OnDemand              // nil disables ETRN and ATRN
 	Grants         GrantValidator        // nil disables revalidation of logins

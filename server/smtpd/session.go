@@ -105,6 +105,7 @@ type transaction struct {
 	verification    *registration.Request         // the request whose code is the sole recipient; see matchVerification
 	caseReplies     []mail.Address                // reply addresses of abuse cases; see matchCaseReply
 	casePostmaster  mail.Address                  // the recipient that replaces them
+	complaintRcpt   mail.Address                  // the recipient of a possible complaint; see matchComplaintAddress
 }
 
 // resetTransaction discards the current transaction and releases its resources.

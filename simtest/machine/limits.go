@@ -136,6 +136,7 @@ type reputation struct {
 type volume struct {
 	byHour, byDay map[int64]int
 	unknownByDay  map[int64][]relay.CorrespondentID
+	complaints    []relay.FeedbackID
 	alarmAt       mail.Time // 0 if no burst alarm is pending
 }
 
@@ -351,6 +352,41 @@ func (m *limitsModel) recordFailures(c relay.RecordFailures, r machine.Reply) {
 	}
 	if changes := mustResult[[]relay.StatusChange](r); len(changes) > 0 {
 		fail(0, "%+v changed a status: %+v", f, changes)
+	}
+}
+
+// complaintCommand generates a complaint, which may be repeated or too late.
+func (g *relayGenerator) complaintCommand() proposal {
+	id := relay.FeedbackID{Client: relay.Client{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1")},
+		Submitted: g.clock.Add(pick(g.rng, 0, 0, -24*time.Hour, -200*time.Hour)), Recipients: pick[relay.CorrespondentID](g.rng, 1, 2, 3)}
+	return proposal{payload: relay.RecordComplaint{Message: id, Detail: "isp.example", Min: 1 + g.rng.IntN(2), MinPerMille: pick(g.rng, 3, 600)}}
+}
+
+// recordComplaint models a complaint, which affects the status once there are enough of them.
+func (m *limitsModel) recordComplaint(c relay.RecordComplaint, r machine.Reply) {
+	id, day := c.Message, hourOf(c.Message.Submitted)/24
+	isExpired := func(o relay.FeedbackID) bool { return m.now.Sub(o.Submitted) > 7*24*time.Hour }
+	if _, exists := m.accounts[id.Client.Login]; !exists || m.createdAt[id.Client.Login] > id.Submitted || isExpired(id) {
+		expectErr(r.Err, true, mail.NotFound)
+		return
+	}
+	v, rep := m.volumeOf(id.Client), m.reputationOf(id.Client)
+	if slices.ContainsFunc(v.complaints, func(o relay.FeedbackID) bool { return o.Recipients == id.Recipients && hourOf(o.Submitted)/24 == day }) {
+		expectErr(r.Err, true, mail.Exists)
+		return
+	}
+	v.complaints = append(slices.DeleteFunc(v.complaints, isExpired), id)
+	n := 0
+	for _, o := range v.complaints {
+		if hourOf(o.Submitted)/24 == day && (rep.status != relay.Safe || o.Submitted > rep.since) {
+			n++
+		}
+	}
+	if v.byDay[day] > 0 && day >= hourOf(m.now)/24-1 && n >= c.Min && n*1000 >= v.byDay[day]*c.MinPerMille {
+		m.recordAbuse(relay.RecordAbuse{Thresholds: []relay.Threshold{{Kind: relay.Complaint, Count: 1, Within: 24 * time.Hour, Status: relay.Suspect}},
+			Observations: []relay.Observation{{Evidence: relay.Evidence{Client: id.Client, Kind: relay.Complaint}, Count: 1}}}, r)
+	} else if changes := mustResult[[]relay.StatusChange](r); len(changes) > 0 {
+		fail(0, "%+v changed a status: %+v", id, changes)
 	}
 }
 

@@ -43,6 +43,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.limits.recordAbuse(c, r)
 	case machine.SendAbuseNotice:
 		m.limits.sendAbuseNotice(index, c, p.body, r)
+	case relay.RecordComplaint:
+		m.limits.recordComplaint(c, r)
 	case relay.RecordFailures:
 		m.limits.recordFailures(c, r)
 	case machine.SendBurstAlarm:

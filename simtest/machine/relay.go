@@ -56,6 +56,7 @@ func (sim *simulation) miscCommand() proposal {
 		sim.spoolGen.lifetimeCommand, sim.spoolGen.lifetimeCommand,
 		sim.relayGen.reputationCommand,
 		sim.relayGen.failureCommand,
+		sim.relayGen.complaintCommand,
 		sim.relayGen.burstAlarm,
 		sim.relayGen.expireRelay,
 		sim.accountGen.userCommand, sim.accountGen.userCommand,

@@ -100,12 +100,13 @@ func relayServerList(a *cli.App) *cobra.Command {
 		Use:   "list LOGIN",
 		Short: "List an account's servers that are allowed to relay",
 		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
-			`The status is safe, suspect (throttled) or unsafe (blocked).
+			`The status is safe, suspect (throttled) or unsafe (blocked). It includes the number
+of recent feedback loop complaints.
 
-Removed servers that are still suspect or unsafe appear at the end of the list.
+Removed servers that are still suspect or unsafe, or have complaints, appear at the end.
 
 Clients that log in with the account's own password share one status. If it is suspect
-or unsafe, they appear at the end as a single server named "-".`,
+or unsafe, or has complaints, they appear at the end as a single server named "-".`,
 		Example: "  bsmtpd relay server list jansen",
 		Args:    cli.ExactArgs("LOGIN"),
 		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {

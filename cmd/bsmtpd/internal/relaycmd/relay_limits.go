@@ -137,11 +137,15 @@ func warnNotNotified(ctx context.Context, a *cli.App, cl *client.Client, login m
 
 // formatReputation returns a server's reputation and its expiry time, if any.
 func formatReputation(t *wire.RelayStatus) string {
-	switch {
-	case t == nil:
+	if t == nil {
 		return ""
-	case !t.Until.IsZero():
-		return t.Status + " until " + output.Timestamp(t.Until)
 	}
-	return t.Status
+	text := t.Status
+	if !t.Until.IsZero() {
+		text += " until " + output.Timestamp(t.Until)
+	}
+	if t.Complaints > 0 {
+		text += fmt.Sprintf(" (complaints: %d)", t.Complaints)
+	}
+	return text
 }
