@@ -307,12 +307,18 @@ func (g *relayGenerator) expireRelay() proposal {
 }
 
 func (m *limitsModel) recordAbuse(c relay.RecordAbuse, r machine.Reply) {
+	c.Observations = slices.DeleteFunc(slices.Clone(c.Observations), func(obs relay.Observation) bool {
+		_, exists := m.accounts[obs.Evidence.Client.Login]
+		return !exists
+	})
+	m.applyEvidence(c, r)
+}
+
+// applyEvidence is like recordAbuse, but does not check that the accounts exist.
+func (m *limitsModel) applyEvidence(c relay.RecordAbuse, r machine.Reply) {
 	changes := mustResult[[]relay.StatusChange](r)
 	for _, obs := range c.Observations {
 		client, kind := obs.Evidence.Client, obs.Evidence.Kind
-		if _, exists := m.accounts[client.Login]; !exists {
-			continue
-		}
 		rep := m.reputationOf(client)
 		prev := rep.statusAt(m.now)
 		if prev != rep.status {
@@ -346,7 +352,7 @@ func (m *limitsModel) recordFailures(c relay.RecordFailures, r machine.Reply) {
 	if f.Kind == relay.UnknownRecipients && v.byDay[day] > 0 && day >= hourOf(m.now)/24-1 && !slices.Contains(v.unknownByDay[day], f.Recipient) {
 		v.unknownByDay[day] = append(v.unknownByDay[day], f.Recipient)
 		if n := len(v.unknownByDay[day]); n >= c.MinUnknown && n*100 >= v.byDay[day]*c.MinUnknownPercent {
-			m.recordAbuse(relay.RecordAbuse{Thresholds: c.Thresholds, Observations: []relay.Observation{{Evidence: relay.Evidence{Client: f.Client, Kind: f.Kind}, Count: 1}}}, r)
+			m.applyEvidence(relay.RecordAbuse{Thresholds: c.Thresholds, Observations: []relay.Observation{{Evidence: relay.Evidence{Client: f.Client, Kind: f.Kind}, Count: 1}}}, r)
 			return
 		}
 	}

@@ -36,7 +36,9 @@ func (sim *simulation) stepOwnership() {
 	case 0:
 		sim.submit(proposal{payload: directory.ExpireDomains{}})
 	case 1:
-		sim.submit(proposal{payload: directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: pick(sim.rng, domainsOf(logins)...)}, By: "op"}})
+		own := mail.Domain(login) + ".example"
+		purge := proposal{payload: directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: pick(sim.rng, own, pick(sim.rng, domainsOf(logins)...))}, By: "op"}}
+		sim.submit(sim.putDomain(login), proposal{payload: directory.RemoveDomain{Name: own, By: "op"}}, purge, sim.putDomain(login))
 	case 2:
 		sim.submit(proposal{payload: directory.RemoveDomain{Name: mail.Domain(login) + ".example", By: "op"}}, sim.putDomain(login))
 	default:
