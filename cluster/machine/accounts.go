@@ -237,6 +237,11 @@ func (tx *txn) resolveSubdomains(errp *error) (done func()) {
 	}
 }
 
+// learnSenders updates the reputations of sender domains and the correspondents of accounts.
+func learnSenders(tx *txn, c learned.LearnSenders) error {
+	return c.Apply(tx.Tx, tx.Now, tx.ownerCheck())
+}
+
 // ownerCheck returns a function that reports whether an account owns a domain or, if the domain is empty, whether
 // the account exists. Results are cached, because one command carries many updates for few accounts.
 func (tx *txn) ownerCheck() learned.OwnershipFunc {

@@ -94,6 +94,7 @@ var commands = map[Kind]commandSpec{
 	58:                  {1, 4, accountCache, onState(policy.PutKey.Apply)},
 	59:                  {1, 4, accountCache, onState(lists.Expire.Apply)},
 	60:                  {1, 4, noCache, handle[learned.ChangeRecipients](changeRecipients)},
+	350:                 {1, 20, noCache, handleNoReply[learned.LearnSenders](learnSenders)},
 	61:                  {1, 4, noCache, handleNotice[SendQuotaWarning]()},
 	62:                  {1, 4, noCache, handleWithBody[spool.Digest](applyDigest)},
 

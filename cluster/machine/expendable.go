@@ -54,6 +54,8 @@ func expendableKinds(key []byte) []Expendable {
 		kinds = append(kinds,
 			Expendable{"recipient cache", kv.Prefix(account + "a"), false},
 			Expendable{"greylist", kv.Range{From: []byte(account + "g"), To: kv.Prefix(account + "h").To}, false},
+			Expendable{"correspondents", kv.Prefix(account + "k"), false},
+			Expendable{"sender reputation", kv.Prefix(account + "p"), false},
 			Expendable{"classifier tokens", kv.Prefix(account + "w"), false})
 	}
 	return kinds

@@ -50,7 +50,7 @@ import (
 //	    a burst only raises an alarm, and unknown recipients are counted (relay.ReputationVersion);
 //	    customers add their own sending servers (account/relay/registration);
 //	    port 25 questions, replies by mail, open relay listings and closed lines (account/port25)
-//	20  the filter learns the reputation of sender domains;
+//	20  the filter learns the reputation of sender domains, and correspondents (learned.LearnSenders);
 //	    feedback loop complaints are recorded (relay.RecordComplaint)
 const ProtocolVersion = 20 + newer
 

@@ -90,6 +90,11 @@ func (r Reader) isExpired(key, value []byte, now mail.Time, isDeleted func(mail.
 		return err != nil || d.withoutExpired(now) == Domain{}, nil
 	case kindToken:
 		return isTokenExpired(value, now), nil
+	case kindCorrespondents:
+		return len(decodeBucket(value, now)) == 0, nil
+	case kindReputation:
+		rep, err := decode[Reputation](key, value)
+		return err != nil || rep.isExpired(now), nil
 	case kindTombstone:
 		remaining, err := r.hasRecords(mail.Login(rest))
 		return !remaining, err

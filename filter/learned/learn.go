@@ -69,6 +69,36 @@ func (c *Learn) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
 	return w.flush()
 }
 
+// LearnSenders is the command that replicates a node's recent observations about senders.
+type LearnSenders struct {
+	Votes          []Vote                `cbor:"1,keyasint,omitempty"`
+	Correspondents []CorrespondentUpdate `cbor:"2,keyasint,omitempty"`
+}
+
+// NoResult implements command.WithoutResult.
+func (LearnSenders) NoResult() {}
+
+// NumObservations returns the number of updates in c.
+func (c *LearnSenders) NumObservations() int { return len(c.Votes) + len(c.Correspondents) }
+
+// Apply merges the updates into the state, in order.
+func (c *LearnSenders) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
+	if c.NumObservations() > MaxObservations {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("too many observations about senders: %d (limit %d)", c.NumObservations(), MaxObservations))
+	}
+	w, err := newWriter(tx, now)
+	if err != nil {
+		return err
+	}
+	if err := applyOwned(c.Votes, owns, func(v *Vote) (mail.Login, mail.Domain) { return v.Login, "" }, w.vote); err != nil {
+		return err
+	}
+	if err := applyOwned(c.Correspondents, owns, func(u *CorrespondentUpdate) (mail.Login, mail.Domain) { return u.Login, "" }, w.updateCorrespondent); err != nil {
+		return err
+	}
+	return w.flush()
+}
+
 // applyOwned applies the items that are shared, or whose account and domain still exist.
 func applyOwned[T any](items []T, owns OwnershipFunc, owner func(*T) (mail.Login, mail.Domain), apply func(T) error) error {
 	for i := range items {

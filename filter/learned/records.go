@@ -1,8 +1,8 @@
 // Package learned holds the filter's replicated state: the greylist (GreylistEntry), recipient lists and
 // verification results (Recipient), directory harvest counters (HarvestCounter) and classifier training data
-// (Token, TokenCache). Reader reads it.
+// (Token, TokenCache), and what is known about senders (Reputation, CorrespondentID). Reader reads it.
 //
-// Three commands change it. Learn adds a node's recent observations, ChangeRecipients applies a customer's edits,
+// Learn and LearnSenders add a node's recent observations, ChangeRecipients applies a customer's edits,
 // and Expire deletes expired records. Lookups do not depend on whether Expire has run. Observations are only hints:
 // losing a second of them can delay mail, but never loses it.
 package learned
@@ -26,6 +26,8 @@ import (
 //	F/<login>\0w<feature, 8 bytes>    a token: spam count, ham count and day last trained, as uvarints
 //	F/<login>\0v                      Vocabulary: token count and sequence number of the last change
 //	F/<login>\0c<seq % changeLogSize> the tokens of that change, with their new counts
+//	F/<login>\0k<bucket, 2 bytes>     correspondents: an 8-byte CorrespondentID and a 2-byte day for each
+//	F/\0p<domain>                     Reputation
 //	F/\0n                             Sizes: number of records of each kind
 //	F/\0x<login>                      empty: tombstone of a deleted account that still has records
 const Prefix = "F/"
@@ -34,16 +36,18 @@ const Prefix = "F/"
 type recordKind byte
 
 const (
-	kindGreylist     recordKind = 'g'
-	kindHarvest      recordKind = 'h'
-	kindDomain       recordKind = 'd'
-	kindVerification recordKind = 'a'
-	kindList         recordKind = 'r'
-	kindToken        recordKind = 'w'
-	kindVocabulary   recordKind = 'v'
-	kindTokenChange  recordKind = 'c'
-	kindSizes        recordKind = 'n'
-	kindTombstone    recordKind = 'x'
+	kindGreylist       recordKind = 'g'
+	kindHarvest        recordKind = 'h'
+	kindDomain         recordKind = 'd'
+	kindVerification   recordKind = 'a'
+	kindList           recordKind = 'r'
+	kindToken          recordKind = 'w'
+	kindVocabulary     recordKind = 'v'
+	kindTokenChange    recordKind = 'c'
+	kindCorrespondents recordKind = 'k'
+	kindReputation     recordKind = 'p'
+	kindSizes          recordKind = 'n'
+	kindTombstone      recordKind = 'x'
 )
 
 // sharedLogin is the login of records that belong to no account.
@@ -76,6 +80,7 @@ type Sizes struct {
 	Harvest       int64 `cbor:"3,keyasint,omitempty"`
 	Tokens        int64 `cbor:"4,keyasint,omitempty"`
 	Listed        int64 `cbor:"5,keyasint,omitempty"` // addresses in all recipient lists
+	Reputations   int64 `cbor:"6,keyasint,omitempty"`
 }
 
 // Limits on the counts in Sizes. At a limit, nothing is added until records expire. That does not harm mail: a
@@ -89,7 +94,8 @@ const (
 )
 
 func (s Sizes) isValid() bool {
-	return inRange(s.Greylist, MaxGreylistEntries) && inRange(s.Verifications, MaxVerifications) && inRange(s.Harvest, MaxHarvestCounters) && inRange(s.Tokens, MaxTokens) && inRange(s.Listed, MaxListed)
+	return inRange(s.Greylist, MaxGreylistEntries) && inRange(s.Verifications, MaxVerifications) && inRange(s.Harvest, MaxHarvestCounters) && inRange(s.Tokens, MaxTokens) && inRange(s.Listed, MaxListed) &&
+		inRange(s.Reputations, MaxReputations)
 }
 
 func inRange(n, limit int64) bool { return 0 <= n && n <= limit }
@@ -105,6 +111,8 @@ func (s *Sizes) counter(kind recordKind) (n *int64, limit int64) {
 		return &s.Harvest, MaxHarvestCounters
 	case kindToken:
 		return &s.Tokens, MaxTokens
+	case kindReputation:
+		return &s.Reputations, MaxReputations
 	}
 	return nil, 0
 }

@@ -106,6 +106,11 @@ func (g *filterGenerator) learnedCommand() proposal {
 		}
 		must(err)
 		return proposal{payload: learned.Expire{Keys: expired}}
+	case n == 15:
+		return proposal{payload: learned.LearnSenders{
+			Votes:          []learned.Vote{{Domain: "bank.example", Login: pick(g.rng, "", login), Kind: learned.VoteKind(g.rng.IntN(8))}},
+			Correspondents: []learned.CorrespondentUpdate{{Login: login, ID: learned.CorrespondentID(g.rng.IntN(localNames)), Forget: g.rng.IntN(4) == 0}},
+		}}
 	case n < 10:
 		c := learned.ChangeRecipients{By: "op", Domain: domain, Replace: g.rng.IntN(4) == 0, ForgetAll: g.rng.IntN(8) == 0}
 		for range g.rng.IntN(4) {

@@ -218,7 +218,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.learned.reset()
 	case learned.Learn:
 		m.learned.learn(c, r.Err)
-	case learned.Expire:
+	case learned.Expire, learned.LearnSenders:
 		expectErr(r.Err, false, 0)
 	case learned.ChangeRecipients:
 		m.learned.changeRecipients(c, r)
