@@ -48,6 +48,7 @@ var dataStages = []struct {
 	{"files", (*messageScan).checkAttachments},   // executables, macros and uninspectable files
 	{"spoofing", (*messageScan).checkSpoofing},   // the recipient's own domain in From
 	{"words", (*messageScan).classify},           // the built-in classifier, if no scanner gave a score
+	{"sender", (*messageScan).scoreSender},       // authentication, DNS names, look-alikes, reputation, correspondents
 	{"lists", (*messageScan).checkLists},         // allowlists and blocklists
 }
 
@@ -119,5 +120,12 @@ func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg 
 	if sc.err != nil {
 		return nil, sc.err
 	}
-	return sc.outcomes()
+	outcomes, err := sc.outcomes()
+	if err == nil && tx.dryRun == nil {
+		sc.learnReputation(outcomes)
+		if tx.client.Submitter != "" {
+			sc.learnCorrespondents(tx.client.Submitter, to)
+		}
+	}
+	return outcomes, err
 }

@@ -32,6 +32,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool/history"
 	"bsmtpd/test/tier"
 )
 
@@ -110,7 +111,7 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 	settings := Config{DNSBLThreshold: 2, QuarantineRetention: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
-		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Learned: learned.Reader{R: db}, Proposer: c, Version: func() uint64 { return 1 }, Now: now,
+		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Learned: learned.Reader{R: db}, History: history.Reader{R: db}, Proposer: c, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Identity{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 	})
 	if err != nil {

@@ -26,6 +26,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool/history"
 )
 
 // emptyNetwork is a DNS without records and a network without servers.
@@ -80,7 +81,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 		Probe: probe.Config{Callouts: probe.CalloutConfig{Wait: time.Second, PerMinute: 1}}}, Deps{
 		Host:     host.Host{Net: empty, DNS: empty, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Hostname: "mx1.provider.example", Node: "mx1", Directory: directory.Reader{R: c.db}, Limits: func() directory.Limits { return directory.Limits{Quota: 1e9, QuotaFiltered: 1e9} },
-		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Learned: learned.Reader{R: c.db}, Proposer: proposer, Version: func() uint64 { return 1 }, Now: now,
+		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Learned: learned.Reader{R: c.db}, History: history.Reader{R: c.db}, Proposer: proposer, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Identity{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	if err != nil {
 		c.t.Fatal(err)

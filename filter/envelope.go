@@ -215,6 +215,9 @@ func (tx *Transaction) noteRefusals(outcomes []policy.Outcome) {
 	}
 	for i := range outcomes {
 		if rcpt := first[tx.rcpts[i].account.Login]; rcpt != nil {
+			if signals := policy.ParseSignals(outcomes[i].Reason); signals != nil { // leave space for the refusal
+				outcomes[i].Reason = briefSignals(signals)
+			}
 			outcomes[i].Reason = policy.WithCalloutRefusal(outcomes[i].Reason, rcpt.addr, rcpt.refusal)
 		}
 	}

@@ -20,6 +20,7 @@ type fakeDNS struct {
 	mu      sync.Mutex
 	txt     map[string]string
 	a       map[string]netip.Addr
+	mx      map[string]string
 	ptr     map[netip.Addr]string
 	hangs   bool
 	hangOn  string // queries for names that contain this string hang
@@ -81,8 +82,11 @@ func (d *fakeDNS) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 }
 
 func (d *fakeDNS) MX(ctx context.Context, name string) ([]*net.MX, bool, error) {
-	_, err := lookup(ctx, d, map[string]int{}, name)
-	return nil, false, err
+	mx, err := lookup(ctx, d, d.mx, canonicalName(name))
+	if err != nil {
+		return nil, false, err
+	}
+	return []*net.MX{{Host: mx}}, false, nil
 }
 
 // fakeNet is an in-memory network with scripted servers and arbitrary client addresses.

@@ -9,7 +9,7 @@
 //	attachment/worker    runs attachment inspection in sandboxed processes
 //	classifier           spam classifier
 //	classifier/train     command that builds the classifier's base model
-//	learned              greylist, recipient cache and trained tokens
+//	learned              greylist, recipient cache, trained tokens, reputations and correspondents
 //	lists                blocklists and allowlists
 //	lists/cache          in-memory cache of those lists
 //	outbound             checks and DKIM signing of outbound mail
@@ -20,6 +20,7 @@
 //	rulebook             operator rules that hold, suspend, reject or limit mail
 //	rulebook/enforce     applies those rules
 //	scanner              clients for Rspamd, clamd and milters
+//	sender               scores the sender: authentication, DNS names, look-alike domains and reputation
 package filter
 
 import (
@@ -50,6 +51,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool/history"
 )
 
 // Deps holds the dependencies of a Filter.
@@ -63,6 +65,7 @@ type Deps struct {
 	Policy    policy.Reader
 	Lists     lists.Reader
 	Learned   learned.Reader
+	History   history.Reader
 	Proposer  command.Proposer
 
 	// Version returns a number that increases with each change to Directory, Policy or Lists.
@@ -85,6 +88,7 @@ type Filter struct {
 	config         atomic.Pointer[parsedConfig]
 	metrics        *metrics
 	recorder       *Recorder
+	senders        *senderStore
 	lists          *cache.Cache
 	dnsbl          *probe.DNSBL
 	verifier       *probe.Verifier
@@ -110,6 +114,7 @@ type parsedConfig struct {
 	trusted    []netip.Prefix
 	upstreamMX []netip.Prefix
 	auth       *msgauth.Verifier
+	senderDNS  *senderDNS
 	dns        host.DNS // Probe.Resolver if set, or else the system resolver
 }
 
@@ -118,6 +123,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
+	f.senders = newSenderStore(f.recorder)
 	var err error
 	if f.dnsbl, err = probe.NewDNSBL(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
@@ -146,6 +152,7 @@ func (f *Filter) SetConfig(c Config) error {
 	} else {
 		cfg.auth = msgauth.New(cfg.dns, msgauth.Settings{AuthservID: f.deps.Hostname, TrustedSealers: sealers})
 	}
+	cfg.senderDNS = &senderDNS{dns: cfg.dns}
 	f.verifier.SetConfig(c.Probe.Callouts)
 	if err := errors.Join(f.scanners.SetConfig(c.Config), f.dnsbl.SetConfig(c.Probe)); err != nil {
 		return err
@@ -179,7 +186,7 @@ func (f *Filter) Run(ctx context.Context) error {
 	defer f.workers.Close()
 	var group errgroup.Group
 	group.Go(func() error { f.workers.Prestart(ctx); return nil })
-	for _, run := range []func(context.Context) error{f.recorder.Run, f.dnsbl.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
+	for _, run := range []func(context.Context) error{f.recorder.Run, f.senders.run, f.dnsbl.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
 		group.Go(func() error { return run(ctx) })
 	}
 	return group.Wait()

@@ -123,7 +123,7 @@ func newFixture(t *testing.T) *fixture {
 		t.Fatal(err)
 	}
 	fx := &fixture{t: t, cfg: config.Default(), db: db, reg: metric.New(), keepBodies: true, fs: host.MemFS(vfs.NewMem()), tempDir: "tmp",
-		dns: &fakeDNS{txt: map[string]string{}, a: map[string]netip.Addr{}, ptr: map[netip.Addr]string{}}, net: newFakeNet()}
+		dns: &fakeDNS{txt: map[string]string{}, a: map[string]netip.Addr{}, mx: map[string]string{}, ptr: map[netip.Addr]string{}}, net: newFakeNet()}
 	fx.version.Store(1)
 	fx.cfg.SMTPD.Listen, fx.cfg.SMTPD.GreetWait = []string{"edge:25"}, 0
 	fx.apply(func(tx kv.Tx) error {
@@ -143,7 +143,7 @@ func (fx *fixture) serve() (stop func()) {
 	log := slog.New(slog.NewTextHandler(&fx.log, nil))
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
-		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
+		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
 		Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)
 	fx.filter = f
@@ -198,6 +198,11 @@ func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any
 	switch cmd := req.Command().(type) {
 	case learned.Learn:
 		return nil, fx.Learn(ctx, cmd)
+	case learned.LearnSenders:
+		fx.apply(func(tx kv.Tx) error {
+			return cmd.Apply(tx, fx.now(), func(mail.Login, mail.Domain) (bool, error) { return true, nil })
+		})
+		return nil, nil
 	}
 	return nil, req.Unsupported()
 }

@@ -133,6 +133,7 @@ func TestUnfilteredAccountGetsNoHeadersOrScan(t *testing.T) {
 			t.Errorf("%+v", all)
 		}
 		fx.dns.update(func() { fx.dns.a["mail.world.example"] = netip.MustParseAddr(externalIP) })
+		time.Sleep(time.Hour) // the earlier lookup is cached
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		if name != "mail.world.example" {
 			t.Errorf("the client's confirmed name is %q", name)

@@ -43,6 +43,9 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login m
 		return policy.OutboundResult{}, sc.err
 	}
 	out := sc.outboundVerdict(&rules)
+	if out.Verdict == policy.Accept {
+		sc.learnCorrespondents(login, to)
+	}
 	f.metrics.outbound.WithLabelValues(out.Verdict.String()).Inc()
 	return out, nil
 }

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/attachment"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/msgauth"
 	"bsmtpd/spool"
@@ -25,10 +26,11 @@ type messageScan struct {
 	findings        []policy.Finding    // apply to all recipients
 	rcptFindings    [][]policy.Finding  // indexed like Transaction.rcpts
 	auth            msgauth.Report
-	scannerHeaders  []string // headers that scanners asked to prepend
-	outbound        bool     // the message is a customer's outbound mail
-	hasScannerScore bool     // a scanner has returned a spam score
-	err             error    // set if no verdict is possible now
+	verifiedAuthor  mail.Address // the only author, if authenticated; set by scoreSender
+	scannerHeaders  []string     // headers that scanners asked to prepend
+	outbound        bool         // the message is a customer's outbound mail
+	hasScannerScore bool         // a scanner has returned a spam score
+	err             error        // set if no verdict is possible now
 }
 
 // runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that
@@ -183,6 +185,9 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		case rcpt.addr.IsOffice():
 			rules = rules.ForComplaints()
 		}
+		if rcpt.ownPost {
+			findings = slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool { return f.Class == policy.Forged })
+		}
 		if sc.client.Upstream {
 			o.Decision = upstreamDecision(rules, findings)
 		} else {
@@ -208,7 +213,32 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		sc.filter.deferred.record(sc.client.From, sc.rcpts, out, time.Now())
 	}
 	sc.noteRefusals(out)
+	sc.noteSignals(out)
 	return out, nil
+}
+
+// noteSignals lists the signals of accepted mail as its reason, for the history. A single signal needs no list, because
+// the score is recorded. The details are omitted, because they would quote the content of wanted mail.
+func (sc *messageScan) noteSignals(outcomes []policy.Outcome) {
+	for i := range outcomes {
+		if outcomes[i].Verdict != policy.Accept || outcomes[i].Reason != "" || sc.rcpts[i].rules == nil {
+			continue
+		}
+		findings := slices.Concat(sc.findings, sc.rcptFindings[i])
+		signals := policy.Signals(findings)
+		if len(signals) < 2 || slices.ContainsFunc(findings, func(f policy.Finding) bool { return f.Class == policy.Allowed && !f.TempError }) {
+			continue // the signals of an allowlisted sender do not count
+		}
+		outcomes[i].Reason = briefSignals(signals)
+	}
+}
+
+// briefSignals lists signals as a reason, after removing their details.
+func briefSignals(signals []policy.Signal) string {
+	for i := range signals {
+		signals[i].Detail = ""
+	}
+	return policy.FormatSignals(signals)
 }
 
 // onlyUninspected reports whether the rules would deliver the message if it had no uninspectable content.

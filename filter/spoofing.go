@@ -16,19 +16,26 @@ import (
 )
 
 // checkSpoofing detects external mail that claims the recipient's own domain as its author (guarantee F11). Mail
-// that the domain signed or authorized is not spoofed.
+// that the domain signed or authorized is not spoofed, nor is the customer's own post to a mailing list.
 func (sc *messageScan) checkSpoofing(ctx context.Context) {
 	authors := sc.authors()
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
-		if rcpt.rules == nil || rcpt.rules.Spoofing == policy.Off || !claimsDomain(authors, rcpt.domain) {
+		if rcpt.rules == nil || !claimsDomain(authors, rcpt.domain) {
 			continue
 		}
 		authentic, tempFailed := sc.isFrom(ctx, rcpt.domain)
 		if authentic {
 			continue
 		}
-		sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, TempError: tempFailed, Action: sc.maxSpoofingVerdict(),
+		var err error
+		if rcpt.ownPost, err = sc.isOwnPost(rcpt, authors); rcpt.ownPost && sc.dryRun != nil {
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Note: "the account sent this message itself, so the spoofing and DMARC checks do not apply"})
+		}
+		if rcpt.ownPost || rcpt.rules.Spoofing == policy.Off {
+			continue
+		}
+		sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, TempError: tempFailed || err != nil, Action: sc.maxSpoofingVerdict(),
 			Note: fmt.Sprintf("spoofed sender: claims to be from %s but was not sent by that domain", rcpt.domain)})
 	}
 }

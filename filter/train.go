@@ -16,6 +16,7 @@ import (
 const baseFeatureCount = 3
 
 // Train trains the classifier on all nodes with a message. Each message counts once, with its most recent label.
+// The label also counts toward the reputation of an authenticated author.
 // The caller must check that the account exists.
 //
 // Train fails with mail.Invalid if the message has no content to learn from, and with mail.NotFound if sample
@@ -29,5 +30,9 @@ func (f *Filter) Train(ctx context.Context, sample policy.TrainRequest, msg poli
 	if len(features) <= baseFeatureCount && view.Header.Get("Subject") == "" {
 		return mail.Fail(mail.Invalid, "cannot train on a message with no text and no subject")
 	}
-	return f.recorder.Train(ctx, learned.Sample{Login: sample.Login, Tokens: features, Spam: sample.Spam, Undo: sample.Undo, By: sample.By, Description: sample.String()})
+	err = f.recorder.Train(ctx, learned.Sample{Login: sample.Login, Tokens: features, Spam: sample.Spam, Undo: sample.Undo, By: sample.By, Description: sample.String()})
+	if err == nil {
+		f.trainSender(sample, view.Header)
+	}
+	return err
 }

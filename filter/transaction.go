@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -46,6 +45,7 @@ type recipient struct {
 
 	allowlisted     bool // an allowlist entry matches the sender
 	allowIfVerified bool // an allow entry applies if the sender is authenticated; checkLists decides
+	ownPost         bool // the account sent this message, and a mailing list returns it
 }
 
 // Begin starts a transaction for a client's MAIL command.
@@ -182,25 +182,12 @@ func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, se
 	return out, nil
 }
 
-// reverseDNSTimeout limits the lookups in reverseName.
-const reverseDNSTimeout = 3 * time.Second
-
 // reverseName returns the client's forward-confirmed reverse DNS name, or "".
 func (tx *Transaction) reverseName(ctx context.Context) string {
 	if !tx.clientIP.IsValid() {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, reverseDNSTimeout)
-	defer cancel()
-	names, err := tx.config.dns.PTR(ctx, tx.clientIP.Unmap().WithZone(""))
-	if err != nil || len(names) == 0 {
-		return ""
-	}
-	addrs, _, err := tx.config.dns.Addrs(ctx, names[0])
-	if err != nil || !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == tx.clientIP.Unmap().WithZone("") }) {
-		return ""
-	}
-	return strings.TrimSuffix(names[0], ".")
+	return tx.config.senderDNS.reverse(ctx, tx.clientIP).Name
 }
 
 // blockReply returns the SMTP reply for mail that matches a blocklist entry.

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/sender"
 )
 
 // A message that forges the customer's own domain is quarantined, released, held and released again. The customer
@@ -147,5 +148,31 @@ func TestMailboxOnlyAccountGetsNoDomainPrompt(t *testing.T) {
 	fx.role, fx.account = "customer", "jansen"
 	if _, text, _ := fx.request("/my/", nil); !strings.Contains(text, wantText) || strings.Contains(text, "You have no domains yet") {
 		t.Error(text)
+	}
+}
+
+func TestSignalsAreListedWithTheirPoints(t *testing.T) {
+	signals := []wire.Signal{{Name: policy.ContentSignal, Detail: "words: '<b>pills'", Points: 6.5}, {Name: "other scanner", Points: 1}}
+	for _, name := range sender.Names() {
+		signals = append(signals, wire.Signal{Name: name, Points: -0.5})
+	}
+	const id = "000000000S002"
+	responses := defaultResponses()
+	responses["GET /history/"+id] = wire.History{Rows: []wire.HistoryRow{{ID: id, Account: "jansen", Verdict: "tag", State: "delivered", Signals: signals}}}
+	responses["GET /quarantine/"+id] = []wire.Quarantined{{QueueID: id, Account: "jansen", Signals: signals}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	for _, path := range []string{"/my/history/" + id, "/my/quarantine/" + id} {
+		_, text, _ := fx.request(path, nil)
+		for _, want := range []string{"Content of the message", "&lt;b&gt;pills", "+6.5", "-0.5", "other scanner", "You have written to this sender"} {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s does not say %q:\n%s", path, want, text)
+			}
+		}
+		for _, name := range sender.Names() {
+			if strings.Contains(text, ">"+name+"<") {
+				t.Errorf("the signal %q has no translation", name)
+			}
+		}
 	}
 }

@@ -57,6 +57,16 @@ func (r Reader) DomainsOf(login mail.Login) ([]Domain, error) {
 	return out, err
 }
 
+// DomainNames returns the names of an account's first limit domains, in order.
+func (r Reader) DomainNames(login mail.Login, limit int) (names []mail.Domain, err error) {
+	prefix := domainIndexOf(login)
+	keys, err := kv.Keys(r.R, kv.Prefix(prefix), limit)
+	for _, k := range keys {
+		names = append(names, mail.Domain(k[len(prefix):]))
+	}
+	return names, err
+}
+
 // ByAddress returns the login that owns a fixed IP address, or "" if there is none.
 func (r Reader) ByAddress(a netip.Addr) (mail.Login, error) {
 	if !a.IsValid() {

@@ -178,7 +178,7 @@ func dryRunToWire(result *policy.DryRunResult) wire.FilterTrial {
 		stage := wire.FilterStage{Name: step.Name, Took: step.Duration, Memory: step.Memory}
 		if r := step.Rejection; r != nil {
 			stage.Reply = r.String()
-			stage.Found = appendNonEmpty(stage.Found, r.Detail)
+			stage.Found, stage.Notes = appendNonEmpty(stage.Found, r.Detail), appendNonEmpty(stage.Notes, r.Detail)
 		}
 		for _, f := range step.Findings {
 			stage.Score += f.Score
@@ -187,8 +187,14 @@ func dryRunToWire(result *policy.DryRunResult) wire.FilterTrial {
 				note += " [" + f.Setting + "]"
 			}
 			stage.Found = appendNonEmpty(stage.Found, note)
+			if signals := policy.Signals([]policy.Finding{f}); len(signals) > 0 {
+				stage.Signals = append(stage.Signals, queues.SignalsToWire(signals)...)
+			} else {
+				stage.Notes = appendNonEmpty(stage.Notes, note)
+			}
 		}
 		stage.Score, stage.Found = endpoint.RoundTenth(stage.Score), appendNonEmpty(stage.Found, step.Note)
+		stage.Notes = appendNonEmpty(stage.Notes, step.Note)
 		out.Stages = append(out.Stages, stage)
 	}
 	return out

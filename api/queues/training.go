@@ -18,7 +18,7 @@ func TrainStored(ctx context.Context, rd spool.Reader, filter Filter, training p
 		return err
 	}
 	defer b.Close()
-	training.Message = "message " + m.ID.String()
+	training.Message, training.FilterHeaders = "message "+m.ID.String(), m.PrependHeaders
 	return filter.Train(ctx, training, policy.Message{Open: func() io.Reader { return b }, Size: m.Size})
 }
 

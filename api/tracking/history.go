@@ -291,6 +291,7 @@ func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.Hi
 func EntryToWire(e *history.Entry) wire.HistoryRow {
 	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size, MessageID: e.Headers.MessageID,
 		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
+	out.Signals = queues.SignalsToWire(policy.ParseSignals(e.Reason))
 	_, out.Callout = policy.CutCalloutRefusal(e.Reason)
 	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender

@@ -35,7 +35,25 @@ type FilterStage struct {
 	Reply string        `json:"reply,omitempty" doc:"SMTP reply with which this stage would stop a real message"`
 	Found []string      `json:"found,omitempty"`
 
+	Signals []Signal `json:"signals,omitempty" doc:"the parts of score"`
+	Notes   []string `json:"notes,omitempty" doc:"the entries of found that are not signals"`
+
 	Memory int64 `json:"memory,omitempty" doc:"bytes allocated by the node during this stage, including for other mail, plus the memory used by attachment workers; a busy node overstates the need"`
+}
+
+// Signal is one contribution to a message's spam score.
+type Signal struct {
+	Name   string  `json:"name" doc:"such as content, SPF fail or known correspondent"`
+	Detail string  `json:"detail,omitempty" doc:"what the signal applies to, such as a domain; may be shortened or omitted"`
+	Points float64 `json:"points" doc:"negative values favor the message"`
+}
+
+// Text returns the name and the detail.
+func (s Signal) Text() string {
+	if s.Detail == "" {
+		return s.Name
+	}
+	return s.Name + ": " + s.Detail
 }
 
 // Labels for training the spam classifier.

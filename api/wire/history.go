@@ -42,6 +42,7 @@ type HistoryRow struct {
 	Verdict    string         `json:"verdict" doc:"accept, tag, quarantine, reject or defer"`
 	Score      float64        `json:"score,omitempty" doc:"spam score"`
 	Reason     string         `json:"reason,omitempty" doc:"reason for the verdict"`
+	Signals    []Signal       `json:"signals,omitempty" doc:"the parts of the score, if reason lists them"`
 	Cause      string         `json:"cause,omitempty" doc:"machine-readable reason for localization, such as own-domain, forged or no-room (over quota); empty if the reason is the overall content score or there is none"`
 	Settings   []string       `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine or rejection"`
 	Callout    string         `json:"callout,omitempty" doc:"the recipient and the reply, if the customer's server refused a callout for a reason other than an unknown user; also part of reason"`

@@ -239,6 +239,7 @@ type Quarantined struct {
 	Verdict    string     `json:"verdict" doc:"filter verdict: quarantine, or reject if the message was accepted for other recipients"`
 	Score      float64    `json:"score" doc:"spam score"`
 	Reason     string     `json:"reason,omitempty"`
+	Signals    []Signal   `json:"signals,omitempty" doc:"the parts of the score, if reason lists them"`
 	Cause      string     `json:"cause,omitempty" doc:"machine-readable reason; see HistoryRow"`
 	Settings   []string   `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine"`
 	Apart      string     `json:"apart,omitempty" doc:"quarantine category, if not ordinary spam: virus, unscanned, rule or file (attachment)"`

@@ -55,6 +55,9 @@ type TrainRequest struct {
 	Undo    bool       // reverses earlier training with this label
 	By      string
 	Message string // identifies the message in the audit log
+
+	// FilterHeaders are the headers that the filter prepended, if they are stored apart from the message.
+	FilterHeaders string
 }
 
 // String describes the request for the audit log.

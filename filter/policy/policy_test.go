@@ -74,7 +74,7 @@ func TestTheStrictestFindingDecides(t *testing.T) {
 		{"a friend, perhaps, who names the customer", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Note: "own domain"}, maybeAllowed}, Defer, "own domain"},
 		{"a friend, perhaps, whose mail is kept", nil, []Finding{spam, spam, maybeAllowed}, Quarantine, "its words"},
 		{"a friend, perhaps, with a virus", Settings{"spam": "reject"}, []Finding{spam, virus, maybeAllowed}, Reject, "Eicar"},
-		{"a word that would turn a terminal's text around", nil, []Finding{{Class: Scored, Score: 8, Note: "caf\u00e9\u202e\x1b[2J"}}, Tag, "caf\u00e9??[2J"},
+		{"a word that would turn a terminal's text around", nil, []Finding{{Class: Scored, Score: 8, Note: "caf\u00e9\u202e\x1b[2J"}}, Tag, "caf\u00e9??2J"},
 		{"spoofed", nil, []Finding{{Class: Spoofed, Note: "own domain"}}, Tag, "own domain"},
 		{"spoofed, strict", Settings{"spoofing": "strict"}, []Finding{{Class: Spoofed, Note: "own domain"}}, Reject, "own domain"},
 	} {

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -58,7 +57,7 @@ type Finding struct {
 	// verdict, if set
 	Action    Verdict
 	TempError bool   // a DNS failure left this uncertain, so a rejection that depends on it becomes a deferral
-	Note      string // short description for the history and the summary header
+	Note      string // short description for the history and the summary header; for Scored, see Signal
 
 	Hides   Hidden     // for Uninspected and Unscanned, and for Forced if a scanner could not inspect the message
 	Setting string     // for HasFile: the key of the setting that applies
@@ -156,7 +155,7 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		if v == Reject && maybeAllowed {
 			v = Defer
 		}
-		out.Verdict, out.Reason, out.Reply = v, topReasons(findings), mail.Reply{}
+		out.Verdict, out.Reason, out.Reply = v, FormatSignals(Signals(findings)), mail.Reply{}
 	}
 	out.Reason = printable(out.Reason)
 	if out.Reply.Code == 0 {
@@ -240,21 +239,4 @@ func defaultReply(v Verdict, reason string) mail.Reply {
 		return mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}
 	}
 	return mail.Reply{}
-}
-
-const (
-	maxReasons    = 4
-	maxReasonText = 200
-)
-
-// topReasons describes the findings with the highest spam scores.
-func topReasons(findings []Finding) string {
-	scored := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.Class != Scored || f.Score <= 0 || f.Note == "" })
-	slices.SortStableFunc(scored, func(a, b Finding) int { return cmp.Compare(b.Score, a.Score) })
-	var out []string
-	for _, f := range scored[:min(len(scored), maxReasons)] {
-		out = append(out, fmt.Sprintf("%s (%.1f)", f.Note, f.Score))
-	}
-	text := strings.Join(out, ", ")
-	return strings.ToValidUTF8(text[:min(len(text), maxReasonText)], "")
 }

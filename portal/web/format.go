@@ -35,6 +35,7 @@ func (f Formatter) funcs() template.FuncMap {
 		"label":       Label,
 		"commands":    SplitCommands,
 		"cause":       f.causeText,
+		"signal":      f.signalLabel,
 		"program":     f.programLabel,
 		"num":         f.Number,
 		"size":        f.Size,
@@ -63,6 +64,15 @@ func (f Formatter) funcs() template.FuncMap {
 func (f Formatter) programLabel(name string) string {
 	key := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, ",", ""), " ", "-"))
 	if text, ok := f.catalog.Translate("setup." + key); ok {
+		return text
+	}
+	return Sanitize(name)
+}
+
+// signalLabel returns the explanation of a signal in the spam score. If the catalog has none, as for a scanner's signal,
+// it returns the name.
+func (f Formatter) signalLabel(name string) string {
+	if text, ok := f.catalog.Translate("signal." + strings.ToLower(strings.ReplaceAll(name, " ", "-"))); ok {
 		return text
 	}
 	return Sanitize(name)

@@ -29,9 +29,10 @@ func filterTest(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "test FILE|-...",
 		Short: "Show how the filter would handle a message",
-		Long: `Run a message through the filter and show the result of each stage. The message is not
-stored or used for training. Scanners, DNS and DNSBLs are queried, but the customer's
-server is not contacted. The test continues after a stage that would reject the message.
+		Long: `Run a message through the filter and show the result of each stage, with the points of
+each signal in the spam score. The message is not stored or used for training. Scanners,
+DNS and DNSBLs are queried, but the customer's server is not contacted. The test continues
+after a stage that would reject the message.
 
 FILE is a message with full headers (.eml, .emlx, or "view source" in a mail client) or
 an mbox file. The sender, recipient and client IP are read from the headers unless you use
@@ -129,15 +130,11 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTrial) error {
 	table := a.Table("STAGE", ">TIME", ">MEMORY", ">SCORE", a.Label("FINDINGS", "FOUND"))
 	table.Width = a.TextWidth()
 	for _, s := range t.Stages {
-		score := ""
-		if s.Score != 0 {
-			score = strconv.FormatFloat(s.Score, 'f', 1, 64)
+		cells := []string{a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.OptionalSize(s.Memory)}
+		for _, row := range stageRows(&s) {
+			table.Row(append(cells, row[:]...)...)
+			cells = make([]string, len(cells))
 		}
-		findings := s.Found
-		if s.Reply != "" {
-			findings = append([]string{s.Reply}, findings...)
-		}
-		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.OptionalSize(s.Memory), score, strings.Join(findings, "; "))
 	}
 	if err := table.Flush(); err != nil {
 		return err
@@ -149,6 +146,27 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTrial) error {
 		}
 	}
 	return nil
+}
+
+// stageRows returns the SCORE and FINDINGS cells of a stage: a row for each signal, and one for all other findings.
+func stageRows(s *wire.FilterStage) (rows [][2]string) {
+	for _, signal := range s.Signals {
+		rows = append(rows, [2]string{strconv.FormatFloat(signal.Points, 'f', 1, 64), signal.Text()})
+	}
+	score, notes := "", s.Notes
+	if len(rows) == 0 {
+		notes = s.Found
+		if s.Score != 0 { // an older server does not list signals
+			score = strconv.FormatFloat(s.Score, 'f', 1, 64)
+		}
+	}
+	if s.Reply != "" {
+		notes = append([]string{s.Reply}, notes...)
+	}
+	if len(notes) > 0 || len(rows) == 0 {
+		rows = append(rows, [2]string{score, strings.Join(notes, "; ")})
+	}
+	return rows
 }
 
 // summarizeTest returns a one-line summary of a filter test.

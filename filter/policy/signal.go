@@ -1,0 +1,107 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Signal is one contribution to a spam score. The Note of a scored Finding has the form "NAME: DETAIL" or "NAME".
+//
+// The history and the summary header store a message's signals as its reason, in the form "NAME: DETAIL (2.5), NAME
+// (-0.5)". ParseSignals reads them back.
+type Signal struct {
+	Name   string // a fixed text, such as "SPF fail", by which the portal finds the translation
+	Detail string // what it applies to, such as a domain
+	Points float64
+}
+
+// ContentSignal is the name of the built-in classifier's signal.
+const ContentSignal = "content"
+
+// Limits on a reason that lists signals, in bytes. The history keeps 300.
+const (
+	maxSignalsText = 290
+	maxSignalName  = 60
+	minDetail      = 16 // a detail is omitted rather than shortened further
+)
+
+// Signals returns the signals of the scored findings, in order, with their points rounded to tenths.
+func Signals(findings []Finding) (signals []Signal) {
+	for _, f := range findings {
+		points := math.Round(f.Score*10) / 10
+		if f.Class != Scored || points == 0 {
+			continue
+		}
+		note := strings.Map(func(r rune) rune { // brackets are reserved for the points
+			if strings.ContainsRune("()[]", r) {
+				return -1
+			}
+			return r
+		}, printable(f.Note))
+		name, detail, _ := strings.Cut(note, ": ")
+		if f.Stage == "words" {
+			name, detail = ContentSignal, note
+		}
+		signals = append(signals, Signal{cmp.Or(name, f.Stage), detail, points})
+	}
+	return signals
+}
+
+// FormatSignals lists signals as a reason, with the highest points first. If the text would be too long, it shortens
+// the details. If that is not enough, it omits the weakest signals.
+func FormatSignals(signals []Signal) string {
+	signals = slices.Clone(signals)
+	slices.SortStableFunc(signals, func(a, b Signal) int { return cmp.Compare(b.Points, a.Points) })
+	for limit := maxSignalsText; ; limit -= minDetail / 2 {
+		var parts []string
+		for _, s := range signals {
+			text := shorten(s.Name, maxSignalName)
+			if s.Detail != "" && limit >= minDetail {
+				text += ": " + shorten(s.Detail, limit)
+			}
+			parts = append(parts, fmt.Sprintf("%s (%.1f)", text, s.Points))
+		}
+		if text := strings.Join(parts, ", "); len(text) <= maxSignalsText {
+			return text
+		}
+		if limit < minDetail {
+			weakest := slices.MinFunc(signals, func(a, b Signal) int { return cmp.Compare(math.Abs(a.Points), math.Abs(b.Points)) })
+			i := max(slices.Index(signals, weakest), 0)
+			signals = slices.Delete(signals, i, i+1)
+		}
+	}
+}
+
+// shorten cuts s to at most limit bytes, and marks the cut.
+func shorten(s string, limit int) string {
+	if len(s) <= limit {
+		return s
+	}
+	return strings.ToValidUTF8(s[:limit-len("...")], "") + "..."
+}
+
+// signalText matches the first signal in a reason. The summary header has square brackets in place of parentheses.
+var signalText = regexp.MustCompile(`^([^()\[\]]+) [(\[](-?\d{1,9}\.\d)[)\]](?:, |$)`)
+
+// ParseSignals returns the signals that a reason lists, or nil if it is another kind of reason.
+func ParseSignals(reason string) (signals []Signal) {
+	reason, _ = CutCalloutRefusal(reason)
+	if CauseOf(reason, "") != CauseOther {
+		return nil
+	}
+	for reason != "" {
+		m := signalText.FindStringSubmatch(reason)
+		if m == nil {
+			return nil
+		}
+		name, detail, _ := strings.Cut(m[1], ": ")
+		points, _ := strconv.ParseFloat(m[2], 64) // the pattern admits only valid numbers
+		signals, reason = append(signals, Signal{name, detail, points}), reason[len(m[0]):]
+	}
+	return signals
+}

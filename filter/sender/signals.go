@@ -1,0 +1,164 @@
+package sender
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"bsmtpd/mail/msgauth"
+)
+
+// signalTest returns the share of a signal's points that a message gets, from 0 to 1, and the name or address that
+// the signal is about.
+type signalTest func(*Facts) (weight float64, detail string)
+
+// signals lists every signal. A message is tagged at 5 points, and the content of ordinary mail scores up to 2. Only
+// a confusable domain can therefore tag such mail by itself. Passed authentication is worth -1 in total, because
+// spammers authenticate too.
+//
+// The names are stored in the history, and the portal translates them.
+var signals = []struct {
+	name   string
+	points float64
+	test   signalTest
+}{
+	{"SPF pass", -0.2, spfPass},
+	{"DKIM pass", -0.3, dkimPass},
+	{"DMARC pass", -0.5, dmarcPass},
+	{"SPF fail", 1.5, spfResult(msgauth.Fail)},
+	{"SPF softfail", 0.8, spfResult(msgauth.SoftFail)},
+	{"DKIM fail", 0.3, dkimFail},
+	{"DMARC fail", 0.5, dmarcFail},
+	{"no SPF or DKIM", 0.5, unauthenticated},
+
+	{"no reverse DNS", 0.8, reverseStatus(ReverseMissing)},
+	{"unconfirmed reverse DNS", 0.5, reverseStatus(ReverseUnconfirmed)},
+	{"generic reverse DNS", 0.5, genericReverse},
+	{"invalid HELO", 0.7, invalidHelo},
+	{"forged HELO", 1.5, forgedHelo},
+
+	{"nonexistent domain", 2, domainStatus(DomainMissing)},
+	{"null MX", 1.5, domainStatus(DomainNullMX)},
+	{"no mail server", 1, domainStatus(DomainNoServer)},
+
+	{"confusable domain", 5, likeness(Confusable)},
+	{"similar domain", 2.5, likeness(Similar)},
+	{"same name in another TLD", 0.8, likeness(OtherSuffix)},
+
+	{"bad reputation", 2.8, reputation(1)},
+	{"good reputation", -2, reputation(-1)},
+	{"known correspondent", -20, correspondent},
+}
+
+// when returns the result of a signal that applies either fully or not at all.
+func when[S ~string](applies bool, detail S) (float64, string) {
+	if !applies {
+		return 0, ""
+	}
+	return 1, string(detail)
+}
+
+func spfPass(f *Facts) (float64, string) {
+	return when(f.Auth.SPF.Result == msgauth.Pass && f.earnsCredit(), f.Auth.SPF.Domain)
+}
+
+func dkimPass(f *Facts) (float64, string) {
+	return when(f.author().DKIM && f.earnsCredit(), f.Author.Domain())
+}
+
+func dmarcPass(f *Facts) (float64, string) {
+	return when(f.author().Result == msgauth.Pass && f.earnsCredit(), f.Author.Domain())
+}
+
+func spfResult(r msgauth.Result) signalTest {
+	return func(f *Facts) (float64, string) {
+		return when(f.Auth.SPF.Result == r && f.failuresCount(), f.Auth.SPF.Domain)
+	}
+}
+
+// dkimFail applies to a broken signature, unless dmarcFail already counts it.
+func dkimFail(f *Facts) (float64, string) {
+	signer := f.signer(msgauth.Fail)
+	return when(signer != "" && f.signer(msgauth.Pass) == "" && f.author().Result != msgauth.Fail && f.failuresCount(), signer)
+}
+
+func dmarcFail(f *Facts) (float64, string) {
+	return when(f.author().Result == msgauth.Fail && f.failuresCount(), f.Author.Domain())
+}
+
+// unauthenticated applies if the sender uses neither method, unless another signal already says more.
+func unauthenticated(f *Facts) (float64, string) {
+	spf := f.Auth.SPF.Result
+	noSPF := spf == msgauth.None || spf == msgauth.Neutral || spf == msgauth.PermError
+	d, _ := f.worstDomain()
+	return when(noSPF && len(f.Auth.DKIM) == 0 && f.author().Result == msgauth.None && d.Status <= DomainOK && f.failuresCount(), "")
+}
+
+func reverseStatus(status ReverseStatus) signalTest {
+	return func(f *Facts) (float64, string) {
+		return when(f.Client.IsValid() && f.Reverse.Status == status, f.Client.String())
+	}
+}
+
+// genericReverse applies to a name that an access provider generated from the address, as for a home connection.
+// Bulk mail services number their hosts in the same way, but they authenticate.
+func genericReverse(f *Facts) (float64, string) {
+	if !f.Client.Is4() || f.Reverse.Status != ReverseConfirmed || f.Auth.SPF.Result == msgauth.Pass || !f.failuresCount() {
+		return 0, ""
+	}
+	var numbers []int
+	for _, digits := range strings.FieldsFunc(f.Reverse.Name, func(r rune) bool { return r < '0' || r > '9' }) {
+		if n, err := strconv.Atoi(digits); err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	octets := f.Client.As4()
+	return when(!slices.ContainsFunc(octets[:], func(b byte) bool { return !slices.Contains(numbers, int(b)) }), f.Reverse.Name)
+}
+
+// invalidHelo applies unless the name is a fully qualified domain or the client's address literal (RFC 5321 section
+// 4.1.4).
+func invalidHelo(f *Facts) (float64, string) {
+	if !f.Client.IsValid() || f.Helo == "" || f.HeloForged {
+		return 0, ""
+	}
+	name := strings.ToLower(strings.TrimSuffix(f.Helo, "."))
+	addr, err := netip.ParseAddr(strings.TrimPrefix(strings.Trim(name, "[]"), "ipv6:"))
+	if err == nil {
+		return when(name[0] != '[' || addr.Unmap() != f.Client, f.Helo)
+	}
+	return when(!strings.Contains(name, ".") || name == "localhost.localdomain", f.Helo)
+}
+
+func forgedHelo(f *Facts) (float64, string) {
+	return when(f.Client.IsValid() && f.HeloForged, f.Helo)
+}
+
+func domainStatus(status DomainStatus) signalTest {
+	return func(f *Facts) (float64, string) {
+		if d, weight := f.worstDomain(); d.Status == status {
+			return weight, string(d.Name)
+		}
+		return 0, ""
+	}
+}
+
+func likeness(l Likeness) signalTest {
+	return func(f *Facts) (float64, string) {
+		return when(f.Lookalike.Likeness == l, f.Lookalike.Domain+" ~ "+f.Lookalike.Own)
+	}
+}
+
+func reputation(sign float64) signalTest {
+	return func(f *Facts) (float64, string) {
+		if !f.Authenticated {
+			return 0, ""
+		}
+		return min(max(sign*f.Reputation, 0), 1), string(Organization(f.Author.Domain()))
+	}
+}
+
+func correspondent(f *Facts) (float64, string) {
+	return when(f.Authenticated && f.Correspondent, f.Author)
+}

@@ -1,0 +1,142 @@
+package filter
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/account/ownership"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/sender"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+)
+
+// A message counts toward its domain's reputation if its content scores at most clearHamScore or at least
+// clearSpamScore.
+const (
+	clearHamScore  = 2.0
+	clearSpamScore = 6.0
+)
+
+// maxPersonalRecipients is the number of recipients above which a message is a mailing, and makes no correspondents.
+const maxPersonalRecipients = 50
+
+// reputationDomain returns the domain whose reputation an author's mail counts toward. It is empty if there is no
+// author, or if unrelated people share the domain.
+func (f *Filter) reputationDomain(author mail.Address) mail.Domain {
+	d := author.Domain()
+	if d == "" || sender.IsShared(d) || slices.Contains(f.deps.Directory.ProviderDomains, d) {
+		return ""
+	}
+	return sender.Organization(d)
+}
+
+// learnReputation votes on the authenticated author's domain, once for each account. Only the content decides, so
+// that a reputation does not reinforce itself.
+func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
+	domain := sc.filter.reputationDomain(sc.verifiedAuthor)
+	if domain == "" || sc.client.From.IsNull() || // a bounce quotes another sender's content
+		slices.ContainsFunc(outcomes, func(o policy.Outcome) bool { return o.Verdict == policy.Defer }) { // it will be sent again
+		return
+	}
+	voted := map[mail.Login]bool{}
+	for i := range sc.rcpts {
+		rcpt := &sc.rcpts[i]
+		if rcpt.rules == nil || rcpt.addr.IsOffice() || voted[rcpt.account.Login] || sc.mayBeReplayed(rcpt) {
+			continue
+		}
+		voted[rcpt.account.Login] = true
+		score := 0.0
+		for _, f := range slices.Concat(sc.findings, sc.rcptFindings[i]) {
+			if f.Class == policy.Scored && f.Stage != sender.Stage {
+				score += f.Score
+			}
+		}
+		switch {
+		case score >= clearSpamScore:
+			sc.filter.senders.vote(learned.Vote{Domain: domain, Login: rcpt.account.Login, Kind: learned.SeenSpam})
+		case score <= clearHamScore && outcomes[i].Verdict == policy.Accept:
+			sc.filter.senders.vote(learned.Vote{Domain: domain, Login: rcpt.account.Login, Kind: learned.SeenHam})
+		}
+	}
+}
+
+// mayBeReplayed reports whether somebody else may have sent the author's message to this recipient. A DKIM signature
+// stays valid wherever a copy is sent (RFC 6376 section 8.6), but it covers the To header.
+func (sc *messageScan) mayBeReplayed(rcpt *recipient) bool {
+	h := sc.view.Header
+	addressed := len(h.All("To")) == 1 && slices.ContainsFunc(h.Addresses("To"), func(a mimeparse.Address) bool { return a.Domain() == string(rcpt.addr.Domain()) })
+	return !addressed && !sc.auth.DMARC.Authors[0].SPF
+}
+
+// learnCorrespondents records the recipients of a message that a user of a filtered account has written. Mail whose
+// author is not in the account was only passed on by the customer's server.
+func (sc *messageScan) learnCorrespondents(login mail.Login, to []mail.Address) {
+	author := soleAuthor(sc.authors())
+	if author == "" || len(to) > maxPersonalRecipients || !sender.IsPersonal(sc.view.Header, sc.client.From) {
+		return
+	}
+	if a, err := sc.filter.deps.Directory.Account(login); err != nil || a == nil || !a.Filtered {
+		return
+	}
+	if owner, _, err := sc.owners().Owner(login, author); err != nil || owner != ownership.Own {
+		return
+	}
+	for _, a := range to {
+		sc.filter.senders.addCorrespondent(login, a)
+	}
+}
+
+// trainSender applies a training sample to the reputation of its author's domain. Reporting spam also ends the
+// author's status as a correspondent. h is the header of the message.
+func (f *Filter) trainSender(sample policy.TrainRequest, h mimeparse.Header) {
+	author := soleAuthor(h.Addresses("From"))
+	if sample.FilterHeaders != "" {
+		h = slices.Concat(mimeparse.Open(strings.NewReader(sample.FilterHeaders+"\r\n"), mimeparse.Primary).Header, h)
+	}
+	if author == "" || !sender.WasAuthenticated(f.ownAuthResults(h), author.Domain()) {
+		return
+	}
+	var kind learned.VoteKind
+	switch {
+	case sample.Undo && sample.Spam:
+		kind = learned.UndoSpam
+	case sample.Undo:
+		kind = learned.UndoHam
+	case sample.Spam:
+		kind = learned.TrainedSpam
+	default:
+		kind = learned.TrainedHam
+	}
+	if kind == learned.TrainedSpam && sample.Login != "" {
+		f.senders.forgetCorrespondent(sample.Login, author)
+	}
+	if domain := f.reputationDomain(author); domain != "" {
+		f.senders.vote(learned.Vote{Domain: domain, Login: sample.Login, Kind: kind})
+	}
+}
+
+// ownAuthResults returns the Authentication-Results value that the filter added to a message, or "" if there is none.
+// That header follows a genuine summary header; see buildHeaders.
+func (f *Filter) ownAuthResults(h mimeparse.Header) string {
+	keys, err := f.deps.Policy.Keys()
+	if err != nil {
+		return ""
+	}
+	if s, status := policy.VerifySummary(h.Get(policy.SummaryHeader), keys, policy.IdentityOf(h.Get)); status != policy.Genuine || s.Unfiltered {
+		return ""
+	}
+	belowSummary := false
+	for _, field := range h {
+		switch {
+		case strings.EqualFold(field.Name, policy.SummaryHeader):
+			belowSummary = true
+		case belowSummary && strings.EqualFold(field.Name, "Received"):
+			return ""
+		case belowSummary && strings.EqualFold(field.Name, "Authentication-Results"):
+			return field.Value
+		}
+	}
+	return ""
+}

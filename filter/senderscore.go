@@ -1,0 +1,153 @@
+package filter
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"bsmtpd/account/ownership"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/sender"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/msgauth"
+)
+
+// maxOwnDomains is the number of an account's domains, besides the recipient's, that are checked for look-alikes.
+const maxOwnDomains = 20
+
+// scoreSender adds the signals of package sender for each recipient (guarantee F20).
+func (sc *messageScan) scoreSender(ctx context.Context) {
+	common := sender.Facts{Auth: sc.auth, Author: soleAuthor(sc.authors()), Helo: sc.client.Helo}
+	if authors := sc.auth.DMARC.Authors; len(authors) == 1 && authors[0].Domain == common.Author.Domain() {
+		common.Authenticated = authors[0].SPF || authors[0].DKIM || sc.auth.DMARC.Vouched
+	} else {
+		common.Author = ""
+	}
+	if !sc.trusted && sc.client.Submitter == "" {
+		common.Client = sc.clientIP.Unmap().WithZone("")
+	}
+	sc.lookUpSender(ctx, &common)
+	if common.Authenticated {
+		sc.verifiedAuthor = common.Author
+	}
+	var facts sender.Facts
+	var previous *recipient
+	for i := range sc.rcpts {
+		rcpt := &sc.rcpts[i]
+		if rcpt.rules == nil {
+			continue
+		}
+		if previous == nil || previous.domain != rcpt.domain || previous.account.Login != rcpt.account.Login {
+			facts, previous = common, rcpt
+			if err := sc.addRecipientFacts(&facts, rcpt); err != nil && mail.KindOf(err) != mail.Broken {
+				sc.err = err
+				return
+			}
+		}
+		sc.rcptFindings[i] = append(sc.rcptFindings[i], sender.Score(&facts)...)
+		if facts.Correspondent && !facts.Authenticated && sc.auth.DMARC.Authors[0].Inconclusive { // defer rather than reject
+			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: sender.Stage, Class: policy.Allowed, TempError: true,
+				Note: "cannot verify a known correspondent because of a temporary DNS failure"})
+		}
+	}
+}
+
+// soleAuthor returns the address that all authors share, or "" if there is none.
+func soleAuthor(authors []mimeparse.Address) mail.Address {
+	if len(authors) == 0 || slices.ContainsFunc(authors, func(a mimeparse.Address) bool { return a.Addr != authors[0].Addr }) {
+		return ""
+	}
+	a, err := mail.ParseAddress(idn.AddressToASCII(authors[0].Addr))
+	if err != nil {
+		return ""
+	}
+	return a
+}
+
+// lookUpSender looks up the client's name and the sender's domains concurrently. It skips the provider's and the
+// customers' own servers, and whatever authentication has shown to be unavailable in DNS.
+func (sc *messageScan) lookUpSender(ctx context.Context, f *sender.Facts) {
+	if sc.client.Submitter != "" || sc.trusted && sc.clientIP.IsValid() {
+		return
+	}
+	spfFailed, dmarcFailed := sc.auth.SPF.Result == msgauth.TempError, sc.auth.DMARC.Result == msgauth.TempError
+	var wg sync.WaitGroup
+	start := func(lookup func()) {
+		wg.Go(func() {
+			defer func() {
+				if p := recover(); p != nil {
+					sc.filter.logPanic(sender.Stage, p)
+				}
+			}()
+			lookup()
+		})
+	}
+	dns, envelope, author := sc.config.senderDNS, sc.client.From.Domain(), f.Author.Domain()
+	if f.Client.IsValid() && !(spfFailed && dmarcFailed) {
+		start(func() { f.Reverse = dns.reverse(ctx, f.Client) })
+	}
+	if isDNSName(envelope) && !spfFailed && !(dmarcFailed && author == envelope) {
+		start(func() { f.EnvelopeDomain = dns.domain(ctx, envelope) })
+	}
+	if isDNSName(author) && author != envelope && !f.Authenticated && !dmarcFailed {
+		start(func() { f.AuthorDomain = dns.domain(ctx, author) })
+	}
+	wg.Wait()
+	if f.EnvelopeDomain.Status == sender.DomainMissing && sc.auth.SPF.Result != msgauth.None {
+		f.EnvelopeDomain.Status = sender.DomainUnknown // it has an SPF record, so its name server denies only the MX record
+	}
+}
+
+// isDNSName reports whether d is neither empty nor an address literal.
+func isDNSName(d mail.Domain) bool { return d != "" && d[0] != '[' }
+
+// addRecipientFacts adds the facts that depend on the recipient's account and domain.
+func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err error) {
+	login := rcpt.account.Login
+	f.Forwarded = rcpt.ownPost || sc.auth.ARC.Result == msgauth.Pass || sender.LooksForwarded(sc.view.Header, sc.client.From, rcpt.domain)
+	helo := strings.ToLower(strings.TrimSuffix(f.Helo, "."))
+	// A customer's web server may use the customer's domain as its name.
+	f.HeloForged = (helo == sc.filter.deps.Hostname || helo == string(rcpt.domain)) && !f.Authenticated && sc.auth.SPF.Result != msgauth.Pass &&
+		f.Reverse.Status != sender.ReverseUnknown && !strings.EqualFold(f.Reverse.Name, helo)
+	if f.Author != "" {
+		if f.Correspondent, err = sc.filter.senders.isCorrespondent(login, f.Author); err != nil {
+			return err
+		}
+	}
+	if domain := sc.filter.reputationDomain(sc.verifiedAuthor); domain != "" {
+		var rep learned.Reputation
+		if rep, err = sc.filter.senders.reputation(domain); err != nil {
+			return err
+		}
+		f.Reputation = rep.For(login, sc.filter.deps.Now())
+	}
+	f.Lookalike, err = sc.findLookalike(rcpt)
+	return err
+}
+
+// findLookalike returns the author domain that most resembles a domain of the recipient's account.
+func (sc *messageScan) findLookalike(rcpt *recipient) (best sender.Lookalike, err error) {
+	own, err := sc.filter.deps.Directory.DomainNames(rcpt.account.Login, maxOwnDomains)
+	if err != nil {
+		return best, err
+	}
+	own = append([]mail.Domain{rcpt.domain}, own...)
+	for _, a := range sc.auth.DMARC.Authors {
+		l := sender.FindLookalike(a.Domain, own)
+		if l.Likeness <= best.Likeness {
+			continue
+		}
+		owner, _, err := sc.owners().Owner(rcpt.account.Login, mail.Address("@"+a.Domain))
+		if err != nil {
+			return best, err
+		}
+		if owner != ownership.Own && owner != ownership.Provider {
+			best = l
+		}
+	}
+	return best, nil
+}
