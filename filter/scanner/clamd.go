@@ -92,6 +92,30 @@ func readClamdResponse(r io.Reader) (string, error) {
 	return "", fmt.Errorf("unterminated clamd response: %q", buf[:40])
 }
 
+// Prefixes of the ClamAV detections that are not viruses. The other names under Heuristics are viruses and exploits
+// that ClamAV detects by algorithm, such as Heuristics.W32.Parite.B.
+const (
+	// clamdLimits mean that part of the message was not scanned.
+	clamdLimits = "Heuristics.Limits.Exceeded Heuristics.Email.ExceedsMax Heuristics.XZ.DicSizeLimit"
+
+	// clamdSuspicions also occur in legitimate mail: encryption, macros, malformed files, possible phishing, personal
+	// data and potentially unwanted applications.
+	clamdSuspicions = `Heuristics.Encrypted. Heuristics.OLE2.ContainsMacros
+		Heuristics.Broken. Heuristics.BoundsCheck Heuristics.PDF.ObfuscatedNameObject Heuristics.Zip.OverlappingFiles
+		Heuristics.APMPartition Heuristics.GPTPartition Heuristics.MBRPartition Heuristics.PartitionIntersection
+		Heuristics.Phishing. Heuristics.Safebrowsing. Heuristics.Structured. PUA.`
+)
+
+// hasAnyPrefix reports whether name starts with one of the prefixes, which are separated by white space.
+func hasAnyPrefix(name, prefixes string) bool {
+	for prefix := range strings.FieldsSeq(prefixes) {
+		if strings.HasPrefix(name, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
 // parseClamdResponse parses "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
 func parseClamdResponse(response string) (Result, error) {
 	text := strings.TrimPrefix(response, "stream: ")
@@ -99,9 +123,9 @@ func parseClamdResponse(response string) (Result, error) {
 	switch {
 	case text == "OK":
 		return Result{}, nil
-	case found && strings.HasPrefix(name, "Heuristics.Limits.Exceeded"), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
+	case found && hasAnyPrefix(name, clamdLimits), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
 		return Result{}, scanErrorf(TooLarge, "clamd scan limit reached: %s; see max_message", text)
-	case found && (strings.HasPrefix(name, "Heuristics.") || strings.HasPrefix(name, "PUA.")):
+	case found && hasAnyPrefix(name, clamdSuspicions):
 		return Result{Heuristic: sanitize(name)}, nil
 	case found && name != "":
 		return Result{Virus: sanitize(name)}, nil

@@ -14,7 +14,7 @@ import (
 
 // Config holds the settings of all spam and virus scanners.
 type Config struct {
-	Rspamd  RspamdConfig   `key:"rspamd" doc:"Rspamd spam scoring. Rspamd's greylisting is disabled for these messages, because bsmtpd does its own."`
+	Rspamd  RspamdConfig   `key:"rspamd" doc:"Rspamd spam scoring, combined with the built-in classifier. Rspamd's greylisting is ignored, because bsmtpd does its own."`
 	Clamd   ClamdConfig    `key:"clamd" doc:"Virus scanning with clamd (ClamAV)."`
 	Milters []MilterConfig `key:"milters" reload:"yes" doc:"Milters, in the order they are called. They are called after the entire message has been received."`
 }

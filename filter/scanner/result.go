@@ -45,8 +45,9 @@ type Result struct {
 	FailureText string
 
 	// Action is the scanner's own recommendation. If there is a score, the caller may apply its own thresholds
-	// instead, unless Forced indicates that the action is independent of the score. Reply is the scanner's
-	// sanitized and truncated reply for Defer and Reject, and always has a code for those actions.
+	// instead, unless Forced indicates that the action is independent of the score. A forced None means that
+	// the scanner's configuration allowlists the message. Reply is the scanner's sanitized and truncated reply for
+	// Defer and Reject, and always has a code for those actions.
 	Action Action
 	Forced bool
 	Reply  mail.Reply
@@ -54,6 +55,7 @@ type Result struct {
 	// If Scored is set, Score is the spam score and Threshold is the score at which the scanner rejects.
 	Scored           bool
 	Score, Threshold float64
+	Overlap          Overlap
 
 	Virus     string // name of the detected virus
 	Heuristic string // name of a detection that may be a false positive; it only adds to the score
@@ -67,6 +69,13 @@ type Result struct {
 
 	// Ignored describes the requested modifications that were not applied, for the log.
 	Ignored []string
+}
+
+// Overlap holds the parts of a score that come from evidence that the filter also weighs itself.
+type Overlap struct {
+	Sender      float64 // SPF, DKIM, DMARC, reverse DNS and HELO
+	Format      float64 // missing, malformed or unusual headers, MIME structure and HTML
+	DomainLists float64 // Spamhaus DBL, SURBL and URIBL
 }
 
 // Reason is one factor in a scanner's result, such as an Rspamd symbol.

@@ -2,6 +2,7 @@ package scanner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -40,10 +41,10 @@ const (
 	minRspamdSizeLimit = 1 << 20
 )
 
-// rspamdSettings is sent with every request to disable Rspamd's greylisting. Rspamd returns the action with the
-// highest threshold reached, so the greylist action would hide a lower tagging threshold. Rspamd also starts
-// greylisting as soon as Redis is configured, and bsmtpd has already done its own.
-const rspamdSettings = `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`
+// noGreylisting is a Settings header that disables Rspamd's greylisting, which starts as soon as Redis is
+// configured. The header displaces the operator's rules in settings.conf that have the default priority, so it is
+// sent only to repeat a scan that greylisting has cut short.
+const noGreylisting = `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`
 
 func newRspamd(h host.Net, cfg settings) client {
 	return &rspamd{transport: &http.Transport{
@@ -58,6 +59,15 @@ func newRspamd(h host.Net, cfg settings) client {
 func (r *rspamd) close() { r.transport.CloseIdleConnections() }
 
 func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
+	res, err := r.check(ctx, env, m, "")
+	if errors.Is(err, errGreylisted) {
+		return r.check(ctx, env, m, noGreylisting)
+	}
+	return res, err
+}
+
+// check sends one scan request. settings is the value of the Settings header, or "" for none.
+func (r *rspamd) check(ctx context.Context, env *Envelope, m Message, settings string) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var readers sync.WaitGroup // the transport may still read the body after the response has arrived
 	defer readers.Wait()
@@ -73,6 +83,9 @@ func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, er
 	req.Body, _ = open()
 	req.GetBody, req.ContentLength = open, m.Size
 	setRspamdHeaders(req.Header, env)
+	if settings != "" {
+		req.Header.Set("Settings", settings)
+	}
 	resp, err := r.transport.RoundTrip(req)
 	if err != nil {
 		return Result{}, r.diagnose(ctx, m, err)
@@ -151,7 +164,6 @@ func setRspamdHeaders(h http.Header, env *Envelope) {
 	set("MTA-Name", env.Hostname)
 	set("TLS-Version", env.TLS)
 	set("TLS-Cipher", env.Cipher)
-	set("Settings", rspamdSettings)
 }
 
 // diagnose classifies a request that got no response. Rspamd silently closes the connection both when it shuts down

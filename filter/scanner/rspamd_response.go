@@ -3,11 +3,10 @@ package scanner
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"strings"
 
 	"bsmtpd/mail"
 )
@@ -26,17 +25,11 @@ type rspamdResponse struct {
 	Milter   json.RawMessage `json:"milter"`
 }
 
-// rspamdSymbol is the result of one Rspamd rule.
-type rspamdSymbol struct {
-	Score   float64         `json:"score"`
-	Options json.RawMessage `json:"options"`
-}
+// errGreylisted reports that Rspamd's greylisting has preempted the scan, or may have hidden a forced action.
+var errGreylisted = errors.New("rspamd greylisted the message instead of scanning it; set enabled = false in its greylist.conf")
 
 // defaultRejectScore is the reject threshold assumed if Rspamd does not report one.
 const defaultRejectScore = 15
-
-// maxSymbolOptions is the number of a symbol's options that are kept.
-const maxSymbolOptions = 5
 
 func parseRspamdResponse(data []byte, m Message) (Result, error) {
 	var resp rspamdResponse
@@ -50,16 +43,27 @@ func parseRspamdResponse(data []byte, m Message) (Result, error) {
 	if !(r.Threshold > 0) {
 		r.Threshold = defaultRejectScore
 	}
-	r.setRspamdAction(resp.Action, decodeOrZero[struct {
+	symbols := parseSymbols(resp.Symbols)
+	action, replyText := resp.Action, decodeOrZero[struct {
 		SMTP string `json:"smtp_message"`
-	}](resp.Messages).SMTP)
+	}](resp.Messages).SMTP
+	forced := symbols.forcedActions()
+	if greylisted, early := symbols.greylisting(); greylisted && (action == "soft reject" || action == "greylist") {
+		if early || len(forced) > 0 {
+			return Result{}, errGreylisted
+		}
+		action, replyText = "greylist", ""
+	}
+	// Rspamd does not report that a rule has forced the action, so it is inferred.
+	r.Forced = replyText != "" || resp.Skipped || slices.Contains(forced, action) || action == "reject" && r.Score < resp.Required
+	r.setRspamdAction(action, replyText)
 	if r.Action == Tag {
 		r.Subject = sanitize(decodeOrZero[string](resp.Subject))
 	}
 	if resp.Skipped {
 		r.addReason(Reason{Name: "skipped"})
 	}
-	r.addSymbols(decodeOrZero[map[string]json.RawMessage](resp.Symbols))
+	r.addSymbols(symbols)
 	r.applyRspamdChanges(decodeOrZero[rspamdChanges](resp.Milter), m)
 	return r, nil
 }
@@ -73,12 +77,12 @@ func decodeOrZero[T any](raw json.RawMessage) T {
 	return v
 }
 
-// setRspamdAction translates Rspamd's action. Reply text accompanies a forced action, which applies regardless of
-// the score and thresholds.
+// setRspamdAction translates Rspamd's action. r.Forced must already be set.
 func (r *Result) setRspamdAction(action, replyText string) {
-	r.Forced = replyText != ""
 	switch action {
-	case "no action", "greylist": // greylisting was already done at RCPT
+	case "no action":
+	case "greylist": // greylisting was already done at RCPT, so the score decides
+		r.Forced = false
 	case "add header", "rewrite subject":
 		r.Action = Tag
 	case "soft reject":
@@ -90,21 +94,6 @@ func (r *Result) setRspamdAction(action, replyText string) {
 	default: // discard, quarantine or a custom action; mail is never dropped silently
 		r.Action, r.Forced = Quarantine, true
 		r.addReason(Reason{Name: action, Text: replyText})
-	}
-}
-
-func (r *Result) addSymbols(symbols map[string]json.RawMessage) {
-	var list []Reason
-	for name, raw := range symbols {
-		s := decodeOrZero[rspamdSymbol](raw)
-		options := decodeOrZero[[]string](s.Options)
-		list = append(list, Reason{name, s.Score, strings.Join(options[:min(len(options), maxSymbolOptions)], ", ")})
-	}
-	slices.SortFunc(list, func(a, b Reason) int {
-		return cmp.Or(-cmp.Compare(math.Abs(a.Score), math.Abs(b.Score)), cmp.Compare(a.Name, b.Name))
-	})
-	for _, reason := range list[:min(len(list), maxReasons)] {
-		r.addReason(reason)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestRspamdRequestHeaders(t *testing.T) {
 		"Ip": "203.0.113.5", "Hostname": "mail.example.net", "Helo": "mail.example.net", "From": "<anna@example.net>",
 		"Rcpt": "<info@jansen.example> <sales@jansen.example>", "Queue-Id": "3x7k", "Mta-Name": "mx.provider.example",
 		"Tls-Version": "TLSv1.3", "Tls-Cipher": "TLS_AES_128_GCM_SHA256", "User": "",
-		"Settings": `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`,
+		"Settings": "", // it would displace the operator's rules
 	} {
 		if got := strings.Join(header[name], " "); got != want {
 			t.Errorf("%s: %s; want %s", name, got, want)
@@ -70,12 +70,20 @@ func TestRspamdsActions(t *testing.T) {
 		return `{"score":7.5,"required_score":15,"action":"` + action + `"` + extra + `}`
 	}
 	smtpMessage := func(text string) string { return `,"messages":{"smtp_message":"` + text + `"}` }
+	symbol := func(name, options string) string { return `,"symbols":{"` + name + `":{"options":[` + options + `]}}` }
 	for _, x := range []struct{ answer, want string }{
 		{answer("no action", ""), "none"},
 		{answer("greylist", ""), "none"},
 		{answer("add header", ""), "tag"},
 		{answer("rewrite subject", `,"subject":"***SPAM*** hello\r\nBcc: x"`), "tag subject=***SPAM*** hello Bcc: x"},
-		{answer("reject", ""), "reject 550 5.7.1 the message looks like spam"},
+		{`{"score":7.5,"required_score":7,"action":"reject"}`, "reject 550 5.7.1 the message looks like spam"},
+		{answer("reject", ""), "forced reject 550 5.7.1 the message looks like spam"}, // below the threshold
+		{answer("no action", `,"is_skipped":true`), "forced none"},
+		{answer("no action", symbol("FORCE_ACTION_FRIEND", `"no action"`)), "forced none"},
+		{answer("add header", symbol("FORCE_ACTION_ODD", `"add header"`)), "forced tag"},
+		{answer("greylist", symbol("FORCE_ACTION_WAIT", `"greylist"`)), "none"},
+		{answer("soft reject", smtpMessage("Try again later")+symbol("GREYLIST", `"greylisted","soon","new record"`)), "none"},
+		{answer("soft reject", symbol("GREYLIST", `"pass","body"`)), "forced defer 451 4.7.1 please send the message again later"},
 		{answer("reject", smtpMessage("Gtube pattern")), "forced reject 550 5.7.1 Gtube pattern"},
 		{answer("no action", smtpMessage("a friend")), "forced none"},
 		{answer("soft reject", smtpMessage("Try again later")), "forced defer 451 4.7.1 Try again later"},
@@ -103,6 +111,26 @@ func TestRspamdsActions(t *testing.T) {
 				t.Errorf("%s: the reason %q names the engine, and so does who tells it", x.answer, reason.Name)
 			}
 		}
+	}
+}
+
+func TestScanIsRepeatedIfGreylistingPreemptsIt(t *testing.T) {
+	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
+		if r.Header.Get("Settings") == noGreylisting && text == testMessage {
+			return `{"score":9,"action":"add header"}`
+		}
+		return `{"score":0,"action":"soft reject","symbols":{"GREYLIST":{"options":["greylisted","soon","too early"]}}}`
+	}))))
+	if r := fx.scan(testMessage); r.Score != 9 || r.Action != Tag {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestRspamdsOverlap(t *testing.T) {
+	r, err := parseRspamdResponse([]byte(`{"action":"reject","score":27,"symbols":{"R_SPF_FAIL":{"score":1},"HFILTER_HOSTNAME_UNKNOWN":{"score":2.5},
+		"DMARC_POLICY_REJECT":{"score":9},"MISSING_MID":{"score":2.5},"HFILTER_URL_ONLY":{"score":2},"DBL_SPAM":{"score":6},"FROM_BLOCKLIST":{"score":4}}}`), newMessage(testMessage))
+	if want := (Overlap{Sender: 3.5, Format: 4.5, DomainLists: 6}); err != nil || r.Overlap != want {
+		t.Errorf("%+v, %v; want %+v", r.Overlap, err, want)
 	}
 }
 

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +15,8 @@ type Rspamd struct {
 	ScanAddr   string // bind_socket of the normal worker: "/run/scan.sock mode=0666" or "IP:PORT"
 	MilterAddr string // bind_socket of the milter; empty disables it
 	Redis      string // socket path or IP:PORT; empty to run without Redis
+
+	Files map[string]string // additional configuration files, by names such as "local.d/settings.conf"
 }
 
 // Write writes the configuration under dir and returns the command line that starts Rspamd.
@@ -39,6 +42,7 @@ func (r Rspamd) Write(dir, binary string) (argv []string, err error) {
 	for _, module := range []string{"fuzzy_check", "rbl", "rspamd_update"} {
 		files["local.d/"+module+".conf"] = "enabled = false;"
 	}
+	maps.Copy(files, r.Files)
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, "conf", name), []byte(text), 0o644); err != nil {
 			return nil, err

@@ -1,6 +1,8 @@
 package interop
 
 import (
+	"archive/zip"
+	"bytes"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -111,6 +113,16 @@ const sampleHeaders = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\
 
 const plainMessage = sampleHeaders + "\r\nHello,\r\nplease send ten boxes of the blue ones.\r\nAnna\r\n"
 
+// operatorRules allowlists a sender, and forces actions by subject. No rule has a priority or a message.
+var operatorRules = map[string]string{
+	"local.d/settings.conf": `partner { from = "@partner.example"; whitelist = yes; }`,
+	"local.d/force_actions.conf": `rules {
+		FRAUD { action = "reject"; expression = "SUBJECT_FRAUD"; }
+		FRIEND { action = "no action"; expression = "SUBJECT_FRIEND"; require_action = ["reject"]; } }`,
+	"rspamd.local.lua": `config.regexp.SUBJECT_FRAUD = {re = 'Subject=/rule-fraud/', score = 0.1}
+		config.regexp.SUBJECT_FRIEND = {re = 'Subject=/rule-friend/', score = 20}`,
+}
+
 // rspamd is a running Rspamd instance.
 type rspamd struct {
 	scan, milter string // sockets of the normal worker and the milter
@@ -129,7 +141,7 @@ func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
 	}
 	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
 	redisSocket := dir + "/run/redis.sock" // with Redis, Rspamd greylists by default
-	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: redisSocket}.Write(dir, binary)
+	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: redisSocket, Files: operatorRules}.Write(dir, binary)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,10 +175,22 @@ func TestRspamdScansMail(t *testing.T) {
 		t.Errorf("after that: %+v", r)
 	}
 	scanCorpus(t, sc)
-	// Rspamd would greylist this message if the request did not disable greylisting.
+	partner := scanEnvelope()
+	partner.From = "anna@partner.example"
+	if r := sc.Scan(t.Context(), partner, scanMessage(plainMessage)); !r.Forced || r.Action != scanner.None {
+		t.Errorf("a sender that settings.conf allowlists: %+v", r)
+	}
+	for subject, want := range map[string]scanner.Action{"rule-fraud": scanner.Reject, "rule-friend": scanner.None} {
+		if r := scan(t, sc, strings.Replace(plainMessage, "the order", subject, 1)); !r.Forced || r.Action != want {
+			t.Errorf("%s: %+v; want a forced %s", subject, r, want)
+		}
+	}
+	// Rspamd greylists this message: the first time after its scan, and then instead of it.
 	borderline := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
-	if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
-		t.Errorf("a borderline message: %+v", r)
+	for range 2 {
+		if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Forced {
+			t.Errorf("a borderline message: %+v", r)
+		}
 	}
 	milter := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("rspamd-milter", scannerConfig(filter.milter))}})
 	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // the sender is not in DNS
@@ -228,6 +252,20 @@ func TestClamdScansMail(t *testing.T) {
 	}
 	if r := scan(t, sc, withAttachment("game.com", []byte(harness.EICAR))); r.Virus != "Test.Eicar.UNOFFICIAL" {
 		t.Errorf("a virus: %+v", r)
+	}
+	// ClamAV detects an animated cursor with an oversized header by algorithm. This one contains only zeros.
+	cursor := "RIFF\x00\x01\x00\x00ACONanih\x80\x00\x00\x00" + strings.Repeat("\x00", 244)
+	if r := scan(t, sc, withAttachment("arrow.ani", []byte(cursor))); r.Virus != "Heuristics.Exploit.W32.MS05-002" {
+		t.Errorf("an exploit: %+v", r)
+	}
+	var encrypted bytes.Buffer
+	archive := zip.NewWriter(&encrypted)
+	if w, err := archive.CreateHeader(&zip.FileHeader{Name: "wages.txt", Flags: 1}); err == nil {
+		io.WriteString(w, strings.Repeat("secret", 10))
+	}
+	archive.Close()
+	if r := scan(t, sc, withAttachment("wages.zip", encrypted.Bytes())); r.Virus != "" || r.Heuristic != "Heuristics.Encrypted.Zip" {
+		t.Errorf("an encrypted archive: %+v", r)
 	}
 	scanCorpus(t, sc)
 	for _, size := range []int{clamdMaxFileSize + 1000, clamdMaxStream + 1000, 8 * clamdMaxStream} {
