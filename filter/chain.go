@@ -43,11 +43,12 @@ var dataStages = []struct {
 }{
 	{"reading", (*messageScan).parse},            // MIME parsing, as a mail client would do it
 	{"proof", (*messageScan).checkAuth},          // SPF, DKIM, DMARC, ARC
+	{"domains", (*messageScan).checkDomains},     // the domains of links and senders in DNS blocklists
 	{"engines", (*messageScan).runScanners},      // external virus and spam scanners
 	{"structure", (*messageScan).checkStructure}, // a message that cannot be parsed is not clean
 	{"files", (*messageScan).checkAttachments},   // executables, macros and uninspectable files
 	{"spoofing", (*messageScan).checkSpoofing},   // the recipient's own domain in From
-	{"words", (*messageScan).classify},           // the built-in classifier, if no scanner gave a score
+	{"words", (*messageScan).classify},           // the built-in classifier
 	{"sender", (*messageScan).scoreSender},       // authentication, DNS names, look-alikes, reputation, correspondents
 	{"lists", (*messageScan).checkLists},         // allowlists and blocklists
 }

@@ -17,12 +17,8 @@ const (
 	hamScale     = 5.0
 )
 
-// classify scores the message with the built-in classifier, once per account, unless a scanner has already scored
-// it.
+// classify scores the message with the built-in classifier, once per account.
 func (sc *messageScan) classify(context.Context) {
-	if sc.hasScannerScore {
-		return
-	}
 	byLogin := map[mail.Login]policy.Finding{}
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
@@ -32,6 +28,7 @@ func (sc *messageScan) classify(context.Context) {
 		f, ok := byLogin[rcpt.account.Login]
 		if !ok {
 			f = sc.classifyFor(rcpt.account.Login)
+			f.Score = sc.scannerScore.classifierShare(f.Score)
 			byLogin[rcpt.account.Login] = f
 		}
 		sc.rcptFindings[i] = append(sc.rcptFindings[i], f)

@@ -10,6 +10,7 @@
 //	classifier           spam classifier
 //	classifier/train     command that builds the classifier's base model
 //	learned              greylist, recipient cache, trained tokens, reputations and correspondents
+//	links                finds the domains that a message links to
 //	lists                blocklists and allowlists
 //	lists/cache          in-memory cache of those lists
 //	outbound             checks and DKIM signing of outbound mail
@@ -91,6 +92,7 @@ type Filter struct {
 	senders        *senderStore
 	lists          *cache.Cache
 	dnsbl          *probe.DNSBL
+	domainLists    *probe.DomainLists
 	verifier       *probe.Verifier
 	scanners       *scanner.Manager
 	workers        *worker.Pool
@@ -128,6 +130,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	if f.dnsbl, err = probe.NewDNSBL(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
 	}
+	f.domainLists = probe.NewDomainLists(d.Host.DNS, d.Log, d.Metrics)
 	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Directory: d.Directory,
 		Recorder: calloutRecorder{f}, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
@@ -154,7 +157,7 @@ func (f *Filter) SetConfig(c Config) error {
 	}
 	cfg.senderDNS = &senderDNS{dns: cfg.dns}
 	f.verifier.SetConfig(c.Probe.Callouts)
-	if err := errors.Join(f.scanners.SetConfig(c.Config), f.dnsbl.SetConfig(c.Probe)); err != nil {
+	if err := errors.Join(f.scanners.SetConfig(c.Config), f.dnsbl.SetConfig(c.Probe), f.domainLists.SetConfig(c.Probe)); err != nil {
 		return err
 	}
 	f.config.Store(cfg)
@@ -186,7 +189,7 @@ func (f *Filter) Run(ctx context.Context) error {
 	defer f.workers.Close()
 	var group errgroup.Group
 	group.Go(func() error { f.workers.Prestart(ctx); return nil })
-	for _, run := range []func(context.Context) error{f.recorder.Run, f.senders.run, f.dnsbl.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
+	for _, run := range []func(context.Context) error{f.recorder.Run, f.senders.run, f.dnsbl.Run, f.domainLists.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
 		group.Go(func() error { return run(ctx) })
 	}
 	return group.Wait()

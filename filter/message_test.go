@@ -229,7 +229,7 @@ func TestSpoofedAuthor(t *testing.T) {
 			t.Errorf("%+v", c.decision)
 		}
 		fx.setPolicy("jansen", "spoofing=off")
-		fx.sendExpect(externalIP, anna, "From: boss@jansen.example\r\n\r\n", jansen, "250")
+		fx.sendExpect(externalIP, anna, strings.Replace(sampleMessage, anna, "boss@jansen.example", 1), jansen, "250")
 		if c := fx.takeOne(); c.decision.Verdict != history.Accept {
 			t.Errorf("%+v", c.decision)
 		}

@@ -20,17 +20,18 @@ import (
 // recipients or for individual ones.
 type messageScan struct {
 	*Transaction
-	msg             policy.Message
-	view            mimeparse.Summary   // the Primary interpretation, views[0]
-	views           []mimeparse.Summary // indexed by mimeparse.Mode; includes Alternate if the message is ambiguous
-	findings        []policy.Finding    // apply to all recipients
-	rcptFindings    [][]policy.Finding  // indexed like Transaction.rcpts
-	auth            msgauth.Report
-	verifiedAuthor  mail.Address // the only author, if authenticated; set by scoreSender
-	scannerHeaders  []string     // headers that scanners asked to prepend
-	outbound        bool         // the message is a customer's outbound mail
-	hasScannerScore bool         // a scanner has returned a spam score
-	err             error        // set if no verdict is possible now
+	msg            policy.Message
+	view           mimeparse.Summary   // the Primary interpretation, views[0]
+	views          []mimeparse.Summary // indexed by mimeparse.Mode; includes Alternate if the message is ambiguous
+	findings       []policy.Finding    // apply to all recipients
+	rcptFindings   [][]policy.Finding  // indexed like Transaction.rcpts
+	auth           msgauth.Report
+	verifiedAuthor mail.Address // the only author, if authenticated; set by scoreSender
+	scannerHeaders []string     // headers that scanners asked to prepend
+	outbound       bool         // the message is a customer's outbound mail
+	scannerScore   scannerScore // the contribution of Rspamd
+	domainListed   bool         // a domain blocklist has matched
+	err            error        // set if no verdict is possible now
 }
 
 // runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that

@@ -114,9 +114,6 @@ func headerPrefixLen(r io.Reader, n int) (int64, error) {
 // virusPrefix precedes the virus name in a finding's note.
 const virusPrefix = "virus "
 
-// rejectScore is the filter score that corresponds to a scanner's own reject threshold.
-const rejectScore = 12.5
-
 // addScanResult converts a scanner's result to findings.
 func (sc *messageScan) addScanResult(r *scanner.Result) {
 	switch {
@@ -133,14 +130,15 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Virus, Note: virusPrefix + r.Virus,
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message contains a virus: " + r.Virus}})
 	case r.Scored && !r.Forced:
-		sc.hasScannerScore = true
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: r.Score * rejectScore / max(r.Threshold, 1), Note: r.Scanner + ": " + formatReasons(r)})
+		sc.addScannerScore(r)
+	case r.Scored && r.Action == scanner.None:
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: scannerAllowScore, Note: strings.TrimSuffix(r.Scanner+" allowlist: "+formatReasons(r), ": ")})
 	case r.Action != scanner.None:
 		verdict := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
 		sc.addFinding(policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: verdict, Reply: r.Reply, Note: strings.TrimSuffix(r.Scanner+": "+formatReasons(r), ": ")})
 	}
 	if r.Heuristic != "" {
-		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: 3, Note: r.Heuristic})
+		sc.addFinding(policy.Finding{Stage: r.Scanner, Score: 3, Note: r.Scanner + ": " + r.Heuristic})
 	}
 	for _, f := range r.Headers {
 		sc.scannerHeaders = append(sc.scannerHeaders, f.String())

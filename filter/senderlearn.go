@@ -49,7 +49,7 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 		voted[rcpt.account.Login] = true
 		score := 0.0
 		for _, f := range slices.Concat(sc.findings, sc.rcptFindings[i]) {
-			if f.Class == policy.Scored && f.Stage != sender.Stage {
+			if f.Class == policy.Scored && f.Stage != sender.Stage && f.Score != scannerAllowScore {
 				score += f.Score
 			}
 		}

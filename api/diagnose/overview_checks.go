@@ -348,7 +348,7 @@ func (c *healthChecker) checkNAS() {
 // gauges holds values of this node's metrics, by metric name and label value.
 type gauges map[string]map[string]float64
 
-var watchedGauges = []string{"engine_works", "dnsbl_off", "quarantine_untold_seconds"}
+var watchedGauges = []string{"engine_works", "dnsbl_off", "domain_list_off", "quarantine_untold_seconds"}
 
 func (h *OverviewHandler) readGauges() gauges {
 	out := gauges{}
@@ -386,12 +386,14 @@ func (c *healthChecker) checkScanners() {
 		}
 		c.report(name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
 	}
-	for _, name := range slices.Sorted(maps.Keys(g["dnsbl_off"])) {
-		if g["dnsbl_off"][name] == 0 {
-			c.reportOK(name)
-			continue
+	for _, kind := range []struct{ gauge, key string }{{"dnsbl_off", "dnsbl"}, {"domain_list_off", "dnsbl_domains"}} {
+		for _, name := range slices.Sorted(maps.Keys(g[kind.gauge])) {
+			if g[kind.gauge][name] == 0 {
+				c.reportOK(name)
+				continue
+			}
+			c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
 		}
-		c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask.dnsbl.")
 	}
 	if age := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; age > maxDigestDelay {
 		c.report("digests", wire.Warn, "member/"+node, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", formatAge(age)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")

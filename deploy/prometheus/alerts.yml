@@ -249,12 +249,12 @@ groups:
           action: "Check the log. If they were killed, give the machine or service more memory. Otherwise report this bug."
 
       - alert: BsmtpdBlockListOff
-        expr: bsmtpd_dnsbl_off == 1
+        expr: bsmtpd_dnsbl_off == 1 or bsmtpd_domain_list_off == 1
         for: 1d
         labels: {severity: ticket}
         annotations:
           summary: "DNSBL {{ $labels.list }} failed its health check and is disabled on {{ $labels.instance }}"
-          action: "Check the log. Remove a defunct list from filter.ask.dnsbl. If it blocks your resolver, run your own and set filter.ask.resolver."
+          action: "Check the log. Remove a defunct list from filter.ask.dnsbl or dnsbl_domains. If it blocks your resolver, run your own and set filter.ask.resolver."
 
       - alert: BsmtpdSourceAddressOut
         expr: bsmtpd_relay_exit_in_use == 0

@@ -1,6 +1,7 @@
 // Package probe queries external systems before a message is accepted. DNSBL looks up the client in DNS blocklists
-// (dnsbl.go), and Verifier verifies recipients with the customer's own server (callout.go). A missing answer never
-// causes mail to be rejected.
+// (dnsbl.go), DomainLists does the same for the domains in a message (domainlist.go), and Verifier verifies
+// recipients with the customer's own server (callout.go). A missing answer never causes mail to be
+// rejected.
 package probe
 
 import (
@@ -17,9 +18,10 @@ import (
 
 // Config holds the DNSBL, resolver and callout settings.
 type Config struct {
-	DNSBL    []DNSBLConfig `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
-	Resolver []string      `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
-	Callouts CalloutConfig `key:"callouts" doc:"Recipient verification callouts to customer servers."`
+	DNSBL    []DNSBLConfig      `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
+	Domains  []DomainListConfig `key:"dnsbl_domains" reload:"yes" doc:"DNS blocklists of domains (Spamhaus DBL, SURBL, URIBL) to query for the links and senders of inbound mail. A listing adds to the spam score. Empty: none."`
+	Resolver []string           `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
+	Callouts CalloutConfig      `key:"callouts" doc:"Recipient verification callouts to customer servers."`
 }
 
 // DNSBLConfig configures one DNS blocklist.
@@ -56,6 +58,7 @@ func (c Config) Check() error {
 			seen[string(z)] = true
 		}
 	}
+	errs = append(errs, c.checkDomainLists()...)
 	if _, err := c.resolverAddrs(); err != nil {
 		errs = append(errs, err)
 	}

@@ -260,12 +260,15 @@ func (l *blockList) isListed(ctx context.Context, a netip.Addr) (bool, error) {
 
 // lookup returns the answers that list an address.
 func (l *blockList) lookup(ctx context.Context, a netip.Addr) ([]netip.Addr, error) {
-	var answers []netip.Addr
-	var err error
-	if dns, ok := l.dns.(host.DNS4); ok {
-		answers, err = dns.Addrs4(ctx, queryName(a, l.Zone))
+	return queryListings(ctx, l.dns, queryName(a, l.Zone), l.codes)
+}
+
+// queryListings queries a name in a list's zone, and returns the answers that match codes; see parseResponse.
+func queryListings(ctx context.Context, resolver host.DNS, name string, codes []netip.Prefix) (answers []netip.Addr, err error) {
+	if dns, ok := resolver.(host.DNS4); ok {
+		answers, err = dns.Addrs4(ctx, name)
 	} else {
-		answers, _, err = l.dns.Addrs(ctx, queryName(a, l.Zone))
+		answers, _, err = resolver.Addrs(ctx, name)
 	}
 	switch {
 	case host.IsNotFound(err):
@@ -273,5 +276,5 @@ func (l *blockList) lookup(ctx context.Context, a netip.Addr) ([]netip.Addr, err
 	case err != nil:
 		return nil, noResponseError{errNoResponse} // the resolver's error would contain the zone
 	}
-	return parseResponse(answers, l.codes)
+	return parseResponse(answers, codes)
 }

@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -20,6 +21,8 @@ var (
 		true:  {netip.MustParseAddr("::ffff:7f00:2"), netip.MustParseAddr("::ffff:7f00:1")},
 	}
 )
+
+var errNeverListed = errors.New("the list returned 127.0.0.1, which is not a valid listing code")
 
 // queryName returns the DNS name to query for an address (RFC 5782 sections 2.1 and 2.4).
 func queryName(a netip.Addr, zone string) string {
@@ -50,7 +53,7 @@ func parseResponse(answers []netip.Addr, codes []netip.Prefix) (listings []netip
 			return nil, fmt.Errorf("the list returned %s, which means it blocks your DNS resolver; "+
 				"set your own resolver in filter.ask.resolver, or check the list's terms of use", a)
 		case a == neverListed:
-			return nil, fmt.Errorf("the list returned %s, which is not a valid listing code", a)
+			return nil, errNeverListed
 		case !loopback.Contains(a):
 			return nil, fmt.Errorf("the list returned %s, which is not a DNSBL response; its zone may have changed owner, or the resolver may be rewriting responses", a)
 		}

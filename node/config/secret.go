@@ -17,7 +17,8 @@ import (
 // maxSecretBytes is the maximum size of a secret file.
 const maxSecretBytes = 64 << 10
 
-// dnsblKey is the key of the DNS lists, whose zones may contain an access key.
+// dnsblKey is the key of the DNS lists, whose zones may contain an access key. It is also a prefix of the key of
+// the domain lists.
 const dnsblKey = "filter.ask.dnsbl"
 
 // privateFileKey matches the keys that name files that must not be world-readable.

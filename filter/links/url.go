@@ -1,0 +1,121 @@
+package links
+
+import (
+	"iter"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/net/publicsuffix"
+
+	"bsmtpd/mail/idn"
+)
+
+// Limits on a host name, in bytes.
+const (
+	maxHostBytes  = 1000 // before conversion to ASCII
+	maxLabelBytes = 63
+)
+
+// privateTLDs lists top-level domains that exist only in private networks.
+const privateTLDs = "local localdomain localhost lan internal home corp arpa invalid"
+
+// Registrable returns the domain under which a host is registered, in lowercase ASCII: example.co.uk for
+// www.Example.co.uk. It returns "" if host is not a public host name.
+func Registrable(host string) string {
+	if len(host) > maxHostBytes {
+		return ""
+	}
+	host = strings.TrimRight(strings.ToLower(idn.ToASCII(host)), ".")
+	domain, err := publicsuffix.EffectiveTLDPlusOne(host)
+	if err != nil {
+		return ""
+	}
+	tld := ""
+	for label := range strings.SplitSeq(domain, ".") {
+		if tld = label; label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
+			return ""
+		}
+	}
+	if tld[0] < 'a' || slices.Contains(strings.Fields(privateTLDs), tld) {
+		return ""
+	}
+	return domain
+}
+
+// authorityDomain returns the registrable domain or public IPv4 address in the authority of a URL, or "".
+func authorityDomain(authority string) string {
+	host := authority[strings.LastIndexByte(authority, '@')+1:]
+	if unescaped, err := url.PathUnescape(host); err == nil {
+		host = unescaped
+	}
+	if end := strings.IndexFunc(host, endsHost); end >= 0 {
+		host = host[:end]
+	}
+	if a, err := netip.ParseAddr(strings.TrimRight(host, ".")); err == nil && a.IsGlobalUnicast() && !a.IsPrivate() {
+		return a.String()
+	}
+	return Registrable(host)
+}
+
+// endsHost reports whether r cannot be part of a host name. Browsers take the ideographic full stops for dots.
+func endsHost(r rune) bool {
+	return !unicode.In(r, unicode.L, unicode.N, unicode.M) && !idn.IsInvisible(r) && !strings.ContainsRune(".-_\u3002\uff0e\uff61", r)
+}
+
+// addURL adds the host of a link as a browser reads it, and the hosts of URLs within it, such as a redirect's target.
+func (s *Set) addURL(link string, visible bool) {
+	link = strings.Map(func(r rune) rune {
+		switch r {
+		case '\t', '\n', '\r':
+			return -1
+		case '\\':
+			return '/'
+		}
+		return r
+	}, link)
+	scheme, rest, _ := strings.Cut(link, ":")
+	if strings.HasPrefix(link, "//") {
+		scheme, rest = "https", link
+	}
+	if scheme = strings.ToLower(scheme); scheme != "http" && scheme != "https" && scheme != "ftp" {
+		return
+	}
+	rest = strings.TrimLeft(rest, "/")
+	end := strings.IndexAny(rest+"/", "/?#")
+	s.add(authorityDomain(rest[:end]), visible)
+	if path, err := url.PathUnescape(rest[end:]); err == nil {
+		s.addText(path, false)
+	}
+}
+
+func (s *Set) addText(text string, visible bool) {
+	for domain := range textDomains(text) {
+		s.add(domain, visible)
+	}
+}
+
+// textDomains yields the domain of each link in text that starts with a scheme or "www.". It yields "" for an invalid one.
+func textDomains(text string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for i := 0; i < len(text); i++ {
+			switch {
+			case strings.HasPrefix(text[i:], "://"):
+				i += len("://")
+			case text[i]|0x20 == 'w' && len(text)-i > 4 && strings.EqualFold(text[i:i+4], "www.") && (i == 0 || strings.IndexByte(" \t\n(<>\"':*", text[i-1]) >= 0):
+			default:
+				continue
+			}
+			length := strings.IndexAny(text[i:], "/\\?# \t\r\n<>\"")
+			if length < 0 {
+				length = len(text) - i
+			}
+			if !yield(authorityDomain(text[i : i+length])) {
+				return
+			}
+			i += max(length-2, 0) // the authority may end with the colon of the next URL
+		}
+	}
+}

@@ -1,0 +1,35 @@
+package filter
+
+import (
+	"math"
+	"testing"
+
+	"bsmtpd/filter/scanner"
+)
+
+func TestRspamdIsCombinedWithClassifier(t *testing.T) {
+	for _, c := range []struct {
+		name               string
+		classifier, rspamd float64
+		overlap            scanner.Overlap
+		domainListed       bool
+		want               float64
+	}{
+		{"an untrained Rspamd does not excuse spam", 8, 0, scanner.Overlap{}, false, 8},
+		{"a bad format does not condemn wanted mail", 1, 11, scanner.Overlap{Format: 11}, false, 1},
+		{"the sender does not count twice", 1, 16, scanner.Overlap{Sender: 8, Format: 8}, false, 1},
+		{"independent evidence adds up", 3, 4.8, scanner.Overlap{}, false, 5},
+		{"Rspamd overrules the classifier", -8, 7.2, scanner.Overlap{Format: 2.4}, false, 6},
+		{"both find spam", 8, 7.2, scanner.Overlap{}, false, 11},
+		{"Rspamd rejects", -8, 15, scanner.Overlap{Format: 15}, false, 12.5},
+		{"Rspamd favors the message", 6, -3.6, scanner.Overlap{}, false, 3},
+		{"only Rspamd has a domain listing", 1, 7.2, scanner.Overlap{DomainLists: 7.2}, false, 6},
+		{"a domain listing does not count twice", 1, 7.2, scanner.Overlap{DomainLists: 7.2}, true, 1},
+	} {
+		sc := &messageScan{domainListed: c.domainListed}
+		sc.addScanResult(&scanner.Result{Scanner: "rspamd", Scored: true, Score: c.rspamd, Threshold: 15, Overlap: c.overlap})
+		if got := sc.findings[0].Score + sc.scannerScore.classifierShare(c.classifier); math.Abs(got-c.want) > 0.001 {
+			t.Errorf("%s: the score is %v, want %v", c.name, got, c.want)
+		}
+	}
+}
