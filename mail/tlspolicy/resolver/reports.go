@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"strings"
 	"sync"
 	"time"
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/reportmail"
 	"bsmtpd/mail/tlspolicy"
 )
 
@@ -134,17 +134,15 @@ func (r *Resolver) sendReport(ctx context.Context, from mail.Address, stats tlsp
 	if len(uris) == 0 {
 		return nil
 	}
-	m := reportMail{from: from, domain: domain, day: stats.Day, id: fmt.Sprintf("%s.%016x@%s", stats.Day, r.reports.newID(), from.Domain())}
-	data, err := stats.Report(domain, tlspolicy.Report{Organization: string(from.Domain()), Contact: string(from), ID: m.id})
+	id := fmt.Sprintf("%s.%016x@%s", stats.Day, r.reports.newID(), from.Domain())
+	data, err := stats.Report(domain, tlspolicy.Report{Organization: string(from.Domain()), Contact: string(from), ID: id})
 	if err != nil {
 		return err
 	}
-	if m.gzipped, err = compress(data); err != nil {
-		return err
-	}
+	m := newReportMail(from, domain, stats.Day, id, data)
 	sent := 0
 	for _, uri := range uris { // one failing URI must neither block the others nor cause duplicates for them
-		if err = r.deliverReport(ctx, &m, uri); err == nil {
+		if err = r.deliverReport(ctx, m, uri); err == nil {
 			sent++
 		}
 	}
@@ -155,21 +153,15 @@ func (r *Resolver) sendReport(ctx context.Context, from mail.Address, stats tlsp
 	return err
 }
 
-func (r *Resolver) deliverReport(ctx context.Context, m *reportMail, uri string) error {
-	rest, isMailto := strings.CutPrefix(uri, "mailto:")
-	if !isMailto {
-		return r.https.postReport(ctx, uri, m.gzipped)
+func (r *Resolver) deliverReport(ctx context.Context, m *reportmail.Message, uri string) error {
+	if !strings.HasPrefix(uri, "mailto:") {
+		return r.https.postReport(ctx, uri, m.Gzipped)
 	}
-	rest, _, _ = strings.Cut(rest, "?")
-	addr, err := url.PathUnescape(rest)
+	to, err := reportmail.ParseMailto(uri)
 	if err != nil {
 		return err
 	}
-	to, err := mail.ParseAddress(addr)
-	if err != nil {
-		return err
-	}
-	return r.deps.Send(ctx, m.from, to, m.render(to, time.Now()))
+	return r.deps.Send(ctx, m.From, to, m.Render(to, time.Now()))
 }
 
 // saveStats writes the report queue to disk, so that loadStats can restore it after a restart.
