@@ -55,6 +55,7 @@ type resources struct {
 	events       tracking.EventHandler
 	lists        filtering.ListHandler
 	samples      filtering.SampleHandler
+	dmarc        filtering.DMARCHandler
 	rules        filtering.RuleHandler
 	servers      sending.ServerHandler
 	requests     sending.RequestHandler
@@ -158,6 +159,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,
 	}
+	r.dmarc = filtering.DMARCHandler{Reporter: d.DMARCReports}
 	r.rules = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.DryRunRule}
 	r.servers = sending.ServerHandler{
 		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Streams: &r.streams,
@@ -270,6 +272,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.logins.Register(a)
 	r.lists.Register(a)
 	r.samples.Register(a)
+	r.dmarc.Register(a)
 	r.audit.Register(a)
 	r.cluster.RegisterCluster(a)
 	r.cluster.RegisterKey(a)

@@ -118,6 +118,8 @@ type Deps struct {
 	MailLog    *metric.MailLog // may be nil
 	Metrics    *metric.Registry
 
+	DMARCReports filtering.DMARCReporter // nil disables the endpoints for DMARC reports
+
 	KeepSubjects func() bool // the setting history.subjects; nil means off
 
 	DataDir  string // holds admin.sock and api-token; its mode must be 0700

@@ -124,6 +124,7 @@ func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg 
 	outcomes, err := sc.outcomes()
 	if err == nil && tx.dryRun == nil {
 		sc.learnReputation(outcomes)
+		sc.prepareDMARCReport(outcomes)
 		if tx.client.Submitter != "" {
 			sc.learnCorrespondents(tx.client.Submitter, to)
 		}

@@ -3,6 +3,7 @@ package filter
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"bsmtpd/filter/policy"
@@ -27,6 +28,8 @@ type Config struct {
 	DigestAt string `key:"digest_at" default:"07:00" reload:"yes" doc:"Local time at which the daily quarantine digest is sent. Customers can opt out with digest=off."`
 
 	TrustedSealers []string `key:"sealers" default:"" reload:"yes" doc:"Trusted ARC sealers (RFC 8617): domains of mailing lists and forwarders whose authentication results are accepted."`
+
+	DMARCReports string `key:"dmarc_reports" default:"" reload:"yes" doc:"Sender and contact address for daily DMARC aggregate reports to the domains that request them (rua, RFC 7489). Its domain should have a DKIM key. If empty, no reports are sent. See doc/howto/dmarc-reports.md."`
 
 	scanner.Config
 	Probe probe.Config `key:"ask" doc:"External checks before a message is accepted: DNSBL lookups and recipient verification."`
@@ -63,6 +66,9 @@ func (c Config) Check() error {
 	if _, err := parseDomains(c.TrustedSealers); err != nil {
 		invalid("sealers", "%v", err)
 	}
+	if a := c.DMARCReportSender(); c.DMARCReports != "" && (a.NeedsUTF8() || !strings.Contains(string(a.Domain()), ".") || strings.HasSuffix(string(a), "]")) {
+		invalid("dmarc_reports", "%q is not a usable sender; use an ASCII address such as dmarc-reports@example.net, or nothing to send no reports", c.DMARCReports)
+	}
 	errs = append(errs, c.Config.Check())
 	if joined, ok := c.Probe.Check().(interface{ Unwrap() []error }); ok {
 		for _, err := range joined.Unwrap() {
@@ -70,6 +76,12 @@ func (c Config) Check() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// DMARCReportSender returns the sender of DMARC aggregate reports, or "" if they are disabled.
+func (c Config) DMARCReportSender() mail.Address {
+	a, _ := mail.ParseAddress(c.DMARCReports)
+	return a
 }
 
 // DigestTime returns the time of day for quarantine digests, as a duration since midnight.

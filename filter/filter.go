@@ -73,6 +73,9 @@ type Deps struct {
 	Version func() uint64
 	Now     func() mail.Time // the spool's clock
 
+	// ReportDMARC counts a message for DMARC aggregate reports. It may be nil.
+	ReportDMARC func(msgauth.Handling)
+
 	// ReadBarrier waits until the state is up to date. It is nil if the state always is.
 	ReadBarrier func(context.Context) error
 

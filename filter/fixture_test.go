@@ -34,6 +34,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/node/config"
 	"bsmtpd/quota"
@@ -59,8 +60,10 @@ type fixture struct {
 	mu          sync.Mutex
 	copies      []storedCopy
 	rejected    []history.Attempt
-	keepBodies  bool    // record message data in copies
-	fs          host.FS // holds tempDir, to which large messages spill
+	storeErr    error              // if set, StoreMessage fails
+	reported    []msgauth.Handling // messages counted for DMARC reports
+	keepBodies  bool               // record message data in copies
+	fs          host.FS            // holds tempDir, to which large messages spill
 	tempDir     string
 	startWorker func() (io.ReadWriteCloser, error) // nil to inspect attachments in-process
 
@@ -144,7 +147,7 @@ func (fx *fixture) serve() (stop func()) {
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
-		Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
+		ReportDMARC: fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)
 	fx.filter = f
 	s, err := smtpd.New(fx.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: fx.tempDir, Queue: fx, Directory: dir, Usage: quota.Reader{R: fx.db},
@@ -216,6 +219,9 @@ func (fx *fixture) Learn(_ context.Context, l learned.Learn) error {
 }
 
 func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.EnqueueResult, error) {
+	if fx.storeErr != nil {
+		return spool.EnqueueResult{}, fx.storeErr
+	}
 	a, hist := msg.Mail, msg.History
 	var data bytes.Buffer
 	dst := io.Writer(&data)

@@ -27,6 +27,8 @@ type Transaction struct {
 	rcpts      []recipient
 	dryRun     *dryRun // nil for real mail
 
+	handling *msgauth.Handling // what Finish counts for DMARC reports; nil if there is nothing
+
 	clientPending bool // the client is an upstream MX host, and resolveClient has not run yet
 }
 

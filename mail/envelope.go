@@ -3,11 +3,13 @@
 //
 // Its sub-packages implement mail protocols and formats that do not depend on accounts or on the queue.
 //
+//	dmarcreport           DMARC aggregate reports
 //	idn                   internationalized domain names
 //	mimeparse             MIME parser
 //	msgauth               SPF, DKIM, DMARC and ARC verification
 //	replyclass            classification of permanent SMTP replies
 //	replyclass/providers  the replies of large mailbox providers
+//	reportmail            the message format of TLS and DMARC reports
 //	sevenbit              conversion of 8-bit messages to 7-bit
 //	smtpclient            SMTP client
 //	smtptrace             live tracing of SMTP sessions

@@ -29,6 +29,8 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/dmarcreport"
+	"bsmtpd/mail/msgauth"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/clusteradmin"
@@ -118,6 +120,7 @@ func (n *Node) buildServices(b *buildState) error {
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
 		Learned: cl.Learned(), History: cl.History(), Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
+		ReportDMARC: func(h msgauth.Handling) { n.dmarcReports.Record(h) },
 	})
 	if err != nil {
 		return err
@@ -213,8 +216,8 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.reputation = reputation.NewEnforcer(reputation.EnforcerDeps{Clustered: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, CloseSessions: n.smtpd.Disconnect, SendNotice: n.abuseNotifier.Send,
 		SendBurstAlarm: n.abuseNotifier.SendBurstAlarm, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.configureDigests(c)
-	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
-	n.tlsPolicies = resolver.New(tlsPolicyConfig(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
+	n.buildDMARCReporter(c)
+	n.tlsPolicies = resolver.New(tlsPolicyConfig(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.reportQueue().sendTLSReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
 		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.screened, State: cl.Spool(),
 		Directory: cl.Directory(), Settings: stateAdapter{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
@@ -275,7 +278,8 @@ func (n *Node) buildAPI(b *buildState) {
 		Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
-		Mailbox: n.mailbox, Submit: n.smtpd.Submit, SubmitSize: n.smtpd.MaxSubmitBytes, Tracer: n.newTracer(),
+		DMARCReports: dmarcreport.Cluster{Local: n.dmarcReports, Client: cl.Client(), Peers: cl.PeerNames},
+		Mailbox:      n.mailbox, Submit: n.smtpd.Submit, SubmitSize: n.smtpd.MaxSubmitBytes, Tracer: n.newTracer(),
 		DefaultCerts: n.apiCerts(c), WithAutoconfig: n.withAutoconfig, MailClientSettings: n.mailClientSettings,
 		Orders: orderService{n}, Registrar: serverRegistrar{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,

@@ -49,6 +49,7 @@ import (
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/mail/dmarcreport"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/backup"
@@ -123,6 +124,7 @@ type Node struct {
 	smtpd            *smtpd.Server
 	loginEvents      *loginevents.Server
 	tlsPolicies      *resolver.Resolver
+	dmarcReports     *dmarcreport.Reporter
 	delivery         *delivery.Scheduler
 	housekeeper      *delivery.Housekeeper
 	bounce           *bounce.Service
@@ -237,6 +239,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"ACME challenges", n.acme.Serve},
 			{"ACME orders", n.whenReady(n.acme.Run)},
 			{"TLS policies", n.tlsPolicies.Run},
+			{"DMARC reports", n.whenReady(n.dmarcReports.Run)},
 			{"session dispatch", n.whenReady(n.dispatcher.Run)},
 			{"housekeeping", n.whenReady(n.housekeeper.Run)},
 			{"filter", n.whenReady(n.filter.Run)},

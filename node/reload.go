@@ -41,6 +41,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.configureDigests(c)
 	n.delivery.SetConfig(c.Delivery)
 	n.tlsPolicies.SetConfig(tlsPolicyConfig(c))
+	n.dmarcReports.SetSender(c.Filter.DMARCReportSender())
 	n.historyRetention.Store(int64(c.History.Retention))
 	n.historySubjects.Store(c.History.Subjects)
 	if err := n.filter.SetConfig(c.Filter); err != nil {

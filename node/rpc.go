@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/mirror"
 	"bsmtpd/cluster/leadership"
 	"bsmtpd/delivery/dispatch"
+	"bsmtpd/mail/dmarcreport"
 	"bsmtpd/node/backup"
 )
 
@@ -16,6 +17,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	handlers[backup.Route] = http.HandlerFunc(n.serveBackupStatus)
+	handlers[dmarcreport.RPCPath] = http.HandlerFunc(n.serveDMARCReports)
 	maps.Copy(handlers, n.traces.Handlers())
 	maps.Copy(handlers, n.acme.Handlers())
 	return handlers

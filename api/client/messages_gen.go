@@ -39,6 +39,19 @@ func (c *Client) Way(ctx context.Context, id string) (wire.History, error) {
 	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
 }
 
+// DMARCReports calls GET /dmarc/reports to list the pending and recently sent DMARC aggregate reports of all nodes.
+func (c *Client) DMARCReports(ctx context.Context, domain string) (wire.DMARCReports, error) {
+	q := url.Values{}
+	add(q, "domain", domain)
+	return call[wire.DMARCReports](ctx, c, http.MethodGet, "/dmarc/reports", q, nil)
+}
+
+// SendDMARCReports calls POST /dmarc/reports/send to end the reporting period and send all pending DMARC aggregate
+// reports.
+func (c *Client) SendDMARCReports(ctx context.Context) (wire.DMARCReports, error) {
+	return call[wire.DMARCReports](ctx, c, http.MethodPost, "/dmarc/reports/send", nil, nil)
+}
+
 // FilterStats calls GET /history/stats to count inbound mail by filter verdict and day.
 func (c *Client) FilterStats(ctx context.Context, account mail.Login, days int) (wire.FilterStats, error) {
 	q := url.Values{}

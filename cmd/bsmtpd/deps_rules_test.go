@@ -88,7 +88,7 @@ var importLimits = map[string]string{
 // servicePackages are the long-running components that node connects to each other. The
 // service packages delivery, delivery/session and server/mailbox have their own rows in restrictedPackages.
 const servicePackages = `
-	mail/tlspolicy/resolver spool/history/recorder spool/queuemetrics
+	mail/dmarcreport mail/tlspolicy/resolver spool/history/recorder spool/queuemetrics
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
 	account/port25/enforcer account/postmaster
 	filter filter/outbound filter/outbound/reputation filter/rulebook/enforce

@@ -30,6 +30,9 @@ type Author struct {
 	Result Result // None if the domain has no policy
 	Reason string // why the result is not Pass
 	Policy DMARCPolicy
+	// Requested is the policy as published for this domain. Policy is weaker if the domain is testing.
+	Requested DMARCPolicy
+	Record    DMARCRecord // the record that applies; zero if there is none
 	// Whether SPF and DKIM passed for an aligned domain. They are set even if there is no policy.
 	SPF, DKIM    bool
 	Inconclusive bool // a DNS lookup that might have authenticated it failed
@@ -102,9 +105,12 @@ func (v *Verifier) checkDMARC(ctx context.Context, h *Header, s SPF, signatures 
 // checkAuthor evaluates DMARC for the author domain d by checking whether any identity aligns with it.
 func (v *Verifier) checkAuthor(ctx context.Context, d mail.Domain, identities []identity) Author {
 	r, err := v.discoverPolicy(ctx, d)
-	out := Author{Domain: d, Policy: r.p, Inconclusive: err != nil}
+	out := Author{Domain: d, Policy: r.effective(r.requested), Requested: r.requested, Inconclusive: err != nil}
+	if err == nil && !r.noPolicy {
+		out.Record = r.DMARCRecord
+	}
 	for _, k := range identities {
-		strict := err != nil || k.spf && r.strictSPF || !k.spf && r.strictDKIM
+		strict := err != nil || k.spf && r.StrictSPF || !k.spf && r.StrictDKIM
 		aligned, dnsErr := v.isAligned(ctx, d, k.domain, strict)
 		switch {
 		case dnsErr != nil || aligned && k.tempError:
@@ -150,11 +156,12 @@ func isWithin(d, parent mail.Domain) bool {
 	return d == parent || strings.HasSuffix(string(d), "."+string(parent))
 }
 
-// discoverPolicy returns the DMARC record that applies to an author domain, with the effective policy in its p
-// field (RFC 9989 section 4.10.1). noPolicy is set if there is none.
+// discoverPolicy returns the DMARC record that applies to an author domain, with its requested field set
+// (RFC 9989 section 4.10.1). noPolicy is set if there is none.
 func (v *Verifier) discoverPolicy(ctx context.Context, d mail.Domain) (dmarcRecord, error) {
 	r, ok, err := v.lookupDMARC(ctx, d)
 	if err != nil || ok {
+		r.requested = r.P
 		return r, err
 	}
 	path, err := v.treeWalk(ctx, d)
@@ -169,10 +176,10 @@ func (v *Verifier) discoverPolicy(ctx context.Context, d mail.Domain) (dmarcReco
 		}
 	}
 	r = top.record
-	r.p = r.sp
-	if r.np != r.sp {
+	r.requested = r.SP
+	if r.NP != r.SP {
 		if _, err := v.dns.TXT(ctx, string(d)); errors.Is(err, host.ErrNoName) {
-			r.p = r.np
+			r.requested = r.NP
 		} else if err != nil && !host.IsNotFound(err) {
 			return r, err
 		}
@@ -199,6 +206,7 @@ func (v *Verifier) lookupDMARC(ctx context.Context, d mail.Domain) (dmarcRecord,
 	if found.psd == 'u' && !strings.Contains(string(d), ".") {
 		found.psd = 'y'
 	}
+	found.Domain = d
 	return found, n == 1, nil
 }
 

@@ -4,6 +4,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"bsmtpd/mail"
 )
 
 // DMARCPolicy is the handling that a domain requests for mail that fails DMARC. Greater values are stricter.
@@ -35,12 +37,40 @@ func parsePolicy(t tags, name string, fallback DMARCPolicy) (p DMARCPolicy, ok b
 	return PolicyNone, false
 }
 
-// dmarcRecord is a DMARC Policy Record (RFC 9989 section 4.7).
-type dmarcRecord struct {
+// DMARCRecord is a DMARC Policy Record as published (RFC 9989 section 4.7), with defaults for absent tags.
+type DMARCRecord struct {
+	Domain mail.Domain // the policy domain, at which the record was found
 	// The policies for the domain itself, its subdomains, and its nonexistent subdomains.
-	p, sp, np DMARCPolicy
+	P, SP, NP DMARCPolicy
 	// Strict alignment requires identical domains, not just the same organizational domain.
-	strictDKIM, strictSPF bool
+	StrictDKIM, StrictSPF bool
+
+	Testing        bool   // t=y
+	Percent        int    // pct= of RFC 7489
+	FailureOptions string // fo=
+	RUA            string // the unparsed list of URIs for aggregate reports
+}
+
+// effective returns the policy to apply in place of p, which is one step weaker in test mode. RFC 9989 replaced pct=0
+// by t=y, but many domains still publish it. Other percentages count as 100.
+func (r *DMARCRecord) effective(p DMARCPolicy) DMARCPolicy {
+	if r.Testing || r.Percent == 0 {
+		return max(p, 1) - 1
+	}
+	return p
+}
+
+// ParseDMARCRecord parses a TXT record, leaving Domain empty; ok is false if it is not a DMARC record.
+func ParseDMARCRecord(s string) (r DMARCRecord, ok bool) {
+	parsed, ok := parseDMARCRecord(s)
+	return parsed.DMARCRecord, ok
+}
+
+// dmarcRecord is a DMARCRecord with what policy discovery needs in addition.
+type dmarcRecord struct {
+	DMARCRecord
+	// The one of P, SP and NP that applies to the author domain; set by discoverPolicy.
+	requested DMARCPolicy
 	// 'y' for a public suffix domain, 'n' for an organizational domain, 'u' if unspecified.
 	psd byte
 	// The record has no usable policy and serves only to determine the organizational domain.
@@ -63,22 +93,23 @@ func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 	}
 	_, hasP := t.find("p")
 	var valid [3]bool
-	r.p, valid[0] = parsePolicy(t, "p", PolicyNone)
-	r.sp, valid[1] = parsePolicy(t, "sp", r.p)
-	r.np, valid[2] = parsePolicy(t, "np", r.sp)
+	r.P, valid[0] = parsePolicy(t, "p", PolicyNone)
+	r.SP, valid[1] = parsePolicy(t, "sp", r.P)
+	r.NP, valid[2] = parsePolicy(t, "np", r.SP)
 	if !hasP || valid != [3]bool{true, true, true} { // RFC 9989 section 4.10.1
-		r.p, r.sp, r.np = PolicyNone, PolicyNone, PolicyNone
+		r.P, r.SP, r.NP = PolicyNone, PolicyNone, PolicyNone
 		r.noPolicy = !hasURI(t.get("rua"))
 	}
-	// RFC 9989 replaced pct=0 by t=y, but many domains still publish it. Other percentages count as 100.
-	pct, err := strconv.ParseUint(t.get("pct"), 10, 8)
-	if strings.EqualFold(t.get("t"), "y") || err == nil && pct == 0 { // test mode: apply the next weaker policy
-		for _, p := range []*DMARCPolicy{&r.p, &r.sp, &r.np} {
-			*p = max(*p, 1) - 1
-		}
+	r.Testing, r.Percent = strings.EqualFold(t.get("t"), "y"), 100
+	if pct, err := strconv.ParseUint(t.get("pct"), 10, 8); err == nil && pct < 100 {
+		r.Percent = int(pct)
 	}
-	r.strictDKIM = strings.EqualFold(t.get("adkim"), "s")
-	r.strictSPF = strings.EqualFold(t.get("aspf"), "s")
+	r.RUA, r.FailureOptions = t.get("rua"), "0"
+	if fo := strings.ToLower(stripSpace(t.get("fo"))); fo != "" && len(fo) <= len("0:1:d:s") && strings.Trim(fo, "01ds:") == "" {
+		r.FailureOptions = strings.Clone(fo)
+	}
+	r.StrictDKIM = strings.EqualFold(t.get("adkim"), "s")
+	r.StrictSPF = strings.EqualFold(t.get("aspf"), "s")
 	switch r.psd = 'u'; strings.ToLower(t.get("psd")) {
 	case "y":
 		r.psd = 'y'

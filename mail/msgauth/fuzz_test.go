@@ -19,7 +19,7 @@ func FuzzRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		r, ok := parseDMARCRecord(s)
-		if !ok && r != (dmarcRecord{}) || ok && (r.p > PolicyReject || r.sp > PolicyReject || r.np > PolicyReject || strings.IndexByte("ynu", r.psd) < 0) {
+		if !ok && r != (dmarcRecord{}) || ok && (r.P > PolicyReject || r.SP > PolicyReject || r.NP > PolicyReject || strings.IndexByte("ynu", r.psd) < 0) {
 			t.Errorf("%q: %+v %t", s, r, ok)
 		}
 		if again, _ := parseDMARCRecord(s + "; unknown=1"); ok && again != r {

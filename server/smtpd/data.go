@@ -46,6 +46,7 @@ func (s *session) Data(io.Reader) (err error) {
 	if rej != nil {
 		return s.failData(rej)
 	}
+	s.tx.finishFilter(true)
 	s.messages++
 	s.trace.CountMessage("idle")
 	s.srv.deps.Traces.Inc(smtptrace.In)
@@ -141,7 +142,9 @@ func (s *session) failData(err error) error {
 	var f *strict.Fault
 	switch {
 	case errors.As(err, &r):
-		r = s.softBounce(r)
+		if r = s.softBounce(r); r.Code >= 500 {
+			s.tx.finishFilter(false)
+		}
 		s.logDataRefusal(s.onlyRecipient(), r.Reply, r.detail)
 		if !r.inHistory {
 			s.recordMessageRejection(r.Reply, r.detail)

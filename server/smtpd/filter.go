@@ -47,6 +47,15 @@ type FilterTransaction interface {
 	// CheckMessage returns one outcome for each recipient, in order. to may be a subset of the recipients that
 	// CheckRecipient accepted.
 	CheckMessage(ctx context.Context, to []mail.Address, msg policy.Message) ([]policy.Outcome, error)
+	// Finish is called when the message has been queued or permanently rejected, but not when it is deferred.
+	Finish(queued bool)
+}
+
+// finishFilter passes the final result of a message to the filter, if the transaction has one.
+func (t *transaction) finishFilter(queued bool) {
+	if t.filter != nil {
+		t.filter.Finish(queued)
+	}
 }
 
 // noopFilter is a Filter and FilterTransaction that accepts everything.
@@ -60,6 +69,7 @@ func (noopFilter) CheckSender(context.Context) error     { return nil }
 func (noopFilter) CheckRecipient(context.Context, mail.Address, directory.Destination) error {
 	return nil
 }
+func (noopFilter) Finish(bool)     {}
 func (noopFilter) NeedsScan() bool { return false }
 func (noopFilter) CheckMessage(context.Context, []mail.Address, policy.Message) ([]policy.Outcome, error) {
 	return nil, nil

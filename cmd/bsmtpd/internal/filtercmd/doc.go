@@ -1,2 +1,2 @@
-// Package filtercmd implements the commands for spam filtering: allow, block, filter and quarantine.
+// Package filtercmd implements the commands for spam filtering: allow, block, dmarc, filter and quarantine.
 package filtercmd

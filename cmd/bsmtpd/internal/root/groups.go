@@ -17,7 +17,7 @@ var commandGroups = []struct {
 	{"Server and cluster", []string{"backup", "check-config", "cluster", "demo", "key", "quickstart", "serve", "spool"}},
 	{"Accounts and domains", []string{"account", "dns", "domain", "forward", "migrate", "recipients", "usage", "user"}},
 	{"Queues and delivery", []string{"delivery", "login", "mailbox", "mirror", "queue", "rule"}},
-	{"Spam filtering", []string{"allow", "block", "filter", "quarantine"}},
+	{"Spam filtering", []string{"allow", "block", "dmarc", "filter", "quarantine"}},
 	{"Outbound mail and abuse", []string{"dkim", "port25", "relay", "spf"}},
 	{"Monitoring and troubleshooting", []string{"audit", "events", "find", "header", "history", "status", "top", "trace", "webhook"}},
 	{otherCommands, []string{"version"}},

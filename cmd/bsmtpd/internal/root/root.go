@@ -74,6 +74,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		accountcmd.DomainCommand(a),
 		monitorcmd.EventsCommand(a),
 		filtercmd.FilterCommand(a),
+		filtercmd.DMARCCommand(a),
 		monitorcmd.FindCommand(a),
 		monitorcmd.HistoryCommand(a),
 		monitorcmd.HeaderCommand(a),

@@ -1,0 +1,58 @@
+package filtering
+
+import (
+	"context"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// DMARCReporter gives access to the DMARC aggregate reports of all nodes.
+type DMARCReporter interface {
+	// List returns the reports for a policy domain, or all reports if domain is empty.
+	List(ctx context.Context, domain mail.Domain) wire.DMARCReports
+	// SendNow ends the current reporting period and makes all pending reports due.
+	SendNow(ctx context.Context) wire.DMARCReports
+}
+
+// DMARCHandler serves the endpoints for outgoing DMARC aggregate reports.
+type DMARCHandler struct {
+	Reporter DMARCReporter // may be nil
+}
+
+var errNoReporter = mail.Fail(mail.Conflict, "this server does not support DMARC reports")
+
+// Register adds the handler's endpoints to the API.
+func (h *DMARCHandler) Register(a huma.API) {
+	const tag = "filter"
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/dmarc/reports", tag, "list-dmarc-reports",
+		"List the pending and recently sent DMARC aggregate reports of all nodes", endpoint.ScopeRead)), h.list)
+	endpoint.Register(a, endpoint.Operation("POST", "/dmarc/reports/send", tag, "send-dmarc-reports",
+		"End the reporting period and send all pending DMARC aggregate reports", endpoint.ScopeAdmin), h.send)
+}
+
+func (h *DMARCHandler) list(ctx context.Context, in *struct {
+	Domain string `query:"domain" doc:"list only the reports for this policy domain"`
+}) (*endpoint.Response[wire.DMARCReports], error) {
+	if h.Reporter == nil {
+		return nil, errNoReporter
+	}
+	var domain mail.Domain
+	if in.Domain != "" {
+		var err error
+		if domain, err = endpoint.ParseDomain(in.Domain); err != nil {
+			return nil, err
+		}
+	}
+	return &endpoint.Response[wire.DMARCReports]{Body: h.Reporter.List(ctx, domain)}, nil
+}
+
+func (h *DMARCHandler) send(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.DMARCReports], error) {
+	if h.Reporter == nil {
+		return nil, errNoReporter
+	}
+	return &endpoint.Response[wire.DMARCReports]{Body: h.Reporter.SendNow(ctx)}, nil
+}

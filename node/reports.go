@@ -1,0 +1,125 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/filter/outbound"
+	"bsmtpd/mail"
+	"bsmtpd/mail/dmarcreport"
+	"bsmtpd/node/config"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+)
+
+// reportQueue connects the senders of TLS and DMARC reports to DKIM signing and the queue.
+type reportQueue struct {
+	cluster *cluster.Node
+	signer  *outbound.Checker
+	router  notice.Router
+}
+
+func (n *Node) reportQueue() reportQueue {
+	return reportQueue{cluster: n.cluster, signer: n.outbound, router: n.noticeRouter()}
+}
+
+// queueFor returns the queue of a report's recipient.
+func (q reportQueue) queueFor(to mail.Address) (spool.QueueName, error) {
+	dest, isLocal, err := q.router.Resolve(to)
+	if err == nil && !isLocal {
+		return spool.OutboundQueue(to.Domain()), nil
+	}
+	return dest.Queue, err
+}
+
+// enqueue signs and queues a report. No bounce is sent if its delivery fails.
+func (q reportQueue) enqueue(ctx context.Context, queue spool.QueueName, from, to mail.Address, body []byte, c spool.Copy) (mail.ID, error) {
+	if version, err := q.cluster.CommonProtocol(); err != nil || version < machine.RequiredProtocol(machine.EnqueueRelayed{}) {
+		return 0, mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support reports")
+	}
+	signature, err := q.signer.Signature(ctx, from.Domain(), body) // RFC 8460 section 3, RFC 7489 section 7.2.1.1
+	if err != nil {
+		return 0, err
+	}
+	body = append([]byte(signature), body...)
+	out, err := q.cluster.StoreMessage(ctx, intake.Message{Mail: spool.EnqueueFiltered{
+		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(body)),
+			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
+		Copies: []spool.Copy{c},
+	}}, bytes.NewReader(body), nil)
+	if err == nil && out.ID == 0 {
+		err = fmt.Errorf("queue %s did not accept the report", queue)
+	}
+	return out.ID, err
+}
+
+// sendTLSReport queues a TLS-RPT report, which is delivered even if the recipient's TLS policy is not met.
+func (q reportQueue) sendTLSReport(ctx context.Context, from, to mail.Address, body []byte) error {
+	queue, err := q.queueFor(to)
+	if err == nil {
+		_, err = q.enqueue(ctx, queue, from, to, body, spool.Copy{TLS: mail.TLSOptional})
+	}
+	return err
+}
+
+// maxReportBacklog is the length of an outbound queue at which no DMARC report is added to it.
+const maxReportBacklog = 50
+
+// sendDMARCReport queues a DMARC aggregate report, unless the recipient's domain has a backlog. The report could
+// then delay customers' mail, or add to reports that nobody accepts.
+func (q reportQueue) sendDMARCReport(ctx context.Context, from, to mail.Address, body []byte) (mail.ID, error) {
+	name, err := q.queueFor(to)
+	if err != nil {
+		return 0, err
+	}
+	queue, _, err := q.cluster.Spool().Queue(name)
+	if err != nil {
+		return 0, err
+	}
+	if name.IsOutbound() && queue.Messages >= maxReportBacklog {
+		return 0, fmt.Errorf("%d messages are already waiting for %s", queue.Messages, to.Domain())
+	}
+	return q.enqueue(ctx, name, from, to, body, spool.Copy{})
+}
+
+// buildDMARCReporter creates the sender of DMARC aggregate reports. It needs the filter and the outbound checks.
+func (n *Node) buildDMARCReporter(c *config.Config) {
+	h := n.opts.Host
+	n.dmarcReports = dmarcreport.New(c.Filter.DMARCReportSender(), dmarcreport.Deps{
+		Host: h, DNS: n.filter.DNS, Dir: h.FS.PathJoin(c.Node.DataDir, "dmarc"), Node: c.Node.Name,
+		Admit: n.admitDMARCReports, Enqueue: n.reportQueue().sendDMARCReport, Log: n.log, Metrics: n.reg,
+	})
+}
+
+// admitDMARCReports returns an error while the node accepts no mail, or half of the delivery sessions are in use.
+func (n *Node) admitDMARCReports() error {
+	if err := n.admit(); err != nil {
+		return err
+	}
+	totals, err := n.cluster.Spool().Totals(n.cluster.Now())
+	if err != nil {
+		return err
+	}
+	sessions := n.appliedConfig.Load().Delivery.Sessions
+	if n.cluster.Client() != nil {
+		sessions *= 1 + len(n.cluster.PeerNames())
+	}
+	if 2*totals.Active >= sessions {
+		return fmt.Errorf("%d of %d delivery sessions are in use", totals.Active, sessions)
+	}
+	return nil
+}
+
+// serveDMARCReports handles another node's RPC about DMARC reports. It replies 503 unless this node is ready.
+func (n *Node) serveDMARCReports(w http.ResponseWriter, r *http.Request) {
+	if !n.ready.Load() {
+		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
+		return
+	}
+	n.dmarcReports.ServeHTTP(w, r)
+}
