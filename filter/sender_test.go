@@ -65,12 +65,13 @@ func TestTheSenderCountsInTheScore(t *testing.T) {
 
 // Guarantee F20.
 func TestADNSFailureAddsNoPoints(t *testing.T) {
-	withSenders(t, func(fx *fixture) {
-		msg := messageWithScore("1")
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		fx.dns.mx["world.example"] = "mail.world.example."
 		for _, hangOn := range []string{".", "198.51"} { // all lookups, or only the client's name
 			fx.dns.update(func() { fx.dns.hangOn = hangOn })
 			time.Sleep(time.Hour)
-			got, err := fx.filter.DryRun(fx.t.Context(), policy.DryRunRequest{Client: netip.MustParseAddr("198.51.100.9"), Helo: "mx.example"}, asMessage("List-Id: <a>\r\n"+msg))
+			got, err := fx.filter.DryRun(fx.t.Context(), policy.DryRunRequest{Client: netip.MustParseAddr("198.51.100.9"), Helo: "mx.example"}, asMessage("List-Id: <a>\r\n"+sampleMessage))
 			fx.must(err)
 			for _, step := range got.Steps {
 				if step.Name == "sender" && (len(step.Findings) > 0 || hangOn == "." && step.Duration > 0) {
