@@ -100,6 +100,10 @@ var accountRequests = map[string][]string{
 	"get-recipient":       {""},
 	"put-recipients":      {`{"addresses":["a@{domain}","b"]}`},
 	"change-recipients":   {`{"add":["a@{domain}"],"remove":["b"],"reset":["c"]}`, `{"reset_all":true}`},
+	"get-ldap":            {""},
+	"put-ldap":            {`{"url":"ldaps://dc.{domain}","base_dn":"dc=example"}`},
+	"remove-ldap":         {""},
+	"sync-ldap":           {`{}`, `{"accept_shrink":true}`},
 	"get-account-filter":  {""},
 	"set-account-filter":  {`{"greylist":"off"}`},
 	"get-domain-filter":   {""},
@@ -213,6 +217,7 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 		fx.must(fx.admin.SetAccountFilter(fx.ctx(), mail.Login(login), wire.Filters{"subject": "[" + login + "]"}))
 		fx.must(fx.admin.SetDomainFilter(fx.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
 		fx.must(fx.admin.SetMirror(fx.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
+		fx.must(fx.admin.PutLDAP(fx.ctx(), mail.Domain(login+".example"), wire.PutLDAP{LDAPSettings: wire.LDAPSettings{URL: "ldaps://dc." + login + ".example", BaseDN: "dc=" + login}}))
 		fx.addDNSFinding(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		fx.must(fx.admin.AddRelayServer(fx.ctx(), mail.Login(login), wire.AddRelayServer{Address: "198.51.100.7", Note: "server of " + login}))
 		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))

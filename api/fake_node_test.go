@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -62,6 +63,8 @@ func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any
 		return nil, fx.SetLifetimes(ctx, cmd)
 	case learned.ChangeRecipients:
 		return fx.ChangeRecipients(ctx, cmd)
+	case sources.Remove:
+		return nil, fx.apply(func(txn *spool.Txn) error { return cmd.Apply(txn.Tx, txn.Now) })
 	case spool.Trigger:
 		return fx.Trigger(ctx, cmd)
 	case directory.Announce:
@@ -354,3 +357,13 @@ func (fx *fixture) Settings() (spool.Settings, directory.Limits) {
 }
 
 // Test helpers.
+
+// fakeLDAP stores LDAP sources, and never syncs them.
+type fakeLDAP struct{ fx *fixture }
+
+func (l fakeLDAP) Configure(_ context.Context, c sources.Configure) error {
+	return l.fx.apply(func(txn *spool.Txn) error { return c.Apply(txn.Tx, txn.Now) })
+}
+
+func (fakeLDAP) CountRequest(mail.Login) error                         { return nil }
+func (fakeLDAP) Sync(context.Context, sources.Key, string, bool) error { return nil }

@@ -71,7 +71,7 @@ func newFixture(t testing.TB) *fixture {
 	fx.net = &fakeNetwork{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}, banners: map[string]string{}}
 	sys := host.System()
 	fx.server = New(testConfig(), Deps{
-		Node: fx, Mirror: fakeMirror{fx}, Orders: fakeOrders{fx}, Registrar: fakeRegistrar{fx}, Hasher: fastHasher{}, Users: fx, Auth: fakeAuthenticator{fx}, Port25: fakePort25{fx}, Events: fakeEvents{fx}, Filter: &fx.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
+		Node: fx, Mirror: fakeMirror{fx}, LDAP: fakeLDAP{fx}, Orders: fakeOrders{fx}, Registrar: fakeRegistrar{fx}, Hasher: fastHasher{}, Users: fx, Auth: fakeAuthenticator{fx}, Port25: fakePort25{fx}, Events: fakeEvents{fx}, Filter: &fx.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
 		Host:    host.Host{Net: fx.net, DNS: fx.net, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: t.TempDir(), Name: "n1", Version: "test", Hostname: "mx1.provider.example",
 		PushSourceIPs: func() []netip.Addr { return fx.sources }, NotReady: func() []string { return fx.notReady }, Admit: func() error { return fx.admitErr },

@@ -37,6 +37,7 @@ type resources struct {
 	settings     accounts.SettingsHandler
 	imports      accounts.ImportHandler
 	recipients   accounts.RecipientHandler
+	ldap         accounts.LDAPHandler
 	audit        accounts.AuditHandler
 	dnsChecks    domaindns.CheckHandler
 	dnsWatch     domaindns.MonitorHandler
@@ -110,6 +111,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Log: s.log, Accounts: &r.accounts, Settings: &r.settings, Streams: &r.streams,
 	}
 	r.recipients = accounts.RecipientHandler{Node: d.Node, Settings: &r.settings, Streams: &r.streams}
+	r.ldap = accounts.LDAPHandler{Node: d.Node, Syncer: d.LDAP, Settings: &r.settings}
 	r.audit = accounts.AuditHandler{Node: d.Node, Streams: &r.streams}
 	r.dnsChecks = domaindns.CheckHandler{
 		Node: d.Node, Relay: d.Relay, DNS: d.DNSWatch, Host: d.Host, ProbeTimeout: s.probeTimeout,
@@ -240,6 +242,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.dnsWatch.Register(a)
 	r.routes.Register(a)
 	r.recipients.Register(a)
+	r.ldap.Register(a)
 	r.servers.RegisterRelay(a)
 	r.requests.Register(a)
 	r.forwards.Register(a)

@@ -110,6 +110,7 @@ type Deps struct {
 	SubmitSize func() int64            // message size limit of Submit; nil or 0 if there is none
 	Tracer     nodes.Tracer            // nil disables SMTP tracing
 	DNSWatch   domaindns.Monitor       // nil disables DNS monitoring
+	LDAP       accounts.LDAPSyncer     // syncs recipient lists from LDAP
 	Rules      filtering.RuleStore     // operator rules; nil if there are none
 	Events     tracking.EventService   // event feeds and webhooks
 	Backups    backups.Service         // nil disables backup repositories

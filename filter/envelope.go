@@ -113,6 +113,10 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	r = r.DiscardBefore(rcpt.changedAt)
 	status, replyText, unlisted := r.Status(), r.Verification.ReplyText, false
 	if mode == policy.Listed && rcpt.isUnlisted(r) {
+		// An outdated list does not show that the recipient is unknown, even during a harvest attack.
+		if current, err := tx.isListCurrent(rcpt, 0); err != nil || !current {
+			return tx.rejectUnlisted(ctx, rcpt)
+		}
 		status, unlisted = learned.Unknown, true
 	}
 	if status == learned.Known {

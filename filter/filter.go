@@ -9,6 +9,8 @@
 //	attachment/worker    runs attachment inspection in sandboxed processes
 //	classifier           spam classifier
 //	classifier/train     command that builds the classifier's base model
+//	ldapsync             syncs recipient lists from LDAP directories
+//	ldapsync/sources     stored LDAP settings and the outcome of each sync
 //	learned              greylist, recipient cache, trained tokens, reputations and correspondents
 //	links                finds the domains that a message links to
 //	lists                blocklists and allowlists
@@ -78,6 +80,8 @@ type Deps struct {
 
 	// ReadBarrier waits until the state is up to date. It is nil if the state always is.
 	ReadBarrier func(context.Context) error
+
+	ListSync ListSync // nil if no recipient list is synced
 
 	Self        *smtpclient.Identity
 	Sources     func() *smtpclient.Sources

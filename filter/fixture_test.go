@@ -70,6 +70,7 @@ type fixture struct {
 	relay       smtpd.OutboundChecker // nil if customers cannot submit mail
 	provider    []mail.Domain
 	readBarrier func(context.Context) error
+	listSync    filter.ListSync
 	sealer      atomic.Pointer[policy.Sealer]
 }
 
@@ -146,7 +147,7 @@ func (fx *fixture) serve() (stop func()) {
 	log := slog.New(slog.NewTextHandler(&fx.log, nil))
 	dir := directory.Reader{R: fx.db, ProviderDomains: fx.provider}
 	f, err := filter.New(fx.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
-		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
+		Policy: policy.Reader{R: fx.db}, Lists: lists.Reader{R: fx.db}, Learned: learned.Reader{R: fx.db}, History: history.Reader{R: fx.db}, ListSync: fx.listSync, Proposer: fx, ReadBarrier: fx.readBarrier, Version: fx.version.Load, Now: fx.now,
 		ReportDMARC: fx.reportDMARC, Self: &smtpclient.Identity{Hostname: "mx.provider.example"}, Log: log, Metrics: fx.reg})
 	fx.must(err)
 	fx.filter = f

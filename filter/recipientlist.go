@@ -10,6 +10,15 @@ import (
 	"bsmtpd/mail"
 )
 
+// ListSync keeps recipient lists in step with customers' directories.
+type ListSync interface {
+	// IsCurrent reports whether a list is recent enough to reject an address that a sender has been retrying for the
+	// duration waited. A list that is not synced always is.
+	IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error)
+	// Refresh tries to bring a list up to date within a few seconds.
+	Refresh(ctx context.Context, login mail.Login, domain mail.Domain)
+}
+
 // checkRecipientList applies recipients=listed to mail that is not filtered. It never contacts the
 // customer's server. An empty list or a damaged setting rejects no recipient.
 func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) error {
@@ -50,8 +59,16 @@ func (rcpt *recipient) isUnlisted(r learned.Recipient) bool {
 // readBarrierTimeout limits the wait for an up-to-date recipient list.
 const readBarrierTimeout = 10 * time.Second
 
-// rejectUnlisted rejects a recipient that is not on the list. In a cluster it first catches up and reads the list again,
-// because the recipient may have been added on another node.
+// isListCurrent is ListSync.IsCurrent for a recipient's domain.
+func (tx *Transaction) isListCurrent(rcpt *recipient, waited time.Duration) (bool, error) {
+	if tx.filter.deps.ListSync == nil || tx.dryRun != nil {
+		return true, nil
+	}
+	return tx.filter.deps.ListSync.IsCurrent(rcpt.account.Login, rcpt.domain, waited)
+}
+
+// rejectUnlisted rejects a recipient that is not on the list. It first brings the list up to date and reads it again,
+// because the recipient may have been added on another node or in the customer's directory.
 func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) error {
 	if barrier := tx.filter.deps.ReadBarrier; barrier != nil && tx.dryRun == nil {
 		ctx, cancel := context.WithTimeout(ctx, readBarrierTimeout)
@@ -59,11 +76,34 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 		if err := barrier(ctx); err != nil {
 			return fmt.Errorf("the recipient list may be out of date: %w", err)
 		}
-		if r, err := tx.recipientState(rcpt); err != nil || !rcpt.isUnlisted(r) {
-			return err
-		}
+	}
+	waited := tx.filter.retries.waited(tx.client.From, rcpt.addr, time.Now())
+	current, err := tx.isListCurrent(rcpt, 0)
+	if err == nil && !current {
+		tx.filter.deps.ListSync.Refresh(ctx, rcpt.account.Login, rcpt.domain)
+		current, err = tx.isListCurrent(rcpt, waited)
+	}
+	if err != nil {
+		return err
+	}
+	if r, err := tx.recipientState(rcpt); err != nil || !rcpt.isUnlisted(r) {
+		return err
+	}
+	if !current {
+		return tx.deferUnlisted(rcpt, waited)
 	}
 	tx.countRecipient(rcpt, false)
 	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", rcpt.addr, rcpt.domain)}, "")
+}
+
+// deferUnlisted defers a recipient that is missing from an outdated list. It accepts the recipient once the sender has
+// retried for maxUnverifiedWait, so that mail for a new user does not expire while the directory is unreachable.
+func (tx *Transaction) deferUnlisted(rcpt *recipient, waited time.Duration) error {
+	if waited >= maxUnverifiedWait {
+		return nil
+	}
+	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
+	return tx.reject("outdated_list", mail.Reply{Code: 450, Status: mail.Status{4, 1, 1},
+		Text: fmt.Sprintf("<%s>: the recipient list for %s is being updated; try again later", rcpt.addr, rcpt.domain)}, "")
 }

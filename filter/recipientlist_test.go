@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
@@ -78,6 +79,43 @@ func TestALaggingNodeDoesNotRejectANewRecipient(t *testing.T) {
 			connected.Store(true)
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"new@jansen.example"}, "250")
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"nobody@jansen.example"}, "550 5.1.1")
+		})
+	}
+}
+
+// fakeListSync is a directory that has the user "new".
+type fakeListSync struct {
+	fx        *fixture
+	reachable atomic.Bool
+	synced    atomic.Int64
+}
+
+func (s *fakeListSync) IsCurrent(mail.Login, mail.Domain, time.Duration) (bool, error) {
+	return s.fx.now() < mail.Time(s.synced.Load()).Add(time.Minute), nil
+}
+
+func (s *fakeListSync) Refresh(context.Context, mail.Login, mail.Domain) {
+	if s.reachable.Load() {
+		s.fx.addRecipient("new")
+		s.synced.Store(int64(s.fx.now()))
+	}
+}
+
+func TestAnOutdatedSyncedListRejectsNobody(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		var directory fakeListSync
+		runCustomFixture(t, func(fx *fixture) { directory.fx, fx.listSync = fx, &directory }, nil, func(fx *fixture) {
+			fx.addCustomer("jansen", filtered, "recipients=listed")
+			fx.addRecipient("info")
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example"}, "250")
+			for range 4 {
+				fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "450 4.1.1")
+				time.Sleep(time.Hour)
+			}
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "250")
+			directory.reachable.Store(true)
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"new@jansen.example"}, "250")
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "550 5.1.1")
 		})
 	}
 }

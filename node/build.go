@@ -23,6 +23,8 @@ import (
 	"bsmtpd/delivery/notice"
 	"bsmtpd/delivery/session"
 	"bsmtpd/filter"
+	"bsmtpd/filter/ldapsync"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
@@ -84,6 +86,7 @@ func (n *Node) build() error {
 		n.webhooks.SetLeader,
 		n.spfMonitor.SetLeader,
 		n.dnsWatcher.SetLeader,
+		n.ldapSync.SetLeader,
 		n.digester.SetLeader,
 		n.reputation.SetLeader,
 		n.ruleEnforcer.SetLeader,
@@ -117,9 +120,11 @@ func (n *Node) buildServices(b *buildState) error {
 	n.refusalRecorder = recorder.New(cl, n.log)
 	n.historyRetention.Store(int64(c.History.Retention))
 	n.historySubjects.Store(c.History.Subjects)
+	n.ldapSync = ldapsync.New(ldapsync.Deps{Host: h, Sources: sources.Reader{R: cl.Learned().R}, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Proposer: cl,
+		RouteGuards: n.routeGuard, SourceIPs: n.scheduler.sourceIPs, Now: cl.Now, Clustered: cl.Client() != nil, Log: n.log, Metrics: n.reg})
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Learned: cl.Learned(), History: cl.History(), Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
+		Learned: cl.Learned(), History: cl.History(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
 		ReportDMARC: func(h msgauth.Handling) { n.dmarcReports.Record(h) },
 	})
 	if err != nil {
@@ -276,7 +281,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.appliedConfig.Store(c)
 	n.api = api.New(c.API, api.Deps{
 		Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
-		Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
+		LDAP: n.ldapSync, Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		DMARCReports: dmarcreport.Cluster{Local: n.dmarcReports, Client: cl.Client(), Peers: cl.PeerNames},
 		Mailbox:      n.mailbox, Submit: n.smtpd.Submit, SubmitSize: n.smtpd.MaxSubmitBytes, Tracer: n.newTracer(),

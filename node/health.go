@@ -131,6 +131,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.forward.Warnings()...)
 	out = append(out, n.ipMonitor.Warnings()...)
 	out = append(out, n.dnsWatcher.Warnings()...)
+	out = append(out, n.ldapSync.Warnings()...)
 	out = append(out, n.port25.Warnings()...)
 	out = append(out, n.webhooks.Warnings()...)
 	out = append(out, n.backups.Warnings()...)

@@ -44,6 +44,7 @@ import (
 	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/delivery/notice"
 	"bsmtpd/filter"
+	"bsmtpd/filter/ldapsync"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
@@ -109,6 +110,7 @@ type Node struct {
 	customerMonitor  *monitor.CustomerMonitor
 	spfMonitor       *outbound.SPFMonitor
 	dnsWatcher       *dnswatch.Watcher
+	ldapSync         *ldapsync.Syncer
 	pickup           *pickup.Collector
 	etrn             *etrn.Service
 	mailbox          *mailbox.Service
@@ -248,6 +250,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"customer DNSBL monitor", n.whenReady(n.customerMonitor.Run)},
 			{"SPF monitor", n.whenReady(n.spfMonitor.Run)},
 			{"DNS monitor", n.whenReady(n.dnsWatcher.Run)},
+			{"LDAP sync", n.whenReady(n.ldapSync.Run)},
 			{"port 25 access", n.whenReady(n.port25.Run)},
 			{"webhooks", n.whenReady(n.webhooks.Run)},
 			{"rejection history", n.whenReady(n.refusalRecorder.Run)},

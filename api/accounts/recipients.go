@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -11,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -40,9 +42,11 @@ func (h *RecipientHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", endpoint.ScopeAdmin)), h.patchRecipients)
 }
 
-func recipientToWire(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
+// recipientToWire converts a recipient. synced holds the sorted local parts that come from LDAP.
+func recipientToWire(local string, d *directory.Domain, r learned.Recipient, synced []string) wire.KnownRecipient {
 	v := r.Verification
-	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Status().String(), Listed: r.Listed,
+	_, isSynced := slices.BinarySearch(synced, local)
+	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Status().String(), Listed: r.Listed, LDAP: isSynced,
 		Since: v.Since.Std(), Until: v.Expiry().Std(), Words: v.ReplyText}
 }
 
@@ -60,6 +64,10 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 		if after, err = parseLocalPart(in.After, d.Name); err != nil {
 			return nil, err
 		}
+	}
+	synced, err := LDAPSources(h.Node.Learned()).Synced(sources.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
 	}
 	since := ServerChangedAt(h.Node.Directory(), d)
 	seq := func(errp *error) iter.Seq[learned.RecipientEntry] {
@@ -80,7 +88,7 @@ func (h *RecipientHandler) listRecipients(_ context.Context, in *struct {
 		}
 	}
 	return endpoint.List(h.Streams, seq, in.Limit, func(entry learned.RecipientEntry) any {
-		return recipientToWire(entry.Local, d, learned.Recipient{Listed: entry.Listed, Verification: entry.Verification}.DiscardBefore(since))
+		return recipientToWire(entry.Local, d, learned.Recipient{Listed: entry.Listed, Verification: entry.Verification}.DiscardBefore(since), synced)
 	}), nil
 }
 
@@ -96,8 +104,12 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	synced, err := LDAPSources(h.Node.Learned()).Synced(sources.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
+	}
 	r, err := h.Node.Learned().Recipient(d.Login, learned.AddressOf(local, d.Name), h.Node.Now())
-	return &endpoint.Response[wire.KnownRecipient]{Body: recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)))}, err
+	return &endpoint.Response[wire.KnownRecipient]{Body: recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)), synced)}, err
 }
 
 // ServerChangedAt returns the last time that a domain's mail server may have changed. The filter discards older
@@ -119,10 +131,14 @@ func (h *RecipientHandler) getSummary(_ context.Context, in *endpoint.DomainPath
 		return nil, err
 	}
 	state = state.DiscardBefore(ServerChangedAt(h.Node.Directory(), d))
+	source, err := LDAPSources(h.Node.Learned()).Source(sources.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
+	}
 	counts, err := h.Node.Learned().DomainHarvest(d.Login, d.Name)
 	return &endpoint.Response[wire.Recipients]{Body: wire.Recipients{Domain: d.Name, Login: d.Login, Listed: state.List.Addresses, Changed: state.List.Changed.Std(), By: state.List.By,
 		Server: state.Server.Behavior.String(), Since: state.Server.Since.Std(), Until: state.Server.Expiry().Std(), Words: state.Server.ReplyText,
-		HarvestProtection: counts.Exceeds(h.Node.Now(), learned.HarvestDomainThreshold)}}, err
+		LDAP: h.Settings.ldapToWire(source), HarvestProtection: counts.Exceeds(h.Node.Now(), learned.HarvestDomainThreshold)}}, err
 }
 
 func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {

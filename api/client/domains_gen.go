@@ -70,6 +70,31 @@ func (c *Client) ChangeRecipients(ctx context.Context, domain mail.Domain, p wir
 	return call[wire.RecipientsChanged](ctx, c, http.MethodPatch, "/domains/"+esc(string(domain))+"/recipients", nil, p)
 }
 
+// LDAP calls GET /domains/{domain}/ldap to get the LDAP source of a domain's recipient list, and the outcome of its
+// last sync.
+func (c *Client) LDAP(ctx context.Context, domain mail.Domain) (wire.LDAPSource, error) {
+	return call[wire.LDAPSource](ctx, c, http.MethodGet, "/domains/"+esc(string(domain))+"/ldap", nil, nil)
+}
+
+// PutLDAP calls PUT /domains/{domain}/ldap to set the LDAP source of a domain's recipient list, and sync it; the source
+// is saved even if the sync fails.
+func (c *Client) PutLDAP(ctx context.Context, domain mail.Domain, p wire.PutLDAP) (wire.LDAPSource, error) {
+	return call[wire.LDAPSource](ctx, c, http.MethodPut, "/domains/"+esc(string(domain))+"/ldap", nil, p)
+}
+
+// RemoveLDAP calls DELETE /domains/{domain}/ldap to stop syncing a domain's recipient list from LDAP, and keep its
+// addresses.
+func (c *Client) RemoveLDAP(ctx context.Context, domain mail.Domain) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/domains/"+esc(string(domain))+"/ldap", nil, nil)
+	return err
+}
+
+// SyncLDAP calls POST /domains/{domain}/ldap/sync to sync a domain's recipient list from LDAP, waiting up to 20 seconds
+// for the outcome.
+func (c *Client) SyncLDAP(ctx context.Context, domain mail.Domain, s wire.SyncLDAP) (wire.LDAPSource, error) {
+	return call[wire.LDAPSource](ctx, c, http.MethodPost, "/domains/"+esc(string(domain))+"/ldap/sync", nil, s)
+}
+
 // DomainFilter calls GET /domains/{domain}/filter to get a domain's spam filter settings.
 func (c *Client) DomainFilter(ctx context.Context, name mail.Domain) (wire.FilterInForce, error) {
 	return call[wire.FilterInForce](ctx, c, http.MethodGet, "/domains/"+esc(string(name))+"/filter", nil, nil)

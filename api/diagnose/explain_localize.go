@@ -270,6 +270,8 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if t.failedForward != nil {
 			return phrase{count: t.failedForward.bounces, quote: t.failedForward.replyText, from: string(t.failedForward.from), to: string(t.failedForward.to)}
 		}
+	case "ldap":
+		return phrase{domain: string(t.failedLDAP)}
 	case "recipient":
 		p := phrase{to: string(t.rejectedRcpt.to)}
 		if t.rejectedRcpt.unlisted {

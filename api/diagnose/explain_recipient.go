@@ -7,6 +7,7 @@ import (
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -85,4 +86,17 @@ func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
 		return c, false
 	}
 	return endpoint.NewCheck("recipient", wire.Bad, e.rejectedRcpt.advice, "%s", e.rejectedRcpt.finding), true
+}
+
+// checkLDAP warns about the first domain whose last LDAP sync failed. Another check reports an offline customer.
+func (e *inboundExplainer) checkLDAP() (wire.Check, bool) {
+	var err error // an unreadable source is not reported
+	for s := range accounts.LDAPSources(e.h.Node.Learned()).Sources(e.acct.Login, &err) {
+		if s.Status.Problem != "" && s.Status.Problem != sources.Offline {
+			e.failedLDAP = s.Key.Domain
+			return endpoint.NewCheck("ldap", wire.Warn, "after correcting it: bsmtpd recipients ldap sync "+string(s.Key.Domain),
+				"the last LDAP sync of %s failed, so mail for new addresses is delayed: %s", s.Key.Domain, s.Status.Explanation()), true
+		}
+	}
+	return wire.Check{}, false
 }

@@ -11,6 +11,7 @@ type KnownRecipient struct {
 	Address  mail.Address `json:"address" example:"piet@jansen.example"`
 	Standing string       `json:"standing" enum:"known,unknown,unasked" doc:"verification status. known: valid recipient; unknown: the customer's server reported no such user; unasked: not verified"`
 	Listed   bool         `json:"listed" doc:"the address is on the customer's recipient list, which overrides callouts"`
+	LDAP     bool         `json:"ldap,omitempty" doc:"the address is listed because it is in the customer's LDAP directory"`
 	Since    time.Time    `json:"since,omitzero" doc:"when the customer's server first gave this result"`
 	Until    time.Time    `json:"until,omitzero" doc:"when the result is due to be rechecked"`
 	Words    string       `json:"words,omitempty" doc:"the server's response"`
@@ -29,6 +30,8 @@ type Recipients struct {
 	Words   string      `json:"words,omitempty" doc:"the server's response"`
 
 	HarvestProtection bool `json:"harvest_protection,omitempty" doc:"the domain is under a directory harvest attack, so recipients that are not known to exist are deferred"`
+
+	LDAP *LDAPSource `json:"ldap,omitempty" doc:"the directory from which the list is synced, if any"`
 }
 
 // RecipientsPatch is a request to edit a recipient list or to clear cached callout results. Addresses may be bare

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -210,6 +211,11 @@ func detachDomain(tx *txn, d *directory.Domain) error {
 			return err
 		}
 	}
+	if tx.Since(sources.Version) {
+		if err := sources.Delete(tx.Tx, sources.Key{Login: d.Login, Domain: d.Name}); err != nil {
+			return err
+		}
+	}
 	return errors.Join(learned.DeleteDomain(tx.Tx, tx.Now, d.Login, d.Name), policy.DeleteSettings(tx.Tx, policy.Scope{Login: d.Login, Domain: d.Name}),
 		relay.DeleteDomain(tx.Tx, d.Login, d.Name), deleteMirror(tx, d),
 		tx.ifAllSupport(13, func() error { return tx.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
@@ -280,6 +286,11 @@ func changeRecipients(tx *txn, c learned.ChangeRecipients) (learned.ChangeResult
 	}
 	if d == nil {
 		return learned.ChangeResult{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+	}
+	if tx.Since(sources.Version) {
+		if c, err = sources.MergeChange(tx.Tx, d.Login, c); err != nil {
+			return learned.ChangeResult{}, err
+		}
 	}
 	res, err := c.Apply(tx.Tx, tx.Now, d.Login)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -235,7 +236,7 @@ var commands = map[Kind]commandSpec{
 	281: {1, 17, noCache, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
 
 	290: {1, 18, accountCache, handle[StartRestore](startRestore)},
-	291: {1, 18, accountCache, handle[RestoreSettings](restoreSettings)},
+	291: {2, 18, accountCache, handle[RestoreSettings](restoreSettings)},
 	292: {1, 18, noCache, handle[RestoreFolders](restoreFolders)},
 	293: {1, 18, noCache, handleWithBody[RestoreMail](restoreMail)},
 	294: {1, 18, noCache, handleNoReply[AuditBackup](auditBackup)},
@@ -254,6 +255,11 @@ var commands = map[Kind]commandSpec{
 	325: {1, 19, noCache, handlePort25[port25.CloseLine]()},
 	326: {1, 19, noCache, handlePort25[port25.CloseOverdueLine]()},
 	327: {1, 19, noCache, handlePort25[port25.ReopenLine]()},
+
+	355: {1, 20, noCache, onStateNoReply(sources.Configure.Apply)},
+	356: {1, 20, noCache, onStateNoReply(sources.Remove.Apply)},
+	357: {1, 20, noCache, onState(sources.Begin.Apply)},
+	358: {1, 20, noCache, onState(sources.Finish.Apply)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -77,6 +78,9 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 		if err := (relay.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
 			return DowngradeResult{}, err
 		}
+	}
+	if err := (sources.Reader{R: tx.Tx}).CheckDowngrade(); err != nil { // every step deletes recipient lists
+		return DowngradeResult{}, err
 	}
 	if tx.feeds != nil { // A standalone node has no member record, so nothing else would mark the gap in the feeds while the older build runs.
 		if err := events.RecordInterruption(tx.Tx, tx.Now); err != nil {

@@ -51,7 +51,8 @@ import (
 //	    customers add their own sending servers (account/relay/registration);
 //	    port 25 questions, replies by mail, open relay listings and closed lines (account/port25)
 //	20  the filter learns the reputation of sender domains, and correspondents (learned.LearnSenders);
-//	    feedback loop complaints are recorded (relay.RecordComplaint)
+//	    feedback loop complaints are recorded (relay.RecordComplaint);
+//	    recipient lists are synced from LDAP (filter/ldapsync/sources)
 const ProtocolVersion = 20 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field

@@ -6,6 +6,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -44,6 +45,13 @@ func retainDomain(tx *txn, d directory.AccountDomain) error {
 	}
 	if enforced != nil && filter[policy.KeyRecipients] == policy.Listed {
 		relayData.Records = append(relayData.Records, directory.RetainedRecord{Key: enforcedKey})
+	}
+	if tx.Since(sources.Version) { // a list that returned without its source would reject every new user
+		records, err := sources.Reader{R: tx.Tx}.Records(sources.Key{Login: d.Login, Domain: d.Name})
+		if err != nil {
+			return err
+		}
+		relayData.Records = append(relayData.Records, records...)
 	}
 	recipients, err := learned.Reader{R: tx.Tx}.ListedRecipients(d.Login, d.Name)
 	if err != nil {

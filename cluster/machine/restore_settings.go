@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -51,6 +52,7 @@ type DomainBackup struct {
 	Recipients []string                `cbor:"5,keyasint,omitempty"`
 	Lifetimes  spool.Lifetimes         `cbor:"6,keyasint,omitzero"`
 	Addresses  []netip.Addr            `cbor:"7,keyasint,omitempty"` // the account's fixed addresses in the backup
+	LDAP       *sources.Backup         `cbor:"8,keyasint,omitempty"`
 }
 
 // RestoreSettings is the command that adds a domain or list entries to a recreated account. It replaces nothing, and
@@ -65,6 +67,14 @@ type RestoreSettings struct {
 
 // Result implements command.WithResult.
 func (RestoreSettings) Result() (_ RestoreSettingsResult) { return }
+
+// MinProtocol returns the protocol version that the command needs.
+func (c RestoreSettings) MinProtocol() int {
+	if c.Domain != nil && c.Domain.LDAP != nil {
+		return sources.Version
+	}
+	return 0
+}
 
 // RestoreSettingsResult is the result of RestoreSettings.
 type RestoreSettingsResult struct {
@@ -266,6 +276,9 @@ func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
 			_, err := learned.ChangeRecipients{By: r.by, Domain: d.Name, Replace: true, Add: b.Recipients}.Apply(tx, r.tx.Now, r.login)
 			return err
 		})
+	}
+	if b.LDAP != nil {
+		r.try("LDAP source of "+name, func(tx kv.Tx) error { return b.LDAP.Restore(tx, sources.Key{Login: r.login, Domain: d.Name}) })
 	}
 	r.try("queue lifetime of "+name, func(tx kv.Tx) error {
 		inner := r.tx.Txn

@@ -25,6 +25,7 @@ func RecordKindsIn(keys kv.Range) (names []string) {
 		{"b/", "bodies"},
 		{"evt", "events and webhooks"},
 		{"f/ fk/ fl/", "filter settings"},
+		{"ldap/", "LDAP sources"},
 		{"m/", "messages and their holds"},
 		{"mir", "mirrors"},
 		{"o/", "pending DSNs"},

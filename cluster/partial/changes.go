@@ -25,6 +25,7 @@ const (
 	serverCredential
 	forwardCredential
 	dkimCredential
+	ldapCredential
 )
 
 // changes is what the audit log records about an account since a backup. A credential that has been changed since
@@ -68,6 +69,8 @@ func readChanges(dir directory.Reader, login mail.Login, domains map[mail.Domain
 			c.addAccountRecord(&rec)
 		case isDomain && domains[mail.Domain(domain)] && strings.HasPrefix(rec.Action, "dkim ") && rec.Action != "dkim sign":
 			c.credentials[credential{dkimCredential, domain}] = true
+		case isDomain && domains[mail.Domain(domain)] && (rec.Action == "ldap set" || rec.Action == "ldap remove"):
+			c.credentials[credential{ldapCredential, domain}] = true
 		case isDomain && domains[mail.Domain(domain)] && (rec.Action == "domain remove" || rec.Action == "domain set"):
 			c.addDomainRecord(&rec, login)
 		case rec.Action == "password import":

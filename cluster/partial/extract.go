@@ -17,8 +17,8 @@ import (
 // Key prefixes never change. The state packages describe the records.
 const (
 	// accountPrefixes are followed by the login: the account, its restore state, folders, lists, partner, 2FA, secrets,
-	// forwards, DKIM keys, reputations, servers, queue lifetimes, domain index and filter settings.
-	accountPrefixes = "A/ Ao/ Cb/ Ce/ Cf/ Cp/ L/ Pb/ Pf/account/ Ps/ Pt/ Rf/ Rk/ Rls/ Rs/ ag/account/ d/ f/ fl/"
+	// forwards, DKIM keys, reputations, servers, queue lifetimes, domain index, filter settings and LDAP sources.
+	accountPrefixes = "A/ Ao/ Cb/ Ce/ Cf/ Cp/ L/ Pb/ Pf/account/ Ps/ Pt/ Rf/ Rk/ Rls/ Rs/ ag/account/ d/ f/ fl/ ldap/c/ ldap/m/"
 
 	appliedKey    = "0/applied"
 	domainPrefix  = "D/"

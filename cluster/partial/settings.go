@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -233,7 +234,11 @@ func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, erro
 	recipients, err3 := learned.Reader{R: s.dir.R}.ListedRecipients(s.Login, d.Name)
 	filter, err4 := s.filterOf(d.Name)
 	b.Lifetimes, b.Recipients, b.Filter = lifetimes.Lifetimes, recipients, filter
-	return b, errors.Join(err1, err2, err3, err4)
+	source, err5 := sources.Reader{R: s.dir.R}.Backup(sources.Key{Login: s.Login, Domain: d.Name})
+	if source != nil && !s.withholdIf(s.changes.has(ldapCredential, string(d.Name)), "the LDAP source that keeps the recipient list of "+string(d.Name)+" up to date") {
+		b.LDAP = source
+	}
+	return b, errors.Join(err1, err2, err3, err4, err5)
 }
 
 // restoreRest restores the domains and lists of a recreated account, and marks it as complete.

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -144,6 +145,31 @@ func TestRemovedAccountIsRecreated(t *testing.T) {
 	settings = f.settings()
 	f.wantNotes(f.restore(b, Request{}, 0, 2), "domain second.example")
 	f.wantSettings(settings)
+}
+
+func TestLDAPSourceReturnsUnlessItWasChanged(t *testing.T) {
+	f := newFixture(t)
+	kept, changed := sources.Key{Login: login, Domain: "kept.example"}, sources.Key{Login: login, Domain: "changed.example"}
+	settings := sources.Settings{Server: sources.Server{URL: "ldaps://dc.example:636", BindDN: "cn=sync"}, Password: "secret", BaseDN: "dc=example", SetBy: directory.RouteByCustomer}
+	for _, k := range []sources.Key{kept, changed} {
+		f.putDomain(directory.Domain{Name: k.Domain, Login: login})
+		propose(f, learned.ChangeRecipients{By: "test", Domain: k.Domain, Add: []string{"fax"}})
+		f.do(sources.Configure{Key: k, Settings: settings, By: "test"})
+		propose(f, sources.Finish{Key: k, Started: propose(f, sources.Begin{Key: k}), Locals: []string{"anna"}, By: "test"})
+	}
+	b := f.backup()
+	f.do(sources.Remove{Key: changed, By: "test"})
+	f.removeAccount()
+
+	f.wantNotes(f.restore(b, Request{}, 0, 0), "the LDAP source that keeps the recipient list of changed.example")
+	var err error
+	r := sources.Reader{R: f.node.Learned().R}
+	restored := slices.Collect(r.Sources(login, &err))
+	f.must(err)
+	synced, err := r.Synced(kept)
+	if f.must(err); len(restored) != 1 || restored[0].Key != kept || !reflect.DeepEqual(restored[0].Settings, settings) || !slices.Equal(synced, []string{"anna"}) {
+		t.Errorf("sources %+v, synced %q", restored, synced)
+	}
 }
 
 func TestWhatOthersOwnIsNotTaken(t *testing.T) {

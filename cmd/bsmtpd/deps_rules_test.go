@@ -17,7 +17,7 @@ var topFolders = []topFolder{
 	{"quota", ""},
 	{"spool", ""},
 	{"account", "filippo.io/age github.com/coreos/go-oidc github.com/emersion/go-sasl github.com/go-crypt github.com/pquerna/otp github.com/xdg-go layeh.com/radius"},
-	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/nwaples/rardecode github.com/ulikunitz/xz"},
+	{"filter", "github.com/bodgit/sevenzip github.com/d--j/go-milter github.com/emersion/go-msgauth github.com/go-ldap/ldap github.com/nwaples/rardecode github.com/ulikunitz/xz"},
 	{"delivery", ""},
 	{"server", "github.com/emersion/go-imap github.com/emersion/go-sasl github.com/emersion/go-smtp github.com/mholt/acmez github.com/pires/go-proxyproto layeh.com/radius"},
 	{"cluster", "filippo.io/age github.com/cockroachdb/pebble github.com/hashicorp github.com/klauspost/compress/zstd"},
@@ -49,7 +49,7 @@ const statePackages = `
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
 	account/directory account/dnswatch/findings account/events account/mirror/catalog
 	account/port25 account/relay account/relay/registration
-	filter/attachment filter/attachment/vba filter/classifier filter/learned filter/lists
+	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
 	delivery/ippool server/intake cluster/machine cluster/membership`
 
@@ -91,7 +91,7 @@ const servicePackages = `
 	mail/dmarcreport mail/tlspolicy/resolver spool/history/recorder spool/queuemetrics
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
 	account/port25/enforcer account/postmaster
-	filter filter/outbound filter/outbound/reputation filter/rulebook/enforce
+	filter filter/ldapsync filter/outbound filter/outbound/reputation filter/rulebook/enforce
 	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor delivery/notice
 	server/acme server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
 	api portal`
@@ -160,6 +160,7 @@ var ioNames = map[string]string{
 	"github.com/fsnotify/fsnotify":         "*",
 	"github.com/cockroachdb/pebble/v2/vfs": "Default",
 	"github.com/emersion/go-smtp":          "Dial DialTLS DialStartTLS SendMail SendMailTLS ListenAndServe ListenAndServeTLS",
+	"github.com/go-ldap/ldap/v3":           "Dial DialTLS DialURL",
 	"github.com/hashicorp/raft":            "NewTCPTransport NewTCPTransportWithLogger NewTCPTransportWithConfig NewFileSnapshotStore",
 	"layeh.com/radius":                     "Exchange DefaultClient ListenAndServe",
 }

@@ -256,6 +256,14 @@ groups:
           summary: "DNSBL {{ $labels.list }} failed its health check and is disabled on {{ $labels.instance }}"
           action: "Check the log. Remove a defunct list from filter.ask.dnsbl or dnsbl_domains. If it blocks your resolver, run your own and set filter.ask.resolver."
 
+      - alert: BsmtpdLDAPSyncFailing
+        expr: bsmtpd_ldap_sources_failing > 0
+        for: 4h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The recipient lists of {{ $value }} domains cannot be synced from LDAP"
+          action: "'bsmtpd status' names the domains. Run 'bsmtpd recipients ldap show DOMAIN' for the reason."
+
       - alert: BsmtpdSourceAddressOut
         expr: bsmtpd_relay_exit_in_use == 0
         for: 1h

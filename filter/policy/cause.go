@@ -62,6 +62,7 @@ var reasonPatterns = append([]reasonPattern{
 	{"user unknown: not on the recipient list", "", CauseUnknownUser},
 	{"recipient verification in progress", "", CauseVerifying},
 	{"recipient verification is required", "", CauseVerifying},
+	{"the recipient list for ", " is being updated", CauseVerifying},
 	{"greylisted: server first seen at ", "", CauseGreylisted},
 	{"too many messages from your address", "", CauseRateLimited},
 	{"too many connections from your address", "", CauseRateLimited},

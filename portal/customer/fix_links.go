@@ -23,7 +23,7 @@ func inboundFix(req *web.Request, check string) *fixLink {
 		return &fixLink{req.Base + "/port25", "port25.link"}
 	case "mirror":
 		return &fixLink{req.Base + "/settings#mirror", "fix.mirror"}
-	case "recipient":
+	case "recipient", "ldap":
 		return &fixLink{req.Base + "/senders#addresses", "senders.recipients"}
 	case "forwards":
 		return &fixLink{req.Base + "/sending#forwards", "sending.forwards"}

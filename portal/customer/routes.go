@@ -39,6 +39,8 @@ func Register(s *web.Site) {
 	s.HandleOwner("GET /trail", showAudit)
 	s.HandleOwner("GET /domains/{domain}/addresses", showRecipients)
 	s.HandleOwner("POST /domains/{domain}/addresses", updateRecipients)
+	s.HandleOwner("GET /domains/{domain}/ldap", showLDAP)
+	s.HandleOwner("POST /domains/{domain}/ldap", updateLDAP)
 }
 
 // accountListFilter returns a filter for the account's own allowlist and blocklist entries.

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
@@ -17,6 +18,7 @@ type learnedModel struct {
 	*baseModel
 
 	recipientLists map[mail.Domain]map[string]bool
+	ldap           map[mail.Domain]*ldapSource
 	verifications  map[mail.Domain]map[string]learned.Verification
 	resetAt        map[mail.Domain]mail.Time // verifications up to this time may or may not have been kept
 	tokens         map[mail.Login]map[uint64]tokenCount
@@ -26,6 +28,7 @@ func newLearnedModel(base *baseModel) *learnedModel {
 	return &learnedModel{
 		baseModel:      base,
 		recipientLists: map[mail.Domain]map[string]bool{},
+		ldap:           map[mail.Domain]*ldapSource{},
 		verifications:  map[mail.Domain]map[string]learned.Verification{},
 		resetAt:        map[mail.Domain]mail.Time{},
 		tokens:         map[mail.Login]map[uint64]tokenCount{},
@@ -59,6 +62,7 @@ func (c tokenCount) at(now mail.Time) tokenCount {
 // removeDomain deletes the learned data of a domain that leaves its account.
 func (m *learnedModel) removeDomain(d mail.Domain, now mail.Time) {
 	delete(m.recipientLists, d)
+	delete(m.ldap, d)
 	delete(m.verifications, d)
 	m.resetAt[d] = now
 }
@@ -189,6 +193,11 @@ func (m *learnedModel) changeRecipients(c learned.ChangeRecipients, r machine.Re
 		expectErr(r.Err, true, mail.Invalid)
 		return
 	}
+	source := m.ldap[c.Domain]
+	if source != nil && !source.changeManual(c) {
+		expectErr(r.Err, true, mail.Conflict)
+		return
+	}
 	list := m.recipientLists[c.Domain]
 	if list == nil || c.Replace {
 		list = map[string]bool{}
@@ -198,6 +207,9 @@ func (m *learnedModel) changeRecipients(c learned.ChangeRecipients, r machine.Re
 	}
 	for _, l := range c.Remove {
 		delete(list, l)
+	}
+	if source != nil {
+		list = source.list()
 	}
 	m.recipientLists[c.Domain] = list
 	if c.ForgetAll {
@@ -240,6 +252,108 @@ func (m *learnedModel) checkLearned(node *replica) {
 			if spam, ham := c.Count(tok); count.at(m.now) == count && (int(spam) != count.spam || int(ham) != count.ham) {
 				fail(0, "word %d of %q was taught %d and %d times; expected %+v", tok, login, spam, ham, count)
 			}
+		}
+	}
+}
+
+// ldapSource models the LDAP source of a recipient list.
+type ldapSource struct {
+	started        mail.Time
+	running        bool
+	synced, manual map[string]bool
+}
+
+func setOf(locals []string) map[string]bool {
+	set := map[string]bool{}
+	for _, l := range locals {
+		set[l] = true
+	}
+	return set
+}
+
+func (s *ldapSource) list() map[string]bool {
+	list := maps.Clone(s.synced)
+	maps.Copy(list, s.manual)
+	return list
+}
+
+// changeManual applies a user's change, and reports whether it is allowed.
+func (s *ldapSource) changeManual(c learned.ChangeRecipients) bool {
+	if slices.ContainsFunc(c.Remove, func(l string) bool { return s.synced[l] && !s.manual[l] }) {
+		return false
+	}
+	if c.Replace {
+		clear(s.manual)
+	}
+	maps.Copy(s.manual, setOf(c.Add))
+	for _, l := range c.Remove {
+		delete(s.manual, l)
+	}
+	return true
+}
+
+// ldapCommand generates a command about an LDAP source, usually the next step of a sync.
+func (g *filterGenerator) ldapCommand() proposal {
+	domain := mail.Domain(pick(g.rng, logins...)) + ".example"
+	k := sources.Key{Login: g.base.domains[domain], Domain: domain}
+	source, err := sources.Reader{R: g.node}.Source(k)
+	must(err)
+	switch n := g.rng.IntN(10); {
+	case n == 0:
+		return proposal{payload: sources.Remove{Key: k, By: "op"}}
+	case n == 1 || source == nil:
+		return proposal{payload: sources.Configure{Key: k, By: "op", Settings: sources.Settings{Server: sources.Server{URL: "ldaps://dc.example:636"}, BaseDN: "dc=example"}}}
+	case n == 2 || source.Status.Started == 0 || source.Status.Finished != 0:
+		return proposal{payload: sources.Begin{Key: k, Previous: source.Status.Started}}
+	}
+	c := sources.Finish{Key: k, Started: source.Status.Started, By: sources.Actor, AcceptMissing: g.rng.IntN(3), Problem: pick(g.rng, "", "", "", sources.Unreachable)}
+	for range g.rng.IntN(localNames) {
+		c.Locals = append(c.Locals, localName(g.rng.IntN(localNames)))
+	}
+	return proposal{payload: c}
+}
+
+func (m *learnedModel) applyLDAP(payload any, r machine.Reply) {
+	find := func(k sources.Key) *ldapSource {
+		if m.domains[k.Domain] != k.Login || m.ldap[k.Domain] == nil {
+			expectErr(r.Err, true, mail.NotFound)
+			return nil
+		}
+		return m.ldap[k.Domain]
+	}
+	switch c := payload.(type) {
+	case sources.Configure:
+		if expectErr(r.Err, c.Key.Login == "" || m.domains[c.Key.Domain] != c.Key.Login, mail.NotFound); r.Err != nil {
+			return
+		}
+		if m.ldap[c.Key.Domain] == nil {
+			m.ldap[c.Key.Domain] = &ldapSource{synced: setOf(nil), manual: setOf(slices.Sorted(maps.Keys(m.recipientLists[c.Key.Domain])))}
+		}
+		m.ldap[c.Key.Domain].started, m.ldap[c.Key.Domain].running = 0, false
+	case sources.Remove:
+		if find(c.Key) != nil {
+			expectErr(r.Err, false, 0)
+			delete(m.ldap, c.Key.Domain)
+		}
+	case sources.Begin:
+		if s := find(c.Key); s != nil {
+			if expectErr(r.Err, s.started != c.Previous, mail.Conflict); r.Err == nil {
+				s.started, s.running = mustResult[mail.Time](r), true
+			}
+		}
+	case sources.Finish:
+		s := find(c.Key)
+		if s == nil {
+			return
+		}
+		if expectErr(r.Err, !s.running || s.started != c.Started, mail.Conflict); r.Err != nil {
+			return
+		}
+		found, missing := setOf(c.Locals), maps.Clone(s.synced)
+		maps.DeleteFunc(missing, func(l string, _ bool) bool { return found[l] })
+		if s.running = false; c.Problem == "" && len(found) > 0 && len(missing) <= max(1, c.AcceptMissing) { // a quarter of localNames is 1
+			s.synced = found
+			m.recipientLists[c.Key.Domain] = s.list()
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -190,7 +191,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.detachDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.Downgrade:
-		if len(m.port25.newerRecords) > 0 && mail.KindOf(r.Err) == mail.Conflict {
+		if len(m.port25.newerRecords)+len(m.learned.ldap) > 0 && mail.KindOf(r.Err) == mail.Conflict {
 			break
 		}
 		if expectErr(r.Err, c.AfterLogin == "" && m.usesRouting(), mail.Conflict); r.Err != nil {
@@ -222,6 +223,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		expectErr(r.Err, false, 0)
 	case learned.ChangeRecipients:
 		m.learned.changeRecipients(c, r)
+	case sources.Configure, sources.Remove, sources.Begin, sources.Finish:
+		m.learned.applyLDAP(c, r)
 	case lists.Put:
 		m.lists.putLists(c, mustResult[[]lists.PutResult](r))
 	case lists.Expire:

@@ -46,6 +46,7 @@ func (sim *simulation) miscCommand() proposal {
 	return pick(sim.rng,
 		sim.relayGen.serverCommand,
 		sim.relayGen.registrationCommand,
+		sim.filterGen.ldapCommand, sim.filterGen.ldapCommand,
 		sim.relayGen.forwardCommand,
 		sim.relayGen.credentialCommand,
 		sim.relayGen.dkimCommand,

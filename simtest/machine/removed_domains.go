@@ -23,6 +23,7 @@ type retainedDomain struct {
 	forwards   map[mail.Address]relay.PutForward
 	filter     policy.Settings
 	recipients map[string]bool
+	ldap       *ldapSource
 	mirror     *mirrorState
 }
 
@@ -93,9 +94,9 @@ func (m *ownershipModel) retain(name mail.Domain) {
 		return
 	}
 	r := retainedDomain{until: m.now.Add(m.settings.Spool.TrashRetention), keys: m.dkim.byDomain[domainKey{login, name}], forwards: maps.Clone(m.forwards.byAccount[login]),
-		filter: m.policies.byScope[policy.Scope{Login: login, Domain: name}], recipients: m.learned.recipientLists[name], mirror: m.mirrors.byDomain[name]}
+		filter: m.policies.byScope[policy.Scope{Login: login, Domain: name}], recipients: m.learned.recipientLists[name], ldap: m.learned.ldap[name], mirror: m.mirrors.byDomain[name]}
 	maps.DeleteFunc(r.forwards, func(from mail.Address, _ relay.PutForward) bool { return from.Domain() != name })
-	if r.mirror != nil || len(r.keys)+len(r.forwards)+len(r.filter)+len(r.recipients) > 0 {
+	if r.mirror != nil || r.ldap != nil || len(r.keys)+len(r.forwards)+len(r.filter)+len(r.recipients) > 0 {
 		m.retained[directory.AccountDomain{Login: login, Name: name}] = r
 		delete(m.mirrors.byDomain, name)
 	}
@@ -115,6 +116,9 @@ func (m *ownershipModel) restore(name mail.Domain) {
 	}
 	maps.Copy(m.forwards.byAccount[d.Login], r.forwards)
 	m.policies.byScope[policy.Scope{Login: d.Login, Domain: name}], m.learned.recipientLists[name] = r.filter, r.recipients
+	if r.ldap != nil {
+		m.learned.ldap[name] = r.ldap
+	}
 	if r.mirror != nil {
 		m.mirrors.byDomain[name] = r.mirror
 	}

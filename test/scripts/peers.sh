@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
-# Rspamd, clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB
+# Rspamd, clamd, OpenDKIM, slapd, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB
 # download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it is
 # unpacked into .cache/exim. Debian has no S3 server, so micromamba installs MinIO from conda-forge into .cache/minio.
 # No service is started.
@@ -23,6 +23,7 @@ needs=(
 	"/usr/lib/dovecot/imap dovecot-imapd migration from a real Dovecot"
 	"/usr/lib/dovecot/pop3 dovecot-pop3d migration from a real Dovecot"
 	"pebble-challtestsrv pebble certificates from an ACME test server"
+	"slapd slapd recipient lists from a real LDAP server"
 	"swaks swaks mail sent by swaks"
 	"perl:Net::SSLeay libnet-ssleay-perl swaks through STARTTLS"
 	"radclient freeradius-utils RADIUS events from radclient"

@@ -22,11 +22,12 @@ that server is online. It caches the results and rejects unknown recipients.
 
 The customer or an operator can also keep a list of valid recipients. A listed address is
 never rejected as unknown. That guarantee does not cover subaddresses: if info is listed,
-the customer's server still decides whether info+shop exists.
+the customer's server still decides whether info+shop exists. The list can be synced from
+Active Directory or another LDAP server; see "bsmtpd recipients ldap".
 
 To reject all addresses that are not on the list, even if the spam filter is off, run
 "bsmtpd domain set DOMAIN --recipients listed".`,
-		recipientsList(a), recipientsShow(a), recipientsAdd(a), recipientsRemove(a), recipientsImport(a), recipientsExport(a), recipientsReset(a))
+		recipientsList(a), recipientsShow(a), recipientsAdd(a), recipientsRemove(a), recipientsImport(a), recipientsExport(a), recipientsReset(a), recipientsLDAP(a))
 }
 
 func recipientsList(a *cli.App) *cobra.Command {
@@ -127,6 +128,9 @@ func showRecipient(a *cli.App, r wire.KnownRecipient) error {
 	p.Line("address", string(r.Address))
 	p.Line("known", map[string]string{"known": "yes, mail is accepted", "unknown": "no, mail is rejected because the customer's server has no such user"}[r.Standing])
 	p.Line(p.Label("listed", "in the customer's list"), output.YesNo(r.Listed))
+	if r.LDAP {
+		p.Line("source", "LDAP directory")
+	}
 	p.Line("since", output.Since(now, r.Since))
 	p.Line(p.Label("cached until", "asked again"), output.Timestamp(r.Until))
 	p.Line(p.Label("server reply", "the server's words"), r.Words)
@@ -146,6 +150,10 @@ func showRecipientSummary(a *cli.App, s wire.Recipients) error {
 		p.Line("by", s.By)
 	} else {
 		p.Line(p.Label("recipient list", "customer's list"), "none; see \"bsmtpd recipients import\"")
+	}
+	if s.LDAP != nil {
+		p.Line("LDAP", s.LDAP.URL)
+		p.Line("LDAP sync", ldapOutcome(*s.LDAP))
 	}
 	p.Line("customer's server", cmp.Or(map[string]string{
 		"takes-all": "accepts any address (catch-all), so recipients cannot be verified",
@@ -202,7 +210,7 @@ func recipientsRemove(a *cli.App) *cobra.Command {
 			return replaceRecipients(a, c, args[0], nil)
 		},
 	}
-	c.Flags().BoolVar(&all, "all", false, "remove the whole list")
+	c.Flags().BoolVar(&all, "all", false, "remove the whole list, except the addresses from LDAP")
 	return c
 }
 
@@ -269,7 +277,7 @@ func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []
 		return err
 	}
 	defer warnNoEffect(a, result.NoEffect)
-	if len(addresses) == 0 {
+	if result.Listed == 0 {
 		return a.PrintResult(result, "%s: recipient list removed; %s", name, emptyListEffect)
 	}
 	return a.PrintResult(result, "%s: the list now has %s (previously %d)", name, output.Plural(int64(result.Listed), "address"), result.Removed)

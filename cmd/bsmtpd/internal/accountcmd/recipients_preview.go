@@ -39,7 +39,12 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, addr
 		if err != nil {
 			return err
 		}
-		if result.Removed++; !listed[learned.LocalPart(r.Address)] {
+		switch result.Removed++; {
+		case listed[learned.LocalPart(r.Address)]:
+		case r.LDAP:
+			result.Added++
+			result.Listed++
+		default:
 			a.Note("%s would be removed from the list", output.Sanitize(string(r.Address)))
 		}
 	}

@@ -1,0 +1,179 @@
+package ldapsync
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/ldapsync/sources"
+	"bsmtpd/mail"
+)
+
+// Timing of the syncs that no user requests. A gap runs from the start of one sync to the start of the next.
+const (
+	scanInterval = 5 * time.Second
+	minGap       = time.Minute
+	gapPerWork   = 10               // a gap is at least this many times the duration of the last sync
+	retryGap     = 15 * time.Minute // replaces a longer interval after a failure
+	bindGap      = time.Hour        // after a rejected password, so that the directory does not lock the user out
+
+	refreshWait  = 5 * time.Second // how long RCPT waits for a sync
+	maxRetryAge  = time.Hour       // see IsCurrent
+	offlineGrace = 24 * time.Hour  // how long an offline customer causes no warning
+
+	maxWarningDomains = 5
+)
+
+// earliest returns the time before which only a user can start the next sync.
+func earliest(status sources.Status) mail.Time {
+	switch {
+	case status.Started == 0:
+		return 0
+	case status.Problem == sources.BadBind:
+		return status.Started.Add(bindGap)
+	case status.Problem == "" && status.Finished != 0:
+		return status.Started.Add(max(minGap, gapPerWork*status.Finished.Sub(status.Started)))
+	}
+	return status.Started.Add(minGap)
+}
+
+// isDue reports whether a source is to be synced now. lastLogin is the start of the account's newest online session.
+func isDue(src *sources.Source, lastLogin, now mail.Time) bool {
+	status, interval := src.Status, src.Settings.Interval
+	loggedIn := lastLogin > status.Started
+	switch {
+	case status.IsRunning(now):
+		return false
+	case status.Finished == 0: // new settings, or the sync's node has stopped
+		return true
+	case status.Problem == sources.Offline && loggedIn: // the last sync made no connection
+		return true
+	case status.Problem != "":
+		interval = min(interval, retryGap)
+	}
+	return now >= earliest(status) && (loggedIn || now >= status.Started.Add(interval))
+}
+
+// SetLeader sets whether this node starts the scheduled syncs.
+func (s *Syncer) SetLeader(isLeader bool) {
+	s.isLeader.Store(isLeader)
+	s.requestScan()
+}
+
+func (s *Syncer) requestScan() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run starts the syncs that are due until ctx is done. It then interrupts the running ones and waits for them.
+func (s *Syncer) Run(ctx context.Context) error {
+	ticker := time.NewTicker(scanInterval)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
+		if err := s.scan(); err != nil {
+			s.deps.Log.Error("cannot read the LDAP sources", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-ticker.C:
+		case <-s.wake:
+		}
+	}
+	s.mu.Lock() // no sync can start after this
+	s.cancel()
+	s.mu.Unlock()
+	s.wg.Wait()
+	return nil
+}
+
+// scan starts the syncs that are due, the longest-waiting first, and notes the failing sources.
+func (s *Syncer) scan() (err error) {
+	if !s.isLeader.Load() {
+		s.failing.Store(nil)
+		return nil
+	}
+	var due []*sources.Source
+	var failing []mail.Domain
+	now := s.deps.Now()
+	for src := range s.deps.Sources.Sources("", &err) {
+		if p := src.Status.Problem; p != "" && (p != sources.Offline || now >= src.Status.Succeeded.Add(offlineGrace)) {
+			failing = append(failing, src.Key.Domain)
+		}
+		presence, _ := s.presence(src.Key.Login) // without it, the schedule still applies
+		if isDue(&src, lastLogin(presence), now) {
+			due = append(due, &src)
+		}
+	}
+	s.failing.Store(&failing)
+	slices.SortFunc(due, func(a, b *sources.Source) int { return cmp.Compare(a.Status.Started, b.Status.Started) })
+	for _, src := range due {
+		s.start(src, sources.Finish{By: sources.Actor})
+	}
+	return err
+}
+
+func lastLogin(p directory.Presence) (at mail.Time) {
+	for _, session := range p.Sessions {
+		if session.IsOnline() {
+			at = max(at, session.Started)
+		}
+	}
+	return at
+}
+
+func (s *Syncer) failingDomains() []mail.Domain {
+	if failing := s.failing.Load(); failing != nil {
+		return *failing
+	}
+	return nil
+}
+
+// Warnings returns a status warning that names the domains whose last sync failed.
+func (s *Syncer) Warnings() []string {
+	failing := s.failingDomains()
+	if len(failing) == 0 {
+		return nil
+	}
+	var names []string
+	for _, domain := range failing[:min(len(failing), maxWarningDomains)] {
+		names = append(names, string(domain))
+	}
+	if more := len(failing) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	return []string{fmt.Sprintf("the LDAP sync failed for %s, so the previous recipient list is kept; for the reason, run: bsmtpd recipients ldap show %s", strings.Join(names, ", "), names[0])}
+}
+
+// IsCurrent reports whether a domain's recipient list is recent enough to reject an address permanently. That is so
+// if the list is not synced, or was synced in the last minute. If the sender has been retrying for the duration
+// waited, a sync since its first attempt is enough, because a large directory cannot be read during RCPT.
+func (s *Syncer) IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error) {
+	src, err := s.deps.Sources.Source(sources.Key{Login: login, Domain: domain})
+	return src == nil || s.deps.Now() < src.Status.Succeeded.Add(max(minGap, min(waited, maxRetryAge))), err
+}
+
+// Refresh syncs a domain's recipient list if the rate limit allows it, and waits a few seconds for the outcome.
+func (s *Syncer) Refresh(ctx context.Context, login mail.Login, domain mail.Domain) {
+	k, now := sources.Key{Login: login, Domain: domain}, s.deps.Now()
+	s.mu.Lock()
+	j := s.running[k]
+	s.mu.Unlock()
+	if src, _ := s.deps.Sources.Source(k); j == nil && src != nil && !src.Status.IsRunning(now) && now >= earliest(src.Status) {
+		j, _ = s.start(src, sources.Finish{By: sources.Actor})
+	}
+	if j == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshWait)
+	defer cancel()
+	select {
+	case <-j.done:
+	case <-ctx.Done():
+	}
+}
