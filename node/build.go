@@ -205,7 +205,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		remote = n.dispatcher
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
-		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: n.noticeQueue(), Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
+		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Sign: n.signNotice, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,

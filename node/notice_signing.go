@@ -15,7 +15,7 @@ func (n *Node) signNotice(ctx context.Context, msg []byte) string {
 	return n.outbound.SignNotice(ctx, msg)
 }
 
-// noticeQueue signs and queues bounces, and notices that have no command of their own.
+// noticeQueue signs and queues notices that have no command of their own.
 type noticeQueue struct {
 	*cluster.Node
 	sign func(ctx context.Context, msg []byte) string
@@ -34,7 +34,7 @@ func (q noticeQueue) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reade
 	return q.Node.Enqueue(ctx, m, io.MultiReader(strings.NewReader(signature), bytes.NewReader(msg)))
 }
 
-// composeBounce composes and signs the DSN for a message that was never queued.
+// composeBounce composes and signs the DSN for a message that was never queued. It quotes only the headers.
 func (n *Node) composeBounce(pending spool.PendingDSN, original io.Reader) ([]byte, error) {
 	dsn, err := n.bounce.ComposeUnqueued(pending, original)
 	if err != nil {

@@ -42,7 +42,7 @@ const (
 // Config holds the settings for DSNs.
 type Config struct {
 	Locale     string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
-	MaxReturn  mail.Size     `key:"max_return" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
+	MaxReturn  mail.Size     `key:"max_return" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
 	From       string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
 	PerSender  int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, with at most one per message, to limit backscatter to forged senders. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
 	DelayAfter time.Duration `key:"delay_after" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
@@ -123,6 +123,9 @@ type Deps struct {
 
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
+
+	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
+	Sign func(ctx context.Context, msg []byte) string
 }
 
 // Service composes and queues the spool's pending DSNs. Call Run once; Wake, SetLeader and SetConfig may be called

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -96,7 +97,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	case !local:
 		dest.Queue = spool.OutboundQueue(dsn.From.Domain())
 	}
-	n, err := s.compose(s.withUsage(dsn), dest.Locale)
+	n, err := s.composeSigned(ctx, s.withUsage(dsn), dest.Locale, local)
 	var optErr *OptionsError
 	if errors.As(err, &optErr) {
 		return false, fmt.Errorf("cannot compose DSNs: %w", optErr)
@@ -129,6 +130,29 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	s.metrics.delay.Observe(max(0, mail.At(time.Now()).Sub(dsn.Created).Seconds()))
 	s.deps.MailLog.Bounced(dsn.Key.ID, res.ID, dsn.From, action)
 	return true, nil
+}
+
+// composeSigned composes a DSN with the provider's DKIM signature. The signature never covers the original's body,
+// because anyone could then have a message of their choice signed, and replay it. A local sender who requested the
+// body gets it unsigned. A remote server may require the signature, so its DSN has only the headers (RFC 3461
+// section 6.2), unless there is no key.
+func (s *Service) composeSigned(ctx context.Context, dsn spool.PendingDSN, locale mailgen.Locale, local bool) (Notice, error) {
+	full := dsn.Return == mail.ReturnFull
+	if s.deps.Sign == nil || full && local {
+		return s.compose(dsn, locale)
+	}
+	headersOnly := dsn
+	headersOnly.Return = mail.ReturnHeaders
+	n, err := s.compose(headersOnly, locale)
+	if err != nil {
+		return n, err
+	}
+	signature := s.deps.Sign(ctx, n.Body)
+	if signature == "" && full {
+		return s.compose(dsn, locale)
+	}
+	n.Body = append([]byte(signature), n.Body...)
+	return n, nil
 }
 
 // withUsage adds the account's storage usage to over-quota replies. The pending record cannot include it, because
