@@ -7,15 +7,30 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"io"
 	"slices"
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/srs"
 )
 
 // FeedbackHeader is the header of outbound mail that holds its encrypted FeedbackID.
 const FeedbackHeader = "X-Bsmtpd-Feedback-ID"
+
+// NoFeedbackID is a value of FeedbackHeader that cancels the IDs below it.
+const NoFeedbackID = "none"
+
+// CancelFeedbackIDs returns the header to prepend to a received message that is forwarded, or "" if it has no
+// FeedbackHeader. Its sender may have copied a customer's ID, so that complaints count against that customer. The ID
+// is not removed, because a DKIM signature may cover it.
+func CancelFeedbackIDs(msg io.Reader) string {
+	if len(mimeparse.Open(msg, mimeparse.Primary).Header.All(FeedbackHeader)) == 0 {
+		return ""
+	}
+	return FeedbackHeader + ": " + NoFeedbackID + "\r\n"
+}
 
 // FeedbackID identifies a customer's outbound message in a complaint. Its header is authenticated, so that it cannot
 // be forged, and encrypted, because it contains a username. The key is derived from an SRS key, which is retained

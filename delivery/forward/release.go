@@ -45,7 +45,7 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, dest 
 		var queue spool.QueueName
 		if target.Destination.Kind == directory.Unknown {
 			queue, to.Notify = spool.OutboundQueue(target.To.Domain()), from.Notify(r.Notify)
-			c = spool.Copy{PrependHeaders: expansion.DeliveredToHeaders(), From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: login, Forwarded: true}}
+			c = spool.Copy{PrependHeaders: expansion.DeliveredToHeaders() + relay.CancelFeedbackIDs(data.Open()), From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: login, Forwarded: true}}
 		} else {
 			queue = spool.InboundQueue(target.Destination.Account.Login, target.Destination.InMailbox())
 		}

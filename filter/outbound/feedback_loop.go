@@ -150,11 +150,17 @@ func (f *FeedbackLoop) checkReporter(from mail.Address, authenticate func() (pol
 	return resultUnauthenticated, nil
 }
 
+// maxFeedbackIDs is the number of a reported message's feedback headers that are checked, from the top.
+const maxFeedbackIDs = 10
+
 // trace returns the topmost valid feedback ID of a reported message. Lower ones may have been copied by its sender.
 func (f *FeedbackLoop) trace(original mimeparse.Header) (id relay.FeedbackID, ok bool, err error) {
 	keys, err := f.checker.deps.Relay.SRSKeys()
 	values := original.All(relay.FeedbackHeader)
-	for _, value := range values[:min(len(values), maxOwnHeaders)] {
+	for _, value := range values[:min(len(values), maxFeedbackIDs)] {
+		if strings.TrimSpace(value) == relay.NoFeedbackID {
+			break
+		}
 		if id, ok := relay.ParseFeedbackID(value, keys); ok {
 			return id, true, nil
 		}

@@ -102,21 +102,26 @@ func TestComplaintIsDeferredOnlyIfARetryMayCountIt(t *testing.T) {
 	}
 }
 
-func TestForwardedMailGetsNoFeedbackID(t *testing.T) {
-	fx, _, _ := newFeedbackFixture(t)
-	secret := []byte("the secret for summaries")
-	fx.apply(func(tx kv.Tx) error { _, err := policy.PutKey{Secret: secret}.Apply(tx, fx.now()); return err })
-	received := func(from, signedFrom string) string {
-		summary := policy.Summary{At: fx.now()}.Header(policy.Key{Number: 1, Secret: secret}, policy.MessageIdentity{From: signedFrom})
-		return summary + "From: " + from + "\r\n\r\nhello\r\n"
-	}
-	for text, want := range map[string]bool{
-		received("anna@else.example", "anna@else.example"):     false,
-		received("bert@else.example", "anna@else.example"):     true,
-		received("info@jansen.example", "info@jansen.example"): true,
+// A customer can make any message look like a bounce or like forwarded mail, and put another customer's ID in it.
+func TestComplaintIsTracedToTheSubmitterOfAnyMessage(t *testing.T) {
+	fx, _, loop := newFeedbackFixture(t)
+	key := policy.Key{Number: 1, Secret: []byte("the secret for summaries")}
+	fx.apply(func(tx kv.Tx) error { _, err := policy.PutKey{Secret: key.Secret}.Apply(tx, fx.now()); return err })
+	copied := relay.FeedbackID{Client: relay.Client{Login: "piet"}, Submitted: fx.now()}.Header([]byte("the secret for SRS"), [12]byte{})
+	summary := policy.Summary{At: fx.now()}.Header(key, policy.MessageIdentity{From: "anna@else.example"})
+	for sender, text := range map[mail.Address]string{
+		mail.Null:             copied + offer,
+		"info@jansen.example": copied + summary + "From: anna@else.example\r\n\r\nbuy now\r\n",
 	} {
-		if sent := fx.mustSend(text); strings.Contains(sent, relay.FeedbackHeader) != want {
-			t.Errorf("want a feedback ID: %v, in\n%s", want, sent)
+		env := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: sender, To: []mail.Address{"bert@else.example"}}
+		out, err := fx.checker.CheckMessage(t.Context(), env, policy.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		fx.log.Reset()
+		_, err = loop.ReadComplaint(t.Context(), feedbackReport("staff@webmail.example", "abuse", out.PrependHeaders+text), authenticated("webmail.example"))
+		if err != nil || !strings.Contains(fx.log.String(), "server=jansen") {
+			t.Errorf("from <%s>: error %v, log %q", sender, err, fx.log.String())
 		}
 	}
 }

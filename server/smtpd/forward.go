@@ -199,7 +199,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 		case from.NoSender && (fwd.expansion == nil || info.auth.TempError): // no customer can keep it, or a retry may prove the author
 			return noSenderRejection()
 		case fwd.expansion == nil: // an SRS bounce
-			fwd.copy = spool.Copy{From: from.From, OriginalFrom: from.Original}
+			fwd.copy = spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
 			continue
 		case from.NoSender:
 			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.login))
@@ -209,7 +209,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 			return err
 		}
 		fwd.approved = true
-		fwd.copy = spool.Copy{PrependHeaders: fwd.expansion.DeliveredToHeaders() + info.auth.Seal, From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: fwd.login, Forwarded: true}, TLS: s.tx.tls}
+		fwd.copy = spool.Copy{PrependHeaders: fwd.expansion.DeliveredToHeaders() + info.cancelIDs + info.auth.Seal, From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: fwd.login, Forwarded: true}, TLS: s.tx.tls}
 		fwd.notify = from.Notify
 	}
 	return nil
@@ -229,6 +229,7 @@ type forwardInfo struct {
 	auth        policy.AuthResult
 	deliveredTo []mail.Address
 	unverified  ownership.Authors
+	cancelIDs   string // see relay.CancelFeedbackIDs
 }
 
 // inspect authenticates a message for forwarding. It drops an ARC seal that would be aligned with an
@@ -246,7 +247,7 @@ func (h mxHandler) inspect(ctx context.Context, s *session, msg policy.Message) 
 	if sealer != nil && unverified.Aligned(sealer.Domain) {
 		auth.Seal = ""
 	}
-	return &forwardInfo{auth: auth, deliveredTo: h.forwarder.DeliveredTo(msg), unverified: unverified}, nil
+	return &forwardInfo{auth: auth, deliveredTo: h.forwarder.DeliveredTo(msg), unverified: unverified, cancelIDs: relay.CancelFeedbackIDs(msg.Open())}, nil
 }
 
 // checkTargets runs the spoofing check of every other customer among the forward's targets. Otherwise a customer
