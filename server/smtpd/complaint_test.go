@@ -49,6 +49,24 @@ func TestMailToTheComplaintAddressIsReadAndStoredOrDeferred(t *testing.T) {
 	}
 }
 
+func TestComplaintForAFullMailboxIsStillRead(t *testing.T) {
+	f, loop := newFixture(t), &fakeFeedbackLoop{address: "fbl@full.example"}
+	f.feedbackLoop = loop
+	c := f.serve().hello("fbl@full.example")
+	defer c.Close()
+	c.cmd("RCPT TO:<jansen@customer.example>", "452") // otherwise the full mailbox would cause a bounce
+	c.cmd("DATA", "354")
+	c.cmd("Subject: x\r\n\r\ngenuine\r\n.", "250") // the fixture's queue has no quota
+	if n := loop.read.Load(); n != 1 {
+		t.Errorf("%d messages were read", n)
+	}
+	c.envelope("jansen@customer.example")
+	c.cmd("RCPT TO:<fbl@full.example>", "552")
+	c.cmd("RSET", "250")
+	c.cmd("MAIL FROM:<sender@world.example>", "250")
+	c.cmd("RCPT TO:<info@full.example>", "552")
+}
+
 // rejectingFilter rejects every message.
 type rejectingFilter struct{ noopFilter }
 

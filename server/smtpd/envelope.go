@@ -102,7 +102,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 	if r := s.checkGrant(); r != nil {
 		return r
 	}
-	if s.tx.srsProbe != "" {
+	if s.tx.srsProbe != "" || s.tx.recipientIndex(s.tx.overQuotaRcpt) >= 0 {
 		return needsSeparateTransaction()
 	}
 	path := string(s.conn.Path())

@@ -226,9 +226,15 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
 		return "", d, err
 	}
+	// A complaint counts even if it cannot be stored, so the quota is left to DATA. That is safe only for a sole
+	// recipient, whose rejection needs no bounce.
+	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && fwd == nil
 	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
 	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) {
-		return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
+		if !isComplaint {
+			return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
+		}
+		s.tx.overQuotaRcpt = to
 	}
 	return queue, d, nil
 }

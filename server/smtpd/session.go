@@ -106,6 +106,7 @@ type transaction struct {
 	caseReplies     []mail.Address                // reply addresses of abuse cases; see matchCaseReply
 	casePostmaster  mail.Address                  // the recipient that replaces them
 	complaintRcpt   mail.Address                  // the recipient of a possible complaint; see matchComplaintAddress
+	overQuotaRcpt   mail.Address                  // complaintRcpt if its account is full; it must be the sole recipient
 }
 
 // resetTransaction discards the current transaction and releases its resources.
