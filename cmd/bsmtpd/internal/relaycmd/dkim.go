@@ -42,7 +42,7 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 			showKeys(a, &d)
 			a.Note("\nsigning starts once the record is published; check with \"bsmtpd dkim show %s\"", d.Domain)
 			if d.Account == "" {
-				a.Note("%s is not a customer domain, so its key signs only mail that the provider sends from it or signs on behalf of others (relay.sign.domain)", d.Domain)
+				a.Note("%s is not a customer domain, so its key signs only mail that the provider sends from it, such as bounces and notices, or signs on behalf of others (relay.sign.domain)", d.Domain)
 			}
 			return nil
 		}),
