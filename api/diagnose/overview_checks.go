@@ -392,7 +392,7 @@ func (c *healthChecker) checkScanners() {
 				c.reportOK(name)
 				continue
 			}
-			c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
+			c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "The log on "+node+" gives the reason. If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
 		}
 	}
 	if age := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; age > maxDigestDelay {

@@ -19,8 +19,8 @@ const (
 	maxLabelBytes = 63
 )
 
-// privateTLDs lists top-level domains that exist only in private networks.
-const privateTLDs = "local localdomain localhost lan internal home corp arpa invalid"
+// testHosts lists the test entries that SURBL and URIBL document. They are listed under their full names.
+const testHosts = "test.surbl.org test.uribl.com"
 
 // Registrable returns the domain under which a host is registered, in lowercase ASCII: example.co.uk for
 // www.Example.co.uk. It returns "" if host is not a public host name.
@@ -29,20 +29,27 @@ func Registrable(host string) string {
 		return ""
 	}
 	host = strings.TrimRight(strings.ToLower(idn.ToASCII(host)), ".")
+	if slices.Contains(strings.Fields(testHosts), host) {
+		return host
+	}
 	domain, err := publicsuffix.EffectiveTLDPlusOne(host)
-	if err != nil {
+	if err != nil || !hasPublicTLD(domain) {
 		return ""
 	}
-	tld := ""
 	for label := range strings.SplitSeq(domain, ".") {
-		if tld = label; label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
+		if label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
 			return ""
 		}
 	}
-	if tld[0] < 'a' || slices.Contains(strings.Fields(privateTLDs), tld) {
-		return ""
-	}
 	return domain
+}
+
+// hasPublicTLD reports whether a domain's top-level domain exists, or is reserved for examples and tests (RFC 2606).
+// Any other name belongs to a private network or is not a host name at all, and must not be disclosed in a query.
+func hasPublicTLD(domain string) bool {
+	tld := domain[strings.LastIndexByte(domain, '.')+1:]
+	suffix, icann := publicsuffix.PublicSuffix(domain)
+	return (icann || suffix != tld || tld == "example" || tld == "test") && tld != "arpa"
 }
 
 // authorityDomain returns the registrable domain or public IPv4 address in the authority of a URL, or "".

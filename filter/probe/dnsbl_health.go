@@ -43,11 +43,16 @@ func (d *DNSBL) checkHealth(ctx context.Context) (allAnswered bool) {
 				allAnswered = false // keep the previous health
 				continue
 			}
+			if err != nil && (&DomainListConfig{Zone: l.Zone}).listType() != typeGeneric {
+				err = errListsDomains
+			}
 			d.setHealth(l, family, health, err)
 		}
 	}
 	return allAnswered
 }
+
+var errListsDomains = errors.New("the list contains domains, not client addresses; move it to filter.ask.dnsbl_domains")
 
 var errListsEverything = errors.New("the list matches every address and may have shut down; if this persists, remove it from filter.ask.dnsbl")
 

@@ -184,7 +184,7 @@ func (d *DomainLists) query(ctx context.Context, l *domainList, key string) list
 	}
 	found, _, err := l.lookup(ctx, key)
 	if err == nil && found.share > 0 { // the list may have shut down since its health check
-		err = l.checkUnlisted(ctx)
+		err = l.checkUnlisted(ctx, uncachedTestName())
 	}
 	outcome := "clean"
 	switch {

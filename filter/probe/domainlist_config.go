@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -12,6 +14,11 @@ import (
 
 // maxDomainLists is the maximum number of configured domain lists.
 const maxDomainLists = 10
+
+var (
+	spamhausAddressZone = regexp.MustCompile(`(^|\.)(zen|sbl|xbl|pbl|sbl-xbl|authbl)(\.dq)?\.spamhaus\.(org|net)$`)
+	dblRange            = netip.MustParsePrefix("127.0.1.0/24")
+)
 
 // DomainListConfig configures one DNS blocklist of domains.
 type DomainListConfig struct {
@@ -50,12 +57,17 @@ func (c *DomainListConfig) check() error {
 	switch {
 	case err != nil || !strings.Contains(string(zone), "."):
 		return errors.New("zone: not a valid zone; use a name such as dbl.spamhaus.org")
+	case spamhausAddressZone.MatchString(string(zone)):
+		return errors.New("zone: this list contains IP addresses; move it to filter.ask.dnsbl, or use dbl.spamhaus.org for domains")
 	case !slices.Contains([]string{typeDBL, typeSURBL, typeURIBL, typeGeneric}, c.listType()):
 		return fmt.Errorf("type: %q is not a type of list; use dbl, surbl, uribl or generic", c.Type)
 	case !(c.Score > 0 && c.Score <= 100):
 		return fmt.Errorf("score: %v is not allowed; use a value greater than 0 and at most 100", c.Score)
 	case c.Mask < 0 || c.Mask > 255:
 		return fmt.Errorf("mask: %d is not allowed; use 0 to 255", c.Mask)
+	}
+	if codes, _ := common.returnCodes(); c.listType() == typeDBL && len(codes) > 0 && !slices.ContainsFunc(codes, dblRange.Overlaps) {
+		return fmt.Errorf("answers: Spamhaus DBL returns only codes in %s; remove answers to count all of its listings", dblRange)
 	}
 	return common.check()
 }

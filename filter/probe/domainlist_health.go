@@ -58,7 +58,7 @@ func (l *domainList) isBroken() bool {
 func (d *DomainLists) checkHealth(ctx context.Context, l *domainList) {
 	testCtx, cancel := context.WithTimeout(ctx, 3*dnsblTimeout) // up to three queries
 	defer cancel()
-	err := l.checkUnlisted(testCtx)
+	err := l.checkUnlisted(testCtx, unlistedTestName)
 	if err == nil {
 		err = l.checkListed(testCtx)
 	}
@@ -89,9 +89,13 @@ func (d *DomainLists) checkHealth(ctx context.Context, l *domainList) {
 
 var errListsEveryDomain = errors.New("the list matches every domain and may have shut down; if this persists, remove it from filter.ask.dnsbl_domains")
 
-// checkUnlisted returns an error if the list refuses queries or contains a name that no list may contain.
-func (l *domainList) checkUnlisted(ctx context.Context) error {
-	_, exists, err := l.lookup(ctx, unlistedTestName)
+// uncachedTestName returns a name that no list may contain. It changes every second, because the resolver may still
+// have a negative answer for unlistedTestName when the list starts to match every domain.
+func uncachedTestName() string { return fmt.Sprintf("%s-%d", unlistedTestName, time.Now().Unix()) }
+
+// checkUnlisted returns an error if the list refuses queries or contains name, which no list may contain.
+func (l *domainList) checkUnlisted(ctx context.Context, name string) error {
+	_, exists, err := l.lookup(ctx, name)
 	if err == nil && exists {
 		return errListsEveryDomain
 	}

@@ -78,6 +78,16 @@ func TestFailingDomainListCountsForNothing(t *testing.T) {
 	}
 }
 
+func TestWildcardIsNoticedDespiteResolverCache(t *testing.T) {
+	runDomainList(t, typeURIBL, "127.0.0.2", func(t *testing.T, d *DomainLists, zones *fakeZones, _ *logBuffer) {
+		zones.set("*.list.example", "127.0.0.2")
+		zones.set("invalid.list.example", " ") // the resolver has cached the empty answer to the health check
+		if hits := d.Lookup(t.Context(), []DomainQuery{{Name: "good.test"}}); len(hits) != 0 {
+			t.Error(hits)
+		}
+	})
+}
+
 func TestDomainListRecovers(t *testing.T) {
 	runDomainList(t, typeDBL, "127.0.1.2", func(t *testing.T, d *DomainLists, zones *fakeZones, _ *logBuffer) {
 		records := zones.swap(map[string]string{})
@@ -123,17 +133,28 @@ func TestAddressInLinkIsReversed(t *testing.T) {
 
 func TestDomainListSettingsAreChecked(t *testing.T) {
 	for want, l := range map[string]DomainListConfig{
-		"zone: not a valid": {Zone: "dbl", Score: 1},
-		"zone: duplicate":   {Zone: "One.example.", Score: 1},
-		"name: duplicate":   {Zone: "two.example", Name: "one", Score: 1},
-		"type:":             {Zone: "two.example", Type: "rbl", Score: 1},
-		"score:":            {Zone: "two.example"},
-		"mask:":             {Zone: "two.example", Score: 1, Mask: 256},
-		"answers:":          {Zone: "two.example", Score: 1, Answers: []string{"2"}},
+		"zone: not a valid":           {Zone: "dbl", Score: 1},
+		"zone: duplicate":             {Zone: "One.example.", Score: 1},
+		"name: duplicate":             {Zone: "two.example", Name: "one", Score: 1},
+		"zone: this list contains IP": {Zone: "key.zen.dq.spamhaus.net.", Score: 1},
+		"answers: Spamhaus DBL":       {Zone: "dbl.spamhaus.org", Score: 1, Answers: []string{"127.0.0.2"}},
+		"type:":                       {Zone: "two.example", Type: "rbl", Score: 1},
+		"score:":                      {Zone: "two.example"},
+		"mask:":                       {Zone: "two.example", Score: 1, Mask: 256},
+		"answers:":                    {Zone: "two.example", Score: 1, Answers: []string{"2"}},
 	} {
 		c := Config{Domains: []DomainListConfig{{Zone: "one.example", Name: "one", Score: 1}, l}}
 		if errs := c.checkDomainLists(); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), "dnsbl_domains[1]."+want) {
 			t.Errorf("%v, want %s", errs, want)
 		}
 	}
+}
+
+func TestDomainListAmongAddressListsIsExplained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, log := startDNSBL(t, newFakeZones(), DNSBLConfig{Zone: "dbl.spamhaus.org", Weight: 1})
+		if got := log.drain(); !strings.Contains(got, "move it to filter.ask.dnsbl_domains") {
+			t.Error(got)
+		}
+	})
 }
