@@ -35,6 +35,9 @@ type scannerScore struct {
 func newScannerScore(r *scanner.Result, domainListed bool) (s scannerScore) {
 	scale := func(points float64) float64 { return points * rejectScore / max(r.Threshold, 1) }
 	points := r.Score - r.Overlap.Sender
+	if r.Score < r.Threshold && points >= r.Threshold { // outbound mail would be rejected, although Rspamd accepts it
+		points = r.Score
+	}
 	if domainListed && scale(points) < rejectScore {
 		points -= r.Overlap.DomainLists
 	}

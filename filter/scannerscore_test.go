@@ -22,6 +22,7 @@ func TestRspamdIsCombinedWithClassifier(t *testing.T) {
 		{"Rspamd overrules the classifier", -8, 7.2, scanner.Overlap{Format: 2.4}, false, 6},
 		{"both find spam", 8, 7.2, scanner.Overlap{}, false, 11},
 		{"Rspamd rejects", -8, 15, scanner.Overlap{Format: 15}, false, 12.5},
+		{"leaving out the sender causes no rejection", 1, 14.5, scanner.Overlap{Sender: -1, Format: 15.5}, false, 1 - 12.5/15},
 		{"Rspamd favors the message", 6, -3.6, scanner.Overlap{}, false, 3},
 		{"only Rspamd has a domain listing", 1, 7.2, scanner.Overlap{DomainLists: 7.2}, false, 6},
 		{"a domain listing does not count twice", 1, 7.2, scanner.Overlap{DomainLists: 7.2}, true, 1},

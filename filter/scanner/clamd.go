@@ -92,18 +92,17 @@ func readClamdResponse(r io.Reader) (string, error) {
 	return "", fmt.Errorf("unterminated clamd response: %q", buf[:40])
 }
 
-// Prefixes of the ClamAV detections that are not viruses. The other names under Heuristics are viruses and exploits
-// that ClamAV detects by algorithm, such as Heuristics.W32.Parite.B.
+// Prefixes of the names of ClamAV's detections.
 const (
 	// clamdLimits mean that part of the message was not scanned.
 	clamdLimits = "Heuristics.Limits.Exceeded Heuristics.Email.ExceedsMax Heuristics.XZ.DicSizeLimit"
 
 	// clamdSuspicions also occur in legitimate mail: encryption, macros, malformed files, possible phishing, personal
-	// data and potentially unwanted applications.
-	clamdSuspicions = `Heuristics.Encrypted. Heuristics.OLE2.ContainsMacros
-		Heuristics.Broken. Heuristics.BoundsCheck Heuristics.PDF.ObfuscatedNameObject Heuristics.Zip.OverlappingFiles
-		Heuristics.APMPartition Heuristics.GPTPartition Heuristics.MBRPartition Heuristics.PartitionIntersection
-		Heuristics.Phishing. Heuristics.Safebrowsing. Heuristics.Structured. PUA.`
+	// data and potentially unwanted applications. New versions of ClamAV add more of them.
+	clamdSuspicions = "Heuristics. PUA."
+
+	// clamdHeuristicViruses are the exceptions: malware that ClamAV detects by algorithm, such as Heuristics.W32.Parite.B.
+	clamdHeuristicViruses = "Heuristics.W32. Heuristics.Worm. Heuristics.Trojan. Heuristics.Exploit."
 )
 
 // hasAnyPrefix reports whether name starts with one of the prefixes, which are separated by white space.
@@ -125,7 +124,7 @@ func parseClamdResponse(response string) (Result, error) {
 		return Result{}, nil
 	case found && hasAnyPrefix(name, clamdLimits), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
 		return Result{}, scanErrorf(TooLarge, "clamd scan limit reached: %s; see max_message", text)
-	case found && hasAnyPrefix(name, clamdSuspicions):
+	case found && hasAnyPrefix(name, clamdSuspicions) && !hasAnyPrefix(name, clamdHeuristicViruses):
 		return Result{Heuristic: sanitize(name)}, nil
 	case found && name != "":
 		return Result{Virus: sanitize(name)}, nil

@@ -47,6 +47,8 @@ func TestClamdsAnswers(t *testing.T) {
 		"stream: Heuristics.OLE2.ContainsMacros.VBA FOUND":      {Heuristic: "Heuristics.OLE2.ContainsMacros.VBA"},
 		"stream: Heuristics.Broken.Executable FOUND":            {Heuristic: "Heuristics.Broken.Executable"},
 		"stream: Heuristics.Structured.SSN FOUND":               {Heuristic: "Heuristics.Structured.SSN"},
+		"stream: Heuristics.NewFormat.OddHeader FOUND":          {Heuristic: "Heuristics.NewFormat.OddHeader"},
+		"stream: Heuristics.Trojan.Swizzor.Gen FOUND":           {Virus: "Heuristics.Trojan.Swizzor.Gen"},
 		"stream: Heuristics.W32.Parite.B FOUND":                 {Virus: "Heuristics.W32.Parite.B"},
 		"stream: Heuristics.Worm.Mydoom.M.log FOUND":            {Virus: "Heuristics.Worm.Mydoom.M.log"},
 		"stream: Heuristics.XZ.DicSizeLimit FOUND":              {Failure: TooLarge},

@@ -99,6 +99,9 @@ const (
 	maxTextLen = 500 // bytes of a reply, a reason or a subject
 )
 
+// isAllowlisted reports whether the scanner's configuration exempts the message from its spam checks.
+func (r *Result) isAllowlisted() bool { return r.Forced && r.Action == None }
+
 // addIgnored records a modification that was not applied.
 func (r *Result) addIgnored(change string) {
 	if len(r.Ignored) < maxIgnored {

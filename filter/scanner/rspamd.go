@@ -18,8 +18,8 @@ import (
 
 // rspamd is an HTTP client for Rspamd's normal worker (rspamd.com/doc/architecture/protocol.html).
 type rspamd struct {
-	transport          *http.Transport
-	nonRejectThreshold atomic.Uint64 // float64 bits of a reported threshold that does not reject; see fixThreshold
+	transport       *http.Transport
+	rejectThreshold atomic.Uint64 // float64 bits of the last low threshold at which Rspamd rejected; see fixThreshold
 }
 
 var _ client = (*rspamd)(nil)
@@ -42,9 +42,27 @@ const (
 )
 
 // noGreylisting is a Settings header that disables Rspamd's greylisting, which starts as soon as Redis is
-// configured. The header displaces the operator's rules in settings.conf that have the default priority, so it is
-// sent only to repeat a scan that greylisting has cut short.
+// configured.
 const noGreylisting = `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`
+
+// scanMode selects how a request avoids Rspamd's greylisting. A scan that greylisting preempts is repeated in the next
+// mode.
+type scanMode int
+
+const (
+	// normalScan does not avoid it.
+	normalScan scanMode = iota
+
+	// manualScan poses as rspamc, whose requests Rspamd neither greylists nor counts in rate limits and reputations.
+	manualScan
+
+	// overridingScan also sends noGreylisting, for a greylist.conf with check_local. It is the last resort, because
+	// the header displaces the operator's rules in settings.conf that have the default priority.
+	overridingScan
+)
+
+// placeholderRcpt is a recipient that no rule names. Without any recipient, Rspamd would use the To header.
+const placeholderRcpt mail.Address = "placeholder@recipient.invalid"
 
 func newRspamd(h host.Net, cfg settings) client {
 	return &rspamd{transport: &http.Transport{
@@ -59,15 +77,32 @@ func newRspamd(h host.Net, cfg settings) client {
 func (r *rspamd) close() { r.transport.CloseIdleConnections() }
 
 func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
-	res, err := r.check(ctx, env, m, "")
-	if errors.Is(err, errGreylisted) {
-		return r.check(ctx, env, m, noGreylisting)
+	res, err := r.checkWithoutGreylisting(ctx, env, m, normalScan)
+	if err != nil || !res.isAllowlisted() || len(env.To) < 2 {
+		return res, err
+	}
+	// Rspamd exempts the whole message if a rule matches any recipient, so a spammer could add postmaster to every
+	// envelope. The allowlisting stands only if it does not depend on the recipients. Otherwise the classifier decides.
+	anonymous := *env
+	anonymous.To = []mail.Address{placeholderRcpt}
+	again, err := r.checkWithoutGreylisting(ctx, &anonymous, m, manualScan)
+	if !again.isAllowlisted() {
+		res.Forced, res.Score, res.Overlap = false, 0, Overlap{}
 	}
 	return res, err
 }
 
-// check sends one scan request. settings is the value of the Settings header, or "" for none.
-func (r *rspamd) check(ctx context.Context, env *Envelope, m Message, settings string) (Result, error) {
+// checkWithoutGreylisting scans in the given mode, and in the following ones while greylisting preempts the scan.
+func (r *rspamd) checkWithoutGreylisting(ctx context.Context, env *Envelope, m Message, mode scanMode) (Result, error) {
+	for ; ; mode++ {
+		if res, err := r.check(ctx, env, m, mode); !errors.Is(err, errGreylisted) || mode == overridingScan {
+			return res, err
+		}
+	}
+}
+
+// check sends one scan request.
+func (r *rspamd) check(ctx context.Context, env *Envelope, m Message, mode scanMode) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var readers sync.WaitGroup // the transport may still read the body after the response has arrived
 	defer readers.Wait()
@@ -83,8 +118,11 @@ func (r *rspamd) check(ctx context.Context, env *Envelope, m Message, settings s
 	req.Body, _ = open()
 	req.GetBody, req.ContentLength = open, m.Size
 	setRspamdHeaders(req.Header, env)
-	if settings != "" {
-		req.Header.Set("Settings", settings)
+	if mode >= manualScan {
+		req.Header.Set("User-Agent", "rspamc")
+	}
+	if mode == overridingScan {
+		req.Header.Set("Settings", noGreylisting)
 	}
 	resp, err := r.transport.RoundTrip(req)
 	if err != nil {
@@ -108,18 +146,22 @@ func (r *rspamd) check(ctx context.Context, env *Envelope, m Message, settings s
 }
 
 // fixThreshold corrects the threshold of an Rspamd that is configured never to reject. It then reports the
-// threshold of its next milder action, which would make legitimate mail appear to be spam. This is detected when a
-// score reaches the threshold without a rejection.
+// threshold of its next milder action, which would make legitimate mail appear to be spam. A threshold below the
+// default is therefore used only after Rspamd has rejected a message at it.
 func (r *rspamd) fixThreshold(res *Result) {
+	if res.Threshold >= defaultRejectScore {
+		return
+	}
 	reported := math.Float64bits(res.Threshold)
 	switch {
 	case res.Forced || res.Score < res.Threshold:
 	case res.Action == Reject:
-		r.nonRejectThreshold.CompareAndSwap(reported, 0)
+		r.rejectThreshold.Store(reported)
+		return
 	default:
-		r.nonRejectThreshold.Store(reported)
+		r.rejectThreshold.CompareAndSwap(reported, 0)
 	}
-	if r.nonRejectThreshold.Load() == reported {
+	if r.rejectThreshold.Load() != reported {
 		res.Threshold = defaultRejectScore
 	}
 }

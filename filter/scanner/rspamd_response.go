@@ -48,7 +48,9 @@ func parseRspamdResponse(data []byte, m Message) (Result, error) {
 		SMTP string `json:"smtp_message"`
 	}](resp.Messages).SMTP
 	forced := symbols.forcedActions()
-	if greylisted, early := symbols.greylisting(); greylisted && (action == "soft reject" || action == "greylist") {
+	// The action of greylisting is configurable. Its message distinguishes it from an action that the score causes.
+	byGreylisting := action == "soft reject" || replyText != "" && (action == "greylist" || action == "no action")
+	if greylisted, early := symbols.greylisting(); greylisted && byGreylisting {
 		if early || len(forced) > 0 {
 			return Result{}, errGreylisted
 		}

@@ -115,14 +115,48 @@ func TestRspamdsActions(t *testing.T) {
 }
 
 func TestScanIsRepeatedIfGreylistingPreemptsIt(t *testing.T) {
-	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
-		if r.Header.Get("Settings") == noGreylisting && text == testMessage {
-			return `{"score":9,"action":"add header"}`
+	const symbols = `"symbols":{"GREYLIST":{"options":["greylisted","soon","too early"]}}}`
+	for _, c := range []struct {
+		action     string // in greylist.conf
+		checkLocal bool   // rspamc is greylisted too
+		want       float64
+	}{{"soft reject", false, 4}, {"greylist", false, 4}, {"no action", false, 4}, {"soft reject", true, 9}} {
+		fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
+			switch {
+			case text != testMessage:
+				return ""
+			case r.Header.Get("Settings") == noGreylisting: // the operator's rule does not lower the score
+				return `{"score":9,"action":"add header"}`
+			case r.UserAgent() == "rspamc" && !c.checkLocal:
+				return `{"score":4,"action":"greylist",` + symbols
+			}
+			return `{"score":0,"action":"` + c.action + `","messages":{"smtp_message":"Try again later"},` + symbols
+		}))))
+		if r := fx.scan(testMessage); r.Score != c.want || r.Forced {
+			t.Errorf("%+v: %+v", c, r)
 		}
-		return `{"score":0,"action":"soft reject","symbols":{"GREYLIST":{"options":["greylisted","soon","too early"]}}}`
+	}
+}
+
+// A rule in settings.conf applies to the whole message if any recipient matches.
+func TestAllowlistedRecipientDoesNotCoverTheOthers(t *testing.T) {
+	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(r *http.Request, _ string) string {
+		if strings.Contains(fmt.Sprint(r.Header["Rcpt"], r.Header["From"]), "<vip@") || r.Header["Rcpt"] == nil { // the To header can be forged
+			return `{"score":0,"action":"no action","is_skipped":true}`
+		}
+		return `{"score":20,"action":"reject"}`
 	}))))
-	if r := fx.scan(testMessage); r.Score != 9 || r.Action != Tag {
-		t.Errorf("%+v", r)
+	for _, c := range []struct {
+		env  Envelope
+		want bool
+	}{
+		{Envelope{From: "anna@example.net", To: []mail.Address{"vip@jansen.example"}}, true},
+		{Envelope{From: "anna@example.net", To: []mail.Address{"vip@jansen.example", "info@smit.example"}}, false},
+		{Envelope{From: "vip@example.net", To: []mail.Address{"info@jansen.example", "info@smit.example"}}, true},
+	} {
+		if r := fx.Scanners()[0].Scan(t.Context(), &c.env, newMessage(testMessage)); r.Forced != c.want || r.Action != None || r.Score != 0 || r.Failure != "" {
+			t.Errorf("from %s to %s: %+v", c.env.From, c.env.To, r)
+		}
 	}
 }
 
@@ -217,11 +251,12 @@ func TestARspamdThatNeverRejects(t *testing.T) {
 		answer string
 		want   float64
 	}{
+		{`{"score":5,"required_score":6,"action":"greylist"}`, defaultRejectScore},
 		{`{"score":9,"required_score":6,"action":"add header"}`, defaultRejectScore},
-		{`{"score":5,"required_score":6,"action":"no action"}`, defaultRejectScore},
-		{`{"score":5,"required_score":10,"action":"no action"}`, 10},
+		{`{"score":5,"required_score":20,"action":"no action"}`, 20},
 		{`{"score":7,"required_score":6,"action":"reject"}`, 6}, // Rspamd now rejects at 6
 		{`{"score":5,"required_score":6,"action":"no action"}`, 6},
+		{`{"score":7,"required_score":6,"action":"add header"}`, defaultRejectScore},
 	} {
 		answer.Store(x.answer)
 		if r := fx.scan(testMessage); r.Threshold != x.want {

@@ -115,7 +115,9 @@ const plainMessage = sampleHeaders + "\r\nHello,\r\nplease send ten boxes of the
 
 // operatorRules allowlists a sender, and forces actions by subject. No rule has a priority or a message.
 var operatorRules = map[string]string{
-	"local.d/settings.conf": `partner { from = "@partner.example"; whitelist = yes; }`,
+	"local.d/settings.conf": `partner { from = "@partner.example"; whitelist = yes; }
+		postmaster { rcpt = "postmaster@jansen.example"; whitelist = yes; }
+		lenient { from = "@lenient.example"; apply { SUBJECT_FRIEND = 4.0; } }`,
 	"local.d/force_actions.conf": `rules {
 		FRAUD { action = "reject"; expression = "SUBJECT_FRAUD"; }
 		FRIEND { action = "no action"; expression = "SUBJECT_FRIEND"; require_action = ["reject"]; } }`,
@@ -179,6 +181,19 @@ func TestRspamdScansMail(t *testing.T) {
 	partner.From = "anna@partner.example"
 	if r := sc.Scan(t.Context(), partner, scanMessage(plainMessage)); !r.Forced || r.Action != scanner.None {
 		t.Errorf("a sender that settings.conf allowlists: %+v", r)
+	}
+	withPostmaster := scanEnvelope()
+	withPostmaster.To[0] = "postmaster@jansen.example"
+	if r := sc.Scan(t.Context(), withPostmaster, scanMessage(plainMessage)); r.Failure != "" || r.Forced {
+		t.Errorf("one allowlisted recipient of two: %+v", r)
+	}
+	lenient := scanEnvelope()
+	lenient.From = "anna@lenient.example"
+	for range 2 { // greylisting preempts the second scan
+		msg := strings.NewReplacer("the order", "rule-friend", "blue", "red").Replace(plainMessage)
+		if r := sc.Scan(t.Context(), lenient, scanMessage(msg)); r.Failure != "" || r.Score < 4 || r.Score >= 15 {
+			t.Errorf("a sender for whom settings.conf lowers a weight: %+v", r)
+		}
 	}
 	for subject, want := range map[string]scanner.Action{"rule-fraud": scanner.Reject, "rule-friend": scanner.None} {
 		if r := scan(t, sc, strings.Replace(plainMessage, "the order", subject, 1)); !r.Forced || r.Action != want {
