@@ -247,6 +247,9 @@ func (w *walker) walkTNEF(data []byte, container *part, embedded bool) bool {
 		}
 		p.data, p.names, p.mediaType, p.disposition = a.Data, a.Names, strings.ToLower(a.Type), "attachment"
 		p.header = mimeparse.Header{{Name: "Content-ID", Value: a.ContentID}}
+		if a.IsMessage {
+			p.names = nil // its subject, which the filter does not treat as a file name
+		}
 		if !strings.Contains(p.mediaType, "/") {
 			p.mediaType = "application/octet-stream"
 		}

@@ -1,6 +1,7 @@
 package attachment
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"strconv"
@@ -18,17 +19,18 @@ func (ins *Inspector) inspectAr(f *file) error {
 	}
 	for {
 		head := make([]byte, 60)
-		switch _, err := io.ReadFull(f.r, head); err {
-		case nil:
-		case io.EOF:
-			return nil
-		case io.ErrUnexpectedEOF:
-			return errTruncated
-		default:
+		n, err := io.ReadFull(f.r, head)
+		if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 			return err
 		}
+		if string(head[58:]) != "`\n" {
+			if err := skipTrailer(io.MultiReader(bytes.NewReader(head[:n]), f.r)); err != io.EOF {
+				return err
+			}
+			return nil
+		}
 		size, err := strconv.ParseInt(strings.TrimSpace(string(head[48:58])), 10, 64)
-		if err != nil || size < 0 || string(head[58:]) != "`\n" {
+		if err != nil || size < 0 {
 			return errors.New("corrupt ar header")
 		}
 		content := &exactReader{f.r, size}

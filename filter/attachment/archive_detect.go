@@ -13,7 +13,11 @@ import (
 // isOtherArchive reports whether f is in one of the archive formats that are rare in mail. Formats without a parser
 // in this package are reported as Unreadable.
 func isOtherArchive(f *file) bool {
-	return hasMagic("MSCF\x00\x00\x00\x00", arMagic)(f) || isLZMA(f) || unsupportedFormat(f.head) != ""
+	if hasMagic("MSCF\x00\x00\x00\x00", arMagic)(f) || isLZMA(f) {
+		return true
+	}
+	// Some signatures are words or numbers with which a text can start.
+	return unsupportedFormat(f.head) != "" && (!isText(f.head) || hasArchiveExt(f))
 }
 
 // inspectOtherArchive inspects a file that matches isOtherArchive.
@@ -34,7 +38,7 @@ func (ins *Inspector) inspectOtherArchive(f *file) error {
 				return err
 			}
 		}
-		return ins.inspectNested(f, unpackedName(f.name()), -1, r)
+		return ins.inspectNested(f, unpackedName(f.name()), -1, readAheadReader{r})
 	}
 	return unreadableError("it is " + unsupportedFormat(f.head) + ", an unsupported format")
 }
@@ -54,7 +58,6 @@ func unsupportedFormat(head []byte) string {
 		magic, name string
 	}{
 		{0, "RE~^", "a RAR 1.4 archive"},
-		{0, "\x28\xB5\x2F\xFD", "a Zstandard file"},
 		{0, "\x04\x22\x4D\x18", "an LZ4 file"},
 		{0, "LZIP", "an lzip file"},
 		{0, "\x1F\x9D", "a Unix compress file (.Z)"},
@@ -113,12 +116,16 @@ func mayHideArchive(f *file) bool {
 // File name extensions that make applications open a file as an image or archive, regardless of its first bytes.
 const (
 	diskImageExts = "iso img udf vhd dmg"
-	archiveExts   = "zip rar 7z tar gz tgz bz2 tbz xz z cab arj lzh"
+	archiveExts   = "zip rar 7z tar gz tgz bz2 tbz xz zst z cab arj lzh"
 	containerExts = archiveExts + " docx docm xlsx xlsm pptx pptm"
 )
 
 // hasArchiveExt reports whether f has an extension that would open it in an archiver.
 func hasArchiveExt(f *file) bool { return f.hasExt(archiveExts) }
+
+// hasZipExt reports whether f is named as a ZIP file. Windows then reads it from the end, even if it starts with
+// the signature of another archive format.
+func hasZipExt(f *file) bool { return f.hasExt("zip") }
 
 // inspectNamedArchive inspects a file that has an archive extension but starts like another format, such as PDF. It
 // searches for an appended archive, and also inspects the file as that other format.
@@ -131,7 +138,7 @@ func (ins *Inspector) inspectNamedArchive(f *file) error {
 		if typ.name == typeNamedArchive || typ.inspect == nil || !typ.match(f) {
 			continue
 		}
-		if typ.name != "archive" { // inspectHiddenArchive does this itself
+		if typ.name != "archive" || isOtherArchive(f) { // inspectHiddenArchive does this itself
 			if err := ins.inspectAppended(f, data, false); err != nil {
 				return err
 			}

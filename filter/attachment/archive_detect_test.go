@@ -9,7 +9,6 @@ import (
 func TestUnsupportedArchivesAreReportedByFormat(t *testing.T) {
 	rest := strings.Repeat("\x01\x02", 50)
 	for magic, name := range map[string]string{
-		"\x28\xB5\x2F\xFD":                             "a Zstandard file",
 		"\x04\x22\x4D\x18":                             "an LZ4 file",
 		"\x1F\x9D\x90":                                 "a Unix compress file (.Z)",
 		"\x31\x01\x00\x00\x00\x90\x14**ACE**":          "an ACE archive",

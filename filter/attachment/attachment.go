@@ -49,6 +49,9 @@ func Classes() []Class {
 type Attachment struct {
 	Names []string `json:"names"` // names under which mail clients may save it, most likely first
 	Type  string   `json:"type"`  // media type, in lower case
+	// Returned is set if the attachment is, or is part of, the original message in a bounce or report. It is then
+	// not Unreadable merely because it is truncated.
+	Returned bool `json:"returned,omitempty"`
 }
 
 // Finding describes content in a file that a recipient may want to block.
@@ -94,6 +97,7 @@ type Inspector struct {
 	buffered int64
 	findings []Finding
 	limitErr error // the limit that was exceeded; once set, no more files are opened
+	returned bool  // Attachment.Returned of the current attachment
 }
 
 // NewInspector returns an Inspector for one message.
@@ -106,6 +110,7 @@ func (ins *Inspector) Findings() []Finding { return ins.findings }
 // estimate of the content's length.
 func (ins *Inspector) Inspect(a Attachment, size int64, content io.Reader) {
 	ins.limits.Time += ExtraTime(size)
+	ins.returned = a.Returned
 	f := &file{names: a.Names, mime: a.Type, size: size, r: content}
 	if err := f.readHead(); err != nil {
 		_ = ins.reportError(f, err)

@@ -23,6 +23,8 @@ type cfbFile struct {
 	miniStream  []uint32 // sectors that hold the mini sectors
 	root        *cfbEntry
 	damaged     bool // part of the file could not be read
+	truncated   bool // a sector beyond the end of the file was needed
+	hasLoop     bool // a sector chain or the directory loops
 }
 
 // cfbEntry is the directory entry of a stream or a storage.
@@ -55,10 +57,11 @@ const cfbSignature = "\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1"
 
 var errCorruptCFB = errors.New("corrupt compound file")
 
-// parseCFB parses the allocation tables and the directory of a compound file.
+// parseCFB parses the allocation tables and the directory of a compound file. With an error, it returns what it has
+// parsed so far.
 func parseCFB(content []byte) (*cfbFile, error) {
 	if len(content) < 512 {
-		return nil, errCorruptCFB
+		return &cfbFile{truncated: true}, errCorruptCFB
 	}
 	cf := &cfbFile{content: content, sectorShift: 9}
 	if content[30] == 12 {
@@ -67,11 +70,11 @@ func parseCFB(content []byte) (*cfbFile, error) {
 	cf.readFAT()
 	directory := cf.chain(cf.uint32At(48))
 	if len(directory) == 0 {
-		return nil, errCorruptCFB
+		return cf, errCorruptCFB
 	}
 	cf.miniFAT = cf.chain(cf.uint32At(60))
 	if err := cf.readDirectory(directory); err != nil {
-		return nil, err
+		return cf, err
 	}
 	cf.miniStream = cf.chain(cf.root.start)
 	return cf, nil
@@ -83,6 +86,9 @@ func (cf *cfbFile) uint32At(off int) uint32 { return binary.LittleEndian.Uint32(
 // short.
 func (cf *cfbFile) sector(n uint32) []byte {
 	from := (int64(n) + 1) << cf.sectorShift
+	if n < maxRegularSector && from+1<<cf.sectorShift > int64(len(cf.content)) {
+		cf.truncated = true
+	}
 	if n >= maxRegularSector || from >= int64(len(cf.content)) {
 		return nil
 	}
@@ -131,7 +137,7 @@ func (cf *cfbFile) nextSector(table []uint32, n uint32) uint32 {
 func (cf *cfbFile) chain(n uint32) (out []uint32) {
 	for cf.sector(n) != nil {
 		if len(out) == cf.maxSectors() {
-			cf.damaged = true
+			cf.damaged, cf.hasLoop = true, true
 			break
 		}
 		out = append(out, n)
@@ -157,7 +163,7 @@ func (cf *cfbFile) readDirectory(directory []uint32) error {
 			continue
 		}
 		if seen[p.n] || p.n/perSector >= uint32(len(directory)) {
-			cf.damaged = true
+			cf.damaged, cf.hasLoop = true, cf.hasLoop || seen[p.n]
 			continue
 		}
 		seen[p.n] = true

@@ -47,8 +47,12 @@ func CoversName(a Attachment, head []byte, name string) bool {
 	if len(a.Names) > 0 && a.Names[0] == name {
 		return true
 	}
-	inspected := detectType(&file{names: a.Names, mime: a.Type, head: head})
-	renamed := detectType(&file{names: append([]string{name}, a.Names...), mime: a.Type, head: head})
+	before := &file{names: a.Names, mime: a.Type, head: head}
+	after := &file{names: append([]string{name}, a.Names...), mime: a.Type, head: head}
+	if before.packageMarker() != "" && after.packageMarker() == "" {
+		return false
+	}
+	inspected, renamed := detectType(before), detectType(after)
 	return renamed == nil || inspected != nil && inspected.name == renamed.name
 }
 
@@ -74,6 +78,7 @@ func (ins *Inspector) classify(f *file) {
 		}
 	case names.program.ext == "com" && (f.typ != nil || isText(f.head)): // a domain name ending in .com
 	case names.program.ext == "sys" && isText(f.head): // config.sys
+	case !names.mixed && f.isHarmlessUnderName(names.program):
 	case f.inDocument():
 		ins.report(f, DocumentProgram, "is named as "+names.program.desc+" inside a document")
 	default:

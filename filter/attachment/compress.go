@@ -2,22 +2,25 @@ package attachment
 
 import (
 	"bytes"
-	"compress/bzip2"
-	"compress/gzip"
 	"encoding/binary"
 	"io"
 )
 
+const gzipMagic = "\x1F\x8B"
+
+// maxDeflateRatio is the most that Deflate data can expand.
+const maxDeflateRatio = 1032
+
 // inspectGzip inspects the content of a gzip file.
 func (ins *Inspector) inspectGzip(f *file) error {
 	src := &offsetReader{r: f.r}
-	z, err := gzip.NewReader(src)
+	z, err := newGzipReader(src)
 	if err != nil {
 		return err
 	}
 	name := unpackedName(f.name())
-	if isProgramName(z.Name) { // some archivers extract under the name in the header
-		name = z.Name
+	if overridesName(z.z.Name, name) { // some archivers extract under the name in the header
+		name = z.z.Name
 	}
 	if err := ins.inspectNested(f, name, -1, z); err != nil {
 		return err
@@ -28,16 +31,21 @@ func (ins *Inspector) inspectGzip(f *file) error {
 	}
 	size := int64(binary.LittleEndian.Uint32(rest[len(rest)-4:])) // size modulo 4 GiB (RFC 1952, section 2.3.1)
 	// An implausible size may be forged, or be text appended by a mail client. Decompress to measure the real size.
-	if size > ins.limits.Bytes-ins.declared || repetitiveBytes(rest)*minRepetitiveRatio > size {
+	if size > min(ins.limits.Bytes-ins.declared, (src.n+int64(len(rest)))*maxDeflateRatio) || repetitiveBytes(rest)*minRepetitiveRatio > size {
 		return asLimitError(ins.discard(z))
 	}
 	return ins.addDeclaredSize(size)
 }
 
+// isBzip2 reports whether f starts with the bzip2 signature, which includes the block size.
+func isBzip2(f *file) bool {
+	return hasMagic("BZh")(f) && len(f.head) > 3 && f.head[3] >= '1' && f.head[3] <= '9' && (!isText(f.head) || hasMagic(string(f.head[:4])+"1AY&SY")(f))
+}
+
 // inspectBzip2 inspects the content of a bzip2 file.
 func (ins *Inspector) inspectBzip2(f *file) error {
 	src := &offsetReader{r: f.r}
-	if err := ins.inspectNested(f, unpackedName(f.name()), -1, bzip2.NewReader(src)); err != nil {
+	if err := ins.inspectNested(f, unpackedName(f.name()), -1, newBzip2Reader(src)); err != nil {
 		return err
 	}
 	rest, err := ins.bufferRest(f, src)
@@ -67,9 +75,9 @@ func (ins *Inspector) inspectXZ(f *file) error {
 func unpackedName(name string) string {
 	rest, ext := cutExt(name)
 	switch ext {
-	case "gz", "bz2", "xz", "lzma", "z", "bz", "gzip", "bzip2":
+	case "gz", "bz2", "xz", "lzma", "z", "bz", "gzip", "bzip2", "zst", "zstd":
 		return rest
-	case "tgz", "tbz", "tbz2", "txz", "taz", "tlz":
+	case "tgz", "tbz", "tbz2", "txz", "taz", "tlz", "tzst":
 		return rest + ".tar"
 	case "svgz":
 		return rest + ".svg"

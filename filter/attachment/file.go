@@ -127,7 +127,7 @@ func (ins *Inspector) reportError(f *file, err error) error {
 	var unreadable unreadableError
 	var fileLimit fileLimitError
 	switch {
-	case err == nil:
+	case err == nil, ins.isExpectedTruncation(err):
 	case errors.As(err, &limitErr):
 		if ins.limitErr == nil {
 			ins.limitErr = limitErr
@@ -220,6 +220,9 @@ func (m *meteredReader) Read(b []byte) (int, error) {
 	m.ins.bytes += int64(n)
 	if err == io.ErrUnexpectedEOF {
 		err = errTruncated // otherwise readHead and peek would mistake it for the end of a short file
+	}
+	if m.ins.isExpectedTruncation(err) {
+		err = io.EOF // inspect what there is
 	}
 	return n, err
 }

@@ -12,6 +12,7 @@ import (
 type nameInfo struct {
 	ext      string       // extension of the most likely name, in lower case
 	program  *programType // program type implied by any of the names; nil if there is none
+	mixed    bool         // the names imply different program types
 	classID  string
 	disguise string // describes how a name conceals the program; empty if it does not
 }
@@ -42,12 +43,12 @@ func analyzeNames(f *file) (info nameInfo) {
 		}
 		p := programByExt(ext)
 		if p == nil {
-			if !strings.Contains(name, "=?") && !strings.Contains(name, "''") { // skip the undecoded form of another name
+			if !isUndecodedName(name) {
 				harmless++
 			}
 			continue
 		}
-		info.program = p
+		info.program, info.mixed = p, info.mixed || info.program != nil && info.program.ext != ext
 		_, innerExt := cutExt(strings.TrimRight(rest, " \t"))
 		switch {
 		case strings.ContainsFunc(name, isBidiControl):
@@ -62,6 +63,11 @@ func analyzeNames(f *file) (info nameInfo) {
 		info.disguise = "is declared inconsistently"
 	}
 	return info
+}
+
+// isUndecodedName reports whether name appears to be the RFC 2047 or RFC 2231 encoding of another name.
+func isUndecodedName(name string) bool {
+	return strings.Contains(name, "=?") || strings.Contains(name, "''")
 }
 
 // cutExt splits name at its last dot, and returns the extension in lower case.

@@ -12,6 +12,8 @@ type fileType struct {
 	inspect  func(*Inspector, *file) error // nil if the format has no content to inspect
 	document bool                          // a document for reading or filling in, which should contain no programs
 	safe     bool                          // the format is not executable under any name
+
+	runsScripts bool // the format's viewer runs the JavaScript files in it, as a browser would
 }
 
 // Names of the file types that other code refers to.
@@ -26,11 +28,13 @@ const (
 func fileTypes() []fileType {
 	return []fileType{
 		{name: "ZIP file", match: hasMagic("PK\x03\x04", "PK\x05\x06", "PK\x07\x08", "PK00PK\x03\x04"), inspect: (*Inspector).inspectZip},
+		{name: typeNamedArchive, match: hasZipExt, inspect: (*Inspector).inspectNamedArchive},
 		{name: "RAR archive", match: hasMagic("Rar!\x1A\x07"), inspect: (*Inspector).inspectRAR},
 		{name: "7z archive", match: hasMagic("7z\xBC\xAF\x27\x1C"), inspect: (*Inspector).inspectSevenZip},
-		{name: "gzip file", match: hasMagic("\x1F\x8B"), inspect: (*Inspector).inspectGzip},
-		{name: "bzip2 file", match: hasMagic("BZh"), inspect: (*Inspector).inspectBzip2},
+		{name: "gzip file", match: hasMagic(gzipMagic), inspect: (*Inspector).inspectGzip},
+		{name: "bzip2 file", match: isBzip2, inspect: (*Inspector).inspectBzip2},
 		{name: "xz file", match: hasMagic("\xFD7zXZ\x00"), inspect: (*Inspector).inspectXZ},
+		{name: "Zstandard file", match: isZstd, inspect: (*Inspector).inspectZstd},
 		{name: "tar archive", match: isTar, inspect: (*Inspector).inspectTar},
 		{name: "archive", match: isOtherArchive, inspect: (*Inspector).inspectOtherArchive},
 		{name: typeNamedArchive, match: hasArchiveExt, inspect: (*Inspector).inspectNamedArchive},
@@ -53,6 +57,7 @@ func fileTypes() []fileType {
 
 		{name: "picture", safe: true, match: hasMagic("\xFF\xD8\xFF", "\x89PNG\r\n", "GIF87a", "GIF89a", "II*\x00", "MM\x00*", "\x00\x00\x01\x00", "8BPS")},
 		{name: "audio or video file", safe: true, match: isMedia},
+		{name: "AppleDouble file", safe: true, match: hasMagic("\x00\x05\x16\x07")}, // macOS metadata, named after its file or folder
 	}
 }
 

@@ -104,11 +104,16 @@ func (ins *Inspector) inspectMessage(f *file) error {
 func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode) (mimeparse.Anomalies, error) {
 	m, hasContent := mimeparse.Open(r, mode), false
 	for p := m.Next(); p != nil; p = m.Next() {
+		a := Attachment{Names: p.Names(), Type: p.Type}
+		if p.Kind == mimeparse.NestedMessage && len(a.Names) > 0 { // its parts follow, but it can also be saved as a file
+			child := &file{names: a.Names, mime: a.Type, parent: f, head: p.PeekSource(headSize)}
+			child.typ = detectType(child)
+			ins.classify(child)
+		}
 		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.NestedMessage {
 			continue
 		}
 		hasContent = hasContent || len(p.Peek(1)) > 0
-		a := Attachment{Names: p.Names(), Type: p.Type}
 		if len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
@@ -121,7 +126,9 @@ func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode
 		if m.Anomalies().Uninspected() {
 			return m.Anomalies(), fileLimitError(reason)
 		}
-		return m.Anomalies(), unreadableError(reason)
+		if !ins.returned { // a returned message may end before its first boundary
+			return m.Anomalies(), unreadableError(reason)
+		}
 	}
 	return m.Anomalies(), m.Err()
 }

@@ -59,14 +59,14 @@ func (ins *Inspector) inspectOLE(f *file) error {
 	}
 	cf, err := parseCFB(content)
 	if err != nil {
-		return err
+		return ins.explainCFBError(cf, err)
 	}
 	if p := installerByClassID(cf.root.classID); p != nil && f.inDocument() {
 		ins.report(f, DocumentProgram, "is "+p.desc+" inside a document")
 	} else if p != nil {
 		ins.reportProgram(f, p, analyzeNames(f))
 	}
-	return ins.inspectOLEDocument(f, cf, cf.root)
+	return ins.explainCFBError(cf, ins.inspectOLEDocument(f, cf, cf.root))
 }
 
 // installerByClassID returns the installer program type if id is the CLSID of a Windows Installer package, patch or
@@ -178,7 +178,7 @@ func (d *oleDocument) inspectEmbedded(cf *cfbFile, e *cfbEntry, name string) err
 	if child.depth > ins.limits.Depth {
 		return limitError(fmt.Sprintf("files are nested more than %d levels deep", ins.limits.Depth))
 	}
-	return ins.reportError(child, ins.inspectOLEDocument(child, cf, e))
+	return ins.reportError(child, ins.explainCFBError(cf, ins.inspectOLEDocument(child, cf, e)))
 }
 
 // inspectOle10Native inspects a file embedded verbatim in an Ole10Native stream. The content is preceded by its

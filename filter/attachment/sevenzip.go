@@ -19,8 +19,14 @@ func (ins *Inspector) inspectSevenZip(f *file) error {
 
 func (ins *Inspector) inspectSevenZipData(f *file, data []byte) error {
 	head, err := readSevenZipHeader(data)
+	if err == errNoSevenZipHeader {
+		return ins.truncatedOr(err)
+	}
 	if err != nil {
 		return err
+	}
+	if head.empty {
+		return nil
 	}
 	if head.files > ins.limits.Files {
 		return ins.fileCountError()
@@ -78,7 +84,7 @@ func (a *archive) inspectSevenZipMember(member *sevenzip.File, drain bool) error
 		return a.reportUnreadable(member.Name, err)
 	}
 	defer r.Close()
-	if err := a.inspectMember(member.Name, int64(min(member.UncompressedSize, 1<<62)), r); err != nil || !drain {
+	if err := a.inspectMember(member.Name, int64(min(member.UncompressedSize, 1<<62)), readAheadReader{r}); err != nil || !drain {
 		return err
 	}
 	return asLimitError(a.ins.discard(r)) // other errors are reported for the next member

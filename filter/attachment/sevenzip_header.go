@@ -37,6 +37,7 @@ type sevenZipCoder struct {
 type sevenZipHeader struct {
 	folders []sevenZipFolder
 	files   int
+	empty   bool // the archive consists of its signature header
 }
 
 const (
@@ -48,7 +49,10 @@ const (
 	maxSevenZipCount      = 100_000 // limit on every count in the header
 )
 
-var errCorruptSevenZip = errors.New("corrupt 7z header")
+var (
+	errCorruptSevenZip  = errors.New("corrupt 7z header")
+	errNoSevenZipHeader = errors.New("the 7z header is beyond the end of the file")
+)
 
 // findSevenZipHeader returns the archive's header, which the 32-byte signature header points to.
 func findSevenZipHeader(data []byte) ([]byte, error) {
@@ -59,7 +63,7 @@ func findSevenZipHeader(data []byte) ([]byte, error) {
 	off, size := binary.LittleEndian.Uint64(data[12:]), binary.LittleEndian.Uint64(data[20:])
 	rest := uint64(len(data) - start)
 	if off > rest || size > rest-off {
-		return nil, errCorruptSevenZip
+		return nil, errNoSevenZipHeader
 	}
 	return data[start+off : start+off+size], nil
 }
@@ -69,6 +73,7 @@ func findSevenZipHeader(data []byte) ([]byte, error) {
 func readSevenZipHeader(data []byte) (h sevenZipHeader, err error) {
 	head, err := findSevenZipHeader(data)
 	if err != nil || len(head) == 0 { // an empty archive has no header
+		h.empty = err == nil && skipTrailer(bytes.NewReader(data[32:])) == io.EOF
 		return h, err
 	}
 	if head[0] == 0x17 {

@@ -2,6 +2,7 @@ package attachment
 
 import (
 	"bytes"
+	"slices"
 
 	"bsmtpd/mail/tnef"
 )
@@ -18,6 +19,8 @@ func (ins *Inspector) inspectTNEF(f *file) error {
 	for _, a := range m.Attachments {
 		if len(a.Names) == 0 && bytes.HasPrefix(a.Data, []byte(tnef.Magic)) {
 			a.Names = []string{"an attached message"}
+		} else if a.IsMessage && slices.ContainsFunc(a.Names, isProgramName) {
+			a.Names = []string{a.Names[0] + ".msg"} // the name is the subject; Outlook adds this extension when it saves one
 		}
 		if err := ins.inspectNestedAttachment(f, Attachment{Names: a.Names}, int64(len(a.Data)), ins.newMemReader(a.Data)); err != nil {
 			return err

@@ -149,6 +149,6 @@ func (x *xzReader) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		x.r = r
+		x.r = readAheadReader{r}
 	}
 }

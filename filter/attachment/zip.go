@@ -14,6 +14,8 @@ import (
 	"github.com/ulikunitz/xz/lzma"
 )
 
+var errNoZipEntries = errors.New("no entries found")
+
 // inspectZip inspects a ZIP file, which may be an archive or a document.
 func (ins *Inspector) inspectZip(f *file) error {
 	data, err := ins.readAll(f)
@@ -29,7 +31,10 @@ func (ins *Inspector) inspectZipData(f *file, data []byte) error {
 		return ins.fileCountError()
 	}
 	if len(z.members) == 0 && !z.intact && !bytes.Contains(data, []byte(zipEndSig)) {
-		return errors.New("no entries found")
+		if len(data) < headSize && bytes.HasPrefix(data, []byte(zipLocalSig)) {
+			return ins.truncatedOr(errNoZipEntries)
+		}
+		return errNoZipEntries
 	}
 	if err := ins.inspectZipMembers(f, z); err != nil {
 		return err
@@ -48,6 +53,9 @@ func (ins *Inspector) inspectZipMembers(f *file, z *zipIndex) error {
 	case z.has("META-INF/manifest.xml") || z.isOpenDocument():
 		f.typ = &fileType{name: "OpenDocument file", document: true}
 		return ins.inspectODF(f, ins.documentParts(z))
+	}
+	if marker := f.packageMarker(); marker != "" && z.has(marker) {
+		f.typ = &fileType{name: "ZIP file", runsScripts: true}
 	}
 	a := &archive{ins: ins, f: f}
 	for _, m := range z.members {
@@ -162,10 +170,12 @@ func (m *zipMember) open(inf *inflater) (io.Reader, error) {
 		return bzip2.NewReader(r), nil
 	case 14:
 		return m.openLZMA()
+	case 20, 93:
+		return &zstdReader{rest: m.compressed}, nil
 	case 95:
 		return newXZReader(m.compressed)
 	}
-	method := map[uint16]string{1: "shrink", 6: "implode", 9: "Deflate64", 93: "Zstandard", 96: "JPEG", 97: "WavPack", 98: "PPMd"}[m.method]
+	method := map[uint16]string{1: "shrink", 6: "implode", 9: "Deflate64", 96: "JPEG", 97: "WavPack", 98: "PPMd"}[m.method]
 	if method == "" {
 		method = fmt.Sprintf("method %d", m.method)
 	}
@@ -186,5 +196,6 @@ func (m *zipMember) openLZMA() (io.Reader, error) {
 		size = 1<<64 - 1
 	}
 	head := binary.LittleEndian.AppendUint64(bytes.Clone(m.compressed[4:9]), size)
-	return lzma.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader(m.compressed[9:])))
+	r, err := lzma.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader(m.compressed[9:])))
+	return readAheadReader{r}, err
 }

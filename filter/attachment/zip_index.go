@@ -42,6 +42,9 @@ const (
 	zipEnd64Sig     = "PK\x06\x06"
 	zipLocator64Sig = "PK\x06\x07"
 
+	// zipEmptyDescriptor is the data descriptor of an empty member: its CRC and both sizes are zero (4.3.9).
+	zipEmptyDescriptor = "PK\x07\x08\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
+
 	// Sizes of the fixed parts of the headers.
 	zipLocalSize     = 30
 	zipDirectorySize = 46
@@ -162,7 +165,7 @@ func (z *zipIndex) addListed(m zipMember, off int, compressedLen int64) {
 		end = dataOff + int(length)
 	}
 	z.usedRanges = append(z.usedRanges, [2]int{off, end})
-	if hasSize && length != compressedLen || local.method != m.method || (local.flags^m.flags)&zipFlagEncrypted != 0 || local.name != m.name && isProgramName(local.name) {
+	if hasSize && length != compressedLen || local.method != m.method || (local.flags^m.flags)&zipFlagEncrypted != 0 || local.name != m.name && overridesName(local.name, m.name) {
 		local.unlisted = true
 		z.add(local)
 	}
@@ -193,7 +196,7 @@ func (z *zipIndex) readLocalHeader(off int) (m zipMember, length int64, dataOff 
 	m.size = sizes[0]
 	dataOff = off + zipLocalSize + nameLen + extraLen
 	m.compressed = z.data[dataOff:]
-	if n := sizes[1]; n >= 0 && n <= int64(len(m.compressed)) && (n > 0 || m.flags&zipFlagDescriptor == 0) {
+	if n := sizes[1]; n >= 0 && n <= int64(len(m.compressed)) && (n > 0 || m.flags&zipFlagDescriptor == 0 || z.hasSigAt(dataOff, zipEmptyDescriptor)) {
 		m.compressed = m.compressed[:n]
 	}
 	return m, sizes[1], dataOff
@@ -271,10 +274,10 @@ func zipExtraField(extra []byte, id uint16) []byte {
 // an executable name takes precedence.
 func zipName(raw, extra []byte) string {
 	name := decodeFileName(raw)
-	if prefix, _, ok := strings.Cut(name, "\x00"); ok && isProgramName(prefix) { // some archivers stop at a NUL
+	if prefix, _, ok := strings.Cut(name, "\x00"); ok && overridesName(prefix, name) { // some archivers stop at a NUL
 		name = prefix
 	}
-	if unicodePath := zipExtraField(extra, 0x7075); len(unicodePath) > 5 && (name == "" || isProgramName(string(unicodePath[5:]))) {
+	if unicodePath := zipExtraField(extra, 0x7075); len(unicodePath) > 5 && (name == "" || overridesName(string(unicodePath[5:]), name)) {
 		name = string(unicodePath[5:])
 	}
 	return name

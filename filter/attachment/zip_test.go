@@ -109,7 +109,7 @@ func TestWhateverMethodAZIPFileUses(t *testing.T) {
 		{14, asLZMA, programFinding},
 		{95, x.String(), programFinding},
 		{9, "\x01", " cannot be inspected: its compression (Deflate64) is not supported [unreadable-files]"},
-		{93, "\x01", " cannot be inspected: its compression (Zstandard) is not supported [unreadable-files]"},
+		{93, makeZstd(t, exe), programFinding},
 		{77, "\x01", " cannot be inspected: its compression (method 77) is not supported [unreadable-files]"},
 	} {
 		name := "a.dat"

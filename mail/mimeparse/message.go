@@ -62,6 +62,7 @@ type Message struct {
 type sharedState struct {
 	anomalies Anomalies
 	parts     int
+	hasReport bool // a multipart/report has started (RFC 6522)
 }
 
 // Open reads the header of a message. The parts are read on demand by Next.

@@ -115,8 +115,12 @@ func (p *Part) initKind() {
 	m := p.m
 	isMultipart := strings.HasPrefix(p.Type, "multipart/")
 	isMessage := p.Type == "message/rfc822" || p.Type == "message/global" || p.Type == "message/news"
+	m.shared.hasReport = m.shared.hasReport || p.Type == "multipart/report"
+	// Some servers label the truncated original in a bounce as partial. Without parameters it cannot be reassembled
+	// (RFC 2046 section 5.2.2), so there is no rest.
+	isMessage = isMessage || p.Type == "message/partial" && m.shared.hasReport && len(p.typeParams) == 0
 	switch {
-	case p.Type == "message/partial":
+	case p.Type == "message/partial" && !isMessage:
 		m.shared.anomalies |= PartialMessage
 	case !isMultipart && !isMessage:
 	case p.Depth >= MaxDepth:
@@ -220,6 +224,22 @@ func (p *Part) Peek(n int) []byte {
 	if p.Kind == Multipart || p.Kind == NestedMessage {
 		return nil
 	}
+	return p.peek(n)
+}
+
+// PeekSource is like Peek, but also returns the start of a NestedMessage. Message.Next still returns the parts of
+// that message.
+func (p *Part) PeekSource(n int) []byte {
+	if p.Kind != NestedMessage {
+		return p.Peek(n)
+	}
+	started := p.started
+	head := p.peek(n)
+	p.started = started
+	return head
+}
+
+func (p *Part) peek(n int) []byte {
 	if len(p.pending) == 0 {
 		p.pending = p.readChunk()
 	}

@@ -61,6 +61,7 @@ type Attachment struct {
 	Type      string   // media type, or empty
 	ContentID string
 	Data      []byte
+	IsMessage bool // Outlook opens it as a message, whatever its name
 }
 
 // Parse parses a TNEF file. It tolerates truncation and ignores checksums, because gateways truncate these files and
@@ -96,6 +97,7 @@ func Parse(data []byte) (*Message, error) {
 			a.title = property{kind: typeString8, value: value}
 		case attAttachData:
 			a.data = value
+			a.hasFile = a.hasFile || !isPlaceholder(value)
 		case attAttachment:
 			a.readProperties(value)
 		}
@@ -128,6 +130,14 @@ type attachmentFields struct {
 	displayName          property // label shown to the user; not necessarily a file name
 	mediaType, contentID property
 	data                 []byte
+	hasFile              bool // it has content other than an attached message or object
+}
+
+// isPlaceholder reports whether data is at most the text that Outlook writes as the file content of an attached
+// message.
+func isPlaceholder(data []byte) bool {
+	const text = "This attachment is a MAPI 1.0 embedded message and is not supported by this mail system."
+	return len(data) < 2*len(text) && bytes.HasPrefix([]byte(text), bytes.Join(bytes.Fields(bytes.TrimRight(data, "\x00")), []byte(" ")))
 }
 
 // maxNames limits the file names kept for one attachment.
@@ -140,8 +150,10 @@ func (a *attachmentFields) readProperties(list []byte) {
 		switch {
 		case p.id == tagAttachData && p.kind == typeObject && len(p.value) > interfaceIDSize:
 			a.data = p.value[interfaceIDSize:]
-		case p.id == tagAttachData && p.kind != typeObject && p.isVariable() && len(a.data) == 0:
-			a.data = p.value
+		case p.id == tagAttachData && p.kind != typeObject && p.isVariable():
+			if a.hasFile = true; len(a.data) == 0 {
+				a.data = p.value
+			}
 		case !p.isString():
 		case p.id == tagAttachLongFilename:
 			longName = p
@@ -168,6 +180,7 @@ func (m *Message) add(a *attachmentFields) {
 		return
 	}
 	out := Attachment{Type: m.decode(a.mediaType), ContentID: m.decode(a.contentID), Data: a.data}
+	out.IsMessage = !a.hasFile && bytes.HasPrefix(a.data, []byte(Magic))
 	for _, p := range append(a.names, a.title) {
 		if name := m.decode(p); name != "" && !slices.Contains(out.Names, name) {
 			out.Names = append(out.Names, name)

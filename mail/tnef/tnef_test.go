@@ -51,10 +51,10 @@ func TestAttachmentsHaveDecodedNames(t *testing.T) {
 		attribute(attAttachRendData, ""), attribute(attAttachTitle, "LOGO~1.PNG\x00"), attribute(attAttachData, "two"),
 		list(attAttachment, named, variable(typeUnicode, tagAttachLongFilename, wide("logo €.png")), variable(typeString8, tagAttachContentID, "a@b\x00"),
 			variable(typeString8, tagAttachMimeTag, "image/png\x00")))
-	want := []Attachment{{Names: []string{"Счет.txt"}, Data: []byte("one")}, {[]string{"logo €.png", "LOGO~1.PNG"}, "image/png", "a@b", []byte("two")}}
+	want := []Attachment{{Names: []string{"Счет.txt"}, Data: []byte("one")}, {Names: []string{"logo €.png", "LOGO~1.PNG"}, Type: "image/png", ContentID: "a@b", Data: []byte("two")}}
 	for tail, wantErr := range map[string]error{"": nil, "damage after the end": ErrDamaged} {
 		if m, err := Parse(append(data, tail...)); err != wantErr || !reflect.DeepEqual(m.Attachments, want) {
-			t.Errorf("%q: %q, %v", tail, m.Attachments, err)
+			t.Errorf("%q: %+v, %v", tail, m.Attachments, err)
 		}
 	}
 }

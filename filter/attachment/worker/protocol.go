@@ -166,7 +166,7 @@ const (
 
 // truncateAttachment limits the number and length of the strings in a, for use in a fileHeader.
 func truncateAttachment(a attachment.Attachment) attachment.Attachment {
-	out := attachment.Attachment{Type: truncateMiddle(a.Type)}
+	out := attachment.Attachment{Type: truncateMiddle(a.Type), Returned: a.Returned}
 	for _, name := range a.Names[:min(len(a.Names), maxNames)] {
 		out.Names = append(out.Names, truncateMiddle(name))
 	}
