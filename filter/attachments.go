@@ -84,13 +84,15 @@ func hasAttachments(v mimeparse.Summary) bool {
 // must also be examined.
 func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.File) error) (findings []attachment.Finding, err error) {
 	m, outlines := mimeparse.Open(sc.msg.Open(), mode), sc.views[mode].Parts
+	mayTruncate, original := sc.mayTruncateOriginal(), originalTracker{}
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
 		a := attachment.Attachment{Names: p.Names(), Type: p.Type}
+		a.Returned = mayTruncate && original.contains(p, a.Names)
 		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
-		more, needsInspection := attachment.Classify(a, p.Peek(attachment.HeadSize))
-		if findings = append(findings, more...); !needsInspection {
+		more, needsInspection := attachment.Classify(a, p.PeekSource(attachment.HeadSize))
+		if findings = append(findings, more...); !needsInspection || p.Kind == mimeparse.NestedMessage { // its parts follow
 			continue
 		}
 		var size int64

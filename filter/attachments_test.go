@@ -81,3 +81,20 @@ func TestNoAllowListLetsProgramsIn(t *testing.T) {
 		}
 	})
 }
+
+func TestAttachedMessageIsJudgedByItsContent(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60")
+		for content, want := range map[string]string{
+			sampleMessage:                            "",
+			"run()\r\n":                              "Node.js is a Windows script [windows-programs]",
+			withAttachments("setup.exe", windowsExe): "setup.exe is a Windows program [windows-programs]",
+		} {
+			fx.sendExpect(externalIP, anna, "From: anna@world.example\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n"+
+				"--b\r\nContent-Type: message/rfc822; name=Node.js\r\n\r\n"+content+"--b--\r\n", jansen, "250")
+			if c := fx.takeOne(); (c.queue == spool.AccountQueue("jansen")) != (want == "") || !strings.Contains(c.decision.Reason, want) {
+				t.Errorf("%+v, want reason %q", c.decision, want)
+			}
+		}
+	})
+}

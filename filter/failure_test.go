@@ -27,7 +27,7 @@ func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 	}
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
-		fx.addCustomer("jansen", true)
+		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60")
 		for name, msg := range map[string]string{
 			"10,000 parts":                multipart("b") + strings.Repeat("--b\r\nContent-Type: text/html; charset=utf-7\r\n\r\n<p>x\r\n", 10_001) + "--b--\r\n",
 			"a boundary that never comes": multipart("b") + strings.Repeat("--c\r\nContent-Type: text/plain\r\n\r\nx\r\n", 1000),
@@ -39,7 +39,7 @@ func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 			fx.sendExpect(externalIP, anna, msg, jansen, "250")
 			want := history.Quarantine
 			if name == "a boundary that never comes" || name == "for some programs a text" {
-				want = history.Tag
+				want = history.Accept
 			}
 			if c := fx.takeOne(); c.decision.Verdict != want || !strings.Contains(c.decision.Reason, "cannot parse the MIME structure") || !strings.HasSuffix(c.data, msg) {
 				t.Errorf("%s: %+v", name, c.decision)
@@ -96,7 +96,7 @@ func TestMisbehavingScanners(t *testing.T) {
 			fx.net.handle("rspamd:11333", handler)
 			time.Sleep(time.Minute) // let a health check succeed
 			fx.sendExpect(externalIP, anna, msg, jansen, "250")
-			if c := fx.takeOne(); c.decision.Verdict != history.Tag || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
+			if c := fx.takeOne(); c.decision.Verdict != history.Accept || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
 				t.Errorf("%s: %+v", name, c.decision)
 			}
 		}

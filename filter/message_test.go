@@ -300,7 +300,7 @@ func TestScannerOutage(t *testing.T) {
 		fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: OK" }))
 		time.Sleep(11 * time.Second)
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
-		if c := fx.takeOne(); c.decision.Verdict != history.Tag || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
 			t.Errorf("%+v", c.decision)
 		}
 		fx.net.handle("clamd:3310", func(c net.Conn) { // hangs
@@ -342,7 +342,7 @@ func TestAllTimeIsGoneAndTheMessageIsNotLost(t *testing.T) {
 		if d := time.Since(start); d > 80*time.Second {
 			t.Errorf("the sender waited for %s", d)
 		}
-		if c := fx.takeOne(); c.decision.Verdict != history.Tag {
+		if c := fx.takeOne(); c.decision.Verdict != history.Accept || !strings.Contains(c.decision.Reason, "not scanned by rspamd") {
 			t.Errorf("%+v", c.decision)
 		}
 		fx.dns.update(func() { fx.dns.hangs = false })

@@ -100,6 +100,9 @@ func (sc *messageScan) checkStructure(context.Context) {
 	var hidden policy.Hidden
 	for i := range sc.views {
 		v := &sc.views[i]
+		if sc.hasTruncatedOriginal(v) {
+			continue
+		}
 		if v.Uninspected {
 			hidden |= policy.HiddenFiles
 		}
@@ -208,7 +211,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 			o.PrependHeaders, o.SkipBytes = out[i-1].PrependHeaders, out[i-1].SkipBytes
 			continue
 		}
-		sc.buildHeaders(o, rcpt, key, limit)
+		sc.buildHeaders(o, rcpt, key, limit, isSpam(rules, findings, o.Verdict))
 	}
 	if sc.dryRun == nil {
 		sc.filter.deferred.record(sc.client.From, sc.rcpts, out, time.Now())
@@ -244,10 +247,20 @@ func briefSignals(signals []policy.Signal) string {
 
 // onlyUninspected reports whether the rules would deliver the message if it had no uninspectable content.
 func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
-	others := slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
+	return rules.Decide(withoutUninspected(findings)).Verdict < policy.Quarantine
+}
+
+// isSpam reports whether a message with verdict v gets the spam flag. Content that could not be inspected is no
+// reason for it.
+func isSpam(rules *policy.Rules, findings []policy.Finding, v policy.Verdict) bool {
+	return v == policy.Tag || v > policy.Tag && rules.Decide(withoutUninspected(findings)).Verdict > policy.Accept
+}
+
+// withoutUninspected returns the findings that do not result from uninspectable content.
+func withoutUninspected(findings []policy.Finding) []policy.Finding {
+	return slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
 		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Unreadable)
 	})
-	return rules.Decide(others).Verdict < policy.Quarantine
 }
 
 // maxPrependBytes limits the total size of the headers prepended to all copies of a message, because they are
@@ -267,14 +280,14 @@ func (sc *messageScan) prependLimit() int {
 
 // buildHeaders sets the headers to prepend to a recipient's copy. Headers requested by scanners are included only
 // if they still fit within limit.
-func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int) {
+func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int, spam bool) {
 	var b strings.Builder
 	if key != nil {
 		h := sc.view.Header
 		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category}.
 			Header(*key, policy.MessageIdentity{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}))
 	}
-	if o.Verdict >= policy.Tag {
+	if spam {
 		b.WriteString(policy.SpamFlag)
 	}
 	b.WriteString(sc.auth.Header)

@@ -90,7 +90,7 @@ func mailSettings() []Setting {
 		{Key: "virus", Group: GroupSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
 			Description: "action for mail that contains a virus"},
 		{Key: "unscanned", Group: GroupSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
-			Description: "action for mail that could not be scanned because of its size, damage or repeated scanner failures"},
+			Description: "action for mail that could not be scanned because of its size, damage or repeated scanner failures; tag: deliver it, marked as unscanned in the X-Bsmtpd-Filter header but not as spam"},
 		{Key: "spoofing", Group: GroupSenders, Values: []string{Off, On, Strict}, Default: On,
 			Description: "mail from other senders that uses your domain in the From header: on treats it as spam, strict rejects it"},
 		{Key: "dmarc", Group: GroupSenders, Values: []string{Off, On}, Default: On,

@@ -71,7 +71,7 @@ type Decision struct {
 	Score    float64
 	Reason   string     // describes the deciding findings
 	Reply    mail.Reply // for Reject and Defer
-	Category Category   // for quarantined and rejected mail
+	Category Category   // for quarantined and rejected mail, and for accepted mail that is marked as unscanned
 }
 
 // Category distinguishes quarantined mail that is not ordinary spam. Such mail is listed separately, because
@@ -157,6 +157,9 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		}
 		out.Verdict, out.Reason, out.Reply = v, FormatSignals(Signals(findings)), mail.Reply{}
 	}
+	if i := slices.IndexFunc(findings, func(f Finding) bool { return f.Class == Unscanned }); i >= 0 && out.Verdict == Accept && r.Unscanned == Tag {
+		out.Reason, out.Category = findings[i].Note, CategoryUnscanned
+	}
 	out.Reason = printable(out.Reason)
 	if out.Reply.Code == 0 {
 		out.Reply = defaultReply(out.Verdict, out.Reason)
@@ -200,6 +203,9 @@ func (r *Rules) verdictFor(f *Finding, allowed bool) Verdict {
 	case Virus:
 		return r.Virus
 	case Unscanned:
+		if r.Unscanned == Tag { // it is not spam, so Decide marks it in the summary header only
+			return r.strictest(f.Hides, allowed)
+		}
 		return max(r.Unscanned, r.strictest(f.Hides, allowed))
 	case Uninspected:
 		return r.strictest(f.Hides, allowed)
