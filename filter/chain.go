@@ -47,6 +47,7 @@ var dataStages = []struct {
 	{"engines", (*messageScan).runScanners},      // external virus and spam scanners
 	{"structure", (*messageScan).checkStructure}, // a message that cannot be parsed is not clean
 	{"files", (*messageScan).checkAttachments},   // executables, macros and uninspectable files
+	{"gtube", (*messageScan).checkGTUBE},         // the standard test string for spam filters
 	{"spoofing", (*messageScan).checkSpoofing},   // the recipient's own domain in From
 	{"words", (*messageScan).classify},           // the built-in classifier
 	{"sender", (*messageScan).scoreSender},       // authentication, DNS names, look-alikes, reputation, correspondents

@@ -20,6 +20,7 @@ var outboundStages = []struct {
 	{"reading", (*messageScan).parse},
 	{"engines", (*messageScan).runScanners},
 	{"structure", (*messageScan).checkStructure},
+	{"gtube", (*messageScan).checkGTUBE},
 	{"words", (*messageScan).classify},
 }
 

@@ -92,3 +92,29 @@ func TestMailBeyondTheScannersLimit(t *testing.T) {
 		})
 	}
 }
+
+func TestUnscannedMailIsNotMarkedAsSpam(t *testing.T) {
+	const unparsable = "From: anna@world.example\r\nSubject: boxes\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\nten boxes, please\r\n"
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60", "certain-spam=tag", "subject=[spam]")
+		for _, c := range []struct {
+			setting, text string
+			verdict       policy.Verdict
+			category      policy.Category
+		}{
+			{"accept", unparsable, policy.Accept, policy.CategorySpam},
+			{"tag", unparsable, policy.Accept, policy.CategoryUnscanned},
+			{"quarantine", unparsable, policy.Quarantine, policy.CategoryUnscanned},
+			{"tag", unparsable + gtube, policy.Tag, policy.CategorySpam},
+		} {
+			fx.setPolicy("jansen", "unscanned="+c.setting)
+			fx.sendExpect(externalIP, anna, c.text, jansen, "250")
+			got, spam := fx.takeOne(), c.verdict == policy.Tag
+			s, _, _, _ := policy.CutSummary(got.copy.PrependHeaders)
+			if s.Verdict != c.verdict || s.Category != c.category || strings.Contains(s.Reason, "cannot parse") != (c.category == policy.CategoryUnscanned) ||
+				strings.Contains(got.data, policy.SpamFlag) != spam || strings.Contains(got.data, "[spam]") != spam {
+				t.Errorf("unscanned=%s:\n%s", c.setting, got.data)
+			}
+		}
+	})
+}
