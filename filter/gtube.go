@@ -15,6 +15,9 @@ import (
 // that this file can be sent by mail.
 const gtube = "XJS*C4JDBQADN1.NSBN3*2IDNEN*" + "GTUBE-STANDARD-ANTI-UBE-TEST-EMAIL*C.34X"
 
+// gtubeStage is the Stage of the findings for the GTUBE string.
+const gtubeStage = "gtube"
+
 // gtubeScore outweighs all other scores and exceeds every threshold.
 const gtubeScore = 1000
 
@@ -25,9 +28,9 @@ func (sc *messageScan) checkGTUBE(context.Context) {
 		return
 	}
 	const note = "GTUBE: the standard test for spam filters"
-	sc.addFinding(policy.Finding{Stage: "gtube", Score: gtubeScore, Note: note})
+	sc.addFinding(policy.Finding{Stage: gtubeStage, Score: gtubeScore, Note: note})
 	if sc.outbound {
-		sc.addFinding(policy.Finding{Stage: "gtube", Class: policy.Forced, Action: policy.Reject, Note: note})
+		sc.addFinding(policy.Finding{Stage: gtubeStage, Class: policy.Forced, Action: policy.Reject, Note: note})
 	}
 }
 

@@ -37,6 +37,7 @@ func (f *Filter) reputationDomain(author mail.Address) mail.Domain {
 func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 	domain := sc.filter.reputationDomain(sc.verifiedAuthor)
 	if domain == "" || sc.client.From.IsNull() || // a bounce quotes another sender's content
+		slices.ContainsFunc(sc.findings, func(f policy.Finding) bool { return f.Stage == gtubeStage }) || // a test
 		slices.ContainsFunc(outcomes, func(o policy.Outcome) bool { return o.Verdict == policy.Defer }) { // it will be sent again
 		return
 	}
