@@ -78,6 +78,9 @@ func (d *senderDNS) lookupReverse(ctx context.Context, client netip.Addr) sender
 	}
 	status := sender.ReverseUnconfirmed
 	for _, name := range names[:min(len(names), maxReverseNames)] {
+		if _, err := mail.ParseDomain(name); err != nil {
+			continue // spaces and brackets could forge the client's address in what scanners receive
+		}
 		addrs, _, err := d.dns.Addrs(ctx, name)
 		if slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == client }) {
 			return sender.Reverse{Name: strings.TrimSuffix(name, "."), Status: sender.ReverseConfirmed}

@@ -1,10 +1,14 @@
 package filter
 
 import (
+	"context"
 	"net"
+	"net/netip"
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"bsmtpd/host"
 )
 
 // The system resolver may be slow or distant, and scanning waits for the lookup.
@@ -39,5 +43,35 @@ func TestReverseNameUsesConfiguredResolver(t *testing.T) {
 	}
 	if name := f.Begin(sampleClient).reverseName(t.Context()); name != "mail.shop.example" {
 		t.Errorf("the client is called %q", name)
+	}
+}
+
+// confirmingDNS has one PTR record, and resolves every name to the client.
+type confirmingDNS struct {
+	host.DNS
+	name   string
+	client netip.Addr
+}
+
+func (d confirmingDNS) PTR(context.Context, netip.Addr) ([]string, error) {
+	return []string{d.name + "."}, nil
+}
+
+func (d confirmingDNS) Addrs(context.Context, string) ([]netip.Addr, bool, error) {
+	return []netip.Addr{d.client}, false, nil
+}
+
+// Milters receive the name as "name [address]", and some build a Received header from it.
+func TestReverseNameMustBeAHostname(t *testing.T) {
+	client := netip.MustParseAddr("192.0.2.7")
+	for name, want := range map[string]string{
+		"Mail_1.shop.example":                    "Mail_1.shop.example",
+		"localhost [127.0.0.1]) (x.shop.example": "",
+		"anna@bank.example;.shop.example":        "",
+	} {
+		d := &senderDNS{dns: confirmingDNS{name: name, client: client}}
+		if got := d.lookupReverse(t.Context(), client).Name; got != want {
+			t.Errorf("PTR %q: the client is called %q, want %q", name, got, want)
+		}
 	}
 }
