@@ -161,7 +161,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Filter: d.Filter, MessageSlots: make(chan struct{}, filtering.MaxConcurrentSamples), Search: &r.search,
 		Streams: &r.streams,
 	}
-	r.dmarc = filtering.DMARCHandler{Reporter: d.DMARCReports}
+	r.dmarc = filtering.DMARCHandler{Reporter: d.DMARCReports, Log: s.log}
 	r.rules = filtering.RuleHandler{Node: d.Node, Rules: d.Rules, DryRunRule: d.DryRunRule}
 	r.servers = sending.ServerHandler{
 		Node: d.Node, Relay: d.Relay, Addresses: &r.addresses, Streams: &r.streams,

@@ -2,11 +2,14 @@ package cluster
 
 import (
 	"errors"
+	"io/fs"
 	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
@@ -47,6 +50,13 @@ func (n *encryption) Encryption() EncryptionStatus {
 
 // TempFS returns the file system to use for temporary message files in dir; see atrest.Keys.TempFS.
 func (n *encryption) TempFS(dir string) host.FS { return n.dataKeys.TempFS(n.host.FS, dir) }
+
+// dmarcDir is the subdirectory for the counts of DMARC reports. It is created on first use.
+const dmarcDir = "dmarc"
+
+// DMARCStore returns the file system and directory for the counts of DMARC reports. Its files are encrypted and
+// rewritten like those of the state store.
+func (n *encryption) DMARCStore() (vfs.FS, string) { return n.stateFS, path.Join(n.opts.Dir, dmarcDir) }
 
 // unlockKeys loads the data keys without modifying any file.
 func (n *encryption) unlockKeys() (err error) {
@@ -268,10 +278,12 @@ func (n *encryption) findStaleFiles() (stale staleFiles, err error) {
 	received, rerr := n.stateFS.StaleFiles(path.Join(n.opts.Dir, datadir.SnapshotDir))
 	received = slices.DeleteFunc(received, func(f atrest.StaleFile) bool { return !snapshots.IsStream(f.Name) })
 	tables, terr := n.stateFS.StaleFiles(n.snaps.TablesDir())
-	stale.state, err = n.stateFS.StaleFiles(path.Join(n.opts.Dir, datadir.StateDir))
-	if err = errors.Join(rerr, terr, err); err != nil {
+	state, serr := n.stateFS.StaleFiles(path.Join(n.opts.Dir, datadir.StateDir))
+	counts, cerr := n.stateFS.StaleFiles(path.Join(n.opts.Dir, dmarcDir))
+	if err = errors.Join(rerr, terr, serr, cerr); err != nil {
 		return stale, err
 	}
+	stale.state = append(state, counts...)
 	stale.logBytes, stale.found = n.staleLogBytes()
 	stale.bytes = stale.logBytes
 	for _, f := range slices.Concat(received, tables, stale.state) {
@@ -295,6 +307,9 @@ func (n *encryption) dropOldKeys() error {
 			if err := host.SyncDir(n.host.FS, path.Join(n.opts.Dir, sub)); err != nil {
 				return err
 			}
+		}
+		if err := host.SyncDir(n.host.FS, path.Join(n.opts.Dir, dmarcDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 		if err := n.keyStore.DropStaleKeys(func() error { return n.setFormat(datadir.Format) }); err != nil {
 			return err

@@ -187,6 +187,27 @@ func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 	}
 }
 
+func TestDMARCCountsFollowKeyChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
+		defer fx.node.Close()
+		files, dir := fx.node.DMARCStore()
+		name := path.Join(dir, "day.json")
+		fx.must(errors.Join(files.MkdirAll(dir, 0o700), host.WriteFile(files, name, []byte("between us"))))
+		off := testKeyring(2)
+		off.DecryptOnly = true
+		for step, keyring := range []atrest.Keyring{testKeyring(1), testKeyring(2, 1), off} {
+			fx.must(fx.node.ApplyKeys(keyring, false))
+			fx.waitRekeyed()
+			got, err := host.ReadFile(files, name, 1<<10)
+			if plain := plaintextFiles(fx.disk); string(got) != "between us" || (len(plain) == 0) != keyring.ShouldEncrypt() {
+				t.Errorf("step %d: read %q, %v; in plaintext: %v", step, got, err, plain)
+			}
+		}
+	})
+}
+
 func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}

@@ -89,14 +89,19 @@ func (q reportQueue) sendDMARCReport(ctx context.Context, from, to mail.Address,
 
 // buildDMARCReporter creates the sender of DMARC aggregate reports. It needs the filter and the outbound checks.
 func (n *Node) buildDMARCReporter(c *config.Config) {
-	h := n.opts.Host
+	files, dir := n.cluster.DMARCStore()
 	n.dmarcReports = dmarcreport.New(c.Filter.DMARCReportSender(), dmarcreport.Deps{
-		Host: h, DNS: n.filter.DNS, Dir: h.FS.PathJoin(c.Node.DataDir, "dmarc"), Node: c.Node.Name,
+		Host: n.opts.Host, DNS: n.filter.DNS, FS: files, Dir: dir, Node: c.Node.Name,
 		Admit: n.admitDMARCReports, Enqueue: n.reportQueue().sendDMARCReport, Log: n.log, Metrics: n.reg,
 	})
 }
 
-// admitDMARCReports returns an error while the node accepts no mail, or half of the delivery sessions are in use.
+// maxDomainsPerSession is the number of remote domains with queued mail, per delivery session, at which DMARC reports
+// pause. Senders choose the destinations of reports, and retries to unresponsive ones would occupy the sessions.
+const maxDomainsPerSession = 10
+
+// admitDMARCReports returns an error while the node accepts no mail, half of the delivery sessions are in use, or mail
+// is queued for too many domains.
 func (n *Node) admitDMARCReports() error {
 	if err := n.admit(); err != nil {
 		return err
@@ -111,6 +116,9 @@ func (n *Node) admitDMARCReports() error {
 	}
 	if 2*totals.Active >= sessions {
 		return fmt.Errorf("%d of %d delivery sessions are in use", totals.Active, sessions)
+	}
+	if totals.Outbound.Queues >= maxDomainsPerSession*sessions {
+		return fmt.Errorf("mail is already waiting for %d remote domains", totals.Outbound.Queues)
 	}
 	return nil
 }

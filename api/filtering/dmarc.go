@@ -2,6 +2,7 @@ package filtering
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -21,6 +22,7 @@ type DMARCReporter interface {
 // DMARCHandler serves the endpoints for outgoing DMARC aggregate reports.
 type DMARCHandler struct {
 	Reporter DMARCReporter // may be nil
+	Log      *slog.Logger
 }
 
 var errNoReporter = mail.Fail(mail.Conflict, "this server does not support DMARC reports")
@@ -54,5 +56,6 @@ func (h *DMARCHandler) send(ctx context.Context, _ *struct{}) (*endpoint.Respons
 	if h.Reporter == nil {
 		return nil, errNoReporter
 	}
+	h.Log.Info("sending DMARC reports on request", "by", endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.DMARCReports]{Body: h.Reporter.SendNow(ctx)}, nil
 }

@@ -80,8 +80,7 @@ type authResult struct {
 	Result   msgauth.Result `xml:"result" json:"r"`
 }
 
-// newRow returns the row in which a message is counted for one of its authors. A message that passes has the
-// disposition none whatever the other checks decided, so that reports do not tell a spammer what the filter catches.
+// newRow returns the row in which a message is counted for one of its authors.
 func newRow(h msgauth.Handling, author *msgauth.Author) row {
 	spf := h.Report.SPF
 	r := row{SourceIP: h.Client.Unmap().WithZone("").String(), Disposition: msgauth.PolicyNone.String(), HeaderFrom: author.Domain,
@@ -89,6 +88,11 @@ func newRow(h msgauth.Handling, author *msgauth.Author) row {
 		SPF: authResult{Domain: spf.Domain, Scope: pick(spf.FromHELO, "helo", "mfrom"), Result: cmp.Or(spf.Result, msgauth.None)}}
 	if !spf.FromHELO {
 		r.EnvelopeFrom = spf.Domain
+	}
+	// A sender must not learn from reports what the filter catches. A rejection is known to it already, but a quarantine
+	// is reported only if DMARC called for one.
+	if h.Action == msgauth.PolicyQuarantine && (author.Result != msgauth.Fail || author.Policy == msgauth.PolicyNone || h.Report.DMARC.Vouched) {
+		h.Action = msgauth.PolicyNone
 	}
 	if author.Result != msgauth.Pass {
 		r.Disposition, r.Reasons = h.Action.String(), overrideReasons(h, author)

@@ -66,8 +66,8 @@ func run(t *testing.T, test func(*fixture)) {
 
 func (f *fixture) start() {
 	f.starts++
-	h := host.Host{FS: f.fs, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(f.starts, 2)) }}
-	r := New(testSender, Deps{Host: h, DNS: func() host.DNS { return f }, Dir: "/dmarc", Node: "mx1", Admit: f.admit, Enqueue: f.enqueue,
+	h := host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(f.starts, 2)) }}
+	r := New(testSender, Deps{Host: h, DNS: func() host.DNS { return f }, FS: f.fs, Dir: "/dmarc", Node: "mx1", Admit: f.admit, Enqueue: f.enqueue,
 		Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var wg sync.WaitGroup

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -33,6 +35,7 @@ const (
 type Deps struct {
 	Host host.Host
 	DNS  func() host.DNS // returns the resolver that found the DMARC records
+	FS   vfs.FS          // file system for Dir
 	Dir  string          // directory for the counts; created if missing
 	Node string
 
@@ -151,6 +154,14 @@ func (r *Reporter) Run(ctx context.Context) error {
 	send, save := time.NewTicker(sendInterval), time.NewTicker(saveInterval)
 	defer send.Stop()
 	defer save.Stop()
+	hasSent := false
+	sendBatch := func() {
+		// Save after the first batch, or a node that keeps crashing would repeat that batch at every start.
+		if r.sendBatch(ctx) && !hasSent {
+			hasSent = true
+			r.save()
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -158,10 +169,10 @@ func (r *Reporter) Run(ctx context.Context) error {
 		case <-save.C:
 			r.save()
 		case <-send.C:
-			r.sendBatch(ctx)
+			sendBatch()
 		case <-r.wake:
 			r.save() // or a crash could reopen the period, and give different counts the same Report-ID
-			r.sendBatch(ctx)
+			sendBatch()
 		}
 	}
 }

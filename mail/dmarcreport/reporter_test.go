@@ -68,7 +68,7 @@ func TestDispositionsAndOverrideReasons(t *testing.T) {
 	}{
 		{"p=reject", "authentic", reject, "none"},
 		{"p=none", "", none, "none"},
-		{"p=none", "", quarantine, "quarantine local_policy"},
+		{"p=none", "", reject, "reject local_policy"},
 		{"p=quarantine", "", quarantine, "quarantine"},
 		{"p=quarantine", "", none, "none local_policy"},
 		{"p=reject", "", reject, "reject"},
@@ -79,6 +79,12 @@ func TestDispositionsAndOverrideReasons(t *testing.T) {
 		{"p=quarantine; pct=0", "", none, "none sampled_out"},
 		{"p=reject; pct=0", "", none, "none sampled_out local_policy"},
 		{"p=reject; t=y", "", quarantine, "quarantine other"},
+
+		// Quarantines by other checks stay hidden.
+		{"p=none", "", quarantine, "none"},
+		{"p=quarantine; pct=0", "", quarantine, "none sampled_out"},
+		{"p=reject", "temperror", quarantine, "none other"},
+		{"p=reject", "vouched", quarantine, "none trusted_forwarder"},
 	} {
 		run(t, func(f *fixture) {
 			f.publish("_dmarc.shop.example", "v=DMARC1; rua=mailto:d@shop.example; "+c.policy)
@@ -187,6 +193,27 @@ func TestCountsSurviveARestartAndACrash(t *testing.T) {
 		if again := f.wait(time.Minute); len(again) != 1 || again[0] != first[0] {
 			t.Errorf("after a crash: %+v, want an exact duplicate of %+v", again, first[0])
 		}
+	})
+}
+
+func TestRepeatedCrashesDoNotRepeatAReport(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.publish("_dmarc.shop.example", shopRecord)
+		f.receive("shop.example")
+		f.stop()
+		f.wait(day + sendJitter)
+		names, _ := f.fs.List("/dmarc")
+		var sent []sentReport
+		for range 3 {
+			f.start()
+			sent = append(sent, f.wait(time.Minute)...)
+			saved, err := host.ReadFile(f.fs, "/dmarc/"+names[0], maxFileBytes)
+			f.stop() // undo the save at shutdown
+			if err := errors.Join(err, host.WriteFile(f.fs, "/dmarc/"+names[0], saved)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f.wantRecipients(sent, "d@shop.example")
 	})
 }
 

@@ -20,8 +20,9 @@ type dueReport struct {
 	report *report
 }
 
-// sendBatch sends the reports that have been due the longest, unless Deps.Admit refuses.
-func (r *Reporter) sendBatch(ctx context.Context) {
+// sendBatch sends the reports that have been due the longest, unless Deps.Admit refuses. It reports whether it
+// tried any.
+func (r *Reporter) sendBatch(ctx context.Context) bool {
 	from := *r.sender.Load()
 	batch := r.nextBatch(time.Now())
 	paused := ""
@@ -38,6 +39,7 @@ func (r *Reporter) sendBatch(ctx context.Context) {
 			r.send(ctx, from, due)
 		}
 	}
+	return len(batch) > 0
 }
 
 // nextBatch expires old reports and returns the next ones to send.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -13,7 +14,16 @@ import (
 // maxFileBytes limits the file of a period. It exceeds what the limits of a period allow.
 const maxFileBytes = 256 << 20
 
-func (p *period) fileName() string { return p.ID + ".json" }
+const fileSuffix = ".json"
+
+func (p *period) fileName() string { return p.ID + fileSuffix }
+
+// listFiles returns the names of the periods' files, including temporary ones. It leaves out the copy that a key
+// rotation may be writing.
+func (r *Reporter) listFiles() []string {
+	names, _ := r.deps.FS.List(r.deps.Dir) // the directory may not exist yet
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.Contains(name, fileSuffix) })
+}
 
 // snapshot returns a copy of p that can be encoded while counting continues.
 func (p *period) snapshot() *period {
@@ -31,9 +41,8 @@ func (r *Reporter) save() {
 	r.mu.Lock()
 	periods := slices.Clone(r.periods)
 	r.mu.Unlock()
-	fs := r.deps.Host.FS
-	names, _ := fs.List(r.deps.Dir) // the directory may not exist yet
-	for _, name := range names {
+	fs := r.deps.FS
+	for _, name := range r.listFiles() {
 		if !slices.ContainsFunc(periods, func(p *period) bool { return p.fileName() == name }) {
 			fs.Remove(fs.PathJoin(r.deps.Dir, name)) // the next save retries
 		}
@@ -62,7 +71,7 @@ func (r *Reporter) savePeriod(p *period) error {
 	if err != nil {
 		return err
 	}
-	fs := r.deps.Host.FS
+	fs := r.deps.FS
 	if err := fs.MkdirAll(r.deps.Dir, 0o700); err != nil {
 		return err
 	}
@@ -71,9 +80,8 @@ func (r *Reporter) savePeriod(p *period) error {
 
 // load restores the saved periods. It skips a damaged file, which the next save removes.
 func (r *Reporter) load() {
-	fs := r.deps.Host.FS
-	names, _ := fs.List(r.deps.Dir) // the directory may not exist yet
-	for _, name := range names {
+	fs := r.deps.FS
+	for _, name := range r.listFiles() {
 		path := fs.PathJoin(r.deps.Dir, name)
 		data, err := host.ReadFile(fs, path, maxFileBytes)
 		var p *period

@@ -120,6 +120,9 @@ goes into a second report. Use this to test the setup, or before removing a node
 				scheduled += n.Scheduled
 			}
 			err = a.PrintResult(result, `sending %s; see "bsmtpd dmarc list"`, output.Plural(int64(scheduled), "report"))
+			if scheduled == 0 {
+				a.Note("a report is started when filtered mail arrives from a domain whose DMARC record has a rua tag")
+			}
 			return errors.Join(err, noteDMARCNodes(a, result.Nodes))
 		}),
 	}
