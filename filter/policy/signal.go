@@ -23,6 +23,9 @@ type Signal struct {
 // ContentSignal is the name of the built-in classifier's signal.
 const ContentSignal = "content"
 
+// SenderStage is the name of the stage that scores the sender.
+const SenderStage = "sender"
+
 // Limits on a reason that lists signals, in bytes. The history keeps 300.
 const (
 	maxSignalsText = 290
@@ -75,6 +78,18 @@ func FormatSignals(signals []Signal) string {
 			signals = slices.Delete(signals, i, i+1)
 		}
 	}
+}
+
+// signalsForSender lists the signals that an SMTP reply may reveal. It omits those in the message's favor and the
+// details of the sender stage, which would disclose the account's correspondents and other domains.
+func signalsForSender(findings []Finding) string {
+	findings = slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.Score < 0 })
+	for i := range findings {
+		if f := &findings[i]; f.Stage == SenderStage {
+			f.Note, _, _ = strings.Cut(f.Note, ": ")
+		}
+	}
+	return FormatSignals(Signals(findings))
 }
 
 // shorten cuts s to at most limit bytes, and marks the cut.

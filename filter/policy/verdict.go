@@ -155,7 +155,7 @@ func (r *Rules) Decide(findings []Finding) Decision {
 		if v == Reject && maybeAllowed {
 			v = Defer
 		}
-		out.Verdict, out.Reason, out.Reply = v, FormatSignals(Signals(findings)), mail.Reply{}
+		out.Verdict, out.Reason, out.Reply = v, FormatSignals(Signals(findings)), defaultReply(v, signalsForSender(findings))
 	}
 	if i := slices.IndexFunc(findings, func(f Finding) bool { return f.Class == Unscanned }); i >= 0 && out.Verdict == Accept && r.Unscanned == Tag {
 		out.Reason, out.Category = findings[i].Note, CategoryUnscanned

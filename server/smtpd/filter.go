@@ -112,14 +112,13 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 	for i := range outcomes {
 		switch o := &outcomes[i]; o.Verdict {
 		case policy.Defer:
-			return routedMessage{}, &policy.Rejection{Reply: o.Reply, Reason: reasonFilter, Detail: o.Reason}
+			return routedMessage{}, t.refuse(outcomes, o)
 		case policy.Reject:
 			rejected++
 		}
 	}
 	if rejected == len(outcomes) {
-		o := &outcomes[0]
-		return routedMessage{}, &policy.Rejection{Reply: o.Reply, Reason: reasonFilter, Detail: o.Reason}
+		return routedMessage{}, t.refuse(outcomes, &outcomes[0])
 	}
 	var routed routedMessage
 	for i, o := range outcomes {
@@ -147,6 +146,18 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 		routed.add(queue, t.to[i], localCopy, decision)
 	}
 	return routed, nil
+}
+
+// refuse returns the rejection or deferral of the whole message that the outcome deciding calls for. It keeps each
+// account's own reason for the history, because a reason can name the account's domains, addresses and correspondents.
+func (t *transaction) refuse(outcomes []policy.Outcome, deciding *policy.Outcome) error {
+	t.filterReasons = map[mail.Login]string{}
+	for i := range outcomes {
+		if login := t.queues[i].Login(); outcomes[i].Verdict == deciding.Verdict && t.filterReasons[login] == "" {
+			t.filterReasons[login] = outcomes[i].Reason
+		}
+	}
+	return &policy.Rejection{Reply: deciding.Reply, Reason: reasonFilter, Detail: deciding.Reason}
 }
 
 // copyFor returns the copy and the history record that result from an outcome.

@@ -80,6 +80,9 @@ func (s *session) recordTargetRejection(t *spool.Target, r mail.Reply, detail st
 	for _, to := range t.To {
 		a.To = append(a.To, to.Address)
 	}
+	if s.tx.filterReasons != nil {
+		detail = s.tx.filterReasons[a.Login]
+	}
 	s.recordAttempt(a, r, detail)
 }
 

@@ -96,6 +96,7 @@ type transaction struct {
 	received        spool.Received                // the header with which body starts
 	identity        history.Headers               // empty until the message header has arrived
 	filter          FilterTransaction             // the inbound filter's state
+	filterReasons   map[mail.Login]string         // why the filter refused the message, by account; nil unless it did
 	rcptLimitLogged bool                          // a "too many recipients" reply has been logged
 	submitter       *relay.Client                 // nil for an external sender
 	tls             mail.TLS                      // set by the REQUIRETLS parameter
