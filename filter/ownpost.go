@@ -65,6 +65,13 @@ func isOnlyClaimant(authors []mimeparse.Address, from mail.Address, domain mail.
 	})
 }
 
+// isOnlyAuthorDomain reports whether From has addresses in domain and in no other. An own post is exempt from the
+// DMARC policy of the customer's domain only.
+func (sc *messageScan) isOnlyAuthorDomain(domain mail.Domain) bool {
+	authors := sc.auth.DMARC.Authors
+	return len(authors) == 1 && authors[0].Domain == domain
+}
+
 // comesFromDomainOf reports whether the message is signed by the organization of an address, or has its envelope
 // sender there without failing SPF.
 func (sc *messageScan) comesFromDomainOf(a mail.Address) bool {

@@ -189,7 +189,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		case rcpt.addr.IsOffice():
 			rules = rules.ForComplaints()
 		}
-		if rcpt.ownPost {
+		if rcpt.ownPost && sc.isOnlyAuthorDomain(rcpt.domain) {
 			findings = slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool { return f.Class == policy.Forged })
 		}
 		if sc.client.Upstream {

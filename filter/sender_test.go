@@ -3,6 +3,7 @@ package filter_test
 import (
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,12 +50,13 @@ func TestTheSenderCountsInTheScore(t *testing.T) {
 		const other = "198.51.100.9"
 		msg := messageWithScore("1")
 		by := func(author string) string { return strings.Replace(msg, anna, author, 1) }
-		fx.dns.update(func() { fx.dns.mx["parked.example"] = "." })
+		fx.dns.update(func() { fx.dns.mx["parked.example"], fx.dns.txt["lists.example"] = ".", "v=spf1 -all" })
 		fx.wantSignal(true, "SPF pass", externalIP, anna, msg)
 		fx.wantSignal(false, "reverse DNS", externalIP, anna, msg)
 		fx.wantSignal(true, "SPF fail", other, anna, msg)
 		fx.wantSignal(true, "no reverse DNS", other, anna, msg)
-		fx.wantSignal(false, "SPF fail", other, anna, "List-Id: <talk.lists.example>\r\n"+msg)
+		fx.wantSignal(true, "SPF fail", other, anna, "List-Id: <talk.lists.example>\r\n"+msg)
+		fx.wantSignal(false, "SPF fail", externalIP, "talk@lists.example", "List-Id: <talk.lists.example>\r\n"+msg)
 		fx.wantSignal(false, "SPF fail", "10.0.0.1", anna, msg)
 		fx.wantSignal(true, "nonexistent domain", externalIP, anna, by("a@missing.example"))
 		fx.wantSignal(true, "null MX", externalIP, "a@parked.example", msg)
@@ -134,6 +136,48 @@ func TestReputationComesFromContentAndTraining(t *testing.T) {
 	})
 }
 
+func TestARejectionRevealsNothingAboutAnotherAccount(t *testing.T) {
+	withSenders(t, func(fx *fixture) {
+		fx.addCustomer("bakker", true, "spam=reject")
+		fx.setPolicy("jansen", "spam=reject")
+		const author = "a@janssen.example"
+		msg := fx.signDKIM("janssen.example", strings.Replace(messageWithScore("60"), anna, author, 1))
+		_, err := fx.filter.ScanOutbound(fx.t.Context(), policy.Client{From: "info@jansen.example"}, "jansen", []mail.Address{author}, asMessage(messageFrom("info@jansen.example")))
+		fx.must(err)
+		reply := fx.send(externalIP, anna, msg, "info@jansen.example", "info@bakker.example")
+		reveals := func(text string) (n int) {
+			return strings.Count(text, "jansen.example") + strings.Count(text, "correspondent")
+		}
+		if !strings.Contains(reply, "550 5.7.1") || reveals(reply) > 0 {
+			t.Errorf("the reply is %q", reply)
+		}
+		fx.mu.Lock()
+		defer fx.mu.Unlock()
+		if len(fx.rejected) != 2 || reveals(fx.rejected[0].Reason) != 2 || reveals(fx.rejected[1].Reason+fx.rejected[1].Reply) > 0 {
+			t.Errorf("the history has %+v", fx.rejected)
+		}
+	})
+}
+
+// earnsReputation sends a message by author a few times, and reports whether that gives the domain a reputation.
+func (fx *fixture) earnsReputation(author mail.Address, msg string) bool {
+	msg = fx.signDKIM(string(author.Domain()), strings.Replace(msg, anna, string(author), 1))
+	for range 5 {
+		fx.send(externalIP, anna, msg, jansen...)
+	}
+	return slices.ContainsFunc(fx.takeCopies(), func(c storedCopy) bool { return strings.Contains(c.decision.Reason, "reputation") })
+}
+
+func TestSubdomainsOfTheProviderShareNoReputation(t *testing.T) {
+	runCustomFixture(t, func(fx *fixture) { fx.provider = []mail.Domain{"provider.example"} }, enableRspamd, func(fx *fixture) {
+		fx.net.handle("rspamd:11333", fakeRspamd(nil))
+		fx.addCustomer("jansen", true)
+		if spam := messageWithScore("10"); fx.earnsReputation("a@bakker.provider.example", spam) || !fx.earnsReputation("a@shop.example", spam) {
+			t.Error("want a reputation for shop.example only")
+		}
+	})
+}
+
 // Guarantee F11.
 func TestAnOwnPostFromAListIsNotSpoofed(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
@@ -174,6 +218,13 @@ func TestAnOwnPostFromAListIsNotSpoofed(t *testing.T) {
 		want(true, anna, piet, "post")
 		want(false, list, "boss@jansen.example", "post")
 		want(false, list, `"boss@jansen.example" <piet@jansen.example>`, "post")
+		fx.dns.update(func() { fx.dns.txt["_dmarc.bank.example"] = "v=DMARC1; p=reject" })
+		for _, author := range []string{`"piet@jansen.example" <ceo@bank.example>`, "ceo@bank.example, " + piet} {
+			fx.sendExpect(externalIP, list, strings.Replace(messageFrom(author), "<1@", "<post@", 1), jansen, "250")
+			if got := fx.takeOne().decision; !strings.HasPrefix(got.Reason, "DMARC check failed") {
+				t.Errorf("a post's Message-ID exempts %s from DMARC: %+v", author, got)
+			}
+		}
 		time.Sleep(2 * time.Hour)
 		want(true, list, piet, "post")
 		want(false, anna, piet, "post")

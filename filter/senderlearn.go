@@ -19,6 +19,10 @@ const (
 	clearSpamScore = 6.0
 )
 
+// abstention is part of the classifier's note if it cannot judge the words. The low score of such a message does not
+// show that it is wanted.
+const abstention = "unknown language"
+
 // maxPersonalRecipients is the number of recipients above which a message is a mailing, and makes no correspondents.
 const maxPersonalRecipients = 50
 
@@ -26,7 +30,7 @@ const maxPersonalRecipients = 50
 // author, or if unrelated people share the domain.
 func (f *Filter) reputationDomain(author mail.Address) mail.Domain {
 	d := author.Domain()
-	if d == "" || sender.IsShared(d) || slices.Contains(f.deps.Directory.ProviderDomains, d) {
+	if d == "" || sender.IsShared(d) || ownership.AlignedWithAny(d, f.deps.Directory.ProviderDomains) {
 		return ""
 	}
 	return sender.Organization(d)
@@ -48,18 +52,22 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 			continue
 		}
 		voted[rcpt.account.Login] = true
-		score := 0.0
+		score, abstained := 0.0, false
 		for _, f := range slices.Concat(sc.findings, sc.rcptFindings[i]) {
 			if f.Class == policy.Scored && f.Stage != sender.Stage && f.Score != scannerAllowScore {
-				score += f.Score
+				score, abstained = score+f.Score, abstained || strings.Contains(f.Note, abstention)
 			}
 		}
+		vote := learned.Vote{Domain: domain, Login: rcpt.account.Login, Created: rcpt.account.Created}
 		switch {
 		case score >= clearSpamScore:
-			sc.filter.senders.vote(learned.Vote{Domain: domain, Login: rcpt.account.Login, Kind: learned.SeenSpam})
-		case score <= clearHamScore && outcomes[i].Verdict == policy.Accept:
-			sc.filter.senders.vote(learned.Vote{Domain: domain, Login: rcpt.account.Login, Kind: learned.SeenHam})
+			vote.Kind = learned.SeenSpam
+		case score <= clearHamScore && !abstained && outcomes[i].Verdict == policy.Accept:
+			vote.Kind = learned.SeenHam
+		default:
+			continue
 		}
+		sc.filter.senders.vote(vote)
 	}
 }
 
@@ -113,8 +121,16 @@ func (f *Filter) trainSender(sample policy.TrainRequest, h mimeparse.Header) {
 	if kind == learned.TrainedSpam && sample.Login != "" {
 		f.senders.forgetCorrespondent(sample.Login, author)
 	}
-	if domain := f.reputationDomain(author); domain != "" {
-		f.senders.vote(learned.Vote{Domain: domain, Login: sample.Login, Kind: kind})
+	vote := learned.Vote{Domain: f.reputationDomain(author), Login: sample.Login, Kind: kind}
+	if sample.Login != "" {
+		account, err := f.deps.Directory.Account(sample.Login)
+		if err != nil || account == nil {
+			return
+		}
+		vote.Created = account.Created
+	}
+	if vote.Domain != "" {
+		f.senders.vote(vote)
 	}
 }
 

@@ -110,8 +110,7 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 	login := rcpt.account.Login
 	f.Forwarded = rcpt.ownPost || sc.auth.ARC.Result == msgauth.Pass || sender.LooksForwarded(sc.view.Header, sc.client.From, rcpt.domain)
 	helo := strings.ToLower(strings.TrimSuffix(f.Helo, "."))
-	// A customer's web server may use the customer's domain as its name.
-	f.HeloForged = (helo == sc.filter.deps.Hostname || helo == string(rcpt.domain)) && !f.Authenticated && sc.auth.SPF.Result != msgauth.Pass &&
+	f.HeloForged = (helo == sc.filter.deps.Hostname || helo == string(rcpt.domain)) &&
 		f.Reverse.Status != sender.ReverseUnknown && !strings.EqualFold(f.Reverse.Name, helo)
 	if f.Author != "" {
 		if f.Correspondent, err = sc.filter.senders.isCorrespondent(login, f.Author); err != nil {
@@ -123,7 +122,7 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 		if rep, err = sc.filter.senders.reputation(domain); err != nil {
 			return err
 		}
-		f.Reputation = rep.For(login, sc.filter.deps.Now())
+		f.Reputation = rep.For(login, rcpt.account.Created, sc.filter.deps.Now())
 	}
 	f.Lookalike, err = sc.findLookalike(rcpt)
 	return err

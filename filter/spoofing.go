@@ -19,6 +19,11 @@ import (
 // that the domain signed or authorized is not spoofed, nor is the customer's own post to a mailing list.
 func (sc *messageScan) checkSpoofing(ctx context.Context) {
 	authors := sc.authors()
+	type target struct {
+		login  mail.Login
+		domain mail.Domain
+	}
+	ownPosts := map[target]bool{} // so that many recipients do not multiply the searches of the history
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
 		if rcpt.rules == nil || !claimsDomain(authors, rcpt.domain) {
@@ -29,7 +34,14 @@ func (sc *messageScan) checkSpoofing(ctx context.Context) {
 			continue
 		}
 		var err error
-		if rcpt.ownPost, err = sc.isOwnPost(rcpt, authors); rcpt.ownPost && sc.dryRun != nil {
+		key := target{rcpt.account.Login, rcpt.domain}
+		ownPost, searched := ownPosts[key]
+		if !searched {
+			if ownPost, err = sc.isOwnPost(rcpt, authors); err == nil {
+				ownPosts[key] = ownPost
+			}
+		}
+		if rcpt.ownPost = ownPost; ownPost && sc.dryRun != nil {
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "spoofing", Note: "the account sent this message itself, so the spoofing and DMARC checks do not apply"})
 		}
 		if rcpt.ownPost || rcpt.rules.Spoofing == policy.Off {

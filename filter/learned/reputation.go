@@ -1,6 +1,7 @@
 package learned
 
 import (
+	"encoding/binary"
 	"hash/fnv"
 	"slices"
 
@@ -21,7 +22,7 @@ const (
 	maxWeight       = 10 * voteWeight // of an account's ham, its spam and its training
 	dailyDecay      = 64              // weights lose 1/64 a day, and thus halve in 44 days
 	reputationDays  = 180             // an Opinion expires after this many days without a vote
-	minOpinions     = 3               // with fewer, an account sees only its own and the provider's
+	minOpinions     = 3               // accounts that must agree before their votes affect another account
 	establishedDays = 20              // days with wanted mail after which a good reputation counts fully
 
 	// A domain is bad above this share of spam, and good below the other. In between it is neutral.
@@ -46,6 +47,8 @@ type Vote struct {
 	Domain mail.Domain `cbor:"1,keyasint"` // the author's organizational domain
 	Login  mail.Login  `cbor:"2,keyasint,omitempty"`
 	Kind   VoteKind    `cbor:"3,keyasint"`
+	// Created is when the account was created. A later account with the same login does not inherit the vote.
+	Created mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
 // Reputation holds what accounts have received from one sender domain.
@@ -57,7 +60,7 @@ type Reputation struct {
 
 // Opinion holds the votes of one account.
 type Opinion struct {
-	Account   uint32 `cbor:"1,keyasint"` // hash of the login
+	Account   uint32 `cbor:"1,keyasint"` // see accountHash
 	Day       uint16 `cbor:"2,keyasint"` // of the last vote; the other fields are as of that day
 	Ham       int32  `cbor:"3,keyasint,omitempty"`
 	Spam      int32  `cbor:"4,keyasint,omitempty"`
@@ -66,9 +69,10 @@ type Opinion struct {
 	SpamVotes uint8  `cbor:"7,keyasint,omitempty"`
 }
 
-func accountHash(login mail.Login) uint32 {
+// accountHash identifies an account by its login and creation time.
+func accountHash(login mail.Login, created mail.Time) uint32 {
 	h := fnv.New32a()
-	h.Write([]byte(login))
+	h.Write(binary.BigEndian.AppendUint64([]byte(login), uint64(created)))
 	return h.Sum32()
 }
 
@@ -120,7 +124,7 @@ func (r Reputation) With(v Vote, now mail.Time) (Reputation, bool) {
 		r = Reputation{}
 	}
 	today := uint16(dayOf(now))
-	own := Opinion{Account: accountHash(v.Login), Day: today}
+	own := Opinion{Account: accountHash(v.Login, v.Created), Day: today}
 	others := make([]Opinion, 0, len(r.Opinions)+1)
 	for _, o := range r.Opinions {
 		if o.Account == own.Account {
@@ -139,29 +143,48 @@ func (r Reputation) With(v Vote, now mail.Time) (Reputation, bool) {
 	return r, true
 }
 
-// For returns the reputation as it applies to an account's mail: from -1 for a domain that sends only wanted mail,
-// to 1 for one that sends only spam. It is 0 for a domain that is unknown or sends both.
-func (r Reputation) For(login mail.Login, now mail.Time) float64 {
-	today, account, provider := uint16(dayOf(now)), accountHash(login), accountHash(sharedLogin)
-	var opinions []Opinion
+// For returns the reputation as it applies to the mail of an account, which was created at the given time: from -1 for
+// a domain that sends only wanted mail, to 1 for one that sends only spam. It is 0 for a domain that is unknown or
+// sends both.
+func (r Reputation) For(login mail.Login, created, now mail.Time) float64 {
+	today, account, provider := uint16(dayOf(now)), accountHash(login, created), accountHash(sharedLogin, 0)
+	var all, own []Opinion
+	accusers, wanted := 0, false
+	trust := 0.25 + 0.75*float64(r.HamDays)/establishedDays
 	for _, o := range r.Opinions {
 		o = o.on(today)
-		if ham, spam := o.weights(); ham+spam > 0 {
-			opinions = append(opinions, o)
-		}
-	}
-	var total, spam float64
-	trust := 0.25 + 0.75*float64(r.HamDays)/establishedDays
-	for _, o := range opinions {
-		isOwn := o.Account == account || o.Account == provider
-		if !isOwn && len(opinions) < minOpinions {
+		ham, spam := o.weights()
+		if ham+spam == 0 {
 			continue
 		}
+		if all = append(all, o); spam > ham {
+			accusers++
+		}
+		if o.Account == account || o.Account == provider {
+			if own = append(own, o); o.Trained < 0 {
+				trust, wanted = 1, wanted || o.Account == account
+			}
+		}
+	}
+	if len(all) < minOpinions {
+		all = own
+	}
+	result := combine(all, trust)
+	switch {
+	case wanted: // the account's own training outranks the votes of others
+		return min(result, 0)
+	case accusers < minOpinions:
+		return min(result, max(combine(own, trust), 0))
+	}
+	return result
+}
+
+// combine returns the reputation that opinions amount to. trust is the share of a good reputation that counts.
+func combine(opinions []Opinion, trust float64) float64 {
+	var total, spam float64
+	for _, o := range opinions {
 		h, s := o.weights()
 		total, spam = total+float64(h+s), spam+float64(s)
-		if isOwn && o.Trained < 0 {
-			trust = 1
-		}
 	}
 	if total == 0 {
 		return 0

@@ -18,7 +18,7 @@ func (fx *fixture) learnSenders(c LearnSenders) {
 // vote casts n votes on shop.example for each account.
 func (fx *fixture) vote(n int, kind VoteKind, logins ...mail.Login) {
 	for _, login := range logins {
-		fx.learnSenders(LearnSenders{Votes: slices.Repeat([]Vote{{"shop.example", login, kind}}, n)})
+		fx.learnSenders(LearnSenders{Votes: slices.Repeat([]Vote{{Domain: "shop.example", Login: login, Kind: kind}}, n)})
 	}
 }
 
@@ -26,7 +26,7 @@ func (fx *fixture) wantReputation(login mail.Login, want float64) {
 	fx.t.Helper()
 	rep, err := fx.reader().Reputation("shop.example")
 	fx.must(err)
-	if got := rep.For(login, fx.now); math.Abs(got-want) > 0.02 || len(rep.Opinions) > maxOpinions {
+	if got := rep.For(login, 0, fx.now); math.Abs(got-want) > 0.02 || len(rep.Opinions) > maxOpinions {
 		fx.t.Errorf("the reputation for %s is %.2f, want %.2f: %+v", login, got, want, rep)
 	}
 }
@@ -74,6 +74,27 @@ func TestTrainingCountsOnceAndCanBeUndone(t *testing.T) {
 	fx.wantReputation("a", -0.5)
 	fx.vote(1, TrainedSpam, sharedLogin)
 	fx.wantReputation("b", 0.5)
+}
+
+func TestOneAccountCannotDamageAReputationForOthers(t *testing.T) {
+	fx := newFixture(t)
+	fx.vote(1, SeenHam, "a", "b")
+	fx.vote(1, TrainedSpam, "x")
+	fx.wantReputation("a", 0)
+	fx.wantReputation("z", 0)
+	fx.wantReputation("x", 0.32)
+	fx.vote(1, TrainedSpam, "y", "w", "v")
+	fx.wantReputation("z", 0.71)
+	fx.vote(1, TrainedHam, "a")
+	fx.wantReputation("a", 0)
+}
+
+func TestANewAccountDoesNotInheritTheVotesOfItsLogin(t *testing.T) {
+	const first, second, now = mail.Time(1000), mail.Time(2000), mail.Time(3000)
+	rep, _ := Reputation{}.With(Vote{Domain: "shop.example", Login: "a", Created: first, Kind: TrainedSpam}, now)
+	if before, after := rep.For("a", first, now), rep.For("a", second, now); before != 0.5 || after != 0 {
+		t.Errorf("the reputation is %.2f for the account that voted, and %.2f for its successor", before, after)
+	}
 }
 
 func TestCorrespondentsAreBoundedAndExpire(t *testing.T) {

@@ -62,7 +62,7 @@ func compare(d, own mail.Domain) Likeness {
 		return Confusable
 	case length < minNameLen:
 		return Unlike
-	case name == ownName && len(ownSuffix) > 2 && isOneEditApart(suffix, ownSuffix): // .co for .com, but not .be for .de
+	case name == ownName && isGenericTLD(ownSuffix) && isOneEditApart(suffix, ownSuffix): // .co for .com, but not .be for .de
 		return Similar
 	case name == ownName:
 		return OtherSuffix
@@ -77,6 +77,9 @@ func compare(d, own mail.Domain) Likeness {
 	}
 	return Unlike
 }
+
+// isGenericTLD reports whether a public suffix is a top-level domain that belongs to no country.
+func isGenericTLD(suffix string) bool { return len(suffix) > 2 && !strings.Contains(suffix, ".") }
 
 func toUnicode(label string) string {
 	if u, err := idna.Punycode.ToUnicode(label); err == nil {

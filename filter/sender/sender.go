@@ -1,11 +1,12 @@
 // Package sender scores what is known about the sender of a message: authentication results, the client's DNS names,
 // the sender's domain and its reputation. It performs no I/O. Package filter collects the Facts, and Score turns them
-// into findings. The table in signals.go lists every signal with its points.
+// into findings. The tables in signals.go list every signal with its points.
 package sender
 
 import (
 	"math"
 	"net/netip"
+	"slices"
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -13,7 +14,7 @@ import (
 )
 
 // Stage is the name of the filter stage in the findings of this package.
-const Stage = "sender"
+const Stage = policy.SenderStage
 
 // Facts describes the sender of a message for one recipient. The zero value of each field means unknown, and scores
 // nothing.
@@ -32,7 +33,7 @@ type Facts struct {
 	// customer's submission.
 	Client     netip.Addr
 	Helo       string
-	HeloForged bool // Helo is the name of this server or of the recipient's domain
+	HeloForged bool // Helo is the name of this server or of the recipient's domain, but not of the client
 	Reverse    Reverse
 
 	EnvelopeDomain, AuthorDomain Domain
@@ -42,8 +43,13 @@ type Facts struct {
 	Correspondent bool    // the recipient's account has written to Author
 }
 
-// Score returns a finding for each signal that applies, in the order of the table.
-func Score(f *Facts) (findings []policy.Finding) {
+// Score returns a finding for each signal that applies, in the order of the tables.
+func Score(f *Facts) []policy.Finding {
+	return slices.Concat(evaluate(credits, f), limitSum(evaluate(faults, f), maxFaultPoints), evaluate(identities, f))
+}
+
+// evaluate returns a finding for each of the signals that applies, with its points rounded to tenths.
+func evaluate(signals []signal, f *Facts) (findings []policy.Finding) {
 	for _, s := range signals {
 		weight, detail := s.test(f)
 		points := math.Round(s.points*weight*10) / 10
@@ -59,9 +65,23 @@ func Score(f *Facts) (findings []policy.Finding) {
 	return findings
 }
 
+// limitSum reduces the points of the findings in proportion if their sum exceeds limit. It rounds them down to tenths.
+func limitSum(findings []policy.Finding, limit float64) []policy.Finding {
+	tenths, limitTenths := 0.0, math.Round(limit*10) // whole numbers, so that the sum is exact
+	for _, f := range findings {
+		tenths += math.Round(f.Score * 10)
+	}
+	if tenths > limitTenths {
+		for i := range findings {
+			findings[i].Score = math.Floor(math.Round(findings[i].Score*10)*limitTenths/tenths) / 10
+		}
+	}
+	return findings
+}
+
 // Names returns the names of all signals.
 func Names() (names []string) {
-	for _, s := range signals {
+	for _, s := range slices.Concat(credits, faults, identities) {
 		names = append(names, s.name)
 	}
 	return names
@@ -78,10 +98,23 @@ func (f *Facts) author() msgauth.Author {
 // earnsCredit reports whether passed authentication lowers the score. A look-alike domain passes as easily as any.
 func (f *Facts) earnsCredit() bool { return f.Lookalike.Likeness < Similar }
 
-// failuresCount reports whether failed authentication raises the score. It does not if the author is authenticated
-// in another way, or might have been but for a DNS failure.
+// mayBeAuthentic reports whether the author is authenticated, or might have been but for a DNS failure.
+func (f *Facts) mayBeAuthentic() bool { return f.Authenticated || f.author().Inconclusive }
+
+// mayPassSPF reports whether SPF passed, or might have but for a DNS failure.
+func (f *Facts) mayPassSPF() bool {
+	return f.Auth.SPF.Result == msgauth.Pass || f.Auth.SPF.Result == msgauth.TempError
+}
+
+// hasReverse reports whether the client's reverse DNS has a status. A private address has none.
+func (f *Facts) hasReverse(status ReverseStatus) bool {
+	return f.Client.IsValid() && !f.Client.IsPrivate() && !f.Client.IsLinkLocalUnicast() && f.Reverse.Status == status
+}
+
+// failuresCount reports whether failed authentication raises the score. Signs of forwarding excuse it, unless the client
+// has no PTR record: the large mailbox providers reject such a client, so it is unlikely to be a real forwarder.
 func (f *Facts) failuresCount() bool {
-	return f.Client.IsValid() && !f.Authenticated && !f.Forwarded && !f.author().Inconclusive
+	return f.Client.IsValid() && !f.mayBeAuthentic() && (!f.Forwarded || f.hasReverse(ReverseMissing))
 }
 
 // signer returns the domain of the first DKIM signature with the given result, or "".
@@ -97,7 +130,7 @@ func (f *Facts) signer(result msgauth.Result) mail.Domain {
 // worstDomain returns the sender domain with the most serious defect. An authenticated author's message is judged
 // by its envelope alone, and mildly: web servers often send with a local host name there.
 func (f *Facts) worstDomain() (d Domain, weight float64) {
-	if f.Authenticated {
+	if f.mayBeAuthentic() {
 		return f.EnvelopeDomain, 0.4
 	}
 	if f.AuthorDomain.Status > f.EnvelopeDomain.Status {

@@ -42,10 +42,30 @@ func TestScore(t *testing.T) {
 		{passes, func(f *Facts) { f.Lookalike.Likeness = Confusable }, "confusable domain (5.0)"},
 		{unknown, func(f *Facts) { f.Helo, f.Reverse.Status = "192.0.2.7", ReverseMissing }, "no reverse DNS (0.8), invalid HELO (0.7)"},
 		{unknown, func(f *Facts) { f.Helo = "[192.0.2.7]" }, ""},
-		{unknown, func(f *Facts) { f.HeloForged = true }, "forged HELO (1.5)"},
+		{auth(none, none, none), func(f *Facts) { f.HeloForged = true }, "forged HELO (1.5), no SPF or DKIM (0.5)"},
+		{auth(none, pass, none), func(f *Facts) { f.HeloForged = true }, "DKIM pass (-0.3)"},
 		{auth(none, none, none), func(f *Facts) { f.Reverse = Reverse{"7-2-0-192.dsl.example", ReverseConfirmed} }, "no SPF or DKIM (0.5), generic reverse DNS (0.5)"},
 		{auth(none, none, none), func(f *Facts) { f.EnvelopeDomain.Status, f.AuthorDomain.Status = DomainNullMX, DomainMissing }, "nonexistent domain (2.0)"},
 		{auth(none, pass, none), func(f *Facts) { f.EnvelopeDomain.Status = DomainMissing }, "nonexistent domain (0.8), DKIM pass (-0.3)"},
+
+		// A web form on a badly configured host, and a customer's sister domain.
+		{auth(none, none, fail), func(f *Facts) {
+			f.Helo, f.Reverse.Status, f.EnvelopeDomain.Status = "web01", ReverseMissing, DomainMissing
+		}, "nonexistent domain (1.4), no reverse DNS (0.5), invalid HELO (0.5), DMARC fail (0.3)"},
+		{fails, func(f *Facts) { f.Helo, f.Lookalike.Likeness = "mail", OtherSuffix }, "SPF fail (1.2), same name in another TLD (0.6), invalid HELO (0.5), DMARC fail (0.4)"},
+		{fails, func(f *Facts) { f.Lookalike.Likeness = Similar }, "similar domain (2.5), SPF fail (1.5), DMARC fail (0.5)"},
+		{unknown, func(f *Facts) { f.Client, f.Reverse.Status = netip.MustParseAddr("192.168.1.9"), ReverseMissing }, ""},
+
+		// Forwarders have a proper name.
+		{fails, func(f *Facts) { f.Forwarded, f.Reverse.Status = true, ReverseMissing }, "SPF fail (1.5), no reverse DNS (0.8), DMARC fail (0.5)"},
+		{fails, func(f *Facts) { f.Forwarded, f.Reverse = true, Reverse{"7-2-0-192.vps.example", ReverseConfirmed} }, ""},
+
+		// Without the DNS failure, these senders might have been authenticated.
+		{unknown, func(f *Facts) { f.EnvelopeDomain.Status = DomainMissing }, "nonexistent domain (0.8)"},
+		{unknown, func(f *Facts) { f.HeloForged = true }, ""},
+		{auth(none, none, none), func(f *Facts) {
+			f.Auth.SPF.Result, f.Reverse = msgauth.TempError, Reverse{"o1.192-0-2-7.bulk.example", ReverseConfirmed}
+		}, ""},
 	} {
 		f := Facts{Author: "anna@shop.example", Client: netip.MustParseAddr("192.0.2.7"), Helo: "mx.shop.example"}
 		if c.auth(&f); c.change != nil {
@@ -74,11 +94,11 @@ func TestEverySignalIsDocumented(t *testing.T) {
 }
 
 func TestFindLookalike(t *testing.T) {
-	own := []mail.Domain{"mail.bouwman.nl", "bouwman.be", "abc.nl", "smith.com", "xn--mller-bau-q9a.de"}
+	own := []mail.Domain{"mail.bouwman.nl", "bouwman.be", "abc.nl", "smith.com", "pereira.com.br", "xn--mller-bau-q9a.de"}
 	for domain, want := range map[string]Likeness{
 		"bouwman.nl": Unlike, "news.bouwman.be": Unlike, "bakker.nl": Unlike, "bouwman.zendesk.com": Unlike,
 		"abd.nl": Unlike, "abc.com": Unlike, "smyth.com": Unlike, "bouwmannen.nl": Unlike,
-		"bouwman.com": OtherSuffix, "bouwman.de": OtherSuffix, "bouwman.co.uk": OtherSuffix,
+		"bouwman.com": OtherSuffix, "bouwman.de": OtherSuffix, "bouwman.co.uk": OtherSuffix, "pereira.com.ar": OtherSuffix,
 		"bouman.nl": Similar, "bowuman.nl": Similar, "bouw-man.com": Similar, "bouwmán.nl": Similar, "muller-bau.de": Similar,
 		"smith.co": Similar, "bouwman.nl.evil.example": Similar, "bouwman-nl.com": Similar,
 		"b0uwman.nl": Confusable, "bouwrnan.nl": Confusable, "x.bouvvman.com": Confusable, "b\u043euwman.nl": Confusable, "\u0430bc.nl": Confusable,

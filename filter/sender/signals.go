@@ -13,19 +13,28 @@ import (
 // the signal is about.
 type signalTest func(*Facts) (weight float64, detail string)
 
-// signals lists every signal. A message is tagged at 5 points, and the content of ordinary mail scores up to 2. Only
-// a confusable domain can therefore tag such mail by itself. Passed authentication is worth -1 in total, because
-// spammers authenticate too.
-//
-// The names are stored in the history, and the portal translates them.
-var signals = []struct {
+// maxFaultPoints limits the sum of the faults. A message is tagged at 5 points, and the content of ordinary mail scores
+// up to 2, so a badly configured sender does not get such mail tagged.
+const maxFaultPoints = 2.9
+
+// signal is one thing that can be known about a sender. Its name is stored in the history, and the portal translates it.
+type signal struct {
 	name   string
 	points float64
 	test   signalTest
-}{
+}
+
+// credits lists the signals for passed authentication. They are worth only -1 in total, because spammers authenticate
+// too.
+var credits = []signal{
 	{"SPF pass", -0.2, spfPass},
 	{"DKIM pass", -0.3, dkimPass},
 	{"DMARC pass", -0.5, dmarcPass},
+}
+
+// faults lists the signals that legitimate senders also show, often several at once: web forms, small servers,
+// forwarders and the customer's sister companies.
+var faults = []signal{
 	{"SPF fail", 1.5, spfResult(msgauth.Fail)},
 	{"SPF softfail", 0.8, spfResult(msgauth.SoftFail)},
 	{"DKIM fail", 0.3, dkimFail},
@@ -42,10 +51,13 @@ var signals = []struct {
 	{"null MX", 1.5, domainStatus(DomainNullMX)},
 	{"no mail server", 1, domainStatus(DomainNoServer)},
 
+	{"same name in another TLD", 0.8, likeness(OtherSuffix)},
+}
+
+// identities lists the signals about who the author is. Only a confusable domain can tag ordinary mail by itself.
+var identities = []signal{
 	{"confusable domain", 5, likeness(Confusable)},
 	{"similar domain", 2.5, likeness(Similar)},
-	{"same name in another TLD", 0.8, likeness(OtherSuffix)},
-
 	{"bad reputation", 2.8, reputation(1)},
 	{"good reputation", -2, reputation(-1)},
 	{"known correspondent", -20, correspondent},
@@ -97,14 +109,14 @@ func unauthenticated(f *Facts) (float64, string) {
 
 func reverseStatus(status ReverseStatus) signalTest {
 	return func(f *Facts) (float64, string) {
-		return when(f.Client.IsValid() && f.Reverse.Status == status, f.Client.String())
+		return when(f.hasReverse(status), f.Client.String())
 	}
 }
 
 // genericReverse applies to a name that an access provider generated from the address, as for a home connection.
 // Bulk mail services number their hosts in the same way, but they authenticate.
 func genericReverse(f *Facts) (float64, string) {
-	if !f.Client.Is4() || f.Reverse.Status != ReverseConfirmed || f.Auth.SPF.Result == msgauth.Pass || !f.failuresCount() {
+	if !f.Client.Is4() || f.Reverse.Status != ReverseConfirmed || f.mayPassSPF() || !f.failuresCount() {
 		return 0, ""
 	}
 	var numbers []int
@@ -131,8 +143,10 @@ func invalidHelo(f *Facts) (float64, string) {
 	return when(!strings.Contains(name, ".") || name == "localhost.localdomain", f.Helo)
 }
 
+// forgedHelo applies only to an unauthenticated client, because a customer's web server may use the customer's domain
+// as its name.
 func forgedHelo(f *Facts) (float64, string) {
-	return when(f.Client.IsValid() && f.HeloForged, f.Helo)
+	return when(f.Client.IsValid() && f.HeloForged && !f.mayBeAuthentic() && !f.mayPassSPF(), f.Helo)
 }
 
 func domainStatus(status DomainStatus) signalTest {
