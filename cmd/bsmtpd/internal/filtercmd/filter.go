@@ -222,8 +222,8 @@ or an mbox file. For a message in a queue, the quarantine or the trash, pass its
 to --id.
 
 Training applies to all accounts, or with --account to one customer. --undo reverses
-training done in the last 60 days. This command trains only the built-in classifier, which
-is not consulted while Rspamd is in use. Rspamd does its own learning.
+training done in the last 60 days. Training also counts toward the reputation of an
+authenticated sender's domain. It does not reach Rspamd, which does its own learning.
 
 Exit code 3 means that there was nothing to train or undo.`,
 		Example: `  bsmtpd filter train --spam junk.mbox
