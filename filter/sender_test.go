@@ -115,7 +115,7 @@ func TestMailFromACorrespondentIsNotSpam(t *testing.T) {
 func TestReputationComesFromContentAndTraining(t *testing.T) {
 	withSenders(t, func(fx *fixture) {
 		const other, bad = "198.51.100.9", "bad reputation"
-		spam, doubtful := messageWithScore("10"), messageWithScore("4")
+		spam, doubtful := messageWithScore("10"), messageWithScore("5.5")
 		for range 3 {
 			fx.send(other, anna, spam, jansen...) // forged
 			replayed := strings.Replace(spam, "To: info@jansen.example", "To: a@else.example", 1)

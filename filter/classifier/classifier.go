@@ -1,6 +1,7 @@
 // Package classifier scores how likely a message is to be spam, based on its words, header and structure.
 //
-// The built-in base [Model] is a linear model of words, word pairs and structural traits, and needs no training.
+// The built-in base [Model] is a linear model of words, word pairs and structural traits, and needs no training. It
+// ignores the words of a message in an unknown language, and the original message inside a bounce or report.
 // Training by customers and operators adds a [Count] for each token. Package filter/learned replicates these
 // counts, and the classifier reads them through a [TokenStore]. [Classify] combines both into a [Result]:
 //
@@ -16,7 +17,7 @@ import (
 
 // Result is the classification of a message.
 type Result struct {
-	// Score is positive for a message that appears to be spam. Most scores are between -2 and 2.
+	// Score is positive for a message that appears to be spam. Most scores are between -1 and 2.
 	Score float64
 	// Reasons describes the strongest evidence for the verdict, for display.
 	Reasons []string
@@ -33,19 +34,34 @@ func Classify(msg *mimeparse.Summary, store TokenStore) Result { return Base().C
 func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 	e := extractor{model: m}
 	e.extract(msg)
-	score := weightUnit*(float64(e.traitSum)+float64(e.wordSum)*Scale(e.knownWords)) - unknownTextDiscount(e.knownWords)
 	similarity, tokenScore := 0.0, 0.0
 	if store != nil {
 		similarity, tokenScore = e.tokens.score(store)
-		score += similarity + tokenScore
 	}
-	return Result{Score: score, Reasons: e.reasons(score > 0, similarity, tokenScore)}
+	var score float64
+	var remarks []string
+	if kind := reportKind(msg); kind != "" {
+		e = extractor{model: m}
+		e.extractText(msg.Header, reportText(msg))
+		score, remarks = -reportDiscount, append(remarks, kind)
+	}
+	if !e.coverage.isKnownLanguage() {
+		e.wordSum, e.knownWords, e.top.words = 0, 0, [2][maxWordReasons]reason{}
+		remarks = append(remarks, unknownLanguage)
+	}
+	score += weightUnit*(float64(e.traitSum)+float64(e.wordSum)*Scale(e.knownWords)) - unknownTextDiscount(e.knownWords)
+	score = max(score, minBaseScore) + similarity + tokenScore
+	return Result{Score: score, Reasons: append(remarks, e.reasons(score > 0, similarity, tokenScore)...)}
 }
+
+// minBaseScore is the lowest score without training. Phishing often copies the text of wanted mail, so wording must
+// not outweigh other evidence, such as a listed link.
+const minBaseScore = -1
 
 // unknownTextDiscount returns the amount subtracted from the score of a message with few words known to the model,
 // such as a short personal note or text in another language. Structural traits alone are weak evidence, and a false
 // positive costs more than missed spam.
-func unknownTextDiscount(known int) float64 { return 0.6 * max(0, 1-float64(known)/12) }
+func unknownTextDiscount(known int) float64 { return 0.35 * max(0, 1-float64(known)/12) }
 
 // Feature is a word, a word pair or a trait of a message.
 type Feature struct {
@@ -72,21 +88,33 @@ type extractor struct {
 	seenTraits [NumTraits]bool
 	traitSum   int // sum of the weights of the seen traits
 	top        topReasons
+	coverage   coverage
 
-	numWords, numQuoted, numChars, numUpper int
-	prev, prev2                             uint64 // hashes of the previous two words
-	prevOffset                              int    // offset of the previous word; -1 if it was replaced by a class
-	subject, domain                         string
-	tokens                                  tokenSet
+	numWords, numQuoted int
+	prev, prev2         uint64 // hashes of the previous two words
+	prevOffset          int    // offset of the previous word; -1 if it was replaced by a class
+	from                mimeparse.Address
+	subject             string
+	tokens              tokenSet
 }
 
 // extract processes the subject, text parts and structure of a message.
 func (e *extractor) extract(msg *mimeparse.Summary) {
-	e.subject = strings.TrimSpace(msg.Header.Decoded("Subject"))
+	if from := msg.Header.Addresses("From"); len(from) > 0 {
+		e.from, e.tokens.sender = from[0], hashString(sectionSubject, from[0].Addr)
+	}
+	e.extractText(msg.Header, msg.Texts)
+	e.addStructureTraits(msg)
+}
+
+// extractText processes the subject and the text parts.
+func (e *extractor) extractText(h mimeparse.Header, texts []mimeparse.Text) {
+	e.addTrait(bias, true)
+	e.subject = strings.TrimSpace(h.Decoded("Subject"))
 	e.tokenize(sectionSubject, stripListTag(e.subject))
 	longest := 0
-	for i := range msg.Texts {
-		t := &msg.Texts[i]
+	for i := range texts {
+		t := &texts[i]
 		// Skip an HTML part that probably repeats the plain text.
 		if i > 0 && t.HTML && len(t.Text) < 2*longest {
 			continue
@@ -96,7 +124,6 @@ func (e *extractor) extract(msg *mimeparse.Summary) {
 		e.tokenize(sectionLead, leadText(text))
 		e.tokenize(sectionBody, text)
 	}
-	e.addStructureTraits(msg)
 }
 
 // addFeature adds the word text[start:end] with hash h, and the pair that it forms with the previous word. isClass
@@ -106,15 +133,19 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 	if isClass {
 		e.addWeight(h, "")
 		start = -1
-	} else {
-		e.addWeight(h, text[start:end])
+	} else if known := e.addWeight(h, text[start:end]); sec == sectionBody {
+		e.coverage.addWord(text[start:end], known)
 	}
 	if e.prev != 0 {
 		pair := ""
 		if start >= 0 && e.prevOffset >= 0 {
 			pair = text[e.prevOffset:end]
 		}
+		before := e.knownWords
 		e.addWeight(mix(e.prev*fnvPrime^h)|1<<63, pair)
+		if sec == sectionBody && len(pair) > 2*minCoverageLen {
+			e.coverage.knownPairs += e.knownWords - before
+		}
 	}
 	switch sec {
 	case sectionBody:
@@ -131,20 +162,22 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 	e.prev2, e.prev, e.prevOffset = e.prev, h, start
 }
 
-// addWeight adds the model's weight for a word or pair, at most once per message.
-func (e *extractor) addWeight(h uint64, text string) {
+// addWeight adds the model's weight for a word or pair, at most once per message. It reports whether the model knows
+// the feature.
+func (e *extractor) addWeight(h uint64, text string) bool {
 	if e.features != nil {
 		*e.features = append(*e.features, Feature{h, text})
-		return
+		return true
 	}
 	w, slot := e.model.lookup(h)
-	if w == 0 || e.seenWords[slot/64]&(1<<(slot%64)) != 0 {
-		return
+	if slot < 0 || e.seenWords[slot/64]&(1<<(slot%64)) != 0 {
+		return slot >= 0
 	}
 	e.seenWords[slot/64] |= 1 << (slot % 64)
 	e.wordSum += w
 	e.knownWords++
 	e.top.addWord(w, text)
+	return true
 }
 
 // addTrait adds the weight of t if present is true, at most once per message.

@@ -141,28 +141,86 @@ func TestShortMessageIsHam(t *testing.T) {
 	}
 }
 
-// businessSamples returns typical mail between small companies and their customers, which was not used to train the
-// base model. See train/business_mail.txt for the file format.
-func businessSamples(tb testing.TB) (corpus []sample) {
+// exampleSamples returns the model-written messages in a file of testdata, which were not used to train the base
+// model. Each starts with a line "= SUBJECT".
+func exampleSamples(tb testing.TB, name string) (corpus []sample) {
 	tb.Helper()
-	text, err := os.ReadFile("testdata/business_mail.txt")
+	text, err := os.ReadFile("testdata/" + name)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	for _, entry := range strings.Split("\n"+string(text), "\n= ")[1:] {
 		subject, body, _ := strings.Cut(entry, "\n")
-		corpus = append(corpus, sample{"letters", subject, "From: Anna Smit <anna@dakwerk.example>\nTo: info@jansen.example\nSubject: " + subject +
-			"\nDate: Mon, 21 Dec 2026 12:00:00 +0100\nMessage-ID: <abc@dakwerk.example>\n\n" + body})
+		corpus = append(corpus, sample{"ham", subject, plainMessage(subject, body)})
 	}
 	return corpus
+}
+
+// plainMessage returns a message whose header has no traits.
+func plainMessage(subject, body string) string {
+	return "From: Anna Smit <anna@dakwerk.example>\nTo: info@jansen.example\nSubject: " + subject +
+		"\nDate: Mon, 21 Dec 2026 12:00:00 +0100\nMessage-ID: <abc@dakwerk.example>\nContent-Type: text/plain; charset=utf-8\n\n" + body
 }
 
 // Business mail routinely mentions invoices, offers, prices and payments. These words must not cause false
 // positives.
 func TestBusinessMailIsHam(t *testing.T) {
-	for _, s := range businessSamples(t) {
+	for _, s := range exampleSamples(t, "business_mail.txt") {
 		if v := Classify(summarize(t, s.text), nil); v.IsSpam() {
 			t.Errorf("%q has %+.2f: %q", s.name, v.Score, v.Reasons)
+		}
+	}
+}
+
+// fraudText is an advance-fee fraud that is not in the training data.
+const fraudText = "Dear friend, I am the attorney of your late relative, who left $7.5 million in our bank. I want to present you as the next of kin " +
+	"and beneficiary of this fund. Kindly get back to me with your full name and phone number for more details.\n"
+
+func TestKnownLanguages(t *testing.T) {
+	for _, c := range []struct {
+		subject, body string
+		spam          bool
+	}{
+		{"Greetings", fraudText, true},
+		{"Spende", "Guten Tag, ich bin Witwe und an Krebs erkrankt. Ich möchte Ihnen 3,5 Millionen Euro spenden. Kontaktieren Sie mich für weitere Informationen.", true},
+		{"Donatie", "Beste vriend, ik heb de loterij gewonnen en wil 2,5 miljoen euro aan u doneren. Neem contact met mij op voor meer informatie.", true},
+		{"Confirm your address", "Thank you for signing up. Please click the link below to activate your account.\nhttps://dakwerk.example/a", false},
+		{"Ihre Rechnung", "Sehr geehrter Kunde, im Anhang finden Sie Ihre Rechnung über 49,95 Euro. Bitte überweisen Sie den Betrag innerhalb von 14 Tagen.", false},
+		{"Je pakket is onderweg", "Goed nieuws! Je bestelling is verzonden en wordt morgen bezorgd. Klik hier om je pakket te volgen.", false},
+	} {
+		if v := Classify(summarize(t, plainMessage(c.subject, c.body)), nil); v.IsSpam() != c.spam || slices.Contains(v.Reasons, unknownLanguage) {
+			t.Errorf("%q has %+.2f: %q", c.subject, v.Score, v.Reasons)
+		}
+	}
+}
+
+func TestAbstainsInUnknownLanguage(t *testing.T) {
+	for _, s := range exampleSamples(t, "unknown_languages.txt") {
+		msg := summarize(t, s.text)
+		if v := Classify(msg, nil); v.Score > -0.5 || !slices.Contains(v.Reasons, unknownLanguage) {
+			t.Errorf("%q has %+.2f: %q", s.name, v.Score, v.Reasons)
+		}
+		store := memStore{}
+		store.train(msg, 1, 0)
+		if v := Classify(msg, store); !v.IsSpam() {
+			t.Errorf("%q has %+.2f after it was trained as spam", s.name, v.Score)
+		}
+	}
+}
+
+func TestPaddingDoesNotHideSpam(t *testing.T) {
+	if v := Classify(summarize(t, plainMessage("Greetings", fraudText+strings.Repeat("xqzvk wrrtzp jjkqx ", 200))), nil); !v.IsSpam() {
+		t.Errorf("padded spam has %+.2f: %q", v.Score, v.Reasons)
+	}
+}
+
+func TestIsLargeSum(t *testing.T) {
+	for text, want := range map[string]bool{
+		"US$4.5 Million dollars": true, "2 miljoen euro": true, "1.500.000,00 Euro": true, "$4,800,000.00 USD": true,
+		"EUR 15.000,00 in total": false, "a million thanks": false, "10.000 at 12.000 feet": false,
+	} {
+		if got := slices.ContainsFunc(Features(summarize(t, "\n"+text)), func(f Feature) bool { return f.ID == uint64(largeSum) }); got != want {
+			t.Errorf("%q: got %v", text, got)
 		}
 	}
 }

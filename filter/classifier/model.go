@@ -5,10 +5,8 @@ import (
 	"math"
 )
 
-// baseModel is the encoded built-in model, which applies before any training. See base.md for its training data. To
-// regenerate it, run:
-//
-//	go run ./filter/classifier/train FILE…
+// baseModel is the encoded built-in model, which applies before any training. base.md describes its training data
+// and how to rebuild it.
 //
 //go:embed base.model
 var baseModel string
@@ -20,7 +18,7 @@ var baseModel string
 type Model struct{ table, traits string }
 
 const (
-	tableSlots = 1 << 16
+	tableSlots = 1 << 18
 	weightUnit = 1.0 / 256 // score value of a stored weight of 1
 	fileSize   = 2*NumTraits + 4*tableSlots
 )
@@ -41,13 +39,13 @@ func (m Model) traitWeight(t trait) int {
 	return int(int16(uint16(m.traits[2*t]) | uint16(m.traits[2*t+1])<<8))
 }
 
-// lookup returns the weight and table slot for a word hash. The weight is 0 for an unknown word.
+// lookup returns the weight and table slot for a word hash. The slot is -1 for an unknown word.
 func (m Model) lookup(h uint64) (weight, slot int) {
 	for i := int(h % tableSlots); ; i = (i + 1) % tableSlots {
 		e := m.table[4*i : 4*i+4]
 		entry := uint32(e[0]) | uint32(e[1])<<8 | uint32(e[2])<<16 | uint32(e[3])<<24
 		if entry == 0 {
-			return 0, 0
+			return 0, -1
 		}
 		if entry>>8 == uint32(h>>40) {
 			return int(int8(entry)), i
@@ -61,13 +59,14 @@ type Weight struct {
 	Value   float64
 }
 
-// EncodeModel encodes weights for ParseModel. Once the table is three-quarters full, the remaining words are
-// dropped, so weights should be ordered strongest first.
+// MaxWeights is the number of weights that a model can hold. It leaves a quarter of the table free.
+const MaxWeights = tableSlots * 3 / 4
+
+// EncodeModel encodes weights for ParseModel. It drops the weights after the first MaxWeights.
 func EncodeModel(weights []Weight) string {
 	file := make([]byte, fileSize)
 	table := file[2*NumTraits:]
-	free := tableSlots * 3 / 4
-	for _, w := range weights {
+	for _, w := range weights[:min(len(weights), MaxWeights)] {
 		value := math.Round(w.Value / weightUnit)
 		if w.Feature < NumTraits {
 			v := uint16(int16(max(-math.MaxInt16, min(value, math.MaxInt16))))
@@ -75,14 +74,10 @@ func EncodeModel(weights []Weight) string {
 			continue
 		}
 		v := int8(max(-127, min(value, 127)))
-		if v == 0 || free == 0 {
-			continue
-		}
 		i := w.Feature % tableSlots
 		for table[4*i] != 0 {
 			i = (i + 1) % tableSlots
 		}
-		free--
 		fingerprint := w.Feature >> 40
 		table[4*i], table[4*i+1], table[4*i+2], table[4*i+3] = byte(v), byte(fingerprint), byte(fingerprint>>8), byte(fingerprint>>16)
 	}

@@ -1,12 +1,19 @@
 package classifier
 
-import "strings"
+import (
+	"strings"
+	"unicode/utf8"
+)
 
 // MaxWords limits the body words read from a message, across all its text parts.
 const MaxWords = 1500
 
 // maxWordLen is the maximum length of a word in bytes. Longer strings are not treated as natural-language words.
 const maxWordLen = 24
+
+// stemLen is the length in bytes of the prefix by which a long word is also counted. Its inflections and compounds
+// then share a feature, which matters in languages with few training examples.
+const stemLen = 5
 
 // section identifies the part of a message in which a word occurs. The same word is a different feature in each
 // section.
@@ -17,6 +24,7 @@ const (
 	sectionBody    section = 0xcbf29ce484222325
 	sectionSubject section = 0x9ae16a3b2f90404f
 	sectionLead    section = 0x3949c7dec6a0a6e5 // the start of a text; see leadText
+	sectionStem    section = 0x6a09e667f3bcc908 // the start of a long word in the body; see stemLen
 	sectionLink    section = 0xc949c7dec6a0a6e5
 )
 
@@ -112,6 +120,7 @@ func (e *extractor) tokenize(sec section, text string) {
 		case sec == sectionBody && colon > i && strings.HasPrefix(text[colon:end], "://"):
 			e.addFeature(sec, sec.classHash(classLink), text, i, end, true)
 		case at > i && end > at+1:
+			e.addTrait(textFreemail, e.isOtherFreemail(strings.Trim(text[i+strings.IndexByte(text[i:at], ':')+1:end], "*.[]")))
 			e.addFeature(sec, sec.classHash(classAddress), text, i, end, true)
 		default:
 			e.tokenizeChunk(sec, text, i, end)
@@ -165,7 +174,6 @@ func (e *extractor) tokenizeChunk(sec section, text string, i, end int) {
 			h = (h ^ uint64(l)) * fnvPrime
 		}
 		e.addWord(sec, text, start, i, digits, h)
-		e.countUpper(text[start:i])
 	}
 }
 
@@ -174,7 +182,8 @@ func (e *extractor) addWord(sec section, text string, start, end, digits int, h 
 	n, class := end-start, 0
 	switch {
 	case digits == 0 && n > maxWordLen:
-		e.addTrait(longWord, n < 80)
+		// Long words are normal in scripts without spaces, unless they are undecodable.
+		e.addTrait(longWord, 32 <= n && n < 80 && (text[start] < utf8.RuneSelf || strings.Contains(text[start:end], "\ufffd")))
 		return
 	case digits > 0 && start > 0 && hasCurrencySuffix(text[:start]):
 		class = classPrice
@@ -190,20 +199,14 @@ func (e *extractor) addWord(sec section, text string, start, end, digits int, h 
 	} else {
 		h = mix(h)
 	}
+	if digits == 0 && n >= stemLen && sec == sectionBody {
+		e.addWeight(hashString(sectionStem, text[start:start+stemLen])|1<<63, "")
+	}
+	e.addTrait(largeSum, sec != sectionLink && isLargeSum(text, start))
 	e.addFeature(sec, h, text, start, end, class > 0)
 }
 
 // hasCurrencySuffix reports whether text ends with a currency symbol.
 func hasCurrencySuffix(text string) bool {
 	return text[len(text)-1] == '$' || strings.HasSuffix(text, "€") || strings.HasSuffix(text, "£")
-}
-
-// countUpper adds word to the counts of upper-case and total characters.
-func (e *extractor) countUpper(word string) {
-	for i := range len(word) {
-		if 'A' <= word[i] && word[i] <= 'Z' {
-			e.numUpper++
-		}
-	}
-	e.numChars += len(word)
 }

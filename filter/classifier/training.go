@@ -101,7 +101,7 @@ func (ts *tokenSet) list() (tokens []uint64, firstPhrase int) {
 	return append(tokens, ts.phrases.hashes[:ts.phrases.n]...), firstPhrase
 }
 
-// Parameters for the effect of training on a score. Without training, most scores are between -2 and 2.
+// Parameters for the effect of training on a score. Without training, most scores are between -1 and 2.
 const (
 	maxSimilarityScore = 2.5 // for a near duplicate of a trained message
 	maxWordScore       = 1.0 // for words typical of trained messages

@@ -4,100 +4,58 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"slices"
 
 	"bsmtpd/filter/classifier"
 )
 
-// crossValidate scores each message with a model trained on the other folds. It prints how many messages per folder
-// are marked as spam at several thresholds.
-func crossValidate(msgs []*message, folds int, byOrigin bool) {
-	foldOf := func(m *message) int {
-		h := fnv.New32a()
-		if byOrigin {
-			h.Write([]byte(m.origin))
-		} else {
-			h.Write([]byte(m.name))
-		}
-		return int(h.Sum32()>>8) % folds
-	}
+// crossValidate scores each message with a model trained on the other folds. All messages of an origin are in one
+// fold. It prints how many messages of each source and label are marked as spam at three thresholds.
+func crossValidate(msgs []*message, folds int) {
 	scores := map[string][]float64{}
 	for fold := range folds {
-		var training []*message
-		for _, m := range msgs {
-			if foldOf(m) != fold {
-				training = append(training, m)
-			}
+		inFold := func(m *message) bool {
+			h := fnv.New32a()
+			h.Write([]byte(m.origin))
+			return int(h.Sum32()>>8)%folds == fold
 		}
-		weights := train(training)
+		model := classifier.ParseModel(classifier.EncodeModel(train(slices.DeleteFunc(slices.Clone(msgs), inFold))))
 		for _, m := range msgs {
-			if foldOf(m) == fold {
-				scores[m.folder] = append(scores[m.folder], score(weights, m.features))
+			if inFold(m) {
+				group := "ham  " + m.source
+				if m.spam {
+					group = "spam " + m.source
+				}
+				scores[group] = append(scores[group], model.Classify(&m.summary, nil).Score)
 			}
 		}
 	}
-	fmt.Println("messages marked as spam, by threshold offset:")
-	for _, offset := range []float64{-0.2, -0.15, -0.1, -0.05, 0, 0.05, 0.1, 0.15, 0.2} {
-		fmt.Printf("%+.2f ", offset)
-		for _, folder := range []string{"spam", "ham", "hard"} {
-			marked := 0
-			for _, s := range scores[folder] {
-				if s > offset {
-					marked++
-				}
-			}
-			n := len(scores[folder])
-			fmt.Printf("  %s %4d of %d (%.2f %%)", folder, marked, n, 100*float64(marked)/float64(max(n, 1)))
+	fmt.Printf("%-20s %8s %8s %8s %8s\n", "marked as spam", "of", "> -0.2", "> 0", "> 0.2")
+	for _, group := range slices.Sorted(maps.Keys(scores)) {
+		fmt.Printf("%-20s %8d", group, len(scores[group]))
+		for _, threshold := range []float64{-0.2, 0, 0.2} {
+			fmt.Printf(" %8d", len(slices.DeleteFunc(slices.Clone(scores[group]), func(s float64) bool { return s <= threshold })))
 		}
 		fmt.Println()
 	}
 }
 
-// score computes the same score as classifier.Classify, but from unrounded weights.
-func score(weights []classifier.Weight, features []uint64) float64 {
-	traitSum, sum, known := 0.0, 0.0, 0
-	for _, f := range features {
-		i, ok := slices.BinarySearchFunc(weights, f, func(w classifier.Weight, f uint64) int { return cmp.Compare(w.Feature, f) })
-		switch {
-		case !ok:
-		case f < classifier.NumTraits:
-			traitSum += weights[i].Value
-		default:
-			sum += weights[i].Value
-			known++
-		}
-	}
-	return traitSum + sum*classifier.Scale(known)
-}
-
 // printTopFeatures prints the n strongest ham features and spam features.
 func printTopFeatures(msgs []*message, n int) {
+	names := map[uint64]string{}
+	for _, m := range msgs {
+		for _, f := range m.features {
+			names[f.ID] = cmp.Or(names[f.ID], f.Text)
+		}
+	}
 	weights := train(msgs)
 	slices.SortStableFunc(weights, func(a, b classifier.Weight) int { return cmp.Compare(a.Value, b.Value) })
-	n = min(n, len(weights)/2)
-	print := func(title string, top []classifier.Weight) {
-		fmt.Println(title)
-		for _, w := range top {
-			fmt.Printf("  %+.2f %q\n", w.Value, featureName(msgs, w.Feature))
+	for _, label := range []string{"ham", "spam"} {
+		fmt.Println(label)
+		for _, w := range weights[:min(n, len(weights))] {
+			fmt.Printf("  %+.2f %q\n", w.Value, cmp.Or(names[w.Feature], fmt.Sprint("feature ", w.Feature)))
 		}
+		slices.Reverse(weights)
 	}
-	print("wanted", weights[:n])
-	slices.Reverse(weights)
-	print("unwanted", weights[:n])
-}
-
-// featureName returns a text from the corpus that produces the feature.
-func featureName(msgs []*message, feature uint64) string {
-	for _, m := range msgs {
-		if _, ok := slices.BinarySearch(m.trainFeatures, feature); !ok {
-			continue
-		}
-		for _, f := range classifier.Features(&m.summary) {
-			if f.ID == feature && f.Text != "" {
-				return f.Text
-			}
-		}
-		break
-	}
-	return fmt.Sprintf("feature %d", feature)
 }

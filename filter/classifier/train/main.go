@@ -1,47 +1,57 @@
 // Command train builds the base model of filter/classifier from labeled messages:
 //
-//	go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz
+//	go run ./filter/classifier/train CORPUS.tar.gz CLONES
 //
-// Each argument is a tar.gz archive with one message per file. Messages in a folder named spam are spam, and the
-// rest are ham. The examples in business_mail.txt are added, because the corpus's ham comes from mailing lists
-// rather than business correspondence. The same input yields an identical model on every machine.
+// filter/classifier/base.md describes both arguments. The model-written examples in the folder examples are added.
+// The same input yields an identical model on one CPU architecture.
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"bsmtpd/filter/classifier"
 )
 
 func main() {
-	out := flag.String("o", "filter/classifier/base.model", "write the model to `FILE`")
-	folds := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
-	byOrigin := flag.Bool("apart", false, "with -try, keep each mailing list and sender in one fold, so that test senders are unseen")
-	show := flag.Int("show", 0, "print the `N` strongest features of each class instead of writing a model")
-	flag.Parse()
-	if flag.NArg() == 0 {
-		fatal(fmt.Errorf("specify the archives to train on"))
-	}
-	msgs, err := loadCorpus(flag.Args())
-	if err != nil {
-		fatal(err)
-	}
-	switch {
-	case *folds > 1:
-		crossValidate(msgs, *folds, *byOrigin)
-	case *show > 0:
-		printTopFeatures(msgs, *show)
-	default:
-		if err := os.WriteFile(*out, []byte(classifier.EncodeModel(train(msgs))), 0o644); err != nil {
-			fatal(err)
-		}
-		fmt.Printf("%s: trained on %d messages\n", *out, len(msgs))
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "train:", err)
+		os.Exit(1)
 	}
 }
 
-func fatal(err error) {
-	fmt.Fprintln(os.Stderr, "teach:", err)
-	os.Exit(1)
+func run() error {
+	dir := flag.String("o", "filter/classifier", "write base.model and base.sum to `DIR`")
+	folds := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
+	show := flag.Int("show", 0, "print the `N` strongest features of each class instead of writing a model")
+	flag.Parse()
+	if flag.NArg() != 2 {
+		return errors.New("specify the corpus archive and the directory of clones; see filter/classifier/base.md")
+	}
+	corpus, corpusErr := loadCorpus(flag.Arg(0))
+	collected, collectedErr := loadSources(flag.Arg(1))
+	examples, err := loadExamples()
+	if err := errors.Join(corpusErr, collectedErr, err); err != nil {
+		return err
+	}
+	msgs := slices.Concat(corpus, collected, examples)
+	switch {
+	case *folds > 1:
+		crossValidate(msgs, *folds)
+		return nil
+	case *show > 0:
+		printTopFeatures(msgs, *show)
+		return nil
+	}
+	weights := train(msgs)
+	if len(weights) > classifier.MaxWeights {
+		return fmt.Errorf("%d features exceed the model's capacity of %d; raise minOrigins", len(weights), classifier.MaxWeights)
+	}
+	fmt.Printf("%d features from %d messages\n", len(weights), len(msgs))
+	model := []byte(classifier.EncodeModel(weights))
+	return errors.Join(os.WriteFile(filepath.Join(*dir, "base.model"), model, 0o644), os.WriteFile(filepath.Join(*dir, "base.sum"), []byte(checksum(model, examples)), 0o644))
 }

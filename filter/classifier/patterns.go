@@ -1,0 +1,93 @@
+package classifier
+
+import (
+	"strings"
+	"unicode"
+)
+
+// isFreemail reports whether a lower-case domain belongs to a large provider of free mailboxes, under any TLD.
+func isFreemail(domain string) bool {
+	switch name, _, _ := strings.Cut(domain, "."); name {
+	case "gmail", "googlemail", "yahoo", "ymail", "hotmail", "outlook", "aol", "yandex", "gmx", "protonmail", "proton", "zohomail", "naver", "daum", "aliyun", "sina", "qq", "163", "126":
+		return true
+	case "mail", "live":
+		return strings.Count(domain, ".") == 1
+	}
+	return false
+}
+
+// hasCheapTLD reports whether a host is under a top-level domain whose low price attracts throwaway registrations.
+func hasCheapTLD(host string) bool {
+	switch host[strings.LastIndexByte(host, '.')+1:] {
+	case "xyz", "top", "click", "icu", "buzz", "cfd", "sbs", "cyou", "bond", "monster", "quest", "rest", "lol", "loan", "win", "bid", "gq", "ml", "cf", "tk":
+		return true
+	}
+	return false
+}
+
+// isAnonymousHost reports whether a host serves anybody's links or pages under its own name: a URL shortener or
+// public cloud storage.
+func isAnonymousHost(host string) bool {
+	switch baseDomain(host) {
+	case "bit.ly", "tinyurl.com", "cutt.ly", "rb.gy", "is.gd", "t.ly", "shorturl.at", "ipfs.io", "r2.dev", "pages.dev", "workers.dev", "duckdns.org":
+		return true
+	}
+	return host == "storage.googleapis.com" || host == "firebasestorage.googleapis.com" || strings.HasSuffix(host, ".web.core.windows.net")
+}
+
+// hasTitle reports whether a display name starts with an English form of address, which real senders rarely give
+// themselves.
+func hasTitle(name string) bool {
+	end := strings.IndexAny(name, " .,")
+	switch strings.ToLower(name[:max(end, 0)]) {
+	case "mr", "mrs", "miss", "ms", "madam", "sir", "barr", "barrister", "sgt", "capt", "hon", "engr":
+		return true
+	}
+	return false
+}
+
+// isCapitals reports whether s has upper-case Latin letters and no lower-case letters.
+func isCapitals(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) && !unicode.IsUpper(r) }) && strings.ToLower(s) != s
+}
+
+// hasStyledLetters reports whether s has mathematical alphanumeric symbols, which imitate bold or italic letters
+// and evade word filters.
+func hasStyledLetters(s string) bool {
+	return strings.ContainsFunc(s, func(r rune) bool { return 0x1D400 <= r && r <= 0x1D7FF })
+}
+
+// isLargeSum reports whether the word at text[start:] is part of an amount of a million or more, such as "4.5
+// million" or "4,500,000". It works in most European languages.
+func isLargeSum(text string, start int) bool {
+	rest := text[start:]
+	if len(rest) < 7 {
+		return false
+	}
+	if rest[0] == '0' {
+		before := text[max(0, start-5):start]
+		return len(before) == 5 && (before[0] == ',' || before[0] == '.') && before[0] == before[4] && strings.HasPrefix(rest, "000")
+	}
+	if lowerTable[rest[0]] != 'm' || !strings.ContainsAny(text[max(0, start-2):start], "0123456789") {
+		return false
+	}
+	for _, prefix := range [...]string{"millio", "millon", "milion", "miljo", "milh"} {
+		if strings.EqualFold(rest[:len(prefix)], prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// isRandom reports whether a word is a long string of mixed-case letters and digits, which spammers add to make each
+// message unique. Order and ticket numbers rarely mix cases.
+func isRandom(word string) bool {
+	changes := 0
+	for i := 1; i < len(word); i++ {
+		if unicode.IsLower(rune(word[i-1])) && unicode.IsUpper(rune(word[i])) {
+			changes++
+		}
+	}
+	return len(word) >= 12 && changes >= 2 && countKind(word, charDigit) > 0 &&
+		!strings.ContainsFunc(word, func(r rune) bool { return r > unicode.MaxASCII || unicode.IsPunct(r) })
+}

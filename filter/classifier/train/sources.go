@@ -1,0 +1,129 @@
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"encoding/csv"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// source is a public collection of messages with one label. base.md lists the commits, licenses and credits.
+type source struct {
+	name   string
+	path   string // a directory or file in the directory of clones
+	spam   bool
+	weight float64 // of each message; lower for repetitive collections
+	read   func(path string) ([][]byte, error)
+}
+
+var sources = []source{
+	{"foff", "foff-milter/tests/negative", false, 4, readFiles(".eml", isFullSize)},
+	{"foff", "foff-milter/tests/positive", true, 4, readFiles(".eml", isFullSize)},
+	{"carriers", "circuit-maintenance-parser/tests/unit/data", false, 1, readFiles(".eml", func([]byte) bool { return true })},
+	{"guenter", "spamassassin/all_spam", true, 0.15, readFiles(".lorien", isIntact)},
+	{"nazario", "Zero_Day_Phishing_Project/data/Nazario.csv", true, 0.15, readCSV},
+}
+
+// isFullSize excludes the short, handwritten tests among real messages.
+func isFullSize(data []byte) bool { return len(data) >= 3000 }
+
+var japanesePattern = regexp.MustCompile(`(?i)shift.jis|2022-jp`)
+
+// isIntact excludes the copies whose beginning the mirror has cut off, and the very repetitive Japanese spam.
+func isIntact(data []byte) bool {
+	return bytes.HasPrefix(data, []byte("Delivered-To:")) && !japanesePattern.Match(data)
+}
+
+// loadSources returns the messages of all sources. dir holds their clones.
+func loadSources(dir string) (msgs []*message, err error) {
+	for _, s := range sources {
+		raw, err := s.read(filepath.Join(dir, s.path))
+		if err != nil {
+			return nil, fmt.Errorf("%w; filter/classifier/base.md lists the repositories to clone", err)
+		}
+		for _, r := range raw {
+			msgs = append(msgs, newCollected(s.name, r, s.spam, s.weight))
+		}
+	}
+	return msgs, nil
+}
+
+// strayLine matches a first line that is not a header field, such as an mbox separator.
+var strayLine = regexp.MustCompile(`\A[^:\n]*[^!-~\n][^\n]*\n`)
+
+// readFiles returns a function that reads the files with an extension below a directory, one per base name.
+func readFiles(ext string, keep func([]byte) bool) func(string) ([][]byte, error) {
+	return func(dir string) (raw [][]byte, err error) {
+		seen := map[string]bool{}
+		err = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+			if err != nil || filepath.Ext(name) != ext || seen[d.Name()] {
+				return err
+			}
+			data, err := os.ReadFile(name)
+			if err == nil && keep(data) {
+				seen[d.Name()] = true
+				raw = append(raw, data[len(strayLine.Find(data)):])
+			}
+			return err
+		})
+		return raw, err
+	}
+}
+
+// readCSV reads a table with the columns sender, receiver, date, subject and body.
+func readCSV(name string) (raw [][]byte, err error) {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	records, err := csv.NewReader(bytes.NewReader(data)).ReadAll()
+	if err != nil || len(records) == 0 || len(records[0]) < 5 {
+		return nil, fmt.Errorf("%s is not a table of messages", name)
+	}
+	for i, r := range records[1:] {
+		raw = append(raw, withNeutralHeader(i, r[3], strings.Join(strings.Fields(r[4]), " ")))
+	}
+	return raw, nil
+}
+
+// Weights of the messages in the SpamAssassin corpus, by folder. "hard" holds the few ham messages that resemble spam.
+var corpusWeights = map[string]float64{"ham": 3, "hard": 6, "spam": 2.5}
+
+// loadCorpus returns the messages of the SpamAssassin corpus, a tar.gz archive with one message per file.
+func loadCorpus(name string) (msgs []*message, err error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not a tar.gz archive: %w", name, err)
+	}
+	for t := tar.NewReader(z); ; {
+		h, err := t.Next()
+		if err == io.EOF {
+			return msgs, nil
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		if h.Typeflag != tar.TypeReg {
+			continue
+		}
+		data, err := io.ReadAll(t)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %s: %w", name, h.Name, err)
+		}
+		folder := path.Base(path.Dir(h.Name))
+		msgs = append(msgs, newCollected("spamassassin", data, folder == "spam", corpusWeights[folder]))
+	}
+}
