@@ -118,3 +118,20 @@ func TestUnscannedMailIsNotMarkedAsSpam(t *testing.T) {
 		}
 	})
 }
+
+func TestOversizedHeaderIsNeitherSpamNorAWayPastTheSpoofingSetting(t *testing.T) {
+	settings := []string{"spam-score=50", "certain-score=60", "spam=tag", "dmarc=off"}
+	for _, class := range attachment.Classes() {
+		settings = append(settings, string(class)+"=off")
+	}
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, settings...)
+		for spoofing, want := range map[string]spool.QueueName{"on": spool.QuarantineQueue("jansen"), "off": spool.AccountQueue("jansen")} {
+			fx.setPolicy("jansen", "spoofing="+spoofing)
+			fx.sendExpect(externalIP, anna, strings.Repeat("X-Note: a\r\n", 2001)+sampleMessage, jansen, "250")
+			if c := fx.takeOne(); c.queue != want || strings.Contains(c.data, policy.SpamFlag) {
+				t.Errorf("spoofing=%s: it went to %s with\n%s", spoofing, c.queue, c.copy.PrependHeaders)
+			}
+		}
+	})
+}

@@ -11,8 +11,8 @@ const (
 	HiddenAll    = HiddenFiles | HiddenAuthor | HiddenVirus
 )
 
-// strictest returns the strictest verdict that anything in h could have caused, so that exceeding an inspection
-// limit does not bypass a setting. It is at most Quarantine, because nothing was found and the message may be
+// strictest returns Quarantine if the rules would act on anything in h, so that exceeding an inspection limit does
+// not bypass a setting. The message is neither rejected nor tagged as spam, because nothing was found and it may be
 // legitimate.
 func (r *Rules) strictest(h Hidden, allowed bool) Verdict {
 	v := Accept
@@ -27,5 +27,8 @@ func (r *Rules) strictest(h Hidden, allowed bool) Verdict {
 	if h&HiddenVirus != 0 {
 		v = max(v, r.Virus)
 	}
-	return min(v, Quarantine)
+	if v == Accept {
+		return Accept
+	}
+	return Quarantine
 }
