@@ -88,18 +88,21 @@ func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
 		a := attachment.Attachment{Names: p.Names(), Type: p.Type}
 		a.Returned = mayTruncate && original.contains(p, a.Names)
-		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
+		for n < len(outlines) && outlines[n].Depth > p.Depth { // the parts of a message that was inspected as a whole
+			n++
+		}
+		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind == mimeparse.Outside) {
 			continue
 		}
-		more, needsInspection := attachment.Classify(a, p.PeekSource(attachment.HeadSize))
-		if findings = append(findings, more...); !needsInspection || p.Kind == mimeparse.NestedMessage { // its parts follow
+		head := p.PeekSource(attachment.HeadSize)
+		more, needsInspection := attachment.Classify(a, head)
+		if p.Kind == mimeparse.NestedMessage { // its parts follow, unless it is read here
+			needsInspection = attachment.IsDisguisedAsMessage(a, head)
+		}
+		if findings = append(findings, more...); !needsInspection {
 			continue
 		}
-		var size int64
-		if n < len(outlines) {
-			size = outlines[n].Size // the encoded size, which is somewhat larger than the content
-		}
-		if err := inspect(worker.File{Attachment: a, Size: size, Content: p}); err != nil {
+		if err := inspect(worker.File{Attachment: a, Size: encodedSize(outlines, n), Content: p.Source()}); err != nil {
 			return findings, err
 		}
 	}
@@ -107,4 +110,13 @@ func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.
 		sc.err = err // a failure to read the message, not of a worker
 	}
 	return findings, nil
+}
+
+// encodedSize returns the size of parts[n] and the parts nested in it, which is somewhat larger than their content.
+// It returns 0 for a part beyond the summary.
+func encodedSize(parts []mimeparse.PartInfo, n int) (size int64) {
+	for i := n; i < len(parts) && (i == n || parts[i].Depth > parts[n].Depth); i++ {
+		size += parts[i].Size
+	}
+	return size
 }

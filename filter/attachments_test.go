@@ -82,6 +82,17 @@ func TestNoAllowListLetsProgramsIn(t *testing.T) {
 	})
 }
 
+func TestArchiveDeclaredAsAMessageIsOpened(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60")
+		files := withAttachments("a.zip", nestedZIP(1), "b.zip", nestedZIP(1))
+		fx.sendExpect(externalIP, anna, strings.Replace(files, "application/octet-stream", "message/rfc822", 1), jansen, "250")
+		if c := fx.takeOne(); c.queue != spool.QuarantineQueue("jansen") || !strings.Contains(c.decision.Reason, "a.zip") || !strings.Contains(c.decision.Reason, "b.zip") {
+			t.Errorf("%+v", c.decision)
+		}
+	})
+}
+
 func TestAttachedMessageIsJudgedByItsContent(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
 		fx.addCustomer("jansen", true, "spam-score=50", "certain-score=60")

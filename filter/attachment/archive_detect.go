@@ -113,6 +113,12 @@ func mayHideArchive(f *file) bool {
 	return f.hasExt(diskImageExts) || f.hasExt(containerExts) || slices.ContainsFunc(f.names, volumeNamePattern.MatchString)
 }
 
+// The signatures that archivers search for.
+const (
+	rarSignature      = "Rar!\x1A\x07"
+	sevenZipSignature = "7z\xBC\xAF\x27\x1C"
+)
+
 // File name extensions that make applications open a file as an image or archive, regardless of its first bytes.
 const (
 	diskImageExts = "iso img udf vhd dmg"
@@ -123,9 +129,35 @@ const (
 // hasArchiveExt reports whether f has an extension that would open it in an archiver.
 func hasArchiveExt(f *file) bool { return f.hasExt(archiveExts) }
 
-// hasZipExt reports whether f is named as a ZIP file. Windows then reads it from the end, even if it starts with
-// the signature of another archive format.
-func hasZipExt(f *file) bool { return f.hasExt("zip") }
+// mayHideNamedArchive reports whether f is named as an archive that applications find even after the signature of
+// another format. Windows reads a ZIP file from the end, and archivers search for the RAR and 7z signatures.
+func mayHideNamedArchive(f *file) bool {
+	return f.hasExt("zip") || f.hasExt("rar 7z") && !hasMagic(rarSignature, sevenZipSignature)(f)
+}
+
+// inspectHiddenImage inspects f as a disk image if it is named as one and has a volume descriptor, although it starts
+// like another format. The first sectors of an image may contain anything. f.r still yields the whole content
+// afterward.
+func (ins *Inspector) inspectHiddenImage(f *file) error {
+	if !f.hasExt(diskImageExts) || f.typ.findsImages {
+		return nil
+	}
+	head, err := f.peek(isoDescriptorOffset + isoSectorSize)
+	if err != nil || !isISO(head) && !isUDF(head) {
+		return err
+	}
+	data, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	f.r = ins.newMemReader(data)
+	return ins.inspectAs(f, data, (*Inspector).inspectHiddenArchive)
+}
+
+// isUDF reports whether head is the start of a UDF image (ECMA-167).
+func isUDF(head []byte) bool {
+	return len(head) > isoDescriptorOffset+6 && string(head[isoDescriptorOffset+1:isoDescriptorOffset+6]) == "BEA01"
+}
 
 // inspectNamedArchive inspects a file that has an archive extension but starts like another format, such as PDF. It
 // searches for an appended archive, and also inspects the file as that other format.
@@ -174,7 +206,7 @@ func (ins *Inspector) inspectHiddenArchive(f *file) error {
 	case isISO(head):
 		f.typ = &fileType{name: "CD image"}
 		return ins.inspectISO(f)
-	case len(head) > isoDescriptorOffset+6 && string(head[isoDescriptorOffset+1:isoDescriptorOffset+6]) == "BEA01":
+	case isUDF(head):
 		return unreadableError("UDF disk images are not supported")
 	case !f.hasExt(diskImageExts) && !f.hasExt(containerExts): // the file merely starts with zero bytes
 		return nil
@@ -212,17 +244,24 @@ func (ins *Inspector) inspectAppended(f *file, data []byte, isImage bool) error 
 		return unreadableError("DMG disk images are not supported")
 	case isImage && len(data) >= footerSize && data[510] == 0x55 && data[511] == 0xAA:
 		return unreadableError("disk images are not supported")
-	case bytes.Contains(data, []byte(zipEndSig)):
-		return ins.inspectZipData(f, data)
 	}
-	const maxSearch = 1 << 20 // how far into a file archivers search for a signature
-	prefix := data[:min(len(data), maxSearch)]
-	if off := bytes.Index(prefix, []byte("Rar!\x1A\x07")); off >= 0 {
-		f.r = bytes.NewReader(data[off:])
-		return ins.inspectRAR(f)
+	// One signature must not hide another, so every archive is inspected.
+	if bytes.Contains(data, []byte(zipEndSig)) {
+		if err := ins.inspectAs(f, data, (*Inspector).inspectZip); err != nil {
+			return err
+		}
 	}
-	if off := bytes.Index(prefix, []byte("7z\xBC\xAF\x27\x1C")); off >= 0 {
-		return ins.inspectSevenZipData(f, data[off:])
+	prefix := data[:min(len(data), maxSignatureSearch)]
+	if off := bytes.Index(prefix, []byte(rarSignature)); off >= 0 {
+		if err := ins.inspectAs(f, data[off:], (*Inspector).inspectRAR); err != nil {
+			return err
+		}
+	}
+	if off := bytes.Index(prefix, []byte(sevenZipSignature)); off >= 0 {
+		return ins.inspectAs(f, data[off:], (*Inspector).inspectSevenZip)
 	}
 	return nil
 }
+
+// maxSignatureSearch is how far into a file archivers search for a signature.
+const maxSignatureSearch = 1 << 20

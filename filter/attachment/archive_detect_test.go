@@ -2,6 +2,7 @@ package attachment
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -46,4 +47,18 @@ func FuzzHidden(f *testing.F) {
 		return ins.inspectWithRecover(f)
 	}
 	f.Fuzz(func(t *testing.T, name string, data []byte) { inspectFuzzInput(t, name, data, open) })
+}
+
+// Applications choose the format by the extension, and skip what precedes the archive.
+func TestAnotherSignatureDoesNotHideTheNamedFormat(t *testing.T) {
+	const skippable = "\x50\x2A\x4D\x18\xFF\xFF\xFF\x00" // a Zstandard frame that covers the rest
+	rar := rarMagic + rarBlock(1, 0, rarSingleVolume, "") + rarFile("a.js", "run()", 0, 5) + rarEnd
+	iso := makeISO(true, testFile{"a.js", "run()"})
+	for _, prefix := range []string{skippable, makeGzip(t, fakeJPEG(9000)), "%PDF-1.4\n", "Received: by a\r\n\r\n", "x" + zipEndSig} {
+		for name, content := range map[string]string{"a.rar": prefix + rar, "a.iso": prefix + iso[len(prefix):]} {
+			if got := findingClasses(inspectBytes(name, []byte(content))); !slices.Contains(got, WindowsProgram) {
+				t.Errorf("%s after %.8q: %v", name, prefix, got)
+			}
+		}
+	}
 }

@@ -169,11 +169,12 @@ func (r *cabReader) nextBlock() error {
 		return errTruncated
 	}
 	compressedLen, size := int(binary.LittleEndian.Uint16(r.data[4:])), int(binary.LittleEndian.Uint16(r.data[6:]))
-	if len(r.data) < headerLen+compressedLen {
+	truncated := len(r.data) < headerLen+compressedLen // the start of the block can still be extracted
+	block := r.data[headerLen:min(headerLen+compressedLen, len(r.data))]
+	r.data = r.data[headerLen+len(block):]
+	if truncated && len(block) < len("CK") {
 		return errTruncated
 	}
-	block := r.data[headerLen : headerLen+compressedLen]
-	r.data = r.data[headerLen+compressedLen:]
 	if r.method&0xF == 0 {
 		r.block = block
 		return nil
@@ -182,10 +183,11 @@ func (r *cabReader) nextBlock() error {
 		return errCorruptCab
 	}
 	out := make([]byte, size)
-	if _, err := io.ReadFull(flate.NewReaderDict(bytes.NewReader(block[2:]), r.prevBlock), out); err != nil {
+	n, err := io.ReadFull(flate.NewReaderDict(bytes.NewReader(block[2:]), r.prevBlock), out)
+	if err != nil && !(truncated && err == io.ErrUnexpectedEOF) {
 		return errCorruptCab
 	}
-	r.block, r.prevBlock = out, out
+	r.block, r.prevBlock = out[:n], out
 	return nil
 }
 

@@ -15,6 +15,14 @@ func Classify(a Attachment, head []byte) (findings []Finding, needsInspection bo
 	return ins.findings, f.typ != nil && f.typ.inspect != nil
 }
 
+// IsDisguisedAsMessage reports whether an attachment that is declared as a message can also be opened in another way,
+// for example as an archive. Inspecting its MIME parts is then not enough. Inspector.Inspect covers both.
+func IsDisguisedAsMessage(a Attachment, head []byte) bool {
+	f := &file{names: a.Names, mime: a.Type, head: head}
+	f.typ = detectType(f)
+	return f.isFileAndMessage()
+}
+
 // Wrapper is a file format that wraps the text and attachments of a message.
 type Wrapper int
 

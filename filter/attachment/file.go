@@ -156,7 +156,22 @@ func (ins *Inspector) inspectWithRecover(f *file) (err error) {
 			err = fmt.Errorf("%v", p)
 		}
 	}()
+	if err := ins.inspectHiddenImage(f); err != nil {
+		return err
+	}
+	if f.isFileAndMessage() {
+		return ins.inspectFileAndMessage(f)
+	}
 	return f.typ.inspect(ins, f)
+}
+
+// inspectAs inspects data, the content of f, with another parser, and reports that parser's errors. It returns nil or
+// a limitError.
+func (ins *Inspector) inspectAs(f *file, data []byte, inspect func(*Inspector, *file) error) error {
+	view := *f
+	view.r, view.buffered = ins.newMemReader(data), 0
+	defer ins.release(&view)
+	return ins.reportError(&view, inspect(ins, &view))
 }
 
 // inspectNested classifies and inspects a file contained in f. size is its declared size, or negative if unknown.

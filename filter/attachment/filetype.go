@@ -14,6 +14,7 @@ type fileType struct {
 	safe     bool                          // the format is not executable under any name
 
 	runsScripts bool // the format's viewer runs the JavaScript files in it, as a browser would
+	findsImages bool // inspect searches for a disk image
 }
 
 // Names of the file types that other code refers to.
@@ -28,9 +29,9 @@ const (
 func fileTypes() []fileType {
 	return []fileType{
 		{name: "ZIP file", match: hasMagic("PK\x03\x04", "PK\x05\x06", "PK\x07\x08", "PK00PK\x03\x04"), inspect: (*Inspector).inspectZip},
-		{name: typeNamedArchive, match: hasZipExt, inspect: (*Inspector).inspectNamedArchive},
-		{name: "RAR archive", match: hasMagic("Rar!\x1A\x07"), inspect: (*Inspector).inspectRAR},
-		{name: "7z archive", match: hasMagic("7z\xBC\xAF\x27\x1C"), inspect: (*Inspector).inspectSevenZip},
+		{name: typeNamedArchive, match: mayHideNamedArchive, inspect: (*Inspector).inspectNamedArchive},
+		{name: "RAR archive", match: hasMagic(rarSignature), inspect: (*Inspector).inspectRAR},
+		{name: "7z archive", match: hasMagic(sevenZipSignature), inspect: (*Inspector).inspectSevenZip},
 		{name: "gzip file", match: hasMagic(gzipMagic), inspect: (*Inspector).inspectGzip},
 		{name: "bzip2 file", match: isBzip2, inspect: (*Inspector).inspectBzip2},
 		{name: "xz file", match: hasMagic("\xFD7zXZ\x00"), inspect: (*Inspector).inspectXZ},
@@ -53,7 +54,7 @@ func fileTypes() []fileType {
 		{name: "uuencoded file", match: isUUEncoded, inspect: (*Inspector).inspectUUEncoded},
 		{name: typeMessage, match: isMessage, inspect: (*Inspector).inspectMessage},
 		{name: "web page", match: isHTML, inspect: (*Inspector).inspectHTML},
-		{name: "archive", match: mayHideArchive, inspect: (*Inspector).inspectHiddenArchive}, // no signature
+		{name: "archive", match: mayHideArchive, inspect: (*Inspector).inspectHiddenArchive, findsImages: true}, // no signature
 
 		{name: "picture", safe: true, match: hasMagic("\xFF\xD8\xFF", "\x89PNG\r\n", "GIF87a", "GIF89a", "II*\x00", "MM\x00*", "\x00\x00\x01\x00", "8BPS")},
 		{name: "audio or video file", safe: true, match: isMedia},

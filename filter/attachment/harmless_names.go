@@ -19,6 +19,8 @@ func (f *file) isHarmlessUnderName(p *programType) bool {
 		return false
 	case p.ext == "js": // mail clients name an attached message after its subject
 		return isInvalidJScript(f.head)
+	case slices.Contains([]string{"gadget", "msix", "msixbundle", "appx", "appxbundle"}, p.ext): // ZIP files, read from the end
+		return false
 	}
 	// A message can also be a valid batch file, for example, so only formats with a signature are ruled out.
 	return (!p.anyContent || p.ext == "lnk" || p.ext == "chm" || p.ext == "reg") && f.typ != nil && f.typ.name == typeMessage
@@ -30,8 +32,8 @@ var (
 	jscriptErrorPattern = regexp.MustCompile(`(?i)^(([^"'/@]|"[^"\\]*")*@|received: from [a-z0-9]+\.[a-z])`)
 
 	// jscriptEscapePattern matches what could hide such an error: comments, continued strings, conditional
-	// compilation, and control characters that end a script.
-	jscriptEscapePattern = regexp.MustCompile(`(?i)/\*|<!--|-->|\\(\r|$)|@(cc_on|if|set)\b|[\x00\x1A]`)
+	// compilation, control characters that end a script, and an @ that may be the second byte of a character.
+	jscriptEscapePattern = regexp.MustCompile(`(?i)/\*|<!--|-->|\\(\r|$)|@(cc_on|if|set)\b|[\x00\x1A]|[^\x00-\x7F]@`)
 )
 
 // isInvalidJScript reports whether head starts with a message header that cannot be compiled as JScript. Windows
@@ -41,6 +43,7 @@ func isInvalidJScript(head []byte) bool {
 	if !isMessage(&file{mime: "message/rfc822", head: head}) || head[0] > '~' { // a byte order mark changes the encoding
 		return false
 	}
+	head = head[:bytes.LastIndexByte(head, '\n')+1] // the rest of an incomplete line could hide the error
 	for line := range bytes.SplitSeq(head, []byte("\n")) {
 		if len(bytes.TrimSpace(line)) == 0 || jscriptEscapePattern.Match(line) {
 			break
@@ -87,6 +90,9 @@ func (f *file) packageMarker() string {
 // overridesName reports whether an archive member must be inspected under other, a second name that some archivers
 // use in place of name.
 func overridesName(other, name string) bool {
+	if _, ext := cutExt(strings.TrimRight(other, ". ")); ext == "js" && isProgramName(name) { // an e-book excuses only other
+		return false
+	}
 	marker := func(name string) string { return (&file{names: []string{name}}).packageMarker() }
 	return isProgramName(other) || other != "" && marker(name) != "" && marker(other) == ""
 }

@@ -19,6 +19,9 @@ func TestJavaScriptIsHarmlessOnlyInAnEBook(t *testing.T) {
 	wantClasses(t, "a.epub", book("quiz.vbs", "run"), "a.epub › quiz.vbs windows-programs")
 	wantClasses(t, "a.epub", book("quiz.js", exe), "a.epub › quiz.js windows-programs")
 	wantClasses(t, "a.epub", book("b.zip", script), "a.epub › b.zip › quiz.js windows-programs")
+	if got := zipName([]byte("a.vbs"), []byte("\x75\x70\x09\x00\x01crc.a.js")); got != "a.vbs" {
+		t.Errorf("a member named a.vbs and a.js is inspected as %s", got)
+	}
 	gz := makeGzip(t, script)
 	wantClasses(t, "a.epub.gz", gz[:3]+"\x08"+gz[4:10]+"a.zip\x00"+gz[10:], "a.epub.gz › a.zip › quiz.js windows-programs")
 
@@ -53,6 +56,9 @@ func TestAMessageNamedAfterItsSubjectIsNoProgram(t *testing.T) {
 		{"Error in setup.exe", message, false},
 		{"a.bat", message, true}, // cmd.exe continues after an error
 		{"a.bat|a.js", message, true},
+		{"a.msix", message, true}, // a ZIP file, which may follow the message
+		{"a.js", "From: 1\r\nTo:" + strings.Repeat(" ", headSize-13) + "@", true}, // cc_on may follow
+		{"a.js", "From: \x81@1\r\n\r\nrun()\r\n", true},                           // a space in Shift JIS
 		{"a.exe", exe, true},
 		{"a.js", "", true},
 		{"a.js", "run()\r\n", true},

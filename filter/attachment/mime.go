@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"bsmtpd/mail/mimeparse"
@@ -61,6 +62,41 @@ func headerWeight(field string) int {
 	return 0
 }
 
+// isDeclaredMessage reports whether f has a media type for which mail clients show its MIME parts.
+func (f *file) isDeclaredMessage() bool {
+	return slices.Contains([]string{"message/rfc822", "message/global", "message/news", "message/partial"}, f.mime)
+}
+
+// isFileAndMessage reports whether f can be opened as a message, and has other content when it is opened as f.typ.
+func (f *file) isFileAndMessage() bool {
+	switch {
+	case f.typ == nil || f.typ.inspect == nil:
+		return false
+	case f.typ.name != typeMessage:
+		return f.isDeclaredMessage() || isMessage(f)
+	}
+	return f.isDeclaredMessage() && (isSignedData(f.head) || f.head[0] <= ' ') // see inspectMessage
+}
+
+// inspectFileAndMessage inspects both interpretations of a file for which isFileAndMessage is true.
+func (ins *Inspector) inspectFileAndMessage(f *file) error {
+	data, err := ins.readAll(f)
+	if err != nil {
+		return err
+	}
+	asMessage := func(ins *Inspector, f *file) error {
+		f.typ = &fileType{name: typeMessage} // its attachments are not inside a document
+		if f.isDeclaredMessage() {
+			return ins.inspectMIME(f, f.r)
+		}
+		return ins.inspectMessage(f)
+	}
+	if err := ins.inspectAs(f, data, asMessage); err != nil {
+		return err
+	}
+	return ins.inspectAs(f, data, f.typ.inspect)
+}
+
 // maxReparseSize limits the size of an ambiguous message that is parsed a second time, which requires keeping it in
 // memory.
 const maxReparseSize = 24 << 20
@@ -83,6 +119,11 @@ func (ins *Inspector) inspectMessage(f *file) error {
 		}
 		_, _ = r.Discard(1)
 	}
+	return ins.inspectMIME(f, r)
+}
+
+// inspectMIME inspects the attachments of message f, which it reads from r. It uses both modes if f is ambiguous.
+func (ins *Inspector) inspectMIME(f *file, r io.Reader) error {
 	buffered := &file{parent: f.parent, size: f.size, r: io.LimitReader(r, maxReparseSize)}
 	defer ins.release(buffered)
 	data, err := ins.readAll(buffered)
@@ -105,10 +146,10 @@ func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode
 	m, hasContent := mimeparse.Open(r, mode), false
 	for p := m.Next(); p != nil; p = m.Next() {
 		a := Attachment{Names: p.Names(), Type: p.Type}
-		if p.Kind == mimeparse.NestedMessage && len(a.Names) > 0 { // its parts follow, but it can also be saved as a file
-			child := &file{names: a.Names, mime: a.Type, parent: f, head: p.PeekSource(headSize)}
-			child.typ = detectType(child)
-			ins.classify(child)
+		if p.Kind == mimeparse.NestedMessage {
+			if err := ins.inspectNestedMessage(f, a, p); err != nil {
+				return 0, err
+			}
 		}
 		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.NestedMessage {
 			continue
@@ -131,4 +172,15 @@ func (ins *Inspector) inspectMIMEParts(f *file, r io.Reader, mode mimeparse.Mode
 		}
 	}
 	return m.Anomalies(), m.Err()
+}
+
+// inspectNestedMessage inspects a message attached to message f as a file, because it can be saved as one. It leaves
+// the parts of an ordinary message to the caller. The error is nil or a limitError.
+func (ins *Inspector) inspectNestedMessage(f *file, a Attachment, p *mimeparse.Part) error {
+	child := &file{names: a.Names, mime: a.Type, parent: f, head: p.PeekSource(headSize)}
+	if child.typ = detectType(child); child.isFileAndMessage() {
+		return ins.inspectNestedAttachment(f, a, -1, p.Source())
+	}
+	ins.classify(child)
+	return nil
 }

@@ -92,3 +92,22 @@ func TestAUUEncodedFileIsFound(t *testing.T) {
 	wantClasses(t, "a.txt", "As you asked:\n\nbegin 644 a.txt\n#86)C\n`\nend\n")
 	wantClasses(t, "a.txt", "We begin 644 days later\nbegin 644\n")
 }
+
+func TestAFileDeclaredAsAMessageIsOpened(t *testing.T) {
+	forwarded := func(name, content string) string {
+		return "MIME-Version: 1.0\r\nContent-Type: message/rfc822; name=\"" + name + "\"\r\n\r\n" + content
+	}
+	script, message := zipFromPairs(t, "a.js", "run()"), makeMessage("setup.exe", exe)
+	wantClasses(t, "a.eml", forwarded("b.zip", script), "a.eml › b.zip › a.js windows-programs")
+	wantClasses(t, "a.eml", forwarded("", script), "a.eml › an unnamed file › a.js windows-programs")
+	wantClasses(t, "a.eml", forwarded("b.zip", message+script), "a.eml › b.zip › a.js windows-programs", "a.eml › b.zip › setup.exe windows-programs")
+	wantClasses(t, "a.eml", forwarded("b.eml", "\r\n"+message), "a.eml › b.eml › setup.exe windows-programs")
+	wantClasses(t, "a.eml", forwarded("b.pdf", "%PDF: 1\r\n"+message), "a.eml › b.pdf › setup.exe windows-programs")
+	wantClasses(t, "a.eml", forwarded("Re: photos.zip", makeMessage("a.jpg", fakeJPEG(9000))))
+}
+
+func TestUUEncodedTextDoesNotHideTheAttachmentsOfAMessage(t *testing.T) {
+	message := "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=outer\r\n\r\n--outer\r\n\r\nbegin 644 a.txt\r\n#86)C\r\n`\r\nend\r\n" +
+		"--outer\r\nContent-Type: application/octet-stream; name=a.js\r\n\r\nrun()\r\n--outer--\r\n"
+	wantClasses(t, "a.eml", message, "a.eml › a.js windows-programs")
+}

@@ -19,7 +19,8 @@ func (ins *Inspector) inspectSevenZip(f *file) error {
 
 func (ins *Inspector) inspectSevenZipData(f *file, data []byte) error {
 	head, err := readSevenZipHeader(data)
-	if err == errNoSevenZipHeader {
+	// Archivers skip a damaged start and open the next archive.
+	if err == errNoSevenZipHeader && !bytes.Contains(data[1:], []byte(sevenZipSignature)) && !bytes.Contains(data, []byte(rarSignature)) {
 		return ins.truncatedOr(err)
 	}
 	if err != nil {

@@ -27,8 +27,8 @@ func (ins *Inspector) isExpectedTruncation(err error) bool {
 	return ins.returned && err == errTruncated
 }
 
-// readAheadReader wraps the error for truncated data, so that it is always a finding. The LZMA and Zstandard
-// libraries discard the content that precedes the error, but an archiver may extract it.
+// readAheadReader wraps the error for truncated data, so that it is always a finding. Some libraries, such
+// as the one for LZMA, discard the content that precedes the error, but an archiver may extract it.
 type readAheadReader struct{ r io.Reader }
 
 func (l readAheadReader) Read(b []byte) (int, error) {

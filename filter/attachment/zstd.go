@@ -74,6 +74,9 @@ type zstdFrame struct {
 	zstd.Header
 	data    []byte // the whole frame, or as much as a truncated file has
 	maxSize uint64 // upper bound on the decompressed size
+
+	truncated bool
+	lastBlock int // offset of the last block that data has all or part of
 }
 
 // readZstdFrame parses the frame at the start of data without decompressing it.
@@ -84,9 +87,10 @@ func readZstdFrame(data []byte) (frame zstdFrame, err error) {
 	end := int64(frame.HeaderSize) + int64(frame.SkippableSize)
 	for last := frame.Skippable; !last; {
 		if end+3 > int64(len(data)) {
-			end = int64(len(data))
+			end += 3
 			break
 		}
+		frame.lastBlock = int(end)
 		header := int64(data[end]) | int64(data[end+1])<<8 | int64(data[end+2])<<16 // 3.1.1.2
 		length, size := header>>3, header>>3
 		switch header >> 1 & 3 {
@@ -101,7 +105,7 @@ func readZstdFrame(data []byte) (frame zstdFrame, err error) {
 	if frame.HasCheckSum {
 		end += 4
 	}
-	frame.data = data[:min(end, int64(len(data)))]
+	frame.data, frame.truncated = data[:min(end, int64(len(data)))], end > int64(len(data))
 	return frame, nil
 }
 
@@ -110,6 +114,13 @@ func readZstdFrame(data []byte) (frame zstdFrame, err error) {
 func (f *zstdFrame) open() io.Reader {
 	const descriptorOffset, minWindowLog = 5, 10 // 3.1.1.1.2
 	windowLog := bits.Len64(max(f.maxSize, maxZstdBlockSize) - 1)
+	if f.truncated {
+		if !f.SingleSegment {
+			windowLog = min(windowLog, bits.Len64(f.WindowSize-1))
+		}
+		head := append([]byte(zstdMagic), 0, byte(windowLog-minWindowLog)<<3) // no size and no checksum
+		return io.MultiReader(bytes.NewReader(head), bytes.NewReader(f.data[f.HeaderSize:f.lastBlock]), bytes.NewReader(f.finalBlock()))
+	}
 	if f.SingleSegment || f.WindowSize <= 1<<windowLog {
 		return bytes.NewReader(f.data)
 	}
@@ -117,11 +128,32 @@ func (f *zstdFrame) open() io.Reader {
 	return io.MultiReader(bytes.NewReader(head), bytes.NewReader(f.data[len(head):]))
 }
 
+// finalBlock returns the last block of a truncated frame, rewritten to complete the frame. The library would discard
+// the start of an uncompressed block, which an archiver extracts. A compressed block is decoded from its end, so
+// nothing can be extracted from its start.
+func (f *zstdFrame) finalBlock() []byte {
+	block := f.data[f.lastBlock:]
+	kind, size, content := int(block[0])>>1&3, (int(block[0])|int(block[1])<<8|int(block[2])<<16)>>3, block[3:]
+	switch {
+	case kind == 1 && len(content) > 0: // one repeated byte
+		content = content[:1]
+	case kind != 1 && len(content) >= size:
+		content = content[:size]
+	case kind == 0:
+		size = len(content)
+	default:
+		kind, size, content = 0, 0, nil
+	}
+	header := size<<3 | kind<<1 | 1
+	return append([]byte{byte(header), byte(header >> 8), byte(header >> 16)}, content...)
+}
+
 // zstdReader decompresses Zstandard frames in order.
 type zstdReader struct {
-	rest    []byte        // the frames that have not been started
-	decoder *zstd.Decoder // starts no goroutines, so it need not be closed
-	inFrame bool
+	rest      []byte        // the frames that have not been started
+	decoder   *zstd.Decoder // starts no goroutines, so it need not be closed
+	inFrame   bool
+	truncated bool // the last frame that was started is incomplete
 }
 
 func (z *zstdReader) Read(b []byte) (int, error) {
@@ -153,7 +185,8 @@ func (z *zstdReader) nextFrame() error {
 		if err != nil {
 			return err
 		}
-		if z.rest = z.rest[len(frame.data):]; frame.Skippable || frame.maxSize == 0 {
+		z.rest, z.truncated = z.rest[len(frame.data):], frame.truncated
+		if frame.Skippable || frame.maxSize == 0 {
 			continue
 		}
 		if z.decoder == nil {
@@ -165,6 +198,9 @@ func (z *zstdReader) nextFrame() error {
 		}
 		z.inFrame = true
 		return z.decoder.Reset(frame.open())
+	}
+	if z.truncated {
+		return io.ErrUnexpectedEOF
 	}
 	return io.EOF
 }
