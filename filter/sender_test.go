@@ -3,6 +3,7 @@ package filter_test
 import (
 	"io"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -166,6 +167,20 @@ func (fx *fixture) earnsReputation(author mail.Address, msg string) bool {
 		fx.send(externalIP, anna, msg, jansen...)
 	}
 	return slices.ContainsFunc(fx.takeCopies(), func(c storedCopy) bool { return strings.Contains(c.decision.Reason, "reputation") })
+}
+
+func TestAnUnknownLanguageEarnsNoReputation(t *testing.T) {
+	runFixture(t, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", true)
+		header, _, _ := strings.Cut(sampleMessage, "\r\n\r\n")
+		header = regexp.MustCompile(`Subject: .*[^\r\n]`).ReplaceAllString(header, "Subject: Voitit palkinnon")
+		if fx.earnsReputation("a@arpa.example", header+"\r\n\r\nOnneksi olkoon, olet voittanut suuren rahapalkinnon. Ilmoita pankkitunnuksesi meille heti.\r\n") {
+			t.Error("text that the classifier cannot judge counts as wanted mail")
+		}
+		if !fx.earnsReputation("a@shop.example", sampleMessage) {
+			t.Error("wanted mail earns no reputation")
+		}
+	})
 }
 
 func TestSubdomainsOfTheProviderShareNoReputation(t *testing.T) {
