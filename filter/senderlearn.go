@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/ownership"
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/sender"
@@ -18,10 +19,6 @@ const (
 	clearHamScore  = 2.0
 	clearSpamScore = 6.0
 )
-
-// abstention is part of the classifier's note if it cannot judge the words. The low score of such a message does not
-// show that it is wanted.
-const abstention = "unknown language"
 
 // maxPersonalRecipients is the number of recipients above which a message is a mailing, and makes no correspondents.
 const maxPersonalRecipients = 50
@@ -52,10 +49,10 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 			continue
 		}
 		voted[rcpt.account.Login] = true
-		score, abstained := 0.0, false
+		score, abstained := 0.0, false // a low score in an unknown language does not show that a message is wanted
 		for _, f := range slices.Concat(sc.findings, sc.rcptFindings[i]) {
 			if f.Class == policy.Scored && f.Stage != sender.Stage && f.Score != scannerAllowScore {
-				score, abstained = score+f.Score, abstained || strings.Contains(f.Note, abstention)
+				score, abstained = score+f.Score, abstained || strings.Contains(f.Note, classifier.UnknownLanguage)
 			}
 		}
 		vote := learned.Vote{Domain: domain, Login: rcpt.account.Login, Created: rcpt.account.Created}

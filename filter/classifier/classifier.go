@@ -46,8 +46,8 @@ func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 		score, remarks = -reportDiscount, append(remarks, kind)
 	}
 	if !e.coverage.isKnownLanguage() {
-		e.wordSum, e.knownWords, e.top.words = 0, 0, [2][maxWordReasons]reason{}
-		remarks = append(remarks, unknownLanguage)
+		e.abstain()
+		remarks = append(remarks, UnknownLanguage)
 	}
 	score += weightUnit*(float64(e.traitSum)+float64(e.wordSum)*Scale(e.knownWords)) - unknownTextDiscount(e.knownWords)
 	score = max(score, minBaseScore) + similarity + tokenScore

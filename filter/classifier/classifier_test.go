@@ -188,7 +188,7 @@ func TestKnownLanguages(t *testing.T) {
 		{"Ihre Rechnung", "Sehr geehrter Kunde, im Anhang finden Sie Ihre Rechnung über 49,95 Euro. Bitte überweisen Sie den Betrag innerhalb von 14 Tagen.", false},
 		{"Je pakket is onderweg", "Goed nieuws! Je bestelling is verzonden en wordt morgen bezorgd. Klik hier om je pakket te volgen.", false},
 	} {
-		if v := Classify(summarize(t, plainMessage(c.subject, c.body)), nil); v.IsSpam() != c.spam || slices.Contains(v.Reasons, unknownLanguage) {
+		if v := Classify(summarize(t, plainMessage(c.subject, c.body)), nil); v.IsSpam() != c.spam || slices.Contains(v.Reasons, UnknownLanguage) {
 			t.Errorf("%q has %+.2f: %q", c.subject, v.Score, v.Reasons)
 		}
 	}
@@ -197,7 +197,7 @@ func TestKnownLanguages(t *testing.T) {
 func TestAbstainsInUnknownLanguage(t *testing.T) {
 	for _, s := range exampleSamples(t, "unknown_languages.txt") {
 		msg := summarize(t, s.text)
-		if v := Classify(msg, nil); v.Score > -0.5 || !slices.Contains(v.Reasons, unknownLanguage) {
+		if v := Classify(msg, nil); v.Score > -0.5 || !slices.Contains(v.Reasons, UnknownLanguage) {
 			t.Errorf("%q has %+.2f: %q", s.name, v.Score, v.Reasons)
 		}
 		store := memStore{}

@@ -1,7 +1,9 @@
 package classifier
 
-// unknownLanguage is the reason given when the model abstains from scoring the words.
-const unknownLanguage = "unknown language"
+import "slices"
+
+// UnknownLanguage is listed in Result.Reasons if the model abstains from scoring the words.
+const UnknownLanguage = "unknown language"
 
 // Thresholds for deciding whether the model knows the language of a message.
 const (
@@ -30,4 +32,15 @@ func (c *coverage) addWord(word string, known bool) {
 // isKnownLanguage reports whether the model knows enough of the words to score them.
 func (c *coverage) isKnownLanguage() bool {
 	return float64(c.knownWords) >= minCoverage*float64(c.words) || c.knownPairs >= minKnownPairs
+}
+
+// abstain discards the weights of the words, and of the traits that only show that old software wrote the message.
+// The traits of a forged or garbled message still count.
+func (e *extractor) abstain() {
+	e.wordSum, e.knownWords, e.top = 0, 0, topReasons{}
+	seen := e.seenTraits
+	e.traitSum, e.seenTraits = 0, [NumTraits]bool{}
+	for t := range trait(NumTraits) {
+		e.addTrait(t, seen[t] && !slices.Contains([]trait{legacyHTML, insecureLinks}, t))
+	}
 }

@@ -37,8 +37,7 @@ const (
 // taggedHam lists the ham samples that the default settings tag as spam, with the reason. They give the classifier
 // almost no evidence, and an uncertain result counts against a message.
 var taggedHam = map[string]string{
-	"ham/016":               "a notification of a few words that shout",
-	"ham/cjk/big5-base64.1": "an advertisement in Chinese, HTML alone",
+	"ham/016": "a notification of a few words that shout",
 }
 
 // verdicts holds one message's verdicts with the built-in checks alone and with Rspamd.
