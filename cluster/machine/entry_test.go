@@ -86,7 +86,7 @@ const goldenFile = "testdata/commands.golden"
 
 // Encoded commands are stored in logs on disk, so an accidental change of the encoding makes a node stop at its own
 // log. If this test fails because you added a field with a new number, raise the command's payload version and run
-// with -update. Any other change needs a new command kind.
+// with -update, after copying its old line to commands_previous.golden. Any other change needs a new command kind.
 func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
@@ -125,6 +125,36 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		decoded := reflect.New(reflect.TypeOf(samples[kind]).Elem())
 		if err := kv.Decode(cs[0].payload, decoded.Interface()); err != nil || !reflect.DeepEqual(decoded.Interface(), samples[kind]) {
 			t.Errorf("%s came back as %+v, %v", name, decoded.Elem(), err)
+		}
+	}
+}
+
+// A command that has gained a field keeps its previous encoding while that field is unused, so that older members can
+// apply it. The file holds the lines that -update has replaced in goldenFile.
+func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
+	previous, err := os.ReadFile("testdata/commands_previous.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(previous)) {
+		var kind Kind
+		var name string
+		var data []byte
+		if _, err := fmt.Sscanf(line, "%d %s %x", &kind, &name, &data); err != nil {
+			t.Fatal(err)
+		}
+		h, cs, err := decodeEntry(data)
+		if err != nil || len(cs) != 1 {
+			t.Fatalf("%s: %+v, %v", name, cs, err)
+		}
+		payload := reflect.New(commands[kind].payloadType)
+		if err := kv.Decode(cs[0].payload, payload.Interface()); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		value := payload.Elem().Interface()
+		c := Command{kind: kind, version: payloadVersion(kind, value), payload: kv.Encode(value), data: cs[0].data}
+		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) != commands[kind].protocol {
+			t.Errorf("%s needs protocol version %d, and is encoded as %x", name, RequiredProtocol(value), got)
 		}
 	}
 }
