@@ -141,6 +141,16 @@ func (t *retryTable) waited(from, to mail.Address, now time.Time) time.Duration 
 	return 0
 }
 
+// forget makes the sender's next attempt count as its first.
+func (t *retryTable) forget(from, to mail.Address) {
+	key := retryKey(from, to)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if _, ok := t.first[key]; ok {
+		t.first[key] = 0 // expired; the key stays in order
+	}
+}
+
 // record notes a deferral. A full table evicts an arbitrary entry instead of the oldest, so that even a sender with
 // long retry intervals has a chance to be remembered during a flood.
 func (t *retryTable) record(from, to mail.Address, now time.Time) {

@@ -15,6 +15,8 @@ type ListSync interface {
 	// IsCurrent reports whether a list is recent enough to reject an address that a sender has been retrying for the
 	// duration waited. A list that is not synced always is.
 	IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error)
+	// LastSync returns the time of a list's last successful sync, or 0 if there was none.
+	LastSync(login mail.Login, domain mail.Domain) (mail.Time, error)
 	// Refresh tries to bring a list up to date within a few seconds.
 	Refresh(ctx context.Context, login mail.Login, domain mail.Domain)
 }
@@ -92,15 +94,23 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 	if !current {
 		return tx.deferUnlisted(rcpt, waited)
 	}
+	if tx.dryRun == nil { // the sender may write again once the user exists, and that needs a newer sync
+		tx.filter.retries.forget(tx.client.From, rcpt.addr)
+	}
 	tx.countRecipient(rcpt, false)
 	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", rcpt.addr, rcpt.domain)}, "")
 }
 
-// deferUnlisted defers a recipient that is missing from an outdated list. It accepts the recipient once the sender has
-// retried for maxUnverifiedWait, so that mail for a new user does not expire while the directory is unreachable.
+// deferUnlisted defers a recipient that is missing from an outdated list. It accepts any retry once no sync has
+// succeeded for maxUnverifiedWait, so that mail for a new user does not expire while the directory is unreachable.
+// That time is replicated, so a restart or a retry at another node costs only one more retry.
 func (tx *Transaction) deferUnlisted(rcpt *recipient, waited time.Duration) error {
-	if waited >= maxUnverifiedWait {
+	synced, err := tx.filter.deps.ListSync.LastSync(rcpt.account.Login, rcpt.domain)
+	if err != nil {
+		return err
+	}
+	if waited >= maxUnverifiedWait || waited >= minRetryDelay && tx.filter.deps.Now() >= synced.Add(maxUnverifiedWait) {
 		return nil
 	}
 	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())

@@ -90,8 +90,12 @@ type fakeListSync struct {
 	synced    atomic.Int64
 }
 
-func (s *fakeListSync) IsCurrent(mail.Login, mail.Domain, time.Duration) (bool, error) {
-	return s.fx.now() < mail.Time(s.synced.Load()).Add(time.Minute), nil
+func (s *fakeListSync) IsCurrent(_ mail.Login, _ mail.Domain, waited time.Duration) (bool, error) {
+	return s.fx.now() < mail.Time(s.synced.Load()).Add(max(time.Minute, min(waited, time.Hour))), nil
+}
+
+func (s *fakeListSync) LastSync(mail.Login, mail.Domain) (mail.Time, error) {
+	return mail.Time(s.synced.Load()), nil
 }
 
 func (s *fakeListSync) Refresh(context.Context, mail.Login, mail.Domain) {
@@ -108,14 +112,38 @@ func TestAnOutdatedSyncedListRejectsNobody(t *testing.T) {
 			fx.addCustomer("jansen", filtered, "recipients=listed")
 			fx.addRecipient("info")
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example"}, "250")
+			directory.synced.Store(int64(fx.now()))
+			time.Sleep(2 * time.Minute)
 			for range 4 {
 				fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "450 4.1.1")
 				time.Sleep(time.Hour)
 			}
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "250")
+
+			// A node that has forgotten the sender's attempts, or never saw them, costs only one more retry.
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"forgotten@jansen.example"}, "450 4.1.1")
+			time.Sleep(5 * time.Minute)
+			fx.sendExpect(externalIP, anna, sampleMessage, []string{"forgotten@jansen.example"}, "250")
+
 			directory.reachable.Store(true)
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"new@jansen.example"}, "250")
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{"patient@jansen.example"}, "550 5.1.1")
 		})
 	}
+}
+
+func TestAMessageThatIsResentAfterABounceIsNotARetry(t *testing.T) {
+	var directory fakeListSync
+	runCustomFixture(t, func(fx *fixture) { directory.fx, fx.listSync = fx, &directory }, nil, func(fx *fixture) {
+		fx.addCustomer("jansen", false, "recipients=listed")
+		fx.addRecipient("info")
+		to := []string{"new@jansen.example"}
+		fx.sendExpect(externalIP, anna, sampleMessage, to, "450 4.1.1")
+		time.Sleep(time.Minute)
+		directory.synced.Store(int64(fx.now())) // the sync took longer than RCPT waits
+		time.Sleep(5 * time.Minute)
+		fx.sendExpect(externalIP, anna, sampleMessage, to, "550 5.1.1")
+		time.Sleep(20 * time.Minute) // the customer creates the user
+		fx.sendExpect(externalIP, anna, sampleMessage, to, "450 4.1.1")
+	})
 }

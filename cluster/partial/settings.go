@@ -235,9 +235,11 @@ func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, erro
 	filter, err4 := s.filterOf(d.Name)
 	b.Lifetimes, b.Recipients, b.Filter = lifetimes.Lifetimes, recipients, filter
 	source, err5 := sources.Reader{R: s.dir.R}.Backup(sources.Key{Login: s.Login, Domain: d.Name})
-	if source != nil && !s.withholdIf(s.changes.has(ldapCredential, string(d.Name)), "the LDAP source that keeps the recipient list of "+string(d.Name)+" up to date") {
-		b.LDAP = source
+	if source != nil && s.withholdIf(s.changes.has(ldapCredential, string(d.Name)), "the LDAP server and password of "+string(d.Name)) {
+		// The rest of the source marks the list as outdated. Without it, the list would reject every newer user.
+		source.Settings.Server, source.Settings.Password = sources.Server{}, ""
 	}
+	b.LDAP = source
 	return b, errors.Join(err1, err2, err3, err4, err5)
 }
 

@@ -161,14 +161,18 @@ func TestLDAPSourceReturnsUnlessItWasChanged(t *testing.T) {
 	f.do(sources.Remove{Key: changed, By: "test"})
 	f.removeAccount()
 
-	f.wantNotes(f.restore(b, Request{}, 0, 0), "the LDAP source that keeps the recipient list of changed.example")
+	f.wantNotes(f.restore(b, Request{}, 0, 0), "the LDAP server and password of changed.example")
 	var err error
 	r := sources.Reader{R: f.node.Learned().R}
 	restored := slices.Collect(r.Sources(login, &err))
 	f.must(err)
 	synced, err := r.Synced(kept)
-	if f.must(err); len(restored) != 1 || restored[0].Key != kept || !reflect.DeepEqual(restored[0].Settings, settings) || !slices.Equal(synced, []string{"anna"}) {
-		t.Errorf("sources %+v, synced %q", restored, synced)
+	if f.must(err); len(restored) != 2 || restored[1].Key != kept || !reflect.DeepEqual(restored[1].Settings, settings) || !slices.Equal(synced, []string{"anna"}) {
+		t.Fatalf("sources %+v, synced %q", restored, synced)
+	}
+	// Without any source, the restored list would reject every user who was created after the backup.
+	if s := restored[0]; s.Settings.Server != (sources.Server{}) || s.Settings.Password != "" || s.Status.Succeeded != 0 {
+		t.Errorf("the changed source is %+v", s)
 	}
 }
 

@@ -17,6 +17,7 @@ const (
 	maxResponseElements = 100_000 // BER elements, each of which takes several hundred bytes once it is decoded
 	maxSyncBytes        = 256 << 20
 	maxDepth            = 10 // of nested BER elements
+	maxOpaqueBytes      = 64 // of a control value that is not BER
 )
 
 const (
@@ -87,7 +88,8 @@ func (c *limitedConn) readMessage() ([]byte, error) {
 		return nil, err
 	}
 	elements, ok := countElements(message, maxDepth)
-	if !ok {
+	embedded, embeddedOK := countControlElements(message)
+	if elements += embedded; !ok || !embeddedOK {
 		return nil, errNotLDAP
 	}
 	if c.total += len(message); c.total > maxSyncBytes || c.responseBytes.Add(int64(len(message))) > maxResponseBytes || c.responseElements.Add(elements) > maxResponseElements {
@@ -138,6 +140,29 @@ func countElements(b []byte, depth int) (n int64, ok bool) {
 			n += inner
 		}
 		b = rest
+	}
+	return n, true
+}
+
+// countControlElements is countElements for the values of a message's controls (RFC 4511 section 4.1.11). They are
+// octet strings, but the library decodes them as BER.
+func countControlElements(message []byte) (n int64, ok bool) {
+	fields, _, _ := cutElement(message)
+	_, fields, _ = cutElement(fields) // skips the message ID
+	_, fields, _ = cutElement(fields) // skips the operation
+	controls, _, _ := cutElement(fields)
+	for len(controls) > 0 {
+		var control, value []byte
+		control, controls, _ = cutElement(controls)
+		_, control, _ = cutElement(control) // skips the type
+		for len(control) > 0 {
+			value, control, _ = cutElement(control)
+			inner, ok := countElements(value, maxDepth)
+			if !ok && len(value) > maxOpaqueBytes {
+				return 0, false
+			}
+			n += inner
+		}
 	}
 	return n, true
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/mail"
@@ -21,7 +22,7 @@ const (
 	retryGap     = 15 * time.Minute // replaces a longer interval after a failure
 	bindGap      = time.Hour        // after a rejected password, so that the directory does not lock the user out
 
-	refreshWait  = 5 * time.Second // how long RCPT waits for a sync
+	refreshWait  = 5 * time.Second // how long after the start of a sync RCPT waits for it
 	maxRetryAge  = time.Hour       // see IsCurrent
 	offlineGrace = 24 * time.Hour  // how long an offline customer causes no warning
 
@@ -35,10 +36,35 @@ func earliest(status sources.Status) mail.Time {
 		return 0
 	case status.Problem == sources.BadBind:
 		return status.Started.Add(bindGap)
-	case status.Problem == "" && status.Finished != 0:
+	case status.Finished != 0: // a failed sync may have loaded the directory as much as a successful one
 		return status.Started.Add(max(minGap, gapPerWork*status.Finished.Sub(status.Started)))
 	}
 	return status.Started.Add(minGap)
+}
+
+// credential identifies a bind password. A customer usually has the same one for all their domains.
+type credential struct {
+	login    mail.Login
+	server   sources.Server
+	password credentials.Cleartext
+}
+
+func credentialOf(src *sources.Source) credential {
+	return credential{src.Key.Login, src.Settings.Server, src.Settings.Password}
+}
+
+// rejectedBinds holds the passwords that were rejected within bindGap. No other domain tries them automatically,
+// because the directory counts the failures of all domains toward one lockout.
+type rejectedBinds map[credential]bool
+
+func (r rejectedBinds) add(src *sources.Source, now mail.Time) {
+	if src.Status.Problem == sources.BadBind && now < earliest(src.Status) {
+		r[credentialOf(src)] = true
+	}
+}
+
+func (r rejectedBinds) blocks(src *sources.Source) bool {
+	return src.Status.Started != 0 && r[credentialOf(src)]
 }
 
 // isDue reports whether a source is to be synced now. lastLogin is the start of the account's newest online session.
@@ -100,8 +126,9 @@ func (s *Syncer) scan() (err error) {
 	}
 	var due []*sources.Source
 	var failing []mail.Domain
-	now := s.deps.Now()
+	now, rejected := s.deps.Now(), rejectedBinds{}
 	for src := range s.deps.Sources.Sources("", &err) {
+		rejected.add(&src, now)
 		if p := src.Status.Problem; p != "" && (p != sources.Offline || now >= src.Status.Succeeded.Add(offlineGrace)) {
 			failing = append(failing, src.Key.Domain)
 		}
@@ -112,7 +139,7 @@ func (s *Syncer) scan() (err error) {
 	}
 	s.failing.Store(&failing)
 	slices.SortFunc(due, func(a, b *sources.Source) int { return cmp.Compare(a.Status.Started, b.Status.Started) })
-	for _, src := range due {
+	for _, src := range slices.DeleteFunc(due, rejected.blocks) {
 		s.start(src, sources.Finish{By: sources.Actor})
 	}
 	return err
@@ -152,28 +179,56 @@ func (s *Syncer) Warnings() []string {
 
 // IsCurrent reports whether a domain's recipient list is recent enough to reject an address permanently. That is so
 // if the list is not synced, or was synced in the last minute. If the sender has been retrying for the duration
-// waited, a sync since its first attempt is enough, because a large directory cannot be read during RCPT.
+// waited, a sync since its first attempt is enough, because a large directory cannot be read during RCPT. A later
+// failure or change of the settings outdates the list.
 func (s *Syncer) IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error) {
 	src, err := s.deps.Sources.Source(sources.Key{Login: login, Domain: domain})
-	return src == nil || s.deps.Now() < src.Status.Succeeded.Add(max(minGap, min(waited, maxRetryAge))), err
+	if src == nil {
+		return true, err
+	}
+	status := src.Status
+	return status.Problem == "" && !status.Reconfigured && s.deps.Now() < status.Succeeded.Add(max(minGap, min(waited, maxRetryAge))), nil
 }
 
-// Refresh syncs a domain's recipient list if the rate limit allows it, and waits a few seconds for the outcome.
+// LastSync returns the start of a domain's last successful sync, or 0 if there was none.
+func (s *Syncer) LastSync(login mail.Login, domain mail.Domain) (mail.Time, error) {
+	src, err := s.deps.Sources.Source(sources.Key{Login: login, Domain: domain})
+	if src == nil {
+		return 0, err
+	}
+	return src.Status.Succeeded, nil
+}
+
+// Refresh syncs a domain's recipient list if the rate limit allows it. It waits for the outcome only during the first
+// seconds of a sync, so that a stalled directory does not hold every SMTP session.
 func (s *Syncer) Refresh(ctx context.Context, login mail.Login, domain mail.Domain) {
-	k, now := sources.Key{Login: login, Domain: domain}, s.deps.Now()
+	k := sources.Key{Login: login, Domain: domain}
 	s.mu.Lock()
 	j := s.running[k]
 	s.mu.Unlock()
-	if src, _ := s.deps.Sources.Source(k); j == nil && src != nil && !src.Status.IsRunning(now) && now >= earliest(src.Status) {
+	if src, _ := s.deps.Sources.Source(k); j == nil && src != nil && s.mayRefresh(src) {
 		j, _ = s.start(src, sources.Finish{By: sources.Actor})
 	}
 	if j == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshWait)
+	ctx, cancel := context.WithDeadline(ctx, j.started.Add(refreshWait))
 	defer cancel()
 	select {
 	case <-j.done:
 	case <-ctx.Done():
 	}
+}
+
+// mayRefresh reports whether inbound mail may start a sync now.
+func (s *Syncer) mayRefresh(src *sources.Source) bool {
+	now, rejected := s.deps.Now(), rejectedBinds{}
+	if src.Status.IsRunning(now) || now < earliest(src.Status) {
+		return false
+	}
+	var err error
+	for other := range s.deps.Sources.Sources(src.Key.Login, &err) {
+		rejected.add(&other, now)
+	}
+	return err == nil && !rejected.blocks(src)
 }

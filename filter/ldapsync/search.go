@@ -26,6 +26,8 @@ const (
 	pageSize    = 500 // OpenLDAP's default size limit; Active Directory allows 1,000
 	maxEntries  = 1_000_000
 	maxRequests = 10_000 // pages and attribute ranges
+
+	maxListBytes = 3 << 20 // of all local parts, which must fit in one replicated command
 )
 
 // defaultAttributes hold the addresses in Active Directory and in the schemas that other mail systems use.
@@ -35,12 +37,18 @@ const defaultAttributes = "mail proxyAddresses mailAlternateAddress mailAlternat
 // addressType matches the prefix of a proxyAddresses value, such as "SMTP:" or "X500:".
 var addressType = regexp.MustCompile(`^[A-Za-z0-9]+:`)
 
+// addressFreePartition matches a reference to a partition of Active Directory that has no recipients. Every search from
+// the root of a Windows domain returns some.
+var addressFreePartition = regexp.MustCompile(`(?i)^ldaps?://[^/]*/(DC=DomainDnsZones|DC=ForestDnsZones|DC=TAPI3Directory|(CN=Schema,)?CN=Configuration),`)
+
 // collector gathers the local parts of one domain from attribute values.
 type collector struct {
 	domain     *directory.Domain
-	localParts bool // a value without a domain is a local part
+	localParts bool // the user has named the attributes, so values without a domain are enough for a result
 	found      map[string]bool
-	elsewhere  int // addresses in other domains
+	size       int  // of the keys of found, in bytes
+	matched    bool // some value shows that the directory serves the domain
+	elsewhere  int  // addresses in other domains
 }
 
 func (c *collector) add(value string) error {
@@ -51,7 +59,8 @@ func (c *collector) add(value string) error {
 		}
 		value = strings.TrimSpace(value[len(prefix):])
 	}
-	if c.localParts && value != "" && !strings.Contains(value, "@") {
+	isLocalPart := value != "" && !strings.Contains(value, "@") // usual in alias attributes
+	if isLocalPart {
 		value += "@" + string(c.domain.Name)
 	}
 	if strings.HasPrefix(value, "@") {
@@ -70,7 +79,14 @@ func (c *collector) add(value string) error {
 	case local == "*":
 		return fail(sources.CatchAll, "the directory has a catch-all address for %s, so a list would reject valid mail; remove that address, or use no list", a.Domain())
 	case local != "":
-		c.found[strings.Clone(local)] = true
+		c.matched = c.matched || c.localParts || !isLocalPart
+		if !c.found[local] {
+			c.found[strings.Clone(local)] = true
+			c.size += len(local)
+		}
+	}
+	if c.size > maxListBytes {
+		return fail(sources.TooLarge, "the local parts of the addresses in %s exceed %d bytes; narrow the base DN or the filter", c.domain.Name, maxListBytes)
 	}
 	if len(c.found) > learned.MaxListSize {
 		return fail(sources.TooLarge, "the directory has more than %d addresses in %s, which is the limit of a list", learned.MaxListSize, c.domain.Name)
@@ -110,7 +126,7 @@ func fetch(ctx context.Context, conn net.Conn, settings sources.Settings, d *dir
 		return nil, fmt.Errorf("the connection ended before the answer was complete: %w", host.SimplifyError(cause))
 	case err != nil:
 		return nil, err
-	case len(s.found) == 0:
+	case !s.matched:
 		return nil, fail(sources.Empty, "the search found no address in %s (entries: %d, addresses in other domains: %d); check the base DN, the filter and the user's permissions", d.Name, s.entries, s.elsewhere)
 	}
 	return slices.Sorted(maps.Keys(s.found)), nil
@@ -162,6 +178,11 @@ func (s *search) request(req *ldap.SearchRequest) (*ldap.SearchResult, error) {
 		return nil, fail(sources.BadSearch, "the server refers to another server, and referrals are not followed; check the base DN, or use a global catalog (port 3269)")
 	case err != nil:
 		return nil, describe(err, sources.BadSearch, "the search failed", "check the base DN and the user's permissions")
+	}
+	for _, reference := range result.Referrals { // RFC 4511 section 4.5.3
+		if !addressFreePartition.MatchString(reference) {
+			return nil, fail(sources.BadSearch, "part of the directory is at %.150s, and referrals are not followed; use a global catalog (port 3269), or a base DN without that part", reference)
+		}
 	}
 	s.requests++
 	if s.entries += len(result.Entries); s.entries > maxEntries || s.requests > maxRequests {

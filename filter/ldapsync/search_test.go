@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -39,8 +40,15 @@ func result(tag, code byte, text string) string {
 
 func done(code byte) string { return result(0x65, code, "") }
 
-func pageDone(cookie string) string {
-	return done(0) + element(0xa0, element(0x30, octets(ldap.ControlTypePaging), octets(element(0x30, element(0x02, "\x00"), octets(cookie)))))
+func pageDone(cookie string) string { return done(0) + pagingControl(octets(cookie)) }
+
+func pagingControl(afterSize string) string {
+	return element(0xa0, element(0x30, octets(ldap.ControlTypePaging), octets(element(0x30, element(0x02, "\x00"), afterSize))))
+}
+
+// reference returns a continuation reference to a partition below dc=example.
+func reference(rdn string) string {
+	return element(0x73, octets("ldap://other.example/"+rdn+",DC=example"))
 }
 
 // serveLDAP answers each request with the operations that respond returns. An empty operation closes the connection.
@@ -82,7 +90,7 @@ func fetchFrom(t *testing.T, responses ...[]string) (locals []string, err error)
 
 func TestPagesAndRangesAreReadToTheEnd(t *testing.T) {
 	got, err := fetchFrom(t,
-		[]string{entry("proxyAddresses;range=0-1", "SMTP:a@a.example", "smtp:b@a.example"), element(0x73, octets("ldap://other.example/dc=other")), pageDone("more")},
+		[]string{entry("proxyAddresses;range=0-1", "SMTP:a@a.example", "smtp:b@a.example"), reference("DC=DomainDnsZones"), reference("DC=ForestDnsZones"), reference("CN=Configuration"), pageDone("more")},
 		[]string{entry("proxyAddresses;range=2-2", "smtp:c@a.example"), done(0)},
 		[]string{entry("proxyAddresses;Range=3-*", "smtp:d@a.example"), done(0)},
 		[]string{pageDone("an empty page is not the last")},
@@ -96,6 +104,14 @@ func TestAnIncompleteResultIsAnError(t *testing.T) {
 	one, nested := entry("mail", "a@a.example"), ""
 	for range maxDepth {
 		nested = element(0x30, nested)
+	}
+	var long []string
+	for i := range maxListBytes/60 + 1 {
+		long = append(long, fmt.Sprintf("%060d@a.example", i))
+	}
+	var longEntries []string
+	for values := range slices.Chunk(long, 1000) {
+		longEntries = append(longEntries, entry("mail", values...))
 	}
 	for name, c := range map[string]struct {
 		want      sources.Problem
@@ -113,10 +129,15 @@ func TestAnIncompleteResultIsAnError(t *testing.T) {
 		"catch-all":         {sources.CatchAll, [][]string{{one, entry("mailAlias", "@a.example"), done(0)}}},
 		"huge message":      {sources.TooLarge, [][]string{{entry("mail", strings.Repeat("a", maxMessageBytes)), done(0)}}},
 		"many elements":     {sources.TooLarge, [][]string{{one, element(0x64, strings.Repeat("\x04\x00", maxResponseElements)), done(0)}}},
+		"child domain":      {sources.BadSearch, [][]string{{one, reference("DC=child"), done(0)}}},
+		"nested control":    {sources.Unreachable, [][]string{{one, done(0) + pagingControl(octets("")+element(0x30, nested))}}},
+		"huge control":      {sources.TooLarge, [][]string{{one, done(0) + pagingControl(strings.Repeat("\x04\x00", maxResponseElements))}}},
+		"long addresses":    {sources.TooLarge, [][]string{append(longEntries, done(0))}},
+		"only local parts":  {sources.Empty, [][]string{{entry("mail", "none", "a@b.example"), done(0)}}},
 		"endless pages":     {sources.TooLarge, [][]string{{pageDone("more")}}},
 	} {
 		if got, err := fetchFrom(t, c.responses...); err == nil || got != nil || problemOf(err) != c.want {
-			t.Errorf("%s: %q, %v; want the problem %s", name, got, err, c.want)
+			t.Errorf("%s: %d addresses, %v; want the problem %s", name, len(got), err, c.want)
 		}
 	}
 }
@@ -127,7 +148,7 @@ func TestAttributeValuesBecomeLocalParts(t *testing.T) {
 	for _, c := range []struct {
 		subdomains, localParts bool
 		want                   string
-	}{{false, false, "anna.smit,bob,o neil,shop+nl"}, {true, true, "anna.smit,bare,bob,o neil,shop+nl,sub"}} {
+	}{{false, false, "anna.smit,bare,bob,o neil,shop+nl"}, {true, true, "anna.smit,bare,bob,o neil,shop+nl,sub"}} {
 		col := collector{domain: &directory.Domain{Name: "xn--bcher-kva.example", Subdomains: c.subdomains}, localParts: c.localParts, found: map[string]bool{}}
 		for _, v := range values {
 			if err := col.add(v); err != nil {

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -71,9 +70,10 @@ type Syncer struct {
 
 // job is a sync on this node.
 type job struct {
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // set before done is closed, if the outcome was not stored
+	started time.Time
+	cancel  context.CancelFunc
+	done    chan struct{}
+	err     error // set before done is closed, if the outcome was not stored
 }
 
 // New returns a Syncer.
@@ -173,7 +173,7 @@ func (s *Syncer) start(src *sources.Source, finish sources.Finish) (j *job, isNe
 		return nil, false
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
-	j = &job{cancel: cancel, done: make(chan struct{})}
+	j = &job{started: time.Now(), cancel: cancel, done: make(chan struct{})}
 	s.running[src.Key] = j
 	s.wg.Go(func() {
 		j.err = s.run(ctx, src.Key, src.Status.Started, finish)
@@ -209,7 +209,7 @@ func (s *Syncer) run(ctx context.Context, k sources.Key, previous mail.Time, fin
 			text = strings.ReplaceAll(text, password, "[secret]")
 		}
 		finish.Problem, finish.Detail = problemOf(err), smtpclient.Printable(text, maxDetailBytes)
-	} else if old, err := s.deps.Sources.Synced(k); err == nil && slices.Equal(old, locals) {
+	} else if stored, err := s.deps.Sources.IsStored(k, locals); err == nil && stored {
 		finish.Unchanged = true
 	} else {
 		finish.Locals = locals
@@ -231,6 +231,9 @@ func (s *Syncer) run(ctx context.Context, k sources.Key, previous mail.Time, fin
 
 // read returns the local parts in a source's directory.
 func (s *Syncer) read(ctx context.Context, src *sources.Source) ([]string, error) {
+	if src.Settings.Server.URL == "" {
+		return nil, fmt.Errorf("the server and password were not restored from the backup; enter them again: bsmtpd recipients ldap set %s", src.Key.Domain)
+	}
 	ctx, cancel := context.WithTimeout(ctx, sources.SyncTimeout)
 	defer cancel()
 	d, err := s.deps.Directory.Domain(src.Key.Domain)

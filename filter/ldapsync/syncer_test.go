@@ -226,6 +226,96 @@ func TestAnOutdatedListIsRefreshedOncePerMinute(t *testing.T) {
 	})
 }
 
+func TestAFailedSyncOrNewSettingsOutdateTheList(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		wantCurrent := func(when string, want bool) {
+			t.Helper()
+			if got, err := fx.syncer.IsCurrent(fx.key.Login, fx.key.Domain, time.Hour); got != want || err != nil {
+				t.Errorf("current %s: %v, %v", when, got, err)
+			}
+		}
+		fx.must(fx.configure(nil))
+		fx.sync("a b c d", false)
+		fx.sync("a new", false)
+		wantCurrent("although the directory has an unlisted address", false)
+		fx.sync("a b c d", false)
+		wantCurrent("after a sync", true)
+		fx.set(func() { fx.stalls = true })
+		fx.must(fx.configure(func(s *sources.Settings) { s.BaseDN = "dc=wider" }))
+		fx.sync("a b c d new", false)
+		wantCurrent("during the first sync with new settings", false)
+	})
+}
+
+func TestAStalledDirectoryDelaysFewRecipientsAndIsLeftAlone(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		fx.syncer.SetLeader(false)
+		fx.set(func() { fx.stalls = true })
+		fx.must(fx.configure(nil))
+		start := time.Now()
+		for range 10 {
+			fx.syncer.Refresh(fx.t.Context(), fx.key.Login, fx.key.Domain)
+		}
+		if waited := time.Since(start); waited > refreshWait {
+			t.Errorf("ten recipients waited for %s", waited)
+		}
+		for range 10 {
+			time.Sleep(time.Minute)
+			fx.syncer.Refresh(fx.t.Context(), fx.key.Login, fx.key.Domain)
+		}
+		fx.want(0, "", sources.Unreachable, 1)
+	})
+}
+
+func TestDomainsWithOnePasswordShareItsRetries(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		var keys []sources.Key
+		for _, name := range []mail.Domain{"a.example", "b.example", "c.example", "d.example", "e.example", "f.example"} {
+			fx.must(fx.update(func(tx kv.Tx) error {
+				_, err := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: name, Login: "jansen"}}}}.Apply(tx, now())
+				return err
+			}))
+			fx.key.Domain = name
+			keys = append(keys, fx.key)
+			fx.must(fx.configure(nil))
+		}
+		time.Sleep(time.Minute)
+		fx.set(func() { fx.bindCode, fx.dialed = ldap.LDAPResultInvalidCredentials, nil })
+		for range 50 {
+			time.Sleep(time.Minute)
+			for _, k := range keys {
+				fx.syncer.Refresh(fx.t.Context(), k.Login, k.Domain)
+			}
+		}
+		fx.set(func() {
+			if len(fx.dialed) != 1 {
+				t.Errorf("%d rejected binds in an hour", len(fx.dialed))
+			}
+			fx.bindCode = 0
+		})
+		time.Sleep(30 * time.Minute)
+		for _, fx.key = range keys {
+			if status := fx.source().Status; status.Problem == sources.BadBind || now().Sub(status.Started) > 30*time.Minute {
+				t.Errorf("%s was not synced again: %+v", fx.key.Domain, status)
+			}
+		}
+	})
+}
+
+// A returning domain loses its list if that exceeds a limit, but keeps its source.
+func TestASyncRepairsAListThatLacksSyncedAddresses(t *testing.T) {
+	runFixture(t, func(fx *fixture) {
+		fx.must(fx.configure(nil))
+		fx.sync("anna bob", false)
+		fx.must(fx.update(func(tx kv.Tx) error {
+			_, err := learned.ChangeRecipients{Domain: fx.key.Domain, Remove: []string{"bob"}}.Apply(tx, now(), fx.key.Login)
+			return err
+		}))
+		fx.sync("anna bob", false)
+		fx.want(0, "anna bob", "", 2)
+	})
+}
+
 func TestAMuchSmallerResultNeedsConsent(t *testing.T) {
 	runFixture(t, func(fx *fixture) {
 		fx.must(fx.configure(nil))

@@ -5,7 +5,10 @@ import (
 	"net"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 
 	"bsmtpd/api/wire"
@@ -63,6 +66,23 @@ func startSlapd(t *testing.T) (p *harness.Process, plain, secure, cert string) {
 	return p, "ldap://" + addrs[0], "ldaps://localhost:" + port, cert
 }
 
+// checkRecipients returns an error unless the reply to RCPT starts with want for each local part at jansen.example.
+func (s *server) checkRecipients(want string, locals ...string) error {
+	c, _ := harness.DialSMTP(s.SMTP(), harness.Timeout)
+	defer c.Send("QUIT\r\n")
+	for _, line := range []string{"HELO client.example", "MAIL FROM:<>"} {
+		c.Send(line + "\r\n")
+		c.ReadReply()
+	}
+	for _, local := range locals {
+		c.Send("RCPT TO:<" + local + "@jansen.example>\r\n")
+		if reply := c.ReadReply(); !strings.HasPrefix(reply, want) {
+			return fmt.Errorf("%s at %s: %s, want %s", local, s.Name(), reply, want)
+		}
+	}
+	return nil
+}
+
 func TestRecipientsAreSyncedFromOpenLDAP(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -81,18 +101,7 @@ func TestRecipientsAreSyncedFromOpenLDAP(t *testing.T) {
 	}
 	rcpt := func(want string, locals ...string) {
 		t.Helper()
-		c, _ := harness.DialSMTP(s.SMTP(), harness.Timeout)
-		defer c.Send("QUIT\r\n")
-		for _, line := range []string{"HELO client.example", "MAIL FROM:<>"} {
-			c.Send(line + "\r\n")
-			c.ReadReply()
-		}
-		for _, local := range locals {
-			c.Send("RCPT TO:<" + local + "@jansen.example>\r\n")
-			if reply := c.ReadReply(); !strings.HasPrefix(reply, want) {
-				t.Errorf("%s: %s, want %s", local, reply, want)
-			}
-		}
+		requireNoError(t, s.checkRecipients(want, locals...))
 	}
 	const set = "recipients ldap set jansen.example"
 	run(0, "1 listed", "recipients add fax@jansen.example")
@@ -134,5 +143,62 @@ func TestRecipientsAreSyncedFromOpenLDAP(t *testing.T) {
 	run(0, "keeps its 2 addresses", "recipients ldap remove jansen.example")
 	if strings.Contains(seen.String()+s.FullLog(), ldapPassword) {
 		t.Error("the bind password is in the output or the log")
+	}
+}
+
+func TestLDAPSyncSurvivesTheLossOfTheLeader(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	slapd, _, secure, cert := startSlapd(t)
+	var nodes []*server
+	for i := range 3 {
+		s := newServer(t, harness.Settings{"node.name": fmt.Sprint("mx", i), "node.cluster.listen": harness.FreeAddr(t, fmt.Sprint("127.0.0.", i+2))})
+		if i == 0 {
+			s.InitCluster()
+		} else {
+			s.JoinVia(nodes[0].Server)
+		}
+		s.Start()
+		nodes = append(nodes, s)
+	}
+	var leader string
+	harness.Until(t, "all nodes vote", func() bool {
+		c, err := nodes[0].Cluster()
+		leader = c.Leader
+		return err == nil && leader != "" && len(c.Members) == len(nodes) && !slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return m.Role != wire.RoleLeader && m.Role != wire.RoleVoter })
+	})
+	i := slices.IndexFunc(nodes, func(s *server) bool { return s.Settings["node.name"] == leader })
+	first, followers := nodes[i], slices.Delete(slices.Clone(nodes), i, i+1)
+	first.AddAccount(wire.Account{Login: "jansen"})
+	first.CLI("domain", "set", "jansen.example", "--recipients", "listed")
+	set := strings.Fields("recipients ldap set jansen.example --stdin --bind-dn cn=sync,dc=corp --base-dn dc=corp --url " + secure + " --ldap-ca " + cert)
+	if r := followers[0].TryInput(ldapPassword+"\n", append(set, "--filter", "cn=sales")...); r.Code != 0 {
+		t.Fatal(r.Output())
+	}
+
+	var wg sync.WaitGroup
+	for _, s := range nodes { // each sync supersedes the others
+		wg.Go(func() { s.Try("recipients", "ldap", "sync", "jansen.example") })
+	}
+	wg.Wait()
+	for _, s := range nodes {
+		requireNoError(t, s.checkRecipients("250", "sales"))
+		requireNoError(t, s.checkRecipients("550", "user1"))
+	}
+
+	slapd.Signal(syscall.SIGSTOP)
+	wg.Go(func() { first.Try("recipients", "ldap", "set", "jansen.example", "--filter", "") })
+	harness.Until(t, "the sync has begun", func() bool {
+		source, err := followers[0].API.LDAP(t.Context(), "jansen.example")
+		return err == nil && source.Filter == "" && !source.Attempted.IsZero()
+	})
+	first.Kill()
+	wg.Wait()
+	slapd.Signal(syscall.SIGCONT)
+	harness.Retry(t, "a new leader is elected", func() error { return followers[0].checkRecipients("450 4.1.1", "user1") })
+	followers[0].CLI("recipients", "ldap", "sync", "jansen.example")
+	for _, s := range followers {
+		requireNoError(t, s.checkRecipients("250", "sales", "user1"))
+		requireNoError(t, s.checkRecipients("550", "nobody"))
 	}
 }

@@ -43,7 +43,7 @@ func (c Configure) Apply(tx kv.Tx, now mail.Time) error {
 		}
 	}
 	s := Source{Key: c.Key, Settings: c.Settings, Status: old.Status}
-	s.Status.Started, s.Status.Finished = 0, 0
+	s.Status.Started, s.Status.Finished, s.Status.Reconfigured = 0, 0, true
 	// The password stays with its server. A customer or partner also cannot run other searches with a password that
 	// somebody else has entered. An operator who only adjusts a customer's source does not lift its restrictions.
 	sameServer := s.Settings.Server == old.Settings.Server

@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -43,7 +44,7 @@ func (k Key) at(prefix string) []byte {
 
 // Server holds the settings that decide who receives the bind password.
 type Server struct {
-	URL          string `cbor:"1,keyasint"`           // ldaps://HOST:PORT, or ldap://HOST:PORT for StartTLS
+	URL          string `cbor:"1,keyasint"`           // ldaps://HOST:PORT, or ldap://HOST:PORT for StartTLS; empty if a restore has withheld it
 	NoTLS        bool   `cbor:"2,keyasint,omitempty"` // do not use StartTLS
 	LoginAddress bool   `cbor:"3,keyasint,omitempty"` // connect to the customer's current IP address instead of HOST
 	CA           string `cbor:"4,keyasint,omitempty"` // PEM certificates that replace the system's roots
@@ -89,6 +90,8 @@ type Status struct {
 	Problem   Problem   `cbor:"5,keyasint,omitempty"` // empty if the last finished sync succeeded
 	Detail    string    `cbor:"6,keyasint,omitempty"` // explains Problem; empty for Shrunk
 	Missing   int       `cbor:"7,keyasint,omitempty"` // with Shrunk: the addresses that the sync would have removed
+
+	Reconfigured bool `cbor:"8,keyasint,omitempty"` // the settings have changed since the last successful sync
 }
 
 // SyncTimeout limits the duration of a sync.
@@ -133,6 +136,15 @@ func (r Reader) Synced(k Key) ([]string, error) { return r.locals(k.at(syncedPre
 
 // Manual returns the sorted local parts that are listed whether or not the directory has them.
 func (r Reader) Manual(k Key) ([]string, error) { return r.locals(k.at(manualPrefix)) }
+
+// IsStored reports whether storing the sorted local parts that a sync found would change nothing. It also compares
+// the recipient list, which can be lost without its source, as when a domain returns and the list exceeds a limit.
+func (r Reader) IsStored(k Key, found []string) (bool, error) {
+	synced, err1 := r.Synced(k)
+	manual, err2 := r.Manual(k)
+	listed, err3 := learned.Reader{R: r.R}.ListedRecipients(k.Login, k.Domain)
+	return slices.Equal(synced, found) && slices.Equal(listed, union(found, manual)), errors.Join(err1, err2, err3)
+}
 
 func (r Reader) locals(key []byte) ([]string, error) {
 	v, err := r.R.Get(key)

@@ -3,7 +3,6 @@ package sources
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
@@ -48,7 +47,7 @@ type Finish struct {
 	Detail  string  `cbor:"4,keyasint,omitempty"`
 
 	Locals    []string `cbor:"5,keyasint,omitempty"` // normalized with learned.LocalPart
-	Unchanged bool     `cbor:"6,keyasint,omitempty"` // Locals is omitted, because it equals Reader.Synced
+	Unchanged bool     `cbor:"6,keyasint,omitempty"` // Locals is omitted, because Reader.IsStored is true for it
 
 	AcceptMissing int    `cbor:"7,keyasint,omitempty"` // a user allows the removal of this many addresses
 	By            string `cbor:"8,keyasint"`
@@ -74,7 +73,7 @@ func (c Finish) Apply(tx kv.Tx, now mail.Time) (Status, error) {
 		}
 	}
 	if status.Problem == "" {
-		status.Succeeded = c.Started
+		status.Succeeded, status.Reconfigured = c.Started, false
 	}
 	return *status, table.Put(tx, c.Key.at(sourcePrefix), *s)
 }
@@ -83,10 +82,11 @@ func (c Finish) Apply(tx kv.Tx, now mail.Time) (Status, error) {
 func (c Finish) replaceList(tx kv.Tx, now mail.Time, status *Status) error {
 	old, err1 := Reader{tx}.Synced(c.Key)
 	manual, err2 := Reader{tx}.Manual(c.Key)
-	if err := errors.Join(err1, err2); err != nil {
+	found := union(c.Locals, nil)
+	stored, err3 := Reader{tx}.IsStored(c.Key, found)
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	found := union(c.Locals, nil)
 	missing := len(without(old, found))
 	switch {
 	case len(found) == 0:
@@ -95,7 +95,7 @@ func (c Finish) replaceList(tx kv.Tx, now mail.Time, status *Status) error {
 	case missing > max(1, len(old)/4, c.AcceptMissing):
 		status.Problem, status.Missing = Shrunk, missing
 		return nil
-	case slices.Equal(old, found):
+	case stored:
 		return nil
 	}
 	overlay := kv.NewOverlay(tx)
