@@ -65,7 +65,12 @@ func (b oneByteReader) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, l
 
 // ReadPassword reads a password from the first line of in. An empty password is an error.
 func ReadPassword(in io.Reader) (string, error) {
-	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
+	r := bufio.NewReaderSize(io.LimitReader(in, 4096), 16)
+	line, err := r.ReadString('\n')
+	// Windows PowerShell writes files as UTF-16. Other input bypasses the decoder, which reads beyond the line.
+	if strings.HasPrefix(line, "\xff\xfe") || strings.HasPrefix(line, "\xfe\xff") {
+		line, err = bufio.NewReader(textfile.NewDecoder(io.MultiReader(strings.NewReader(line), r))).ReadString('\n')
+	}
 	line = textfile.ToUTF8(strings.TrimRight(line, "\r\n"))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", err
