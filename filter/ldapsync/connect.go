@@ -213,8 +213,12 @@ func secure(conn net.Conn, server sources.Server, u serverURL) (net.Conn, error)
 	secured := tls.Client(conn, config)
 	err := secured.Handshake()
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
-		return nil, fail(sources.BadTLS, "the server's certificate is not trusted (%.150v); set its CA certificate, or check and pin its fingerprint %s",
-			e.Err, fingerprint(e.UnverifiedCertificates[0]))
+		remedy := "set its CA certificate"
+		if _, wrongName := errors.AsType[x509.HostnameError](e.Err); wrongName {
+			remedy = "use its name in the URL"
+		}
+		return nil, fail(sources.BadTLS, "the server's certificate is not trusted (%.150v); %s, or check and pin its fingerprint %s",
+			e.Err, remedy, fingerprint(e.UnverifiedCertificates[0]))
 	}
 	if err != nil {
 		return nil, fail(sources.BadTLS, "the TLS handshake failed (%v); check that the server has a certificate, and use ldap:// for a StartTLS port", host.SimplifyError(err))

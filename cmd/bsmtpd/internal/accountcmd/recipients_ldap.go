@@ -154,7 +154,7 @@ func readCAFile(a *cli.App, name string) (string, error) {
 	}
 	text := textfile.ToUTF8(string(data))
 	if !strings.Contains(text, "-----BEGIN CERTIFICATE-----") {
-		return "", fmt.Errorf("%s is not a certificate in PEM or DER format", name)
+		return "", fmt.Errorf("%s is not a certificate in PEM or DER format; export it as X.509 (.cer), and do not save it as UTF-16", name)
 	}
 	return text, nil
 }
