@@ -58,10 +58,10 @@ func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 // not outweigh other evidence, such as a listed link.
 const minBaseScore = -1
 
-// unknownTextDiscount returns the amount subtracted from the score of a message with few words known to the model,
+// unknownTextDiscount returns the amount subtracted from the score of a message with few features known to the model,
 // such as a short personal note or text in another language. Structural traits alone are weak evidence, and a false
 // positive costs more than missed spam.
-func unknownTextDiscount(known int) float64 { return 0.35 * max(0, 1-float64(known)/12) }
+func unknownTextDiscount(known int) float64 { return 0.35 * max(0, 1-float64(known)/60) }
 
 // Feature is a word, a word pair or a trait of a message.
 type Feature struct {
