@@ -174,14 +174,15 @@ func (rec *Recorder) PeekGreylist(login mail.Login, sender learned.SenderKey) (l
 // Recipient returns the verification and list status of an address in an account's domain.
 func (rec *Recorder) Recipient(login mail.Login, to mail.Address) (learned.Recipient, error) {
 	now := rec.now()
-	r, err := rec.state.Recipient(login, to, now)
-	if err != nil {
-		return r, err
-	}
+	// The buffer is read first, because a result leaves it only after it has reached the state.
 	rec.mu.Lock()
 	result, hasResult := rec.pending.recipients[addressKey{login, to.Domain(), learned.LocalPart(to)}]
 	server, hasServer := rec.pending.servers[domainKey{login, to.Domain()}]
 	rec.mu.Unlock()
+	r, err := rec.state.Recipient(login, to, now)
+	if err != nil {
+		return r, err
+	}
 	if hasResult {
 		h, _ := r.Verification.Merge(result)
 		r.Verification = r.Domain.Effective(now, h)
