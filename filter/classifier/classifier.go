@@ -94,7 +94,7 @@ type extractor struct {
 	prev, prev2         uint64 // hashes of the previous two words
 	prevOffset          int    // offset of the previous word; -1 if it was replaced by a class
 	from                mimeparse.Address
-	subject             string
+	subject, replyTo    string
 	tokens              tokenSet
 }
 
@@ -102,6 +102,9 @@ type extractor struct {
 func (e *extractor) extract(msg *mimeparse.Summary) {
 	if from := msg.Header.Addresses("From"); len(from) > 0 {
 		e.from, e.tokens.sender = from[0], hashString(sectionSubject, from[0].Addr)
+	}
+	if replyTo := msg.Header.Addresses("Reply-To"); len(replyTo) > 0 {
+		e.replyTo = replyTo[0].Addr
 	}
 	e.extractText(msg.Header, msg.Texts)
 	e.addStructureTraits(msg)

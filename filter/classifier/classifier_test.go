@@ -224,3 +224,18 @@ func TestIsLargeSum(t *testing.T) {
 		}
 	}
 }
+
+func TestReplyToFreemail(t *testing.T) {
+	for header, want := range map[string]bool{
+		"From: clerk@town.example\nTo: info@jansen.example\n":                         true,
+		"From: noreply@town.example\nTo: undisclosed-recipients:;\n":                  true,
+		"From: wordpress@host.example\nTo: info@jansen.example\n":                     false,
+		"From: shop@jansen.example\nTo: info@jansen.example\n":                        false,
+		"From: list@town.example\nTo: list@town.example\nList-Post: <mailto:a@b.c>\n": false,
+	} {
+		v := Features(summarize(t, header+"Reply-To: bob@yahoo.com\n\nFrom: <bob@yahoo.com>\n"))
+		if got := slices.ContainsFunc(v, func(f Feature) bool { return f.ID == uint64(replyToFreemail) || f.ID == uint64(textFreemail) }); got != want {
+			t.Errorf("%q: got %v", header, got)
+		}
+	}
+}

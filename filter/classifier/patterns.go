@@ -16,6 +16,15 @@ func isFreemail(domain string) bool {
 	return false
 }
 
+// isWebsiteSender reports whether a local part is typical of mail that a website generates.
+func isWebsiteSender(local string) bool {
+	switch strings.ReplaceAll(strings.ToLower(local), "-", "") {
+	case "noreply", "donotreply", "wordpress", "website", "webmaster", "wwwdata", "form", "forms", "mailer", "notifications":
+		return true
+	}
+	return false
+}
+
 // hasCheapTLD reports whether a host is under a top-level domain whose low price attracts throwaway registrations.
 func hasCheapTLD(host string) bool {
 	switch host[strings.LastIndexByte(host, '.')+1:] {

@@ -120,7 +120,8 @@ func (e *extractor) tokenize(sec section, text string) {
 		case sec == sectionBody && colon > i && strings.HasPrefix(text[colon:end], "://"):
 			e.addFeature(sec, sec.classHash(classLink), text, i, end, true)
 		case at > i && end > at+1:
-			e.addTrait(textFreemail, e.isOtherFreemail(strings.Trim(text[i+strings.IndexByte(text[i:at], ':')+1:end], "*.[]")))
+			addr := strings.Trim(text[i+strings.IndexByte(text[i:at], ':')+1:end], "*.[]")
+			e.addTrait(textFreemail, e.isOtherFreemail(addr) && !strings.EqualFold(addr, e.replyTo))
 			e.addFeature(sec, sec.classHash(classAddress), text, i, end, true)
 		default:
 			e.tokenizeChunk(sec, text, i, end)

@@ -66,12 +66,12 @@ const (
 // traitDescriptions holds the texts shown to support staff. A trait without one is never listed as a reason.
 var traitDescriptions = [NumTraits]string{
 	senderDigits: "many digits in sender's address", senderTitle: "title in sender's name", senderCapitals: "all-caps sender's name",
-	replyToFreemail: "replies go to another, free mailbox", undisclosedRecipients: "undisclosed recipients", urgent: "marked as urgent",
+	replyToFreemail: "replies go to a different freemail address", undisclosedRecipients: "undisclosed recipients", urgent: "marked as urgent",
 	fakeOutlook: "forged mail client", badDate: "invalid date", badMessageID: "invalid Message-ID", noSubject: "no subject",
 	subjectCapitals: "all-caps subject", subjectMoney: "price in subject", subjectGap: "long gap in subject", subjectGarbled: "undecodable subject",
 	subjectRandom: "random characters in subject",
 	styledLetters: "symbols that imitate letters", malformed: "malformed message", htmlNoCharset: "HTML without a charset",
-	largeSum: "large sum of money", textFreemail: "another, free mailbox in the text", linkIP: "link to a bare IP address",
+	largeSum: "large sum of money", textFreemail: "freemail address in the text", linkIP: "link to a bare IP address",
 	linkEscaped: "obfuscated link", linkAnonymous: "link to a URL shortener or cloud storage", insecureLinks: "no HTTPS link",
 	cheapTLD: "domain under a frequently abused TLD",
 }
@@ -123,10 +123,10 @@ func (e *extractor) addAddressTraits(h mimeparse.Header) {
 	e.addTrait(cheapTLD, hasCheapTLD(from.Domain()))
 	to := h.Addresses("To")
 	e.addTrait(toSender, len(to) == 1 && strings.EqualFold(to[0].Addr, from.Addr))
-	// A mailing list that rewrites From puts the author in Reply-To.
-	if replyTo := h.Addresses("Reply-To"); len(replyTo) > 0 && h.Get("List-Post") == "" {
-		e.addTrait(replyToFreemail, e.isOtherFreemail(replyTo[0].Addr))
-	}
+	// Mailing lists and the contact forms of websites put the author in Reply-To.
+	isForm := len(to) == 1 && strings.Contains(to[0].Addr, "@") &&
+		(isWebsiteSender(local) || to[0].Addr != from.Addr && baseDomain(to[0].Domain()) == baseDomain(from.Domain()) && !isFreemail(from.Domain()))
+	e.addTrait(replyToFreemail, !isForm && h.Get("List-Post") == "" && e.isOtherFreemail(e.replyTo))
 }
 
 // isOtherFreemail reports whether addr is a free mailbox other than the author's. Fraudsters collect replies there,
