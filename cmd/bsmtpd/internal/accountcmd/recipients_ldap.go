@@ -152,9 +152,10 @@ func readCAFile(a *cli.App, name string) (string, error) {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: data})), nil
 	}
-	text := textfile.ToUTF8(string(data))
-	if !strings.Contains(text, "-----BEGIN CERTIFICATE-----") {
-		return "", fmt.Errorf("%s is not a certificate in PEM or DER format; export it as X.509 (.cer), and do not save it as UTF-16", name)
+	decoded, err := textfile.Decode(data)
+	text := textfile.ToUTF8(string(decoded))
+	if err != nil || !strings.Contains(text, "-----BEGIN CERTIFICATE-----") {
+		return "", fmt.Errorf("%s is not a certificate in PEM or DER format; export it as X.509 (.cer)", name)
 	}
 	return text, nil
 }
