@@ -37,6 +37,9 @@ const (
 
 var attributeName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,99}$`) // RFC 4512 section 1.4
 
+// postfixExpansion matches the placeholders of query_filter in ldap_table(5).
+var postfixExpansion = regexp.MustCompile(`%[sudSUD1-9]`)
+
 // checkSettings validates settings and returns their canonical form. An error starts with the API's name of the field.
 func checkSettings(s sources.Settings) (_ sources.Settings, err error) {
 	s.Server.BindDN, s.BaseDN, s.Filter = strings.TrimSpace(s.Server.BindDN), strings.TrimSpace(s.BaseDN), strings.TrimSpace(s.Filter)
@@ -57,6 +60,9 @@ func checkSettings(s sources.Settings) (_ sources.Settings, err error) {
 	if s.Filter != "" {
 		if s.Filter[0] != '(' {
 			s.Filter = "(" + s.Filter + ")"
+		}
+		if found := postfixExpansion.FindString(s.Filter); found != "" {
+			return s, fmt.Errorf(`filter: %s is not expanded, because one search reads all addresses; use * instead, as in (mail=*), or \25 for a percent sign`, found)
 		}
 		if _, err := ldap.CompileFilter(s.Filter); err != nil {
 			return s, errors.New("filter: not a valid LDAP filter (RFC 4515); an example is (|(mail=*)(proxyAddresses=*))")

@@ -44,3 +44,15 @@ func TestInvalidSettingsNameTheirField(t *testing.T) {
 		}
 	}
 }
+
+func TestPostfixPlaceholdersInAFilterAreRejected(t *testing.T) {
+	for filter, valid := range map[string]bool{
+		"mail=%s": false, "(|(mail=*)(proxyAddresses=smtp:%s))": false, "(uid=%u)": false, "(mail=*@%D)": false, "(dc=%2)": false,
+		"(description=100%)": true, `(description=\25s)`: true,
+	} {
+		_, err := checkSettings(sources.Settings{Server: sources.Server{URL: "dc.example"}, BaseDN: "dc=a", Filter: filter})
+		if valid != (err == nil) || err != nil && !strings.Contains(err.Error(), "use * instead") {
+			t.Errorf("%s: %v", filter, err)
+		}
+	}
+}
