@@ -26,7 +26,11 @@ func TestACustomerSetsUpAndStopsADirectorySync(t *testing.T) {
 	save("ldaps://localhost:1636", "hunter2").wantPage(page, "No sync has succeeded yet", "The server has an internal address")
 	save("ldaps://localhost:1637", "").wantPage(page, "enter the bind password")
 	b.post(page, "do", "sync").wantPage(page, "The last directory sync failed")
-	b.get(list).wantPage(list, "The last directory sync failed")
+	b.get(list).wantPage(list, "The last directory sync failed", "No addresses have been synced yet")
+	b.post(list, "add", "fax").wantPage(list, "fax@jansen.example", "synced from your directory")
+	if strings.Contains(b.body, "supports recipient verification") || strings.Contains(b.body, "click Recheck") {
+		t.Errorf("the page of a synced list describes callouts: %s", b.body)
+	}
 	if b.get("/my/"); !strings.Contains(b.body, "could not be updated from your directory") {
 		t.Errorf("the home page has no warning: %s", b.body)
 	}
