@@ -114,7 +114,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	status, replyText, unlisted := r.Status(), r.Verification.ReplyText, false
 	if mode == policy.Listed && rcpt.isUnlisted(r) {
 		// An outdated list does not show that the recipient is unknown, even during a harvest attack.
-		if current, err := tx.isListCurrent(rcpt, 0); err != nil || !current {
+		if current, err := tx.isListCurrent(rcpt, tx.filter.deps.Now().Add(-harvestListAge)); err != nil || !current {
 			return tx.rejectUnlisted(ctx, rcpt)
 		}
 		status, unlisted = learned.Unknown, true

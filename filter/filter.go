@@ -105,7 +105,8 @@ type Filter struct {
 	workers        *worker.Pool
 	health         *scannerHealth
 	deferred       deferredRecipients
-	retries        retryTable
+	retries        retryTable // by retryKey
+	unlisted       retryTable // by unlistedKey
 	harvestLog     harvestLog
 	rulesCache     rulesCache
 	connLimiter    *RateLimiter

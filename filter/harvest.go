@@ -118,10 +118,18 @@ func (l *harvestLog) isDue(domain mail.Domain, now time.Time) bool {
 // retryTable remembers when this node first deferred an unverified recipient for a sender. Mail servers retry, and
 // most harvesters do not. A lost entry delays the mail by one more retry.
 type retryTable struct {
-	mu    sync.Mutex       // guards the fields below
-	first map[uint64]int64 // Unix time by retryKey
-	order []uint64         // the keys of first, from which one is picked for eviction
+	mu    sync.Mutex // guards the fields below
+	first map[uint64]deferral
+	order []uint64 // the keys of first, from which one is picked for eviction
 }
+
+// deferral is an entry of a retryTable.
+type deferral struct {
+	at       int64     // Unix time
+	nextSync mail.Time // for an unlisted recipient, ListSync.NextSync at that time
+}
+
+func (d deferral) age(now time.Time) time.Duration { return now.Sub(time.Unix(d.at, 0)) }
 
 // retryKey uses only the sender's domain, because some servers vary the local part between attempts.
 func retryKey(from, to mail.Address) uint64 {
@@ -130,40 +138,46 @@ func retryKey(from, to mail.Address) uint64 {
 	return sum.Sum64()
 }
 
-// waited returns the time since the first deferral, or 0 if there was none within retryTTL.
-func (t *retryTable) waited(from, to mail.Address, now time.Time) time.Duration {
-	key := retryKey(from, to)
+// get returns the first deferral, if there was one within retryTTL.
+func (t *retryTable) get(key uint64, now time.Time) (deferral, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if at, ok := t.first[key]; ok && now.Sub(time.Unix(at, 0)) < retryTTL {
-		return now.Sub(time.Unix(at, 0))
+	d, ok := t.first[key]
+	return d, ok && d.age(now) < retryTTL
+}
+
+// waited returns the time since the first deferral, or 0 if there was none within retryTTL.
+func (t *retryTable) waited(from, to mail.Address, now time.Time) time.Duration {
+	if d, ok := t.get(retryKey(from, to), now); ok {
+		return d.age(now)
 	}
 	return 0
 }
 
 // forget makes the sender's next attempt count as its first.
-func (t *retryTable) forget(from, to mail.Address) {
-	key := retryKey(from, to)
+func (t *retryTable) forget(key uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, ok := t.first[key]; ok {
-		t.first[key] = 0 // expired; the key stays in order
+		t.first[key] = deferral{} // expired; the key stays in order
 	}
 }
 
-// record notes a deferral. A full table evicts an arbitrary entry instead of the oldest, so that even a sender with
-// long retry intervals has a chance to be remembered during a flood.
-func (t *retryTable) record(from, to mail.Address, now time.Time) {
-	key := retryKey(from, to)
+// record notes a deferral under its retryKey.
+func (t *retryTable) record(from, to mail.Address, now time.Time) { t.add(retryKey(from, to), now, 0) }
+
+// add notes a deferral, unless it has an earlier one. A full table evicts an arbitrary entry instead of the oldest, so
+// that even a sender with long retry intervals has a chance to be remembered during a flood.
+func (t *retryTable) add(key uint64, now time.Time, nextSync mail.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at, ok := t.first[key]
+	d, ok := t.first[key]
 	switch {
-	case ok && now.Sub(time.Unix(at, 0)) < retryTTL:
+	case ok && d.age(now) < retryTTL:
 		return
 	case ok:
 	case t.first == nil:
-		t.first, t.order = map[uint64]int64{}, []uint64{key}
+		t.first, t.order = map[uint64]deferral{}, []uint64{key}
 	case len(t.order) < maxRetryEntries:
 		t.order = append(t.order, key)
 	default:
@@ -171,5 +185,5 @@ func (t *retryTable) record(from, to mail.Address, now time.Time) {
 		delete(t.first, t.order[i])
 		t.order[i] = key
 	}
-	t.first[key] = now.Unix()
+	t.first[key] = deferral{now.Unix(), nextSync}
 }

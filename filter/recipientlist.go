@@ -3,6 +3,7 @@ package filter
 import (
 	"context"
 	"fmt"
+	"hash/fnv"
 	"time"
 
 	"bsmtpd/filter/learned"
@@ -12,9 +13,11 @@ import (
 
 // ListSync keeps recipient lists in step with customers' directories.
 type ListSync interface {
-	// IsCurrent reports whether a list is recent enough to reject an address that a sender has been retrying for the
-	// duration waited. A list that is not synced always is.
-	IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error)
+	// NextSync returns the lowest start time that a sync can have if it has not started yet.
+	NextSync(login mail.Login, domain mail.Domain) (mail.Time, error)
+	// IsCurrent reports whether a list comes from a recent sync that started at or after since, and no sync has failed
+	// after it. A list that is not synced is always current.
+	IsCurrent(login mail.Login, domain mail.Domain, since mail.Time) (bool, error)
 	// LastSync returns the time of a list's last successful sync, or 0 if there was none.
 	LastSync(login mail.Login, domain mail.Domain) (mail.Time, error)
 	// Refresh tries to bring a list up to date within a few seconds.
@@ -61,16 +64,44 @@ func (rcpt *recipient) isUnlisted(r learned.Recipient) bool {
 // readBarrierTimeout limits the wait for an up-to-date recipient list.
 const readBarrierTimeout = 10 * time.Second
 
+// harvestListAge is the age up to which harvest protection defers an unlisted recipient without trying a sync.
+const harvestListAge = time.Minute
+
 // isListCurrent is ListSync.IsCurrent for a recipient's domain.
-func (tx *Transaction) isListCurrent(rcpt *recipient, waited time.Duration) (bool, error) {
+func (tx *Transaction) isListCurrent(rcpt *recipient, since mail.Time) (bool, error) {
 	if tx.filter.deps.ListSync == nil || tx.dryRun != nil {
 		return true, nil
 	}
-	return tx.filter.deps.ListSync.IsCurrent(rcpt.account.Login, rcpt.domain, waited)
+	return tx.filter.deps.ListSync.IsCurrent(rcpt.account.Login, rcpt.domain, since)
+}
+
+// unlistedKey identifies the attempts to deliver one message, as far as RCPT allows. Unlike retryKey, it uses the whole
+// sender address, because mistaking a new message for a retry could bounce it.
+func unlistedKey(from, to mail.Address) uint64 {
+	sum := fnv.New64a()
+	fmt.Fprint(sum, from, " ", to)
+	return sum.Sum64()
+}
+
+// refreshList tries to sync a recipient's list. It returns the earliest start of a sync that can show that the
+// recipient does not exist: one that started after the sender's first attempt.
+func (tx *Transaction) refreshList(ctx context.Context, rcpt *recipient) (since mail.Time, err error) {
+	lists := tx.filter.deps.ListSync
+	if lists == nil || tx.dryRun != nil {
+		return 0, nil
+	}
+	if first, ok := tx.filter.unlisted.get(unlistedKey(tx.client.From, rcpt.addr), time.Now()); ok {
+		since = first.nextSync
+	} else if since, err = lists.NextSync(rcpt.account.Login, rcpt.domain); err != nil {
+		return 0, err
+	}
+	lists.Refresh(ctx, rcpt.account.Login, rcpt.domain) // also for a retry, which may be a new message
+	return since, nil
 }
 
 // rejectUnlisted rejects a recipient that is not on the list. It first brings the list up to date and reads it again,
-// because the recipient may have been added on another node or in the customer's directory.
+// because the recipient may have been added on another node or in the customer's directory. For a synced list, the
+// rejection is permanent only if a successful sync started after the sender's first attempt at this node.
 func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) error {
 	if barrier := tx.filter.deps.ReadBarrier; barrier != nil && tx.dryRun == nil {
 		ctx, cancel := context.WithTimeout(ctx, readBarrierTimeout)
@@ -79,12 +110,11 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 			return fmt.Errorf("the recipient list may be out of date: %w", err)
 		}
 	}
-	waited := tx.filter.retries.waited(tx.client.From, rcpt.addr, time.Now())
-	current, err := tx.isListCurrent(rcpt, 0)
-	if err == nil && !current {
-		tx.filter.deps.ListSync.Refresh(ctx, rcpt.account.Login, rcpt.domain)
-		current, err = tx.isListCurrent(rcpt, waited)
+	since, err := tx.refreshList(ctx, rcpt)
+	if err != nil {
+		return err
 	}
+	current, err := tx.isListCurrent(rcpt, since)
 	if err != nil {
 		return err
 	}
@@ -92,10 +122,11 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 		return err
 	}
 	if !current {
-		return tx.deferUnlisted(rcpt, waited)
+		return tx.deferUnlisted(rcpt, since)
 	}
 	if tx.dryRun == nil { // the sender may write again once the user exists, and that needs a newer sync
-		tx.filter.retries.forget(tx.client.From, rcpt.addr)
+		tx.filter.retries.forget(retryKey(tx.client.From, rcpt.addr))
+		tx.filter.unlisted.forget(unlistedKey(tx.client.From, rcpt.addr))
 	}
 	tx.countRecipient(rcpt, false)
 	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
@@ -105,14 +136,22 @@ func (tx *Transaction) rejectUnlisted(ctx context.Context, rcpt *recipient) erro
 // deferUnlisted defers a recipient that is missing from an outdated list. It accepts any retry once no sync has
 // succeeded for maxUnverifiedWait, so that mail for a new user does not expire while the directory is unreachable.
 // That time is replicated, so a restart or a retry at another node costs only one more retry.
-func (tx *Transaction) deferUnlisted(rcpt *recipient, waited time.Duration) error {
+func (tx *Transaction) deferUnlisted(rcpt *recipient, since mail.Time) error {
 	synced, err := tx.filter.deps.ListSync.LastSync(rcpt.account.Login, rcpt.domain)
 	if err != nil {
 		return err
 	}
-	if waited >= maxUnverifiedWait || waited >= minRetryDelay && tx.filter.deps.Now() >= synced.Add(maxUnverifiedWait) {
+	syncsWork, err := tx.isListCurrent(rcpt, 0)
+	if err != nil {
+		return err
+	}
+	switch waited := tx.filter.retries.waited(tx.client.From, rcpt.addr, time.Now()); {
+	case syncsWork: // most guesses of a harvester arrive between two syncs
+		tx.countRecipient(rcpt, false)
+	case waited >= maxUnverifiedWait, waited >= minRetryDelay && tx.filter.deps.Now() >= synced.Add(maxUnverifiedWait):
 		return nil
 	}
+	tx.filter.unlisted.add(unlistedKey(tx.client.From, rcpt.addr), time.Now(), since)
 	tx.filter.retries.record(tx.client.From, rcpt.addr, time.Now())
 	return tx.reject("outdated_list", mail.Reply{Code: 450, Status: mail.Status{4, 1, 1},
 		Text: fmt.Sprintf("<%s>: the recipient list for %s is being updated; try again later", rcpt.addr, rcpt.domain)}, "")

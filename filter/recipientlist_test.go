@@ -90,8 +90,13 @@ type fakeListSync struct {
 	synced    atomic.Int64
 }
 
-func (s *fakeListSync) IsCurrent(_ mail.Login, _ mail.Domain, waited time.Duration) (bool, error) {
-	return s.fx.now() < mail.Time(s.synced.Load()).Add(max(time.Minute, min(waited, time.Hour))), nil
+func (s *fakeListSync) NextSync(mail.Login, mail.Domain) (mail.Time, error) {
+	return mail.Time(s.synced.Load() + 1), nil
+}
+
+func (s *fakeListSync) IsCurrent(_ mail.Login, _ mail.Domain, since mail.Time) (bool, error) {
+	synced := mail.Time(s.synced.Load())
+	return synced >= since && s.fx.now() < synced.Add(time.Hour), nil
 }
 
 func (s *fakeListSync) LastSync(mail.Login, mail.Domain) (mail.Time, error) {
@@ -146,4 +151,42 @@ func TestAMessageThatIsResentAfterABounceIsNotARetry(t *testing.T) {
 		time.Sleep(20 * time.Minute) // the customer creates the user
 		fx.sendExpect(externalIP, anna, sampleMessage, to, "450 4.1.1")
 	})
+}
+
+func TestOnlyASyncAfterTheFirstAttemptRejectsARecipient(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		var directory fakeListSync
+		runCustomFixture(t, func(fx *fixture) { directory.fx, fx.listSync = fx, &directory }, nil, func(fx *fixture) {
+			fx.addCustomer("jansen", filtered, "recipients=listed")
+			fx.addRecipient("info")
+			created, unknown := []string{"new@jansen.example"}, []string{"nobody@jansen.example"}
+			directory.synced.Store(int64(fx.now()))
+			for range 2 {
+				time.Sleep(10 * time.Second)
+				fx.sendExpect(externalIP, anna, sampleMessage, created, "450 4.1.1")
+				fx.sendExpect(externalIP, anna, sampleMessage, unknown, "450 4.1.1")
+			}
+			time.Sleep(time.Minute)
+			directory.reachable.Store(true)
+			fx.sendExpect(externalIP, anna, sampleMessage, created, "250")
+			fx.sendExpect(externalIP, anna, sampleMessage, unknown, "550 5.1.1")
+		})
+	}
+}
+
+func TestAnotherSenderAtADeferredDomainIsNotARetry(t *testing.T) {
+	for _, wait := range []time.Duration{5 * time.Minute, 5 * time.Hour} {
+		var directory fakeListSync
+		runCustomFixture(t, func(fx *fixture) { directory.fx, fx.listSync = fx, &directory }, nil, func(fx *fixture) {
+			fx.addCustomer("jansen", false, "recipients=listed")
+			fx.addRecipient("info")
+			to := []string{"new@jansen.example"}
+			fx.sendExpect(externalIP, anna, sampleMessage, to, "450 4.1.1")
+			time.Sleep(wait)
+			directory.synced.Store(int64(fx.now()))
+			time.Sleep(20 * time.Minute) // the customer creates the user
+			fx.sendExpect(externalIP, "other."+anna, sampleMessage, to, "450 4.1.1")
+			fx.sendExpect(externalIP, anna, sampleMessage, to, "550 5.1.1")
+		})
+	}
 }

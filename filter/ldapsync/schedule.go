@@ -23,7 +23,7 @@ const (
 	bindGap      = time.Hour        // after a rejected password, so that the directory does not lock the user out
 
 	refreshWait  = 5 * time.Second // how long after the start of a sync RCPT waits for it
-	maxRetryAge  = time.Hour       // see IsCurrent
+	maxListAge   = time.Hour       // an older list rejects no recipient
 	offlineGrace = 24 * time.Hour  // how long an offline customer causes no warning
 
 	maxWarningDomains = 5
@@ -177,17 +177,25 @@ func (s *Syncer) Warnings() []string {
 	return []string{fmt.Sprintf("the LDAP sync failed for %s, so the previous recipient list is kept; for the reason, run: bsmtpd recipients ldap show %s", strings.Join(names, ", "), names[0])}
 }
 
-// IsCurrent reports whether a domain's recipient list is recent enough to reject an address permanently. That is so
-// if the list is not synced, or was synced in the last minute. If the sender has been retrying for the duration
-// waited, a sync since its first attempt is enough, because a large directory cannot be read during RCPT. A later
-// failure or change of the settings outdates the list.
-func (s *Syncer) IsCurrent(login mail.Login, domain mail.Domain, waited time.Duration) (bool, error) {
+// NextSync returns the lowest start time that a sync can have if it has not started yet. It is derived from the
+// replicated state, so comparing it with a later sync does not depend on this node's clock.
+func (s *Syncer) NextSync(login mail.Login, domain mail.Domain) (mail.Time, error) {
+	src, err := s.deps.Sources.Source(sources.Key{Login: login, Domain: domain})
+	if src == nil {
+		return 0, err
+	}
+	return max(src.Status.Started, src.Status.Succeeded) + 1, nil
+}
+
+// IsCurrent reports whether a domain's recipient list comes from a sync that started at or after since, and within
+// maxListAge. A later failure or change of the settings outdates the list. A list that is not synced is always current.
+func (s *Syncer) IsCurrent(login mail.Login, domain mail.Domain, since mail.Time) (bool, error) {
 	src, err := s.deps.Sources.Source(sources.Key{Login: login, Domain: domain})
 	if src == nil {
 		return true, err
 	}
 	status := src.Status
-	return status.Problem == "" && !status.Reconfigured && s.deps.Now() < status.Succeeded.Add(max(minGap, min(waited, maxRetryAge))), nil
+	return status.Problem == "" && !status.Reconfigured && status.Succeeded >= since && s.deps.Now() < status.Succeeded.Add(maxListAge), nil
 }
 
 // LastSync returns the start of a domain's last successful sync, or 0 if there was none.

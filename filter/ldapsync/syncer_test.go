@@ -205,23 +205,32 @@ func TestSyncsFollowTheScheduleAndLogins(t *testing.T) {
 
 func TestAnOutdatedListIsRefreshedOncePerMinute(t *testing.T) {
 	runFixture(t, func(fx *fixture) {
-		wantCurrent := func(waited time.Duration, want bool) {
+		wantCurrent := func(since mail.Time, want bool) {
 			t.Helper()
-			if got, err := fx.syncer.IsCurrent(fx.key.Login, fx.key.Domain, waited); got != want || err != nil {
-				t.Errorf("current after %s of retries: %v, %v", waited, got, err)
+			if got, err := fx.syncer.IsCurrent(fx.key.Login, fx.key.Domain, since); got != want || err != nil {
+				t.Errorf("current since %d: %v, %v", since, got, err)
 			}
 		}
-		wantCurrent(0, true)
+		refresh := func() mail.Time {
+			since, err := fx.syncer.NextSync(fx.key.Login, fx.key.Domain)
+			fx.must(err)
+			fx.syncer.Refresh(fx.t.Context(), fx.key.Login, fx.key.Domain)
+			return since
+		}
+		wantCurrent(refresh(), true)
 		fx.must(fx.configure(nil))
 		wantCurrent(0, false)
-		fx.want(10*time.Minute, "anna bob", "", 1)
-		wantCurrent(0, false)
-		wantCurrent(15*time.Minute, true)
+		fx.want(10*time.Second, "anna bob", "", 1)
 		fx.set(func() { fx.users = "anna bob carl" })
-		for range 3 {
-			fx.syncer.Refresh(fx.t.Context(), fx.key.Login, fx.key.Domain)
-		}
-		wantCurrent(0, true)
+		first := refresh()
+		wantCurrent(first, false)
+		fx.want(time.Minute, "anna bob", "", 1)
+		wantCurrent(refresh(), true)
+		wantCurrent(refresh(), false)
+		wantCurrent(first, true)
+		fx.syncer.SetLeader(false)
+		time.Sleep(maxListAge)
+		wantCurrent(first, false)
 		fx.want(0, "anna bob carl", "", 2)
 	})
 }
@@ -230,7 +239,7 @@ func TestAFailedSyncOrNewSettingsOutdateTheList(t *testing.T) {
 	runFixture(t, func(fx *fixture) {
 		wantCurrent := func(when string, want bool) {
 			t.Helper()
-			if got, err := fx.syncer.IsCurrent(fx.key.Login, fx.key.Domain, time.Hour); got != want || err != nil {
+			if got, err := fx.syncer.IsCurrent(fx.key.Login, fx.key.Domain, 0); got != want || err != nil {
 				t.Errorf("current %s: %v, %v", when, got, err)
 			}
 		}

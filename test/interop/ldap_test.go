@@ -1,6 +1,7 @@
 package interop
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
@@ -83,6 +85,26 @@ func (s *server) checkRecipients(want string, locals ...string) error {
 	return nil
 }
 
+// checkRejectedAfterSync returns an error unless each local part is deferred, and then rejected on a retry that follows
+// a sync. If the first attempt starts a sync itself, it may be rejected at once.
+func (s *server) checkRejectedAfterSync(locals ...string) error {
+	for _, local := range locals {
+		s.CLI("recipients", "ldap", "sync", "jansen.example")
+		start := time.Now().Truncate(time.Millisecond)
+		if err := s.checkRecipients("450 4.1.1", local); err != nil {
+			if source, _ := s.API.LDAP(context.Background(), "jansen.example"); source.Attempted.Before(start) {
+				return err
+			}
+			continue
+		}
+		s.CLI("recipients", "ldap", "sync", "jansen.example")
+		if err := s.checkRecipients("550 5.1.1", local); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func TestRecipientsAreSyncedFromOpenLDAP(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -114,7 +136,8 @@ func TestRecipientsAreSyncedFromOpenLDAP(t *testing.T) {
 	run(1, "enter the bind password", set, "--url", secure, "--ldap-ca", cert)
 	run(0, "synced 1202 addresses", set+" --stdin", "--url", secure, "--ldap-ca", cert)
 	rcpt("250", "User1199", "sales", "shop+tag", "fax")
-	rcpt("550 5.1.1", "phone", "nobody")
+	requireNoError(t, s.checkRejectedAfterSync("phone", "nobody"))
+	run(1, "use * instead", set+" --filter mail=%s")
 
 	run(1, "comes from the LDAP directory", "recipients remove user1@jansen.example")
 	run(1, "truncated", set+" --stdin --bind-dn cn=limited,dc=corp")
@@ -183,7 +206,7 @@ func TestLDAPSyncSurvivesTheLossOfTheLeader(t *testing.T) {
 	wg.Wait()
 	for _, s := range nodes {
 		requireNoError(t, s.checkRecipients("250", "sales"))
-		requireNoError(t, s.checkRecipients("550", "user1"))
+		requireNoError(t, s.checkRejectedAfterSync("user1"))
 	}
 
 	slapd.Signal(syscall.SIGSTOP)
@@ -199,6 +222,6 @@ func TestLDAPSyncSurvivesTheLossOfTheLeader(t *testing.T) {
 	followers[0].CLI("recipients", "ldap", "sync", "jansen.example")
 	for _, s := range followers {
 		requireNoError(t, s.checkRecipients("250", "sales", "user1"))
-		requireNoError(t, s.checkRecipients("550", "nobody"))
+		requireNoError(t, s.checkRejectedAfterSync("nobody"))
 	}
 }
