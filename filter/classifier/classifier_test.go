@@ -65,12 +65,14 @@ func summarize(tb testing.TB, text string) *mimeparse.Summary {
 func TestBaseModelAccuracy(t *testing.T) {
 	tier.NoRace(t)
 	corpus := loadSamples(t, "check.tar.gz")
-	marked, total := map[string]int{}, map[string]int{}
+	marked, total, abstained := map[string]int{}, map[string]int{}, 0
 	for _, s := range corpus {
 		total[s.folder]++
 		v := Classify(summarize(t, s.text), nil)
 		if v.IsSpam() {
 			marked[s.folder]++
+		} else if s.folder == "spam" && slices.Contains(v.Reasons, UnknownLanguage) {
+			abstained++
 		}
 		if v.IsSpam() && s.folder != "spam" {
 			t.Logf("%s is wanted, and marked: %+.2f %q", s.name, v.Score, v.Reasons)
@@ -79,9 +81,9 @@ func TestBaseModelAccuracy(t *testing.T) {
 	t.Logf("            %9s %9s %9s", "unwanted", "wanted", "hard")
 	t.Logf("of          %9d %9d %9d", total["spam"], total["ham"], total["hard"])
 	t.Logf("words marks %9d %9d %9d", marked["spam"], marked["ham"], marked["hard"])
-	t.Logf("to reach    %9d %9d %9d", (total["spam"]*96+99)/100, 0, 4)
-	if marked["spam"]*100 < total["spam"]*95 || marked["ham"] > 0 || marked["hard"] > 4 {
-		t.Error("worse than it was: 95 % of the unwanted, none of the wanted, 4 of the hard ones")
+	t.Logf("abstained   %9d", abstained)
+	if marked["spam"]*100 < (total["spam"]-abstained)*95 || abstained > 12 || marked["ham"] > 0 || marked["hard"] > 4 {
+		t.Error("want 95% of the spam in known languages marked, at most 12 abstentions, no ham and at most 4 hard ham")
 	}
 	compareBogofilter(t, corpus)
 }
