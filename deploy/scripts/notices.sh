@@ -31,3 +31,6 @@ for names in "$texts"/*.of; do
 	echo
 	tr -d '\r' <"${names%.of}"
 done
+printf '\n%s\n' "------------------------------------------------------------------------"
+printf '%s\n\n' "The model of the built-in spam classifier is derived from this data."
+grep '^|' filter/classifier/base.md
