@@ -146,6 +146,12 @@ func (fx *fixture) set(change func()) {
 	change()
 }
 
+// connections returns the addresses dialed so far.
+func (fx *fixture) connections() (dialed []string) {
+	fx.set(func() { dialed = fx.dialed })
+	return dialed
+}
+
 // configure stores a customer's source with the given changes.
 func (fx *fixture) configure(change func(*sources.Settings)) error {
 	s := sources.Settings{Server: sources.Server{URL: "ldap://dc.example", NoTLS: true, BindDN: "cn=sync"}, Password: "hunter2", BaseDN: "dc=example", SetBy: directory.RouteByCustomer}
@@ -181,8 +187,8 @@ func (fx *fixture) want(d time.Duration, list string, problem sources.Problem, c
 	synctest.Wait()
 	locals, err := learned.Reader{R: fx.db}.ListedRecipients(fx.key.Login, fx.key.Domain)
 	fx.must(err)
-	if status := fx.source().Status; strings.Join(locals, " ") != list || status.Problem != problem || len(fx.dialed) != connections {
-		fx.t.Fatalf("list %q, status %+v, connections %q; want %q, %q, %d", locals, status, fx.dialed, list, problem, connections)
+	if status := fx.source().Status; strings.Join(locals, " ") != list || status.Problem != problem || len(fx.connections()) != connections {
+		fx.t.Fatalf("list %q, status %+v, connections %q; want %q, %q, %d", locals, status, fx.connections(), list, problem, connections)
 	}
 }
 
@@ -297,8 +303,8 @@ func TestDomainsWithOnePasswordShareItsRetries(t *testing.T) {
 			}
 		}
 		fx.set(func() {
-			if len(fx.dialed) != 1 {
-				t.Errorf("%d rejected binds in an hour", len(fx.dialed))
+			if len(fx.connections()) != 1 {
+				t.Errorf("%d rejected binds in an hour", len(fx.connections()))
 			}
 			fx.bindCode = 0
 		})
@@ -422,8 +428,8 @@ func TestTheLoginAddressIsUsedOnceTheCustomerIsOnline(t *testing.T) {
 		fx.want(10*time.Second, "", sources.Internal, 0)
 		fx.logIn("2", "192.0.2.77")
 		fx.want(time.Minute, "", sources.BadTLS, 1) // the server refuses StartTLS
-		if fx.dialed[0] != "192.0.2.77:389" {
-			t.Errorf("dialed %q", fx.dialed)
+		if fx.connections()[0] != "192.0.2.77:389" {
+			t.Errorf("dialed %q", fx.connections())
 		}
 	})
 }
