@@ -303,8 +303,8 @@ func TestDomainsWithOnePasswordShareItsRetries(t *testing.T) {
 			}
 		}
 		fx.set(func() {
-			if len(fx.connections()) != 1 {
-				t.Errorf("%d rejected binds in an hour", len(fx.connections()))
+			if len(fx.dialed) != 1 {
+				t.Errorf("%d rejected binds in an hour", len(fx.dialed))
 			}
 			fx.bindCode = 0
 		})
@@ -428,8 +428,8 @@ func TestTheLoginAddressIsUsedOnceTheCustomerIsOnline(t *testing.T) {
 		fx.want(10*time.Second, "", sources.Internal, 0)
 		fx.logIn("2", "192.0.2.77")
 		fx.want(time.Minute, "", sources.BadTLS, 1) // the server refuses StartTLS
-		if fx.connections()[0] != "192.0.2.77:389" {
-			t.Errorf("dialed %q", fx.connections())
+		if fx.dialed[0] != "192.0.2.77:389" {
+			t.Errorf("dialed %q", fx.dialed)
 		}
 	})
 }
