@@ -13,6 +13,7 @@ import (
 
 func TestAFollowerReadsWhatWasAnsweredElsewhere(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
+	leaderWasCurrent := false // not in every round, because a stalled leader loses contact with its followers
 	for i := range 20 {
 		l, f := tc.leader(), tc.followers()[0]
 		login := mail.Login(fmt.Sprint("c", i))
@@ -28,9 +29,14 @@ func TestAFollowerReadsWhatWasAnsweredElsewhere(t *testing.T) {
 		if err := l.CatchUp(t.Context()); err != nil { // a follower can apply an entry before the leader does
 			t.Fatal(err)
 		}
-		if after := l.Freshness(); l.IsLeader() && (fresh.Index < before.Index || fresh.Index > after.Index || fresh.Age < 0 || after.Age != 0) {
+		after := l.Freshness()
+		if l.IsLeader() && (fresh.Index < before.Index || fresh.Index > after.Index || fresh.Age < 0) {
 			t.Fatalf("the follower has %+v, and the leader had %+v and has %+v", fresh, before, after)
 		}
+		leaderWasCurrent = leaderWasCurrent || after.Age == 0
+	}
+	if !leaderWasCurrent {
+		t.Error("the leader never reported an age of 0")
 	}
 }
 
