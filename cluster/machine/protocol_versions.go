@@ -53,7 +53,9 @@ import (
 //	20  the filter learns the reputation of sender domains, and correspondents (learned.LearnSenders);
 //	    feedback loop complaints are recorded (relay.RecordComplaint);
 //	    recipient lists are synced from LDAP (filter/ldapsync/sources)
-const ProtocolVersion = 20 + newer
+//	21  message bodies move to an object store (spool/body/remote.go);
+//	    accounts move between clusters (account/move)
+const ProtocolVersion = 21 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.
