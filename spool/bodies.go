@@ -43,7 +43,7 @@ func (c Stage) Apply(txn *Txn, chunk []byte) (StageResult, error) {
 }
 
 // Bodies returns a reader for message bodies.
-func (r Reader) Bodies() body.Reader { return body.Reader{R: r.R, Log: r.Log} }
+func (r Reader) Bodies() body.Reader { return body.Reader{R: r.R, Log: r.Log, Remote: r.Remote} }
 
 // OpenBody opens a stored body, without any message's PrependHeaders. A missing chunk causes a read error of kind
 // mail.Broken.

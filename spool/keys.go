@@ -17,7 +17,7 @@ import (
 //	s/<time><queue>           Cause: the schedule, with one record for each queue that awaits an attempt
 //	m/<queue>\0<id>           Message
 //	i/<id><queue>             empty: index of messages by ID
-//	B/, b/, g/, own/s/        bodies: see spool/body
+//	B/, b/, g/, O, own/s/     bodies: see spool/body
 //	e/<time><id><queue>       empty: index of messages by expiry
 //	o/<id><seq><queue>        PendingDSN
 //	tq/<queue>\0<id>          TrashEntry

@@ -16,6 +16,8 @@ type Reader struct {
 	R   kv.Reader
 	Log body.Log // may be nil if all chunks are in the state store, or no body is read
 
+	Remote body.Remote // if nil, reading a body in the object store fails temporarily
+
 	HostedName HostedName // needed only for queue lifetimes
 }
 

@@ -7,12 +7,14 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // The adapters in this file turn a function into an entry of the command table:
 //
 //	handle...   a handler in this package, for a command that involves several state packages
 //	onSpool...  a command's own Apply method that takes the spool's transaction
+//	onBodies... a command's own Apply method that takes the writer of message bodies
 //	onState...  a command's own Apply method that takes the state store and the time
 //
 // The WithBody variants also pass the message data that accompanies the command. The NoReply variants reply with None.
@@ -50,6 +52,14 @@ func onSpoolNoReply[C any](apply func(C, *spool.Txn) error) handler {
 
 func onSpoolWithBody[C, R any](apply func(C, *spool.Txn, []byte) (R, error)) handler {
 	return handleWithBody(func(tx *txn, c C, body []byte) (R, error) { return apply(c, &tx.Txn, body) })
+}
+
+func onBodies[C, R any](apply func(C, body.Writer) (R, error)) handler {
+	return handle(func(tx *txn, c C) (R, error) { return apply(c, tx.BodyStore()) })
+}
+
+func onBodiesNoReply[C any](apply func(C, body.Writer) error) handler {
+	return handleNoReply(func(tx *txn, c C) error { return apply(c, tx.BodyStore()) })
 }
 
 func onState[C, R any](apply func(C, kv.Tx, mail.Time) (R, error)) handler {

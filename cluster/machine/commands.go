@@ -20,6 +20,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
@@ -260,6 +261,15 @@ var commands = map[Kind]commandSpec{
 	356: {1, 20, noCache, onStateNoReply(sources.Remove.Apply)},
 	357: {1, 20, noCache, onState(sources.Begin.Apply)},
 	358: {1, 20, noCache, onState(sources.Finish.Apply)},
+
+	370: {1, 21, noCache, onBodiesNoReply(body.SetObjectStore.Apply)},
+	371: {1, 21, noCache, onBodies(body.BeginPack.Apply)},
+	372: {1, 21, noCache, onBodiesNoReply(body.PutSummaries.Apply)},
+	373: {1, 21, noCache, onBodies(body.CommitPack.Apply)},
+	374: {1, 21, noCache, onBodiesNoReply(body.AbortPack.Apply)},
+	375: {1, 21, noCache, onBodiesNoReply(body.ForgetPacks.Apply)},
+	376: {1, 21, noCache, onBodiesNoReply(body.MarkPackDamaged.Apply)},
+	377: {1, 21, noCache, onBodies(body.RecallChunks.Apply)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

@@ -1,5 +1,6 @@
 // Package body stores message bodies. Each body is stored once, in chunks, with a reference count. A chunk is read
-// from the Raft log for as long as the log contains it. The package does not depend on messages or queues.
+// from the Raft log for as long as the log contains it, and may later move to an object store (remote.go). The package
+// does not depend on messages or queues.
 //
 // [Writer] stores and releases bodies, [Reader] reads and verifies them, and [Recount] rebuilds the reference
 // counts during a salvage. Like spool, this is a deterministic state package.
@@ -110,6 +111,9 @@ func (w Writer) Release(id ID) error {
 func (w Writer) remove(id ID, c refCount) error {
 	for n := range c.Chunks {
 		if err := w.Tx.Delete(chunkKey(id, n)); err != nil {
+			return err
+		}
+		if err := w.removeRemote(ChunkID{id, n}); err != nil {
 			return err
 		}
 	}

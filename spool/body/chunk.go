@@ -117,11 +117,11 @@ func (w Writer) putChunk(id ID, n int, chunk []byte) error {
 	return w.Tx.Set(chunkKey(id, n), pos.encode())
 }
 
-// readChunk returns chunk n of a body, or nil if it does not exist. The caller must not modify the result.
+// readLocalChunk returns chunk n of a body, or nil if it is not local. The caller must not modify the result.
 //
-// If the Raft log is truncated between reading the record and reading the log, readChunk reads the record again. R
+// If the Raft log is truncated between reading the record and reading the log, it reads the record again. R
 // must therefore not be a snapshot if Log is set.
-func (r Reader) readChunk(id ID, n int) ([]byte, error) {
+func (r Reader) readLocalChunk(id ID, n int) ([]byte, error) {
 	for retried := false; ; retried = true {
 		v, err := r.R.Get(chunkKey(id, n))
 		if err != nil || v == nil {

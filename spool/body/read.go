@@ -7,10 +7,11 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Reader reads bodies from the state store and the Raft log.
+// Reader reads bodies from the state store, the Raft log and the object store.
 type Reader struct {
-	R   kv.Reader
-	Log Log // may be nil if all chunks are inline, or no body is read
+	R      kv.Reader
+	Log    Log    // may be nil if all chunks are inline, or no body is read
+	Remote Remote // if nil, reading a remote chunk fails with a RemoteError
 }
 
 // chunkReader reads a body chunk by chunk.
