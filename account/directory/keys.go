@@ -10,8 +10,8 @@ import (
 )
 
 // Key layout. Further keys are described with presence (presence.go), announcements (announce.go), removed domains
-// (removed_domains.go), retired logins (retired_logins.go), restores (restore.go) and the accounts' audit logs
-// (account_audit.go).
+// (removed_domains.go), retired logins (retired_logins.go), restores (restore.go), moves (moving.go) and the
+// accounts' audit logs (account_audit.go).
 //
 //	A/<login>           Account
 //	D/<domain>          Domain

@@ -35,6 +35,10 @@ type Destination struct {
 	// DirectoryEmpty is set if the lookup failed because there are no domains or no accounts at all. The server is
 	// then new or has lost its data, and must not reject mail permanently.
 	DirectoryEmpty bool
+
+	// Move is the state of the account. It is also MoveClosed, whatever the Kind, if the address is reserved for an
+	// account that is moving here. Such mail must be deferred.
+	Move MoveState
 }
 
 // maxTags limits the lookups for an address with many plus signs.
@@ -43,6 +47,14 @@ const maxTags = 8
 // Lookup returns the destination of an address. At the provider's domains, local parts are case-insensitive and
 // login+tag resolves to login.
 func (r Reader) Lookup(addr mail.Address) (Destination, error) {
+	d, err := r.lookup(addr)
+	if err == nil {
+		d.Move, err = r.moveStateOf(addr, &d)
+	}
+	return d, err
+}
+
+func (r Reader) lookup(addr mail.Address) (Destination, error) {
 	name := addr.Domain()
 	if slices.Contains(r.ProviderDomains, name) {
 		return r.lookupMailbox(addr)

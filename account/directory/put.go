@@ -109,6 +109,9 @@ func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
 			return putFailure(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
 		}
 	}
+	if p, err := checkNotReserved(tx, accountNames(a)); err != nil || p.Reason != "" {
+		return p, err
+	}
 	return checkNetworksUnique(tx, a)
 }
 
@@ -188,6 +191,9 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	}
 	if account == nil {
 		return putFailure(mail.NotFound, "domain %s: there is no account %s; add it first", d.Name, d.Login), nil
+	}
+	if p, err := checkNotReserved(tx, Names{Login: d.Login, Domains: []mail.Domain{d.Name}}); err != nil || p.Reason != "" {
+		return p, err
 	}
 	d.Created, d.Changed, d.Version = now, now, current+1
 	d.CustomerRoute = c.RouteBy.customerFlag(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)

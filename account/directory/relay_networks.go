@@ -134,7 +134,7 @@ func (r Reader) RelayNetworkOf(a netip.Addr) (login mail.Login, network netip.Pr
 }
 
 // checkNetworksUnique rejects a relay network that overlaps one of another account.
-func checkNetworksUnique(tx kv.Tx, a *Account) (res PutResult, err error) {
+func checkNetworksUnique(tx kv.Reader, a *Account) (res PutResult, err error) {
 	for _, n := range a.RelayNetworks {
 		owner, other, err := Reader{R: tx}.RelayNetworkOf(n.Addr())
 		if err == nil && (owner == "" || owner == a.Login) {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
@@ -241,6 +242,16 @@ var commands = map[Kind]commandSpec{
 	292: {1, 18, noCache, handle[RestoreFolders](restoreFolders)},
 	293: {1, 18, noCache, handleWithBody[RestoreMail](restoreMail)},
 	294: {1, 18, noCache, handleNoReply[AuditBackup](auditBackup)},
+
+	390: {1, 21, accountCache, onSpoolNoReply(move.Begin.Apply)},
+	391: {1, 21, accountCache, onSpool(move.Close.Apply)},
+	392: {1, 21, accountCache, onSpoolNoReply(move.Abort.Apply)},
+	393: {1, 21, accountCache, onSpoolNoReply(move.StartForwarding.Apply)},
+	394: {1, 21, accountCache, onSpoolNoReply(move.End.Apply)},
+	395: {1, 21, accountCache, onSpool(move.Reserve.Apply)},
+	396: {1, 21, accountCache, onSpool(move.Open.Apply)},
+	397: {1, 21, accountCache, onSpool(move.Cancel.Apply)},
+	398: {1, 21, noCache, onSpoolNoReply(move.Revoke.Apply)},
 
 	305: {1, 19, accountCache, handleNotice[AddServer]()},
 	306: {1, 19, accountCache, handleNotice[VerifyServer]()},

@@ -48,7 +48,7 @@ const statePackages = `
 	mail/mimeparse mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
 	account/directory account/dnswatch/findings account/events account/mirror/catalog
-	account/port25 account/relay account/relay/registration
+	account/move account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
 	delivery/ippool server/intake cluster/machine cluster/membership`

@@ -1,0 +1,289 @@
+package directory
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Records of accounts that move between clusters. Package account/move maintains them.
+//
+//	Am/<login>      one byte: the MoveState; absent for NotMoving
+//	Av/<index key>  login for which a domain (D/), local part (l/), fixed address (a/) or relay network (an/) is reserved
+const (
+	moveStatePrefix = "Am/"
+	reservedPrefix  = "Av/"
+)
+
+// MoveState says how a move between clusters restricts an account in this cluster.
+type MoveState uint8
+
+// The states. The values are stored and must not change.
+const (
+	NotMoving    MoveState = 0 // no restriction; includes the time in which the account's mail is copied
+	MoveDraining MoveState = 1 // open, but about to close: no new delivery session or POP3 lease starts
+	MoveClosed   MoveState = 2 // mail and logins are deferred, and nothing may change
+	MovedAway    MoveState = 3 // open in another cluster: mail is accepted and forwarded, and logins are refused
+)
+
+// IsFrozen reports whether the account is not open in this cluster.
+func (s MoveState) IsFrozen() bool { return s >= MoveClosed }
+
+// Err returns a *MovingError if the account is frozen, and nil otherwise.
+func (s MoveState) Err(login mail.Login) error {
+	switch {
+	case s == MovedAway:
+		return &mail.Error{Kind: mail.Conflict, Err: &MovingError{Login: login, Moved: true}}
+	case s.IsFrozen():
+		return &mail.Error{Kind: mail.Limit, Err: &MovingError{Login: login}}
+	}
+	return nil
+}
+
+// MovingError is the cause of an error about an account that is not open in this cluster.
+type MovingError struct {
+	Login mail.Login
+	Moved bool // the account is open in another cluster, so a retry will not succeed
+}
+
+// Error implements error.
+func (e *MovingError) Error() string {
+	if e.Moved {
+		return fmt.Sprintf("account %s has moved to another server; use that server instead", e.Login)
+	}
+	return fmt.Sprintf("account %s is being moved to another server; try again later", e.Login)
+}
+
+// MoveState returns the state of a login, which need not have an account. A damaged record counts as MoveClosed.
+func (r Reader) MoveState(login mail.Login) (MoveState, error) {
+	v, err := r.R.Get(joinKey(moveStatePrefix, string(login)))
+	switch {
+	case err != nil || v == nil:
+		return NotMoving, err
+	case len(v) != 1 || MoveState(v[0]) > MovedAway:
+		return MoveClosed, nil
+	}
+	return MoveState(v[0]), nil
+}
+
+// CheckOpen returns the MoveState.Err of a login, or the error of reading its state.
+func (r Reader) CheckOpen(login mail.Login) error {
+	state, err := r.MoveState(login)
+	if err != nil {
+		return err
+	}
+	return state.Err(login)
+}
+
+// HasMoveStates reports whether any login has a state other than NotMoving.
+func (r Reader) HasMoveStates() (bool, error) { return kv.Any(r.R, kv.Prefix(moveStatePrefix)) }
+
+// SetMoveState stores the state of a login.
+func SetMoveState(tx kv.Tx, login mail.Login, s MoveState) error {
+	if s == NotMoving {
+		return tx.Delete(joinKey(moveStatePrefix, string(login)))
+	}
+	return tx.Set(joinKey(moveStatePrefix, string(login)), []byte{byte(s)})
+}
+
+// Names holds the names of an account that must be unique in a cluster.
+type Names struct {
+	Login         mail.Login     `cbor:"1,keyasint" json:"login"`
+	Aliases       []string       `cbor:"2,keyasint,omitempty" json:"aliases,omitempty"`
+	Domains       []mail.Domain  `cbor:"3,keyasint,omitempty" json:"domains,omitempty"`
+	Addresses     []netip.Addr   `cbor:"4,keyasint,omitempty" json:"addresses,omitempty"`
+	RelayNetworks []netip.Prefix `cbor:"5,keyasint,omitempty" json:"relay_networks,omitempty"`
+}
+
+// Names returns the names of an account, or a mail.NotFound error.
+func (r Reader) Names(login mail.Login) (Names, error) {
+	a, err := r.Account(login)
+	if err != nil {
+		return Names{}, err
+	}
+	if a == nil {
+		return Names{}, errNoAccount(login)
+	}
+	names := accountNames(a)
+	names.Domains, err = r.DomainNames(login, MaxDomains)
+	return names, err
+}
+
+func accountNames(a *Account) Names {
+	return Names{Login: a.Login, Aliases: a.Aliases, Addresses: a.Addresses, RelayNetworks: a.RelayNetworks}
+}
+
+// Check returns a mail.Invalid error unless all names are valid and within the limits of an account.
+func (n *Names) Check() error {
+	a, err := CheckAccount(Account{Login: n.Login, Aliases: n.Aliases, Addresses: n.Addresses, RelayNetworks: n.RelayNetworks})
+	if err == nil && a.Login != n.Login {
+		err = fmt.Errorf("the login must be written as %s", a.Login)
+	}
+	if err == nil && len(n.Domains) > MaxDomains {
+		err = fmt.Errorf("%d domains exceed the limit of %d", len(n.Domains), MaxDomains)
+	}
+	for i := 0; err == nil && i < len(n.Domains); i++ {
+		_, err = CheckDomain(Domain{Name: n.Domains[i], Login: n.Login})
+	}
+	if err != nil {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("account %q: %v", n.Login, err))
+	}
+	return nil
+}
+
+// indexedName is a name with the key of the record that says who owns it.
+type indexedName struct {
+	kind, name string
+	key        []byte
+}
+
+// indexed lists all names but the relay networks, which can overlap without being equal.
+func (n *Names) indexed() []indexedName {
+	names := []indexedName{{"login", string(n.Login), localPartKey(string(n.Login))}}
+	for _, alias := range n.Aliases {
+		names = append(names, indexedName{"alias", alias, localPartKey(alias)})
+	}
+	for _, d := range n.Domains {
+		names = append(names, indexedName{"domain", string(d), domainKey(d)})
+	}
+	for _, a := range n.Addresses {
+		names = append(names, indexedName{"address", a.String(), addressKey(a)})
+	}
+	return names
+}
+
+func reservedKey(indexKey []byte) []byte { return joinKey(reservedPrefix, string(indexKey)) }
+
+func (n *Names) reservedKeys() (keys [][]byte) {
+	for _, name := range n.indexed() {
+		keys = append(keys, reservedKey(name.key))
+	}
+	for _, network := range n.RelayNetworks {
+		keys = append(keys, reservedKey(relayNetworkKey(network)))
+	}
+	return keys
+}
+
+// ReserveNames keeps other accounts from taking the names, and defers mail for them. The caller must have checked
+// TakenNames.
+func ReserveNames(tx kv.Tx, n *Names) error {
+	for _, key := range n.reservedKeys() {
+		if err := tx.Set(key, []byte(n.Login)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ReleaseNames undoes ReserveNames.
+func ReleaseNames(tx kv.Tx, n *Names) error { return kv.DeleteKeys(tx, n.reservedKeys()) }
+
+// TakenNames describes each of the names that belongs to another login, or is reserved for one.
+func (r Reader) TakenNames(n *Names) (taken []string, err error) {
+	for _, name := range n.indexed() {
+		owner, err := r.ownerOf(name)
+		if err != nil {
+			return nil, err
+		}
+		if owner != "" && owner != n.Login {
+			taken = append(taken, fmt.Sprintf("%s %s belongs to account %s", name.kind, name.name, owner))
+		}
+	}
+	for _, network := range n.RelayNetworks {
+		res, err := checkNetworksUnique(r.R, &Account{Login: n.Login, RelayNetworks: []netip.Prefix{network}})
+		if err != nil {
+			return nil, err
+		}
+		if res.Reason != "" {
+			taken = append(taken, strings.TrimPrefix(res.Reason, "account "+string(n.Login)+": "))
+		}
+	}
+	reserved, err := r.reservedForOthers(n)
+	return append(taken, reserved...), err
+}
+
+func (r Reader) ownerOf(name indexedName) (mail.Login, error) {
+	if name.kind != "domain" {
+		return readOwner(r.R, name.key)
+	}
+	d, err := r.Domain(mail.Domain(name.name))
+	if d == nil {
+		return "", err
+	}
+	return d.Login, nil
+}
+
+// reservedForOthers describes each of the names that is reserved for another login.
+func (r Reader) reservedForOthers(n *Names) (taken []string, err error) {
+	const format = "%s %s is reserved for account %s, which is moving to this cluster"
+	for _, name := range n.indexed() {
+		owner, err := readOwner(r.R, reservedKey(name.key))
+		if err != nil {
+			return nil, err
+		}
+		if owner != "" && owner != n.Login {
+			taken = append(taken, fmt.Sprintf(format, name.kind, name.name, owner))
+		}
+	}
+	if len(n.RelayNetworks) == 0 {
+		return taken, nil
+	}
+	networks := kv.Prefix(reservedPrefix + relayNetworkPrefix)
+	for key, owner := range r.R.Scan(networks.From, networks.To, &err) {
+		other := parseRelayNetworkKey(key[len(reservedPrefix):])
+		if mail.Login(owner) != n.Login && slices.ContainsFunc(n.RelayNetworks, other.Overlaps) {
+			taken = append(taken, fmt.Sprintf(format, "relay network", other, owner))
+		}
+	}
+	return taken, err
+}
+
+// checkNotReserved rejects names that are reserved for another login.
+func checkNotReserved(r kv.Reader, n Names) (PutResult, error) {
+	taken, err := Reader{R: r}.reservedForOthers(&n)
+	if err != nil || len(taken) == 0 {
+		return PutResult{}, err
+	}
+	return putFailure(mail.Exists, "%s", taken[0]), nil
+}
+
+// isReserved reports whether an address may belong to an account that is moving here. A reserved domain covers its
+// subdomains, because its settings have not arrived yet.
+func (r Reader) isReserved(addr mail.Address, d *Destination) (bool, error) {
+	var keys [][]byte
+	if d.Kind == Mailbox || d.Kind == NoSuchMailbox {
+		for local := range localPartCandidates(addr) {
+			if d.Account != nil && slices.Contains(localParts(d.Account), local) {
+				break
+			}
+			keys = append(keys, localPartKey(local))
+		}
+	} else {
+		for name := string(addr.Domain()); name != "" && (d.Domain == nil || name != string(d.Domain.Name)); _, name, _ = strings.Cut(name, ".") {
+			keys = append(keys, domainKey(mail.Domain(name)))
+		}
+	}
+	for _, key := range keys {
+		if owner, err := readOwner(r.R, reservedKey(key)); err != nil || owner != "" {
+			return owner != "", err
+		}
+	}
+	return false, nil
+}
+
+// moveStateOf returns the state that applies to mail for an address whose lookup returned d.
+func (r Reader) moveStateOf(addr mail.Address, d *Destination) (state MoveState, err error) {
+	if d.Account != nil {
+		if state, err = r.MoveState(d.Account.Login); err != nil || state.IsFrozen() {
+			return state, err
+		}
+	}
+	if reserved, err := r.isReserved(addr, d); err != nil || reserved {
+		return MoveClosed, err
+	}
+	return state, nil
+}
