@@ -16,6 +16,7 @@ import (
 	"bsmtpd/api/mailcopy"
 	"bsmtpd/api/mirrors"
 	"bsmtpd/api/nodes"
+	"bsmtpd/api/objects"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/sending"
 	"bsmtpd/api/topology"
@@ -31,6 +32,7 @@ type resources struct {
 	sources      topology.SourceHandler
 	cluster      nodes.ClusterHandler
 	backups      backups.Handler
+	objects      objects.Handler
 	trace        nodes.TraceHandler
 	accounts     accounts.Handler
 	domains      accounts.DomainHandler
@@ -95,6 +97,7 @@ func (s *Server) connectResources() {
 		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
 	r.backups = backups.Handler{Service: d.Backups, Streams: &r.streams}
+	r.objects = objects.Handler{Service: d.Objects, Log: s.log}
 	r.trace = nodes.TraceHandler{
 		Node: d.Node, Tracer: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
@@ -280,6 +283,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.cluster.RegisterCluster(a)
 	r.cluster.RegisterKey(a)
 	r.backups.Register(a)
+	r.objects.Register(a)
 	r.users.Register(a)
 	r.sessions.RegisterSessions(a)
 	r.sessions.RegisterPasskeys(a)

@@ -6,6 +6,7 @@
 //
 //	accounts    accounts, domains, their settings, import and export, and the audit log
 //	backups     jobs on backup repositories
+//	objects     object storage
 //	client      Go client
 //	diagnose    status, overview, explanations, setup advice, search and route tests
 //	domaindns   DNS checks and monitoring of customer domains
@@ -52,6 +53,7 @@ import (
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mirrors"
 	"bsmtpd/api/nodes"
+	"bsmtpd/api/objects"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/sending"
 	"bsmtpd/api/topology"
@@ -114,6 +116,7 @@ type Deps struct {
 	Rules      filtering.RuleStore     // operator rules; nil if there are none
 	Events     tracking.EventService   // event feeds and webhooks
 	Backups    backups.Service         // nil disables backup repositories
+	Objects    objects.Service         // nil disables object storage
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // may be nil

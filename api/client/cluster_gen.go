@@ -21,6 +21,36 @@ func (c *Client) CancelBackupJob(ctx context.Context, job string) error {
 	return err
 }
 
+// Objects calls GET /objects to show the state of object storage.
+func (c *Client) Objects(ctx context.Context) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodGet, "/objects", nil, nil)
+}
+
+// EnableObjects calls POST /objects/enable to check the configured object store and start moving old mail to it.
+func (c *Client) EnableObjects(ctx context.Context) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodPost, "/objects/enable", nil, nil)
+}
+
+// CompactObjects calls POST /objects/compact to start freeing the space of deleted mail in the object store.
+func (c *Client) CompactObjects(ctx context.Context) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodPost, "/objects/compact", nil, nil)
+}
+
+// DrainObjects calls POST /objects/drain to start moving all mail from the object store back to the nodes.
+func (c *Client) DrainObjects(ctx context.Context, o wire.DrainObjects) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodPost, "/objects/drain", nil, o)
+}
+
+// DisableObjects calls POST /objects/disable to stop using a drained object store.
+func (c *Client) DisableObjects(ctx context.Context) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodPost, "/objects/disable", nil, nil)
+}
+
+// AdoptObjects calls POST /objects/adopt to make this cluster the owner of the object store, after a rescue or salvage.
+func (c *Client) AdoptObjects(ctx context.Context) (wire.ObjectStore, error) {
+	return call[wire.ObjectStore](ctx, c, http.MethodPost, "/objects/adopt", nil, nil)
+}
+
 // Status calls GET /status to get the node's health and totals.
 func (c *Client) Status(ctx context.Context) (wire.Status, error) {
 	return call[wire.Status](ctx, c, http.MethodGet, "/status", nil, nil)

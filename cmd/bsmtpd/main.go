@@ -14,6 +14,7 @@
 //	internal/mailfile    reads and writes Maildir and mbox files
 //	internal/filtercmd   allow, block, filter, quarantine
 //	internal/relaycmd    dkim, port25, relay, spf
+//	internal/objectscmd  objects
 //	internal/monitorcmd  audit, events, find, header, history, status, top, trace, webhook
 //	internal/quickstart  "bsmtpd quickstart"
 //	internal/postfix     reads Postfix's configuration, tables and queue listing

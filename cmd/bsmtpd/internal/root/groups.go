@@ -14,7 +14,7 @@ var commandGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Server and cluster", []string{"backup", "check-config", "cluster", "demo", "key", "quickstart", "serve", "spool"}},
+	{"Server and cluster", []string{"backup", "check-config", "cluster", "demo", "key", "objects", "quickstart", "serve", "spool"}},
 	{"Accounts and domains", []string{"account", "dns", "domain", "forward", "migrate", "recipients", "usage", "user"}},
 	{"Queues and delivery", []string{"delivery", "login", "mailbox", "mirror", "queue", "rule"}},
 	{"Spam filtering", []string{"allow", "block", "dmarc", "filter", "quarantine"}},

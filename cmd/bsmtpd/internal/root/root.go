@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/demo"
 	"bsmtpd/cmd/bsmtpd/internal/filtercmd"
 	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
+	"bsmtpd/cmd/bsmtpd/internal/objectscmd"
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 	"bsmtpd/cmd/bsmtpd/internal/quickstart"
 	"bsmtpd/cmd/bsmtpd/internal/relaycmd"
@@ -67,6 +68,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		monitorcmd.AuditCommand(a),
 		filtercmd.AllowCommand(a),
 		servercmd.BackupCommand(a),
+		objectscmd.Command(a),
 		filtercmd.BlockCommand(a),
 		queuecmd.DeliveryCommand(a),
 		relaycmd.DKIMCommand(a),
