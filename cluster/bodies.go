@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/objcache"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/reclaim"
 	"bsmtpd/cluster/snapshots"
@@ -38,6 +39,7 @@ import (
 type bodies struct {
 	*store
 	chunks          *bodystore.Log      // reads body chunks from the log
+	objects         *objcache.Cache     // reads body chunks from the object store
 	retained        *bodystore.Retained // segments retained after truncation
 	streams         streamTracker       // open state streams, which pin the log
 	pins            bodysync.Pins       // followers that are catching up from a snapshot
@@ -61,8 +63,11 @@ func (n *bodies) lockSegments() (unlock func()) {
 
 // Spool returns a reader for this node's replica of the spool.
 func (n *bodies) Spool() spool.Reader {
-	return spool.Reader{R: n.db, Log: n.chunks, HostedName: n.hostedName}
+	return spool.Reader{R: n.db, Log: n.chunks, Remote: n.objects, HostedName: n.hostedName}
 }
+
+// ObjectCache returns the cache through which Spool reads the bodies in the object store.
+func (n *bodies) ObjectCache() *objcache.Cache { return n.objects }
 
 // hostedName implements spool.HostedName. It ignores read errors, because commands repeat the lookup.
 func (n *bodies) hostedName(name mail.Domain) mail.Domain {

@@ -94,6 +94,7 @@ func (n *Node) shutdown() error {
 }
 
 func (n *Node) closeStores() error {
+	n.objects.Close()
 	var errs []error
 	if n.link != nil {
 		errs = append(errs, n.link.Close())

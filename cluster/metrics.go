@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/clock"
+	"bsmtpd/cluster/objcache"
 	"bsmtpd/internal/metric"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -25,6 +26,7 @@ type metrics struct {
 	copiedOutBytes    prometheus.Counter
 	retainedBytes     prometheus.Gauge
 	clock             clock.Metrics
+	objects           *objcache.Metrics
 	damaged           prometheus.Counter
 	rolledBackEntries prometheus.Gauge
 	mismatchNodes     prometheus.Gauge
@@ -44,6 +46,7 @@ func (m *metrics) observeSync(entries int, took time.Duration) {
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
 		clock:             clock.NewMetrics(r),
+		objects:           objcache.NewMetrics(r),
 		damaged:           r.Counter("spool_damaged_rows_total", "Records that could not be decoded and were set aside or skipped. They need an operator's attention."),
 		entryCommands:     r.SizeHistogram("log_entry_commands", "Commands per Raft log entry."),
 		forwarded:         r.Counter("log_forwarded_commands_total", "Commands forwarded to the leader."),

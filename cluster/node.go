@@ -22,15 +22,18 @@ import (
 	"bsmtpd/cluster/logadapter"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/migrate"
+	"bsmtpd/cluster/objcache"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
+	"bsmtpd/host/objstore"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // Options configures a Node. Zero values select the defaults.
@@ -79,6 +82,10 @@ type Options struct {
 
 	// SignNotice returns the DKIM-Signature headers for the notice that a command carries, or "". It may be nil.
 	SignNotice func(ctx context.Context, message []byte) string
+
+	// ObjectStore returns the node's current object store, and ObjectCacheBytes the size of its cache. Both may be nil.
+	ObjectStore      func() (objstore.Store, error)
+	ObjectCacheBytes func() int64
 
 	// Sandbox returns the sandbox restrictions of this process, for SelfStatus.
 	Sandbox func() *host.SandboxStatus
@@ -282,6 +289,8 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.bodies.store, n.reclaimWake, n.rekeyRequests = &n.store, make(chan struct{}, 1), make(chan chan error)
 	n.trimRequests = make(chan trimRequest)
 	n.segmentLock = make(chan struct{}, 1)
+	n.objects = objcache.New(objcache.Deps{Store: o.ObjectStore, Size: o.ObjectCacheBytes, State: func() body.Reader { return body.Reader{R: n.db} },
+		CatchUp: n.CatchUp, Proposer: n, Log: n.log, Metrics: n.metrics.objects})
 	n.encryption.bodies, n.keyStoreLock, n.rekeyWake = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.rpcClient.store = &n.store
 	n.members.rpcClient, n.reconcileWake, n.recheckWake, n.unknownPeers.refreshWake = &n.rpcClient, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)

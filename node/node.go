@@ -325,6 +325,7 @@ func (n *Node) whenReady(run func(context.Context) error) func(context.Context) 
 func (n *Node) resignOnStop(ctx context.Context) error {
 	<-ctx.Done()
 	n.stopping.Store(true)
+	n.cluster.ObjectCache().Close() // a slow object store must not delay the components that read from it
 	n.cluster.Resign(context.WithoutCancel(ctx))
 	return nil
 }

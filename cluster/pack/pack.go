@@ -85,6 +85,9 @@ func ParseID(s string) (ID, error) {
 // String returns the ID in lower-case hexadecimal.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
+// Object returns the name of a pack of message bodies in a cluster's object store.
+func (id ID) Object() string { return "packs/" + id.String() }
+
 // Key is the secret from which the key of each pack is derived. A nil *Key means no encryption.
 type Key [32]byte
 

@@ -50,7 +50,7 @@ func (r *Reader) ReadMany(ctx context.Context, entries []Entry, fn func(i int, d
 	for len(order) > 0 {
 		var err error
 		n := 1
-		if first := entries[order[0]]; first.valid() {
+		if first := entries[order[0]]; first.Valid() {
 			n = runLength(entries, order)
 			err = r.readRun(ctx, entries, order[:n], fn)
 		} else {
@@ -64,7 +64,8 @@ func (r *Reader) ReadMany(ctx context.Context, entries []Entry, fn func(i int, d
 	return nil
 }
 
-func (l Location) valid() bool {
+// Valid reports whether a record can have this location.
+func (l Location) Valid() bool {
 	return l.Size >= recordOverhead && l.Size <= maxRecordSize && l.end() <= MaxSize
 }
 
@@ -76,7 +77,7 @@ func runLength(entries []Entry, order []int) int {
 		next := entries[i]
 		gap := int64(next.Offset) - last.end()
 		surplus += int64(next.Size) - gap
-		if !next.valid() || gap < 0 || gap > maxGap || surplus < 0 {
+		if !next.Valid() || gap < 0 || gap > maxGap || surplus < 0 {
 			return n + 1
 		}
 		last = next
@@ -167,7 +168,7 @@ func parseContents(b []byte, end uint32) ([]Entry, error) {
 		}
 		loc := Location{Offset: offset, Size: binary.BigEndian.Uint32(b[1+n:])}
 		length := binary.BigEndian.Uint32(b[5+n:])
-		if !loc.valid() || length > MaxChunkSize {
+		if !loc.Valid() || length > MaxChunkSize {
 			break
 		}
 		entries = append(entries, Entry{Name: b[1 : 1+n : 1+n], Location: loc, Len: int(length)})

@@ -112,6 +112,16 @@ func (s sealer) open(d *decompressor, record, name []byte, offset uint32) ([]byt
 	return payload, nil
 }
 
+// Decoder decodes records that were read without a Reader. The zero value is ready for use. It is not safe for
+// concurrent use.
+type Decoder struct{ decompressor decompressor }
+
+// Decode returns the chunk in a record that was read at offset in the pack id. It overwrites record, and the result
+// may be part of it.
+func (d *Decoder) Decode(id ID, key *Key, name []byte, offset uint32, record []byte) ([]byte, error) {
+	return newSealer(id, key).open(&d.decompressor, record, name, offset)
+}
+
 // Intact reports whether the bytes at a Location are a record with a valid checksum. It needs no key.
 func Intact(record []byte) bool {
 	if len(record) < recordOverhead || int64(binary.BigEndian.Uint32(record)) != int64(len(record)) {

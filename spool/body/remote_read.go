@@ -44,6 +44,9 @@ func IsRemoteError(err error) bool {
 // ErrNoRemote is the cause of a RemoteError if Reader.Remote is nil.
 var ErrNoRemote = errors.New("the store is not accessible here")
 
+// ErrObjectDamaged is wrapped by a RemoteError if the store works, but the chunk's object is missing or corrupt.
+var ErrObjectDamaged = errors.New("the object is missing or corrupt")
+
 // maxRelocations limits how often one read follows a chunk that has moved.
 const maxRelocations = 4
 

@@ -72,7 +72,10 @@ func (r *retrier) retry(ctx context.Context, err error) error {
 	if !f.temporary || r.attempts >= maxAttempts || r.attempts >= maxFirstAttempts && !r.store.transport.reached.Load() {
 		return objstore.NewError(r.store, r.op, r.name, f.kind, f.cause)
 	}
-	return host.Sleep(ctx, delay)
+	if err := host.Sleep(ctx, delay); err != nil { // a caller with a deadline still needs the cause
+		return objstore.NewError(r.store, r.op, r.name, f.kind, fmt.Errorf("%w (retries ended: %w)", f.cause, err))
+	}
+	return nil
 }
 
 // classify explains an error of the S3 client. The cause does not wrap err, whose text may contain secrets and whose

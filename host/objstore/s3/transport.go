@@ -22,7 +22,7 @@ const (
 	connectTimeout = 15 * time.Second
 	stallTimeout   = time.Minute // without progress in a request or a response
 	idleTimeout    = 15 * time.Second
-	maxIdleConns   = 16
+	maxIdleConns   = 64
 	maxHeaderSize  = 64 << 10
 	connBufferSize = 64 << 10
 )
