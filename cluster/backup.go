@@ -162,7 +162,7 @@ func (n *bodies) openCatchUpStream(coverage *bodysync.Coverage) (*dump.Stream, e
 	if err != nil {
 		return nil, err
 	}
-	src.Omit = coverage.Omit()
+	src.Omit = n.recalls.Exclude(*coverage).Omit()
 	return dump.NewStream(src)
 }
 

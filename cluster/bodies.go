@@ -43,6 +43,7 @@ type bodies struct {
 	retained        *bodystore.Retained // segments retained after truncation
 	streams         streamTracker       // open state streams, which pin the log
 	pins            bodysync.Pins       // followers that are catching up from a snapshot
+	recalls         bodysync.Recalls    // chunks that such followers may lack
 	truncateEagerly atomic.Bool         // the next truncation keeps as little as possible
 	readFailures    failureCounter      // used only by the goroutine that truncates the log
 	reclaimWake     chan struct{}       // capacity 1; signaled by ReclaimSpace

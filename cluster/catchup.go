@@ -204,7 +204,7 @@ type bodySync struct {
 
 func (n *Node) openBodySync() {
 	n.bodySync.client = bodysync.Client{HTTP: n.Client()}
-	n.bodySync.server = bodysync.Server{State: n.db, IsLeader: n.leadsTerm,
+	n.bodySync.server = bodysync.Server{State: n.db, Recalls: &n.recalls, IsLeader: n.leadsTerm,
 		NewLog: func() body.Log { return bodystore.NewScanner(n.logs.WAL, n.retained, n.reportDamage) }}
 	n.bodySync.follower = bodysync.NewFollower(replica{n}, &n.bodySync.server, n.bodySync.client, n.log)
 }

@@ -116,6 +116,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 		if len(l.Data) > body.MinLogChunkBytes { // a smaller entry has no log-resident chunk
 			f.node.chunks.Cache(l.Index, l.Data)
 		}
+		f.node.recalls.Add(l.Index, results[i].Recalled)
 		effects = append(effects, results[i].Effects...)
 		f.node.trafficCounter.Add(f.machine.Now(), results[i].Flow)
 		if results[i].Compare && f.node.link != nil {

@@ -67,6 +67,7 @@ type member struct {
 
 	entries  map[uint64][]byte // the log; each entry is one chunk
 	applied  Position
+	recalls  Recalls
 	free     atomic.Uint64
 	diverged bool
 	lock     chan struct{}
@@ -92,7 +93,7 @@ func (m *member) start() {
 	var err error
 	m.db, err = kv.Open("/", kv.Options{FS: m.disk, Logger: logadapter.Pebble{Log: slog.New(slog.DiscardHandler), Fail: m.must}})
 	m.must(err)
-	server := &Server{State: m.db, NewLog: func() body.Log { return m }, IsLeader: func(uint64) bool { return true }}
+	server := &Server{State: m.db, Recalls: &m.recalls, NewLog: func() body.Log { return m }, IsLeader: func(uint64) bool { return true }}
 	m.follower = NewFollower(m, server, m.net.client(), slog.New(slog.DiscardHandler))
 	m.mux = http.NewServeMux()
 	m.mux.HandleFunc(PathList, server.ServeList)

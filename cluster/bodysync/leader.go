@@ -41,6 +41,9 @@ type Coverage struct {
 	Below   uint64    `json:"below"`
 	Staged  []uint64  `json:"staged,omitempty"`  // bodies that were still incomplete when they were listed
 	Missing []chunkID `json:"missing,omitempty"` // chunks that the follower could not get
+
+	// Listed is the entry at which the last round began. Chunks that are recalled later are not covered; see Recalls.
+	Listed uint64 `json:"listed,omitempty"`
 }
 
 // Omit returns the function for dump.Source.Omit, which reports whether the follower holds a chunk.

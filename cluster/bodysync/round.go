@@ -29,6 +29,7 @@ type round struct {
 	*session
 	applied    Position // the last entry that the node has applied, for the leader's history check
 	stateIndex uint64   // the entry at which the local state ends; see checkUnchanged
+	listed     uint64   // the index of the previous round's at; 0 in the first round
 	gaps       *gaps
 
 	// From the first page; see page.
@@ -83,7 +84,7 @@ func (r *round) eachPage(ctx context.Context, from chunkID, visit func(page) err
 			if found && marker.Index == 0 { // undecodable, so the branch is unknown
 				return r.discardPrefetched()
 			}
-			req.Check = []Position{r.applied, Position(marker)}
+			req.Listed, req.Check = r.listed, []Position{r.applied, Position(marker)}
 		}
 		p, err := r.f.client.list(ctx, r.Leader, req)
 		if err != nil {

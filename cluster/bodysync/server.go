@@ -27,10 +27,11 @@ const (
 	applyPoll    = 10 * time.Millisecond
 )
 
-// Server lists this node's chunks and sends them to other members. It keeps nothing between requests, and reads only
-// from the state store and the log.
+// Server lists this node's chunks and sends them to other members. It keeps nothing between requests, and never
+// reads from the object store.
 type Server struct {
 	State    *kv.Store
+	Recalls  *Recalls
 	NewLog   func() body.Log        // returns a reader for one request; it may reuse the memory of a chunk
 	IsLeader func(term uint64) bool // reports whether this node is the leader of a term
 }
@@ -60,6 +61,9 @@ func (s *Server) ServeList(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	state := s.State.Snapshot()
+	if req.Listed > 0 {
+		req.From.Body = min(req.From.Body, s.Recalls.lowestBody(req.Listed))
+	}
 	p, err := listPage(state, req)
 	err = errors.Join(err, state.Close())
 	if !s.IsLeader(req.Term) { // checked last, because only a follower's state is ever replaced

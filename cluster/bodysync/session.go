@@ -137,7 +137,7 @@ func (s *session) awaitRetry(ctx context.Context, err error, delay time.Duration
 }
 
 // prepare fetches the missing chunks in rounds. The first round covers all bodies, and each later one those that
-// are new.
+// are new or have been recalled from the object store.
 func (s *session) prepare(ctx context.Context) error {
 	applied := s.f.replica.Replay(ctx, s.Attempt)
 	m, err := machine.Load(s.f.local.State)
@@ -145,19 +145,19 @@ func (s *session) prepare(ctx context.Context) error {
 		return err
 	}
 	gaps := &gaps{chunks: map[chunkID]bool{}, below: math.MaxUint64}
-	var from uint64
+	var from, listed uint64
 	for previous := time.Duration(math.MaxInt64); ; {
 		start := time.Now()
-		r := &round{session: s, applied: applied, stateIndex: m.Applied(), gaps: gaps}
+		r := &round{session: s, applied: applied, stateIndex: m.Applied(), listed: listed, gaps: gaps}
 		if err := r.run(ctx, chunkID{Body: from}); err != nil {
 			return err
 		}
 		took := time.Since(start)
 		if took <= shortRound || took >= previous {
-			s.coverage = Coverage{Below: min(r.below, gaps.below), Staged: r.staged, Missing: slices.SortedFunc(maps.Keys(gaps.chunks), chunkID.compare)}
+			s.coverage = Coverage{Below: min(r.below, gaps.below), Staged: r.staged, Missing: slices.SortedFunc(maps.Keys(gaps.chunks), chunkID.compare), Listed: r.at.Index}
 			return nil
 		}
-		previous, from = took, slices.Min(append([]uint64{r.below}, r.staged...))
+		previous, from, listed = took, slices.Min(append([]uint64{r.below}, r.staged...)), r.at.Index
 	}
 }
 

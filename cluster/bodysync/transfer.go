@@ -146,7 +146,7 @@ func (t *transfer) fetchFrom(ctx context.Context, node string, j job, w *chunkWr
 	settled := make([]bool, len(j.refs))
 	var writeErr error
 	err = t.f.client.Fetch(ctx, node, j.at, j.refs, func(i int, data []byte, err error) error {
-		// A chunk that the leader has deleted is in no later snapshot.
+		// A chunk that the leader has deleted or uploaded is in no later snapshot, unless it is among its Recalls.
 		if settled[i] = err == nil || err == ErrAbsent && node == t.Leader; settled[i] {
 			t.f.received.Add(int64(len(data)))
 			t.progress.update(func(m *meter) { m.add(time.Now(), int64(j.refs[i].Len)) })

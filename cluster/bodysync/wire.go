@@ -79,6 +79,10 @@ type listRequest struct {
 	From  chunkID `json:"from"`            // first chunk
 	Below uint64  `json:"below,omitempty"` // the listing ends before this body; 0 begins a round
 
+	// Listed is set at the beginning of a later round, to the previous round's page.At. The listing then starts early
+	// enough to include the chunks that have been recalled since.
+	Listed uint64 `json:"listed,omitempty"`
+
 	// Check lists entries that the leader compares with its history at the beginning of a round.
 	Check []Position `json:"check,omitempty"`
 }

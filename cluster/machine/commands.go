@@ -35,6 +35,7 @@ const (
 	kindEnqueue         Kind = 1
 	kindDowngrade       Kind = 26
 	kindCompare         Kind = 27
+	kindRecallChunks    Kind = 377
 	kindEnqueueFiltered Kind = 50
 	kindEnqueueRelayed  Kind = 70
 )
@@ -280,7 +281,8 @@ var commands = map[Kind]commandSpec{
 	374: {1, 21, noCache, onBodiesNoReply(body.AbortPack.Apply)},
 	375: {1, 21, noCache, onBodiesNoReply(body.ForgetPacks.Apply)},
 	376: {1, 21, noCache, onBodiesNoReply(body.MarkPackDamaged.Apply)},
-	377: {1, 21, noCache, onBodies(body.RecallChunks.Apply)},
+
+	kindRecallChunks: {1, 21, noCache, onBodies(body.RecallChunks.Apply)},
 }
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that

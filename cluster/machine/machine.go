@@ -136,6 +136,8 @@ type ApplyResult struct {
 	Effects []spool.Effect // work that the commands have created
 	Flow    spool.Flow     // traffic counts of the entry
 
+	Recalled []body.ChunkID // chunks that the entry may have recalled from the object store
+
 	Origin, Seq uint64 // identify the batch for its proposer; see Header
 	Compare     bool   // nodes must compare their states as of this entry
 	Stale       bool   // the entry was proposed for another term, so its commands were skipped
@@ -183,6 +185,12 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error)
 		}
 		res.Replies[i] = reply
 		res.Compare = res.Compare || cmds[i].kind == kindCompare
+		if cmds[i].kind == kindRecallChunks {
+			recall, _ := cmds[i].decodePayload().(body.RecallChunks)
+			for _, c := range recall.Chunks {
+				res.Recalled = append(res.Recalled, c.ChunkID)
+			}
+		}
 		if mtx != nil {
 			res.Effects = append(res.Effects, mtx.Effects...)
 			res.Flow.Add(mtx.Flow)

@@ -1,5 +1,5 @@
 // Package prefetch tracks the body chunks that a follower stores before it has applied the log entries that create
-// them. A follower that needs a snapshot fetches the bodies first, and writes them to its state store as ordinary
+// or recall them. A follower that needs a snapshot fetches the bodies first, and writes them to its state store as ordinary
 // chunk records together with a [Marker]. Such a prefetched chunk is not part of the replicated state: [Find] and
 // [Hide] let readers of the whole state skip it, and [Discard] deletes it. No command reads a chunk, so it cannot
 // change a command's result.
@@ -7,7 +7,6 @@ package prefetch
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -61,6 +60,21 @@ type Keys []kv.Range
 
 // Find returns the Keys of a state, which must not change during the call. They are empty if it has no Marker.
 func Find(r kv.Reader) (Keys, error) {
+	future, err := FindFuture(r)
+	if len(future) == 0 {
+		return nil, err
+	}
+	keys, err := findRecalled(r, future[len(future)-1].From)
+	if err != nil {
+		return nil, err
+	}
+	keys = append(keys, future...)
+	slices.SortFunc(keys, func(a, b kv.Range) int { return bytes.Compare(a.From, b.From) })
+	return keys, nil
+}
+
+// FindFuture is like Find, but leaves out the local copies of remote chunks.
+func FindFuture(r kv.Reader) (Keys, error) {
 	if _, found, err := Load(r); err != nil || !found {
 		return nil, err
 	}
@@ -90,25 +104,25 @@ func Discard(db *kv.Store) error {
 }
 
 func discard(db *kv.Store, keys Keys) error {
-	// The last range may hold all of the cluster's mail. The others are the ends of single bodies.
+	// The last range may hold all of the cluster's mail. The others are the ends of single bodies, and recalled chunks.
 	if err := db.Drop(keys[len(keys)-1]); err != nil {
 		return err
 	}
 	state := db.Snapshot()
 	defer state.Close()
-	tx := db.Begin()
-	err := tx.Delete([]byte(markerKey))
+	tx := kv.Direct{Store: db} // there may be too many chunks for one transaction
 	for _, r := range keys[:len(keys)-1] {
-		var scanErr error
-		for key := range state.ScanSizes(r.From, r.To, 0, &scanErr) {
-			err = errors.Join(err, tx.Delete(bytes.Clone(key)))
+		var err error
+		for key := range state.ScanSizes(r.From, r.To, 0, &err) {
+			if err := tx.Delete(key); err != nil {
+				return err
+			}
 		}
-		err = errors.Join(err, scanErr)
+		if err != nil {
+			return err
+		}
 	}
-	if err != nil {
-		return errors.Join(err, tx.Discard())
-	}
-	if err := tx.Commit(); err != nil {
+	if err := tx.Delete([]byte(markerKey)); err != nil {
 		return err
 	}
 	return db.Flush()
