@@ -23,6 +23,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
@@ -156,7 +157,7 @@ func (n *recovery) run() {
 
 // isTemporary reports whether err concerns the cluster's availability rather than one message.
 func isTemporary(err error) bool {
-	return mail.KindOf(err) == mail.Unavailable || mail.KindOf(err) == mail.Limit
+	return mail.KindOf(err) == mail.Unavailable && !body.IsRemoteError(err) || mail.KindOf(err) == mail.Limit
 }
 
 // recoverDir opens the old state and requeues every message that was accepted after the histories forked.

@@ -69,7 +69,7 @@ func (s Salvage) reportf(kind FindingKind, it Item, format string, args ...any) 
 // Prepare makes the records consistent enough to apply the rest of the Raft log. It does not delete any message as
 // lost yet, because the log may show that it was delivered.
 func (s Salvage) Prepare(externalRefs BodyRefs) error {
-	bodies := body.Recount{Tx: s.Tx}
+	bodies := body.Recount{Tx: s.Tx, Now: s.Now}
 	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.indexUntraced(), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (s Salvage) Prepare(externalRefs BodyRefs) error {
 
 // Finish removes the messages whose body is unreadable, and holds the bodies that belong to no message.
 func (s Salvage) Finish(externalRefs BodyRefs) error {
-	bodies := body.Recount{Tx: s.Tx}
+	bodies := body.Recount{Tx: s.Tx, Now: s.Now}
 	if err := bodies.Reset(); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (s Salvage) holdOutdatedQueues() error {
 func (s Salvage) restoreBodies(bodies body.Recount) error {
 	return s.eachMessage(func(_ []byte, it Item, value []byte) error {
 		msg, err := decodeMessage(it.Queue, it.ID, value)
-		if err != nil || !s.Gaps.Overlaps(body.Keys(msg.Body)) {
+		if err != nil || !bodies.MayLackChunks(s.Gaps, msg.Body) {
 			return nil
 		}
 		if size, ok, err := bodies.Size(msg.Body); err != nil || ok && size == msg.BodySize() {
@@ -233,6 +233,9 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 func (s Salvage) hasOtherBody(id BodyID, chunk []byte, bodies body.Recount) bool {
 	if _, ok, _ := bodies.Size(id); !ok {
 		return false
+	}
+	if remote, _ := (body.Reader{R: s.Tx}).RemoteChunk(body.ChunkID{Body: id}); remote != nil {
+		return !remote.Matches(chunk)
 	}
 	stored, _ := Reader{R: s.Tx}.Bodies().ReadSmall(id, int64(len(chunk)))
 	return !bytes.Equal(stored, chunk)
@@ -330,12 +333,12 @@ func (s Salvage) reindex(bodies body.Recount, externalRefs BodyRefs, prune bool)
 
 // deletedWithBody reports whether a record in a gap refers to a body that has certainly been deleted.
 func (s Salvage) deletedWithBody(key []byte, id BodyID) (bool, error) {
-	chunks := body.Keys(id)
-	if !s.Gaps.Contains(key) || s.Gaps.Overlaps(chunks) {
+	bodies := body.Recount{Tx: s.Tx}
+	if !s.Gaps.Contains(key) || bodies.MayLackChunks(s.Gaps, id) {
 		return false, nil
 	}
-	last, _, err := s.Tx.Last(chunks.From, chunks.To)
-	return last == nil, err
+	found, err := bodies.HasChunks(id)
+	return !found, err
 }
 
 // CanHideMessages reports whether the gaps may hide a message without any trace.

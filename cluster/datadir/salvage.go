@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 
 	"github.com/hashicorp/raft"
 )
@@ -32,6 +33,9 @@ type SalvageOptions struct {
 
 	Keyring  atrest.Keyring                 // decrypts From and encrypts To
 	Progress func(phase string, done int64) // may be nil
+
+	// PackContents returns the readable chunks of a pack in the object store. It may be nil.
+	PackContents func(body.Pack) ([]body.RemoteChunk, error)
 }
 
 // SalvageResult is the result of a salvage.
@@ -53,6 +57,9 @@ type SalvageResult struct {
 func Salvage(h host.Host, o SalvageOptions) (*SalvageResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, int64) {}
+	}
+	if o.PackContents == nil {
+		o.PackContents = func(body.Pack) ([]body.RemoteChunk, error) { return nil, body.ErrNoRemote }
 	}
 	s := &salvage{host: h, opts: o, source: o.From, result: SalvageResult{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
 	if err := s.locate(); err != nil {

@@ -45,7 +45,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	if repair.Entry = s.entry; origin.SupersedesLog(s.log.First) { // a snapshot has replaced this log
 		repair.Entry = func(uint64) (p machine.Position, entry []byte, ok bool) { return p, nil, false }
 	}
-	repair.IsOutdated = s.mayBeOutdated
+	repair.IsOutdated, repair.PackContents = s.mayBeOutdated, s.opts.PackContents
 	s.reportGaps(repair.Gaps)
 	if err := repair.Prepare(s.opts.Now); err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 // findPrefetched returns the keys of the chunks that were fetched for a snapshot. They must not be salvaged: they belong
 // to no message, and the new cluster uses their IDs for other mail.
 func (s *salvage) findPrefetched(origin Origin) prefetch.Keys {
-	if keys, err := prefetch.Find(s.state); err == nil {
+	if keys, err := prefetch.FindFuture(s.state); err == nil {
 		return keys
 	}
 	applied, err := machine.LoadApplied(s.state)

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
@@ -80,6 +81,9 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 		}
 	}
 	if err := (sources.Reader{R: tx.Tx}).CheckDowngrade(); err != nil { // every step deletes recipient lists
+		return DowngradeResult{}, err
+	}
+	if err := (body.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
 		return DowngradeResult{}, err
 	}
 	if tx.feeds != nil { // A standalone node has no member record, so nothing else would mark the gap in the feeds while the older build runs.

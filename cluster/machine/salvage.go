@@ -14,6 +14,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
@@ -34,6 +35,9 @@ type Salvage struct {
 
 	// Entry returns an earlier log entry, if it is readable.
 	Entry func(index uint64) (p Position, entry []byte, ok bool)
+
+	// PackContents returns the readable chunks of a pack in the object store.
+	PackContents func(body.Pack) ([]body.RemoteChunk, error)
 
 	// EntriesLost is set by the caller when it has skipped a log entry.
 	EntriesLost bool
@@ -81,6 +85,9 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, minIndex uint64, report func(spool.Findi
 // Prepare repairs the records that the replayed commands depend on. now is used if the state has lost its machine
 // time.
 func (s *Salvage) Prepare(now mail.Time) error {
+	if err := s.remote(now).Prepare(); err != nil {
+		return fmt.Errorf("repair the records of the object store: %w", err)
+	}
 	if len(s.Gaps) == 0 {
 		return nil
 	}
@@ -143,6 +150,9 @@ func (c *Command) storesMail() bool {
 func (s *Salvage) Finish(now mail.Time) error {
 	if err := s.repair(now, spool.Salvage.Finish); err != nil {
 		return err
+	}
+	if err := s.finishRemote(now); err != nil {
+		return fmt.Errorf("repair the records of the object store: %w", err)
 	}
 	err := directory.Salvage{Tx: s.Tx}.EachOutdated(s.IsOutdated, func(login mail.Login, object string) {
 		if !s.uncertainRoutes[login] {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -118,6 +119,53 @@ func (s *Salvage) restoreChunks(id body.ID, last uint64, limit int64) error {
 		}
 	}
 	return nil
+}
+
+// beginPack returns the command that created a pack. It returns nil unless the log has its entry, and that created no
+// other pack.
+func (s *Salvage) beginPack(number body.PackNumber) (found *body.BeginPack) {
+	_, entry, _ := s.Entry(LogIndexOf(number))
+	_, commands, _ := decodeEntry(entry)
+	for _, c := range commands {
+		if begin, ok := c.decodePayload().(body.BeginPack); ok && found != nil {
+			return nil
+		} else if ok {
+			found = &begin
+		}
+	}
+	return found
+}
+
+// remote returns the salvage of the object store's records.
+func (s *Salvage) remote(now mail.Time) body.RemoteSalvage {
+	reportLost := func(format string, args ...any) {
+		s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf(format, args...)})
+	}
+	return body.RemoteSalvage{Tx: s.Tx, Now: s.begin(now).Now, Gaps: s.Gaps, FromLog: s.beginPack,
+		Contents: func(p body.Pack) []body.RemoteChunk {
+			chunks, err := s.PackContents(p)
+			if err != nil {
+				reportLost("pack %s may hold bodies that are listed as unreadable; salvage again when the object store can be read: %s", p.Number, err)
+			}
+			return chunks
+		},
+		ReportLost: func(p body.Pack) {
+			reportLost(`the key of pack %s in the object store is lost; its messages are kept, but are unreadable until "bsmtpd objects restore" takes them from a backup`, p.Number)
+		}}
+}
+
+// finishRemote ends the salvage of the object store's records, and reports that the new cluster does not own the store.
+func (s *Salvage) finishRemote(now mail.Time) error {
+	if s.mayDiffer() {
+		if err := s.remote(now).Finish(); err != nil {
+			return err
+		}
+	}
+	store, err := body.Reader{R: s.Tx}.ObjectStore()
+	if store.Mode != body.StoreOff {
+		s.Report(spool.Finding{Kind: spool.FindingCheck, Text: `the new directory only reads the object store; run "bsmtpd objects verify", and "bsmtpd objects adopt" once no other cluster uses the store`})
+	}
+	return err
 }
 
 // LogIndexOf returns the index of the log entry that assigned an ID.

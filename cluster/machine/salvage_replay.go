@@ -9,6 +9,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 )
 
@@ -25,6 +26,8 @@ type replayRules struct {
 	idsUsed        int                      // number of IDs that the entry has taken
 	waived         bool                     // a message was stored that would have been rejected
 	skippedDeletes map[spool.QueueName]bool // see Salvage
+
+	beginPack func(body.PackNumber) *body.BeginPack // see Salvage
 }
 
 // waiveLimit reports whether a message that exceeds a quota or limit is stored anyway, and records the waiver.
@@ -68,6 +71,10 @@ func (r *replayRules) apply(tx *txn, c *Command) (any, error) {
 	case folders.ImportMessage:
 		r.ensureFolder(tx, &payload.Append)
 		return payload.Apply(&tx.Txn, c.data)
+	case body.BeginPack:
+		return tx.BodyStore().ReplayBeginPack(payload)
+	case body.CommitPack:
+		return tx.BodyStore().ReplayCommitPack(payload, r.beginPack(payload.Pack))
 	case folders.UpdateImported:
 		payload.FlagSet.Flags &^= folders.Deleted
 		return None{}, payload.Apply(&tx.Txn)
@@ -115,7 +122,7 @@ func (s *Salvage) mayDiffer() bool { return s.EntriesLost || len(s.Gaps) > 0 }
 // planIDs applies an entry to a copy of the state. It returns the rules for applying the entry safely, and the
 // messages that those rules renumber.
 func (s *Salvage) planIDs(p Position, entry []byte, cmds []Command) (*replayRules, []spool.Item, error) {
-	rules := &replayRules{seqMap: map[int]int{}, skippedDeletes: s.skippedDeletes}
+	rules := &replayRules{seqMap: map[int]int{}, skippedDeletes: s.skippedDeletes, beginPack: s.beginPack}
 	overlay, dryRun := kv.NewOverlay(s.Tx), *s.Machine
 	dryRun.feeds, dryRun.feedLogins, dryRun.replay = nil, map[mail.Login]bool{}, rules
 	res, err := dryRun.Apply(overlay, p, entry)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -20,8 +21,9 @@ import (
 //	Op/<pack>          Pack
 //	Or/<pack>          the chunks that a pending pack has reserved
 //	Oc/<body><n>       RemoteChunk, or only the number of the pending pack that has reserved the chunk
-//	Oi/<pack><offset>  <body><n>: index of remote chunks by location
+//	Oi/<pack><offset>  RemoteChunk: index of remote chunks by location
 //	Oh/<body>          summary of a body whose first chunk is remote or reserved
+//	Oa/<key>           copy of Os, or of Op/<pack> when its state last changed; only for a salvage
 const (
 	objectStoreKey    = "Os"
 	remoteTotalsKey   = "Ot"
@@ -30,6 +32,7 @@ const (
 	remoteChunkPrefix = "Oc/"
 	packIndexPrefix   = "Oi/"
 	summaryPrefix     = "Oh/"
+	copyPrefix        = "Oa/"
 )
 
 // RemoteKeys returns the range of all records of the object store. They include the keys of the packs.
@@ -39,6 +42,12 @@ func packKey(p PackNumber) []byte     { return appendUint64([]byte(packPrefix), 
 func reservedKey(p PackNumber) []byte { return appendUint64([]byte(reservedPrefix), uint64(p)) }
 func summaryKey(id ID) []byte         { return appendUint64([]byte(summaryPrefix), uint64(id)) }
 func remoteKey(c ChunkID) []byte      { return c.append([]byte(remoteChunkPrefix)) }
+
+func copyKey(key []byte) []byte { return append([]byte(copyPrefix), key...) }
+
+func packIndexKeys(p PackNumber) kv.Range {
+	return kv.Range{From: packIndexKey(p, 0), To: packIndexKey(p+1, 0)}
+}
 
 func packIndexKey(p PackNumber, offset uint32) []byte {
 	return binary.BigEndian.AppendUint32(appendUint64([]byte(packIndexPrefix), uint64(p)), offset)
@@ -196,6 +205,20 @@ func (c RemoteChunk) encode() []byte {
 		b = binary.BigEndian.AppendUint32(b, n)
 	}
 	return b
+}
+
+// encodeIndex returns the value under packIndexPrefix: the chunk's name, and the fields that the key lacks.
+func (c RemoteChunk) encodeIndex() []byte { return append(c.Name(), c.encode()[8+4:]...) }
+
+// decodeIndex decodes a record under packIndexPrefix.
+func decodeIndex(key, value []byte) (c RemoteChunk, ok bool) {
+	location := key[len(packIndexPrefix):]
+	if len(location) != 8+4 || len(value) != chunkIDLen+remoteChunkLen-len(location) {
+		return c, false
+	}
+	id, _ := ParseChunkName(value[:chunkIDLen])
+	decoded, _ := decodeRemoteChunk(id, slices.Concat(location, value[chunkIDLen:]))
+	return *decoded, true
 }
 
 func encodeReservation(p PackNumber) []byte { return appendUint64(nil, uint64(p)) }

@@ -167,7 +167,7 @@ func (w Writer) enterPack(p *Pack, c RemoteChunk) error {
 	}
 	c.Pack = p.Number
 	p.count(c, 1)
-	if err := w.Tx.Set(packIndexKey(c.Pack, c.Offset), c.Name()); err != nil {
+	if err := w.Tx.Set(packIndexKey(c.Pack, c.Offset), c.encodeIndex()); err != nil {
 		return err
 	}
 	return w.Tx.Set(remoteKey(c.ChunkID), c.encode())

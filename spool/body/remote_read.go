@@ -152,11 +152,11 @@ func (r Reader) scanRemote(from, to []byte, err *error) iter.Seq[RemoteChunk] {
 func (r Reader) PackChunks(p PackNumber, offset uint32, err *error) iter.Seq[RemoteChunk] {
 	keys := kv.Range{From: packIndexKey(p, offset), To: packIndexKey(p+1, 0)}
 	return kv.ScanFunc(r.R, keys, err, func(key, value []byte) (*RemoteChunk, error) {
-		id, ok := ParseChunkName(value)
+		indexed, ok := decodeIndex(key, value)
 		if !ok {
 			return nil, remoteDecodeError(key, fmt.Errorf("it has %d bytes", len(value)))
 		}
-		c, err := r.RemoteChunk(id)
+		c, err := r.RemoteChunk(indexed.ChunkID)
 		if c == nil || c.Pack != p { // it has moved since the scan began
 			return nil, err
 		}

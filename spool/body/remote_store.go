@@ -1,6 +1,7 @@
 package body
 
 import (
+	"errors"
 	"fmt"
 
 	"bsmtpd/internal/kv"
@@ -29,7 +30,7 @@ func (c SetObjectStore) Apply(w Writer) error {
 		return conflictf("the state of the object store has changed meanwhile; try again")
 	case next.Mode > StoreDraining || next.Mode != StoreOff && next.ID == "":
 		return invalidf("the object store needs an ID and a known mode")
-	case next.Mode == StoreOff || next.ID != current.ID:
+	case next.Mode == StoreOff || next.ID != current.ID && current.ID != UnknownStoreID:
 		if used, err := kv.Any(w.Tx, kv.Prefix(packPrefix)); err != nil {
 			return err
 		} else if used {
@@ -37,7 +38,7 @@ func (c SetObjectStore) Apply(w Writer) error {
 		}
 	}
 	if next.Mode == StoreOff {
-		return kv.DeleteAll(w.Tx, kv.Range{From: []byte(objectStoreKey), To: kv.PrefixEnd([]byte(remoteTotalsKey))})
+		return w.putObjectStore(next)
 	}
 	if next.Since, next.DrainBytes = current.Since, current.DrainBytes; next.Mode != current.Mode {
 		totals, err := w.reader().RemoteTotals()
@@ -48,7 +49,25 @@ func (c SetObjectStore) Apply(w Writer) error {
 			next.DrainBytes = totals.DataBytes
 		}
 	}
-	return objectStores.Put(w.Tx, []byte(objectStoreKey), next)
+	return w.putObjectStore(next)
+}
+
+// putObjectStore writes the record of the store and its copy. For StoreOff, it deletes them and the totals.
+func (w Writer) putObjectStore(store ObjectStore) error {
+	key := []byte(objectStoreKey)
+	if store.Mode == StoreOff {
+		return kv.DeleteKeys(w.Tx, [][]byte{key, copyKey(key), []byte(remoteTotalsKey)})
+	}
+	return errors.Join(objectStores.Put(w.Tx, key, store), objectStores.Put(w.Tx, copyKey(key), store))
+}
+
+// CheckDowngrade returns an error if the cluster has an object store, which an older build cannot read.
+func (r Reader) CheckDowngrade() error {
+	store, err := r.ObjectStore()
+	if err == nil && store.Mode != StoreOff {
+		err = mail.Fail(mail.Conflict, `the older build cannot read mail in the object store; run "bsmtpd objects drain" and then "bsmtpd objects disable" first`)
+	}
+	return err
 }
 
 // RecallChunks is the command that makes remote chunks local again, to drain the store or to repair a damaged
@@ -131,7 +150,7 @@ func (w Writer) leavePack(c RemoteChunk) error {
 	}
 	if p.Chunks <= 0 && p.State == PackStored {
 		// The count alone must not condemn an object, because a salvage may have left it too low.
-		used, err := kv.Any(w.Tx, kv.Range{From: packIndexKey(p.Number, 0), To: packIndexKey(p.Number+1, 0)})
+		used, err := kv.Any(w.Tx, packIndexKeys(p.Number))
 		if err != nil {
 			return err
 		}
@@ -161,7 +180,10 @@ func (w Writer) replacePack(old, next *Pack) error {
 		totals.Add(*next, 1)
 		err = packs.Put(w.Tx, packKey(next.Number), *next)
 	} else {
-		err = w.Tx.Delete(packKey(old.Number))
+		err = kv.DeleteKeys(w.Tx, [][]byte{packKey(old.Number), copyKey(packKey(old.Number))})
+	}
+	if err == nil && next != nil && (old == nil || old.State != next.State) {
+		err = packs.Put(w.Tx, copyKey(packKey(next.Number)), *next)
 	}
 	if err != nil {
 		return err

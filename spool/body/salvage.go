@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"iter"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -11,7 +12,10 @@ import (
 
 // Recount rebuilds the reference counts of all bodies after records were lost. Call Reset, then AddRef for each
 // reference, then Finish. In between, each body has a count record with its size.
-type Recount struct{ Tx kv.Tx }
+type Recount struct {
+	Tx  kv.Tx
+	Now mail.Time // needed only by Finish
+}
 
 const (
 	sizeIncomplete = -1 // the refCount.Size of a body that lacks a chunk
@@ -34,8 +38,12 @@ func Keys(id ID) kv.Range { return kv.Prefix(string(appendUint64([]byte(chunkPre
 
 func (r Recount) put(id ID, c refCount) error { return r.Tx.Set(refCountKey(id), kv.Encode(c)) }
 
-// Reset measures each body and sets its reference count to zero. A log-resident chunk counts as unreadable.
+// Reset measures each body and sets its reference count to zero. A log-resident chunk counts as unreadable,
+// and a remote chunk as readable.
 func (r Recount) Reset() error {
+	if err := r.resetRemote(); err != nil {
+		return err
+	}
 	err := kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, value []byte) error {
 		var c refCount
 		if len(key) != len(refCountKey(0)) || kv.Decode(value, &c) != nil {
@@ -58,27 +66,77 @@ func (r Recount) Reset() error {
 		}
 		return errors.Join(err, r.put(id, measured))
 	}
-	err = kv.Each(r.Tx, kv.Prefix(chunkPrefix), func(key, value []byte) error {
-		bodyID, n, ok := parseChunkKey(key)
-		chunk, _, logResident, derr := decodeChunk(value)
-		if !ok {
-			return r.Tx.Delete(key)
-		}
-		if bodyID != id {
+	err = r.eachChunk(func(c ChunkID, size int64) error {
+		if c.Body != id {
 			if err := store(); err != nil {
 				return err
 			}
-			id, measured = bodyID, refCount{}
+			id, measured = c.Body, refCount{}
 		}
-		if logResident || derr != nil || n != measured.Chunks || measured.Size == sizeIncomplete {
+		if size == sizeIncomplete || c.N != measured.Chunks || measured.Size == sizeIncomplete {
 			measured.Size = sizeIncomplete
 		} else {
-			measured.Size += int64(len(chunk))
+			measured.Size += size
 		}
-		measured.Chunks = n + 1
+		measured.Chunks = c.N + 1
 		return nil
 	})
 	return errors.Join(err, store(), kv.DeleteAll(r.Tx, kv.Prefix(stagedPrefix)))
+}
+
+// eachChunk calls visit for the local and remote chunks in order, with their size or sizeIncomplete. It deletes local
+// records with a malformed key.
+func (r Recount) eachChunk(visit func(c ChunkID, size int64) error) error {
+	var remoteErr error
+	next, stop := iter.Pull(Reader{R: r.Tx}.RemoteChunks(ChunkID{}, &remoteErr))
+	defer stop()
+	remote, more := next()
+	visitRemoteBefore := func(key []byte) error {
+		for ; more && bytes.Compare(chunkKey(remote.Body, remote.N), key) < 0; remote, more = next() {
+			if err := visit(remote.ChunkID, int64(remote.Len)); err != nil {
+				return err
+			}
+		}
+		return remoteErr
+	}
+	err := kv.Each(r.Tx, kv.Prefix(chunkPrefix), func(key, value []byte) error {
+		id, n, ok := parseChunkKey(key)
+		if !ok {
+			return r.Tx.Delete(key)
+		}
+		if err := visitRemoteBefore(key); err != nil {
+			return err
+		}
+		if chunk, _, logResident, err := decodeChunk(value); err == nil && !logResident {
+			return visit(ChunkID{id, n}, int64(len(chunk)))
+		}
+		return visit(ChunkID{id, n}, sizeIncomplete)
+	})
+	if err != nil {
+		return err
+	}
+	return visitRemoteBefore(kv.Prefix(chunkPrefix).To)
+}
+
+// MayLackChunks reports whether the gaps may have held a local or remote chunk of a body.
+func (r Recount) MayLackChunks(gaps kv.Gaps, id ID) bool {
+	if gaps.Overlaps(Keys(id)) {
+		return true
+	}
+	store, err := Reader{R: r.Tx}.ObjectStore()
+	return (err != nil || store.Mode != StoreOff) && gaps.Overlaps(remoteKeysOf(id))
+}
+
+// HasChunks reports whether a body has any local or remote chunk.
+func (r Recount) HasChunks(id ID) (bool, error) {
+	if found, err := kv.Any(r.Tx, Keys(id)); found || err != nil {
+		return found, err
+	}
+	return kv.Any(r.Tx, remoteKeysOf(id))
+}
+
+func remoteKeysOf(id ID) kv.Range {
+	return kv.Prefix(appendUint64([]byte(remoteChunkPrefix), uint64(id)))
 }
 
 // EachStaged passes the ID of each body that is waiting for its envelope to visit.
@@ -131,7 +189,7 @@ const (
 // Finish puts the count records into their usual form. It calls onOrphan for each complete body that has no
 // reference and is not waiting for its envelope. It discards unreferenced incomplete bodies.
 func (r Recount) Finish(onOrphan func(id ID, size int64) (OrphanAction, error)) error {
-	w := Writer{Tx: r.Tx}
+	w := Writer{Tx: r.Tx, Now: r.Now}
 	return kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, _ []byte) error {
 		id := ID(binary.BigEndian.Uint64(key[len(refCountPrefix):]))
 		c, err := readRefCount(r.Tx, id)
