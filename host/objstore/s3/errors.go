@@ -24,6 +24,7 @@ const (
 	timeoutAttempts  = 3 // the attempts that a timeout counts as
 	firstRetryDelay  = 250 * time.Millisecond
 	maxDelayFactor   = 32
+	jitterDivisor    = 4 // a delay is longer by up to one part in this many
 
 	maxMessageLength = 300
 )
@@ -72,10 +73,17 @@ func (r *retrier) retry(ctx context.Context, err error) error {
 	if !f.temporary || r.attempts >= maxAttempts || r.attempts >= maxFirstAttempts && !r.store.transport.reached.Load() {
 		return objstore.NewError(r.store, r.op, r.name, f.kind, f.cause)
 	}
-	if err := host.Sleep(ctx, delay); err != nil { // a caller with a deadline still needs the cause
+	if err := host.Sleep(ctx, delay+jitter(delay/jitterDivisor)); err != nil { // a caller with a deadline still needs the cause
 		return objstore.NewError(r.store, r.op, r.name, f.kind, fmt.Errorf("%w (retries ended: %w)", f.cause, err))
 	}
 	return nil
+}
+
+// jitter returns a duration below limit, so that requests that were throttled together are not repeated together. It
+// scrambles the clock, because a generator of package host must not be shared between goroutines.
+func jitter(limit time.Duration) time.Duration {
+	const multiplier = 0x9e3779b97f4a7c15 // Fibonacci hashing
+	return time.Duration(uint64(time.Now().UnixNano()) * multiplier >> 8 % uint64(max(limit, 1)))
 }
 
 // classify explains an error of the S3 client. The cause does not wrap err, whose text may contain secrets and whose
@@ -130,7 +138,11 @@ func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
 		return permanent(objstore.ErrFull, "the quota of the bucket or its owner is used up; raise it or delete data")
 	case "PreconditionFailed":
 		return permanent(nil, "the object was replaced while it was being read")
-	case "RequestTimeout", "SlowDown", "BadDigest", "IncompleteBody", "OperationAborted":
+	case "InvalidObjectState":
+		return permanent(objstore.ErrDenied, "the object is in an archive storage class; restore it, and remove the lifecycle rule that archives objects")
+	case "SlowDown", "Throttling", "ThrottlingException", "KMS.ThrottlingException", "RequestLimitExceeded", "RequestThrottled":
+		return failure{objstore.ErrUnreachable, fmt.Errorf("the service is throttling requests (%s)", reply), true}
+	case "RequestTimeout", "BadDigest", "IncompleteBody", "OperationAborted", "ConditionalRequestConflict":
 		return failure{objstore.ErrUnreachable, fmt.Errorf("the service keeps failing (%s)", reply), true}
 	}
 	switch status := e.StatusCode; {

@@ -78,6 +78,10 @@ func (s *Store) Close() error {
 	return nil
 }
 
+// Versioned reports whether the bucket kept a version of the last object that Put stored. In such a bucket, Delete
+// only hides an object, until a lifecycle rule removes it.
+func (s *Store) Versioned() bool { return s.transport.versioned.Load() }
+
 // String implements objstore.Store.
 func (s *Store) String() string { return s.location.String() }
 

@@ -92,6 +92,10 @@ func TestRepliesAreClassifiedAndRetriesAreBounded(t *testing.T) {
 		{301, "PermanentRedirect", objstore.ErrInvalid, "region", 1},
 		{400, "EntityTooLarge", objstore.ErrInvalid, "EntityTooLarge: a [secret] b", 1},
 		{503, "SlowDown", objstore.ErrUnreachable, "SlowDown", maxAttempts},
+		{400, "KMS.ThrottlingException", objstore.ErrUnreachable, "throttling", maxAttempts},
+		{403, "InvalidObjectState", objstore.ErrDenied, "archive", 1},
+		{403, "RequestTimeTooSkewed", objstore.ErrDenied, "clocks", 1},
+		{200, "InternalError", objstore.ErrUnreachable, "keeps failing", maxAttempts},
 		{500, "InternalError", objstore.ErrUnreachable, "keeps failing", maxAttempts},
 	} {
 		fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
@@ -104,6 +108,34 @@ func TestRepliesAreClassifiedAndRetriesAreBounded(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestErrorDocumentWithStatus200(t *testing.T) {
+	const document = "<?xml version=\"1.0\"?>\n  <Error><Code>InternalError</Code></Error>"
+	fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+		io.WriteString(w, document)
+	}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+		if err := s.List(t.Context(), "", nil); !errors.Is(err, objstore.ErrUnreachable) {
+			t.Errorf("the listing returned %v", err)
+		}
+		if data, err := objstore.ReadAll(t.Context(), s, "a", 100); string(data) != document {
+			t.Errorf("an object with that content was read as %q: %v", data, err)
+		}
+	})
+}
+
+func TestVersionedBucketIsDetected(t *testing.T) {
+	versions := []string{"", "3HL4kqtJlcpXroDT", "null"}
+	fakeService(t, func(n int, w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Amz-Version-Id", versions[n-1])
+	}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+		for i, version := range versions {
+			if err := s.Put(t.Context(), "a", nil); err != nil || s.(*Store).Versioned() != (i == 1) {
+				t.Errorf("version %q: Versioned = %v, error %v", version, s.(*Store).Versioned(), err)
+			}
+		}
+	})
 }
 
 func TestWebServerIsNotAnEmptyStore(t *testing.T) {

@@ -1,9 +1,12 @@
 package s3
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +28,7 @@ const (
 	maxIdleConns   = 64
 	maxHeaderSize  = 64 << 10
 	connBufferSize = 64 << 10
+	maxPrologSize  = 4 << 10 // of an XML reply, up to its first element
 )
 
 var (
@@ -38,6 +42,7 @@ type transport struct {
 	http         *http.Transport
 	stallTimeout time.Duration
 	reached      atomic.Bool // the service has replied at least once
+	versioned    atomic.Bool // the last object that was written got a version ID
 }
 
 func newTransport(h host.Host, caFile string) (*transport, error) {
@@ -90,7 +95,43 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	body := &responseBody{body: resp.Body, ctx: ctx, cancel: cancel, timeout: t.stallTimeout, watchdog: time.AfterFunc(t.stallTimeout, stall)}
 	body.watchdog.Stop()
 	resp.Body = http.MaxBytesReader(nil, body, 2*objstore.MaxObjectSize) // also bounds a page of a listing
+	if isObject := req.Method == http.MethodGet && req.URL.RawQuery == ""; resp.StatusCode == http.StatusOK && !isObject {
+		if err := exposeError(resp); err != nil {
+			resp.Body.Close()
+			return nil, err
+		}
+	}
+	if req.Method == http.MethodPut && resp.StatusCode == http.StatusOK {
+		version := resp.Header.Get("X-Amz-Version-Id")
+		t.versioned.Store(version != "" && version != "null")
+	}
 	return resp, nil
+}
+
+// exposeError gives the status 500 to a response with status 200 whose body is an error document. A service sends
+// that if it fails after it has sent the header. The S3 client would take it for a stored object or an empty listing.
+func exposeError(resp *http.Response) error {
+	r := bufio.NewReaderSize(resp.Body, maxPrologSize)
+	start, err := r.Peek(maxPrologSize)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{r, resp.Body}
+	for decoder := xml.NewDecoder(bytes.NewReader(start)); ; {
+		token, err := decoder.RawToken()
+		if err != nil {
+			return nil
+		}
+		if root, ok := token.(xml.StartElement); ok {
+			if root.Name.Local == "Error" {
+				resp.StatusCode = http.StatusInternalServerError
+			}
+			return nil
+		}
+	}
 }
 
 // isWebPage reports whether a response comes from an ordinary web server. The S3 client would take its 404 for a
