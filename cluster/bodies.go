@@ -47,6 +47,7 @@ type bodies struct {
 	truncateEagerly atomic.Bool         // the next truncation keeps as little as possible
 	readFailures    failureCounter      // used only by the goroutine that truncates the log
 	reclaimWake     chan struct{}       // capacity 1; signaled by ReclaimSpace
+	offloadWake     chan struct{}       // capacity 1; signaled by ReclaimOffloaded
 	deletions       reclaim.Tracker     // decides when an idle node reclaims space
 	trimRequests    chan trimRequest    // see reclaimIdle
 	rekeyRequests   chan chan error     // see rekeyLog

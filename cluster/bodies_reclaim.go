@@ -7,17 +7,70 @@ import (
 	"time"
 
 	"bsmtpd/cluster/reclaim"
-	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// This file frees the disk space of deleted mail: on request, and on an idle node (package reclaim).
+// This file frees the disk space of deleted mail: on request, after uploads to the object store, and on an idle node
+// (package reclaim).
 
-// reclaimInterval is the minimum time between two compactions for ReclaimSpace.
-const reclaimInterval = time.Minute
+const (
+	// reclaimInterval is the minimum time between two compactions for ReclaimSpace.
+	reclaimInterval = time.Minute
+
+	// After a pass of ReclaimOffloaded, the next one waits this many times as long as the pass took.
+	offloadPauseFactor = 2
+
+	// ReclaimOffloaded releases a segment if at most one part in this many is live. The mail of a fuller segment is
+	// probably uploaded next, so copying it out would be wasted.
+	offloadLiveDivisor = 16
+)
+
+// ReclaimOffloaded requests that the space of bodies that have moved to the object store be freed, even if the node is
+// busy. It does not block.
+func (n *bodies) ReclaimOffloaded() {
+	select {
+	case n.offloadWake <- struct{}{}:
+	default:
+	}
+}
+
+// reclaimOffloaded releases the retained segments that are nearly empty, and compacts the state store.
+func (n *bodies) reclaimOffloaded() {
+	mustStop := func() bool { return n.ctx.Err() != nil || n.Failed() != nil || n.ResourceShortage() != nil }
+	req := trimRequest{offloaded: true, complete: make(chan bool, 1)}
+	select {
+	case n.trimRequests <- req:
+		<-req.complete
+	case <-n.stop:
+	}
+	if !mustStop() && !n.streams.hasOpen() {
+		n.compactBodies(mustStop)
+	}
+}
+
+// releaseOffloaded is the part of reclaimOffloaded that runs in snapshotLoop.
+func (n *bodies) releaseOffloaded() {
+	epoch := n.streams.currentEpoch()
+	for _, f := range n.retained.All() {
+		if n.streams.pinsLog() {
+			return
+		}
+		live, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex)
+		if err == nil && live*offloadLiveDivisor <= f.Bytes {
+			err = n.releaseSegment(f)
+		}
+		if !n.handlePruneResult(f, epoch, err) {
+			return
+		}
+	}
+}
+
+// IsCopyingState reports whether a backup or a snapshot for a follower is being read from this node. A backup may
+// still need bodies that have since been deleted.
+func (n *bodies) IsCopyingState() bool { return n.streams.hasOpen() }
 
 // ReclaimSpace requests a compaction that frees the space of all deleted bodies in the state store, however few. It
 // does not block. The database normally compacts only after many writes, which never come on a node that defers
@@ -33,6 +86,9 @@ func (n *bodies) reclaimLoop() {
 	ticker := time.NewTicker(reclaim.Interval)
 	defer ticker.Stop()
 	n.deletions.Add(reclaim.Everything, 0)
+	// Each of these is nil during its pause, after which the other channel of the pair fires.
+	offloadWake, offloadPause := n.offloadWake, (<-chan time.Time)(nil)
+	reclaimWake, reclaimPause := n.reclaimWake, (<-chan time.Time)(nil)
 	for epoch := n.streams.currentEpoch(); ; {
 		select {
 		case <-n.stop:
@@ -46,13 +102,19 @@ func (n *bodies) reclaimLoop() {
 				complete := n.reclaimIdle(work)
 				n.deletions.Done(time.Now(), work, complete)
 			}
-		case <-n.reclaimWake:
+		case <-offloadWake:
+			start := time.Now()
+			n.reclaimOffloaded()
+			offloadWake, offloadPause = nil, time.After(offloadPauseFactor*time.Since(start))
+		case <-offloadPause:
+			offloadWake = n.offloadWake
+		case <-reclaimWake:
 			// The bodies are stored in blob files outside the tables, so the compaction does not copy them.
 			from, to := body.ChunkKeyRange()
 			n.logReclaimError(n.db.Compact(n.ctx, from, to))
-			if host.Sleep(n.ctx, reclaimInterval) != nil {
-				return
-			}
+			reclaimWake, reclaimPause = nil, time.After(reclaimInterval)
+		case <-reclaimPause:
+			reclaimWake = n.reclaimWake
 		}
 	}
 }
@@ -70,10 +132,11 @@ func (n *bodies) mustPauseReclaim() bool {
 		n.deletions.IsBusy(time.Now()) || n.streams.hasOpen()
 }
 
-// trimRequest asks snapshotLoop to run trimLog.
+// trimRequest asks snapshotLoop to run trimLog, or releaseOffloaded if offloaded is set.
 type trimRequest struct {
-	work     reclaim.Work
-	complete chan bool // capacity 1
+	offloaded bool
+	work      reclaim.Work
+	complete  chan bool // capacity 1
 }
 
 // reclaimIdle frees the space of deleted mail in the log, the retained segments and the state store, wherever that
@@ -85,7 +148,7 @@ func (n *bodies) reclaimIdle(work reclaim.Work) (complete bool) {
 	if n.mustPauseReclaim() {
 		return false
 	}
-	req := trimRequest{work, make(chan bool, 1)}
+	req := trimRequest{work: work, complete: make(chan bool, 1)}
 	select {
 	case n.trimRequests <- req:
 		complete = <-req.complete
@@ -98,17 +161,23 @@ func (n *bodies) reclaimIdle(work reclaim.Work) (complete bool) {
 	if n.mustPauseReclaim() {
 		return false
 	}
+	return n.compactBodies(n.mustPauseReclaim) && complete
+}
+
+// compactBodies frees the space of deleted bodies in the state store, wherever that is worth the writing, until stop
+// returns true. It reports whether it has finished.
+func (n *bodies) compactBodies(stop func() bool) (complete bool) {
 	from, to := body.ChunkKeyRange()
 	var compacted, rewritten bool
 	err := n.db.Flush()
 	if err == nil {
-		compacted, err = n.db.CompactDeleted(n.ctx, kv.Range{From: from, To: to}, n.spareBytes(), n.mustPauseReclaim)
+		compacted, err = n.db.CompactDeleted(n.ctx, kv.Range{From: from, To: to}, n.spareBytes(), stop)
 	}
 	if err == nil {
-		rewritten, err = n.db.RewriteBlobs(n.ctx, n.spareBytes(), n.mustPauseReclaim)
+		rewritten, err = n.db.RewriteBlobs(n.ctx, n.spareBytes(), stop)
 	}
 	n.logReclaimError(err)
-	return complete && compacted && rewritten
+	return compacted && rewritten
 }
 
 // spareBytes returns how much disk space reclaiming may use temporarily: half of what is free.

@@ -287,6 +287,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 
 	n.store.base, n.stateLock = &n.base, make(chan struct{}, 1)
 	n.bodies.store, n.reclaimWake, n.rekeyRequests = &n.store, make(chan struct{}, 1), make(chan chan error)
+	n.offloadWake = make(chan struct{}, 1)
 	n.trimRequests = make(chan trimRequest)
 	n.segmentLock = make(chan struct{}, 1)
 	n.objects = objcache.New(objcache.Deps{Store: o.ObjectStore, Size: o.ObjectCacheBytes, State: func() body.Reader { return body.Reader{R: n.db} },

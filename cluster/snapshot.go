@@ -25,7 +25,10 @@ func (n *Node) snapshotLoop() {
 		case done := <-n.rekeyRequests:
 			done <- n.rekeyStep()
 		case req := <-n.trimRequests:
-			req.complete <- n.trimLog(req.work)
+			if req.offloaded {
+				n.releaseOffloaded()
+			}
+			req.complete <- req.offloaded || n.trimLog(req.work)
 		case <-n.fsm.snapshotDue:
 			if n.truncateEagerly.Load() {
 				n.pruneRetained(true) // prune first, because it may free more space than it needs
