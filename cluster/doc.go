@@ -24,6 +24,7 @@
 //	membership     member records and join tokens
 //	migrate        data directory upgrades and downgrades, and the index of all such code
 //	objcache       reads message bodies from the object store, with a cache and prefetching
+//	offload        moves message bodies to an object store and back
 //	pack           many chunks in one immutable object, compressed, encrypted and readable by range
 //	partial        restores one account, folder or message from a backup into the running cluster
 //	pki            built-in certificate authority

@@ -179,6 +179,9 @@ func (n *store) Traffic(now mail.Time) (from mail.Time, minutes []spool.Flow) {
 	return n.trafficCounter.Minutes(now)
 }
 
+// AppliedIndex returns the index of the last log entry that this node has applied.
+func (n *store) AppliedIndex() uint64 { return n.progress().applied }
+
 // StateStore returns the underlying state store, for tests and verification.
 func (n *store) StateStore() *kv.Store { return n.db }
 

@@ -90,6 +90,7 @@ func (n *Node) build() error {
 		n.digester.SetLeader,
 		n.reputation.SetLeader,
 		n.ruleEnforcer.SetLeader,
+		n.objects.SetLeader,
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
@@ -280,7 +281,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.setCatalog(c)
 	n.appliedConfig.Store(c)
 	n.api = api.New(c.API, api.Deps{
-		Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
+		Objects: objectsAdapter{n.objects}, Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
 		LDAP: n.ldapSync, Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		DMARCReports: dmarcreport.Cluster{Local: n.dmarcReports, Client: cl.Client(), Peers: cl.PeerNames},

@@ -37,6 +37,7 @@ import (
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/keysource"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/offload"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/dispatch"
@@ -134,6 +135,7 @@ type Node struct {
 	digester         *notice.Digester
 	quotaNotifier    *notice.QuotaNotifier
 	backups          *backup.Service
+	objects          *offload.Service
 	api              *api.Server
 	portal           *portal.Server
 	configWatcher    *config.Watcher
@@ -169,9 +171,11 @@ func New(o Options) (*Node, error) {
 	n.reg.Register(collectors.NewGoCollector())
 	n.reg.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: metric.Namespace}))
 	n.acme = n.newACME() // before the cluster, which passes RPCs to it
+	n.objects = n.newObjects()
 	if err := n.openCluster(); err != nil {
 		return nil, err
 	}
+	n.objects.Attach(n.cluster)
 	if err := n.build(); err != nil {
 		return nil, errors.Join(err, n.cluster.Close())
 	}
@@ -202,6 +206,7 @@ func (n *Node) openCluster() error {
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
+		ObjectStore: n.objects.Store, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		OnFatal: func(err error) { n.fatalErr <- err },
 	})
@@ -264,6 +269,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"quota warnings", n.whenReady(n.quotaNotifier.Run)},
 			{"digests", n.whenReady(n.digester.Run)},
 			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},
+			{"object store", n.whenReady(n.objects.Run)},
 			{"disk space", n.whenReady(n.diskSpace.Run)},
 			{"queue metrics", n.whenReady(n.queueMetrics.Run)},
 			{"config", n.whenReady(n.watchConfig)},

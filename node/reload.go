@@ -68,6 +68,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 		n.log.Error("cannot apply relay settings", "error", err)
 	}
 	n.backups.SetConfig(c.Backup)
+	n.objects.SetConfig(c.Objects)
 	n.portal.SetConfig(c.Portal)
 	n.applyPortalConfig(&c.Portal)
 	n.setCatalog(c)

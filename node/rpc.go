@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/account/mirror"
 	"bsmtpd/cluster/leadership"
+	"bsmtpd/cluster/offload"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/mail/dmarcreport"
 	"bsmtpd/node/backup"
@@ -17,6 +18,7 @@ func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
 	handlers[backup.Route] = http.HandlerFunc(n.serveBackupStatus)
+	handlers[offload.Route] = http.HandlerFunc(n.serveObjects)
 	handlers[dmarcreport.RPCPath] = http.HandlerFunc(n.serveDMARCReports)
 	maps.Copy(handlers, n.traces.Handlers())
 	maps.Copy(handlers, n.acme.Handlers())

@@ -2,6 +2,7 @@ package spool
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"slices"
@@ -132,6 +133,26 @@ func (r Reader) NewestFirst(queue QueueName, before mail.ID, err *error) iter.Se
 			}
 			if !yield(m) {
 				*err = cmp.Or(*err, decodeErr)
+				return
+			}
+		}
+	}
+}
+
+// MessagesByID yields the messages of all queues from an ID on, in the order of their IDs. An error ends the sequence.
+func (r Reader) MessagesByID(from mail.ID, err *error) iter.Seq[Message] {
+	return func(yield func(Message) bool) {
+		_, upper := prefixRange([]byte(idIndexPrefix))
+		const queueAt = len(idIndexPrefix) + 8
+		for k := range r.R.Scan(idIndexKey(from, ""), upper, err) {
+			if len(k) < queueAt {
+				continue
+			}
+			m, found, readErr := r.Message(QueueName(k[queueAt:]), mail.ID(binary.BigEndian.Uint64(k[len(idIndexPrefix):])))
+			if readErr != nil {
+				*err = readErr
+			}
+			if readErr != nil || found && !yield(m) {
 				return
 			}
 		}

@@ -28,6 +28,7 @@ import (
 	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/api"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/offload"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
@@ -72,6 +73,8 @@ type Config struct {
 	Auth auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
 
 	Backup backup.Config `key:"backup" doc:"Scheduled, incremental backups. In a cluster, one of the nodes that have a repository makes each backup. See doc/howto/backup.md."`
+
+	Objects offload.Config `key:"objects" doc:"An S3-compatible object store for message bodies, so that the cluster holds more mail than one disk. Name the same bucket and prefix on all nodes. See doc/howto/object-storage.md."`
 
 	Spool   Spool   `key:"spool" doc:"Retry schedules and queue lifetimes. In a cluster, the leader's settings apply to every node."`
 	History History `key:"history" doc:"The message history, which records the outcome of each message for \"bsmtpd history search\"."`

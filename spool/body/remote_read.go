@@ -92,6 +92,51 @@ func (r Reader) Chunk(c ChunkID) ([]byte, error) { return r.readChunk(c.Body, c.
 // LocalChunk is like Chunk, but returns nil for a remote chunk.
 func (r Reader) LocalChunk(c ChunkID) ([]byte, error) { return r.readLocalChunk(c.Body, c.N) }
 
+// LocalChunkInfo describes a local chunk.
+type LocalChunkInfo struct {
+	ChunkID
+	Len    int  // 0 if the record is undecodable
+	Chunks int  // of the whole body
+	Staged bool // the body is incomplete
+}
+
+// LocalChunks yields the local chunks from a chunk on, by body and number. It skips bodies whose reference count is
+// undecodable. A read error ends the sequence and is stored in *err.
+func (r Reader) LocalChunks(from ChunkID, err *error) iter.Seq[LocalChunkInfo] {
+	return r.scanLocal(kv.Range{From: chunkKey(from.Body, from.N), To: kv.Prefix(chunkPrefix).To}, err)
+}
+
+// LocalChunksOf is like LocalChunks for one body.
+func (r Reader) LocalChunksOf(id ID, err *error) iter.Seq[LocalChunkInfo] {
+	return r.scanLocal(Keys(id), err)
+}
+
+func (r Reader) scanLocal(keys kv.Range, err *error) iter.Seq[LocalChunkInfo] {
+	return func(yield func(LocalChunkInfo) bool) {
+		var last ID
+		var count refCount
+		var countErr error
+		for k, v := range r.R.Scan(keys.From, keys.To, err) {
+			id, n, ok := parseChunkKey(k)
+			if ok && id != last {
+				count, countErr = readRefCount(r.R, id)
+				last = id
+			}
+			if countErr != nil && !isCorrupt(countErr) {
+				*err = countErr
+				return
+			}
+			if !ok || countErr != nil {
+				continue
+			}
+			data, pos, _, _ := decodeChunk(v)
+			if !yield(LocalChunkInfo{ChunkID{id, n}, len(data) + int(pos.Len), count.Chunks, count.StagedUntil != 0}) {
+				return
+			}
+		}
+	}
+}
+
 // Prefetch passes bodies to Remote.Prefetch, if r has a Remote.
 func (r Reader) Prefetch(bodies []ID) {
 	if r.Remote != nil && len(bodies) > 0 {

@@ -18,13 +18,13 @@ const maxFileSize = 1 << 20 // of a CA or credentials file
 
 // Config holds the settings for an S3 service. Empty settings are taken from the AWS_ environment variables.
 type Config struct {
-	Endpoint        string `key:"endpoint" default:"" reload:"yes" doc:"URL of the S3 service for s3://BUCKET/PREFIX, such as https://s3.example.net:9000. If empty, AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL is used, or else Amazon S3 if a region is set."`
+	Endpoint        string `key:"endpoint" default:"" reload:"yes" doc:"URL of the S3 service, without a bucket, such as https://s3.example.net:9000. If empty, AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL is used, or else Amazon S3 if a region is set."`
 	Region          string `key:"region" default:"" reload:"yes" doc:"Region of the bucket. If empty, AWS_REGION or AWS_DEFAULT_REGION is used, or else the region that the service reports."`
 	CAFile          string `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for the S3 service, in addition to the system trust store. If empty, AWS_CA_BUNDLE is used."`
 	AccessKey       string `key:"access_key" default:"" reload:"yes" doc:"Access key ID. If neither it nor credentials_file is set, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN are used, or else AWS_SHARED_CREDENTIALS_FILE. Instance metadata is never used."`
 	SecretKey       string `key:"secret_key" secret:"yes" default:"" reload:"yes" doc:"Secret access key for access_key."`
 	SecretKeyFile   string `key:"secret_key_file" path:"read" default:"" reload:"yes" doc:"File that contains the secret access key, as an alternative to secret_key."`
-	CredentialsFile string `key:"credentials_file" path:"read" default:"" reload:"yes" doc:"File in the format of ~/.aws/credentials, as an alternative to access_key. The profile is AWS_PROFILE, or else default. The file is read for each job."`
+	CredentialsFile string `key:"credentials_file" path:"read" default:"" reload:"yes" doc:"File in the format of ~/.aws/credentials, as an alternative to access_key. The profile is AWS_PROFILE, or else default. The file is read for each backup job, and whenever the object store rejects the credentials."`
 }
 
 // Check reports all invalid settings, each with its configuration key.

@@ -1,0 +1,221 @@
+package offload
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+)
+
+const maxRetryDelay = 30 * time.Second
+
+// task is one of the leader's loops. An error of an earlier task explains those of later ones.
+type task int
+
+const (
+	taskRenew task = iota
+	taskMove
+	taskClean
+	taskCount
+)
+
+// failure is the current error of a task.
+type failure struct {
+	err   error
+	since time.Time
+}
+
+// leader is the background work of one term of leadership.
+type leader struct {
+	*base
+	owner     *owner
+	members   atomic.Pointer[[]MemberStatus] // as of the last query; nil before the first
+	query     func(context.Context) []MemberStatus
+	uploader  uploader
+	drainer   drainer
+	compactor compactor
+	collector collector
+
+	mu       sync.Mutex // guards the fields below
+	failures [taskCount]failure
+	compact  compactRequest
+}
+
+// compactRequest is the state of operators' requests for a compaction.
+type compactRequest struct {
+	requested, running bool
+	err                error // of the last one
+}
+
+func newLeader(s *Service) *leader {
+	l := &leader{base: &s.base, owner: &s.owner, query: func(ctx context.Context) []MemberStatus { return s.queryMembers(ctx, nil) }}
+	p := &packer{base: l.base}
+	l.uploader = uploader{packer: p, owner: l.owner, ages: &s.ages}
+	l.drainer = drainer{base: l.base, members: l.lastMembers}
+	l.compactor = compactor{packer: p, owner: l.owner}
+	l.collector = collector{packer: p, confirm: l.owner.confirm}
+	return l
+}
+
+func (l *leader) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		l.repeat(ctx, taskRenew, func(ctx context.Context) (bool, error) { return false, l.owner.renewIfDue(ctx) })
+	})
+	wg.Go(func() { l.repeat(ctx, taskMove, l.move) })
+	wg.Go(func() { l.repeat(ctx, taskClean, l.clean) })
+	for ctx.Err() == nil {
+		delay := l.deps.PollInterval
+		if record, _ := l.record(); record.Mode != body.StoreOff { // the tasks report an error
+			l.members.Store(new(l.query(ctx)))
+			delay *= 2
+		}
+		host.Sleep(ctx, delay)
+	}
+	wg.Wait()
+}
+
+func (l *leader) lastMembers() []MemberStatus {
+	if members := l.members.Load(); members != nil {
+		return *members
+	}
+	return nil
+}
+
+// repeat calls step until ctx ends: at once if it has more work, and with growing delays while it fails.
+func (l *leader) repeat(ctx context.Context, t task, step func(context.Context) (more bool, err error)) {
+	for delay := time.Duration(0); host.Sleep(ctx, delay) == nil && ctx.Err() == nil; {
+		more, err := step(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		l.report(t, err)
+		switch {
+		case isMisconfigured(err) || mail.KindOf(err) == mail.Limit:
+			delay = recheckInterval
+		case err != nil:
+			delay = min(max(2*delay, l.deps.PollInterval), maxRetryDelay)
+		case more:
+			delay = 0
+		default:
+			delay = l.deps.PollInterval
+		}
+	}
+}
+
+func (l *leader) report(t task, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f := &l.failures[t]
+	switch {
+	case mail.KindOf(err) == mail.Limit:
+		if f.err == nil {
+			l.log.Info("waiting for the object store", "reason", err)
+		}
+	case err != nil && f.err == nil:
+		l.log.Warn("object storage is failing; retrying", "error", err)
+	case err == nil && f.err != nil:
+		l.log.Info("object storage works again")
+	}
+	if f.err == nil {
+		f.since = time.Now()
+	}
+	f.err = err
+}
+
+// move uploads or recalls some bodies.
+func (l *leader) move(ctx context.Context) (more bool, err error) {
+	record, err := l.record()
+	if err != nil {
+		return false, err
+	}
+	if record.Mode != body.StoreOn {
+		l.uploader.reset()
+	}
+	if record.Mode != body.StoreDraining {
+		l.drainer.reset()
+	}
+	switch members := l.lastMembers(); {
+	case members == nil:
+	case record.Mode == body.StoreOn:
+		return l.uploader.step(ctx, members)
+	case record.Mode == body.StoreDraining:
+		return l.drainer.step(ctx, record)
+	}
+	return false, nil
+}
+
+// clean compacts packs and deletes objects, if that is due or has been requested.
+func (l *leader) clean(ctx context.Context) (more bool, err error) {
+	l.mu.Lock()
+	requested := l.compact.requested
+	l.compact.requested, l.compact.running = false, requested
+	l.mu.Unlock()
+	if requested {
+		err := l.compactNow(ctx)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.compact.running, l.compact.err = false, err
+		return false, nil
+	}
+	record, err := l.record()
+	if err != nil || record.Mode == body.StoreOff || l.owner.current() == nil || !l.collector.isDue() {
+		return false, err
+	}
+	err = l.collector.collect(ctx, false, copyingMember(l.lastMembers()) != "")
+	if err == nil && record.Mode == body.StoreOn {
+		more, err = l.compactor.step(ctx)
+	}
+	if err == nil && !more {
+		l.collector.last = time.Now()
+	}
+	return more, err
+}
+
+// compactNow rewrites all packs that are worth it, and deletes what is no longer needed without a grace period.
+func (l *leader) compactNow(ctx context.Context) error {
+	if err := l.compactor.compactAll(ctx); err != nil {
+		return err
+	}
+	if node := copyingMember(l.query(ctx)); node != "" {
+		return conflict("the packs are rewritten, but the old objects are kept for now, because node %s is making a backup or sending a snapshot", node)
+	}
+	return l.collector.collect(ctx, true, false)
+}
+
+func (l *leader) requestCompaction() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.compact.requested, l.compact.err = true, nil
+}
+
+func (l *leader) progress() Progress {
+	p := Progress{
+		Owner:        l.owner.current() != nil,
+		WaitingBytes: l.uploader.waitingBytes.Load(),
+		Unreadable:   int(l.uploader.unreadable.Load() + l.drainer.unreadable.Load()),
+		DrainedBytes: l.drainer.drainedBytes.Load(),
+	}
+	if reason := l.drainer.paused.Load(); reason != nil {
+		p.Paused = *reason
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range l.failures {
+		switch {
+		case f.err == nil || p.Error != "":
+		case mail.KindOf(f.err) == mail.Limit:
+			p.Paused = f.err.Error()
+		default:
+			p.Error, p.ErrorSince = f.err.Error(), f.since
+		}
+	}
+	if p.Compacting = l.compact.requested || l.compact.running; l.compact.err != nil {
+		p.CompactError = l.compact.err.Error()
+	}
+	return p
+}

@@ -1,0 +1,180 @@
+package offload
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/host/objstore"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+)
+
+// Only the owner of a prefix writes and deletes there. The leader proves ownership with a token that is both in the
+// replicated state and in the marker, and replaces it regularly. A copy of the state therefore soon has an old token.
+const (
+	renewInterval = 30 * time.Second
+	leaseTime     = 2*renewInterval + 10*time.Second // a running owner renews the marker within this time
+
+	// maxLateGenerations is how old a marker may be that a previous leader's delayed request has put back.
+	maxLateGenerations = 64
+
+	releaseTimeout = 2 * time.Second
+)
+
+// lease is the leader's right to write to a store.
+type lease struct {
+	store   objstore.Store
+	marker  marker
+	renewed time.Time
+}
+
+// owner maintains the marker on the leader.
+type owner struct {
+	*base
+	lock  chan struct{} // capacity 1; held while the marker or body.ObjectStore is changed
+	lease atomic.Pointer[lease]
+
+	// When the node became ready, and body.ObjectStore.NextToken at that time.
+	started    time.Time
+	startToken string
+}
+
+func (o *owner) acquire(ctx context.Context) (release func(), err error) {
+	select {
+	case o.lock <- struct{}{}:
+		return func() { <-o.lock }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// current returns the lease, or nil if it has expired or the settings have changed since its renewal.
+func (o *owner) current() *lease {
+	l := o.lease.Load()
+	if l == nil || time.Since(l.renewed) > leaseTime {
+		return nil
+	}
+	if store, _ := o.access.current(); store != l.store {
+		return nil
+	}
+	return l
+}
+
+// renewIfDue renews the lease if that is due and the store is in use.
+func (o *owner) renewIfDue(ctx context.Context) error {
+	if l := o.current(); l != nil && time.Since(l.renewed) < renewInterval {
+		return nil
+	}
+	release, err := o.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if record, err := o.record(); err != nil || record.Mode == body.StoreOff {
+		return err
+	}
+	_, err = o.renew(ctx)
+	return err
+}
+
+// renew checks that the cluster owns the store, and replaces the token. The error has kind mail.Conflict or
+// mail.Invalid if it does not. The caller holds the lock.
+func (o *owner) renew(ctx context.Context) (*lease, error) {
+	record, store, m, err := o.verify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// A copy of a running server's data directory has valid tokens at first, so wait for the original to replace them.
+	wait := leaseTime - max(time.Since(o.started), time.Since(m.Renewed))
+	if record.NextToken == o.startToken && o.lease.Load() == nil && !m.Released && wait > 0 {
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s after the restart, to make sure that no copy of this cluster is using it", store, leaseTime))
+	}
+	next := record
+	next.Location = store.String()
+	if m.Token == record.NextToken { // otherwise NextToken has yet to be written
+		next.Token, next.NextToken = m.Token, o.newToken(m.Token)
+	}
+	return o.publish(ctx, store, record, next, m.Adopted)
+}
+
+// verify reads the marker, and returns an error unless the cluster owns the store.
+func (o *owner) verify(ctx context.Context) (body.ObjectStore, objstore.Store, marker, error) {
+	record, err := o.record()
+	if err != nil {
+		return record, nil, marker{}, err
+	}
+	store, m, err := o.access.check(ctx, record)
+	if err == nil {
+		err = o.checkTokens(record, store, m)
+	}
+	if isMisconfigured(err) {
+		o.lease.Store(nil)
+	}
+	return record, store, m, err
+}
+
+func (o *owner) checkTokens(record body.ObjectStore, store objstore.Store, m marker) error {
+	const advice = "mail is read from it, but nothing is written or deleted; if no other cluster uses it any more, run \"bsmtpd objects adopt\""
+	ours, theirs := generation(record.Token), generation(m.Token)
+	isLate := theirs < ours && ours-theirs <= maxLateGenerations && store.String() == record.Location
+	switch {
+	case record.Cluster != o.cluster.Identity().Cluster:
+		return conflict("%s belongs to cluster %s, and this cluster has a new ID after a rescue, salvage or rename; %s", store, m.owner(), advice)
+	case m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate:
+		return conflict("the marker in %s does not match this cluster's state, so one of them is an old copy, or another cluster has adopted the store; %s", store, advice)
+	}
+	return nil
+}
+
+func (o *owner) newToken(after string) string {
+	return fmt.Sprintf("%d-%s", generation(after)+1, o.randomText())
+}
+
+// publish replaces the record and then writes its next token to the marker. The caller holds the lock.
+func (o *owner) publish(ctx context.Context, store objstore.Store, old, next body.ObjectStore, adopted time.Time) (*lease, error) {
+	l := &lease{store, marker{Store: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}, time.Now()}
+	// The command is proposed even if it changes nothing: it fails if a new leader has changed the record.
+	if err := command.Do(ctx, o.cluster, body.SetObjectStore{Old: old, New: next}); err != nil {
+		return nil, err
+	}
+	if err := l.marker.write(ctx, store); err != nil {
+		return nil, err
+	}
+	o.lease.Store(l)
+	return l, nil
+}
+
+// confirm returns the lease after checking the marker once more. It precedes deletions.
+func (o *owner) confirm(ctx context.Context) (*lease, error) {
+	release, err := o.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	l := o.current()
+	if l == nil {
+		return o.renew(ctx)
+	}
+	if _, _, _, err := o.verify(ctx); err != nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+// release notes in the marker that a standalone node has shut down, so that it need not wait after its restart.
+func (o *owner) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	if o.current() == nil || len(o.cluster.PeerNames()) > 0 {
+		return
+	}
+	if _, store, m, err := o.verify(ctx); err == nil {
+		m.Released = true
+		if err := m.write(ctx, store); err != nil {
+			o.log.Debug("cannot release the object store", "error", err)
+		}
+	}
+}

@@ -1,0 +1,181 @@
+package offload
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"bsmtpd/host/objstore"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+)
+
+const (
+	rpcPath = "/v1/objects"
+
+	// Route is the pattern under which a node registers Service.ServeHTTP for the other nodes.
+	Route = "POST " + rpcPath
+
+	maxRPCBytes    = 64 << 10
+	statusTimeout  = 2 * time.Second
+	controlTimeout = time.Hour // Disable may delete many objects
+)
+
+// The operations of a request. All but the first go to the leader.
+const (
+	opMember   = "member"
+	opProgress = "progress"
+	opEnable   = "enable"
+	opDrain    = "drain"
+	opDisable  = "disable"
+	opAdopt    = "adopt"
+	opCompact  = "compact"
+)
+
+type request struct {
+	Op    string `json:"op"`
+	Force bool   `json:"force,omitempty"`
+	Probe *probe `json:"probe,omitempty"`
+}
+
+type response struct {
+	Kind     string       `json:"kind,omitempty"` // of the error
+	Error    string       `json:"error,omitempty"`
+	Member   MemberStatus `json:"member,omitzero"`
+	Progress Progress     `json:"progress,omitzero"`
+}
+
+var errNotLeader = mail.Fail(mail.Unavailable, "the cluster is electing a leader; try again")
+
+// ServeHTTP answers another node's request.
+func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var req request
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxRPCBytes)).Decode(&req); err != nil {
+		http.Error(w, "invalid request", http.StatusBadRequest)
+		return
+	}
+	resp, err := s.serve(r.Context(), req)
+	if err != nil {
+		resp.Kind, resp.Error = mail.KindOf(err).String(), err.Error()
+	}
+	json.NewEncoder(w).Encode(resp)
+}
+
+func (s *Service) serve(ctx context.Context, r request) (resp response, err error) {
+	switch {
+	case r.Op == opMember:
+		resp.Member = s.memberStatus(ctx, r.Probe)
+	case !s.isLeader.Load():
+		err = errNotLeader
+	case r.Op == opProgress:
+		resp.Progress = s.progress()
+	default:
+		if err = s.execute(ctx, r); errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrInvalid) {
+			s.access.close() // the next attempt reads the credentials again
+		}
+		if errors.Is(err, errNotConfigured) {
+			err = mail.Fail(mail.Invalid, fmt.Sprintf("node %s: %v", s.deps.Node, err))
+		}
+	}
+	return resp, operatorError(err)
+}
+
+// call sends a request to a node, which may be this one.
+func (s *Service) call(ctx context.Context, node string, r request, timeout time.Duration) (resp response, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if node == s.deps.Node {
+		return s.serve(ctx, r)
+	}
+	if node == "" || s.cluster.Client() == nil {
+		return resp, errNotLeader
+	}
+	data, err := json.Marshal(r)
+	if err != nil {
+		return resp, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+rpcPath, bytes.NewReader(data))
+	if err != nil {
+		return resp, err
+	}
+	reply, err := s.cluster.Client().Do(req)
+	if wrapper, ok := errors.AsType[*url.Error](err); ok {
+		err = wrapper.Err
+	}
+	if err != nil {
+		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot reach node %s: %v", node, err))
+	}
+	defer reply.Body.Close()
+	switch {
+	case reply.StatusCode == http.StatusNotFound:
+		return resp, conflict("node %s runs a version without object storage; upgrade it", node)
+	case reply.StatusCode != http.StatusOK:
+		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("node %s is starting or stopping (%s)", node, reply.Status))
+	}
+	if err := json.NewDecoder(io.LimitReader(reply.Body, maxRPCBytes)).Decode(&resp); err != nil {
+		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot read the reply of node %s: %v", node, err))
+	}
+	if resp.Error != "" {
+		return resp, mail.Fail(mail.ParseKind(resp.Kind), resp.Error)
+	}
+	return resp, nil
+}
+
+// control has the leader carry out a request, and waits until its effect is visible on this node.
+func (s *Service) control(ctx context.Context, r request) error {
+	if _, err := s.call(ctx, s.cluster.Leader(), r, controlTimeout); err != nil {
+		return err
+	}
+	return s.cluster.CatchUp(ctx)
+}
+
+// queryMembers returns the status of all members, this node first. With a probe, each reads it.
+func (s *Service) queryMembers(ctx context.Context, p *probe) []MemberStatus {
+	timeout := statusTimeout
+	if p != nil {
+		timeout += requestTimeout
+	}
+	nodes := append([]string{s.deps.Node}, s.cluster.PeerNames()...)
+	members := make([]MemberStatus, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() {
+			resp, err := s.call(ctx, node, request{Op: opMember, Probe: p}, timeout)
+			if members[i] = resp.Member; err != nil {
+				members[i] = MemberStatus{Node: node, Error: err.Error()}
+			}
+		})
+	}
+	wg.Wait()
+	return members
+}
+
+func (s *Service) memberStatus(ctx context.Context, p *probe) MemberStatus {
+	m := MemberStatus{Node: s.deps.Node, Reachable: true, Location: s.access.location(), Disk: s.deps.Disk(), Copying: s.cluster.IsCopyingState()}
+	record, err := s.record()
+	switch {
+	case err != nil:
+	case p != nil:
+		store, openErr := s.access.current()
+		if err = openErr; err == nil {
+			err = p.read(ctx, store)
+		}
+		if err != nil {
+			s.access.close() // the next attempt reads the credentials again
+		}
+	case record.Mode != body.StoreOff:
+		_, err = s.access.result()
+		m.Misconfigured = isMisconfigured(err)
+	}
+	if err != nil {
+		m.Error = err.Error()
+	}
+	return m
+}

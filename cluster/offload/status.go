@@ -1,0 +1,149 @@
+package offload
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"bsmtpd/internal/metric"
+	"bsmtpd/spool/body"
+)
+
+// Status describes the cluster's object store.
+type Status struct {
+	Store       body.ObjectStore
+	Totals      body.RemoteTotals
+	Configured  string // the location in this node's settings; "" if there is none
+	Progress           // zero if LeaderError is set
+	LeaderError string
+	Members     []MemberStatus // this node first
+}
+
+// Progress describes the leader's background work.
+type Progress struct {
+	Owner        bool      `json:"owner"`           // the cluster may write and delete
+	Error        string    `json:"error,omitempty"` // why the work currently fails
+	ErrorSince   time.Time `json:"error_since,omitzero"`
+	Paused       string    `json:"paused,omitempty"` // why the work waits
+	WaitingBytes int64     `json:"waiting_bytes"`    // local mail that is due; counted only up to maxBacklogBytes
+	Unreadable   int       `json:"unreadable"`       // chunks that the upload or the drain has skipped
+	DrainedBytes int64     `json:"drained_bytes"`    // by this leader
+	Compacting   bool      `json:"compacting"`       // on request
+	CompactError string    `json:"compact_error,omitempty"`
+}
+
+// MemberStatus describes one member's access to the store.
+type MemberStatus struct {
+	Node          string `json:"node"`
+	Reachable     bool   `json:"reachable"`       // the member has replied; otherwise only Error is set
+	Error         string `json:"error,omitempty"` // why it cannot read from the store
+	Misconfigured bool   `json:"misconfigured,omitempty"`
+	Location      string `json:"location,omitempty"`
+	Disk          Disk   `json:"disk"`
+	Copying       bool   `json:"copying,omitempty"` // it is making a backup or sending a snapshot
+}
+
+// copyingMember returns a member that may need the objects of deleted mail, or "".
+func copyingMember(members []MemberStatus) string {
+	for _, m := range members {
+		if m.Copying {
+			return m.Node
+		}
+	}
+	return ""
+}
+
+// Status returns the state of the store. It asks the other members, but sends no request to the store.
+func (s *Service) Status(ctx context.Context) (st Status, err error) {
+	var wg sync.WaitGroup
+	wg.Go(func() { st.Members = s.queryMembers(ctx, nil) })
+	resp, leaderErr := s.call(ctx, s.cluster.Leader(), request{Op: opProgress}, statusTimeout)
+	wg.Wait()
+	if st.Progress, st.Configured = resp.Progress, s.access.location(); leaderErr != nil {
+		st.LeaderError = leaderErr.Error()
+	}
+	if st.Store, err = s.record(); err != nil {
+		return st, err
+	}
+	st.Totals, err = s.bodies().RemoteTotals()
+	return st, err
+}
+
+// progress returns the Progress of this node, which is zero on a follower.
+func (s *Service) progress() Progress {
+	record, _ := s.record() // Warnings reports an error
+	switch l := s.leader.Load(); {
+	case record.Mode == body.StoreOff:
+	case l != nil:
+		return l.progress()
+	case s.isLeader.Load() && !s.access.config().IsSet():
+		return Progress{Error: errNotConfigured.Error()}
+	}
+	return Progress{}
+}
+
+// Warnings describes this node's problems with the store. It sends no request.
+func (s *Service) Warnings() (out []string) {
+	const topic = "object store: "
+	record, err := s.record()
+	if err != nil {
+		return []string{topic + err.Error()}
+	}
+	if record.Mode == body.StoreOff {
+		return nil
+	}
+	if _, err := s.access.result(); err != nil {
+		return []string{topic + "this node cannot use it, so older mail may be deferred: " + err.Error()}
+	}
+	p := s.progress()
+	if p.Error != "" {
+		out = append(out, topic+p.Error)
+	}
+	if p.Paused != "" && record.Mode == body.StoreDraining {
+		out = append(out, topic+p.Paused)
+	}
+	if p.Unreadable > 0 {
+		out = append(out, fmt.Sprintf(topic+"%d chunks of mail are unreadable and were not moved; run \"bsmtpd spool verify\" and \"bsmtpd objects verify\"", p.Unreadable))
+	}
+	if l := s.owner.current(); l != nil {
+		if bucket, ok := l.store.(interface{ Versioned() bool }); ok && bucket.Versioned() {
+			out = append(out, topic+"the bucket keeps versions, so deleted mail stays in it unless a lifecycle rule expires noncurrent versions; suspend versioning")
+		}
+	}
+	return out
+}
+
+type metrics struct{ bytes *prometheus.CounterVec }
+
+func (s *Service) registerMetrics(reg *metric.Registry) {
+	s.metrics.bytes = reg.CounterVecWithValues("objects_bytes_total", "Bytes that this node has uploaded, rewritten, recalled or deleted in the object store as the leader.",
+		"op", "upload", "rewrite", "recall", "delete")
+	flag := func(name, help string, f func() bool) {
+		reg.GaugeFunc(name, help, func() float64 {
+			if record, _ := s.record(); record.Mode != body.StoreOff && f() {
+				return 1
+			}
+			return 0
+		})
+	}
+	flag("objects_enabled", "1 if the cluster uses an object store, also during a drain.", func() bool { return true })
+	flag("objects_up", "1 if the cluster uses an object store and this node's last check of it succeeded.", func() bool { _, err := s.access.result(); return err == nil })
+	flag("objects_owner", "1 on the leader if it may write to the object store.", func() bool { return s.progress().Owner })
+	flag("objects_failing", "1 on the leader if uploads, compaction or a drain fail. See bsmtpd objects status.", func() bool { return s.progress().Error != "" })
+	total := func(name, help string, f func(body.RemoteTotals) int64) {
+		reg.GaugeFunc(name, help, func() float64 {
+			totals, _ := s.bodies().RemoteTotals() // zero after an error
+			return float64(f(totals))
+		})
+	}
+	total("objects_remote_bytes", "Bytes of mail in the object store, before compression.", func(t body.RemoteTotals) int64 { return t.DataBytes })
+	total("objects_live_bytes", "Bytes in the object store that are still needed.", func(t body.RemoteTotals) int64 { return t.LiveBytes })
+	total("objects_stored_bytes", "Size of all packs in the object store, including deleted mail.", func(t body.RemoteTotals) int64 { return t.StoredBytes })
+	total("objects_packs", "Packs in the object store.", func(t body.RemoteTotals) int64 { return t.Packs })
+	total("objects_damaged_packs", "Packs that hold mail and whose object is missing or corrupt.", func(t body.RemoteTotals) int64 { return t.DamagedPacks })
+	reg.GaugeFunc("objects_waiting_bytes", "On the leader, bytes of local mail that are due for upload, counted up to 192 MiB.", func() float64 { return float64(s.progress().WaitingBytes) })
+	reg.GaugeFunc("objects_unreadable_chunks", "On the leader, chunks that the upload or the drain has skipped because they are unreadable.", func() float64 { return float64(s.progress().Unreadable) })
+}

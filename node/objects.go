@@ -1,0 +1,70 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster/offload"
+	"bsmtpd/spool/body"
+)
+
+// simulatedObjectsPoll is offload.Deps.PollInterval with Options.SimulatedTime.
+const simulatedObjectsPoll = 5 * time.Second
+
+// newObjects creates the service for the object store. It is attached to the cluster once that is open.
+func (n *Node) newObjects() *offload.Service {
+	c := n.opts.Config
+	deps := offload.Deps{Host: n.opts.Host, Node: c.Node.Name, Getenv: n.opts.getenv, Disk: n.objectsDisk, Log: n.log, Metrics: n.reg}
+	if n.opts.SimulatedTime {
+		deps.PollInterval = simulatedObjectsPoll
+	}
+	return offload.New(c.Objects, deps)
+}
+
+// objectsDisk returns the space on the data file system, or zero if it is unknown.
+func (n *Node) objectsDisk() offload.Disk {
+	c := n.appliedConfig.Load().Node
+	usage, err := n.opts.Host.FS.GetDiskUsage(n.opts.Config.Node.DataDir)
+	if err != nil {
+		return offload.Disk{}
+	}
+	return offload.Disk{Total: int64(usage.TotalBytes), Free: int64(usage.AvailBytes), Reserve: int64(max(c.LowSpace.SoftBytes, c.LowSpace.HardBytes))}
+}
+
+// serveObjects handles another node's RPC about the object store. It replies 503 unless this node is ready.
+func (n *Node) serveObjects(w http.ResponseWriter, r *http.Request) {
+	if !n.ready.Load() {
+		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
+		return
+	}
+	n.objects.ServeHTTP(w, r)
+}
+
+// Objects returns the service for the object store, for tests and simulations.
+func (n *Node) Objects() *offload.Service { return n.objects }
+
+// objectsAdapter adapts offload.Service to the API.
+type objectsAdapter struct{ *offload.Service }
+
+// Status implements objects.Service.
+func (a objectsAdapter) Status(ctx context.Context) (wire.ObjectStore, error) {
+	s, err := a.Service.Status(ctx)
+	out := wire.ObjectStore{Mode: wire.ObjectsOff, Since: s.Store.Since.Std(), Location: s.Store.Location, Configured: s.Configured,
+		RemoteBytes: s.Totals.DataBytes, RemoteChunks: s.Totals.Chunks, StoredBytes: s.Totals.StoredBytes, LiveBytes: s.Totals.LiveBytes,
+		Packs: s.Totals.Packs, DamagedPacks: s.Totals.DamagedPacks, DrainBytes: s.Store.DrainBytes,
+		WaitingBytes: s.WaitingBytes, UnreadableChunks: s.Unreadable, Paused: s.Paused, Error: cmp.Or(s.Error, s.LeaderError), ErrorSince: s.ErrorSince,
+		Compacting: s.Compacting, CompactError: s.CompactError}
+	switch s.Store.Mode {
+	case body.StoreOn:
+		out.Mode = wire.ObjectsOn
+	case body.StoreDraining:
+		out.Mode = wire.ObjectsDraining
+	}
+	for _, m := range s.Members {
+		out.Nodes = append(out.Nodes, wire.ObjectStoreNode{Node: m.Node, Location: m.Location, Error: m.Error, FreeBytes: m.Disk.Free})
+	}
+	return out, err
+}
