@@ -39,7 +39,10 @@ func (s *Server) withClientAddr(next http.Handler) http.Handler {
 func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
 		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenFirstSeen: t.firstSeen}
-		return c, s.checkTokenAge(c)
+		if err := s.checkTokenAge(c); err != nil || c.Account == "" {
+			return c, err
+		}
+		return c, s.deps.Node.Directory().CheckOpen(c.Account)
 	}
 	session, err := s.resources.sessions.LookupSession(ctx, secret)
 	if err != nil {
@@ -144,6 +147,9 @@ func (s *Server) recheckSession(a huma.API) func(huma.Context, func(huma.Context
 }
 
 func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
+	if err := s.deps.Node.Directory().CheckOpen(login); err != nil {
+		return err
+	}
 	a, err := s.deps.Node.Directory().Account(login)
 	if err != nil {
 		return err
@@ -169,6 +175,9 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 	dest, err := s.deps.Node.Directory().Lookup(address)
 	if err != nil {
 		return err
+	}
+	if dest.Move.IsFrozen() {
+		return dest.Move.Err("")
 	}
 	if dest.Account == nil || dest.Kind != directory.Customer && dest.Kind != directory.Mailbox || dest.Account.Created != c.Session.OwnerCreated {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))

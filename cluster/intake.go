@@ -50,6 +50,9 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 			return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
 		}
 		traced := machine.EnqueueTraced{Message: c, Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}
+		if m.Forwarded != nil {
+			return proposeScreened[spool.EnqueueResult](ctx, n, machine.EnqueueForwarded{Receipt: *m.Forwarded, Message: traced}, data, screen)
+		}
 		return proposeScreened[spool.EnqueueResult](ctx, n, traced, data, screen)
 	})
 }

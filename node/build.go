@@ -180,6 +180,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 		Verifier:      serverRegistrar{n},
 		CaseReplies:   n.port25,
 		FeedbackLoop:  n.outbound.NewFeedbackLoop(cl),
+		MovedHasRoom:  n.moves().HasRoom,
 		CheckRules:    n.ruleEnforcer.CheckRecipient,
 		Traces:        n.traces,
 		DefaultCerts:  n.acme.Certs(),
@@ -213,8 +214,8 @@ func (n *Node) buildDelivery(b *buildState) {
 		Recipients: n.noticeRouter().ForQueue})
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
-		Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
-	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Enabled: n.filter.DigestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
+		IsFrozen: cl.Directory().IsFrozen, Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
+	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.abuseNotifier = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
 		CommitBurst: cl.SendBurstAlarm, Now: cl.Now, Log: n.log})

@@ -36,6 +36,8 @@ const (
 
 	EffectMirror // a mirror key was added or removed; see package account/mirror/catalog
 
+	EffectForward // Login has moved to another cluster, and may have mail to forward; see package account/move
+
 	EffectRules // an operator rule was added or has ended; see package rulebook
 
 	EffectEvents // Login has a new event, or its webhooks changed; see package events

@@ -56,12 +56,20 @@ func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	return false, err
 }
 
-// expiredKeys returns at most limit keys from the expiry index under prefix whose time has been reached.
+// expiredKeys returns at most limit keys from the expiry index under prefix whose time has been reached. It
+// skips the mail of closed accounts.
 func expiredKeys(txn *Txn, prefix string, limit int) ([][]byte, error) {
 	var keys [][]byte
 	var err error
 	upper := appendU64([]byte(prefix), uint64(txn.Now)+1)
 	for k := range txn.Tx.Scan([]byte(prefix), upper, &err) {
+		if _, _, name, _ := parseTimedKey(prefix, k); txn.IsClosed != nil {
+			if closed, err := txn.IsClosed(name.Login()); err != nil {
+				return nil, err
+			} else if closed {
+				continue
+			}
+		}
 		keys = append(keys, append([]byte(nil), k...))
 		if len(keys) == limit {
 			break

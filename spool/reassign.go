@@ -67,3 +67,58 @@ func (txn *Txn) ReassignMessage(msg Message, domain mail.Domain, to QueueName, h
 	}
 	return ef, out, txn.putQueue(q)
 }
+
+// HandOver deletes a message that another cluster has taken over, and records it as delivered. It reports whether the
+// message was still queued.
+func (txn *Txn) HandOver(it Item, to, reason string) (found bool, err error) {
+	msg, found, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
+	if err != nil || !found {
+		return false, err
+	}
+	return true, errors.Join(txn.reportDisposition(&msg, DispositionDelivered, msg.To, to, reason), txn.discardMessages(it.Queue, []Message{msg}))
+}
+
+// Discard deletes at most limit messages with IDs up to last from a queue and its trash, and returns their number.
+// It leaves no trace, so another cluster must have the mail.
+func (txn *Txn) Discard(name QueueName, last mail.ID, limit int) (n int, err error) {
+	r := Reader{R: txn.Tx}
+	var queued []Message
+	for msg := range r.Messages(name, 0, &err) {
+		if msg.ID > last || len(queued) == limit {
+			break
+		}
+		queued = append(queued, msg)
+	}
+	if isUndecodable(err) {
+		err = txn.repairQueueByName(name)
+	}
+	var trashed []TrashEntry
+	for entry := range r.QueueTrash(name, 0, &err) {
+		if entry.Message.ID > last || len(queued)+len(trashed) == limit {
+			break
+		}
+		trashed = append(trashed, entry)
+	}
+	if err == nil && len(queued) > 0 {
+		err = txn.discardMessages(name, queued)
+	}
+	for i := 0; err == nil && i < len(trashed); i++ {
+		var key []byte
+		entry := &trashed[i]
+		if key, _, err = r.findTrash(entry.item()); err == nil {
+			err = errors.Join(txn.deleteTrash(key, entry.item(), entry.Until), txn.releaseBody(entry.Message.Body))
+		}
+	}
+	return len(queued) + len(trashed), err
+}
+
+func (txn *Txn) discardMessages(name QueueName, messages []Message) error {
+	q, err := txn.loadQueue(name)
+	for i := 0; err == nil && i < len(messages); i++ {
+		err = errors.Join(txn.dequeue(q, &messages[i]), txn.releaseBody(messages[i].Body))
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(txn.reschedule(q), txn.putQueue(q))
+}

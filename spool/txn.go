@@ -59,6 +59,9 @@ type Txn struct {
 	// IsOffline reports whether a customer is known to be offline. If it is nil, no customer is.
 	IsOffline func(mail.Login) (bool, error)
 
+	// IsClosed reports whether an account is closed for a move, so that its mail must not expire. It may be nil.
+	IsClosed func(mail.Login) (bool, error)
+
 	// HostedName is needed only by EnforceLifetimes and ReassignMessage.
 	HostedName HostedName
 

@@ -229,7 +229,7 @@ func (a *Authenticator) countResult(err error) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 		result = "right"
-	case isDisabled(err), kind == mail.Conflict:
+	case isDisabled(err), kind == mail.Conflict, directory.IsMoving(err):
 		result = "closed"
 	case kind == mail.Denied:
 		result = "wrong"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -49,6 +50,12 @@ func errPasswordChanged() error {
 //
 // It reads only local state, except when a RADIUS password is due for a recheck.
 func (a *Authenticator) Validate(ctx context.Context, g credentials.Grant) error {
+	switch err := a.deps.Directory.CheckOpen(g.Client.Login); {
+	case mail.KindOf(err) == mail.Conflict:
+		return &mail.Error{Kind: mail.Denied, Err: &directory.MovingError{Moved: true}}
+	case err != nil:
+		return hideLogin(err)
+	}
 	account, err := a.deps.Directory.Account(g.Client.Login)
 	switch {
 	case err != nil:

@@ -27,11 +27,11 @@ type identity struct {
 func (a *Authenticator) lookup(name string) (identity, error) {
 	id := identity{username: strings.ToLower(strings.TrimSpace(name))}
 	client, ok, err := a.resolveUsername(id.username)
-	if err != nil {
-		return id, unavailable(err)
+	if err == nil && ok {
+		err = a.deps.Directory.CheckOpen(client.Login)
 	}
-	if !ok {
-		return id, nil
+	if err != nil || !ok {
+		return id, hideLogin(err)
 	}
 	id.Client = client
 	if id.account, err = a.deps.Directory.Account(client.Login); err != nil || id.account == nil {
@@ -42,6 +42,15 @@ func (a *Authenticator) lookup(name string) (identity, error) {
 		id.hash, id.setAt, id.revoked = s.Hash, s.SetAt, s.Revoked != 0
 	}
 	return id, wrapUnavailable(err)
+}
+
+// hideLogin converts an error from resolving a username. A move fails a login before the password is checked, because
+// only the other cluster may know it. The error therefore must not reveal which login an address belongs to.
+func hideLogin(err error) error {
+	if moving := new(directory.MovingError); errors.As(err, &moving) {
+		return &mail.Error{Kind: mail.KindOf(err), Err: &directory.MovingError{Moved: moving.Moved}}
+	}
+	return wrapUnavailable(err)
 }
 
 func wrapUnavailable(err error) error {
@@ -63,6 +72,9 @@ func (a *Authenticator) resolveUsername(username string) (client relay.Client, o
 		match, err := a.deps.Directory.Lookup(addr)
 		if err != nil {
 			return client, false, err
+		}
+		if match.Move.IsFrozen() {
+			return client, false, match.Move.Err("")
 		}
 		if match.Account != nil {
 			name = string(match.Account.Login)

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -35,27 +36,39 @@ func (s MoveState) IsFrozen() bool { return s >= MoveClosed }
 
 // Err returns a *MovingError if the account is frozen, and nil otherwise.
 func (s MoveState) Err(login mail.Login) error {
-	switch {
-	case s == MovedAway:
+	if s == MovedAway {
 		return &mail.Error{Kind: mail.Conflict, Err: &MovingError{Login: login, Moved: true}}
-	case s.IsFrozen():
-		return &mail.Error{Kind: mail.Limit, Err: &MovingError{Login: login}}
 	}
-	return nil
+	return s.TemporaryErr(login)
 }
+
+// TemporaryErr is like Err, but always has kind mail.Limit. It is for clients that must keep their mail.
+func (s MoveState) TemporaryErr(login mail.Login) error {
+	if !s.IsFrozen() {
+		return nil
+	}
+	return &mail.Error{Kind: mail.Limit, Err: &MovingError{Login: login, Moved: s == MovedAway}}
+}
+
+// IsMoving reports whether err is about an account that is not open in this cluster.
+func IsMoving(err error) bool { return errors.As(err, new(*MovingError)) }
 
 // MovingError is the cause of an error about an account that is not open in this cluster.
 type MovingError struct {
-	Login mail.Login
-	Moved bool // the account is open in another cluster, so a retry will not succeed
+	Login mail.Login // empty if it is unknown or must not be shown
+	Moved bool       // the account is open in another cluster, so a retry will not succeed
 }
 
 // Error implements error.
 func (e *MovingError) Error() string {
-	if e.Moved {
-		return fmt.Sprintf("account %s has moved to another server; use that server instead", e.Login)
+	subject := "the account"
+	if e.Login != "" {
+		subject = "account " + string(e.Login)
 	}
-	return fmt.Sprintf("account %s is being moved to another server; try again later", e.Login)
+	if e.Moved {
+		return subject + " has moved to another server; use that server instead"
+	}
+	return subject + " is being moved to another server; try again later"
 }
 
 // MoveState returns the state of a login, which need not have an account. A damaged record counts as MoveClosed.
@@ -78,6 +91,9 @@ func (r Reader) CheckOpen(login mail.Login) error {
 	}
 	return state.Err(login)
 }
+
+// IsFrozen reports whether an account is not open in this cluster, or that is unknown. Periodic tasks skip it.
+func (r Reader) IsFrozen(login mail.Login) bool { return r.CheckOpen(login) != nil }
 
 // HasMoveStates reports whether any login has a state other than NotMoving.
 func (r Reader) HasMoveStates() (bool, error) { return kv.Any(r.R, kv.Prefix(moveStatePrefix)) }

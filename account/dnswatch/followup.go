@@ -66,7 +66,7 @@ func (w *Watcher) processDomain(ctx context.Context, env *environment, k finding
 		d, err = w.deps.Directory.Domain(k.Domain)
 	}
 	switch owned := d != nil && d.Login == k.Login; {
-	case err != nil:
+	case err != nil, w.deps.Directory.IsFrozen(k.Login):
 	case owned && acct != nil && acct.Inactive == "":
 		err = w.processActive(ctx, env, old, acct, d, s)
 	case old.IsEmpty():

@@ -114,6 +114,7 @@ func (c *Reserve) vacate(tx *spool.Txn, login mail.Login) (done bool, err error)
 		o.enter(Ending, tx.Now)
 		o.Returning = true
 	}
+	wakeForwarder(tx, login)
 	return false, o.store(tx.Tx)
 }
 
@@ -254,7 +255,12 @@ func (c Revoke) Apply(tx *spool.Txn) error {
 
 // DeleteAccount revokes the moves that brought a removed account here. A new customer with the same login must
 // neither receive its forwarded mail nor pass for it.
-func DeleteAccount(tx kv.Tx, login mail.Login) (err error) {
+// It returns mail.Conflict if the account is being copied to another cluster.
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	o, err := Reader{R: tx}.Outgoing(login)
+	if o.IsActive() && o.Phase == Copying {
+		return o.wrongPhase("remove the account")
+	}
 	for _, in := range slices.Collect(Reader{R: tx}.AllIncoming(login, &err)) {
 		if in.Phase == Opened {
 			in.SecretHash, in.Recent, in.Earlier = nil, nil, nil

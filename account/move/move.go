@@ -144,6 +144,7 @@ type Outgoing struct {
 
 	// Returning is set if the move ends because the account is moving back here.
 	Returning bool `cbor:"21,keyasint,omitempty"`
+	Forced    bool `cbor:"22,keyasint,omitempty"` // see End.Force
 }
 
 // IsActive reports whether the move exists and is not over. o may be nil.
@@ -201,6 +202,9 @@ func Queues(login mail.Login) []spool.QueueName {
 func conflictf(format string, args ...any) error {
 	return mail.Fail(mail.Conflict, fmt.Sprintf(format, args...))
 }
+
+// ProblemText returns an error as Outgoing.Problem stores it.
+func ProblemText(err error) string { return truncate(err.Error()) }
 
 func truncate(s string) string {
 	if len(s) > maxTextBytes {

@@ -161,7 +161,17 @@ func (c Abort) Apply(tx *spool.Txn) error {
 	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, detail), startDelivery(tx, c.Login))
 }
 
+func wakeForwarder(tx *spool.Txn, login mail.Login) {
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectForward, Login: login})
+}
+
+// resumeBounces signals that bounces to an account, which waited while it was closed, can be queued.
+func resumeBounces(tx *spool.Txn) {
+	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectPendingDSN})
+}
+
 func startDelivery(tx *spool.Txn, login mail.Login) error {
+	resumeBounces(tx)
 	_, err := spool.Trigger{Queue: spool.AccountQueue(login), Cause: spool.CauseOperator}.Apply(tx)
 	return err
 }
@@ -190,6 +200,7 @@ func (c StartForwarding) Apply(tx *spool.Txn) error {
 		return err
 	}
 	o.enter(Forwarding, tx.Now)
+	resumeBounces(tx)
 	o.MovedAt, o.DeleteAt, o.CopyBytes = tx.Now, tx.Now.Add(o.Grace), usage.Bytes
 	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "forward", c.Ref, "to "+o.To.String()))
 }
@@ -199,7 +210,8 @@ func (c StartForwarding) Apply(tx *spool.Txn) error {
 type End struct {
 	Ref `cbor:"1,keyasint"`
 
-	// Force ends the move although the account's previous cluster still forwards its mail through this one.
+	// Force ends the move although the account's previous cluster still forwards its mail through this one, or the
+	// destination does not confirm that it has the account. It never discards mail that is to be forwarded.
 	Force bool   `cbor:"2,keyasint,omitempty"`
 	By    string `cbor:"3,keyasint"`
 }
@@ -211,8 +223,12 @@ func (End) NoResult() {}
 func (c End) Apply(tx *spool.Txn) error {
 	o, err := loadOutgoing(tx.Tx, c.Ref)
 	switch {
-	case err != nil || o.Phase == Ending:
+	case err != nil:
 		return err
+	case o.Phase == Ending:
+		o.Forced = o.Forced || c.Force
+		wakeForwarder(tx, c.Login)
+		return o.store(tx.Tx)
 	case o.Phase == Ended:
 		return o.abandonReturn(tx.Tx)
 	case o.Phase != Forwarding:
@@ -227,6 +243,8 @@ func (c End) Apply(tx *spool.Txn) error {
 		return err
 	}
 	o.enter(Ending, tx.Now)
+	o.Forced = c.Force
+	wakeForwarder(tx, c.Login)
 	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "end", c.Ref, "to "+o.To.String()))
 }
 

@@ -205,11 +205,3 @@ func audit(tx kv.Tx, now mail.Time, by, step string, ref Ref, detail string) err
 	return directory.AuditRecord{By: by, Action: "account move " + step, Object: "account/" + string(ref.Login),
 		Reason: fmt.Sprintf("move %s %s", ref.ID, detail)}.Apply(tx, now)
 }
-
-// InUse reports whether the state holds any record of a move.
-func (r Reader) InUse() (bool, error) {
-	if found, err := kv.Any(r.R, kv.Prefix(outgoingPrefix)); found || err != nil {
-		return found, err
-	}
-	return kv.Any(r.R, kv.Prefix(incomingPrefix))
-}

@@ -154,6 +154,8 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 		return false, err
 	}
 	switch {
+	case x.proposed == nil && d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
+		return false, d.Move.Err("")
 	case d.Kind == directory.NoSuchMailbox, d.Account != nil && d.Account.Inactive != "":
 		return false, nil
 	case slices.Contains(x.path, NormalizeAddress(a)), d.Kind == directory.Mailbox && slices.Contains(x.path, mail.Address(d.Account.Login)):

@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/identity"
 	"bsmtpd/api/queues"
@@ -77,7 +78,7 @@ func (h *Handler) VisibleAccounts(c endpoint.Caller, after mail.Login, errp *err
 	return slices.Values(own)
 }
 
-func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountInfo], error) {
+func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.AccountInfo], error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
@@ -98,6 +99,13 @@ func (h *Handler) getAccount(_ context.Context, in *endpoint.LoginPath) (*endpoi
 	}
 	_, limits := h.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), usage.Bytes, usage.Messages
+	if endpoint.CallerOf(ctx).Account == "" { // the other cluster's address is not for customers
+		d, err := move.Reader{R: dir.R}.Describe(login)
+		if err != nil && mail.KindOf(err) != mail.Broken {
+			return nil, err
+		}
+		out.Move = d.Text
+	}
 	if h.UserStore != nil {
 		totp, err := identity.LookupTOTP(h.UserStore.Users(), users.AccountPrincipal(login), acct.Created)
 		partner, perr := h.UserStore.Users().PartnerOf(login, acct.Created)

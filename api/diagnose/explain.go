@@ -213,6 +213,10 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 // verdict, so likelier causes come first. If mail is queued, it was accepted, so the delivery checks then precede
 // the intake checks.
 func (e *inboundExplainer) runChecks() error {
+	if c, found, err := e.h.checkMove(e.acct.Login); err != nil || found {
+		e.out.Checks, e.out.Verdict, e.out.Summary = []wire.Check{c}, c.Verdict, c.Found+"; "+c.Advice
+		return err
+	}
 	bounces, err := e.checkBounces()
 	if err != nil {
 		return err

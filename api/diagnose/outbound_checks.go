@@ -51,6 +51,9 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 }
 
 func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
+	if c, found, err := e.h.checkMove(e.acct.Login); err != nil || found {
+		return []wire.Check{c}, err
+	}
 	if e.acct.Inactive != "" {
 		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
 	}

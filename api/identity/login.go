@@ -79,7 +79,7 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 // rate-limited logins, it adds the number of attempts left. Other errors are returned unchanged.
 func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr, err error) error {
 	kind := mail.KindOf(err)
-	if req.Link != "" || req.Issued != nil || req.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Auth.IsDisabled(err) {
+	if req.Link != "" || req.Issued != nil || req.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Auth.IsDisabled(err) || directory.IsMoving(err) {
 		return err
 	}
 	text := err.Error()

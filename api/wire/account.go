@@ -37,6 +37,7 @@ type AccountInfo struct {
 	Messages   int64    `json:"messages" doc:"total messages in the queue and mailbox"`
 	Partner    string   `json:"partner,omitempty" doc:"the partner who manages the account and has the customer's view of it"`
 	Factor     bool     `json:"factor,omitempty" doc:"two-factor authentication is enabled for the portal"`
+	Move       string   `json:"move,omitempty" doc:"what a move to or from another cluster means for the account; empty if it is in none"`
 }
 
 // AccountPatch is a partial update of an account; nil fields are unchanged. A list can be replaced entirely, or

@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 
+	accountmove "bsmtpd/account/move"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/machine"
@@ -139,6 +140,9 @@ func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSo
 				return put(key, value)
 			})
 		})
+		if err == nil {
+			err = accountmove.CloseRestored(kv.Direct{Store: db}, max(o.Now, in.Header.Now), mail.NewID(in.Header.Applied, mail.MaxPlace))
+		}
 		if err == nil && o.SuspendDelivery {
 			err = suspendDelivery(db, max(o.Now, in.Header.Now))
 		}

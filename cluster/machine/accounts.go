@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
@@ -63,6 +64,16 @@ func putPolicy(tx *txn, c policy.Put) (policy.PutResult, error) {
 }
 
 func removeAccount(tx *txn, c directory.RemoveAccount) error {
+	if tx.Since(move.Version) {
+		if err := move.DeleteAccount(tx.Tx, c.Login); err != nil {
+			return err
+		}
+	}
+	return deleteAccount(tx, c)
+}
+
+// deleteAccount is removeAccount without regard to moves.
+func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 	u, err := quota.Get(tx.Tx, c.Login)
 	if err != nil {
 		return err

@@ -38,6 +38,8 @@ const (
 	kindRecallChunks    Kind = 377
 	kindEnqueueFiltered Kind = 50
 	kindEnqueueRelayed  Kind = 70
+
+	kindEnqueueForwarded Kind = 415
 )
 
 // commands is the table of all commands, by kind. See CONTRIBUTING.md for how to add one. No command has ever been
@@ -254,6 +256,11 @@ var commands = map[Kind]commandSpec{
 	397: {1, 21, accountCache, onSpool(move.Cancel.Apply)},
 	398: {1, 21, noCache, onSpoolNoReply(move.Revoke.Apply)},
 
+	kindEnqueueForwarded: {1, 21, noCache, handleScreened((*txn).screenedEnqueueForwarded)},
+	416:                  {1, 21, noCache, onSpoolNoReply(move.Report.Apply)},
+	417:                  {1, 21, noCache, onSpoolNoReply(move.DeleteCopy.Apply)},
+	418:                  {1, 21, accountCache, handleNoReply[move.Finish](finishMove)},
+
 	305: {1, 19, accountCache, handleNotice[AddServer]()},
 	306: {1, 19, accountCache, handleNotice[VerifyServer]()},
 	307: {1, 19, accountCache, handleNotice[DecideServer]()},
@@ -332,6 +339,7 @@ type txn struct {
 	feeds      *events.GlobalState // nil if no events are published
 	feedLogins map[mail.Login]bool // shared with Machine.feedLogins
 	replay     *replayRules        // nil except in a salvage
+	changes    *keyRecorder        // nil unless an account is restricted by a move
 }
 
 // None is the reply of a command that only succeeds or fails.

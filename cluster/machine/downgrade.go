@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/membership"
@@ -74,6 +75,9 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 			return DowngradeResult{}, err
 		}
 		if err := (port25.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
+			return DowngradeResult{}, err
+		}
+		if err := (move.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
 			return DowngradeResult{}, err
 		}
 		if err := (relay.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {

@@ -74,6 +74,9 @@ func (tx *txn) publish(login mail.Login, e events.Event) error {
 	if !tx.mayHaveFeed(login) {
 		return nil
 	}
+	if state, err := tx.moveState(login); err != nil || state.IsFrozen() { // the feed continues in the other cluster
+		return err
+	}
 	published, err := events.Publish(tx.Tx, tx.Now, *tx.feeds, login, e)
 	if published {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectEvents, Login: login})

@@ -16,6 +16,10 @@ import (
 // storeMessage stores new mail. If a limit defers the message or no target accepts it, the result has no ID and the
 // mirror copies are dropped. c.Rules is used only if applyRules is set.
 func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
+	if err := tx.checkSenderOpen(&c); err != nil {
+		return out, err
+	}
+
 	// 1. Apply the operator rules, which may hold or defer the message.
 	var decision rulebook.Decision
 	if applyRules {

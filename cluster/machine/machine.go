@@ -44,6 +44,7 @@ type Machine struct {
 	feeds      *events.GlobalState // see loadFeedState
 	feedLogins map[mail.Login]bool // superset of the accounts with an individually enabled feed; only saves reads
 	replay     *replayRules        // nil except in a salvage
+	hasMoves   bool                // some login has a directory.MoveState; see moves.go
 
 	directoryVersion, membersVersion uint64 // count the possible changes since this process started
 }
@@ -71,6 +72,9 @@ func Load(r kv.Reader) (*Machine, error) {
 		return nil, err
 	}
 	if m.feedLogins, err = (events.Reader{R: r}).EnabledLogins(); err != nil {
+		return nil, err
+	}
+	if m.hasMoves, err = (directory.Reader{R: r}).HasMoveStates(); err != nil {
 		return nil, err
 	}
 	v, err := r.Get([]byte(settingsKey))
@@ -230,6 +234,9 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 			return body.NewLogPos(index, uint32(c.dataOffset), chunk)
 		}
 	}
+	if m.hasMoves {
+		mtx.watchMoves()
+	}
 	apply := spec.apply
 	if m.replay != nil {
 		apply = m.replay.apply
@@ -237,6 +244,9 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	value, err := apply(mtx, c)
 	if err == nil && mtx.Since(15) {
 		err = directory.CopyAudit(tx)
+	}
+	if err == nil {
+		err = mtx.guardMoves(tx, c.kind)
 	}
 	if err != nil {
 		tx.Discard()
@@ -262,6 +272,9 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	}
 	if spec.invalidates == memberCache || spec.invalidates == feedCache {
 		err = m.reloadFeedState(tx, spec.invalidates)
+	}
+	if err == nil && c.kind.isMove() {
+		m.hasMoves, err = directory.Reader{R: tx}.HasMoveStates()
 	}
 	return Reply{Value: value}, mtx, err
 }

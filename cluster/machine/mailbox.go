@@ -1,8 +1,10 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -30,8 +32,12 @@ func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, d
 	return folders.RestorePlacements(&x.tx.Txn, it, created, saved, deleted)
 }
 
-// leasedUntil returns when the POP3 lease on q expires. The spool calls it before a push starts.
+// leasedUntil returns when the POP3 lease on q expires, or until when a move blocks q. The spool calls it before a
+// push starts.
 func (tx *txn) leasedUntil(q spool.QueueName) (mail.Time, error) {
+	if until, err := tx.blockedByMove(q.Login()); err != nil || until != 0 {
+		return until, err
+	}
 	return folders.LeasedUntil(tx.Tx, q)
 }
 
@@ -53,6 +59,9 @@ func indexFolders(tx *txn, c folders.Index) (bool, error) {
 }
 
 func acquireLease(tx *txn, c folders.AcquireLease) (folders.LeaseResult, error) {
+	if until, err := tx.blockedByMove(c.Login); err != nil || until != 0 {
+		return folders.LeaseResult{}, cmp.Or(err, directory.MoveClosed.Err(c.Login))
+	}
 	if _, err := tx.requireAccount(c.Login); err != nil {
 		return folders.LeaseResult{}, err
 	}

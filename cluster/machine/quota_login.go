@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -57,6 +58,10 @@ func (c *EnqueueFiltered) Unfiltered() (plain spool.Enqueue, mapResult func(spoo
 // the account's quota as of the current log position. Quarantined mail does not count toward the quota.
 func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error) {
 	login := q.Login()
+	state, err := tx.moveState(login)
+	if err != nil || state == directory.MoveClosed {
+		return spool.TargetResult{}, cmp.Or(err, state.Err(login))
+	}
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
 	if err != nil {
 		return spool.TargetResult{}, err
@@ -68,6 +73,9 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 		return spool.TargetResult{}, nil
 	}
 	limit := tx.settings.Limits.QuotaOf(a)
+	if state == directory.MovedAway { // the usage here says nothing about the account; see move.Reader.HasRoom
+		limit = math.MaxInt64
+	}
 	ok, err := quota.Charge(tx.Tx, login, size, limit)
 	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
 		if err := tx.recountUsage(login, err); err != nil {

@@ -38,6 +38,8 @@ type QuotaDeps struct {
 	}
 	// Limit returns an account's quota in bytes, or 0 if the account does not exist.
 	Limit func(mail.Login) int64
+	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
+	IsFrozen func(mail.Login) bool
 	// Owners returns the account's mailbox and contact as recipients.
 	Owners func(mail.Login) Recipients
 	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
@@ -91,7 +93,7 @@ func (n *QuotaNotifier) poll(ctx context.Context) {
 	var changes []thresholdChange
 	add := func(login mail.Login, used int64) {
 		c := thresholdChange{login: login, used: used, limit: n.deps.Limit(login), prev: thresholds[login]}
-		if c.threshold = quota.Threshold(c.used, c.limit, c.prev); c.threshold != c.prev && len(changes) < maxWarnings {
+		if c.threshold = quota.Threshold(c.used, c.limit, c.prev); c.threshold != c.prev && len(changes) < maxWarnings && (n.deps.IsFrozen == nil || !n.deps.IsFrozen(login)) {
 			changes = append(changes, c)
 		}
 		delete(thresholds, login)

@@ -40,6 +40,9 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	case directory.Unknown:
 		return mailgen.Destination{}, false, nil
 	case directory.NoSuchMailbox:
+		if d.Move.IsFrozen() { // the account is about to arrive
+			return mailgen.Destination{}, true, d.Move.Err("")
+		}
 		return mailgen.Destination{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
 	}
 	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}

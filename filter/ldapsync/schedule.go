@@ -128,6 +128,9 @@ func (s *Syncer) scan() (err error) {
 	var failing []mail.Domain
 	now, rejected := s.deps.Now(), rejectedBinds{}
 	for src := range s.deps.Sources.Sources("", &err) {
+		if s.deps.Directory.IsFrozen(src.Key.Login) {
+			continue
+		}
 		rejected.add(&src, now)
 		if p := src.Status.Problem; p != "" && (p != sources.Offline || now >= src.Status.Succeeded.Add(offlineGrace)) {
 			failing = append(failing, src.Key.Domain)
@@ -231,7 +234,7 @@ func (s *Syncer) Refresh(ctx context.Context, login mail.Login, domain mail.Doma
 // mayRefresh reports whether inbound mail may start a sync now.
 func (s *Syncer) mayRefresh(src *sources.Source) bool {
 	now, rejected := s.deps.Now(), rejectedBinds{}
-	if src.Status.IsRunning(now) || now < earliest(src.Status) {
+	if src.Status.IsRunning(now) || now < earliest(src.Status) || s.deps.Directory.IsFrozen(src.Key.Login) {
 		return false
 	}
 	var err error

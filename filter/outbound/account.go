@@ -1,14 +1,18 @@
 package outbound
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"bsmtpd/mail"
 )
 
-// checkAccount rejects mail from disabled or deleted accounts.
+// checkAccount rejects mail from disabled or deleted accounts, and defers it while a move is in the way.
 func (tx *transaction) checkAccount(context.Context) error {
+	if state, err := tx.checker.deps.Directory.MoveState(tx.env.Client.Login); err != nil || state.IsFrozen() {
+		return cmp.Or(err, state.TemporaryErr(tx.env.Client.Login))
+	}
 	a, err := tx.checker.deps.Directory.Account(tx.env.Client.Login)
 	switch {
 	case err != nil:

@@ -99,7 +99,7 @@ func (m *SPFMonitor) checkDomain(ctx context.Context, login mail.Login, domain m
 		return
 	}
 	d, err := m.deps.Directory.Domain(domain)
-	if err != nil || d == nil || d.Login != login {
+	if err != nil || d == nil || d.Login != login || m.deps.Directory.IsFrozen(login) {
 		return
 	}
 	actx, cancel := context.WithTimeout(ctx, time.Minute)

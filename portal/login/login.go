@@ -25,7 +25,7 @@ type loginPage struct {
 	Origin         string // origin for which passkeys are valid; empty if they are unavailable
 	Issuer         string // name of the OpenID Connect provider for staff; empty if there is none
 
-	Error        string        // why the login failed: "denied", "limit", "closed", "empty", "later", "issuer", "stale" or "passkey"
+	Error        string        // why the login failed: "denied", "limit", "closed", "moving", "moved", "empty", "later", "issuer", "stale" or "passkey"
 	ErrorDetail  string        // the API's error message, if it is useful
 	AttemptsLeft int           // failed attempts that are still allowed; -1 hides the count
 	Wait         time.Duration // time until the next attempt is allowed, once none is left
@@ -90,6 +90,9 @@ func startSession(req *web.Request, result wire.LoggedIn, next string) error {
 // kinds unchanged.
 func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	kind := mail.KindOf(err)
+	if p.Error = web.MoveReason(err); p.Error != "" {
+		return renderLogin(req, wire.StatusOf(kind), p)
+	}
 	switch kind {
 	case mail.Denied:
 		p.Error = "denied"

@@ -224,9 +224,23 @@ func (req *Request) renderError(err error) {
 	}
 }
 
+// MoveReason returns "moving" or "moved" if err says that the account is not open in this cluster, and otherwise "".
+func MoveReason(err error) string {
+	switch text := err.Error(); {
+	case strings.Contains(text, "is being moved to another server"):
+		return "moving"
+	case strings.Contains(text, "has moved to another server"):
+		return "moved"
+	}
+	return ""
+}
+
 // PublicErrorText returns the error message to show to the user. Only staff see the details of internal errors,
 // because customers cannot act on them and they may contain file names.
 func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
+	if reason := MoveReason(err); reason != "" && !req.IsStaff() {
+		return req.Text("login." + reason)
+	}
 	if kind == mail.NotFound && !req.IsStaff() {
 		return req.Text("error.missing-more")
 	}

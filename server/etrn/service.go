@@ -77,6 +77,9 @@ func (s *Service) AccountByAddress(a netip.Addr) (mail.Login, error) {
 // Errors are *mail.Error: Invalid for a malformed name, Denied if the domain is not the account's, or Conflict if
 // the provider has put the mail on hold.
 func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error) {
+	if err := s.Directory.CheckOpen(login); err != nil {
+		return 0, err
+	}
 	if _, err := s.Domains(login, name); err != nil {
 		return 0, err
 	}
@@ -89,6 +92,9 @@ const maxATRNDomains = 100
 // ATRN calls Push for the comma-separated domains in names, or for all domains if names is empty (RFC 2645). It
 // returns mail.Denied if any of them does not belong to the account.
 func (s *Service) ATRN(ctx context.Context, login mail.Login, names string) (func(c net.Conn, stop <-chan struct{}), error) {
+	if err := s.Directory.CheckOpen(login); err != nil {
+		return nil, err
+	}
 	var domains []mail.Domain
 	if names != "" {
 		requested := strings.Split(names, ",")

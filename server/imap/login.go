@@ -97,7 +97,7 @@ func (s *session) finishLogin(sess *mailbox.Session, err error) error {
 	switch msg, _ := mailbox.ClientText(err); mail.KindOf(err) {
 	case mail.Denied:
 		err = no(imap.ResponseCodeAuthenticationFailed, "%s", msg)
-	case mail.Limit:
+	case mail.Limit, mail.Conflict:
 		err = no(imap.ResponseCodeUnavailable, "%s", msg)
 	}
 	s.respond(err)

@@ -5,6 +5,7 @@ package intake
 
 import (
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/move"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/spool"
@@ -22,6 +23,9 @@ type Message struct {
 
 	// Pickup names the maildrop file of locally submitted mail. Storing the same file again fails with mail.Exists.
 	Pickup *relay.Pickup
+
+	// Forwarded identifies mail that the account's former cluster passes on. Storing it again fails with mail.Exists.
+	Forwarded *move.Receipt
 
 	// These two are set by node/screening.
 	Rules        rulebook.Screening   // the operator rules that match

@@ -209,6 +209,8 @@ func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, sp
 	switch {
 	case err != nil:
 		return "", "", err
+	case d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
+		return "", "", d.Move.Err("")
 	case d.Kind == directory.Customer || d.Kind == directory.Mailbox:
 		if d.Account.Inactive != "" {
 			return "", "", rejectf("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)

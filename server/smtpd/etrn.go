@@ -93,7 +93,7 @@ func etrnRejection(name string, err error) *rejection {
 		return syntaxError(501, 4, causeText(err))
 	case mail.Denied:
 		return reject(reasonRelay, 459, mail.Status{}, fmt.Sprintf("%s not allowed: %s", name, causeText(err)))
-	case mail.Conflict:
+	case mail.Conflict, mail.Limit:
 		return reject(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start delivery for %s: %s", name, causeText(err)))
 	}
 	return reject(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start delivery for %s now; try again later", name)).withDetail("%v", err)

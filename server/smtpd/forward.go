@@ -142,6 +142,8 @@ func (h mxHandler) routeSRSBounce(s *session, to mail.Address) (queue spool.Queu
 	switch d, err := h.dir.Lookup(origin); {
 	case err != nil:
 		return "", err
+	case d.Move == directory.MoveClosed:
+		return "", beingMoved(to)
 	case d.Account != nil:
 		queue = spool.InboundQueue(d.Account.Login, d.InMailbox())
 	case d.Kind == directory.NoSuchMailbox:

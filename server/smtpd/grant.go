@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/server/smtpd/strict"
 )
@@ -49,6 +50,8 @@ func (s *session) checkGrant() *rejection {
 	switch err := s.srv.deps.Grants.Validate(s.srv.checkCtx, g.Grant); {
 	case err == nil:
 		return nil
+	case directory.IsMoving(err):
+		return toRejection(err)
 	case mail.KindOf(err) == mail.Denied:
 		return rejectAndClose(reasonAuth, 421, mail.Status{4, 7, 0}, strict.RevokedText).withDetail("%v", err)
 	default:

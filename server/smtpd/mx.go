@@ -186,6 +186,9 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 			return queue, directory.Destination{}, asTemporary(err)
 		}
 	}
+	if d.Move == directory.MoveClosed {
+		return "", d, beingMoved(to)
+	}
 	if d.Account == nil && h.postmaster != nil && (s.isForPostmaster(to, d) || strings.EqualFold(string(to), string(s.cfg.postmaster))) && h.lacksPostmaster(s, to) {
 		if d, err = h.fallbackPostmaster(s); err != nil {
 			return "", d, err
@@ -221,6 +224,9 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		d.Forwarded = true
 		return queue, d, nil
 	}
+	if d.Move == directory.MovedAway {
+		return queue, d, h.checkMovedQuota(s, to, a)
+	}
 	u, err := h.usage.Usage(a.Login)
 	if err != nil {
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
@@ -237,4 +243,19 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		s.tx.overQuotaRcpt = to
 	}
 	return queue, d, nil
+}
+
+// beingMoved defers a recipient whose account is closed for a move between clusters.
+func beingMoved(to mail.Address) *rejection {
+	return reject(reasonUnavailable, 451, mail.Status{4, 2, 1}, fmt.Sprintf("<%s>: the mailbox is being moved to another server; try again later", to))
+}
+
+// checkMovedQuota defers a recipient whose account has moved and has no room. The reply is never permanent, because
+// this cluster's knowledge of the quota may be outdated.
+func (h mxHandler) checkMovedQuota(s *session, to mail.Address, a *directory.Account) error {
+	room, err := s.srv.deps.MovedHasRoom(a.Login, h.limits().QuotaOf(a))
+	if err != nil || room {
+		return asTemporary(err)
+	}
+	return reject(reasonQuota, 452, mail.Status{4, 2, 2}, fmt.Sprintf("<%s>: the mailbox is full; try again later", to))
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -95,6 +96,9 @@ func toRejection(err error) *rejection {
 		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 			e.Kind = mail.Unavailable
 		}
+	}
+	if moving := new(directory.MovingError); errors.As(err, &moving) { // the login is not for other senders to see
+		return reject(reasonUnavailable, 451, mail.Status{4, 2, 1}, (&directory.MovingError{Moved: moving.Moved}).Error()).withDetail("%v", moving)
 	}
 	r = rejectionForKind(e)
 	if e.Status != (mail.Status{}) && int(e.Status[0]) == r.Code/100 {

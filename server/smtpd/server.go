@@ -64,6 +64,10 @@ type Deps struct {
 	Grants         GrantValidator        // nil disables revalidation of logins
 	ODMRAuth       Authenticator         // verifies the separate ATRN secrets; if nil, Auth is used
 
+	// MovedHasRoom reports whether more mail can be accepted for an account that has moved to another cluster, given
+	// its quota in bytes.
+	MovedHasRoom func(mail.Login, int64) (bool, error)
+
 	// CheckRules applies operator rules to a recipient, and returns errors like those of FilterTransaction. It is
 	// nil if there are no rules.
 	CheckRules func(context.Context, rulebook.Mail) error

@@ -47,6 +47,8 @@ type Deps struct {
 	// NotifyStopped queues the notice about a stopped webhook and marks it as sent. It returns mail.NotFound if the
 	// notice was already sent.
 	NotifyStopped func(context.Context, *events.Hook) error
+	// IsFrozen reports whether an account is not open in this cluster, so that its events are not sent. It may be nil.
+	IsFrozen func(mail.Login) bool
 	// EncodeEvent returns an event in the API's format.
 	EncodeEvent func(mail.Login, *events.Event) []byte
 	// ClusterAddrs returns the cluster's own IP addresses.
@@ -269,6 +271,9 @@ func (s *Sender) scanAccount(ctx context.Context, workers *sync.WaitGroup, login
 	f, err := s.deps.Reader.Feed(login)
 	if err != nil {
 		return nil, nil, ignoreLostRace(err)
+	}
+	if s.deps.IsFrozen != nil && s.deps.IsFrozen(login) {
+		return f, nil, nil
 	}
 	hooks, err := s.deps.Reader.Hooks(f)
 	s.mu.Lock()

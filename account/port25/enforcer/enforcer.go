@@ -168,6 +168,9 @@ func (e *Enforcer) scan(ctx context.Context) (watchSessions bool) {
 		if ctx.Err() != nil || !e.isLeader.Load() {
 			return false
 		}
+		if e.deps.Directory.IsFrozen(rec.Login) {
+			continue
+		}
 		now := e.deps.Now()
 		stats.add(rec, now)
 		watchSessions = watchSessions || rec.Filter.Since != 0

@@ -354,6 +354,9 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	sheet := a.Sheet()
 	sheet.Line("login", string(info.Login))
 	sheet.Line("state", formatActive(info.Inactive))
+	if info.Move != "" {
+		sheet.Line("move", info.Move)
+	}
 	sheet.Line("plan", info.Plan)
 	sheet.Line("access", info.Access)
 	sheet.Line("addresses", strings.Join(info.Addresses, " "))

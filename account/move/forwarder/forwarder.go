@@ -1,0 +1,312 @@
+// Package forwarder passes on the mail that arrives for accounts that have moved to another cluster. [Service] runs
+// at the source. It also deletes the source's copy of an account, and completes a move that the operator has ended.
+// [Receiver] runs at the destination. See doc/design/account-moves.md.
+package forwarder
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"bsmtpd/account/move"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+const (
+	scanInterval   = 30 * time.Second // between passes over all moves; Wake covers new mail
+	minRetryDelay  = time.Second      // after a failure; doubles up to scanInterval
+	maxWorkers     = 16               // accounts that are served concurrently
+	maxSteps       = 100              // messages or batches of one account before others get their turn
+	requestTimeout = 30 * time.Second // for a step, plus the time to send the body at minRate
+	minRate        = 64 << 10         // bytes per second
+)
+
+// Deps holds the dependencies of a Service.
+type Deps struct {
+	Moves    move.Reader
+	Spool    spool.Reader
+	History  history.Reader
+	Proposer command.Proposer
+
+	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply.
+	Send func(ctx context.Context, o *move.Outgoing, request io.Reader, size int64) ([]byte, error)
+
+	Now       func() mail.Time
+	Log       *slog.Logger
+	Metrics   *metric.Registry
+	Clustered bool // if set, the service is idle until SetLeader(true)
+}
+
+// Service forwards each account's mail one message at a time, in order of arrival. It retries indefinitely, and never
+// bounces a message. Only the leader does the work.
+type Service struct {
+	deps      Deps
+	leader    atomic.Bool
+	wake      chan struct{}
+	forwarded prometheus.Counter
+	failing   prometheus.Gauge
+
+	mu       sync.Mutex // guards the fields below; never held while blocking
+	accounts map[mail.Login]*schedule
+	workers  int
+	nextScan time.Time
+}
+
+// schedule says when an account that may have work is served.
+type schedule struct {
+	pending bool // there may be work that no worker has seen
+	running bool
+	retryAt time.Time
+	delay   time.Duration // the last retry delay; 0 unless the last attempt failed
+}
+
+// New returns a Service and registers its metrics.
+func New(deps Deps) *Service {
+	s := &Service{deps: deps, wake: make(chan struct{}, 1), accounts: map[mail.Login]*schedule{},
+		forwarded: deps.Metrics.Counter("move_forwarded_total", "Messages forwarded to the cluster that their account has moved to."),
+		failing:   deps.Metrics.Gauge("move_forwarding_failing", "Moved accounts whose mail cannot be forwarded at present. See bsmtpd explain LOGIN for the reason."),
+	}
+	s.leader.Store(!deps.Clustered)
+	return s
+}
+
+// SetLeader sets whether this node does the work. It never blocks.
+func (s *Service) SetLeader(on bool) {
+	s.leader.Store(on)
+	s.mu.Lock()
+	s.nextScan = time.Time{}
+	s.mu.Unlock()
+	s.signal()
+}
+
+// Wake signals that an account may have work. It never blocks.
+func (s *Service) Wake(login mail.Login) {
+	if !s.leader.Load() {
+		return
+	}
+	s.mu.Lock()
+	if s.accounts[login] == nil {
+		s.accounts[login] = &schedule{}
+	}
+	s.accounts[login].pending = true
+	s.mu.Unlock()
+	s.signal()
+}
+
+func (s *Service) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run works until ctx is done, and then returns nil.
+func (s *Service) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wake:
+		case <-timer.C:
+		}
+		s.scanIfDue()
+		timer.Reset(time.Until(s.dispatch(ctx, &wg)))
+	}
+}
+
+func (s *Service) scanIfDue() {
+	s.mu.Lock()
+	due := !time.Now().Before(s.nextScan)
+	if due {
+		s.nextScan = time.Now().Add(scanInterval)
+	}
+	s.mu.Unlock()
+	if !due || !s.leader.Load() {
+		return
+	}
+	var err error
+	for o := range s.deps.Moves.ActiveOutgoing(&err) {
+		if o.IsForwarding() {
+			s.Wake(o.Login)
+		}
+	}
+	if err != nil {
+		s.deps.Log.Error("cannot read all account moves; will retry", "error", err)
+	}
+}
+
+// dispatch starts workers for the accounts that are due, and returns when it must run again.
+func (s *Service) dispatch(ctx context.Context, wg *sync.WaitGroup) (next time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, next, failing := time.Now(), s.nextScan, 0
+	for login, a := range s.accounts {
+		if a.delay != 0 {
+			failing++
+		}
+		switch {
+		case a.running:
+		case !a.pending || !s.leader.Load():
+			delete(s.accounts, login)
+		case a.retryAt.After(now):
+			if a.retryAt.Before(next) {
+				next = a.retryAt
+			}
+		case s.workers < maxWorkers:
+			a.pending, a.running = false, true
+			s.workers++
+			wg.Go(func() { s.work(ctx, login, a) })
+		}
+	}
+	s.failing.Set(float64(failing))
+	return next
+}
+
+func (s *Service) work(ctx context.Context, login mail.Login, a *schedule) {
+	more, err := true, error(nil)
+	for i := 0; i < maxSteps && more && err == nil && s.leader.Load(); i++ {
+		more, err = s.step(ctx, login)
+	}
+	s.mu.Lock()
+	defer s.signal()
+	defer s.mu.Unlock()
+	s.workers--
+	a.running, a.pending = false, a.pending || more || err != nil
+	if err == nil {
+		a.delay = 0
+		return
+	}
+	a.delay = min(max(2*a.delay, minRetryDelay), scanInterval)
+	a.retryAt = time.Now().Add(a.delay)
+}
+
+// step does one piece of an account's work, and reports whether there may be more. It records a failure in the move.
+func (s *Service) step(ctx context.Context, login mail.Login) (more bool, err error) {
+	o, err := s.deps.Moves.Outgoing(login)
+	if err != nil || !o.IsForwarding() {
+		return false, err
+	}
+	if more, err = s.advance(ctx, o); err == nil || ctx.Err() != nil || errors.Is(err, mail.ErrEnding) {
+		return more, err
+	}
+	if problem := move.ProblemText(err); problem != o.Problem {
+		s.deps.Log.Warn("cannot forward the mail of a moved account; will retry", "account", login, "to", o.To.String(), "error", err)
+		s.commit(ctx, move.Report{Ref: o.Ref, Problem: problem, Full: o.Full}) // if this fails, the next attempt repeats it
+	}
+	return false, err
+}
+
+func (s *Service) advance(ctx context.Context, o *move.Outgoing) (more bool, err error) {
+	now := s.deps.Now()
+	msg, held, err := s.deps.Moves.NextToForward(o, now)
+	switch {
+	case err != nil:
+		return false, err
+	case msg != nil:
+		return true, s.forward(ctx, o, msg)
+	case o.IsDeletionDue(now):
+		// The destination may have lost the account, for example by restoring an older backup.
+		if !o.Deleting && !o.Forced && !o.Returning {
+			if _, err := s.request(ctx, o, &move.Request{}, nil); err != nil {
+				return false, fmt.Errorf("the copy of the account is kept until the destination confirms that it has the account: %w", err)
+			}
+		}
+		return true, s.commit(ctx, move.DeleteCopy{Ref: o.Ref})
+	case o.Phase == move.Ending && held:
+		return false, errors.New("the move cannot end while mail is on hold; release or remove that mail")
+	case o.Phase == move.Ending:
+		return true, s.finish(ctx, o)
+	case o.Full || o.Problem != "":
+		reply, err := s.request(ctx, o, &move.Request{}, nil)
+		if err != nil || reply.Full == o.Full && o.Problem == "" {
+			return false, err
+		}
+		return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full})
+	}
+	return false, nil
+}
+
+func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Message) error {
+	suspension, err := s.deps.Spool.ActiveSuspension(spool.AccountQueue(o.Login), s.deps.Now())
+	if err != nil || suspension != nil {
+		return cmp.Or(err, errors.New("delivery is suspended in this cluster"))
+	}
+	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),
+		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires}
+	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, o.Login); len(entries) > 0 { // mail must not depend on the history
+		a := &entries[0].Attempt
+		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
+	}
+	body, err := s.deps.Spool.OpenBody(msg.Body)
+	if err != nil {
+		return fmt.Errorf("message %s: %w", msg.ID, err)
+	}
+	defer body.Close()
+	reply, err := s.request(ctx, o, &move.Request{Message: m}, body)
+	if err != nil {
+		return fmt.Errorf("message %s: %w", msg.ID, err)
+	}
+	if err := s.commit(ctx, move.Report{Ref: o.Ref, Forwarded: &spool.Item{Queue: msg.Queue, ID: msg.ID}, Full: reply.Full}); err != nil {
+		return err
+	}
+	s.forwarded.Inc()
+	s.deps.Log.Info("forwarded a message for a moved account", "id", msg.ID.String(), "account", o.Login, "to", o.To.String())
+	return nil
+}
+
+// finish revokes the move's credential and removes the account.
+func (s *Service) finish(ctx context.Context, o *move.Outgoing) error {
+	// A failure is harmless: the destination has only a hash, and the secret itself is about to be deleted.
+	if _, err := s.request(ctx, o, &move.Request{Last: true}, nil); err != nil {
+		s.deps.Log.Info("the destination did not confirm the end of a move", "account", o.Login, "to", o.To.String(), "error", err)
+	}
+	for ref := o.Ref; o.IsForwarding() && o.Ref == ref; {
+		err := s.commit(ctx, move.Finish{Ref: ref})
+		if err == nil {
+			o, err = s.deps.Moves.Outgoing(ref.Login)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// request sends r to the destination. body is the body of r.Message, if there is one.
+func (s *Service) request(ctx context.Context, o *move.Outgoing, r *move.Request, body io.Reader) (move.Reply, error) {
+	head := r.Encode()
+	stream, size := io.Reader(bytes.NewReader(head)), int64(len(head))
+	if r.Message != nil {
+		stream, size = io.MultiReader(stream, body), size+r.Message.BodyBytes
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout+time.Duration(size/minRate)*time.Second)
+	defer cancel()
+	reply, err := s.deps.Send(ctx, o, stream, size)
+	if err != nil {
+		return move.Reply{}, err
+	}
+	return move.DecodeReply(reply, o.Login)
+}
+
+func (s *Service) commit(ctx context.Context, c command.WithoutResult) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return command.Do(ctx, s.deps.Proposer, c)
+}

@@ -1,0 +1,150 @@
+package forwarder
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+const (
+	maxMemoryBytes = 256 << 10 // larger bodies are buffered in a temporary file
+	tempPrefix     = "moved-"
+)
+
+// Receiver stores the mail that the source of a move forwards. It accepts mail for a full account, because the
+// sender has already had its 250 reply, and tells the source to defer further mail.
+type Receiver struct {
+	Moves     move.Reader
+	Directory directory.Reader
+	Quota     quota.Reader
+	Limits    func() directory.Limits
+	Proposer  command.Proposer
+
+	// Admit returns an error if the node cannot store mail now.
+	Admit func() error
+
+	// Store queues a message, subject to the operator rules. body is also an io.ReaderAt. It returns mail.Exists if
+	// the message has been stored before.
+	Store func(ctx context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error)
+
+	FS      host.FS
+	TempDir string
+
+	tempSeq   atomic.Uint64
+	cleanTemp sync.Once
+}
+
+// Receive handles one request of a move's source, which the caller has authenticated, and returns the reply.
+func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]byte, error) {
+	req, err := move.ReadRequest(src, ref.Login)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := r.Moves.Receiving(ref); err != nil {
+		return nil, err
+	}
+	switch {
+	case req.Message != nil:
+		err = r.store(ctx, ref, req.Message, src)
+	case req.Last:
+		err = command.Do(ctx, r.Proposer, move.Revoke{Ref: ref})
+	}
+	if err != nil {
+		return nil, err
+	}
+	full, err := r.isFull(ref.Login)
+	if err != nil {
+		return nil, err
+	}
+	return move.Reply{Account: ref.Login, Full: full}.Encode(), nil
+}
+
+// isFull reports whether an account has no room for more mail. It returns mail.NotFound if the account is gone.
+func (r *Receiver) isFull(login mail.Login) (bool, error) {
+	a, err := r.Directory.Account(login)
+	if err != nil || a == nil {
+		return false, cmp.Or(err, error(mail.Fail(mail.NotFound, fmt.Sprintf("the destination has no account %s", login))))
+	}
+	limit := r.Limits().QuotaOf(a)
+	if state, err := r.Directory.MoveState(login); err != nil || state == directory.MovedAway { // it has moved on
+		room, roomErr := r.Moves.HasRoom(login, limit)
+		return !room, cmp.Or(err, roomErr)
+	}
+	usage, err := r.Quota.Usage(login)
+	return usage.Bytes >= limit, err
+}
+
+func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src io.Reader) error {
+	if err := r.Admit(); err != nil {
+		return err
+	}
+	body, release, err := r.buffer(src, m.BodyBytes)
+	if err != nil {
+		return err
+	}
+	defer release()
+	envelope, decision := m.Envelope, m.Decision
+	envelope.To, decision.Verdict = nil, min(decision.Verdict, history.Tag) // the queue says whether this copy is quarantined
+	msg := spool.EnqueueFiltered{
+		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: m.Key.Queue, To: m.Envelope.To}}, Size: m.BodyBytes},
+		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
+	}
+	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: history.NewHeaders(m.Headers.MessageID, m.Headers.Subject)}
+	if _, err = r.Store(ctx, &move.Receipt{Ref: ref, Key: m.Key}, msg, arrival, body); mail.KindOf(err) == mail.Exists {
+		return nil
+	}
+	return err
+}
+
+// buffer reads a body of size bytes, so that the rules and the mirror can read it again.
+func (r *Receiver) buffer(src io.Reader, size int64) (body *io.SectionReader, release func(), err error) {
+	if size <= maxMemoryBytes {
+		data := make([]byte, size)
+		if _, err := io.ReadFull(src, data); err != nil {
+			return nil, nil, fmt.Errorf("receive the message: %w", err)
+		}
+		return io.NewSectionReader(bytes.NewReader(data), 0, size), func() {}, nil
+	}
+	r.cleanTemp.Do(r.removeTempFiles)
+	name := r.FS.PathJoin(r.TempDir, tempPrefix+strconv.FormatUint(r.tempSeq.Add(1), 10))
+	var f vfs.File
+	if err = r.FS.MkdirAll(r.TempDir, 0o700); err == nil {
+		f, err = r.FS.Create(name, vfs.WriteCategoryUnspecified)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("create temporary message file: %w", err)
+	}
+	if _, err := io.CopyN(f, src, size); err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("receive the message: %w", err), f.Close(), r.FS.Remove(name))
+	}
+	return io.NewSectionReader(f, 0, size), func() { f.Close(); r.FS.Remove(name) }, nil
+}
+
+// removeTempFiles removes the files that a crash has left. It ignores errors, which only waste space.
+func (r *Receiver) removeTempFiles() {
+	names, _ := r.FS.List(r.TempDir)
+	for _, name := range names {
+		if strings.HasPrefix(name, tempPrefix) {
+			r.FS.Remove(r.FS.PathJoin(r.TempDir, name))
+		}
+	}
+}

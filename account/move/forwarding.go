@@ -1,0 +1,242 @@
+package move
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// After a move, the source filters and queues the account's mail as before, but does not deliver it. Package
+// account/move/forwarder passes each message on to the destination. This file holds the state transitions for that.
+
+// NextToForward returns the oldest message that is to be forwarded, or nil. It skips held messages, and reports
+// whether it saw any.
+func (r Reader) NextToForward(o *Outgoing, now mail.Time) (next *spool.Message, held bool, err error) {
+	for _, q := range Queues(o.Login) {
+		for msg := range (spool.Reader{R: r.R}).Messages(q, o.Boundary, &err) {
+			if msg.Hold != nil && (msg.Hold.Until == 0 || msg.Hold.Until > now) {
+				held = true
+				continue
+			}
+			if next == nil || msg.ID < next.ID {
+				next = &msg
+			}
+			break
+		}
+		if err != nil {
+			return nil, held, err
+		}
+	}
+	return next, held, nil
+}
+
+// Backlog counts the messages that are still to be forwarded, up to limit.
+func (r Reader) Backlog(o *Outgoing, limit int) (n int, err error) {
+	for _, q := range Queues(o.Login) {
+		for range (spool.Reader{R: r.R}).Messages(q, o.Boundary, &err) {
+			if n == limit {
+				break
+			}
+			n++
+		}
+	}
+	return n, err
+}
+
+// HasRoom reports whether the source may accept more mail for an account that has moved. It may not while the account
+// is over quota at the destination, or while the backlog alone fills the quota.
+func (r Reader) HasRoom(login mail.Login, quotaBytes int64) (bool, error) {
+	o, err := r.Outgoing(login)
+	if err != nil || !o.IsForwarding() {
+		return false, err
+	}
+	usage, err := quota.Get(r.R, login)
+	return !o.Full && usage.Bytes-o.CopyBytes < quotaBytes, err
+}
+
+// Report is the command that records the result of a request to the destination.
+type Report struct {
+	Ref       `cbor:"1,keyasint"`
+	Forwarded *spool.Item `cbor:"2,keyasint,omitempty"` // a message that the destination has stored
+	Problem   string      `cbor:"3,keyasint,omitempty"` // as in Outgoing
+	Full      bool        `cbor:"4,keyasint,omitempty"` // as in Outgoing
+}
+
+// NoResult implements command.WithoutResult.
+func (Report) NoResult() {}
+
+// Apply deletes the forwarded message, unless it is already gone.
+func (c Report) Apply(tx *spool.Txn) error {
+	o, err := loadForwarding(tx.Tx, c.Ref)
+	if err != nil {
+		return err
+	}
+	o.Problem, o.Full = truncate(c.Problem), c.Full
+	if it := c.Forwarded; it != nil {
+		if it.ID <= o.Boundary || !slices.Contains(Queues(c.Login), it.Queue) {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("message %s in %s is not to be forwarded for account %s", it.ID, it.Queue, c.Login))
+		}
+		found, err := tx.HandOver(*it, o.To.String(), "forwarded to the cluster that the account has moved to")
+		if err != nil {
+			return err
+		}
+		if found {
+			o.Forwarded, o.LastForwarded = o.Forwarded+1, tx.Now
+		}
+	}
+	return o.store(tx.Tx)
+}
+
+func loadForwarding(r kv.Reader, ref Ref) (*Outgoing, error) {
+	o, err := loadOutgoing(r, ref)
+	if err == nil && !o.IsForwarding() {
+		return nil, o.wrongPhase("forward or delete mail")
+	}
+	return o, err
+}
+
+// IsDeletionDue reports whether the source's copy of the mail is to be deleted now.
+func (o *Outgoing) IsDeletionDue(now mail.Time) bool {
+	return o.IsForwarding() && !o.CopyDeleted && (o.Phase == Ending || o.DeleteAt <= now)
+}
+
+// deleteBatch is the number of messages that one DeleteCopy deletes.
+const deleteBatch = 200
+
+// DeleteCopy is the command that deletes a batch of the source's copy of the account's mail. It is repeated until
+// Outgoing.CopyDeleted is set. The settings stay, because the source still filters the account's mail.
+type DeleteCopy struct {
+	Ref `cbor:"1,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (DeleteCopy) NoResult() {}
+
+// Apply returns mail.Conflict during the grace period.
+func (c DeleteCopy) Apply(tx *spool.Txn) error {
+	o, err := loadForwarding(tx.Tx, c.Ref)
+	switch {
+	case err != nil || o.CopyDeleted:
+		return err
+	case !o.IsDeletionDue(tx.Now):
+		return conflictf("the grace period of account %s has not passed", c.Login)
+	}
+	before, err := quota.Get(tx.Tx, c.Login)
+	remaining := deleteBatch
+	for _, q := range append(Queues(c.Login), spool.DeletedQueue(c.Login)) {
+		if err == nil && remaining > 0 {
+			var n int
+			n, err = tx.Discard(q, o.Boundary, remaining)
+			remaining -= n
+		}
+	}
+	if err != nil {
+		return err
+	}
+	after, err := quota.Get(tx.Tx, c.Login)
+	if err != nil {
+		return err
+	}
+	o.Deleting, o.CopyBytes = true, max(0, o.CopyBytes-(before.Bytes-after.Bytes))
+	if remaining == 0 {
+		return o.store(tx.Tx)
+	}
+	o.CopyDeleted, o.CopyBytes = true, 0
+	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, o.By, "delete", c.Ref, "to "+o.To.String()))
+}
+
+// Finish is the command that removes an account whose move is Ending, once all its mail has left. It is repeated
+// until the move has Ended.
+type Finish struct {
+	Ref `cbor:"1,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Finish) NoResult() {}
+
+// Apply calls remove, which deletes a batch of the account's records and reports whether none are left. It returns
+// mail.Conflict while the account has mail.
+func (c Finish) Apply(tx *spool.Txn, remove func(o *Outgoing) (done bool, err error)) error {
+	o, err := loadOutgoing(tx.Tx, c.Ref)
+	switch {
+	case err != nil || o.Phase == Ended:
+		return err
+	case o.Phase != Ending || !o.CopyDeleted:
+		return o.wrongPhase("remove the account")
+	}
+	if n, err := (Reader{R: tx.Tx}).Backlog(o, 1); err != nil || n > 0 {
+		return cmp.Or(err, conflictf("account %s still has mail to forward", c.Login))
+	}
+	if done, err := remove(o); err != nil || !done {
+		return err
+	}
+	if !o.Returning {
+		err = DeleteAccount(tx.Tx, c.Login)
+	}
+	o.enter(Ended, tx.Now)
+	return cmp.Or(err, o.store(tx.Tx), audit(tx.Tx, tx.Now, o.By, "finish", c.Ref, "to "+o.To.String()))
+}
+
+// Receipt identifies a message that the source of a move forwards to the destination.
+type Receipt struct {
+	Ref `cbor:"1,keyasint"`
+	Key MessageKey `cbor:"2,keyasint"`
+}
+
+// Apply records the message, in the transaction that stores it. It returns mail.Exists if it has been stored before.
+// The source forwards one message of an account at a time, so a short list recognizes a repeated request.
+func (c *Receipt) Apply(tx kv.Tx) error {
+	in, err := Reader{R: tx}.Receiving(c.Ref)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(in.Recent, c.Key) {
+		return mail.Fail(mail.Exists, fmt.Sprintf("message %s has already been forwarded", c.Key.ID))
+	}
+	in.Received++
+	in.Recent = append(in.Recent[max(0, len(in.Recent)-maxRecent+1):], c.Key)
+	return incomingTable.Put(tx, incomingKey(in.Ref), *in)
+}
+
+// Receiving returns a move whose source may forward mail, and otherwise mail.NotFound or mail.Conflict.
+func (r Reader) Receiving(ref Ref) (*Incoming, error) {
+	in, err := loadIncoming(r.R, ref)
+	switch {
+	case err != nil:
+		return nil, err
+	case in.Phase != Opened:
+		return nil, in.wrongPhase()
+	case !in.AcceptsMail():
+		return nil, conflictf("the destination no longer accepts mail for move %s of account %s", ref.ID, ref.Login)
+	}
+	return in, nil
+}
+
+// CloseRestored closes the accounts that were being copied when a backup was made, in the state restored from it.
+// Their moves may have completed since, so each stays closed until its destination reports the outcome. lastID is
+// the greatest ID that the state can contain.
+func CloseRestored(tx kv.Tx, now mail.Time, lastID mail.ID) (err error) {
+	for _, o := range slices.Collect(Reader{R: tx}.ActiveOutgoing(&err)) {
+		if o.Phase == Copying {
+			o.close(now, lastID)
+			err = cmp.Or(err, o.store(tx))
+		}
+	}
+	return err
+}
+
+// CheckDowngrade returns mail.Conflict once an account has begun to move. An older build would open a closed account,
+// and cannot read the mail that a move has brought here.
+func (r Reader) CheckDowngrade() error {
+	for _, prefix := range []string{outgoingPrefix, incomingPrefix} {
+		if found, err := kv.Any(r.R, kv.Prefix(prefix)); found || err != nil {
+			return cmp.Or(err, conflictf("cannot downgrade, because accounts have been moved between clusters"))
+		}
+	}
+	return nil
+}
