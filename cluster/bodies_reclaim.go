@@ -23,6 +23,9 @@ const (
 	// After a pass of ReclaimOffloaded, the next one waits this many times as long as the pass took.
 	offloadPauseFactor = 2
 
+	// offloadCompactInterval is the minimum time between its compactions, each of which flushes the state store.
+	offloadCompactInterval = 10 * time.Second
+
 	// ReclaimOffloaded releases a segment if at most one part in this many is live. The mail of a fuller segment is
 	// probably uploaded next, so copying it out would be wasted.
 	offloadLiveDivisor = 16
@@ -37,8 +40,9 @@ func (n *bodies) ReclaimOffloaded() {
 	}
 }
 
-// reclaimOffloaded releases the retained segments that are nearly empty, and compacts the state store.
-func (n *bodies) reclaimOffloaded() {
+// reclaimOffloaded releases the retained segments that are nearly empty and, if compact is set, compacts the state
+// store.
+func (n *bodies) reclaimOffloaded(compact bool) {
 	mustStop := func() bool { return n.ctx.Err() != nil || n.Failed() != nil || n.ResourceShortage() != nil }
 	req := trimRequest{offloaded: true, complete: make(chan bool, 1)}
 	select {
@@ -46,7 +50,7 @@ func (n *bodies) reclaimOffloaded() {
 		<-req.complete
 	case <-n.stop:
 	}
-	if !mustStop() && !n.streams.hasOpen() {
+	if compact && !mustStop() && !n.streams.hasOpen() {
 		n.compactBodies(mustStop)
 	}
 }
@@ -86,6 +90,7 @@ func (n *bodies) reclaimLoop() {
 	ticker := time.NewTicker(reclaim.Interval)
 	defer ticker.Stop()
 	n.deletions.Add(reclaim.Everything, 0)
+	var compacted time.Time
 	// Each of these is nil during its pause, after which the other channel of the pair fires.
 	offloadWake, offloadPause := n.offloadWake, (<-chan time.Time)(nil)
 	reclaimWake, reclaimPause := n.reclaimWake, (<-chan time.Time)(nil)
@@ -104,7 +109,10 @@ func (n *bodies) reclaimLoop() {
 			}
 		case <-offloadWake:
 			start := time.Now()
-			n.reclaimOffloaded()
+			compact := start.Sub(compacted) >= offloadCompactInterval
+			if n.reclaimOffloaded(compact); compact {
+				compacted = time.Now()
+			}
 			offloadWake, offloadPause = nil, time.After(offloadPauseFactor*time.Since(start))
 		case <-offloadPause:
 			offloadWake = n.offloadWake

@@ -105,6 +105,12 @@ func (a *access) result() (checked bool, err error) {
 
 // check reads the marker, and returns an error unless it belongs to the cluster's store.
 func (a *access) check(ctx context.Context, record body.ObjectStore) (objstore.Store, marker, error) {
+	return a.checkOrAwait(ctx, record, false)
+}
+
+// checkOrAwait is like check. If isNew is set, a missing marker leaves the result open, because Enable writes the
+// marker after the record.
+func (a *access) checkOrAwait(ctx context.Context, record body.ObjectStore, isNew bool) (objstore.Store, marker, error) {
 	store, err := a.current()
 	var m marker
 	if err == nil {
@@ -113,6 +119,10 @@ func (a *access) check(ctx context.Context, record body.ObjectStore) (objstore.S
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if store != a.store || errors.Is(err, context.Canceled) {
+		return store, m, err
+	}
+	if isNew && errors.Is(err, errNoMarker) && store.String() == record.Location {
+		a.checked, a.err, a.foreign = false, nil, false
 		return store, m, err
 	}
 	a.checked, a.err = true, err

@@ -18,8 +18,8 @@ const (
 	requestedLiveShare = 0.8
 
 	// Small packs are merged once there are enough of them.
-	smallPackBytes = 2 << 20
-	minSmallPacks  = 32
+	smallPackDivisor = 8
+	minSmallPacks    = 32
 
 	maxRewritesPerStep = 256 // packs
 	damageRetry        = time.Hour
@@ -37,6 +37,11 @@ func isSparse(p body.Pack, share float64) bool {
 	return p.FirstDeletion != 0 && float64(p.LiveBytes) < share*float64(p.Size)
 }
 
+// isSmall reports whether p is far below each limit of a pack.
+func isSmall(p body.Pack) bool {
+	return p.Size < packBytes/smallPackDivisor && p.DataBytes < maxPackData/smallPackDivisor && p.Chunks < body.MaxPackChunks/smallPackDivisor
+}
+
 // step rewrites some of the packs that are due.
 func (c *compactor) step(ctx context.Context) (more bool, err error) {
 	cfg, now := c.access.config(), c.cluster.Now()
@@ -51,7 +56,7 @@ func (c *compactor) step(ctx context.Context) (more bool, err error) {
 			list = &overdue
 		case isSparse(p, autoLiveShare) && age >= cfg.grace(): // until then, its queue may be draining
 			list = &sparse
-		case p.Size < smallPackBytes && p.Damage == "":
+		case isSmall(p) && p.Damage == "":
 			list = &small
 		default:
 			continue

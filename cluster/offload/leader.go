@@ -27,6 +27,7 @@ const (
 type failure struct {
 	err   error
 	since time.Time
+	last  time.Time
 }
 
 // leader is the background work of one term of leadership.
@@ -89,13 +90,17 @@ func (l *leader) lastMembers() []MemberStatus {
 // repeat calls step until ctx ends: at once if it has more work, and with growing delays while it fails.
 func (l *leader) repeat(ctx context.Context, t task, step func(context.Context) (more bool, err error)) {
 	for delay := time.Duration(0); host.Sleep(ctx, delay) == nil && ctx.Err() == nil; {
+		before, _ := l.record() // step reports an error
 		more, err := step(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+		if after, _ := l.record(); after.Mode != before.Mode { // the work is no longer wanted
+			more, err = true, nil
+		}
 		l.report(t, err)
 		switch {
-		case isMisconfigured(err) || mail.KindOf(err) == mail.Limit:
+		case mail.KindOf(err) == mail.Conflict || t == taskRenew && (isMisconfigured(err) || mail.KindOf(err) == mail.Limit):
 			delay = recheckInterval
 		case err != nil:
 			delay = min(max(2*delay, l.deps.PollInterval), maxRetryDelay)
@@ -124,7 +129,7 @@ func (l *leader) report(t task, err error) {
 	if f.err == nil {
 		f.since = time.Now()
 	}
-	f.err = err
+	f.err, f.last = err, time.Now()
 }
 
 // move uploads or recalls some bodies.
@@ -194,8 +199,9 @@ func (l *leader) requestCompaction() {
 }
 
 func (l *leader) progress() Progress {
+	lease := l.owner.current()
 	p := Progress{
-		Owner:        l.owner.current() != nil,
+		Owner:        lease != nil,
 		WaitingBytes: l.uploader.waitingBytes.Load(),
 		Unreadable:   int(l.uploader.unreadable.Load() + l.drainer.unreadable.Load()),
 		DrainedBytes: l.drainer.drainedBytes.Load(),
@@ -205,9 +211,10 @@ func (l *leader) progress() Progress {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, f := range l.failures {
+	for t, f := range l.failures {
 		switch {
 		case f.err == nil || p.Error != "":
+		case task(t) == taskRenew && lease != nil && !lease.renewed.Before(f.last): // an operator's request has renewed it
 		case mail.KindOf(f.err) == mail.Limit:
 			p.Paused = f.err.Error()
 		default:

@@ -36,10 +36,13 @@ type owner struct {
 	*base
 	lock  chan struct{} // capacity 1; held while the marker or body.ObjectStore is changed
 	lease atomic.Pointer[lease]
+	start atomic.Pointer[ownerStart] // nil until Service.Run is called
+}
 
-	// When the node became ready, and body.ObjectStore.NextToken at that time.
-	started    time.Time
-	startToken string
+// ownerStart is when the node became ready, and body.ObjectStore.NextToken at that time.
+type ownerStart struct {
+	at    time.Time
+	token string
 }
 
 func (o *owner) acquire(ctx context.Context) (release func(), err error) {
@@ -88,8 +91,9 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 		return nil, err
 	}
 	// A copy of a running server's data directory has valid tokens at first, so wait for the original to replace them.
-	wait := leaseTime - max(time.Since(o.started), time.Since(m.Renewed))
-	if record.NextToken == o.startToken && o.lease.Load() == nil && !m.Released && wait > 0 {
+	start := o.start.Load()
+	wait := leaseTime - max(time.Since(start.at), time.Since(m.Renewed))
+	if record.NextToken == start.token && o.lease.Load() == nil && !m.Released && wait > 0 {
 		return nil, mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s after the restart, to make sure that no copy of this cluster is using it", store, leaseTime))
 	}
 	next := record

@@ -199,7 +199,7 @@ func (s *Service) Check(ctx context.Context) error {
 // Run does the background work until ctx is canceled. Without settings it does nothing.
 func (s *Service) Run(ctx context.Context) error {
 	record, _ := s.record() // the loops report an error
-	s.owner.started, s.owner.startToken = time.Now(), record.NextToken
+	s.owner.start.Store(&ownerStart{time.Now(), record.NextToken})
 	var wg sync.WaitGroup
 	wg.Go(func() { s.watch(ctx) })
 	wg.Go(func() { s.monitorAccess(ctx) })
@@ -298,7 +298,8 @@ func (s *Service) monitorAccess(ctx context.Context) {
 			}
 			isDue := !checked || record.ID != storeID || time.Since(last) >= interval && (err != nil || s.leader.Load() == nil)
 			if record.Mode != body.StoreOff && isDue {
-				s.access.check(ctx, record) // stores its result
+				isNew := record.Token == "" && s.cluster.Now().Sub(record.Since) < requestTimeout
+				s.access.checkOrAwait(ctx, record, isNew) // stores its result
 				last, storeID = time.Now(), record.ID
 			}
 		}

@@ -68,12 +68,12 @@ func (u *uploader) step(ctx context.Context, members []MemberStatus) (more bool,
 	}
 	err = u.backlog.fill(u.cluster.Spool(), cutoff{u.ages.olderThan(age), u.cluster.Now().Add(-age)}, u.cluster.AppliedIndex())
 	u.waitingBytes.Store(u.backlog.bytes)
-	if i := slices.IndexFunc(members, func(m MemberStatus) bool { return m.Misconfigured }); i >= 0 && !urgent {
-		return false, conflict("no bodies are moved while node %s cannot read them: %s", members[i].Node, members[i].Error)
-	}
 	l := u.owner.current()
 	if l == nil { // the renewal reports why
 		return false, err
+	}
+	if i := slices.IndexFunc(members, func(m MemberStatus) bool { return m.Misconfigured && m.Node != u.deps.Node }); i >= 0 && !urgent {
+		return false, conflict("no bodies are moved while node %s cannot read them: %s", members[i].Node, members[i].Error)
 	}
 	groups := u.split(age)
 	if len(groups) == 0 {
@@ -100,7 +100,7 @@ func (u *uploader) split(age time.Duration) (groups [][]candidate) {
 	})
 	for len(chunks) > 0 {
 		size, full := fillPack(chunks, u.budget)
-		if !full && len(groups) > 0 { // the new order has left a remainder
+		if _, half := fillPack(chunks, u.budget/2); !full && !half && len(groups) > 0 { // the new order has left a remainder
 			u.putBack(chunks)
 			break
 		}
