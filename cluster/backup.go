@@ -13,7 +13,6 @@ import (
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/dump"
-	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/mail"
 )
@@ -127,16 +126,8 @@ func (s *streamTracker) checkEpoch(epoch uint64) error {
 	return nil
 }
 
-// openStream returns a point-in-time copy of the state as a stream; see dump.NewStream.
-func (n *bodies) openStream(excludePrefixes ...string) (*dump.Stream, error) {
-	src, err := n.streamSource(false)
-	if err != nil {
-		return nil, err
-	}
-	return dump.NewStream(src, excludePrefixes...)
-}
-
-// openFollowerStream is like openStream, but for a follower. It uses the newest format that all members can read.
+// openFollowerStream returns a point-in-time copy of the state as a stream for a follower. It uses the newest format
+// that all members can read.
 func (n *bodies) openFollowerStream() (*dump.Stream, error) {
 	protocol, err := n.CommonProtocol()
 	if err != nil {
@@ -188,8 +179,8 @@ const backupBufferBytes = 256 << 10
 // includes every change acknowledged before the call if this node is the leader or the caller has called Barrier.
 // It is encrypted if the node uses encryption at rest. Backup returns an error if ctx is done first.
 //
-// The member records and the private key of the cluster CA are omitted. A restored node starts a new cluster, and a
-// stolen backup must not give access to this one.
+// The member records, the private key of the cluster CA and the records of the object store are omitted. A restored
+// node starts a new cluster, and a stolen backup must not give access to this one.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (dump.Info, error) {
 	stream, _, err := n.OpenBackup()
 	if err != nil {
@@ -227,9 +218,9 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 	if err := n.Failed(); err != nil {
 		return nil, 0, err
 	}
-	stream, err := n.openStream(membership.Prefix)
+	stream, err := n.openBackupStream()
 	for retries := 0; retries < maxDropRetries && n.dropDamage(err); retries++ {
-		stream, err = n.openStream(membership.Prefix)
+		stream, err = n.openBackupStream()
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("copy the state: %w", err)
@@ -243,15 +234,16 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 // encryptedBackup is the BackupReader of an encrypted backup.
 type encryptedBackup struct {
 	*io.PipeReader
-	done chan struct{}
-	info dump.Info // valid after done is closed
+	stream *dump.Stream
+	done   chan struct{}
+	info   dump.Info // valid after done is closed
 }
 
 // encryptBackup encrypts a stream. It also validates the stream as a restore would, because the client that fetches
 // the backup may not have the key to do so.
 func encryptBackup(stream *dump.Stream, keys *atrest.Keys, key atrest.Key) *encryptedBackup {
 	r, w := io.Pipe()
-	s := &encryptedBackup{PipeReader: r, done: make(chan struct{})}
+	s := &encryptedBackup{PipeReader: r, stream: stream, done: make(chan struct{})}
 	go func() {
 		defer close(s.done)
 		enc, err := keys.Seal(w, key)
@@ -274,7 +266,7 @@ func (s *encryptedBackup) Info() dump.Info {
 
 // Close implements io.Closer.
 func (s *encryptedBackup) Close() error {
-	err := s.PipeReader.Close()
+	err := errors.Join(s.PipeReader.Close(), s.stream.Close()) // the stream may be waiting for the object store
 	<-s.done
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/objscan"
 	"bsmtpd/cluster/repository"
 )
 
@@ -24,14 +25,30 @@ func (n *Node) backupSnapshot(pinLog bool) (dump.Source, error) {
 		return dump.Source{}, err
 	}
 	if pinLog {
-		return n.streamSource(false)
+		src, err := n.streamSource(false)
+		src.Objects = n.ObjectReader()
+		return src, err
 	}
 	epoch := n.streams.currentEpoch()
 	return dump.Source{
-		Snapshot: n.db.Snapshot(), Live: n.db, Log: bodystore.New(n.logs.WAL, n.retained, n.reportDamage),
+		Snapshot: n.db.Snapshot(), Live: n.db, Log: bodystore.New(n.logs.WAL, n.retained, n.reportDamage), Objects: n.ObjectReader(),
 		CheckValid: func() error { return n.streams.checkEpoch(epoch) },
 		OnClose:    func(bool) {},
 	}, nil
+}
+
+// openBackupStream returns the stream of a backup file.
+func (n *Node) openBackupStream() (*dump.Stream, error) {
+	src, err := n.backupSnapshot(true)
+	if err != nil {
+		return nil, err
+	}
+	return dump.NewStream(src, membership.Prefix)
+}
+
+// ObjectReader returns a reader for remote chunks that bypasses the cache.
+func (n *Node) ObjectReader() *objscan.Reader {
+	return &objscan.Reader{Objects: objscan.Objects{Store: n.opts.ObjectStore, Check: n.opts.CheckObjectStore}, Live: n.Spool().Bodies()}
 }
 
 // BackupKeyring returns the operator's current keys, for reading a backup.

@@ -304,3 +304,12 @@ func TestOpenStreamPinsLog(t *testing.T) {
 		t.Error("the log is still not cut")
 	}
 }
+
+// openStream returns a point-in-time copy of the state as a stream; see dump.NewStream.
+func (n *bodies) openStream(excludePrefixes ...string) (*dump.Stream, error) {
+	src, err := n.streamSource(false)
+	if err != nil {
+		return nil, err
+	}
+	return dump.NewStream(src, excludePrefixes...)
+}

@@ -20,10 +20,14 @@
 //	leadership     transfers leadership on request, from any member
 //	link           TLS transport between nodes
 //	logadapter     passes the log output of Pebble and Raft to slog
+//	lostmail       names the messages whose bodies are unreadable
 //	machine        the state machine: applies commands identically on every replica
 //	membership     member records and join tokens
 //	migrate        data directory upgrades and downgrades, and the index of all such code
 //	objcache       reads message bodies from the object store, with a cache and prefetching
+//	objimport      writes the bodies of a backup to a new object store during a restore
+//	objrepair      records missing and corrupt objects, and restores their mail from backups
+//	objscan        reads remote bodies in bulk, for backups and verification
 //	offload        moves message bodies to an object store and back
 //	pack           many chunks in one immutable object, compressed, encrypted and readable by range
 //	partial        restores one account, folder or message from a backup into the running cluster

@@ -59,6 +59,10 @@ type Options struct {
 	// possibly before Open returns.
 	RPCHandlers map[string]http.Handler
 
+	// CheckObjectStore returns an error unless ObjectStore is reachable and is the cluster's. Backups need it to read
+	// remote chunks.
+	CheckObjectStore func(context.Context) error
+
 	// NotReady returns the reasons why this node should receive no traffic, for SelfStatus.
 	NotReady func() []string
 	// Warnings returns the warnings that SelfStatus reports in addition to Node.Warnings. It may be nil.

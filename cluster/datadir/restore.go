@@ -39,7 +39,14 @@ type RestoreOptions struct {
 	// SuspendDelivery suspends all delivery until the operator resumes it. Mail that was delivered after the backup
 	// was made would otherwise be delivered again as soon as the node starts.
 	SuspendDelivery bool
+
+	// Bodies, if not nil, stores the chunks that RestoreParts receives apart from the stream. It is called once the
+	// state has all other records.
+	Bodies BodyImporter
 }
+
+// BodyImporter adds body chunks to the state of the new cluster with the given ID.
+type BodyImporter func(db *kv.Store, cluster string, now mail.Time, chunks ChunkSource) error
 
 // Restore creates a data directory from the output of cluster.Node.Backup. The result is the only node of a new
 // cluster, with all mail, accounts and settings, but no member records. An incomplete or damaged backup is rejected
@@ -124,7 +131,11 @@ func removePartialRestore(fsys host.FS, dir string, created bool) error {
 
 func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSource) error {
 	firstChunk, _ := body.ChunkKeyRange()
-	return createSingleNode(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
+	id, imported := SingleNodeIdentity(h, o.Node, o.Now), chunks
+	if o.Bodies != nil {
+		chunks = nil
+	}
+	return createNode(h, o, id, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
 		meta := snapshots.SingleNodeMeta(o.Node, in.Header.Applied, in.Header.Term)
 		err := db.Replace(scratch, func(put func(key, value []byte) error) error {
 			return in.Import(LocalRecords(originOf(meta)), func(key, value []byte) error {
@@ -137,6 +148,9 @@ func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSo
 				if bytes.HasPrefix(key, []byte(membership.Prefix)) {
 					return nil
 				}
+				if body.RemoteKeys().Contains(key) { // the new cluster would share the objects of the old one
+					return mail.Fail(mail.Denied, "this is a snapshot that refers to an object store, not a complete backup")
+				}
 				return put(key, value)
 			})
 		})
@@ -145,6 +159,9 @@ func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSo
 		}
 		if err == nil && o.SuspendDelivery {
 			err = suspendDelivery(db, max(o.Now, in.Header.Now))
+		}
+		if err == nil && o.Bodies != nil {
+			err = o.Bodies(db, id.Cluster, max(o.Now, in.Header.Now), imported)
 		}
 		return meta, err
 	})
@@ -171,10 +188,14 @@ type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 
 // createSingleNode makes the data directory of the only node of a new cluster. It writes the identity last.
 func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
+	return createNode(h, o, SingleNodeIdentity(h, o.Node, o.Now), fill)
+}
+
+// createNode is createSingleNode with a given identity.
+func createNode(h host.Host, o RestoreOptions, id Identity, fill stateFiller) error {
 	if err := beginRestore(h, o.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
 	}
-	id := SingleNodeIdentity(h, o.Node, o.Now)
 	keyStore, err := Unlock(h, o.Dir, id, o.Keyring)
 	if err == nil {
 		_, err = keyStore.Apply(o.Keyring, false, func() error { id.Format = FormatEncrypted; return nil })

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"cmp"
+	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 
 	"github.com/hashicorp/raft"
@@ -86,10 +88,21 @@ const (
 // or empty to accept the name in identity.json. progress may be nil. Problems are listed in the report; an error
 // means that the checks could not run.
 func Verify(h host.Host, dir, node string, keyring atrest.Keyring, progress func(phase string, done int64)) (*Report, error) {
-	if progress == nil {
-		progress = func(string, int64) {}
+	return VerifyWith(context.Background(), h, dir, node, keyring, VerifyOptions{Progress: progress})
+}
+
+// VerifyOptions configures VerifyWith.
+type VerifyOptions struct {
+	Progress func(phase string, done int64) // may be nil
+	Objects  ObjectOpener                   // if nil, no object is read
+}
+
+// VerifyWith is like Verify, but can also read the mail in the object store. ctx limits only that.
+func VerifyWith(ctx context.Context, h host.Host, dir, node string, keyring atrest.Keyring, o VerifyOptions) (*Report, error) {
+	if o.Progress == nil {
+		o.Progress = func(string, int64) {}
 	}
-	v := &verifier{host: h, report: &Report{Dir: dir}, progress: progress}
+	v := &verifier{host: h, report: &Report{Dir: dir}, progress: o.Progress}
 	id, fresh, err := LoadIdentity(h, dir, node, false)
 	if permErr := host.ExplainPermissionError(h.FS, dir, err); permErr != nil {
 		return nil, permErr
@@ -122,6 +135,7 @@ func Verify(h host.Host, dir, node string, keyring atrest.Keyring, progress func
 	v.checkFiles(id, db, err)
 	if db != nil {
 		v.checkRecords(db)
+		v.checkObjects(ctx, body.Reader{R: db}, o.Objects)
 	}
 	return v.report, nil
 }

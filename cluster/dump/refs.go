@@ -127,6 +127,7 @@ func (src Source) ReadChunk(ref ChunkRef) ([]byte, error) {
 type record struct {
 	key, value []byte
 	omitted    bool
+	lost       bool // the value stands for an unreadable remote chunk
 }
 
 // omits returns the encoded reference for a record that the stream omits, and nil for any other.

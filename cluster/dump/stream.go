@@ -2,6 +2,7 @@ package dump
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -13,6 +14,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/objscan"
 	"bsmtpd/cluster/prefetch"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -38,6 +40,9 @@ type Source struct {
 	// called twice for each chunk, and must return the same result.
 	Omit func(ChunkRef) bool
 
+	// Objects, if not nil, makes the stream a self-contained backup (remote.go).
+	Objects *objscan.Reader
+
 	CheckValid func() error        // fails if a state replacement has invalidated Snapshot
 	OnClose    func(complete bool) // called by Close; complete means that the stream reached its end
 }
@@ -48,6 +53,9 @@ type Stream struct {
 	Header   Header
 	src      Source
 	excluded []string // key prefixes to omit
+
+	ctx    context.Context // for reads from the object store
+	cancel context.CancelFunc
 
 	next    func() (record, bool)
 	stop    func()
@@ -71,6 +79,9 @@ var _ io.ReadCloser = (*Stream)(nil)
 // legacyFormat. After an error the source is closed.
 func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	s = &Stream{src: src, excluded: excluded, sum: sha256.New(), stop: func() {}, sem: make(chan struct{}, 1)}
+	if s.ctx, s.cancel = context.WithCancel(context.Background()); src.Objects != nil {
+		s.excluded = append(slices.Clone(excluded), string(body.RemoteKeys().From))
+	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Close())
@@ -92,8 +103,18 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	if err != nil {
 		return s, err
 	}
+	records := src.records(prefetched, &s.scanErr)
+	if s.inlinesRemote() {
+		if s.Header.Bytes, err = s.measureRemote(); err != nil {
+			return s, err
+		}
+	}
+	hasRemote := s.Header.Bytes > 0
+	if hasRemote {
+		records = s.withRemote(records, &s.scanErr)
+	}
 	for k, v := range src.Snapshot.ScanSizes([]byte{0}, []byte{0xff}, body.LogPosBytes, &err) {
-		if !s.includes(k) || prefetched.Contains(k) {
+		if !s.includes(k) || prefetched.Contains(k) || hasRemote && s.isShadowed(k) {
 			continue
 		}
 		if err := s.probe(k, v); err != nil {
@@ -116,7 +137,7 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.next, s.stop = iter.Pull(src.records(prefetched, &s.scanErr))
+	s.next, s.stop = iter.Pull(records)
 	s.add(s.Header.Encode())
 	return s, nil
 }
@@ -207,15 +228,20 @@ func (s *Stream) addRecord(r record) error {
 	if r.omitted {
 		kind, inLog = kindRef, false
 	}
+	inLog = inLog && !r.lost
 	var chunk []byte
 	if inLog {
 		length = 1 + int(pos.Len)
 		var err error
-		if chunk, err = s.src.readFromLog(k, pos); err != nil {
+		if chunk, err = s.src.readFromLog(k, pos); chunk == nil && err == nil {
+			ref, _ := RefOf(k, kv.SizedValue{Len: len(v), Bytes: v})
+			chunk, err = s.src.ReadUploaded(s.ctx, ref)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if inLog && chunk == nil {
+	if inLog && chunk == nil || r.lost {
 		kind = kindLost
 		s.lostChunks++
 	}
@@ -258,6 +284,7 @@ func (src Source) readFromLog(key []byte, pos body.LogPos) ([]byte, error) {
 
 // Close implements io.Closer. It may be called at any time and waits for a Read.
 func (s *Stream) Close() error {
+	s.cancel()
 	s.sem <- struct{}{}
 	defer func() { <-s.sem }()
 	if s.closed {

@@ -135,6 +135,8 @@ func restoreMail(tx *txn, c RestoreMail, data []byte) ([]mail.ID, error) {
 const (
 	BackupView  = "backup view"
 	BackupPrune = "backup prune"
+
+	ObjectsRestore = "objects restore"
 )
 
 // AuditBackup is the command that writes an audit record about the use of a backup repository.

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/repository"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 )
 
@@ -28,6 +29,8 @@ type comparison struct {
 	progress     func(Progress)
 
 	liveDigests map[spool.BodyID]digest // zero for an unreadable body
+
+	inDamagedObjects int // matched copies whose packs are marked as damaged
 }
 
 type digest [sha256.Size]byte
@@ -77,7 +80,8 @@ func pair[K comparable](backup, live []*mailCopy, backupKey, liveKey func(*mailC
 	}
 }
 
-// matchByID matches the messages that have kept their identity. A selected one counts only if it is still readable.
+// matchByID matches the messages that have kept their identity. A selected one counts only if it is still readable,
+// or is in the object store.
 func (c *comparison) matchByID(ctx context.Context) error {
 	type identity struct {
 		id, body mail.ID
@@ -87,7 +91,10 @@ func (c *comparison) matchByID(ctx context.Context) error {
 	}
 	key := func(m *mailCopy) identity { return identity{m.msg.ID, m.msg.Body, m.msg.Arrived, m.bodySize, m.to} }
 	pair(c.backup, c.live, key, key)
-	matched := filter(c.live, func(l *mailCopy) bool { return l.match != nil && l.match.selected })
+	matched, err := c.withoutRemote(filter(c.live, func(l *mailCopy) bool { return l.match != nil && l.match.selected }))
+	if err != nil {
+		return err
+	}
 	readable, err := c.digestLive(ctx, matched)
 	if len(readable) == len(matched) || err != nil {
 		return err
@@ -98,6 +105,28 @@ func (c *comparison) matchByID(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// withoutRemote returns the copies whose bodies are entirely local, and counts the others that are in damaged objects.
+// Those must not be restored as new messages, because they become readable again when their objects are repaired.
+func (c *comparison) withoutRemote(copies []*mailCopy) (local []*mailCopy, err error) {
+	bodies := c.stored.Bodies()
+	for _, l := range copies {
+		remote, damaged := false, false
+		for chunk := range bodies.RemoteChunksOf(l.msg.Body, &err) {
+			p, _ := bodies.Pack(chunk.Pack) // only for the note
+			remote, damaged = true, damaged || p != nil && p.Damage != ""
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case damaged:
+			c.inDamagedObjects++
+		case !remote:
+			local = append(local, l)
+		}
+	}
+	return local, nil
 }
 
 // matchByBody matches copies with the same body and recipient, first those that are also in the same folder.
@@ -171,11 +200,17 @@ func (c *comparison) digestLive(ctx context.Context, copies []*mailCopy) ([]*mai
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+		if i%readAhead == 0 {
+			c.prefetch(byBody[i:min(i+2*readAhead, len(byBody))])
+		}
 		var d digest
-		body, err := c.stored.OpenBody(l.msg.Body)
+		r, err := c.stored.OpenBody(l.msg.Body)
 		if err == nil {
-			d, err = digestOf(body)
-			body.Close()
+			d, err = digestOf(r)
+			r.Close()
+		}
+		if body.IsRemoteError(err) { // restoring the message could duplicate it
+			return nil, errorf(mail.Unavailable, `cannot compare the backup with message %s: %v; try again when "bsmtpd objects verify" finds no problem`, l.msg.ID, err)
 		}
 		if err != nil && !isUnreadable(err) {
 			return nil, err
@@ -184,6 +219,15 @@ func (c *comparison) digestLive(ctx context.Context, copies []*mailCopy) ([]*mai
 		c.progress(Progress{Phase: "comparing", Messages: i + 1, TotalMessages: len(copies)})
 	}
 	return filter(copies, func(l *mailCopy) bool { return c.liveDigests[l.msg.Body] != digest{} }), nil
+}
+
+// prefetch starts to fetch the remote bodies of copies in the cluster.
+func (c *comparison) prefetch(copies []*mailCopy) {
+	var ids []spool.BodyID
+	for _, l := range copies {
+		ids = append(ids, l.msg.Body)
+	}
+	c.stored.Bodies().Prefetch(ids)
 }
 
 // digestBackup reads the bodies of copies in the backup, or the messages as they are delivered. It passes the zero

@@ -84,6 +84,9 @@ func (j *job) run(ctx context.Context) (err error) {
 	if err := c.run(ctx, j.source); err != nil {
 		return err
 	}
+	if c.inDamagedObjects > 0 {
+		j.result.notef(`%d of the messages that are present are in damaged objects; repair them with "bsmtpd objects restore"`, c.inDamagedObjects)
+	}
 	missing := j.countPresent()
 	placements, err := j.restoreFolders(ctx, missing)
 	if err != nil {

@@ -92,7 +92,7 @@ type bodyPass struct {
 // copyBodies is the first pass. It adds the index of what it has packed to the bases.
 func (c *creation) copyBodies(ctx context.Context) error {
 	c.progress.begin(phaseBodies, 0)
-	c.bases.rewind(ctx)
+	c.rewind(ctx)
 	p := bodyPass{index: newIndexWriter(ctx, c.out)}
 	for round, again := 0, true; again && round < maxRounds; round++ {
 		before := p.index.bytes
@@ -116,7 +116,7 @@ func (c *creation) backlogIsBetween(from []byte, low, high int64) (bool, error) 
 	}
 	var backlog int64
 	err := c.withSnapshot(func(s dump.Source) (err error) {
-		for ref := range dump.Chunks(s.Snapshot, from, &err) {
+		for ref := range dump.AllChunks(s.Snapshot, from, &err) {
 			if backlog += int64(ref.Len); backlog > high {
 				break
 			}
@@ -161,7 +161,7 @@ func (c *creation) copyPage(ctx context.Context, s dump.Source, p *bodyPass) (mo
 		p.last = lastBodyOf(c.manifest.Applied)
 	}
 	listed := 0
-	for ref := range dump.Chunks(s.Snapshot, p.from, &err) {
+	for ref := range dump.AllChunks(s.Snapshot, p.from, &err) {
 		if listed++; ref.Body > p.last || listed > pageChunks || c.out.isFull() {
 			p.from = ref.Key()
 			return ref.Body <= p.last, nil
@@ -177,35 +177,6 @@ func (c *creation) copyPage(ctx context.Context, s dump.Source, p *bodyPass) (mo
 	}
 	p.from = body.ChunkKey(p.last+1, 0)
 	return false, err
-}
-
-// storeChunk returns the location of a chunk, which it adds to the open pack unless a base has it. The entry has no
-// pack if the chunk is unreadable.
-func (c *creation) storeChunk(ctx context.Context, s dump.Source, ref dump.ChunkRef, rewrite *rewritePlan) (e entry, added bool, err error) {
-	if err := c.pacer.step(ctx); err != nil {
-		return e, false, err
-	}
-	m, err := c.bases.find(ref)
-	if err != nil || m.intact && m.conflict == nil && !rewrite.take(m.entry) {
-		return m.entry, false, err
-	}
-	data, err := s.ReadChunk(ref)
-	switch {
-	case err != nil:
-		return e, false, err
-	case data != nil && m.conflict != nil:
-		return e, false, &forkError{m.conflict, ref.Body}
-	case data == nil && m.pack != nil: // the chunk may be readable even if its pack is damaged
-		data, err = c.repo.readChunk(ctx, m.entry, c.out.keys.pack)
-		if err != nil && !isDamage(err) {
-			return e, false, err
-		}
-	}
-	if data == nil {
-		return entry{ChunkRef: ref}, false, nil
-	}
-	e, err = c.out.add(ref, data)
-	return e, true, err
 }
 
 // finishPack starts the upload of the open pack. On a busy node it also waits, so that the pacer counts the upload.
@@ -304,10 +275,10 @@ func (c *creation) writeIndex(ctx context.Context, s dump.Source) (vanished bool
 	if err := c.recordPosition(s); err != nil {
 		return false, err
 	}
-	c.bases.rewind(ctx)
+	c.rewind(ctx)
 	w := newIndexWriter(ctx, c.out)
 	var noRewrite rewritePlan
-	for ref := range dump.Chunks(s.Snapshot, nil, &err) {
+	for ref := range dump.AllChunks(s.Snapshot, nil, &err) {
 		e, _, err := c.storeChunk(ctx, s, ref, &noRewrite)
 		if err == nil {
 			err = w.add(e)
@@ -319,8 +290,7 @@ func (c *creation) writeIndex(ctx context.Context, s dump.Source) (vanished bool
 			return false, err
 		}
 		if e.pack == nil {
-			v, err := s.Live.Get(ref.Key())
-			vanished = vanished || v == nil && err == nil
+			vanished = vanished || !s.Exists(ref.ChunkRef)
 		}
 	}
 	if err != nil {

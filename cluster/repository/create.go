@@ -92,6 +92,7 @@ type creation struct {
 	out      *uploader
 	bases    bases
 	rewrite  rewritePlan
+	ahead    []plannedChunk // the chunks that follow the current one of a pass, if readAhead has run
 	pacer    *pacer
 	progress progressMeter
 
@@ -266,7 +267,7 @@ func (c *creation) commit(ctx context.Context) error {
 		}
 	}
 	if lost := c.manifest.LostChunks; lost > 0 {
-		c.warn(`%d parts of messages are unreadable on node %s and missing from the backup; "bsmtpd backup verify" names the messages`, lost, c.src.Node)
+		c.warn(`%d parts of messages are unreadable on node %s or in the object store, and are missing from the backup; "bsmtpd backup verify" names the messages`, lost, c.src.Node)
 	}
 	return nil
 }

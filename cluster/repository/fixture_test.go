@@ -198,6 +198,7 @@ type server struct {
 	keyring atrest.Keyring
 	rng     *rand.Rand
 	mail    mailSet
+	objects *testObjects
 }
 
 // hostSeed gives each random number generator its own seed.
@@ -247,12 +248,18 @@ func newServer(t *testing.T, keyring atrest.Keyring) *server {
 
 func startServer(t *testing.T, disk *vfs.MemFS, keyring atrest.Keyring, messages mailSet) *server {
 	t.Helper()
+	return startServerWith(t, disk, keyring, messages, newObjects())
+}
+
+func startServerWith(t *testing.T, disk *vfs.MemFS, keyring atrest.Keyring, messages mailSet, objects *testObjects) *server {
+	t.Helper()
 	node, err := cluster.Open(hostOf(disk), cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 256 << 10, LogBytes: 256 << 10, Keyring: keyring,
+		ObjectStore: objects.Store, CheckObjectStore: objects.Check,
 		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), OnFatal: func(error) {}})
 	must(t, err)
 	t.Cleanup(func() { node.Close() })
 	must(t, node.WaitReady(t.Context()))
-	return &server{t: t, disk: disk, node: node, keyring: keyring, rng: newRand(""), mail: maps.Clone(messages)}
+	return &server{t: t, disk: disk, node: node, keyring: keyring, rng: newRand(""), mail: maps.Clone(messages), objects: objects}
 }
 
 // randomBody returns incompressible data after a recognizable start.

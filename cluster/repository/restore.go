@@ -27,7 +27,10 @@ type RestoreOptions struct {
 	SuspendDelivery bool // see datadir.RestoreOptions
 	AllowDamaged    bool // restore even if packs are missing or damaged; their messages are then unreadable
 
+	Bodies datadir.BodyImporter // if nil, the bodies are stored in the data directory
+
 	Progress func(Progress) // may be nil
+	Warn     func(string)   // called before the restore if the disk may be too small; may be nil
 }
 
 // RestoreResult describes a restored data directory.
@@ -41,13 +44,16 @@ type RestoreResult struct {
 // Restore creates a data directory from the backup, like datadir.Restore. The directory is encrypted with the
 // repository's keyring.
 func (b *Reader) Restore(ctx context.Context, h host.Host, o RestoreOptions) (RestoreResult, error) {
+	if err := b.checkSpace(h.FS, o); err != nil {
+		return RestoreResult{}, err
+	}
 	r := restoration{Reader: b, allowDamaged: o.AllowDamaged, progress: progressMeter{report: o.Progress}}
 	r.progress.begin(phaseRestore, b.Backup.BodyBytes)
 	result := RestoreResult{Backup: b.Backup}
 	if b.Backup.Key == "" && b.repo.keyring.ShouldEncrypt() {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("backup %s is not encrypted, so a deliberate change to it would not be detected", b.Backup.ID))
 	}
-	target := datadir.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now, Keyring: b.repo.keyring, SuspendDelivery: o.SuspendDelivery}
+	target := datadir.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now, Keyring: b.repo.keyring, SuspendDelivery: o.SuspendDelivery, Bodies: o.Bodies}
 	var err error
 	result.Info, err = datadir.RestoreParts(h, target, func() (*dump.Reader, error) { return b.openState(ctx) },
 		func(put func(key, value []byte) error) (err error) {

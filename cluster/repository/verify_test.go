@@ -94,7 +94,7 @@ func TestDamagedPackNamesItsMessages(t *testing.T) {
 	must(t, err)
 	s.backup(store)
 	store.edit(store.names("packs/")[0], flipMiddle)
-	want := []repository.Message{{ID: ids[1], Account: "jansen", Queue: string(testQueue), Folder: "Waiting"}}
+	want := []repository.Message{{ID: ids[1], Account: "jansen", Queue: string(testQueue), Folder: "Waiting", Body: ids[1]}}
 
 	result := verify(t, open(t, objstore.ReadOnly(store), s.keyring))
 	if wantWarning(t, result.Warnings, "could not be marked"); !slices.Equal(result.Backups[0].Messages, want) {

@@ -124,8 +124,11 @@ func (a Admin) RecordBackup(ctx context.Context, by string, bytes int64) error {
 }
 
 // Backup implements nodes.Cluster.
-func (a Admin) Backup(context.Context) (io.ReadCloser, int64, error) {
+func (a Admin) Backup(ctx context.Context) (io.ReadCloser, int64, error) {
 	r, size, err := a.OpenBackup()
+	if err == nil {
+		context.AfterFunc(ctx, func() { r.Close() }) // ends a read that waits for the object store
+	}
 	return backupReader{r}, size, err
 }
 

@@ -167,6 +167,9 @@ func (m *remoteModel) Check(*rapid.T) {
 	if got, totalsErr := m.bodies().RemoteTotals(); got != want || errors.Join(err, totalsErr) != nil {
 		m.Fatalf("the totals are %+v, %v, %v; want %+v", got, err, totalsErr, want)
 	}
+	if faults := m.faults(); faults != "" {
+		m.Fatal(faults)
+	}
 }
 
 // Bodies stay readable however uploads, rewrites, recalls and deletions interleave, and nothing is left at the end.

@@ -56,12 +56,17 @@ func (w Writer) checkUpload(chunks int) error {
 	return nil
 }
 
-func (w Writer) reserve(id ChunkID, p PackNumber) error {
-	count, err := readRefCount(w.Tx, id.Body)
+// CanUpload reports whether BeginPack would reserve a local chunk.
+func (r Reader) CanUpload(id ChunkID) (bool, error) {
+	count, err := readRefCount(r.R, id.Body)
 	if isCorrupt(err) {
-		return nil
+		return false, nil
 	}
-	if err != nil || count.StagedUntil != 0 || id.N < 0 || id.N >= count.Chunks {
+	return err == nil && count.StagedUntil == 0 && id.N >= 0 && id.N < count.Chunks, err
+}
+
+func (w Writer) reserve(id ChunkID, p PackNumber) error {
+	if ok, err := w.reader().CanUpload(id); !ok {
 		return err
 	}
 	v, err := w.Tx.Get(remoteKey(id))

@@ -1,8 +1,10 @@
 package body
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
+	"iter"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -31,10 +33,11 @@ type bodyRefs struct {
 }
 
 // Verify checks each body against its references, and returns the number and total size of the bodies. To bound
-// memory use, it processes them in batches in order of ID, and enumerates the references again for each batch.
+// memory use, it processes them in batches in order of ID, and enumerates the references again for each batch. It
+// checks the records of remote chunks, but reads no object.
 func (r Reader) Verify(opts VerifyOptions) (bodies, bytes int64, err error) {
 	v := &verifier{Reader: r, VerifyOptions: opts}
-	err = v.run()
+	err = errors.Join(v.run(), v.verifyRemote())
 	return v.bodies, v.bytes, err
 }
 
@@ -100,7 +103,33 @@ func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error
 		upper = appendUint64([]byte(chunkPrefix), uint64(below))
 	}
 	var b storedBody
-	var err error
+	var err, remoteErr error
+	add := func(id ID, size int64, readErr error) error {
+		if id != b.id {
+			if err := v.compareBody(b, refsByID); err != nil {
+				return err
+			}
+			b = storedBody{id: id}
+		}
+		b.chunks++
+		b.size += size
+		b.readErr = cmp.Or(b.readErr, readErr)
+		return nil
+	}
+	next, stop := iter.Pull(v.RemoteChunks(ChunkID{Body: from}, &remoteErr))
+	defer stop()
+	remote, more := next()
+	addRemoteBelow := func(id ID) error {
+		for ; more && remote.Body < id; remote, more = next() {
+			if err := add(remote.Body, int64(remote.Len), v.checkRemoteChunk(remote)); err != nil {
+				return err
+			}
+		}
+		if isCorrupt(remoteErr) { // verifyRemote reports it
+			return nil
+		}
+		return remoteErr
+	}
 	for k, value := range v.R.Scan(lower, upper, &err) {
 		v.OnRecord()
 		k := k[len(chunkPrefix):]
@@ -108,22 +137,22 @@ func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error
 			v.ReportLeak("the key of a body chunk is damaged: %q", chunkPrefix+string(k))
 			continue
 		}
-		if id := ID(binary.BigEndian.Uint64(k)); id != b.id {
-			if err := v.compareBody(b, refsByID); err != nil {
-				return err
-			}
-			b = storedBody{id: id}
-		}
-		size, err := v.checkChunk(value)
-		b.chunks++
-		b.size += size
-		if b.readErr == nil {
-			b.readErr = err
+		id := ID(binary.BigEndian.Uint64(k))
+		size, readErr := v.checkChunk(value)
+		if err := errors.Join(addRemoteBelow(id), add(id, size, readErr)); err != nil {
+			return err
 		}
 	}
+	err = errors.Join(err, addRemoteBelow(below))
 	if err := errors.Join(err, v.compareBody(b, refsByID)); err != nil {
 		return err
 	}
+	v.reportMissing(refsByID)
+	return nil
+}
+
+// reportMissing reports the references that remain after a scan.
+func (v *verifier) reportMissing(refsByID map[ID]bodyRefs) {
 	missing := make([]ID, 0, len(refsByID))
 	for id := range refsByID { //deterministic: sorted below
 		missing = append(missing, id)
@@ -132,7 +161,6 @@ func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error
 	for _, id := range missing {
 		v.ReportLoss("%s: its body is missing", refsByID[id].owner)
 	}
-	return nil
 }
 
 // compareBody checks one body against its references and deletes it from refsByID.
