@@ -35,6 +35,10 @@ type Service interface {
 	Contents(ctx context.Context, job Job, r wire.ListBackupContents, emit func(wire.BackupContents) error) error
 	// Restore adds an account's missing data to the cluster. If it fails midway, it also returns what it has done.
 	Restore(ctx context.Context, job Job, r wire.RestoreAccount) (*wire.AccountRestored, error)
+	// VerifyObjects checks the object store, and uses no repository. Damage is reported in the result.
+	VerifyObjects(ctx context.Context, job Job, r wire.VerifyObjects) (wire.ObjectsVerified, error)
+	// RestoreObjects restores the mail in damaged objects. If it fails midway, it also returns what it has done.
+	RestoreObjects(ctx context.Context, job Job, r wire.RestoreObjects) (*wire.ObjectsRestored, error)
 }
 
 // Handler serves the backup endpoints.
@@ -66,6 +70,7 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, stateless(op("DELETE", "/jobs/{job}", "cancel-backup-job", "Cancel a backup job that the caller started")), h.cancel)
 	endpoint.Register(a, stateless(op("POST", "/jobs/{job}/store", "serve-backup-store",
 		"Serve a repository to a backup job. The protocol is internal to the command line")), h.exchange)
+	h.registerObjects(a)
 }
 
 func (h *Handler) list(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.BackupList], error) {

@@ -40,6 +40,16 @@ func (c *Client) RestoreAccount(ctx context.Context, r wire.RestoreAccount, onEv
 	return c.runBackupJob(ctx, "/backups/restore", r, onEvent)
 }
 
+// VerifyObjects checks the object store. Damage is reported in the result, not as an error.
+func (c *Client) VerifyObjects(ctx context.Context, r wire.VerifyObjects, onEvent func(wire.BackupEvent) error) error {
+	return c.runBackupJob(ctx, "/objects/verify", r, onEvent)
+}
+
+// RestoreObjects restores the mail in missing or corrupt objects from backups.
+func (c *Client) RestoreObjects(ctx context.Context, r wire.RestoreObjects, onEvent func(wire.BackupEvent) error) error {
+	return c.runBackupJob(ctx, "/objects/restore", r, onEvent)
+}
+
 func (c *Client) runBackupJob(ctx context.Context, path string, request any, onEvent func(wire.BackupEvent) error) error {
 	for event, err := range rows[wire.BackupEvent](ctx, c, http.MethodPost, path, nil, request) {
 		if err != nil || event.Final {

@@ -91,6 +91,9 @@ type BackupEvent struct {
 	Contents *BackupContents  `json:"contents,omitempty"`
 	Restored *AccountRestored `json:"restored,omitempty" doc:"also sent before a problem, if the restore had begun"`
 	Final    bool             `json:"final,omitempty" doc:"the last line of a job that ran to its end"`
+
+	ObjectsVerified *ObjectsVerified `json:"objects_verified,omitempty"`
+	ObjectsRestored *ObjectsRestored `json:"objects_restored,omitempty" doc:"also sent before a problem, if mail had been restored"`
 }
 
 // BackupProgress reports how far a job is.

@@ -115,8 +115,22 @@ func (s *Service) Run(ctx context.Context, ready <-chan struct{}) error {
 // Warnings describes failed scheduled backups.
 func (s *Service) Warnings() []string { return s.schedule.warnings() }
 
-// withRepo runs a job on its repository, and cancels it at shutdown.
-func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(context.Context, Repo, *jobStore) error) (err error) {
+// withRepo runs a job on its repository.
+func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(context.Context, Repo, *jobStore) error) error {
+	return s.runJob(ctx, func(ctx context.Context) (err error) {
+		opened := job.Store
+		if opened == nil {
+			if opened, err = s.configured.open(ctx, s.config()); err != nil {
+				return err
+			}
+		}
+		store, cl := newJobStore(ctx, opened), s.deps.Cluster
+		return run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Progress: job.Progress}, store)
+	})
+}
+
+// runJob runs a job, and cancels it at shutdown.
+func (s *Service) runJob(ctx context.Context, run func(context.Context) error) (err error) {
 	s.mu.Lock()
 	if err = s.stopping.Err(); err == nil {
 		s.running.Add(1)
@@ -127,14 +141,8 @@ func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(contex
 	defer cancel()
 	defer context.AfterFunc(s.stopping, cancel)()
 
-	store := job.Store
-	if err == nil && store == nil {
-		store, err = s.configured.open(ctx, s.config())
-	}
 	if err == nil {
-		store := newJobStore(ctx, store)
-		cl := s.deps.Cluster
-		err = run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Progress: job.Progress}, store)
+		err = run(ctx)
 	}
 	if err != nil && s.stopping.Err() != nil {
 		return &mail.Error{Kind: mail.Unavailable, Err: mail.ErrEnding}

@@ -9,9 +9,10 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// Command returns the "bsmtpd objects" command.
-func Command(a *cli.App) *cobra.Command {
+// Command returns the "bsmtpd objects" command. jobs are its subcommands that run as backup jobs.
+func Command(a *cli.App, jobs ...*cobra.Command) *cobra.Command {
 	commands := []*cobra.Command{status(a), enable(a), compact(a), drain(a), disable(a), adopt(a)}
+	commands = append(commands, jobs...)
 	for _, c := range commands {
 		a.AddDataFlag(c)
 		a.AddServerFlags(c)

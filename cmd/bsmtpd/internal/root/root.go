@@ -68,7 +68,7 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 		monitorcmd.AuditCommand(a),
 		filtercmd.AllowCommand(a),
 		servercmd.BackupCommand(a),
-		objectscmd.Command(a),
+		objectscmd.Command(a, servercmd.ObjectJobCommands(a)...),
 		filtercmd.BlockCommand(a),
 		queuecmd.DeliveryCommand(a),
 		relaycmd.DKIMCommand(a),

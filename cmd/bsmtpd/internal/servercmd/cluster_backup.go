@@ -131,8 +131,8 @@ func lostChunksError(b node.BackupInfo) error {
 	if b.LostChunks == 0 {
 		return nil
 	}
-	return fmt.Errorf("the backup is missing %s of message data that node %s could not read from disk; "+
-		"back up from another node, and check \"bsmtpd status\" on the affected node",
+	return fmt.Errorf("the backup is missing %s of message data that node %s could not read; "+
+		"check \"bsmtpd status\" there, and back up from another node or, with object storage, run \"bsmtpd objects verify\"",
 		output.Plural(int64(b.LostChunks), "chunk"), output.Sanitize(b.Node))
 }
 
