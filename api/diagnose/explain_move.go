@@ -14,7 +14,7 @@ func (h *ExplainHandler) checkMove(login mail.Login) (c wire.Check, found bool, 
 	if err != nil || d.Phase == 0 || d.Phase == move.Copying {
 		return c, false, err
 	}
-	advice := "for details: bsmtpd account move status " + string(login)
+	advice := "for details: bsmtpd account move " + string(login) + " --status"
 	switch {
 	case d.Failing:
 		return endpoint.NewCheck("moved", wire.Bad, advice, "%s", d.Text), true, nil

@@ -376,6 +376,14 @@ groups:
           summary: "{{ $labels.instance }} cannot obtain or renew its ACME certificate"
           action: "Run 'bsmtpd status' for the reason and the expiry date. Fix the cause, then run 'systemctl reload bsmtpd' to retry."
 
+      - alert: BsmtpdMovedMailIsNotForwarded
+        expr: bsmtpd_move_forwarding_failing > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The mail of {{ $value }} moved accounts cannot be forwarded to their new cluster"
+          action: "The mail stays queued. Run 'bsmtpd account moves' to find the accounts, and 'bsmtpd explain LOGIN' for the reason."
+
       - alert: BsmtpdWebhooksFail
         expr: |
           max(bsmtpd_webhooks{state="failing"}) > 4 + max(bsmtpd_webhooks{state="active"})
