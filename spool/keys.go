@@ -182,12 +182,12 @@ func deletePrefixFunc(tx kv.Tx, prefix string, limit int, match func(value []byt
 	return len(keys), err
 }
 
-// ParseContentKey returns the message of a key in a queue or its trash. For the key of a queue's digest position or
-// delivery problem, it returns only the queue. ok is false for all other keys.
+// ParseContentKey returns the message of a key in a queue or its trash. For the key of a queue's digest position, it
+// returns only the queue. ok is false for all other keys.
 func ParseContentKey(key string) (it Item, ok bool) {
 	n := strings.IndexByte(key, '/') + 1
 	switch key[:n] {
-	case digestPrefix, problemPrefix:
+	case digestPrefix:
 		return Item{Queue: QueueName(key[n:])}, true
 	case messagePrefix, trashPrefix:
 		name, rest, _ := strings.Cut(key[n:], "\x00")

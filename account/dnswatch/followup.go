@@ -65,12 +65,18 @@ func (w *Watcher) processDomain(ctx context.Context, env *environment, k finding
 	if err == nil {
 		d, err = w.deps.Directory.Domain(k.Domain)
 	}
+	state := directory.NotMoving
+	if err == nil {
+		state, err = w.deps.Directory.MoveState(k.Login)
+	}
 	switch owned := d != nil && d.Login == k.Login; {
-	case err != nil, w.deps.Directory.IsFrozen(k.Login):
-	case owned && acct != nil && acct.Inactive == "":
+	case err != nil:
+	case state == directory.MoveClosed:
+		return false
+	case owned && acct != nil && acct.Inactive == "" && !state.IsFrozen():
 		err = w.processActive(ctx, env, old, acct, d, s)
 	case old.IsEmpty():
-	case d != nil || old.Removed == 0: // no notice: the account is inactive, or the domain has a new owner
+	case d != nil || old.Removed == 0: // no notice: the account is inactive or has moved, or the domain has a new owner
 		err = w.commitResult(ctx, findings.Update{Status: emptyRecord(old)}, findings.Notice{})
 	case s != nil:
 		err = w.processRemoved(ctx, env, old, s)

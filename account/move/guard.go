@@ -30,7 +30,7 @@ var guardedPrefixes = map[string]Exemption{
 
 	"A/": 0, "d/": 0, "Ao/": 0, // the account, its domains and restores
 	"Ps/": 0, "Pt/": 0, "f/": 0, "Rk/": 0, "Rf/": 0, "Rs/": 0, "Rq/": 0, // credentials, filter settings, keys, forwards and servers
-	"uw/": 0, "dns/": 0, "Rr/": 0, // the state of notices, which are therefore not sent
+	"uw/": 0, "Rr/": 0, "dns/": NewMail, // the state of notices; the DNS findings of a moved account are cleared
 
 	"Cb/": NewMail, "Cf/": NewMail, "Ce/": NewMail, "Cs/": NewMail, "Cm/": 0, "Cr/": 0, // folders
 }

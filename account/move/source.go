@@ -202,7 +202,8 @@ func (c StartForwarding) Apply(tx *spool.Txn) error {
 	o.enter(Forwarding, tx.Now)
 	resumeBounces(tx)
 	o.MovedAt, o.DeleteAt, o.CopyBytes = tx.Now, tx.Now.Add(o.Grace), usage.Bytes
-	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "forward", c.Ref, "to "+o.To.String()))
+	err = spool.SetProblem{Queue: spool.AccountQueue(c.Login)}.Apply(tx) // the destination reports on the customer's server now
+	return cmp.Or(err, o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "forward", c.Ref, "to "+o.To.String()))
 }
 
 // End is the command that stops accepting mail for an account that has moved. The mail that is still here is

@@ -234,7 +234,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 			return body.NewLogPos(index, uint32(c.dataOffset), chunk)
 		}
 	}
-	if m.hasMoves {
+	if m.hasMoves && !c.kind.isMove() {
 		mtx.watchMoves()
 	}
 	apply := spec.apply

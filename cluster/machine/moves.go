@@ -26,13 +26,13 @@ const (
 	lastMoveKind  Kind = 419
 )
 
-func (k Kind) isMove() bool { return firstMoveKind <= k && k <= lastMoveKind }
+func (k Kind) isMove() bool {
+	return firstMoveKind <= k && k <= lastMoveKind && k != kindEnqueueForwarded // that one is ordinary mail
+}
 
 // guardExemption returns the kinds of change that a command may make to a frozen account.
 func (k Kind) guardExemption() move.Exemption {
 	switch {
-	case k.isMove() && k != kindEnqueueForwarded:
-		return move.AnyChange
 	case slices.Contains([]Kind{8, 19, 180, 181, 182, 183, 185, 186}, k): // expiry and operator rules, which cover many accounts
 		return move.AnyChange
 	case slices.Contains([]Kind{9, 15, 18}, k): // actions on mail that is to be forwarded
