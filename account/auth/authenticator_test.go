@@ -118,6 +118,28 @@ func TestDisabledAccountCannotLogIn(t *testing.T) {
 	})
 }
 
+func TestMoveIsNeverReportedAsAWrongPassword(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.setPassword("jansen", "goed zo")
+		grant, _ := f.auth.Authenticate(context.Background(), "jansen", "goed zo", customerAddr)
+		f.apply(func(tx kv.Tx) error {
+			directory.ReserveNames(tx, &directory.Names{Login: "arriving", Domains: []mail.Domain{"arriving.example"}})
+			return directory.SetMoveState(tx, "jansen", directory.MoveClosed)
+		})
+		for _, name := range []string{"jansen", "jansen/shop", "info-jansen@provider.example", "info@arriving.example"} {
+			f.wantLogin(name, "goed zo", customerAddr, "limit: the account is being moved")
+		}
+		if err := f.auth.Validate(context.Background(), grant); mail.KindOf(err) != mail.Limit {
+			t.Errorf("a session of the closed account gets %v", err)
+		}
+		f.apply(func(tx kv.Tx) error { return directory.SetMoveState(tx, "jansen", directory.MovedAway) })
+		f.wantLogin("jansen", "set at the destination", customerAddr, "conflict: the account has moved")
+		if err := f.auth.Validate(context.Background(), grant); mail.KindOf(err) != mail.Denied {
+			t.Errorf("a session of the moved account gets %v", err)
+		}
+	})
+}
+
 func TestImportedPasswordIsRehashedAtFirstLogin(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.putSecret("jansen", "$1$saltsalt$qjXMvbEw8oaL.CzflDtaK/", "")
