@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -259,6 +260,12 @@ func (n *proposer) ImportMail(ctx context.Context, c folders.ImportMessage, body
 // RestoreMail stores messages from a backup. data holds the bodies that have not been staged with StageBody.
 func (n *proposer) RestoreMail(ctx context.Context, c machine.RestoreMail, data []byte) ([]mail.ID, error) {
 	return propose[[]mail.ID](ctx, n, c, data)
+}
+
+// StageMovedBodies stores body chunks for an account that is moving to this cluster. data is their concatenation.
+func (n *proposer) StageMovedBodies(ctx context.Context, c records.StageBodies, data []byte) error {
+	_, err := propose[machine.None](ctx, n, c, data)
+	return err
 }
 
 // StageBody stages a body for RestoreMail. It reads exactly size bytes.

@@ -39,6 +39,7 @@
 //	reclaim        decides when an idle node frees the space of deleted mail
 //	snapshots      local snapshots, and those received from another node
 //	traffic        per-minute message counts for the last day
+//	transfer       copies an account to another cluster; transfer/records holds its state and commands
 //
 // A Node consists of components. Each embeds the component to its left, and can access only that chain:
 //

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -205,7 +206,7 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) 
 		return zero, err
 	}
 	switch payload.(type) {
-	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, folders.ImportMessage, spool.Stage, machine.RestoreMail,
+	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, folders.ImportMessage, spool.Stage, machine.RestoreMail, records.StageBodies,
 		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.EnqueueTraced], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
 		if err := n.CheckLag(); err != nil {
 			return zero, err

@@ -87,7 +87,7 @@ func (txn *Txn) CopyToMailbox(msg Message, to mail.Address) (TargetResult, error
 		return res, err
 	}
 	msg.ID, msg.To = txn.NewID(), []Recipient{{Address: to, Notify: mail.NotifyNever}}
-	msg.Arrived, msg.RetryAt, msg.Attempts, msg.Hold, msg.Tracked = txn.Now, 0, 0, nil, false
+	msg.Arrived, msg.RetryAt, msg.Attempts, msg.Hold, msg.Tracked, msg.Origin = txn.Now, 0, 0, nil, false, nil
 	if err := txn.retainBody(msg.Body); err != nil {
 		return res, err
 	}

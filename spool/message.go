@@ -49,6 +49,14 @@ type Message struct {
 	TLS mail.TLS `cbor:"21,keyasint,omitempty"` // TLS requirement of outbound mail
 
 	DelayWarned bool `cbor:"22,keyasint,omitempty"` // its delay warning was issued or suppressed
+
+	Origin *Origin `cbor:"23,keyasint,omitempty"` // nil unless the message came with an account from another cluster
+}
+
+// Origin preserves how the cluster that accepted a message presented it to mail clients.
+type Origin struct {
+	ID     mail.ID `cbor:"1,keyasint"`           // its ID there, which is part of its POP3 UIDLs
+	Signed bool    `cbor:"2,keyasint,omitempty"` // POP3 and IMAP added a summary header to it
 }
 
 // Sender is the customer on whose behalf an outbound message is sent.

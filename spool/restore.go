@@ -108,7 +108,7 @@ func (m *Message) BelongsTo(login mail.Login) bool {
 // delay warning, and is not tracked, so it causes no events.
 func (m *RestoredMessage) newMessage(txn *Txn, hold Hold) Message {
 	msg := m.Message
-	msg.ID, msg.Queue, msg.Arrived = txn.NewID(), m.Queue, txn.Now
+	msg.ID, msg.Queue, msg.Arrived, msg.Origin = txn.NewID(), m.Queue, txn.Now, nil
 	msg.RetryAt, msg.Attempts, msg.Expires, msg.Tracked, msg.DelayWarned = 0, 0, 0, false, true
 	msg.To = make([]Recipient, len(m.Message.To))
 	for i, to := range m.Message.To {
@@ -184,4 +184,51 @@ func DecodeMessageRecord(key, value []byte) (m Message, err error) {
 	}
 	m.Queue, m.ID = QueueName(queue), id
 	return m, err
+}
+
+// The following methods store and delete the mail of an account that moves between clusters. The caller assigns the
+// IDs and maintains the folders. They report no dispositions.
+
+// ImportMessage stores a message whose body exists, with its attempts, hold and times.
+func (txn *Txn) ImportMessage(msg *Message) error {
+	res, err := txn.Charge(msg.Queue, msg.Size)
+	if err != nil {
+		return err
+	}
+	if res.Refusal != Accepted {
+		return invalidf("queue %s cannot take message %s", msg.Queue, msg.ID)
+	}
+	return errors.Join(txn.retainBody(msg.Body), txn.insert(msg))
+}
+
+// ImportTrash stores a trash entry whose body exists.
+func (txn *Txn) ImportTrash(e TrashEntry) error {
+	return errors.Join(txn.retainBody(e.Message.Body), txn.putTrash(e))
+}
+
+// DropMessage deletes a message without keeping it in the trash.
+func (txn *Txn) DropMessage(msg *Message) error {
+	q, err := txn.loadQueue(msg.Queue)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.reschedule(q)); err != nil {
+		return err
+	}
+	return txn.putQueue(q)
+}
+
+// DropTrash deletes a trash entry.
+func (txn *Txn) DropTrash(e TrashEntry) error {
+	it := e.item()
+	return errors.Join(txn.deleteTrash(trashKey(it.Queue, it.ID), it, e.Until), txn.releaseBody(e.Message.Body))
+}
+
+// DropQueue deletes the record of a queue whose messages were dropped, even if its totals were wrong.
+func (txn *Txn) DropQueue(name QueueName) error {
+	q, err := txn.loadQueue(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(txn.schedule(q, 0, CauseNone), txn.deleteQueueRecords(name))
 }

@@ -15,10 +15,12 @@ import (
 //
 //	za/<login>\0<^seq>  AuditRecord, reduced to the account's part; the newest sorts first
 //	zc/<login>          the number of these records, 8 bytes
+//	zm/<login>\0<^n>    AuditRecord that came with the account from another cluster; see moved.go
 //	zr                  copiedRange
 const (
 	accountAuditPrefix = "za/"
 	auditCountPrefix   = "zc/"
+	movedAuditPrefix   = "zm/"
 	copiedRangeKey     = "zr"
 )
 
@@ -162,7 +164,7 @@ func appendAccountAudit(tx kv.Tx, login mail.Login, rec *AuditRecord, limit uint
 
 // DeleteAccountAudit deletes the audit copies of a removed account. The provider's audit log is unchanged.
 func DeleteAccountAudit(tx kv.Tx, login mail.Login) (err error) {
-	if err := kv.DeletePrefix(tx, loginPrefix(accountAuditPrefix, login)); err != nil {
+	if err := errors.Join(kv.DeletePrefix(tx, loginPrefix(accountAuditPrefix, login)), kv.DeletePrefix(tx, loginPrefix(movedAuditPrefix, login))); err != nil {
 		return err
 	}
 	return tx.Delete(joinKey(auditCountPrefix, string(login)))

@@ -32,7 +32,19 @@ type AuditPage struct {
 // AccountAuditPage returns up to limit audit records about an account that precede the sequence number before, or
 // the newest ones if before is 0. It omits records older than the account, which concern an earlier account with
 // the same login. Records of batch operations are reduced to this account's part.
-func (r Reader) AccountAuditPage(a *Account, before uint64, limit int) (AuditPage, error) {
+// Records from the clusters that had the account before come last.
+func (r Reader) AccountAuditPage(a *Account, before uint64, limit int) (page AuditPage, err error) {
+	if before <= movedAuditBase {
+		if page, err = r.localAuditPage(a, before, limit); page.Next != 0 || err != nil {
+			return page, err
+		}
+		before = 0
+	}
+	return r.appendMovedAudit(page, a, before, limit)
+}
+
+// localAuditPage is AccountAuditPage for the records that this cluster has written.
+func (r Reader) localAuditPage(a *Account, before uint64, limit int) (AuditPage, error) {
 	last, err := lastAuditSeq(r.R)
 	if err != nil || last == 0 {
 		return AuditPage{}, err

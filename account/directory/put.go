@@ -83,7 +83,7 @@ func sameAccount(a, b Account) bool {
 }
 
 // checkUnique rejects a login, alias, fixed address or relay network that belongs to another account.
-func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
+func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
 		return PutResult{}, err

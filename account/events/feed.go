@@ -282,3 +282,17 @@ func (f *Feed) writeOrDelete(tx kv.Tx) error {
 	}
 	return f.write(tx)
 }
+
+// AdoptFeed starts the publishing of events if the account has brought an enabled feed from another cluster, and
+// reports whether it has.
+func AdoptFeed(tx kv.Tx, login mail.Login) (enabled bool, err error) {
+	f, _, err := Reader{tx}.loadFeed(login)
+	if err != nil || !f.Enabled {
+		return false, err
+	}
+	_, used, err := Reader{tx}.GlobalState()
+	if err != nil || used {
+		return true, err
+	}
+	return true, tx.Set([]byte(globalKey), kv.Encode(GlobalState{}))
+}

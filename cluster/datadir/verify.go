@@ -277,7 +277,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	totals, err := reader.Verify(func(f spool.Inconsistency) {
 		lost = lost || f.Lost
 		c.addFault(f.Text)
-	}, func(records int64) { v.progress("rows", records) }, catalog.Reader{R: db}.VisitBodyRefs)
+	}, func(records int64) { v.progress("rows", records) }, machine.BodyRefs(db))
 	if hash, herr := machine.Hash(reader); herr == nil {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}

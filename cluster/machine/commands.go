@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -256,6 +257,12 @@ var commands = map[Kind]commandSpec{
 	397: {1, 21, accountCache, onSpool(move.Cancel.Apply)},
 	398: {1, 21, noCache, onSpoolNoReply(move.Revoke.Apply)},
 
+	400: {1, 21, noCache, handleWithBody[records.StageBodies](stageMovedBodies)},
+	401: {1, 21, accountCache, onImport(records.Begin.Apply)},
+	402: {1, 21, accountCache, onImport(records.Store.Apply)},
+	403: {1, 21, feedCache, handleNoReply[records.Seal](sealImport)},
+	404: {1, 21, accountCache, onImport(records.Finish.Apply)},
+
 	kindEnqueueForwarded: {1, 21, noCache, handleScreened((*txn).screenedEnqueueForwarded)},
 	416:                  {1, 21, noCache, onSpoolNoReply(move.Report.Apply)},
 	417:                  {1, 21, noCache, onSpoolNoReply(move.DeleteCopy.Apply)},
@@ -339,6 +346,7 @@ type txn struct {
 	feeds      *events.GlobalState // nil if no events are published
 	feedLogins map[mail.Login]bool // shared with Machine.feedLogins
 	replay     *replayRules        // nil except in a salvage
+	idBudget   int                 // see Machine.idBudget
 	changes    *keyRecorder        // nil unless an account is restricted by a move
 }
 

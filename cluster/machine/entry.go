@@ -45,9 +45,10 @@ const (
 	// of its own. raft-wal rejects entries larger than 64 MiB.
 	MaxCommandBytes = 4 << 20
 
-	// MaxCommands limits the number of commands in an entry. A command allocates at most 16 IDs, so the position of
-	// an ID within its entry never exceeds mail.MaxPlace.
-	MaxCommands = 4096
+	// MaxCommands limits the number of commands in an entry. A command allocates at most idsPerCommand IDs, or
+	// those that the others cannot need, so the position of an ID within its entry never exceeds mail.MaxPlace.
+	MaxCommands   = 4096
+	idsPerCommand = 16
 )
 
 // Command is an encoded command of a log entry. The zero value is the empty command.

@@ -44,6 +44,7 @@ type Machine struct {
 	feeds      *events.GlobalState // see loadFeedState
 	feedLogins map[mail.Login]bool // superset of the accounts with an individually enabled feed; only saves reads
 	replay     *replayRules        // nil except in a salvage
+	idBudget   int                 // how many IDs the current command may take, leaving idsPerCommand for each later one
 	hasMoves   bool                // some login has a directory.MoveState; see moves.go
 
 	directoryVersion, membersVersion uint64 // count the possible changes since this process started
@@ -183,6 +184,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error)
 	overlay := kv.NewOverlay(tx)
 	for i := range cmds {
 		hist := history.Writer{Tx: overlay, Now: m.now, CommandID: mail.NewID(p.Index, i), LastID: mail.NewID(p.Index, seq) - 1}
+		m.idBudget = max(idsPerCommand, spareSeqBase-seq-idsPerCommand*(len(cmds)-i-1))
 		reply, mtx, err := m.applyCommand(overlay, p.Index, protocol, hist, &cmds[i], newID)
 		if err != nil {
 			return ApplyResult{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
@@ -282,7 +284,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 // begin returns the transaction in which one command modifies tx.
 func (m *Machine) begin(tx kv.Tx, protocol int, hist history.Writer, newID func() mail.ID) *txn {
 	settings := m.settings
-	mtx := &txn{settings: &settings, history: hist, feeds: m.feeds, feedLogins: m.feedLogins}
+	mtx := &txn{settings: &settings, history: hist, feeds: m.feeds, feedLogins: m.feedLogins, idBudget: m.idBudget}
 	if m.feeds != nil {
 		mtx.history.Observer = historyObserver{mtx}
 	}

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -143,7 +144,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 func (c *Command) storesMail() bool {
 	reply := commands[c.kind].replyType
 	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{}) ||
-		c.kind == KindOf(folders.ImportMessage{}) || c.kind == KindOf(RestoreMail{})
+		c.kind == KindOf(folders.ImportMessage{}) || c.kind == KindOf(RestoreMail{}) || c.kind == KindOf(records.StageBodies{}) || c.kind == KindOf(records.Store{})
 }
 
 // Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.
@@ -160,7 +161,7 @@ func (s *Salvage) Finish(now mail.Time) error {
 			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: "the settings of " + object + " may be outdated; check the route, then release the queue"})
 		}
 	})
-	if err = errors.Join(err, catalog.DropUnreadable(&s.begin(now).Txn)); err != nil {
+	if err = errors.Join(err, catalog.DropUnreadable(&s.begin(now).Txn), records.DropUnreadable(s.Tx)); err != nil {
 		return err
 	}
 	for _, queue := range slices.Sorted(maps.Keys(s.skippedDeletes)) {
@@ -214,7 +215,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 	}
 	queues := spool.Salvage{Txn: &tx.Txn, Gaps: s.Gaps, IsOutdated: s.IsOutdated, Report: s.Report, Envelope: s.envelopeFromHistory, Original: s.originalMessage, RestoreBody: s.restoreBody,
 		Untraced: s.findInHistory}
-	if err := step(queues, catalog.Reader{R: s.Tx}.VisitBodyRefs); err != nil {
+	if err := step(queues, BodyRefs(s.Tx)); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
 	}
 	if err := s.repairDirectory(tx.Now); err != nil {

@@ -20,6 +20,7 @@ func RecordKindsIn(keys kv.Range) (names []string) {
 		{"L/", "blocklists and allowlists"},
 		{"Pb/ Pd/ Pf/ Pk/ Pp/ Ps/", "users and passwords"},
 		{"R", "relay settings, forwards and DKIM keys"},
+		{"T", "data of accounts that are moving here"},
 		{"acc", "port 25 records"},
 		{"ag/", "queue lifetimes"},
 		{"b/", "bodies"},

@@ -51,7 +51,7 @@ const statePackages = `
 	account/move account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
-	delivery/ippool server/intake cluster/machine cluster/membership`
+	delivery/ippool server/intake cluster/machine cluster/membership cluster/transfer/records`
 
 const stateLeaves = "mail mail/idn internal/kv internal/textfile"
 

@@ -1,6 +1,9 @@
 package learned
 
 import (
+	"errors"
+	"fmt"
+
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -91,4 +94,47 @@ func (w *writer) deletePrefix(prefix []byte, limit int) (int, error) {
 // hasRecords reports whether an account has any records in this package.
 func (r Reader) hasRecords(login mail.Login) (bool, error) {
 	return kv.Any(r.R, kv.Prefix(accountPrefix(login)))
+}
+
+// Import stores a record of an account that comes from another cluster. It must not exist yet. Like any other
+// record, it is dropped if its kind is at its limit, unless it is part of a recipient list.
+func Import(tx kv.Tx, now mail.Time, key, value []byte) error {
+	w, err := newWriter(tx, now)
+	if err != nil {
+		return err
+	}
+	_, kind, _, _ := parseKey(key)
+	if w.sizes.Listed += listedIn(kind, value); w.sizes.Listed > MaxListed {
+		return mail.Fail(mail.Limit, fmt.Sprintf("the recipient lists of all domains would exceed %d addresses; remove unused lists", MaxListed))
+	}
+	return errors.Join(w.put(key, kind, false, value), w.flush())
+}
+
+// Drop deletes an existing record of an account that has left for another cluster.
+func Drop(tx kv.Tx, now mail.Time, key, value []byte) error {
+	w, err := newWriter(tx, now)
+	if err != nil {
+		return err
+	}
+	_, kind, _, _ := parseKey(key)
+	w.sizes.Listed = max(0, w.sizes.Listed-listedIn(kind, value))
+	return errors.Join(w.delete(key, kind), w.flush())
+}
+
+// Listed returns the number of addresses in the recipient lists of an account.
+func (r Reader) Listed(login mail.Login) (n int64, err error) {
+	keys := kv.Prefix(recordKey(login, kindDomain, ""))
+	for _, v := range r.R.Scan(keys.From, keys.To, &err) {
+		n += listedIn(kindDomain, v)
+	}
+	return n, err
+}
+
+// listedIn returns how much a record contributes to Sizes.Listed.
+func listedIn(kind recordKind, value []byte) int64 {
+	var d Domain
+	if kind != kindDomain || kv.Decode(value, &d) != nil {
+		return 0
+	}
+	return min(max(0, int64(d.List.Addresses)), MaxListed+1)
 }

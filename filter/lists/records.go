@@ -3,6 +3,7 @@ package lists
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"iter"
 	"strings"
@@ -149,4 +150,19 @@ func (k Key) String() string {
 		b.WriteString(" for account " + string(k.Account))
 	}
 	return b.String()
+}
+
+// Import stores an entry of an account that comes from another cluster. It must not exist yet.
+func Import(tx kv.Tx, now mail.Time, e Entry) error {
+	key := entryKey(e.Key())
+	return errors.Join(updateMeta(tx, now, e.Account, 1), updateExpiryIndex(tx, key, nil, &e), entryTable.Put(tx, key, e))
+}
+
+// Drop deletes the existing entry with key k, even if it is undecodable.
+func Drop(tx kv.Tx, now mail.Time, k Key) error {
+	old, err := getPrevious(tx, k)
+	if err != nil || old == nil {
+		return err
+	}
+	return deleteEntry(tx, now, old)
 }

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Add is the command that creates a rule. Its Spec must come from Normalize.
@@ -156,7 +157,7 @@ func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Stats, error) {
 func EndAccountRules(tx kv.Tx, now mail.Time, login mail.Login) (ended []Rule, err error) {
 	rules, _, err := Reader{R: tx}.Rules()
 	for _, r := range rules {
-		if c := &r.Spec.When; err != nil || !r.IsActive(now) || c.Account != login && c.Route != "account/"+string(login) && c.Route != "mailbox/"+string(login) {
+		if err != nil || !r.IsActive(now) || !r.IsOfAccount(login) {
 			continue
 		}
 		if r.Stage, r.Until = StageEnded, now; r.Spec.Action == Suspend {
@@ -213,3 +214,22 @@ func lookupRule(tx kv.Tx, id ID) (r Rule, ok bool, err error) {
 	}
 	return r, err == nil, err
 }
+
+// IsOfAccount reports whether the rule matches only the mail of one account.
+func (r *Rule) IsOfAccount(login mail.Login) bool {
+	c := &r.Spec.When
+	return c.Account == login || c.Route == "account/"+string(login) || c.Route == "mailbox/"+string(login)
+}
+
+// Import stores a rule of an account that comes from another cluster, and returns its new ID.
+func Import(tx kv.Tx, now mail.Time, r Rule) (ID, error) {
+	added, err := Add{Spec: r.Spec, By: r.By, Reason: r.Reason}.Apply(tx, now)
+	if err != nil {
+		return 0, err
+	}
+	r.ID = added.ID
+	return r.ID, putRule(tx, &r)
+}
+
+// DetachHold turns the hold of a rule that does not exist in this cluster into one that an operator releases.
+func DetachHold(h *spool.Hold) { h.By, h.Reason = h.By+" of the previous cluster", heldReason }

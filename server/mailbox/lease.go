@@ -61,11 +61,15 @@ type Listing struct {
 	Size    int64 // equals Message.Size
 	arrived mail.Time
 
+	firstID      mail.ID // the message's ID in the cluster that accepted it
 	importedUIDL string
 }
 
 func newListing(c folders.Copy, m *spool.Message, signer *policy.Signer, keepImportedUIDL bool) Listing {
-	l := Listing{Copy: c, Size: sizeFor(m, c.To, signer), arrived: m.Arrived}
+	l := Listing{Copy: c, Size: sizeFor(m, c.To, signer), arrived: m.Arrived, firstID: c.ID}
+	if m.Origin != nil {
+		l.firstID = m.Origin.ID
+	}
 	if keepImportedUIDL {
 		l.importedUIDL = folders.ImportedUIDL(m, c.To)
 	}
@@ -78,7 +82,7 @@ func (l *Listing) UIDL() string {
 	if l.importedUIDL != "" {
 		return l.importedUIDL
 	}
-	return uidl(l.Copy, l.arrived)
+	return uidl(folders.Copy{ID: l.firstID, To: l.To}, l.arrived)
 }
 
 // AcquireLease locks and lists the account's mail without reading any message data. It returns mail.Exists if

@@ -68,16 +68,25 @@ func sizeFor(m *spool.Message, to mail.Address, signer *policy.Signer) int64 {
 		return m.Size
 	}
 	size := m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
-	if signer.SignsInMailbox(m.PrependHeaders, m.Arrived) {
+	if isSigned(m, signer) {
 		size += int64(signer.HeaderSize(m.Arrived))
 	}
 	return size
 }
 
+// isSigned reports whether a message is served with an added summary header. A move to another cluster does not
+// change that.
+func isSigned(m *spool.Message, signer *policy.Signer) bool {
+	if m.Origin != nil {
+		return m.Origin.Signed && signer.Signs(m.PrependHeaders)
+	}
+	return signer.SignsInMailbox(m.PrependHeaders, m.Arrived)
+}
+
 // summaryHeader returns the signed summary header for a message that was stored without one (guarantee F12), or "".
 // small is the whole message, or nil if it is too large for spool.Reader.ReadSmall.
 func (m *Message) summaryHeader(small []byte) (string, error) {
-	if folders.IsPlaceholder(m.To) || !m.signer.SignsInMailbox(m.record.PrependHeaders, m.Arrived) {
+	if folders.IsPlaceholder(m.To) || !isSigned(&m.record, m.signer) {
 		return "", nil
 	}
 	var r io.Reader = bytes.NewReader(small)

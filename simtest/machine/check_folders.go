@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -166,6 +166,6 @@ func (m *folderModel) checkFolders(node *replica) {
 func (sim *simulation) verify() {
 	_, err := folders.Reader{R: sim.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = sim.node.spool().Verify(func(f spool.Inconsistency) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: sim.node.store}.VisitBodyRefs)
+	_, err = sim.node.spool().Verify(func(f spool.Inconsistency) { fail(0, "%s", f.Text) }, nil, machine.BodyRefs(sim.node.store))
 	must(err)
 }

@@ -83,3 +83,49 @@ func (r Reader) Locations(it spool.Item) ([]Location, error) {
 	}
 	return out, nil
 }
+
+// The following functions convert the records of an account that moves between clusters. They take and return
+// encoded values, and fail with mail.Broken if a value is undecodable.
+
+// ExportFolder returns a folder record that does not depend on this cluster's UID skips.
+func (r Reader) ExportFolder(value []byte) ([]byte, error) {
+	e, err := readEpoch(r.R)
+	if err != nil {
+		return nil, err
+	}
+	return rewrite(folderPrefix, value, func(f *Folder) { e.advance(f); f.UIDOffset = 0 })
+}
+
+// ImportFolder reverses ExportFolder in another cluster.
+func (r Reader) ImportFolder(value []byte) ([]byte, error) {
+	e, err := readEpoch(r.R)
+	if err != nil {
+		return nil, err
+	}
+	return rewrite(folderPrefix, value, func(f *Folder) { f.UIDOffset = e.UIDOffset })
+}
+
+// MapRefIDs replaces the message IDs in the value of a message's entry references.
+func MapRefIDs(value []byte, newID func(mail.ID) mail.ID) ([]byte, error) {
+	return rewrite(refPrefix, value, func(refs *[]entryRef) {
+		for _, ref := range *refs {
+			if ref.Held != nil {
+				ref.Held.ID = newID(ref.Held.ID)
+			}
+		}
+	})
+}
+
+// MapProgressID replaces the message ID in an account's indexing progress.
+func MapProgressID(value []byte, newID func(mail.ID) mail.ID) ([]byte, error) {
+	return rewrite(progressPrefix, value, func(p *indexProgress) { p.After = newID(p.After) })
+}
+
+func rewrite[T any](prefix string, value []byte, change func(*T)) ([]byte, error) {
+	var record T
+	if err := decode([]byte(prefix), value, &record); err != nil {
+		return nil, err
+	}
+	change(&record)
+	return kv.Encode(record), nil
+}

@@ -223,11 +223,14 @@ func seekTime(r kv.Reader, t mail.Time) ([]byte, error) {
 	return key, nil
 }
 
-// attemptTime returns the time in an encoded attempt, or 0 if the record is damaged.
+// attemptTime returns the time by which an encoded attempt is ordered and expires, or 0 if the record is damaged.
 func attemptTime(v []byte) mail.Time {
 	r := recordReader{b: v}
 	r.checkVersion()
-	r.take(2)
+	flags := r.byte()
+	if r.byte(); flags&flagMoved != 0 && len(r.b) > 8 {
+		r.b = r.b[len(r.b)-8:]
+	}
 	return r.time()
 }
 

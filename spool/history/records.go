@@ -23,6 +23,7 @@ import (
 //	                           that ID are hidden from a new account with that login, until Expire deletes them
 //	Hs/<^id>                   a summary: the searchable fields of about a thousand attempts, the oldest
 //	                           of which has that ID
+//	Hv/                        the inverted ID of the newest attempt that came from another cluster; see moved.go
 //
 // Records from the same period are adjacent. New records are therefore written next to recent ones, a search is a
 // single scan, and expiry deletes a contiguous range. Events are stored separately, because a search that does not
@@ -35,6 +36,7 @@ const (
 	messageIDPrefix = "Hm/"
 	tombstonePrefix = "Hg/"
 	summaryPrefix   = "Hs/" // must sort after the other prefixes
+	newestMovedKey  = "Hv/"
 )
 
 const (
@@ -126,6 +128,7 @@ const (
 	flagAggregate = 1 // Count, Duration and PrefixBits are appended
 	flagOutbound  = 2
 	flagHeaders   = 4 // Headers is appended; written only from protocol version 17 on
+	flagMoved     = 8 // the last 8 bytes are the time at which its ID was assigned; see moved.go
 )
 
 // encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five

@@ -81,10 +81,9 @@ func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
 	s.tombstones = tombstones
 	from := []byte(attemptPrefix)
 	if after == (Cursor{}) && q.Until != 0 {
-		if from, err = seekTime(r.R, q.Until+2*MaxAttemptAge); err != nil || from == nil {
+		if from, err = r.searchStart(q.Until); err != nil || from == nil {
 			return Page{}, err
 		}
-		from = from[:idEnd]
 	}
 	switch {
 	case q.MessageID != "":

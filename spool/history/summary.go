@@ -105,7 +105,7 @@ func finalState(v []byte, events [][]byte) State {
 }
 
 // attemptHead returns the prefix of an encoded attempt that search.match and search.isTooOld read. It ends after
-// the recipients, except that an aggregate is returned whole.
+// the recipients, except that an aggregate or a moved attempt is returned whole.
 func attemptHead(v []byte) []byte {
 	r := recordReader{b: v}
 	r.checkVersion()
@@ -116,7 +116,7 @@ func attemptHead(v []byte) []byte {
 	for n := r.uvarint(); n > 0 && r.err == nil; n-- {
 		r.text()
 	}
-	if r.err != nil || flags&flagAggregate != 0 {
+	if r.err != nil || flags&(flagAggregate|flagMoved) != 0 {
 		return v
 	}
 	return v[:len(v)-len(r.b)]

@@ -237,3 +237,8 @@ func DeleteRequest(tx kv.Tx, now mail.Time, login mail.Login, a netip.Addr) erro
 	}
 	return update(tx, now, login, func(e *editor) error { e.drop(a); return nil })
 }
+
+// Reindex writes the markers of an account's pending requests, after its record has come from another cluster.
+func Reindex(tx kv.Tx, now mail.Time, login mail.Login) error {
+	return update(tx, now, login, func(*editor) error { return nil })
+}

@@ -1,0 +1,302 @@
+package records
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
+	"bsmtpd/filter/learned"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// maxExportBytes limits the ID of an export.
+const maxExportBytes = 128
+
+// Begin is the command that prepares the import of an export. It deletes the records of an earlier attempt and
+// reserves message IDs. It must be repeated until it reports that it is done.
+type Begin struct {
+	Move    move.Ref `cbor:"1,keyasint"`
+	Export  string   `cbor:"2,keyasint"`
+	IDs     int64    `cbor:"3,keyasint,omitempty"` // see Exporter.IDs
+	Cluster string   `cbor:"4,keyasint"`           // this cluster's ID; see folders.SetCluster
+}
+
+// Result implements command.WithResult.
+func (Begin) Result() (done bool) { return }
+
+// Apply changes nothing once an import of the move is sealed. All its exports are of the same closed account.
+func (c Begin) Apply(tx *Txn) (done bool, err error) {
+	if c.Export == "" || len(c.Export) > maxExportBytes || c.IDs < 0 || c.IDs > MaxIDs {
+		return false, errorf(mail.Invalid, "export %.80q with %d message IDs is invalid", c.Export, c.IDs)
+	}
+	in, err := move.CheckImport(tx.Tx, c.Move)
+	if err != nil || in.Imported {
+		return err == nil, err
+	}
+	key := moveKey(progressPrefix, c.Move)
+	p, err := progressTable.GetOrZero(tx.Tx, key)
+	if err != nil {
+		return false, err
+	}
+	if p.Manifest.Export != c.Export {
+		p = progress{Manifest: Manifest{Export: c.Export}, Restarted: p.Manifest.Export != ""}
+	}
+	if !p.Cleared {
+		if p.Cleared, err = tx.purge(c.Move.Login, p.Restarted); err != nil {
+			return false, err
+		}
+	}
+	for n := 0; p.Cleared && p.IDs < c.IDs && n < tx.MaxIDs; n++ {
+		id := tx.NewID()
+		if last, _, _ := p.localID(mail.ID(p.IDs)); n == 0 || id != last+1 {
+			p.Runs = append(p.Runs, idRun{Number: mail.ID(p.IDs + 1), First: id, At: tx.Now})
+		}
+		p.IDs++
+	}
+	return p.Cleared && p.IDs >= c.IDs, cmp.Or(folders.SetCluster{Cluster: c.Cluster}.Apply(tx.Txn), progressTable.Put(tx.Tx, key, p))
+}
+
+// Store is the command that imports one batch of an export. A repeated batch is ignored.
+type Store struct {
+	Move    move.Ref `cbor:"1,keyasint"`
+	Export  string   `cbor:"2,keyasint"`
+	Batch   int      `cbor:"3,keyasint,omitempty"` // starts at 0
+	Records []Record `cbor:"4,keyasint"`
+}
+
+// Result implements command.WithResult.
+func (Store) Result() (stored bool) { return }
+
+// Apply returns mail.Conflict if the batch is not the next one of the export that Begin has prepared, mail.NotFound
+// if a body has not been staged, and mail.Exists if a name is taken.
+func (c Store) Apply(tx *Txn) (stored bool, err error) {
+	p, sealed, err := loadProgress(tx.Tx, c.Move, c.Export)
+	switch {
+	case err != nil || sealed || c.Batch < p.Manifest.Batches:
+		return false, err
+	case c.Batch > p.Manifest.Batches:
+		return false, errorf(mail.Conflict, "batch %d of account %s came before batch %d", c.Batch, c.Move.Login, p.Manifest.Batches)
+	case len(c.Records) > MaxRecords:
+		return false, errorf(mail.Invalid, "%d records in one batch; at most %d", len(c.Records), MaxRecords)
+	}
+	p.Manifest.AddBatch(c.Records)
+	im := importer{progress: p, ref: c.Move, table: kinds()}
+	if im.writer, err = tx.writer(c.Move.Login); err != nil {
+		return false, err
+	}
+	for _, rec := range c.Records {
+		if err := im.store(&rec); err != nil {
+			return false, err
+		}
+	}
+	tx.Effects = slices.DeleteFunc(tx.Effects, func(e spool.Effect) bool { return e.Kind == spool.EffectDue }) // the account is not open yet
+	return true, progressTable.Put(tx.Tx, moveKey(progressPrefix, c.Move), *p)
+}
+
+// loadProgress returns the state of an import that Begin has prepared, unless the move's import is sealed.
+func loadProgress(r kv.Reader, ref move.Ref, export string) (p *progress, sealed bool, err error) {
+	in, err := move.CheckImport(r, ref)
+	if err != nil || in.Imported {
+		return nil, err == nil, err
+	}
+	p, err = progressTable.Get(r, moveKey(progressPrefix, ref))
+	if err == nil && (p == nil || p.Manifest.Export != export || !p.Cleared) {
+		err = errorf(mail.Conflict, "export %.80q of account %s is not being imported; export the account again", export, ref.Login)
+	}
+	return p, false, err
+}
+
+// writer changes the records of one account.
+type writer struct {
+	*Txn
+	account
+}
+
+func (tx *Txn) writer(login mail.Login) (writer, error) {
+	w := writer{tx, account{r: tx.Tx, login: login, now: tx.Now}}
+	a, err := directory.Reader{R: tx.Tx}.Account(login)
+	if a != nil {
+		w.created = a.Created
+	}
+	return w, ignoreUndecodable(err)
+}
+
+// importer stores the records of one batch.
+type importer struct {
+	writer
+	*progress
+	ref      move.Ref
+	table    []kind
+	assigned mail.Time // when the last ID that was mapped was reserved
+}
+
+func (im *importer) store(rec *Record) error {
+	k, err := im.advance(rec)
+	if err != nil {
+		return err
+	}
+	if k.mapIDs != nil {
+		valid := true
+		err := k.mapIDs(rec, func(number mail.ID) (id mail.ID) {
+			var ok bool
+			id, im.assigned, ok = im.localID(number)
+			valid = valid && (ok || number == 0)
+			return id
+		})
+		if err == errSkip || !valid {
+			err = errorf(mail.Invalid, "a record of kind %q has an invalid message ID", rec.Kind)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if k.put != nil {
+		return k.put(im, k, rec)
+	}
+	return im.set(k, rec)
+}
+
+// advance returns the kind of the next record. Records must ascend by kind and name, so that none is stored twice
+// and each finds those that it depends on.
+func (im *importer) advance(rec *Record) (*kind, error) {
+	from := max(im.LastKind-1, 0) // LastKind counts from 1
+	i := from + slices.IndexFunc(im.table[from:], func(k kind) bool { return k.pattern == rec.Kind && !k.stays })
+	if i < from || !im.table[i].allows(rec.Name) || im.LastKind == 0 && i > 0 || i+1 == im.LastKind && bytes.Compare(rec.Name, im.LastName) <= 0 {
+		return nil, errorf(mail.Invalid, "record %.80q of kind %.40q is unknown or out of order", rec.Name, rec.Kind)
+	}
+	im.LastKind, im.LastName = i+1, rec.Name
+	return &im.table[i], nil
+}
+
+func (im *importer) set(k *kind, rec *Record) error {
+	return im.Tx.Set(k.key(im.login, rec.Name), rec.Value)
+}
+
+// Seal is the command that compares an import with the manifest of its export, and lets the move open the account.
+type Seal struct {
+	Move     move.Ref `cbor:"1,keyasint"`
+	Manifest Manifest `cbor:"2,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Seal) NoResult() {}
+
+// Apply returns mail.Conflict if anything differs.
+func (c Seal) Apply(tx *Txn) error {
+	p, sealed, err := loadProgress(tx.Tx, c.Move, c.Manifest.Export)
+	if err != nil || sealed {
+		return err
+	}
+	got, want := p.Manifest, c.Manifest
+	for _, name := range move.Queues(c.Move.Login) {
+		q, _, err := spool.Reader{R: tx.Tx}.Queue(name)
+		if err != nil {
+			return err
+		}
+		*got.Contents.ofQueue(name) = Count{Messages: q.Messages, Bytes: q.Bytes}
+	}
+	switch {
+	case got.Records == 0 || got.Batches != want.Batches || got.Records != want.Records:
+		return errorf(mail.Conflict, "%d of the %d records of account %s have arrived; export it again", got.Records, want.Records, c.Move.Login)
+	case !bytes.Equal(got.Checksum, want.Checksum):
+		return errorf(mail.Conflict, "the records of account %s have the wrong checksum; export it again", c.Move.Login)
+	case got.Contents != want.Contents:
+		return errorf(mail.Conflict, "account %s has %+v instead of %+v; export it again", c.Move.Login, got.Contents, want.Contents)
+	}
+	if got.Contents.History > 0 {
+		last, _, _ := p.localID(mail.ID(p.IDs))
+		if err := tx.History.FinishImport(p.Runs[0].First, last); err != nil {
+			return err
+		}
+	}
+	return move.MarkImported(tx.Tx, c.Move, true)
+}
+
+// Finish is the command that cleans up after a move has its outcome. It deletes the staged bodies that no record
+// refers to and, if the move was cancelled, all imported records. It must be repeated until it reports that it is
+// done.
+type Finish struct {
+	Move move.Ref `cbor:"1,keyasint"`
+}
+
+// Result implements command.WithResult.
+func (Finish) Result() (done bool) { return }
+
+// Apply returns mail.Conflict while the move is staging.
+func (c Finish) Apply(tx *Txn) (done bool, err error) {
+	moves, key := move.Reader{R: tx.Tx}, moveKey(progressPrefix, c.Move)
+	in, err := moves.Incoming(c.Move)
+	if err != nil {
+		return false, err
+	}
+	if in == nil || in.Phase == move.Staging {
+		return false, errorf(mail.Conflict, "move %s of account %s has neither been opened nor cancelled", c.Move.ID, c.Move.Login)
+	}
+	cancelled := in.Phase == move.Cancelled && !in.Purged
+	if cancelled {
+		if done, err := c.purge(tx, key); !done || err != nil {
+			return false, err
+		}
+	}
+	if done, err := releasePins(tx, c.Move); !done || err != nil {
+		return false, err
+	}
+	if cancelled {
+		err = move.MarkPurged(tx.Tx, c.Move)
+	}
+	return true, cmp.Or(err, tx.Tx.Delete(key))
+}
+
+// purge deletes one batch of the records that a cancelled move has imported. Before Begin, the records under the
+// login are those of a former account, which may still be forwarding its mail.
+func (c Finish) purge(tx *Txn, key []byte) (done bool, err error) {
+	former, err := move.Reader{R: tx.Tx}.Outgoing(c.Move.Login)
+	if err != nil || former.IsActive() {
+		return true, err
+	}
+	v, err := tx.Tx.Get(key)
+	var p progress
+	if err != nil || v == nil || kv.Decode(v, &p) == nil && p.Manifest.Export == "" {
+		return true, err
+	}
+	return tx.purge(c.Move.Login, true)
+}
+
+// purge deletes one batch of the records of a login, including its mail, and reports whether none are left. The
+// account record goes last. Pending DSNs and outbound mail stay, and so do the records of moves.
+//
+// The history of a former account may be long, and is hidden until it expires. It is not worth deleting while the
+// moving account is closed, so withHistory should be set only if an import may have added to it.
+func (tx *Txn) purge(login mail.Login, withHistory bool) (done bool, err error) {
+	w, err := tx.writer(login)
+	if err != nil {
+		return false, err
+	}
+	table, budget := kinds(), purgeBatch
+	for i := len(table) - 1; i >= 0; i-- {
+		k := &table[i]
+		if k.pattern == historyPattern && !withHistory {
+			continue
+		}
+		page, more, err := w.page(k, nil, budget)
+		for j := 0; err == nil && j < len(page); j++ {
+			if k.drop != nil {
+				err = k.drop(&w, k, &page[j])
+			} else {
+				err = w.delete(k, &page[j])
+			}
+		}
+		if budget -= len(page); err != nil || more || budget <= 0 {
+			return false, err
+		}
+	}
+	return true, cmp.Or(quota.Set(tx.Tx, login, quota.Usage{}), learned.PurgeDeletedAccount(tx.Tx, tx.Now, login))
+}
+
+func (w *writer) delete(k *kind, rec *Record) error { return w.Tx.Delete(k.key(w.login, rec.Name)) }
