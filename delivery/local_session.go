@@ -30,7 +30,7 @@ func (sch *Scheduler) startSession(ctx context.Context, it planItem) *localSessi
 func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
 	deps := session.Deps{
-		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, State: sch.State, Directory: sch.Directory,
+		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
 		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer,
 		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,
@@ -62,6 +62,9 @@ func (sch *Scheduler) runSession(s *localSession) {
 	sch.sessions[s.item.Queue] = s
 	sch.wg.Go(func() {
 		result := s.Run(sch.reportCtx)
+		if result.AwaitsStore {
+			sch.storeWaiters.add(result.Queue)
+		}
 		if s.atrn != nil {
 			close(s.atrn.done)
 		}

@@ -64,6 +64,7 @@ type Deps struct {
 	Spool        Spool
 	Mailboxes    session.Mailboxes
 	State        State
+	RemoteBodies session.RemoteBodies // nil if all bodies are local
 	Directory    session.Directory
 	Settings     func() spool.Settings
 	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
@@ -103,6 +104,7 @@ type Scheduler struct {
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
 	complaints     *complaintLimiter
+	storeWaiters   storeWaiters
 	paused         atomic.Bool
 	backlog        atomic.Bool // due queues are waiting for a slot
 	conf           atomic.Pointer[parsedConfig]
@@ -220,6 +222,9 @@ func (sch *Scheduler) Run(ctx context.Context) error {
 	sch.termCtx, sch.cancelTerm = context.WithCancel(connCtx)
 	stopped := make(chan struct{})
 	sch.stopped.Store(&stopped)
+	if sch.RemoteBodies != nil {
+		sch.wg.Go(func() { sch.retryStoreWaiters(ctx) })
+	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {

@@ -207,7 +207,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		remote = n.dispatcher
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
-		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Sign: n.signNotice, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
+		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
@@ -215,7 +215,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.quotaNotifier = notice.NewQuotaNotifier(notice.QuotaDeps{Clustered: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: stateAdapter{cl}.accountQuota,
 		IsFrozen: cl.Directory().IsFrozen, Owners: n.noticeRouter().Owners, Commit: stateAdapter{cl}.commitQuotaWarning, Now: cl.Now, Log: n.log})
-	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
+	n.digester = notice.NewDigester(notice.DigesterDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Enabled: n.digestEnabled, ReleaseRestriction: n.filter.ReleaseRestriction, Recipients: n.noticeRouter().ForDigest,
 		IsPrivate: n.noticeRouter().IsPrivate, Commit: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.abuseNotifier = notice.NewAbuseNotifier(notice.AbuseDeps{Hostname: n.hostname, Recipients: n.noticeRouter().Contacts, Commit: stateAdapter{cl}.commitAbuseNotice,
 		CommitBurst: cl.SendBurstAlarm, Now: cl.Now, Log: n.log})
@@ -226,7 +226,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.buildDMARCReporter(c)
 	n.tlsPolicies = resolver.New(tlsPolicyConfig(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.reportQueue().sendTLSReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.screened, State: cl.Spool(),
+		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.screened, State: cl.Spool(), RemoteBodies: cl.ObjectCache(),
 		Directory: cl.Directory(), Settings: stateAdapter{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.IntakeStats()) },
 		Remote:         remote,

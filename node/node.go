@@ -326,12 +326,15 @@ func (n *Node) whenReady(run func(context.Context) error) func(context.Context) 
 	}
 }
 
+// objectReadGrace is how long a slow object store may delay a shutdown.
+const objectReadGrace = time.Second
+
 // resignOnStop is the first step of shutdown. It marks the node as stopping, to divert new traffic, and transfers
 // leadership while existing connections are still being served.
 func (n *Node) resignOnStop(ctx context.Context) error {
 	<-ctx.Done()
 	n.stopping.Store(true)
-	n.cluster.ObjectCache().Close() // a slow object store must not delay the components that read from it
+	time.AfterFunc(objectReadGrace, n.cluster.ObjectCache().Close)
 	n.cluster.Resign(context.WithoutCancel(ctx))
 	return nil
 }

@@ -28,6 +28,27 @@ func (c ExpireWithGrace) Apply(txn *Txn) (ExpireResult, error) {
 	return out, err
 }
 
+// unreadableProtocol is the protocol version from which an unreadable body extends a message's queue lifetime.
+const unreadableProtocol = 21
+
+// ExpiresSoon reports whether m has less than a day of its queue lifetime left. If its body is unreadable, a session
+// must then record that, to keep it from expiring.
+func (m *Message) ExpiresSoon(now mail.Time) bool {
+	return m.Expires != 0 && m.Expires < now.Add(expiryGrace)
+}
+
+// extendLifetime postpones the expiry of a message whose body was unreadable, so that it is retried for at least a day
+// once the body can be read. The caller must store msg.
+func (txn *Txn) extendLifetime(msg *Message) error {
+	if !msg.ExpiresSoon(txn.Now) || !txn.Since(unreadableProtocol) {
+		return nil
+	}
+	if err := txn.Tx.Delete(timedKey(expiryPrefix, msg.Expires, msg.ID, msg.Queue)); err != nil {
+		return err
+	}
+	return txn.postponeExpiry(msg, txn.Now.Add(2*expiryGrace))
+}
+
 // holdEndRetention is how long the end time of a hold is kept. If all nodes are down for longer, mail may bounce
 // without a delivery attempt.
 const holdEndRetention = 30 * 24 * time.Hour

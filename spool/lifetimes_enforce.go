@@ -29,7 +29,13 @@ const (
 	FaultStuck = "the push session moved nothing"
 	FaultQueue = "the queue cannot be read"
 	FaultBody  = "the message cannot be read from the spool"
+
+	FaultObjectStore   = FaultBody + ": the object store is unavailable"
+	FaultObjectDamaged = FaultBody + ": its object in the object store is missing or corrupt"
 )
+
+// IsObjectFault reports whether a stored reason or reply text means that mail could not be read from the object store.
+func IsObjectFault(text string) bool { return text == FaultObjectStore || text == FaultObjectDamaged }
 
 func isLocalFault(text string) bool {
 	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(text, f) })

@@ -2,6 +2,7 @@ package spool
 
 import (
 	"slices"
+	"strings"
 
 	"bsmtpd/mail"
 )
@@ -66,7 +67,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	var dsnTo []DSNRecipient
 	var bounced []Recipient // permanently rejected recipients
 	var settled []RecipientResult
-	changed, deferred := false, false
+	changed, deferred, unreadable := false, false, false
 	lastFailure := lastFailedAttempt(q, &msg, prevAttempt)
 	for _, rr := range res.To {
 		i := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.Address == rr.Address })
@@ -94,7 +95,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			if rr.StartsGrace && txn.Since(acceptedProtocol) {
 				msg.To[i].UnknownSince = txn.Now
 			}
-			deferred = true
+			deferred, unreadable = true, unreadable || strings.HasPrefix(rr.Reply.Text, FaultBody)
 		}
 	}
 	if !changed {
@@ -109,6 +110,11 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	if deferred {
 		msg.Attempts++
 		msg.RetryAt = res.RetryAt
+	}
+	if unreadable {
+		if err := txn.extendLifetime(&msg); err != nil {
+			return false, 0, err
+		}
 	}
 	if txn.TrashBounced && len(bounced) > 0 {
 		if err := txn.trashBounced(&msg, bounced, truncateText(res.Remote)); err != nil {

@@ -54,6 +54,7 @@ import (
 //	    feedback loop complaints are recorded (relay.RecordComplaint);
 //	    recipient lists are synced from LDAP (filter/ldapsync/sources)
 //	21  message bodies move to an object store (spool/body/remote.go);
+//	    an unreadable body extends a message's queue lifetime;
 //	    accounts move between clusters (account/move)
 const ProtocolVersion = 21 + newer
 

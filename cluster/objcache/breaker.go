@@ -49,6 +49,13 @@ func (c *Cache) Health() Health {
 	return h
 }
 
+// IsFailing reports whether reads of uncached data currently fail without a request.
+func (c *Cache) IsFailing() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.refusal() != nil
+}
+
 // recordResult updates the breaker after a request that began at start. c.mu must be held.
 func (c *Cache) recordResult(key blockKey, start time.Time, err error) {
 	b := &c.breaker

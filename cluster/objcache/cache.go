@@ -33,7 +33,7 @@ const (
 )
 
 var (
-	errClosed = errors.New("the node is shutting down")
+	errClosed = fmt.Errorf("the node is shutting down: %w", context.Canceled)
 	errBusy   = fmt.Errorf("the store did not deliver the data within %s", waitTimeout)
 	errMoved  = errors.New("the data has moved to another object")
 )
@@ -79,7 +79,8 @@ func New(d Deps) *Cache {
 	return c
 }
 
-// Close cancels all requests. Afterward, only cached chunks can be read. It may be called more than once.
+// Close cancels all requests. Afterward, reads of uncached chunks fail with an error that wraps context.Canceled. It may
+// be called more than once.
 func (c *Cache) Close() {
 	c.mu.Lock()
 	c.cancel()
@@ -132,7 +133,7 @@ func (c *Cache) acquire(p *body.Pack, chunk body.RemoteChunk) ([]*block, error) 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	blocks, err := c.demand([]span{spanOf(p, chunk)})
+	blocks, err := c.demand(context.Background(), []span{spanOf(p, chunk)})
 	if err == nil {
 		c.readAhead(p, chunk, blocks)
 	}

@@ -216,6 +216,10 @@ func TestLoadEndsWithItsContextWhileTheRequestContinues(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.mustRead(id)
+		if err := f.cache.Load(ctx, f.upload(100)[0]); err == nil {
+			t.Error("an uncached body was loaded after the deadline")
+		}
+		synctest.Wait()
 		f.wantRequests(1)
 	})
 }

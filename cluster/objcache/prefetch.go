@@ -33,15 +33,15 @@ func hasStore(state body.Reader) bool {
 }
 
 // Load waits until the remote chunks of a body are cached, so that reading it will probably not block. Of a body that
-// is too large for the cache, it loads the beginning. If ctx ends first, the requests continue. A missing or corrupt
-// object is reported only when the body is read.
+// is too large for the cache, it loads the beginning. If ctx ends first, the requests continue; if it has already
+// ended, none are made. A missing or corrupt object is reported only when the body is read.
 func (c *Cache) Load(ctx context.Context, id body.ID) error {
 	spans := c.locate([]body.ID{id})
 	if len(spans) == 0 {
 		return nil
 	}
 	c.mu.Lock()
-	blocks, err := c.demand(spans)
+	blocks, err := c.demand(ctx, spans)
 	c.mu.Unlock()
 	for _, b := range blocks {
 		if err := b.wait(ctx); err != nil && !isDamage(err) {

@@ -69,17 +69,19 @@ func (c *Cache) mayPrefetch() bool {
 	return c.refusal() == nil && len(c.requests.prefetch) < maxQueuedPrefetches
 }
 
-// demand returns the blocks of spans for a reader that will wait for them. c.mu must be held.
-func (c *Cache) demand(spans []span) ([]*block, error) {
+// demand returns the blocks of spans for a reader that will wait for them. If ctx has ended, it fails instead of
+// making a request. c.mu must be held.
+func (c *Cache) demand(ctx context.Context, spans []span) ([]*block, error) {
+	refusal := cmp.Or(c.refusal(), ctx.Err()) // decided once, because each created block must be requested
 	var blocks, created []*block
 	for _, s := range spans {
 		for i := s.first; i <= s.last; i++ {
 			key := blockKey{s.pack, i}
 			b := c.blocks.get(key)
 			if b == nil {
-				if err := c.refusal(); err != nil {
+				if refusal != nil {
 					c.breaker.failed = key
-					return nil, err
+					return nil, refusal
 				}
 				b = c.blocks.add(key, false)
 				created = append(created, b)
@@ -206,7 +208,7 @@ func (c *Cache) download(first blockKey, count int, deliver func([]byte)) (err e
 			return
 		case errors.Is(err, context.Canceled):
 			if cause, ok := errors.AsType[*objstore.Error](err); ok {
-				err = fmt.Errorf("%w: %w", errStalled, cause)
+				err = fmt.Errorf("%w: %v", errStalled, cause)
 			} else {
 				err = errStalled
 			}

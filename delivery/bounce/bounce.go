@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 const (
@@ -120,6 +121,8 @@ type Deps struct {
 	// Advice returns advice for the sender about a server's rejection, or "" if there is none. It may be nil.
 	Advice    func(host string, reply mail.Reply) string
 	Clustered bool // if set, no DSN is sent before SetLeader(true)
+
+	RemoteBodies RemoteBodies // nil if all bodies are local
 
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
@@ -239,6 +242,7 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 	now, limit := mail.At(time.Now()), s.config().PerSender
 	s.limiter.beginScan(now)
+	originals := originalLoader{bodies: s.deps.RemoteBodies}
 	var after spool.DSNKey
 	var rest []spool.PendingDSN // the last message's records, which may continue on the next page
 	for ctx.Err() == nil && s.leader.Load() {
@@ -265,7 +269,7 @@ func (s *Service) scan(ctx context.Context) (unsent, coalescing int) {
 			groups, n = s.applyLimits(ctx, groups, now, limit)
 			coalescing += n
 		}
-		failed, nodeDown := s.notifyAll(ctx, groups)
+		failed, nodeDown := s.notifyAll(ctx, groups, originals.load(ctx, groups))
 		unsent += failed
 		if lastPage || nodeDown {
 			break
@@ -321,15 +325,17 @@ func (s *Service) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, 
 	return ready, coalescing
 }
 
-// notifyAll concurrently sends one DSN for each group of records and returns the number of failures. nodeDown means
-// that all of them failed because the node is unavailable or low on disk space.
-func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (failed int, nodeDown bool) {
-	errs := make([]error, len(groups))
+// notifyAll concurrently sends one DSN for each group of records and returns the number of failures. It skips the
+// groups that already have an error in errs. nodeDown means that all of them failed because the node is unavailable or
+// low on disk space.
+func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN, errs []error) (failed int, nodeDown bool) {
 	var g errgroup.Group
 	g.SetLimit(max(1, s.config().Parallel))
 	for i := range groups {
 		g.Go(func() error {
-			errs[i] = s.notify(ctx, groups[i])
+			if errs[i] == nil {
+				errs[i] = s.notify(ctx, groups[i])
+			}
 			return nil
 		})
 	}
@@ -341,7 +347,7 @@ func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (f
 			failed++
 			lastErr = err
 			s.limiter.refund(&groups[i][0])
-			if k := mail.KindOf(err); k == mail.Unavailable || k == mail.LowSpace {
+			if k := mail.KindOf(err); k == mail.Unavailable && !body.IsRemoteError(err) || k == mail.LowSpace {
 				nodeErrs++
 			}
 		}
@@ -353,8 +359,8 @@ func (s *Service) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (f
 	return failed, nodeErrs > 0 && nodeErrs == len(groups)
 }
 
-// compose composes a DSN, omitting the original message if it is unreadable. A panic is returned as an error for
-// this DSN.
+// compose composes a DSN, omitting the original message if it is unreadable, unless the DSN must wait for the object
+// store. A panic is returned as an error for this DSN.
 func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -364,15 +370,15 @@ func (s *Service) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice
 		}
 	}()
 	opt := s.options(locale)
-	body, err := s.deps.Spool.OpenBody(dsn.Body)
+	original, err := s.deps.Spool.OpenBody(dsn.Body)
 	if err != nil {
 		s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
 		return Compose(dsn, nil, opt)
 	}
-	defer body.Close()
-	n, err = Compose(dsn, body, opt)
+	defer original.Close()
+	n, err = Compose(dsn, original, opt)
 	var readErr *OriginalError
-	if errors.As(err, &readErr) {
+	if errors.As(err, &readErr) && !mustWait(&dsn, err) {
 		s.deps.Log.Error("cannot read original message; sending DSN without it", "id", dsn.Key.ID.String(), "error", err)
 		return Compose(dsn, nil, opt)
 	}

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // notify sends one DSN for all pending records of a message. After an error they are still pending and must be
@@ -98,6 +99,9 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 		dest.Queue = spool.OutboundQueue(dsn.From.Domain())
 	}
 	n, err := s.composeSigned(ctx, s.withUsage(dsn), dest.Locale, local)
+	if body.IsRemoteError(err) {
+		return false, fmt.Errorf("compose DSN for %s: %w", dsn.Key.ID, err)
+	}
 	var optErr *OptionsError
 	if errors.As(err, &optErr) {
 		return false, fmt.Errorf("cannot compose DSNs: %w", optErr)

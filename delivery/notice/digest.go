@@ -24,6 +24,7 @@ const (
 	digestPollInterval = 5 * time.Minute // also the maximum delay of a digest
 	maxDigests         = 10_000          // per poll; the next poll sends the rest
 	maxDigestItems     = 20              // messages listed in each group of a digest
+	digestLoadTimeout  = 5 * time.Second // wait for the listed messages that are in the object store
 )
 
 // DigesterDeps are the dependencies of a Digester.
@@ -35,6 +36,11 @@ type DigesterDeps struct {
 		DigestPosition(queue spool.QueueName) (spool.DigestPosition, error)
 		Open(m *spool.Message) (io.ReadCloser, error)
 		QueueTrash(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.TrashEntry]
+	}
+	// RemoteBodies loads bodies from the object store into this node's cache. It is nil if all bodies are local.
+	RemoteBodies interface {
+		Prefetch(ids []spool.BodyID)
+		Load(ctx context.Context, id spool.BodyID) error
 	}
 	// Enabled reports whether an account receives digests.
 	Enabled func(mail.Login) (bool, error)
@@ -66,6 +72,7 @@ type Digester struct {
 	pendingAge prometheus.Gauge
 
 	noRecipient map[mail.Login]bool // accounts already logged as having no recipient; used only by Run
+	storeFailed bool                // the object store has failed during the current poll; used only by Run
 	day         mail.Time           // the sending time that noRecipient applies to; it is reset daily
 }
 
@@ -109,6 +116,7 @@ func (d *Digester) poll(ctx context.Context) {
 	if d.noRecipient == nil || d.day != due {
 		d.noRecipient, d.day = map[mail.Login]bool{}, due
 	}
+	d.storeFailed = false
 	for _, p := range d.refreshPending() {
 		if p.oldest >= due || p.position.At >= due {
 			continue // not due until the next sending time
@@ -201,6 +209,13 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 		}
 		return
 	}
+	if err := d.loadBodies(ctx, content); err != nil {
+		if !d.storeFailed {
+			d.deps.Log.Warn("cannot read quarantined mail from the object store; digests that list such mail will be retried", "account", login, "error", err)
+		}
+		d.storeFailed = true
+		return
+	}
 	c, body := spool.Digest{Queue: p.queue, After: p.position.UpTo, UpTo: content.lastID}, []byte(nil)
 	looped := d.isLoop(content)
 	if !looped {
@@ -227,6 +242,32 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 	default:
 		d.deps.Log.Info("quarantine digest queued", "account", login, "messages", content.count(), "letter", res.ID, "recipients", targetAddresses(rcpts.To))
 	}
+}
+
+// loadBodies loads the listed messages that are in the object store, because a digest without their subjects would be
+// useless. After a failure it no longer waits, so that the other digests are not delayed.
+func (d *Digester) loadBodies(ctx context.Context, content *digestContent) error {
+	if d.deps.RemoteBodies == nil {
+		return nil
+	}
+	var ids []spool.BodyID
+	for _, group := range content.groups() {
+		for i := range group.newest {
+			ids = append(ids, group.newest[i].Body)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, digestLoadTimeout)
+	defer cancel()
+	if d.storeFailed {
+		cancel()
+	}
+	d.deps.RemoteBodies.Prefetch(ids)
+	for _, id := range ids {
+		if err := d.deps.RemoteBodies.Load(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // digestContent holds the unreported messages of a quarantine, grouped by category.

@@ -48,6 +48,7 @@ type Deps struct {
 	Spool         Spool
 	Mailboxes     Mailboxes
 	State         State
+	RemoteBodies  RemoteBodies
 	Directory     Directory
 	Settings      spool.Settings
 	Now           func() mail.Time

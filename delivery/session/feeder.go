@@ -39,6 +39,8 @@ type feeder struct {
 	connected      atomic.Bool
 	readAheadBytes atomic.Int64 // total size of the bodies buffered in out
 
+	remote *remoteLoader
+
 	outstanding atomic.Int64 // jobs emitted but not yet finished or abandoned
 
 	jobsSinceGrowth int           // jobs emitted since the last request for another worker
@@ -52,10 +54,12 @@ type feeder struct {
 func newFeeder(s *Session, p *pass) *feeder {
 	f := &feeder{s: s, pass: p, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(s.control.ctx)
+	f.remote = newRemoteLoader(f)
 	return f
 }
 
 func (f *feeder) run() {
+	defer f.remote.abandonLate()
 	drained := sync.OnceFunc(func() { close(f.drained) })
 	for {
 		page, more, err := f.nextPage()
@@ -77,6 +81,12 @@ func (f *feeder) run() {
 			if !f.emitMessage(&postponed[i]) {
 				return
 			}
+		}
+		if !f.remote.emitLate(true) {
+			return
+		}
+		if len(f.remote.late) > 0 { // interrupted by new mail
+			continue
 		}
 		drained()
 		if !f.linger() {
@@ -126,15 +136,13 @@ const suspendedRetryDelay = time.Minute
 
 // handleMessage skips, postpones or emits a message. It returns false if the pass must end.
 func (f *feeder) handleMessage(m *spool.Message) bool {
-	if f.s.isHalted() || f.ctx.Err() != nil {
+	if f.mustEnd() {
 		return false
 	}
 	now := f.s.deps.Now()
 	f.s.status.update(func(n *progress) { n.lastSeen = max(n.lastSeen, m.ID) })
 	switch {
-	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
-	case f.s.deps.IsSuspended != nil && f.s.deps.IsSuspended(m):
-		f.s.status.recordRetryAt(now.Add(suspendedRetryDelay))
+	case f.skipsStopped(m):
 	case m.RetryAt > now && !f.retriesEarly(m):
 		f.s.status.recordRetryAt(m.RetryAt)
 	case allUnknown(m), // servers slow down or disconnect after a few unknown users, so other mail goes first
@@ -147,6 +155,21 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	}
 	f.pass.after = m.ID
 	return true
+}
+
+func (f *feeder) mustEnd() bool { return f.s.isHalted() || f.ctx.Err() != nil }
+
+// skipsStopped reports whether m is held or suspended. For a suspended message, it schedules another check.
+func (f *feeder) skipsStopped(m *spool.Message) bool {
+	now := f.s.deps.Now()
+	switch {
+	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
+		return true
+	case f.s.deps.IsSuspended != nil && f.s.deps.IsSuspended(m):
+		f.s.status.recordRetryAt(now.Add(suspendedRetryDelay))
+		return true
+	}
+	return false
 }
 
 // retriesEarly reports whether the session tries m before its RetryAt. A rejected message may bounce after MaxTries
@@ -219,33 +242,49 @@ func (f *feeder) postpone(m *spool.Message) bool {
 	return f.emitMessage(oldest)
 }
 
-// emitMessage emits the recipients of m that belong to this pass, in jobs of at most maxJobRecipients. It returns
-// false if the pass must end.
+// emitMessage emits the recipients of m that belong to this pass. It returns false if the pass must end.
 func (f *feeder) emitMessage(m *spool.Message) bool {
 	to, ok := f.passRecipients(m)
-	if !ok {
-		return false
+	switch {
+	case len(to) == 0:
+	case f.remote.bodies != nil && f.remote.bodies.IsRemote(m.Body):
+		ok = f.remote.emit(m, to)
+	default:
+		ok = f.emitJobs(m, to, false)
+	}
+	if ok {
+		f.pass.after = max(f.pass.after, m.ID)
+	}
+	return ok
+}
+
+// emitJobs emits m for the recipients to, in jobs of at most maxJobRecipients. loaded means that its body was loaded
+// from the object store. It returns false if the pass must end.
+func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) bool {
+	var loadedBytes int64
+	if loaded {
+		loadedBytes = m.Size
 	}
 	to, batches := f.s.policy.splitRecipients(m, to)
 	for len(to) > 0 {
 		n := min(len(to), maxJobRecipients)
-		if !f.emitJob(&job{msg: *m, to: to[:n:n]}) {
+		if !f.emitJob(&job{msg: *m, to: to[:n:n], loadedBytes: loadedBytes}) {
 			return false
 		}
 		to = to[n:]
 	}
 	for _, batch := range batches {
-		if !f.emitJob(&job{msg: *m, to: batch, batches: len(batches)}) {
+		if !f.emitJob(&job{msg: *m, to: batch, batches: len(batches), loadedBytes: loadedBytes}) {
 			return false
 		}
 	}
-	f.pass.after = max(f.pass.after, m.ID)
 	return true
 }
 
 // emitJob sends a job to the workers. It returns false if the pass must end.
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
+	f.remote.loadedBytes.Add(j.loadedBytes)
 	f.readAhead(j)
 	f.maybeRequestWorker()
 	select {
@@ -307,12 +346,13 @@ func (f *feeder) jobDone() { f.outstanding.Add(-1) }
 // abandonJob releases an unanswered job. Its message stays in the queue unchanged.
 func (f *feeder) abandonJob(j *job) {
 	f.releaseReadAhead(j)
-	f.s.status.recordUnanswered(j)
+	f.s.status.recordUnanswered(j.msg.ID)
 	f.jobDone()
 }
 
-// releaseReadAhead stops counting the body of j toward MaxReadAheadBytes.
+// releaseReadAhead stops counting the body of j toward MaxReadAheadBytes and prefetchBytes.
 func (f *feeder) releaseReadAhead(j *job) {
+	f.remote.release(j)
 	f.readAheadBytes.Add(-j.readAheadBytes)
 	j.readAheadBytes = 0
 }

@@ -30,6 +30,7 @@ type job struct {
 	source         netip.Addr              // source IP of the connection that last answered for this job
 	smallBody      []byte                  // the whole body, when it is small and about to be sent
 	readAheadBytes int64                   // bytes of smallBody counted in feeder.readAheadBytes
+	loadedBytes    int64                   // bytes counted in remoteLoader.loadedBytes
 	conversion     *sevenbit.Plan          // 7-bit or long-line conversion; nil to send the body unchanged
 	retries        int                     // times the job was requeued after a 503 reply to MAIL
 	spamReported   bool                    // a spam rejection has been counted against the sender

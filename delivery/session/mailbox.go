@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // A remote domain can become a local mailbox domain while outbound mail for it is queued. Its MX records then point
@@ -37,6 +38,10 @@ func (w *worker) deliverToMailbox(login mail.Login) {
 		reply := mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
 		if j.msg.Size <= quotaLeft { // avoid replicating a large body that the quota would then reject
 			switch res, err := s.storeInMailbox(j, login); {
+			case body.IsRemoteError(err):
+				s.results.deferRemote(j, err)
+				w.finishJob(j)
+				continue
 			case err != nil:
 				s.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
 				reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
@@ -61,12 +66,12 @@ func (s *Session) storeInMailbox(j *job, login mail.Login) (spool.EnqueueResult,
 	m.To = j.to
 	c := spool.Enqueue{Envelope: m.Envelope(), Size: m.Size}
 	c.Targets, c.Envelope.To = []spool.Target{{Queue: spool.MailboxQueue(login), To: c.Envelope.To}}, nil
-	body, err := s.deps.State.Open(&m)
+	data, err := s.deps.State.Open(&m)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	defer body.Close()
+	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.control.ctx), reportRetryBudget)
 	defer cancel()
-	return s.deps.Mailboxes.Enqueue(ctx, c, body)
+	return s.deps.Mailboxes.Enqueue(ctx, c, data)
 }

@@ -1,13 +1,17 @@
 package session
 
 import (
+	"context"
+	"errors"
 	"log/slog"
+	"slices"
 
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // resultRecorder writes delivery results to the mail log, the metrics, the session status and the spool.
@@ -21,6 +25,7 @@ type resultRecorder struct {
 	traces   *smtptrace.Registry
 	feedback *remoteFeedback
 	status   *status
+	control  *control
 	reporter *resultReporter // set when the claim is granted
 }
 
@@ -94,12 +99,65 @@ func (rec *resultRecorder) retryMissingBody(j *job, err error) {
 // recordBodyError defers a message whose body is unreadable. If the body has not been replicated yet or the node is
 // shutting down, it only schedules a retry and records no failure.
 func (rec *resultRecorder) recordBodyError(j *job, err error) {
+	if body.IsRemoteError(err) {
+		rec.deferRemote(j, err)
+		return
+	}
 	if isBodyUnavailable(err) {
 		rec.retryMissingBody(j, err)
 		return
 	}
 	rec.recordLocal(j, j.uniformResults(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
 		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxReplyTextBytes)}))
+}
+
+// deferRemote defers a message whose body cannot be read from the object store. The stored reply omits err, because
+// customers and senders may see it. The message gets no retry time, so that the next session tries it.
+func (rec *resultRecorder) deferRemote(j *job, err error) {
+	if errors.Is(err, context.Canceled) { // the node is shutting down
+		rec.status.recordUnanswered(j.msg.ID)
+		rec.control.halt()
+		return
+	}
+	fault, now := spool.FaultObjectStore, rec.now()
+	if errors.Is(err, body.ErrObjectDamaged) {
+		fault = spool.FaultObjectDamaged
+	}
+	retryAt := rec.recordStoreFault(fault, err)
+	if showsFault(&j.msg, j.to, fault, now) {
+		return
+	}
+	reply := mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: fault}
+	for _, r := range j.to {
+		rec.count(spool.Deferred)
+		rec.mailLog.Deferred(&metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: r.Address, Reply: reply, Delay: now.Sub(j.msg.Arrived)}, retryAt.Std())
+	}
+	rec.reporter.report(spool.Result{ID: j.msg.ID, To: j.uniformResults(spool.Deferred, reply)})
+}
+
+// recordStoreFault records in the session status that a message stays queued because of the object store. It returns
+// when the queue is retried at the latest.
+func (rec *resultRecorder) recordStoreFault(fault string, err error) (retryAt mail.Time) {
+	outage, first := fault == spool.FaultObjectStore, false
+	if retryAt = rec.now().Add(rec.settings.Retry); outage {
+		retryAt = min(retryAt, rec.now().Add(missingBodyRetryDelay))
+	}
+	rec.status.recordRetryAt(retryAt)
+	rec.status.update(func(n *progress) {
+		first = n.storeFault == ""
+		n.answered++
+		n.storeFault, n.awaitsStore = fault, n.awaitsStore || outage
+	})
+	if first {
+		rec.log.Warn("cannot read queued mail from the object store; will retry", "queue", rec.queue, "error", err)
+	}
+	return retryAt
+}
+
+// showsFault reports whether recording a fault for the recipients to would add nothing to the record of m. A long
+// outage then costs no commands.
+func showsFault(m *spool.Message, to []spool.Recipient, fault string, now mail.Time) bool {
+	return !m.ExpiresSoon(now) && !slices.ContainsFunc(to, func(r spool.Recipient) bool { return r.LastReply.Text != fault })
 }
 
 func (rec *resultRecorder) count(status spool.DeliveryStatus) {

@@ -78,7 +78,7 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 		status: &s.status, control: &s.control}
 	s.feedback.peer.Store(&netip.Addr{})
 	s.results = resultRecorder{queue: s.queue, settings: settings, now: d.Now, log: d.Log, mailLog: d.MailLog,
-		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status}
+		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status, control: &s.control}
 	return s
 }
 
@@ -90,6 +90,7 @@ type Result struct {
 	Cause        spool.Cause
 	Idle         bool // the session had neither delivery results nor a failure
 	Feedback     DestFeedback
+	AwaitsStore  bool // mail was deferred because the object store is unavailable
 	StillClaimed bool // the queue is still claimed, by another session or because Finish failed
 }
 
@@ -287,6 +288,10 @@ func (s *Session) finish(result *Result) {
 		}
 	}
 	outcome := s.outcome(&n)
+	if outcome == spool.OutcomeDone && n.storeFault != "" {
+		n.reason = n.storeFault
+	}
+	result.AwaitsStore = n.awaitsStore
 	result.Idle = outcome == spool.OutcomeNothingSent
 	result.Feedback = s.feedback.summary(&n)
 	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.attemptTime, Reason: n.reason, Remote: n.remote,

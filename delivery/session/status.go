@@ -26,6 +26,8 @@ type progress struct {
 	reason          string
 	isError         bool         // reason describes a failure
 	damaged         bool         // some message records could not be decoded
+	storeFault      string       // why mail in the object store was deferred; empty if none was
+	awaitsStore     bool         // some of that mail can be sent when the store returns
 	feedback        DestFeedback // the state of the remote servers, for an outbound queue
 	earliestRetry   mail.Time    // earliest retry time of the messages that stay queued
 	lastSeen        mail.ID      // highest message ID that was processed
@@ -54,11 +56,11 @@ func (st *status) recordRetryAt(until mail.Time) {
 	})
 }
 
-// recordUnanswered records a job that got no reply and stays queued unchanged.
-func (st *status) recordUnanswered(j *job) {
+// recordUnanswered records a message that got no reply and stays queued unchanged.
+func (st *status) recordUnanswered(id mail.ID) {
 	st.update(func(p *progress) {
-		if p.firstUnanswered == 0 || j.msg.ID < p.firstUnanswered {
-			p.firstUnanswered = j.msg.ID
+		if p.firstUnanswered == 0 || id < p.firstUnanswered {
+			p.firstUnanswered = id
 		}
 	})
 }

@@ -42,10 +42,11 @@ func (s *Session) runWorkers(f *feeder) {
 	defer wg.Wait()
 	w := &worker{s: s, feeder: f}
 	defer w.releaseJobs()
-	if !w.awaitJob() {
+	if !w.awaitWork() {
 		return
 	}
 	if login := s.mailboxLogin(); login != "" {
+		f.remote.settle(true)
 		w.deliverToMailbox(login)
 		return
 	}
@@ -135,12 +136,28 @@ func (w *worker) releaseJobs() {
 func (w *worker) awaitJob() bool {
 	if len(w.tracker.jobs) == 0 {
 		j, ok := <-w.feeder.out
-		if !ok {
-			return false
-		}
-		w.tracker.add(j)
-		w.feeder.releaseReadAhead(j)
+		return ok && w.take(j)
 	}
+	return !w.s.isHalted()
+}
+
+// awaitWork is like awaitJob, but also returns true if the feeder needs a connection before it can emit a job.
+func (w *worker) awaitWork() bool {
+	if len(w.tracker.jobs) > 0 || isClosed(w.feeder.remote.connSettled) {
+		return w.awaitJob()
+	}
+	select {
+	case j, ok := <-w.feeder.out:
+		return ok && w.take(j)
+	case <-w.feeder.remote.connWanted:
+		return !w.s.isHalted()
+	}
+}
+
+// take adds a job from the feeder to the tracker. It returns false if the session is halted.
+func (w *worker) take(j *job) bool {
+	w.tracker.add(j)
+	w.feeder.releaseReadAhead(j)
 	return !w.s.isHalted()
 }
 
@@ -148,7 +165,7 @@ func (w *worker) awaitJob() bool {
 // needed, for example if the server limits the messages per connection.
 func (w *worker) run(c *conn) {
 	s := w.s
-	for w.awaitJob() {
+	for w.awaitWork() {
 		if c == nil {
 			var connErr *smtpclient.ConnectError
 			if s.trackDial(func() { c, connErr = s.connect(smtptrace.NewContext(s.control.dialCtx, w.trace), w.target) }); connErr != nil {
@@ -163,6 +180,7 @@ func (w *worker) run(c *conn) {
 		s.recordConnection(c)
 		s.status.startTimer(s.cfg.SessionLimit, &s.control)
 		w.feeder.connected.Store(true)
+		w.feeder.remote.settle(true)
 		if !s.policy.isUnproven(c) {
 			w.establishedOnce.Do(w.onEstablished)
 		}
@@ -261,6 +279,8 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 		return true
 	case errors.As(err, &readErr):
 		return w.deferUnreadable(err)
+	case isConnLost(err) && len(w.tracker.jobs) == 0 && w.answered.Load() == 0 && w.feeder.remote.isInUse():
+		return true // the connection was idle because of the object store, which is not the server's fault
 	}
 	w.recordPartialReplies(c, err)
 	if !isConnLost(err) || s.control.ctx.Err() != nil && !errors.Is(context.Cause(s.control.ctx), errTooLong) {
@@ -391,6 +411,9 @@ func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
 		n.reason = smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
 		n.failed = n.failed || !final
 	})
+	if final {
+		f.remote.settle(false)
+	}
 	for final && w.awaitJob() {
 		j := w.tracker.jobs[0]
 		s.results.recordAll(j, connErr.Reply)

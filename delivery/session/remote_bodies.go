@@ -1,0 +1,287 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// RemoteBodies loads the bodies that are in the object store into this node's cache.
+type RemoteBodies interface {
+	IsRemote(id spool.BodyID) bool
+	// Prefetch starts loading bodies, in order. It does not block.
+	Prefetch(ids []spool.BodyID)
+	// Load waits until reading a body will probably not block. If ctx ends first, loading continues.
+	Load(ctx context.Context, id spool.BodyID) error
+	// IsFailing reports whether the store is known to be unavailable.
+	IsFailing() bool
+}
+
+const (
+	prefetchMessages = 256     // how far the feeder prefetches
+	prefetchBytes    = 4 << 20 // likewise; also limits the loaded bodies that wait for a worker
+	maxLateMessages  = 100_000 // see remoteLoader.late
+
+	// A body is expected within normalLoadTime, plus its size at normalLoadRate. Once the loads of a pass have taken
+	// MaxStoreDelay longer than expected, local mail no longer waits for them.
+	normalLoadTime = 250 * time.Millisecond
+	normalLoadRate = 4 << 20 // bytes per second
+	MaxStoreDelay  = 3 * time.Second
+
+	lateLoadTimeout  = time.Minute            // after which a late message is deferred
+	loadPollInterval = 100 * time.Millisecond // how often a load checks for new mail and for the end of the session
+)
+
+var errLoadInterrupted = errors.New("the load was interrupted")
+
+// remoteLoader is the part of a feeder that loads bodies from the object store. A message goes to the workers only
+// once its body is cached, so that a connection does not wait for the store in the middle of a transaction.
+type remoteLoader struct {
+	f      *feeder
+	bodies RemoteBodies // nil if all bodies are local
+
+	// Most attempts find the server offline, so nothing is loaded until a worker has connected.
+	connWanted  chan struct{} // closed at the first remote message; the first worker then connects without a job
+	connSettled chan struct{} // closed when needsBodies is final
+	needsBodies bool          // false if all mail fails without a connection
+	settleOnce  sync.Once
+
+	prefetchedTo, refillAt mail.ID // the last prefetched message, and the one that triggers more prefetching
+
+	loadedBytes atomic.Int64  // total size of the jobs in feeder.out that have a remote body
+	taken       chan struct{} // signals that loadedBytes has decreased
+
+	// late holds the remote messages since the store failed or became slow. Local mail overtakes them.
+	late           []lateMessage
+	latePrefetched int           // leading entries of late that were prefetched
+	delay          time.Duration // see MaxStoreDelay
+}
+
+// lateMessage is a message that waits for the object store.
+type lateMessage struct {
+	id    mail.ID
+	body  spool.BodyID
+	size  int64
+	noted bool // its record already shows the outage
+}
+
+func newRemoteLoader(f *feeder) *remoteLoader {
+	return &remoteLoader{f: f, bodies: f.s.deps.RemoteBodies, connWanted: make(chan struct{}), connSettled: make(chan struct{}), taken: make(chan struct{}, 1)}
+}
+
+// settle records whether the jobs of this pass will be sent. Only the first call counts.
+func (l *remoteLoader) settle(needsBodies bool) {
+	l.settleOnce.Do(func() {
+		l.needsBodies = needsBodies
+		close(l.connSettled)
+	})
+}
+
+// isInUse reports whether the pass has reached a message with a remote body.
+func (l *remoteLoader) isInUse() bool { return isClosed(l.connWanted) }
+
+// emit emits a message with a remote body for the recipients to, or adds it to the late messages. It returns false if
+// the pass must end.
+func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
+	if !l.isInUse() {
+		if cause := l.f.s.cause; cause == spool.CauseLogin || cause == spool.CauseETRN || cause == spool.CauseATRN {
+			l.prefetchQueue(m.ID) // the customer is online
+		}
+		close(l.connWanted)
+		if !l.await(l.connSettled) {
+			return false
+		}
+	}
+	if !l.needsBodies {
+		return l.f.emitJobs(m, to, false)
+	}
+	if len(l.late) == 0 {
+		if !l.awaitRoom() {
+			return false
+		}
+		l.prefetchQueue(m.ID)
+		expected, start := normalLoadTime+time.Duration(min(m.Size, prefetchBytes))*time.Second/normalLoadRate, time.Now()
+		err := l.load(m.Body, expected+max(0, MaxStoreDelay-l.delay), false)
+		if l.delay += max(0, time.Since(start)-expected); err == nil {
+			return l.f.emitJobs(m, to, true)
+		}
+	}
+	l.late = append(l.late, lateMessage{m.ID, m.Body, m.Size, showsFault(m, to, spool.FaultObjectStore, l.f.s.deps.Now())})
+	return len(l.late) < maxLateMessages || l.emitLate(false)
+}
+
+// await waits for a signal. It returns false if the pass must end.
+func (l *remoteLoader) await(signal <-chan struct{}) bool {
+	select {
+	case <-signal:
+		return true
+	case <-l.f.ctx.Done():
+	case <-l.f.s.control.stop:
+	}
+	return false
+}
+
+// awaitRoom waits until the workers have taken enough loaded bodies, which the cache would otherwise evict. It returns
+// false if the pass must end.
+func (l *remoteLoader) awaitRoom() bool {
+	for l.loadedBytes.Load() >= prefetchBytes {
+		if !l.await(l.taken) {
+			return false
+		}
+	}
+	return true
+}
+
+// release stops counting the body of j in loadedBytes.
+func (l *remoteLoader) release(j *job) {
+	if j.loadedBytes == 0 {
+		return
+	}
+	l.loadedBytes.Add(-j.loadedBytes)
+	j.loadedBytes = 0
+	select {
+	case l.taken <- struct{}{}:
+	default:
+	}
+}
+
+// load waits at most timeout for a body. It returns errLoadInterrupted if the pass must end or, with yield, if there
+// is new mail.
+func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) error {
+	for deadline := time.Now().Add(timeout); ; {
+		ctx, cancel := context.WithTimeout(l.f.ctx, loadPollInterval)
+		err := l.bodies.Load(ctx, id)
+		timedOut := err != nil && err == ctx.Err()
+		cancel()
+		if errors.Is(err, context.Canceled) && l.f.ctx.Err() == nil { // the node is shutting down
+			l.f.s.control.halt()
+		}
+		switch {
+		case err != nil && l.f.mustEnd(), timedOut && yield && l.hasNewMail():
+			return errLoadInterrupted
+		case !timedOut || !time.Now().Before(deadline):
+			return err
+		}
+	}
+}
+
+func (l *remoteLoader) hasNewMail() bool {
+	select {
+	case <-l.f.s.control.wake:
+		return true
+	default:
+		return false
+	}
+}
+
+// prefetchQueue keeps the messages from id on prefetched. It works in batches, so that neighbors in a pack share a
+// request.
+func (l *remoteLoader) prefetchQueue(id mail.ID) {
+	if id < l.refillAt {
+		return
+	}
+	s := l.f.s
+	var bodies []spool.BodyID
+	count, size, now := 0, int64(0), s.deps.Now()
+	for m := range s.deps.State.Messages(s.queue, id-1, new(error)) { // the feeder reports errors when it gets there
+		if count < prefetchMessages/2 && size < prefetchBytes/2 {
+			l.refillAt = m.ID + 1
+		}
+		if m.ID > l.prefetchedTo && m.Hold == nil && (m.RetryAt <= now || l.f.retriesEarly(&m)) {
+			bodies, l.prefetchedTo = append(bodies, m.Body), m.ID
+		}
+		if count, size = count+1, size+m.Size; count == prefetchMessages || size >= prefetchBytes {
+			break
+		}
+	}
+	l.bodies.Prefetch(bodies)
+}
+
+// prefetchLate is like prefetchQueue for the late messages.
+func (l *remoteLoader) prefetchLate() {
+	end, size, prefetched := 0, int64(0), int64(0)
+	for ; end < min(len(l.late), prefetchMessages) && size < prefetchBytes; end++ {
+		if size += l.late[end].size; end < l.latePrefetched {
+			prefetched = size
+		}
+	}
+	if l.latePrefetched > end/2 && prefetched > size/2 {
+		return
+	}
+	var bodies []spool.BodyID
+	for ; l.latePrefetched < end; l.latePrefetched++ {
+		bodies = append(bodies, l.late[l.latePrefetched].body)
+	}
+	l.bodies.Prefetch(bodies)
+}
+
+// emitLate emits or defers the late messages. With yield, it returns early if there is new mail. It returns false if
+// the pass must end.
+func (l *remoteLoader) emitLate(yield bool) bool {
+	for len(l.late) > 0 {
+		if l.f.mustEnd() || !l.awaitRoom() {
+			return false
+		}
+		if !l.bodies.IsFailing() {
+			l.prefetchLate()
+		}
+		next := l.late[0]
+		err := l.load(next.body, lateLoadTimeout, yield)
+		if err == errLoadInterrupted {
+			return !l.f.mustEnd()
+		}
+		if !l.finishLate(next, err) {
+			return false
+		}
+		l.late, l.latePrefetched = l.late[1:], max(0, l.latePrefetched-1)
+		if yield && len(l.late) > 0 && l.hasNewMail() {
+			return true
+		}
+	}
+	return true
+}
+
+// finishLate emits a late message, or defers it if loadErr is not nil. It returns false if the pass must end.
+func (l *remoteLoader) finishLate(late lateMessage, loadErr error) bool {
+	s := l.f.s
+	if loadErr != nil && late.noted {
+		s.results.recordStoreFault(spool.FaultObjectStore, loadErr)
+		return true
+	}
+	var m spool.Message
+	var err error
+	for m = range s.deps.State.Messages(s.queue, late.id-1, &err) {
+		break
+	}
+	if err = s.status.ignoreDamaged(err); err != nil {
+		s.recordReadError(err)
+		return false
+	}
+	if m.ID != late.id || l.f.skipsStopped(&m) {
+		return true
+	}
+	to, ok := l.f.passRecipients(&m)
+	switch {
+	case len(to) == 0:
+		return ok
+	case loadErr == nil:
+		return l.f.emitJobs(&m, to, true)
+	}
+	for part := range slices.Chunk(to, maxJobRecipients) {
+		s.results.deferRemote(&job{msg: m, to: part}, loadErr)
+	}
+	return true
+}
+
+// abandonLate leaves the remaining late messages to the next session.
+func (l *remoteLoader) abandonLate() {
+	for _, m := range l.late {
+		l.f.s.status.recordUnanswered(m.id)
+	}
+}

@@ -1,0 +1,69 @@
+package delivery
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/spool"
+)
+
+const (
+	storePollInterval = 5 * time.Second
+	maxStoreWaiters   = 100_000
+)
+
+// storeWaiters holds the queues whose last session on this node deferred mail because the object store was
+// unavailable. It only speeds up their retry: a queue that it loses or cannot hold is retried on schedule.
+type storeWaiters struct {
+	mu     sync.Mutex // guards queues
+	queues map[spool.QueueName]bool
+}
+
+func (w *storeWaiters) add(q spool.QueueName) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.queues == nil {
+		w.queues = map[spool.QueueName]bool{}
+	}
+	if len(w.queues) < maxStoreWaiters {
+		w.queues[q] = true
+	}
+}
+
+func (w *storeWaiters) take() []spool.QueueName {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	queues := slices.Sorted(maps.Keys(w.queues))
+	w.queues = nil
+	return queues
+}
+
+// retryStoreWaiters triggers the waiting queues whenever the object store works, until ctx is done. The cause is not
+// urgent, so mail that a server has deferred keeps its retry time.
+func (sch *Scheduler) retryStoreWaiters(ctx context.Context) {
+	for host.Sleep(ctx, storePollInterval) == nil {
+		if sch.RemoteBodies.IsFailing() {
+			continue
+		}
+		var g errgroup.Group
+		g.SetLimit(resumeWorkers)
+		for _, q := range sch.storeWaiters.take() {
+			g.Go(func() error {
+				ctx, cancel := context.WithTimeout(ctx, housekeepingTimeout)
+				defer cancel()
+				if _, err := command.Propose(ctx, sch.Spool, spool.Trigger{Queue: q, Cause: spool.CauseNew}); err != nil {
+					sch.storeWaiters.add(q)
+				}
+				return nil
+			})
+		}
+		g.Wait()
+	}
+}
