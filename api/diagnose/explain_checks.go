@@ -187,6 +187,9 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	if e.isDelivering() {
 		return e.checkActiveSession()
 	}
+	if e.awaitsObjectStore() {
+		return endpoint.NewCheck("last-attempt", wire.Bad, objectFaultAdvice(q.LastReason), "the last attempt %s deferred older mail: %s", e.formatAgo(q.LastAttempt), q.LastReason)
+	}
 	text := fmt.Sprintf("last attempt %s (%s)", e.formatAgo(q.LastAttempt), orUnknown(causeTexts[q.LastCause]))
 	if q.LastRemote != "" && !strings.Contains(q.LastReason, q.LastRemote) {
 		text += ", to " + q.LastRemote
@@ -206,6 +209,19 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	return endpoint.NewCheck("last-attempt", wire.OK, "", "%s", text)
 }
 
+// awaitsObjectStore reports whether the last completed attempt could not read queued mail from the object store.
+func (e *inboundExplainer) awaitsObjectStore() bool {
+	return e.queue.Messages > 0 && spool.IsObjectFault(e.queue.LastReason)
+}
+
+// objectFaultAdvice returns the advice for a reason that satisfies spool.IsObjectFault.
+func objectFaultAdvice(reason string) string {
+	if reason == spool.FaultObjectDamaged {
+		return "the receiving server is not at fault, and the mail stays queued; list the affected messages with 'bsmtpd objects verify', and restore them with 'bsmtpd objects restore'"
+	}
+	return "the receiving server is not at fault, and the mail is delivered when the store returns; for the cause: bsmtpd status"
+}
+
 // isDelivering reports whether a delivery session has an unexpired claim on the queue.
 func (e *inboundExplainer) isDelivering() bool {
 	c := e.queue.Claim
@@ -219,7 +235,7 @@ func (e *inboundExplainer) checkActiveSession() wire.Check {
 	q := &e.queue
 	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.formatAgo(q.Claim.Since), orUnknown(causeTexts[q.Claim.Cause]))
 	switch withPrevious := text + "; previous attempt: " + e.describeLastOutcome(); {
-	case !e.lastAttemptFailed() && !e.replies.refused, e.countSentSince(q.Claim.Since) > 0:
+	case !e.lastAttemptFailed() && !e.replies.refused && !e.awaitsObjectStore(), e.countSentSince(q.Claim.Since) > 0:
 		return endpoint.NewCheck(name, wire.OK, "", "%s", text)
 	case q.Failures > 1 && !e.isOffline():
 		return endpoint.NewCheck(name, wire.Bad, advice, "%s", withPrevious)

@@ -72,6 +72,8 @@ func localizeOutbound(checks []wire.Check, locale string) {
 		c := &checks[i]
 		key := "out-" + c.Name + "-" + string(c.Verdict)
 		switch {
+		case strings.HasSuffix(c.Said, spool.FaultObjectStore) || strings.HasSuffix(c.Said, spool.FaultObjectDamaged):
+			key, c.Said = "storage", ""
 		case c.Name != "refused":
 		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // an abuse case does not end automatically
 			key = "out-for-case-warn"
@@ -374,6 +376,9 @@ func (t *translator) probePhrase(c *wire.Check) phrase {
 func (t *translator) attemptPhrase(isProblem bool) phrase {
 	p, reason := phrase{age: t.elapsed(t.queue.LastAttempt)}, t.queue.LastReason
 	gotReply := hasReplyClass(reason, '4') || hasReplyClass(reason, '5')
+	if isProblem && t.awaitsObjectStore() {
+		return phrase{key: "storage"}
+	}
 	if isProblem {
 		p.quote = reason
 	}

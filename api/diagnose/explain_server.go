@@ -91,7 +91,7 @@ func (e *inboundExplainer) loadReplies() {
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
-			if to.LastReply.Code == 0 {
+			if to.LastReply.Code == 0 || spool.IsObjectFault(to.LastReply.Text) {
 				continue
 			}
 			e.replies.refused, e.replies.permanent = true, e.replies.permanent || to.LastReply.Permanent()

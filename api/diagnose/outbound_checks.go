@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
@@ -43,7 +44,11 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 			out = append(out, withQuote(endpoint.NewCheck("message", wire.Bad, "to resume delivery: "+q.resumeCommand, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
 				m.To[0].Address, q.paused.By, e.formatElapsed(q.paused.At), q.paused.Reason), q.paused.Reason))
 		default:
-			out = append(out, withQuote(endpoint.NewCheck("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
+			advice := "delivery is retried automatically; see the remote server's reply for the reason"
+			if spool.IsObjectFault(q.lastReply.Text) {
+				advice = objectFaultAdvice(q.lastReply.Text)
+			}
+			out = append(out, withQuote(endpoint.NewCheck("message", wire.Warn, advice, "the message to %s has been queued for %s (%s): %s",
 				m.To[0].Address, e.formatElapsed(m.Arrived), endpoint.Plural(q.attempts(m), "attempt"), q.lastResult()), cmp.Or(q.lastReply.String(), q.LastReason)))
 		}
 	}

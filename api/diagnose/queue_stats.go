@@ -101,7 +101,8 @@ func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error)
 // defersSome reports whether a queue's server has accepted other mail since the oldest message arrived. The server
 // may then be missing one of the customer's domains.
 func defersSome(q *spool.Queue, oldest time.Time) bool {
-	return q.Hold == nil && q.Held == 0 && q.Claim == nil && !q.Failing && q.LastOutcome == spool.OutcomeDone && q.LastSuccess.Std().After(oldest)
+	return q.Hold == nil && q.Held == 0 && q.Claim == nil && !q.Failing && q.LastOutcome == spool.OutcomeDone && q.LastSuccess.Std().After(oldest) &&
+		!spool.IsObjectFault(q.LastReason)
 }
 
 func (s *queueStats) add(row wire.QueueAge) {
@@ -177,6 +178,8 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 // classifyReason maps a queue's last SMTP reply or network error to one of the wire.Waits constants.
 func classifyReason(text string, failing bool) string {
 	switch {
+	case spool.IsObjectFault(text):
+		return wire.WaitsStorage
 	case hasReplyClass(text, '4'):
 		return wire.WaitsLater
 	case hasReplyClass(text, '5'):

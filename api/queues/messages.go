@@ -118,8 +118,8 @@ func ToQueueRow(h *Hit) wire.QueueRow {
 	}
 	for _, r := range h.To {
 		reason := r.LastReply.String()
-		if reason == "" {
-			reason = queueReason // no reply for this recipient, so use the reason why the queue is deferred
+		if reason == "" || queueReason != "" && r.LastReply.Text == spool.FaultObjectStore {
+			reason = queueReason // no current reply for this recipient, so use the reason why the queue is deferred
 		}
 		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
 	}

@@ -55,6 +55,7 @@ const (
 	WaitsLater   = "later"  // 4xx reply
 	WaitsDenied  = "denied" // 5xx reply
 	WaitsFailing = "failing"
+	WaitsStorage = "storage" // the mail cannot be read from the object store
 	WaitsPushing = "pushing"
 	WaitsMailbox = "mailbox" // stored until the customer fetches it
 	WaitsTurn    = "turn"    // a delivery attempt is due

@@ -95,6 +95,7 @@ var reasonLabels = map[string]string{
 	wire.WaitsLater:   "Deferred by server (4xx)",
 	wire.WaitsDenied:  "Rejected by server (5xx)",
 	wire.WaitsFailing: "Server unreachable",
+	wire.WaitsStorage: "Cannot be read from the object store",
 	wire.WaitsPushing: "Delivery in progress",
 	wire.WaitsMailbox: "Stored in mailbox",
 	wire.WaitsTurn:    "Next attempt due",

@@ -98,10 +98,10 @@ type mailRow struct {
 var reasonBadges = map[string]badge{
 	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
 	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
-	wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
+	wire.WaitsStorage: {"unreadable", "wrong"}, wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
 }
 
-var reasonOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
+var reasonOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsStorage, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
 
 func queueLink(name string) string {
 	kind, rest, _ := strings.Cut(name, "/")
