@@ -53,6 +53,7 @@ type Lease struct {
 	stopRenewal context.CancelFunc
 	renewer     sync.WaitGroup
 	released    bool
+	window      prefetchWindow
 }
 
 // Listing describes one recipient's copy of a message in a POP3 listing.
@@ -60,13 +61,14 @@ type Listing struct {
 	folders.Copy
 	Size    int64 // equals Message.Size
 	arrived mail.Time
+	body    spool.BodyID
 
 	firstID      mail.ID // the message's ID in the cluster that accepted it
 	importedUIDL string
 }
 
 func newListing(c folders.Copy, m *spool.Message, signer *policy.Signer, keepImportedUIDL bool) Listing {
-	l := Listing{Copy: c, Size: sizeFor(m, c.To, signer), arrived: m.Arrived, firstID: c.ID}
+	l := Listing{Copy: c, Size: sizeFor(m, c.To, signer), arrived: m.Arrived, body: m.Body, firstID: c.ID}
 	if m.Origin != nil {
 		l.firstID = m.Origin.ID
 	}
@@ -196,6 +198,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 		}
 	}
 	slices.SortStableFunc(l.Listings, func(a, b Listing) int { return cmp.Compare(a.ID, b.ID) })
+	l.prefetchQueue()
 	return err
 }
 

@@ -155,6 +155,9 @@ func (s *session) retrieve(i int, lines int64) error {
 		return err
 	}
 	s.sending = msg.ID
+	if lines > 0 {
+		s.lease.BeginDownload(i)
+	}
 	s.replyOK("%d octets", msg.Size)
 	// After an error the terminating dot is not sent, so the client cannot mistake a partial message for a complete
 	// one.
