@@ -110,6 +110,31 @@ func TestFillingDiskMovesMailEarlyAndIsFreed(t *testing.T) {
 	})
 }
 
+// Recalled chunks are in the state store, like those that were copied out of the log.
+func TestStateStoreIsFreedAfterAnUpload(t *testing.T) {
+	run(t, func(t *testing.T) {
+		fx, _ := newEnabledFixture(t)
+		const count, size = 5, 200 << 10 // too few chunks for an idle node's own reclaiming
+		fx.send(count, size, "alice")
+		time.Sleep(settle)
+		fx.must(fx.Drain(t.Context(), false))
+		time.Sleep(3 * time.Second)
+		fx.must(fx.node.StateStore().Flush())
+		stateBytes := func() int64 {
+			m := fx.node.StateStore().Metrics()
+			return int64(m.BlobFiles.LiveSize) + m.Total().TablesSize
+		}
+		if n := stateBytes(); n < count*size {
+			t.Fatalf("the state store has only %d bytes", n)
+		}
+		fx.must(fx.Enable(t.Context()))
+		time.Sleep(settle + renewInterval)
+		if fx.wantRemote(count * size); stateBytes() > size {
+			t.Errorf("the state store still has %d bytes", stateBytes())
+		}
+	})
+}
+
 func TestSteadyMailFillsPacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var u uploader

@@ -152,6 +152,7 @@ func (u *uploader) uploadAll(ctx context.Context, l *lease, groups [][]candidate
 				done, result, err := u.upload(ctx, l, group)
 				mu.Lock()
 				u.putBack(group[done:])
+				u.waitingBytes.Add(-result.dataBytes)
 				if firstErr = cmp.Or(firstErr, err); err == nil && result.dataBytes >= packBytes/2 {
 					u.budget = min(max(packBytes*result.dataBytes/result.size, packBytes/2), maxPackData)
 				}
