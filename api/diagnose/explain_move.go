@@ -19,7 +19,7 @@ func (h *ExplainHandler) checkMove(login mail.Login) (c wire.Check, found bool, 
 	case d.Failing:
 		return endpoint.NewCheck("moved", wire.Bad, advice, "%s", d.Text), true, nil
 	case d.Phase == move.Forwarding || d.Phase == move.Ending:
-		return endpoint.NewCheck("moved", wire.Warn, "run bsmtpd explain in that cluster", "%s", d.Text), true, nil
+		return endpoint.NewCheck("moved", wire.Warn, "run bsmtpd account explain in that cluster", "%s", d.Text), true, nil
 	}
 	return endpoint.NewCheck("moving", wire.Warn, advice, "%s", d.Text), true, nil
 }

@@ -382,7 +382,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The mail of {{ $value }} moved accounts cannot be forwarded to their new cluster"
-          action: "The mail stays queued. Run 'bsmtpd account moves' to find the accounts, and 'bsmtpd explain LOGIN' for the reason."
+          action: "The mail stays queued. Run 'bsmtpd account moves' to find the accounts, and 'bsmtpd account explain LOGIN' for the reason."
 
       - alert: BsmtpdWebhooksFail
         expr: |

@@ -77,7 +77,7 @@ type schedule struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps, wake: make(chan struct{}, 1), accounts: map[mail.Login]*schedule{},
 		forwarded: deps.Metrics.Counter("move_forwarded_total", "Messages forwarded to the cluster that their account has moved to."),
-		failing:   deps.Metrics.Gauge("move_forwarding_failing", "Moved accounts whose mail cannot be forwarded at present. See bsmtpd explain LOGIN for the reason."),
+		failing:   deps.Metrics.Gauge("move_forwarding_failing", "Moved accounts whose mail cannot be forwarded at present. See bsmtpd account explain LOGIN for the reason."),
 	}
 	s.leader.Store(!deps.Clustered)
 	return s
