@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -9,10 +10,13 @@ import (
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/keysource"
+	"bsmtpd/cluster/objimport"
+	"bsmtpd/cluster/offload"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/backup"
 	"bsmtpd/node/config"
+	"bsmtpd/spool/body"
 )
 
 func (n *Node) buildBackups(c *config.Config) {
@@ -67,4 +71,24 @@ func RestoreFromRepo(ctx context.Context, h host.Host, c config.Node, repo backu
 	}
 	o.Dir, o.Node, o.Now = c.DataDir, c.Name, mail.At(time.Now())
 	return repo.Restore(ctx, withDataDirOwner(h, c), o)
+}
+
+// RestoreIntoObjects makes a full restore write the bodies to the configured object store, whose prefix must be empty.
+// getenv returns the environment variables with the credentials.
+func RestoreIntoObjects(ctx context.Context, h host.Host, c offload.Config, getenv func(string) string, o *backup.RestoreOptions) error {
+	if !c.IsSet() {
+		return mail.Fail(mail.Invalid, "no object store is configured; set objects.bucket, objects.endpoint, the credentials and a new objects.prefix")
+	}
+	store, err := offload.Open(h, c, getenv)
+	if err != nil {
+		return err
+	}
+	random := host.RandReader(h.Rand("object-store"))
+	o.Bodies = objimport.Target{Store: store, Rand: random, Summarize: func(io.Reader, bool) ([]byte, error) { return nil, nil },
+		Claim: func(ctx context.Context, cluster string) (body.ObjectStore, error) {
+			return offload.Claim(ctx, store, cluster, random)
+		},
+		Release: func(ctx context.Context) error { return offload.Unclaim(ctx, store) },
+	}.Importer(ctx)
+	return nil
 }

@@ -206,7 +206,7 @@ func (n *Node) openCluster() error {
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
-		ObjectStore: n.objects.Store, ObjectCacheBytes: n.objects.CacheBytes,
+		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		OnFatal: func(err error) { n.fatalErr <- err },
 	})

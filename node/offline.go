@@ -138,6 +138,11 @@ func restore(h host.Host, c config.Node, backup io.Reader, suspend bool, progres
 		&progressReader{r: backup, progress: progress})
 }
 
+// FreeSpace returns the free space for a data directory, which need not exist yet.
+func FreeSpace(fsys host.FS, dir string) (free int64, known bool) {
+	return datadir.FreeSpace(fsys, dir)
+}
+
 // progressReader reports the total number of bytes read to a callback.
 type progressReader struct {
 	r        io.Reader

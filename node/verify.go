@@ -1,13 +1,19 @@
 package node
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/keysource"
+	"bsmtpd/cluster/objscan"
+	"bsmtpd/cluster/offload"
 	"bsmtpd/host"
+	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/spool/body"
 )
 
 // Report is the result of Verify.
@@ -20,6 +26,29 @@ func Verify(h host.Host, c config.Node, progress func(phase string, done int64))
 		return nil, err
 	}
 	return datadir.Verify(withDataDirOwner(h, c), c.DataDir, c.Name, keyring, progress)
+}
+
+// VerifyWithObjects is like Verify, but also reads the mail in the object store, unless skip is set. getenv returns
+// the environment variables with the credentials.
+func VerifyWithObjects(ctx context.Context, h host.Host, c *config.Config, getenv func(string) string, skip bool, progress func(phase string, done int64)) (*Report, error) {
+	keyring, err := keysource.Load(h, keyConfig(c.Node))
+	if err != nil {
+		return nil, err
+	}
+	open := func(record body.ObjectStore) (objscan.Objects, error) {
+		switch {
+		case skip:
+			return objscan.Objects{}, errors.New("--skip-objects is set")
+		case !c.Objects.IsSet():
+			return objscan.Objects{}, errors.New("the configuration names no object store (use --config)")
+		}
+		store, err := offload.Open(h, c.Objects, getenv) // an error fails the check
+		return objscan.Objects{
+			Store: func() (objstore.Store, error) { return objstore.ReadOnly(store), err },
+			Check: func(ctx context.Context) error { return offload.CheckMarker(ctx, store, record) },
+		}, nil
+	}
+	return datadir.VerifyWith(ctx, withDataDirOwner(h, c.Node), c.Node.DataDir, c.Node.Name, keyring, datadir.VerifyOptions{Progress: progress, Objects: open})
 }
 
 // SalvageResult is the result of Salvage.

@@ -45,7 +45,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, 
 	case out.err != nil:
 		return result, fmt.Errorf("write the backup: %w", out.err)
 	case err != nil:
-		return result, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup from %s was interrupted after %d%s bytes: %w", c.serverName, result.Bytes, ofTotal, err)}
+		return result, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup from %s was interrupted after %d%s bytes: %w; the server's log may name the cause", c.serverName, result.Bytes, ofTotal, err)}
 	case total >= 0 && result.Bytes != total || result.SHA256 == "":
 		return result, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup from %s was interrupted after %d%s bytes", c.serverName, result.Bytes, ofTotal))
 	case result.SHA256 != hex.EncodeToString(sum.Sum(nil)):

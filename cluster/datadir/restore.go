@@ -259,3 +259,14 @@ func fillState(fsys host.FS, dir string, keys *atrest.Keys, fill stateFiller) (m
 	}
 	return meta, protocol, errors.Join(err, db.Close())
 }
+
+// FreeSpace returns the free space on the disk of dir, which need not exist yet.
+func FreeSpace(fsys host.FS, dir string) (free int64, known bool) {
+	for {
+		disk, err := fsys.GetDiskUsage(dir)
+		if err == nil || fsys.PathDir(dir) == dir {
+			return int64(disk.AvailBytes), err == nil && disk.TotalBytes > 0
+		}
+		dir = fsys.PathDir(dir)
+	}
+}

@@ -1,5 +1,5 @@
 // Package objimport writes the bodies of a backup straight to a new object store during a full restore, so that a
-// backup can be larger than the node's disk. [Target.Import] applies the pack commands to a state that no node has
+// backup can be larger than the node's disk. [Target.Importer] applies the pack commands to a state that no node has
 // opened yet.
 package objimport
 
@@ -40,9 +40,16 @@ type Target struct {
 	Summarize func(body io.Reader, quarantined bool) ([]byte, error)
 }
 
-// Import stores the chunks in t, and enables the store in db. The state must have all other records. Chunks that are
-// lost or belong to staged bodies stay local. After an error, Import tries to leave the location empty.
-func (t Target) Import(ctx context.Context, db *kv.Store, cluster string, now mail.Time, chunks datadir.ChunkSource) error {
+// Importer returns t as the Bodies option of a restore.
+func (t Target) Importer(ctx context.Context) datadir.BodyImporter {
+	return func(db *kv.Store, cluster string, now mail.Time, chunks datadir.ChunkSource) error {
+		return t.importAll(ctx, db, cluster, now, chunks)
+	}
+}
+
+// importAll stores the chunks in t, and enables the store in db. The state must have all other records. Chunks that are
+// lost or belong to staged bodies stay local. After an error, it tries to leave the location empty.
+func (t Target) importAll(ctx context.Context, db *kv.Store, cluster string, now mail.Time, chunks datadir.ChunkSource) error {
 	protocol, err := machine.ActiveProtocol(db)
 	if err != nil {
 		return err

@@ -125,6 +125,11 @@ func Claim(ctx context.Context, store objstore.Store, cluster string, random io.
 	return record, operatorError(m.write(ctx, store))
 }
 
+// Unclaim deletes the marker that Claim has written, for a cluster that will never run.
+func Unclaim(ctx context.Context, store objstore.Store) error {
+	return deleteObject(ctx, store, markerName)
+}
+
 func (m marker) owner() string { return objstore.Printable(m.Cluster, objstore.MaxNameLength) }
 
 func (m marker) write(ctx context.Context, store objstore.Store) error {

@@ -227,9 +227,7 @@ func importInto(t *testing.T, objects *testObjects) repository.RestoreOptions {
 	target := objimport.Target{Store: objects.memStore, Rand: host.RandReader(newRand("")), Claim: objects.claim,
 		Release:   func(ctx context.Context) error { return objects.Delete(ctx, testMarker) },
 		Summarize: func(r io.Reader, _ bool) ([]byte, error) { return io.ReadAll(io.LimitReader(r, 50)) }}
-	return repository.RestoreOptions{Bodies: func(db *kv.Store, cluster string, now mail.Time, chunks datadir.ChunkSource) error {
-		return target.Import(t.Context(), db, cluster, now, chunks)
-	}}
+	return repository.RestoreOptions{Bodies: target.Importer(t.Context())}
 }
 
 func TestRestoreIntoAnObjectStore(t *testing.T) {

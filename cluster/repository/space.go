@@ -3,6 +3,7 @@ package repository
 import (
 	"fmt"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -23,7 +24,7 @@ func (b *Reader) checkSpace(fsys host.FS, o RestoreOptions) error {
 			compressed += p.Live
 		}
 	}
-	free, known := freeSpace(fsys, o.Dir)
+	free, known := datadir.FreeSpace(fsys, o.Dir)
 	switch {
 	case !known || plain <= free:
 	case compressed > free:
@@ -33,15 +34,4 @@ func (b *Reader) checkSpace(fsys host.FS, o RestoreOptions) error {
 		o.Warn(fmt.Sprintf("backup %s may need up to %s, and the disk of %s has %s free; if the restore fails, %s", b.Backup.ID, mail.Size(plain), o.Dir, mail.Size(free), advice))
 	}
 	return nil
-}
-
-// freeSpace returns the free space on the disk of dir, which need not exist yet.
-func freeSpace(fsys host.FS, dir string) (free int64, known bool) {
-	for {
-		disk, err := fsys.GetDiskUsage(dir)
-		if err == nil || fsys.PathDir(dir) == dir {
-			return int64(disk.AvailBytes), err == nil && disk.TotalBytes > 0
-		}
-		dir = fsys.PathDir(dir)
-	}
 }

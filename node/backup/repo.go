@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/repository"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
@@ -199,6 +200,9 @@ type RestoreOptions struct {
 	Now             mail.Time
 	SuspendDelivery bool
 	AllowDamaged    bool // restore the rest if message data is missing or damaged
+
+	Bodies datadir.BodyImporter // if nil, the bodies are stored in Dir
+	Warn   func(string)         // called before the restore if the disk may be too small; may be nil
 }
 
 // Restored is the result of a full restore.
@@ -217,6 +221,6 @@ func (r Repo) Restore(ctx context.Context, h host.Host, o RestoreOptions) (Resto
 		return Restored{}, err
 	}
 	result, err := reader.Restore(ctx, h, repository.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now,
-		SuspendDelivery: o.SuspendDelivery, AllowDamaged: o.AllowDamaged, Progress: r.progress})
+		SuspendDelivery: o.SuspendDelivery, AllowDamaged: o.AllowDamaged, Bodies: o.Bodies, Warn: o.Warn, Progress: r.progress})
 	return Restored{backupToWire(result.Backup), int64(result.Info.Records), messagesToWire(result.Messages), result.MoreMessages, result.Warnings}, explain(err)
 }

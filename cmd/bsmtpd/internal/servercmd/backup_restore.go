@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node"
 	"bsmtpd/node/backup"
+	"bsmtpd/node/config"
 )
 
 const suspendDeliveryHelp = `start with all delivery suspended, until "bsmtpd delivery resume all"`
@@ -24,6 +25,7 @@ func backupRestore(a *cli.App) *cobra.Command {
 	var account accountFlags
 	var partial wire.RestoreAccount
 	var full backup.RestoreOptions
+	var toObjects bool
 	c := &cobra.Command{
 		Use:   "restore [BACKUP]",
 		Short: "Restore an account, folder or message, or a whole server",
@@ -36,7 +38,10 @@ another customer. The exit code is 1 if a message could not be restored.
 
 Without --account, create the data directory of a new single-node cluster. The directory
 must be new or empty. An encrypted backup needs its key in node.encryption. Never run
-nodes of the old cluster alongside the new one, because both would deliver the same mail.`,
+nodes of the old cluster alongside the new one, because both would deliver the same mail.
+
+A full restore puts all mail on the disk, and leaves the old cluster's object store alone.
+If the mail does not fit, set objects.prefix to a new, empty prefix and add --objects.`,
 		Example: `  bsmtpd backup restore --account jansen --dry-run
   bsmtpd backup restore 20261123 --account jansen --folder Invoices
   bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --suspend-delivery`,
@@ -50,10 +55,10 @@ nodes of the old cluster alongside the new one, because both would deliver the s
 			}
 			if partial.Login == "" {
 				full.Backup = partial.Backup
-				return restoreServer(c.Context(), a, &f, full)
+				return restoreServer(c.Context(), a, &f, full, toObjects)
 			}
-			if full.SuspendDelivery || full.AllowDamaged {
-				return cli.Usagef("--suspend-delivery and --allow-damaged apply only to a full restore, without --account")
+			if full.SuspendDelivery || full.AllowDamaged || toObjects {
+				return cli.Usagef("--suspend-delivery, --allow-damaged and --objects apply only to a full restore, without --account")
 			}
 			return restoreAccount(c.Context(), a, &f, partial)
 		}),
@@ -65,6 +70,7 @@ nodes of the old cluster alongside the new one, because both would deliver the s
 	flags.BoolVar(&partial.DryRun, "dry-run", false, "with --account, show what would be restored")
 	flags.BoolVar(&full.SuspendDelivery, "suspend-delivery", false, "after a full restore, "+suspendDeliveryHelp)
 	flags.BoolVar(&full.AllowDamaged, "allow-damaged", false, "complete a full restore even if some messages are missing from the repository")
+	flags.BoolVar(&toObjects, "objects", false, "in a full restore, write the message bodies to the configured object store, and enable it")
 	return c
 }
 
@@ -151,7 +157,7 @@ type serverRestored struct {
 	MoreLost          int                       `json:"more_lost,omitempty"`
 }
 
-func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.RestoreOptions) error {
+func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.RestoreOptions, toObjects bool) error {
 	if a.IsRemote() && f.file == "" {
 		return cli.Usagef("a full restore creates a local data directory, so it needs --config or --data; to restore into the running server, add --account LOGIN")
 	}
@@ -165,6 +171,11 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 	repo, err := f.openWith(ctx, a, conf, false)
 	if err != nil {
 		return err
+	}
+	if o.Warn = func(text string) { printWarnings(a, []string{text}) }; toObjects {
+		if err := node.RestoreIntoObjects(ctx, a.Host, conf.Objects, a.Getenv, &o); err != nil {
+			return err
+		}
 	}
 	if err := createDataDirForUser(conf.Node); err != nil {
 		return err
@@ -184,6 +195,9 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 	}
 	printWarnings(a, r.Warnings)
 	printRestoreNotes(a, o.SuspendDelivery)
+	if !toObjects {
+		printObjectsNote(a, conf)
+	}
 	for _, m := range r.Messages {
 		a.Note("lost: %s", output.Sanitize(describeUnavailable(m)))
 	}
@@ -191,6 +205,13 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 		return fmt.Errorf("the server can start, but the data of %s is lost", output.Plural(int64(lost), "message"))
 	}
 	return nil
+}
+
+// printObjectsNote explains that a restored cluster does not use the configured object store.
+func printObjectsNote(a *cli.App, conf *config.Config) {
+	if conf.Objects.IsSet() {
+		a.Note("all mail is on the disk; to use object storage again, set an empty objects.prefix and run \"bsmtpd objects enable\"")
+	}
 }
 
 // printRestoreNotes prints what an operator must do after a full restore.

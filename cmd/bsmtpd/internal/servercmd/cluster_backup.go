@@ -242,6 +242,7 @@ there, the data directory is encrypted whether or not the backup was.`,
 			if err := createDataDirForUser(conf.Node); err != nil {
 				return err
 			}
+			warnIfDiskIsSmaller(a, args[0], conf.Node.DataDir)
 			restore := node.Restore
 			if suspend {
 				restore = node.RestoreSuspended
@@ -256,12 +257,23 @@ there, the data directory is encrypted whether or not the backup was.`,
 				return err
 			}
 			printRestoreNotes(a, suspend)
+			printObjectsNote(a, conf)
 			return lostChunksError(info)
 		},
 	}
 	o.addTo(c, a)
 	c.Flags().BoolVar(&suspend, "suspend-delivery", false, suspendDeliveryHelp)
 	return c
+}
+
+// warnIfDiskIsSmaller warns if a backup file is larger than the free space for a data directory. The restore may still
+// succeed, because the state store compresses.
+func warnIfDiskIsSmaller(a *cli.App, file, dir string) {
+	info, err := a.Host.FS.Stat(file)
+	if free, known := node.FreeSpace(a.Host.FS, dir); err == nil && known && info.Size() > free {
+		a.Note("warning: the backup has %s, but the disk of %s has only %s free; if the restore fails, use a larger disk, "+
+			"or restore from a repository with \"bsmtpd backup restore --objects\"", output.Size(info.Size()), dir, output.Size(free))
+	}
 }
 
 func clusterRescue(a *cli.App) *cobra.Command {

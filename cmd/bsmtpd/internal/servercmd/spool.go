@@ -29,13 +29,14 @@ func clearDefaultNodeName(file string, conf *config.Config) {
 func spoolVerifyCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
+	var skipObjects bool
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the integrity of a stopped server's data directory",
 		Long: `Check the Raft log, the state store and every record in a stopped server's data directory.
 Each check is reported as OK, WARN or BAD, with the recommended action. Nothing is
 changed. This takes about as long as reading the directory once, or longer with many small
-messages.
+messages. If the configuration names an object store, all mail there is read too.
 
 To compare cluster nodes, use -o json, which adds a digest (hash) of the replicated state
 and that state's Raft log index. Nodes at the same index must have the same digest.
@@ -48,7 +49,7 @@ run; 2 the server will refuse to start.`,
 		Example: `  bsmtpd spool verify --data /var/lib/bsmtpd/data
   bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml -o json`,
 		Args: cli.ExactArgs(),
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			source, err := configSource(a, file, overrides)
 			if err != nil {
 				return err
@@ -58,7 +59,7 @@ run; 2 the server will refuse to start.`,
 				return err
 			}
 			clearDefaultNodeName(file, conf)
-			report, err := node.Verify(a.Host, conf.Node, checkProgress(a))
+			report, err := node.VerifyWithObjects(c.Context(), a.Host, conf, a.Getenv, skipObjects, checkProgress(a))
 			clearProgress(a)
 			if err != nil {
 				return err
@@ -68,6 +69,7 @@ run; 2 the server will refuse to start.`,
 	}
 	c.Flags().StringVar(&file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
 	c.Flags().StringArrayVar(&overrides, "set", nil, "setting as key=value; overrides the file and the environment")
+	c.Flags().BoolVar(&skipObjects, "skip-objects", false, "do not read the mail in the object store")
 	return c
 }
 

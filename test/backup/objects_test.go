@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/smtp"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/host/objstore"
+	"bsmtpd/host/objstore/s3"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/s3server"
+	"bsmtpd/test/tier"
+)
+
+// remoteMail is a server whose mail for one offline customer moves to an object store.
+type remoteMail struct {
+	*harness.Server
+	t        *testing.T
+	ledger   *harness.Ledger
+	customer *harness.Customer
+	store    objstore.Store
+	sent     int
+}
+
+func objectSettings(bucket *s3server.Server, prefix string) harness.Settings {
+	return harness.Settings{"objects.endpoint": bucket.Endpoint, "objects.bucket": s3server.Bucket, "objects.prefix": prefix,
+		"objects.access_key": s3server.AccessKey, "objects.secret_key": s3server.SecretKey, "objects.move_after": "0s"}
+}
+
+func startRemoteMail(t *testing.T, bucket *s3server.Server, prefix string) *remoteMail {
+	m := &remoteMail{Server: newServer(t, objectSettings(bucket, prefix)), t: t, ledger: harness.NewLedger()}
+	m.customer = harness.NewCustomer(m.ledger, 0, harness.FreeAddr(t, "127.0.0.1"))
+	t.Cleanup(m.customer.Close)
+	var err error
+	if m.store, err = s3.Open(host.System(), bucket.URL(prefix), bucket.Config(), nil); err != nil {
+		t.Fatal(err)
+	}
+	m.Start()
+	m.AddAccount(wire.Account{Login: m.customer.Login, Route: m.customer.Addr, Quota: 1 << 30})
+	m.CLI("objects", "enable")
+	return m
+}
+
+func (m *remoteMail) objects() (names []string) {
+	if err := m.store.List(m.t.Context(), "packs", func(o objstore.Object) error { names = append(names, o.Name); return nil }); err != nil {
+		m.t.Fatal(err)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// upload sends a message of one chunk, waits until it is remote, and returns the name of its object.
+func (m *remoteMail) upload() string {
+	before, to := m.objects(), []string{"info@c0.example"}
+	m.sent++
+	if err := smtp.SendMail(m.SMTP(), nil, "anna@sender.example", to, m.ledger.Compose(harness.Rand(uint64(m.sent)), m.sent, 100<<10, to)); err != nil {
+		m.t.Fatal(err)
+	}
+	m.ledger.RecordReply(m.sent, "250 2.0.0 queued as "+fmt.Sprint(m.sent))
+	harness.Until(m.t, "the message is uploaded", func() bool {
+		status, err := m.API.Objects(m.t.Context())
+		return err == nil && status.RemoteChunks == int64(m.sent)
+	})
+	return slices.DeleteFunc(m.objects(), func(name string) bool { return slices.Contains(before, name) })[0]
+}
+
+// deliverFrom lets a server deliver all mail, and compares it with what was sent.
+func (m *remoteMail) deliverFrom(s *harness.Server) {
+	m.t.Helper()
+	if err := m.customer.Start(); err != nil {
+		m.t.Fatal(err)
+	}
+	harness.Drain(m.t, s.RetryQueues, s)
+	audit := m.ledger.Audit(func(_, _ harness.Delivery) string { return "" })
+	if len(audit.Violations) > 0 || m.ledger.Delivered() != m.sent {
+		m.t.Errorf("%d of %d messages were delivered: %v", m.ledger.Delivered(), m.sent, audit.Violations)
+	}
+}
+
+func TestBackupsWithObjectStorage(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	bucket := s3server.Start(t)
+	t.Run("RestoreObjects", func(t *testing.T) { t.Parallel(); testRestoreObjects(t, bucket) })
+	t.Run("RestoreServer", func(t *testing.T) { t.Parallel(); testRestoreServerToObjects(t, bucket) })
+}
+
+func testRestoreObjects(t *testing.T, bucket *s3server.Server) {
+	m, repo := startRemoteMail(t, bucket, "repair"), filepath.Join(t.TempDir(), "repo")
+	missing, corrupt := m.upload(), m.upload()
+	create(t, m.Server, "--repo", repo)
+	m.CLI("objects", "verify")
+
+	data, err := objstore.ReadAll(t.Context(), m.store, corrupt, 1<<20)
+	if err == nil {
+		data[len(data)/2] ^= 1
+		err = errors.Join(m.store.Put(t.Context(), corrupt, data), m.store.Delete(t.Context(), missing))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectFailure(t, m.Try("objects", "verify", "--quick"), "damage in 1 of 2 objects affects 1 message")
+	var report wire.ObjectsVerified
+	if err := json.Unmarshal([]byte(m.Try("objects", "verify", "-o", "json").Stdout), &report); err != nil || len(report.Damaged) != 2 {
+		t.Fatalf("report %+v, %v", report, err)
+	}
+	queue := m.CLI("queue", "list", "-o", "json")
+	for i, want := range []string{missing + " the object is missing", corrupt + " the object is corrupt"} {
+		if o := report.Damaged[i]; fmt.Sprint(o.Object, " ", o.Reason) != want || len(o.Messages) != 1 || !strings.Contains(queue, o.Messages[0].ID) {
+			t.Errorf("got %+v, want %s and a message in %s", o, want, queue)
+		}
+	}
+	m.Stop()
+	if r := m.Try("spool", "verify", "--config", m.Config); r.Err() == nil || !strings.Contains(r.Stdout, report.Damaged[1].Messages[0].ID) {
+		t.Errorf("the offline check does not name the message:\n%s", r.Output())
+	}
+	m.CLI("spool", "verify", "--config", m.Config, "--skip-objects")
+
+	m.Start()
+	m.CLI("objects", "restore", "--repo", repo)
+	m.CLI("objects", "verify")
+	m.deliverFrom(m.Server)
+	m.Stop()
+}
+
+func testRestoreServerToObjects(t *testing.T, bucket *s3server.Server) {
+	m, repo := startRemoteMail(t, bucket, "old"), filepath.Join(t.TempDir(), "repo")
+	object := m.upload()
+	create(t, m.Server, "--repo", repo)
+	m.Stop()
+
+	s := newServer(t, objectSettings(bucket, "old"))
+	restore := []string{"backup", "restore", "--repo", repo, "--config", s.Config, "--objects"}
+	expectFailure(t, s.Try(restore...), "belongs to cluster")
+	s.Set(objectSettings(bucket, "new"))
+	s.CLI(restore...)
+	s.Start()
+	if status, err := s.API.Objects(t.Context()); err != nil || status.Mode != wire.ObjectsOn || status.RemoteChunks != 1 {
+		t.Errorf("the restored server has %+v, %v", status, err)
+	}
+	m.deliverFrom(s)
+	s.CLI("objects", "drain")
+	s.CLI("objects", "disable")
+	s.Stop()
+	if left := m.objects(); !slices.Equal(left, []string{object}) {
+		t.Errorf("the old prefix holds %q, want %s", left, object)
+	}
+}
