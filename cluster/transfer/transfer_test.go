@@ -289,6 +289,38 @@ func TestCancelledReturnKeepsTheForwardingAccount(t *testing.T) {
 	a.verify()
 }
 
+func TestAccountMovesBackOverItsOldCopy(t *testing.T) {
+	a, b := newPair(t)
+	away := begin(a, b, "away")
+	away.complete()
+	b.receive(text("abroad", 800), target(mailboxQueue, "jan@isp.example"))
+	b.do(users.RemovePasskey{Principal: reader, Digest: users.PasskeyDigest([]byte(reader)), By: "test"})
+	view, settings := b.view(), b.settings()
+
+	back := begin(b, a, "back")
+	back.copyBodies()
+	plan, err := b.src.Plan(t.Context(), login)
+	b.must(err)
+	for !propose(a, move.Reserve{ID: back.ref.ID, Account: plan.Account, Final: true, By: "test"}).Ready {
+		a.do(move.DeleteCopy{Ref: away.ref})
+		a.do(move.Finish{Ref: away.ref})
+	}
+	back.complete()
+	a.wantView(view)
+	a.wantState(a.settings(), settings)
+}
+
+func TestExportFailsIfARuleHoldsMailMeanwhile(t *testing.T) {
+	a, b := newPair(t)
+	a.addMany(500)
+	begin(a, b, "move").close()
+	_, err := a.src.Export(t.Context(), login, "export", func([]byte) error {
+		propose(a, rulebook.HoldQueued{ID: 1, Items: []spool.Item{{Queue: mailboxQueue, ID: a.messages(mailboxQueue)[0].ID}}})
+		return nil
+	})
+	a.wantError(err, mail.Conflict, "changed during")
+}
+
 func TestMailOverQuotaMoves(t *testing.T) {
 	a, b := newPair(t)
 	account := a.account()

@@ -170,8 +170,19 @@ func (im *importer) advance(rec *Record) (*kind, error) {
 	if i < from || !im.table[i].allows(rec.Name) || im.LastKind == 0 && i > 0 || i+1 == im.LastKind && bytes.Compare(rec.Name, im.LastName) <= 0 {
 		return nil, errorf(mail.Invalid, "record %.80q of kind %.40q is unknown or out of order", rec.Name, rec.Kind)
 	}
+	reached := im.table[im.LastKind : i+1]
 	im.LastKind, im.LastName = i+1, rec.Name
-	return &im.table[i], nil
+	return &im.table[i], im.dropByAddress(reached)
+}
+
+// dropByAddress deletes the stored records of those kinds that are attributed by address.
+func (w *writer) dropByAddress(table []kind) (err error) {
+	for i := 0; err == nil && i < len(table); i++ {
+		if k := &table[i]; k.byAddress {
+			err = w.each(k, func(rec *Record) error { return k.drop(w, k, rec) })
+		}
+	}
+	return err
 }
 
 func (im *importer) set(k *kind, rec *Record) error {
@@ -215,7 +226,11 @@ func (c Seal) Apply(tx *Txn) error {
 			return err
 		}
 	}
-	return move.MarkImported(tx.Tx, c.Move, true)
+	w, err := tx.writer(c.Move.Login)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(w.dropByAddress(kinds()[p.LastKind:]), move.MarkImported(tx.Tx, c.Move, true))
 }
 
 // Finish is the command that cleans up after a move has its outcome. It deletes the staged bodies that no record

@@ -18,6 +18,10 @@ type kind struct {
 	nameBytes int  // the length of each name; 0 if that varies
 	stays     bool // the records are deleted with the account, but do not move
 
+	// byAddress means that some of the records are attributed by address. A purge cannot find those of a former
+	// account whose domains are gone, so the import deletes them when it reaches the kind.
+	byAddress bool
+
 	// list returns the records, sorted by name, of a kind whose keys do not start with the login. pattern is then
 	// only a label, and put must check that a record belongs to the account.
 	list func(a *account) ([]Record, error)
@@ -57,9 +61,9 @@ func kinds() []kind {
 		// Credentials.
 		{pattern: "Ps/*\x00"},
 		{pattern: "Pt/*\x00"},
-		{pattern: "Pf/", list: listTOTP, put: putTOTP, drop: dropTOTP},
-		{pattern: "Pk/", list: listPasskeys, put: putPasskey, drop: dropPasskey},
-		{pattern: "Px/", stays: true, list: listSessions, drop: dropSession},
+		{pattern: "Pf/", byAddress: true, list: listTOTP, put: putTOTP, drop: dropTOTP},
+		{pattern: "Pk/", byAddress: true, list: listPasskeys, put: putPasskey, drop: dropPasskey},
+		{pattern: "Px/", byAddress: true, stays: true, list: listSessions, drop: dropSession},
 		{pattern: "Pb/*", export: exportReferral, put: putReferral, drop: dropReferral},
 
 		// Filter.
