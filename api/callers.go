@@ -44,6 +44,9 @@ func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Ca
 		}
 		return c, s.deps.Node.Directory().CheckOpen(c.Account)
 	}
+	if strings.HasPrefix(secret, wire.MoveTokenPrefix) && s.deps.Moves != nil {
+		return s.callerForMove(ctx, secret)
+	}
 	session, err := s.resources.sessions.LookupSession(ctx, secret)
 	if err != nil {
 		return endpoint.Caller{Name: "?"}, err
@@ -55,6 +58,20 @@ func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Ca
 		}
 	}
 	return c, err
+}
+
+// callerForMove returns the caller for the credential of an incoming move, which another node may just have recorded.
+func (s *Server) callerForMove(ctx context.Context, token string) (endpoint.Caller, error) {
+	name, err := s.deps.Moves.Authenticate(token)
+	if mail.KindOf(err) == mail.Denied && s.deps.Replica != nil {
+		if err = endpoint.WaitFresh(ctx, s.deps.Replica, endpoint.UpToDate); err == nil {
+			name, err = s.deps.Moves.Authenticate(token)
+		}
+	}
+	if err != nil {
+		return endpoint.Caller{}, err
+	}
+	return endpoint.Caller{Name: name, Role: "move", Scope: endpoint.ScopePublic, MoveToken: token}, nil
 }
 
 // callerForSession returns the caller for a portal session, with rights derived from the current state.
@@ -192,7 +209,7 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 // actOnBehalf restricts the caller to the requested account, if any. Partners use this for their customers, and
 // staff for a read-only view of what a customer sees. Unrestricted tokens may name any account.
 func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
-	if account == "" || c.NeedsTOTP {
+	if account == "" || c.NeedsTOTP || c.MoveToken != "" {
 		return c, nil
 	}
 	c.OnBehalfOf = account

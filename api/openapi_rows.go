@@ -12,7 +12,7 @@ import (
 // jsonLinesTypes lists the element types of JSON Lines responses. Operation summaries refer to them by name.
 var jsonLinesTypes = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
 	wire.BackupEvent{}, wire.ImportedMessage{}, wire.IndexedMessage{},
-	wire.ListEntry{}, wire.Mirror{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
+	wire.ListEntry{}, wire.Mirror{}, wire.Move{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
 	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayRequest{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
 
 var rowTypePattern = regexp.MustCompile(`JSON lines of (\w+)`)

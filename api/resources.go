@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mailcopy"
 	"bsmtpd/api/mirrors"
+	"bsmtpd/api/moves"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/objects"
 	"bsmtpd/api/queues"
@@ -35,6 +36,7 @@ type resources struct {
 	objects      objects.Handler
 	trace        nodes.TraceHandler
 	accounts     accounts.Handler
+	moves        moves.Handler
 	domains      accounts.DomainHandler
 	settings     accounts.SettingsHandler
 	imports      accounts.ImportHandler
@@ -105,6 +107,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, UserStore: d.Users, Orders: d.Orders, Host: d.Host, Log: s.log, Settings: &r.settings,
 		Streams: &r.streams, Suspensions: &r.suspensions,
 	}
+	r.moves = moves.Handler{Service: d.Moves, Streams: &r.streams}
 	r.domains = accounts.DomainHandler{
 		Node: d.Node, Mirror: d.Mirror, DNS: d.DNSWatch, Accounts: &r.accounts, Settings: &r.settings,
 		Streams: &r.streams,
@@ -240,6 +243,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.accounts.RegisterAccounts(a)
 	r.find.RegisterCustomers(a)
 	r.imports.Register(a)
+	r.moves.Register(a)
 	r.domains.RegisterDomains(a)
 	r.domains.RegisterRemovedDomains(a)
 	r.dnsWatch.Register(a)

@@ -17,6 +17,7 @@
 //	mailcopy    mailbox import and export
 //	mailview    renders and composes messages for webmail
 //	mirrors     encrypted copies of mail
+//	moves       moving accounts between clusters
 //	nodes       cluster administration and SMTP session tracing
 //	queues      queues, messages, the quarantine and delivery suspensions
 //	sending     relay servers, forwards, DKIM keys and usage
@@ -52,6 +53,7 @@ import (
 	"bsmtpd/api/identity"
 	"bsmtpd/api/lineaccess"
 	"bsmtpd/api/mirrors"
+	"bsmtpd/api/moves"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/objects"
 	"bsmtpd/api/queues"
@@ -107,6 +109,7 @@ type Deps struct {
 	Orders     accounts.OrderService   // nil disables customer orders
 	PortalURL  func() string           // the portal's public URL; nil or empty if not configured
 	Mailbox    *mailbox.Service        // customers' folders; nil disables webmail
+	Moves      moves.Service           // nil disables moving accounts between clusters
 	Mirror     mirrors.Service         // encrypted copies of customers' mail
 	Submit     webmail.SubmitFunc      // sends messages from webmail
 	SubmitSize func() int64            // message size limit of Submit; nil or 0 if there is none

@@ -74,6 +74,8 @@ func (n *Node) build() error {
 	n.buildDelivery(b)
 	n.buildHousekeeper(b)
 	n.buildBackups(b.cfg)
+	n.buildMover(b)
+	n.buildMoveForwarder()
 	n.buildAPI(b)
 	n.leadership.subscribe(
 		n.delivery.SetLeader,
@@ -88,6 +90,8 @@ func (n *Node) build() error {
 		n.dnsWatcher.SetLeader,
 		n.ldapSync.SetLeader,
 		n.digester.SetLeader,
+		n.mover.SetLeader,
+		n.moveForwarder.SetLeader,
 		n.reputation.SetLeader,
 		n.ruleEnforcer.SetLeader,
 		n.objects.SetLeader,
@@ -283,7 +287,7 @@ func (n *Node) buildAPI(b *buildState) {
 	n.appliedConfig.Store(c)
 	n.api = api.New(c.API, api.Deps{
 		Objects: objectsAdapter{n.objects}, Node: b.screened, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, Hasher: n.auth, Forwarding: n.forward, Users: userStore{cl, n}, Auth: n.auth, Port25: n.port25,
-		LDAP: n.ldapSync, Events: n.webhooks, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
+		LDAP: n.ldapSync, Events: n.webhooks, Moves: n.mover, ClusterID: cl.Identity().Cluster, KeepSubjects: n.historySubjects.Load,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		DMARCReports: dmarcreport.Cluster{Local: n.dmarcReports, Client: cl.Client(), Peers: cl.PeerNames},
 		Mailbox:      n.mailbox, Submit: n.smtpd.Submit, SubmitSize: n.smtpd.MaxSubmitBytes, Tracer: n.newTracer(),

@@ -1,9 +1,36 @@
 package node
 
 import (
+	"context"
+	"io"
+
 	"bsmtpd/account/move"
+	"bsmtpd/account/move/forwarder"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
+
+// buildMoveForwarder creates the service that passes on the mail of accounts that have moved to another cluster.
+func (n *Node) buildMoveForwarder() {
+	cl := n.cluster
+	n.moveForwarder = forwarder.New(forwarder.Deps{Moves: n.moves(), Spool: cl.Spool(), History: cl.History(), Proposer: cl, Send: n.mover.Forward,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
+}
+
+// newMoveReceiver returns the receiver of the mail that the former clusters of accounts pass on.
+func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
+	cl, tmp := n.cluster, n.opts.Host.FS.PathJoin(b.cfg.Node.DataDir, "tmp")
+	return &forwarder.Receiver{Moves: n.moves(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: stateAdapter{cl}.limits, Proposer: cl,
+		Admit: n.admit, FS: cl.TempFS(tmp), TempDir: tmp,
+		Store: func(ctx context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
+			if !n.historySubjects.Load() {
+				a.Headers.Subject = ""
+			}
+			return b.screened.StoreMessage(ctx, intake.Message{Mail: m, History: a, Forwarded: r}, body)
+		}}
+}
 
 // digestEnabled reports whether this cluster sends an account's quarantine digests.
 func (n *Node) digestEnabled(login mail.Login) (bool, error) {

@@ -8,6 +8,7 @@
 //	clusteradmin  the cluster operations of the API: status, join tokens, node removal and backups
 //	config        loads, validates and watches the configuration
 //	housekeeping  the leader's periodic expiry, key rotation and migration tasks
+//	mover         moves accounts to and from other clusters
 //	screening     applies operator rules and makes mirror copies when mail enters a queue
 package node
 
@@ -29,6 +30,7 @@ import (
 	"bsmtpd/account/dnswatch"
 	"bsmtpd/account/events/webhook"
 	"bsmtpd/account/mirror"
+	"bsmtpd/account/move/forwarder"
 	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/account/postmaster"
 	"bsmtpd/account/relay"
@@ -57,6 +59,7 @@ import (
 	"bsmtpd/node/backup"
 	"bsmtpd/node/clusteradmin"
 	"bsmtpd/node/config"
+	"bsmtpd/node/mover"
 	"bsmtpd/portal"
 	"bsmtpd/server/acme"
 	"bsmtpd/server/etrn"
@@ -136,6 +139,8 @@ type Node struct {
 	quotaNotifier    *notice.QuotaNotifier
 	backups          *backup.Service
 	objects          *offload.Service
+	mover            *mover.Service
+	moveForwarder    *forwarder.Service
 	api              *api.Server
 	portal           *portal.Server
 	configWatcher    *config.Watcher
@@ -270,6 +275,8 @@ func (n *Node) Run(ctx context.Context) error {
 			{"digests", n.whenReady(n.digester.Run)},
 			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},
 			{"object store", n.whenReady(n.objects.Run)},
+			{"account moves", n.whenReady(n.mover.Run)},
+			{"mail of moved accounts", n.whenReady(n.moveForwarder.Run)},
 			{"disk space", n.whenReady(n.diskSpace.Run)},
 			{"queue metrics", n.whenReady(n.queueMetrics.Run)},
 			{"config", n.whenReady(n.watchConfig)},
@@ -373,6 +380,8 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 			n.port25.Wake()
 		case spool.EffectEvents:
 			n.webhooks.Notify(e.Login)
+		case spool.EffectForward:
+			n.wakeMove(e)
 		case spool.EffectFolders:
 			n.mailbox.NotifyChanged(e.Login)
 		case spool.EffectMirror:

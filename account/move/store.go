@@ -13,6 +13,7 @@ import (
 // Key layout.
 //
 //	Mo/<login>       Outgoing
+//	Mj/<login>       Job
 //	Ma/<login>       empty: index of the active outgoing moves
 //	Mi/<login>/<id>  Incoming
 //	Ms/<login>       ID of the incoming move that holds the login's names

@@ -47,6 +47,34 @@ func (c *Client) RemoveAccount(ctx context.Context, login mail.Login) error {
 	return err
 }
 
+// Moves calls GET /moves to list the moves from and to this cluster. Moves are sorted by login, which is also the
+// cursor.
+func (c *Client) Moves(ctx context.Context, p Page) iter.Seq2[wire.Move, error] {
+	return rows[wire.Move](ctx, c, http.MethodGet, "/moves", p.query(), nil)
+}
+
+// Move calls GET /moves/{login} to get an account's latest move.
+func (c *Client) Move(ctx context.Context, login mail.Login) (wire.Move, error) {
+	return call[wire.Move](ctx, c, http.MethodGet, "/moves/"+esc(string(login)), nil, nil)
+}
+
+// StartMove calls PUT /moves/{login} to move an account to another cluster.
+func (c *Client) StartMove(ctx context.Context, login mail.Login, r wire.StartMove) (wire.MovePlan, error) {
+	return call[wire.MovePlan](ctx, c, http.MethodPut, "/moves/"+esc(string(login)), nil, r)
+}
+
+// CancelMove calls POST /moves/{login}/cancel to cancel a move.
+func (c *Client) CancelMove(ctx context.Context, login mail.Login, r wire.CancelMove) (wire.Move, error) {
+	return call[wire.Move](ctx, c, http.MethodPost, "/moves/"+esc(string(login))+"/cancel", nil, r)
+}
+
+// EndMoveForwarding calls DELETE /moves/{login}/forwarding to stop forwarding a moved account's mail.
+func (c *Client) EndMoveForwarding(ctx context.Context, login mail.Login, force bool) (wire.Move, error) {
+	q := url.Values{}
+	q.Set("force", fmt.Sprint(force))
+	return call[wire.Move](ctx, c, http.MethodDelete, "/moves/"+esc(string(login))+"/forwarding", q, nil)
+}
+
 // AccountFilter calls GET /accounts/{login}/filter to get an account's spam filter settings, each with its value,
 // source and description.
 func (c *Client) AccountFilter(ctx context.Context, login mail.Login) (wire.FilterInForce, error) {

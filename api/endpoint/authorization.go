@@ -45,6 +45,7 @@ const (
 	noPartnerMeta      = "own"     // see NotForPartners
 	customerOnlyMeta   = "private" // see NotForStaff
 	recentLoginMeta    = "recent"  // see RequireRecentLogin
+	moveSourceMeta     = "move"    // see ForMoveSource
 	NoViewAuditMeta    = "glance"  // see WithoutViewAudit
 )
 
@@ -104,10 +105,23 @@ func ForPartner(op huma.Operation) huma.Operation {
 	return op
 }
 
+// ForMoveSource opens an endpoint to a cluster that moves an account here. The credential of a move is valid for no
+// other endpoint.
+func ForMoveSource(op huma.Operation) huma.Operation {
+	op.Metadata[moveSourceMeta] = true
+	return op
+}
+
 // DenialReason returns why the caller may not use an endpoint, or "" if they may. It does not check who owns the
 // resource named in the request.
 func (c Caller) DenialReason(op *huma.Operation) string {
 	required, _ := op.Metadata[ScopeMeta].(Scope)
+	if c.MoveToken != "" {
+		if op.Metadata[moveSourceMeta] == nil {
+			return "the credential of a move is valid only for that move"
+		}
+		return ""
+	}
 	if c.StaleLogin && op.Metadata[recentLoginMeta] != nil {
 		return wire.LogInAgain
 	}

@@ -49,6 +49,8 @@ type Caller struct {
 	StaleLogin bool           // the login is too old for RequireRecentLogin
 	NeedsTOTP  bool           // the user must set up two-factor authentication first
 
+	MoveToken string // the credential of a cluster that moves an account here; see ForMoveSource
+
 	TokenFirstSeen mail.Time // when this node first read the caller's account token; 0 for other callers
 }
 

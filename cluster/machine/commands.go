@@ -256,6 +256,9 @@ var commands = map[Kind]commandSpec{
 	396: {1, 21, accountCache, onSpool(move.Open.Apply)},
 	397: {1, 21, accountCache, onSpool(move.Cancel.Apply)},
 	398: {1, 21, noCache, onSpoolNoReply(move.Revoke.Apply)},
+	410: {1, 21, accountCache, onSpoolNoReply(move.StartJob.Apply)},
+	411: {1, 21, noCache, onSpoolNoReply(move.RequestCancel.Apply)},
+	412: {1, 21, noCache, onSpoolNoReply(move.ReportProgress.Apply)},
 
 	400: {1, 21, noCache, handleWithBody[records.StageBodies](stageMovedBodies)},
 	401: {1, 21, accountCache, onImport(records.Begin.Apply)},

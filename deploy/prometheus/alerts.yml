@@ -344,6 +344,13 @@ groups:
           summary: "DANE verification is failing for most connections from {{ $labels.instance }}"
           action: "Check this node's clock and resolver, and run 'bsmtpd delivery check DOMAIN' for an affected domain."
 
+      - alert: BsmtpdMovingAccountIsClosed
+        expr: bsmtpd_account_move_closed_seconds > 60
+        labels: {severity: page}
+        annotations:
+          summary: "An account that is moving to another cluster has been closed for over a minute"
+          action: "Run 'bsmtpd account moves', and restore the connection to the destination. The account's mail is deferred until then."
+
       - alert: BsmtpdRuleStillHolds
         expr: bsmtpd_rules_ended_holding > 0
         for: 1h

@@ -60,6 +60,7 @@ func scenarios() []scenario {
 		{"join3", "a node joins two that hold 200,000 messages of 4 KiB", 8 * time.Minute, join3},
 		{"rolling3", "rolling restart of three nodes under load", 5 * time.Minute, rolling3},
 		{"roundtrip", "single-message latency and idle CPU use of a three-node cluster", 5 * time.Minute, roundtrip},
+		{"move", "an account with 1,000 messages moves between two clusters of three nodes; time for which it is closed", 5 * time.Minute, moveAccount},
 		{"store-small", "a node joins one that holds a tenth of -store, under load; memory use", 5 * time.Minute, joinSmallStore},
 		{"store-join", "a node joins one that holds -store, under load; writes, disk use, speed and memory use", 12 * time.Minute, withStore(joinStore)},
 		{"store-resume", "a joining node is killed halfway; bytes received again", 12 * time.Minute, withStore(resumeJoin)},

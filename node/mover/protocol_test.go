@@ -1,0 +1,43 @@
+package mover
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/account/move"
+)
+
+func TestParseURL(t *testing.T) {
+	for text, want := range map[string]string{
+		"https://mx2.example:8025":          "https://mx2.example:8025",
+		" HTTPS://mx2.example:8025/api/v1/": "https://mx2.example:8025",
+		"mx2.example:8025":                  "https://mx2.example:8025",
+		"http://127.0.0.2:8025/":            "http://127.0.0.2:8025",
+		"http://[::1]:8025":                 "http://[::1]:8025",
+		"http://localhost:8025":             "http://localhost:8025",
+
+		"http://mx2.example:8025":          "",
+		"http://192.0.2.1":                 "",
+		"http://localhost.example":         "",
+		"https://root:hunter2@mx2.example": "",
+		"https://mx2.example/portal":       "",
+		"smtp://mx2.example":               "",
+		"":                                 "",
+	} {
+		got, err := parseURL(text)
+		if got != want || (err == nil) != (want != "") || err != nil && strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("parseURL(%q) = %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func FuzzCredential(f *testing.F) {
+	f.Add("move:a1:s3cret:jansen")
+	f.Add("move:a1:s3cret")
+	f.Add("a1:s3cret:jansen")
+	f.Fuzz(func(t *testing.T, token string) {
+		if ref, secret, ok := parseCredential(token); ok && credential(&move.Outgoing{Ref: ref, Secret: secret}) != token {
+			t.Errorf("%q was parsed as %+v with the secret %q", token, ref, string(secret))
+		}
+	})
+}

@@ -1,0 +1,242 @@
+package mover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/move"
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster/transfer"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// forceTimeout is how long a forced cancellation waits for the destination.
+const forceTimeout = 5 * time.Second
+
+// Start implements moves.Service. The administrator's token is used only during the call, and is never stored.
+func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove, by string) (plan wire.MovePlan, err error) {
+	if r.URL, err = parseURL(r.URL); err != nil {
+		return plan, err
+	}
+	if r.Token = strings.TrimSpace(r.Token); r.Token == "" || strings.ContainsFunc(r.Token, func(c rune) bool { return c <= ' ' || c > '~' }) {
+		return plan, mail.Fail(mail.Invalid, "the token must be one word: the destination's API token itself, not a line of its api.token_file")
+	}
+	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < move.Version {
+		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
+	}
+	o, err := s.moves().Outgoing(login)
+	switch {
+	case err != nil:
+	case o.IsActive():
+		plan = wire.MovePlan{Login: login, URL: r.URL, Cluster: o.To.Cluster}
+		err = s.resume(ctx, o, r, by)
+	default:
+		if plan, err = s.plan(ctx, login, r); err != nil || r.DryRun {
+			return plan, err
+		}
+		err = s.begin(ctx, plan, r, by)
+	}
+	if err != nil {
+		return plan, err
+	}
+	m, err := s.Get(login)
+	plan.Move = &m
+	return plan, err
+}
+
+// callAsAdmin performs a step with the token in r.
+func (s *Service) callAsAdmin(ctx context.Context, r wire.StartMove, cluster, step string, login mail.Login, req request) (reply, error) {
+	account, err := s.moves().Candidate(login)
+	if err != nil {
+		return reply{}, err
+	}
+	p, err := s.connect(move.Peer{URL: r.URL, Cluster: cluster}, r.CA, r.Token)
+	if err != nil {
+		return reply{}, err
+	}
+	defer p.close()
+	req.Account, req.From = &account, s.clusterID()
+	out, err := p.call(ctx, step, req)
+	return out, explainPeerError(err)
+}
+
+// explainPeerError adds advice to an error from the destination. It changes the kind, which callers would otherwise
+// attribute to this cluster.
+func explainPeerError(err error) error {
+	if err == nil {
+		return nil
+	}
+	text := err.Error()
+	switch kind := mail.KindOf(err); {
+	case kind == mail.Exists:
+		return err
+	case kind == mail.NotFound:
+		text += "; check that the URL leads to api.address, and that the destination runs a release that can move accounts"
+	case kind == mail.Denied && !strings.Contains(text, "--to-ca") && !strings.Contains(text, "another cluster"):
+		text += "; use a token of the destination with scope admin and without an account"
+	}
+	return mail.Fail(mail.Conflict, text)
+}
+
+// plan describes a move, and asks the destination what is in its way.
+func (s *Service) plan(ctx context.Context, login mail.Login, r wire.StartMove) (wire.MovePlan, error) {
+	p, err := s.source.Plan(ctx, login)
+	if err != nil {
+		return wire.MovePlan{}, err
+	}
+	checked, err := s.callAsAdmin(ctx, r, "", stepCheck, login, request{Plan: &p})
+	if err != nil {
+		return wire.MovePlan{}, err
+	}
+	return wire.MovePlan{Login: login, URL: r.URL, Cluster: checked.Cluster, Domains: p.Account.Names.Domains, Contents: contents(&p), Bytes: p.Bodies.Bytes,
+		Notes: slices.Concat(p.Notes, checked.Findings.Notes), Conflicts: slices.Concat(p.Problems, checked.Findings.Problems)}, nil
+}
+
+func contents(p *transfer.Plan) []wire.MoveCount {
+	return []wire.MoveCount{
+		{Kind: "queue", Count: p.Queue.Messages}, {Kind: "mailbox", Count: p.Mailbox.Messages}, {Kind: "quarantine", Count: p.Quarantine.Messages},
+		{Kind: "trash", Count: p.Deleted.Messages}, {Kind: "history", Count: p.History}, {Kind: "aliases", Count: int64(len(p.Account.Names.Aliases))},
+	}
+}
+
+func (s *Service) begin(ctx context.Context, plan wire.MovePlan, r wire.StartMove, by string) error {
+	if len(plan.Conflicts) > 0 {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s cannot move, and nothing was changed: %s", plan.Login, strings.Join(plan.Conflicts, "; ")))
+	}
+	running, err := s.countRunning()
+	if err != nil || running >= maxRunningMoves {
+		return cmp.Or[error](err, mail.Fail(mail.Limit, fmt.Sprintf("%d accounts are already moving; wait until some have finished", running)))
+	}
+	c := move.Begin{Ref: move.Ref{Login: plan.Login, ID: move.ID(s.randomText(idBytes))}, To: move.Peer{URL: r.URL, Cluster: plan.Cluster},
+		Secret: move.Secret(s.randomText(secretBytes)), Grace: time.Duration(r.KeepSeconds) * time.Second, By: by}
+	if err := command.Do(ctx, s.deps.Cluster, c); err != nil {
+		return err
+	}
+	err = s.resume(ctx, &move.Outgoing{Ref: c.Ref, Phase: move.Copying, To: c.To, Secret: c.Secret, By: by}, r, by)
+	switch {
+	case mail.KindOf(err) == mail.Exists: // a name was taken after the check
+		return errors.Join(err, command.Do(ctx, s.deps.Cluster, move.Abort{Ref: c.Ref, By: by}))
+	case err != nil:
+		return fmt.Errorf("%w; the account is still served here; repeat the command, or use --cancel", err)
+	}
+	return nil
+}
+
+func (s *Service) countRunning() (n int, err error) {
+	for o := range s.moves().ActiveOutgoing(&err) {
+		if o.IsRunning() {
+			n++
+		}
+	}
+	return n, err
+}
+
+// resume makes sure that the destination knows a move, and hands the move to the leader with the URL and CA in r.
+func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove, by string) error {
+	if r.DryRun {
+		return nil
+	}
+	var out reply
+	var err error
+	if o.IsRunning() {
+		out, err = s.callAsAdmin(ctx, r, o.To.Cluster, stepBegin, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash()})
+	} else if out, err = s.callWithCredential(ctx, o, move.Peer{URL: r.URL}, r.CA, stepOutcome); err != nil || out.Phase != move.Opened {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has moved to %s, and can move on only from there; %s does not confirm that it has the account (%v)",
+			o.Login, o.To, r.URL, cmp.Or[any](err, out.Phase)))
+	}
+	if err == nil {
+		err = command.Do(ctx, s.deps.Cluster, move.StartJob{Ref: o.Ref, URL: r.URL, CA: r.CA, Hosts: out.Hosts, By: by})
+	}
+	if err == nil && o.IsRunning() { // the job could not learn an outcome whose credential was revoked
+		err = s.settle(ctx, o, out.Phase, by)
+	}
+	return ignoreDecided(err)
+}
+
+func ignoreDecided(err error) error {
+	if errors.Is(err, errDecided) {
+		return nil
+	}
+	return err
+}
+
+func (s *Service) callWithCredential(ctx context.Context, o *move.Outgoing, to move.Peer, ca, step string) (reply, error) {
+	p, err := s.connect(to, ca, credential(o))
+	if err != nil {
+		return reply{}, err
+	}
+	defer p.close()
+	return p.call(ctx, step, request{})
+}
+
+// Cancel implements moves.Service.
+func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by string) error {
+	o, in, err := s.latest(login)
+	if err != nil {
+		return err
+	}
+	if in != nil {
+		return s.cancelIncoming(ctx, in, by)
+	}
+	record, err := s.moves().Job(o.Ref)
+	switch {
+	case err != nil || o.Phase == move.Cancelled:
+		return err
+	case record == nil: // without a job, the account was never closed
+		s.cancelAtDestination(ctx, o, "")
+		return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, By: by})
+	case !o.IsRunning() && (!force || !o.IsActive()):
+		return tooLate(login)
+	}
+	if err := command.Do(ctx, s.deps.Cluster, move.RequestCancel{Ref: o.Ref, Reason: "requested by " + by, By: by}); err != nil || !force {
+		return err
+	}
+	switch s.cancelAtDestination(ctx, o, record.CA) {
+	case move.Opened:
+		return tooLate(login)
+	case move.Cancelled:
+		if o.IsRunning() {
+			return ignoreDecided(s.settle(ctx, o, move.Cancelled, by))
+		}
+	}
+	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
+}
+
+// cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.
+func (s *Service) cancelAtDestination(ctx context.Context, o *move.Outgoing, ca string) move.Phase {
+	ctx, cancel := context.WithTimeout(ctx, forceTimeout)
+	defer cancel()
+	out, err := s.callWithCredential(ctx, o, move.Peer{URL: o.To.URL}, ca, stepCancel)
+	if err != nil || out.Phase != move.Opened && out.Cluster != o.To.Cluster {
+		return 0
+	}
+	return out.Phase
+}
+
+func tooLate(login mail.Login) error {
+	return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: the destination has opened account %s; move it back from there", login))
+}
+
+func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, by string) error {
+	outcome, err := command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: by})
+	notify(s.cleanupDue)
+	if outcome == move.Opened {
+		return tooLate(in.Login)
+	}
+	return err
+}
+
+// EndForwarding implements moves.Service.
+func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force bool, by string) error {
+	o, err := s.moves().Outgoing(login)
+	if o == nil {
+		return cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved away from this cluster; end the forwarding at the source", login)))
+	}
+	return command.Do(ctx, s.deps.Cluster, move.End{Ref: o.Ref, Force: force, By: by})
+}

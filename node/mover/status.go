@@ -1,0 +1,128 @@
+package mover
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/move"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+var phaseNames = map[move.Phase]string{
+	move.Copying: wire.MoveCopying, move.Closed: wire.MoveClosed, move.Forwarding: wire.MoveForwarding, move.Ending: wire.MoveEnding,
+	move.Ended: wire.MoveEnded, move.Staging: wire.MoveStaging, move.Opened: wire.MoveOpen, move.Cancelled: wire.MoveCanceled,
+}
+
+// latest returns an account's current move, which is either outgoing or incoming. A running move precedes one that is
+// forwarding, which precedes those that are over.
+func (s *Service) latest(login mail.Login) (*move.Outgoing, *move.Incoming, error) {
+	o, err := s.moves().Outgoing(login)
+	if err != nil {
+		return nil, nil, err
+	}
+	var in *move.Incoming
+	for candidate := range s.moves().AllIncoming(login, &err) {
+		if candidate.Phase == move.Staging {
+			return nil, &candidate, nil
+		}
+		if in == nil || candidate.Changed > in.Changed {
+			in = &candidate
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case o == nil && in == nil:
+		return nil, nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved from or to this cluster; start a move with --to URL", login))
+	case in == nil || o.IsActive() || o != nil && o.Changed >= in.Changed:
+		return o, nil, nil
+	}
+	return nil, in, nil
+}
+
+// Get implements moves.Service.
+func (s *Service) Get(login mail.Login) (wire.Move, error) {
+	o, in, err := s.latest(login)
+	if err != nil {
+		return wire.Move{}, err
+	}
+	if in != nil {
+		return wire.Move{ID: string(in.ID), Login: login, Incoming: true, Phase: phaseNames[in.Phase], Since: in.Changed.Std(),
+			Cluster: in.From.Cluster, Forwarded: in.Received}, nil
+	}
+	m := wire.Move{ID: string(o.ID), Login: login, Phase: phaseNames[o.Phase], Since: o.Changed.Std(), URL: o.To.URL, Cluster: o.To.Cluster,
+		Problem: o.Problem, Forwarded: o.Forwarded}
+	if o.MovedAt != 0 {
+		m.ClosedMillis = max(1, o.MovedAt.Sub(o.ClosedAt).Milliseconds())
+	}
+	if o.LastForwarded != 0 {
+		m.LastForwarded = o.LastForwarded.Std()
+	}
+	if o.Phase == move.Forwarding && !o.CopyDeleted {
+		m.DeleteAt = o.DeleteAt.Std()
+	}
+	record, err := s.moves().Job(o.Ref)
+	switch {
+	case err != nil:
+	case record == nil && o.IsRunning():
+		m.Problem, m.Stalled = "the move has not been started completely; repeat the command with --to, or use --cancel", true
+	case record == nil:
+	case o.IsRunning():
+		p := record.Progress
+		m.Bytes, m.CopiedBytes, m.Problem, m.Stalled, m.Canceling = p.Bytes, p.Copied, p.Problem, p.Stalled, record.CancelBy != ""
+	case o.Phase == move.Cancelled:
+		m.Problem = cmp.Or(record.CancelReason, "canceled by an operator; see the audit logs of both clusters")
+	case o.Phase == move.Forwarding:
+		m.NextSteps, err = s.nextSteps(login, record.Hosts)
+	}
+	return m, err
+}
+
+// nextSteps returns what the operator must do for an account that has moved.
+func (s *Service) nextSteps(login mail.Login, hosts move.Hosts) (steps []string, err error) {
+	names, err := s.deps.Cluster.Directory().Names(login)
+	if len(names.Domains) > 0 {
+		var domains []string
+		for _, d := range names.Domains {
+			domains = append(domains, string(d))
+		}
+		steps = append(steps, fmt.Sprintf("Point the MX records of %s to %s, and update their SPF records.",
+			strings.Join(domains, ", "), cmp.Or(strings.Join(hosts.MX, ", "), "the destination")))
+	}
+	clients := "Have the customer change the server names in mail clients and the relayhost"
+	if len(hosts.Clients) > 0 {
+		clients += " to " + strings.Join(hosts.Clients, ", ")
+	}
+	return append(steps,
+		"Send the account's RADIUS accounting or login events to the destination.",
+		clients+", and accept mail from the destination's addresses.",
+		fmt.Sprintf("When no more mail is forwarded, run: bsmtpd account move %s --end-forwarding", login)), err
+}
+
+// List implements moves.Service.
+func (s *Service) List(after mail.Login, errp *error) iter.Seq[wire.Move] {
+	return func(yield func(wire.Move) bool) {
+		logins := map[mail.Login]bool{} // collected first, so that no iterator stays open while the caller writes
+		for o := range s.moves().AllOutgoing(after, errp) {
+			logins[o.Login] = true
+		}
+		for in := range s.moves().AllIncoming("", errp) {
+			if in.Login > after {
+				logins[in.Login] = true
+			}
+		}
+		for _, login := range slices.Sorted(maps.Keys(logins)) {
+			m, err := s.Get(login)
+			if err != nil {
+				*errp = err
+			} else if !yield(m) {
+				return
+			}
+		}
+	}
+}

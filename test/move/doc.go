@@ -1,0 +1,2 @@
+// Package move tests "bsmtpd account move" between two running clusters.
+package move
