@@ -192,6 +192,30 @@ groups:
           summary: "The last backup is older than node.max_backup_age"
           action: "Run 'bsmtpd backup create', and check the schedule. If you back up in another way, set node.max_backup_age to 0."
 
+      - alert: BsmtpdObjectReadsFailing
+        expr: bsmtpd_objects_reads_failing > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read from the object store, so older mail is deferred"
+          action: "Run 'bsmtpd objects status' for the cause. See 'When the store fails' in doc/howto/object-storage.md."
+
+      - alert: BsmtpdObjectUploadsFailing
+        expr: bsmtpd_objects_failing > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Mail does not move to the object store, so the nodes' disks will fill"
+          action: "Run 'bsmtpd objects status' for the cause. See 'When the store fails' in doc/howto/object-storage.md."
+
+      - alert: BsmtpdObjectsDamaged
+        expr: max by (job) (bsmtpd_objects_damaged_packs) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Objects that hold mail are missing or corrupt"
+          action: "Run 'bsmtpd objects verify'. See 'Missing or corrupt objects' in doc/howto/recovery.md."
+
       - alert: BsmtpdMailUnreadable
         expr: bsmtpd_cluster_unrepaired_chunks > 0
         for: 15m
