@@ -36,6 +36,10 @@ type bench struct {
 	storeBytes       int64      // mail in the store-* scenarios (-store)
 	store            *mailStore // nil until a scenario needs it
 	smallStoreMemory peakMemory // result of store-small; zero if it has not run
+
+	minio              string // path of the MinIO binary
+	objectBytes        int64  // mail in objects-large (-objects)
+	smallObjectsMemory int64  // result of objects-small; zero if it has not run
 }
 
 const (

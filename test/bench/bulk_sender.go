@@ -23,6 +23,10 @@ type bulkSender struct {
 	messages    []testMessage      // sent in rotation; nil means random messages
 	accepted    atomic.Int64
 
+	// With retry, a message that gets a 4xx reply is sent again after deferralPause, and counted in deferred.
+	retry    bool
+	deferred atomic.Int64
+
 	// compose, if not nil, returns message i and its recipient, in place of size, to and messages.
 	compose func(i int) (m testMessage, to string)
 }
@@ -79,19 +83,45 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		}
 		m, to := s.message(rng, i)
 		envelope := "MAIL FROM:<" + m.from + ">\r\nRCPT TO:<" + to + ">\r\nDATA\r\n"
-		if err := exchange(c, r, envelope, "250", "250", "354"); err != nil {
-			return err
-		}
 		if m.data != lastData { // copy a repeated message only once
 			lastData, terminated = m.data, append(append(terminated[:0], m.data...), ".\r\n"...)
 		}
-		if _, err := c.Write(terminated); err != nil {
-			return err
-		}
-		if err := exchange(c, r, "", "250"); err != nil {
+		if err := s.transact(c, r, envelope, terminated); err != nil {
 			return err
 		}
 		s.accepted.Add(1)
+	}
+}
+
+const deferralPause = 500 * time.Millisecond
+
+// transact sends one message, whose data includes the end-of-data marker.
+func (s *bulkSender) transact(c net.Conn, r *bufio.Reader, envelope string, data []byte) error {
+	for {
+		var err error
+		if s.retry { // one command at a time, so that a deferral leaves no replies pending
+			for command := range strings.Lines(envelope) {
+				if err == nil {
+					err = exchange(c, r, command, "")
+				}
+			}
+		} else {
+			err = exchange(c, r, envelope, "250", "250", "354")
+		}
+		if err == nil {
+			_, err = c.Write(data)
+		}
+		if err == nil {
+			err = exchange(c, r, "", "250")
+		}
+		if !s.retry || !errors.Is(err, errDeferred) {
+			return err
+		}
+		s.deferred.Add(1)
+		time.Sleep(deferralPause)
+		if err := exchange(c, r, "RSET\r\n", "250"); err != nil {
+			return err
+		}
 	}
 }
 
@@ -106,8 +136,10 @@ func (s *bulkSender) message(rng *rand.Rand, i int) (m testMessage, to string) {
 	return testMessage{sender, randomMessage(rng, s.size)}, s.to(i)
 }
 
+var errDeferred = errors.New("deferred")
+
 // exchange sends request, unless it is empty, and reads one reply for each prefix in want. It returns an error if a
-// reply lacks its prefix.
+// reply is negative or lacks its prefix.
 func exchange(c net.Conn, r *bufio.Reader, request string, want ...string) error {
 	c.SetDeadline(time.Now().Add(time.Minute))
 	if request != "" {
@@ -120,7 +152,10 @@ func exchange(c net.Conn, r *bufio.Reader, request string, want ...string) error
 		if err != nil {
 			return err
 		}
-		if !strings.HasPrefix(got, w) {
+		switch {
+		case strings.HasPrefix(got, "4"):
+			return fmt.Errorf("%w: %q", errDeferred, got)
+		case strings.HasPrefix(got, "5") || !strings.HasPrefix(got, w):
 			return fmt.Errorf("unexpected reply %q", got)
 		}
 	}

@@ -20,7 +20,8 @@ type localCluster struct {
 	b            *bench
 	nodes        []*bsmtpd
 	procs        *processGroup
-	initialNodes int // number of nodes that start creates
+	initialNodes int   // number of nodes that start creates
+	diskBytes    int64 // if not zero, each node gets its own file system of this size
 }
 
 var _ server = (*localCluster)(nil)
@@ -89,7 +90,13 @@ func (c *localCluster) prepareNode(ctx context.Context, cfg serverConfig) (*bsmt
 		}
 		s.joinArgs = []string{"--join", c.nodes[0].nodeSettings["node.cluster.listen"].(string), "--token", token.Token}
 	}
-	if err := s.configure(cfg); err != nil || number > 1 {
+	err = s.configure(cfg)
+	if err == nil && c.diskBytes > 0 {
+		if err = mountDisk(ctx, s.dir, c.diskBytes); err == nil {
+			err = s.writeConfig(cfg) // the mount hides the first copy
+		}
+	}
+	if err != nil || number > 1 {
 		return s, err
 	}
 	if output, err := exec.CommandContext(ctx, c.b.binary, "cluster", "init", "--config", s.configPath()).CombinedOutput(); err != nil {

@@ -2,16 +2,21 @@ package main
 
 import (
 	"bufio"
+	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // arrival describes a message received by a customer server.
 type arrival struct {
+	from               string    // sender
 	to                 string    // first recipient
+	data               []byte    // the message, if it came by BDAT and keepData is set; valid only during onMessage
 	serverIP, clientIP string    // IP addresses, without ports
 	connectedAt        time.Time // when the connection was accepted
 	firstByteAt        time.Time // when the connection's first command arrived
@@ -23,6 +28,7 @@ type arrival struct {
 type customerServers struct {
 	extensions []string
 	onMessage  func(arrival) // called for each message before the reply is sent
+	keepData   atomic.Bool
 	listeners  []net.Listener
 	wg         sync.WaitGroup
 
@@ -137,7 +143,7 @@ func (s *customerSession) handleCommand(line string) bool {
 	case "EHLO":
 		s.reply("250-customer.example\r\n250-" + strings.Join(s.servers.extensions, "\r\n250-") + "\r\n250 ENHANCEDSTATUSCODES")
 	case "MAIL":
-		s.current.to = ""
+		s.current.from, s.current.to, s.current.data = between(arg, '<', '>'), "", s.current.data[:0]
 		s.reply("250 2.1.0 ok")
 	case "RCPT":
 		if s.current.to == "" {
@@ -156,7 +162,7 @@ func (s *customerSession) handleCommand(line string) bool {
 		if err != nil {
 			return false
 		}
-		if _, err := s.r.Discard(n); err != nil {
+		if s.readChunk(n) != nil {
 			return false
 		}
 		if last == "" {
@@ -171,6 +177,18 @@ func (s *customerSession) handleCommand(line string) bool {
 		s.reply("250 2.0.0 ok")
 	}
 	return true
+}
+
+// readChunk reads the n bytes of a BDAT command.
+func (s *customerSession) readChunk(n int) error {
+	if !s.servers.keepData.Load() {
+		_, err := s.r.Discard(n)
+		return err
+	}
+	start := len(s.current.data)
+	s.current.data = slices.Grow(s.current.data, n)[:start+n]
+	_, err := io.ReadFull(s.r, s.current.data[start:])
+	return err
 }
 
 func (s *customerSession) acceptMessage() {

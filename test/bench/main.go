@@ -68,6 +68,12 @@ func scenarios() []scenario {
 		{"store-backup", "a second backup after 1 % of new mail; size and duration", 10 * time.Minute, withStore(backUpStore)},
 		{"store-restore", "restore an account of 100 MB from a backup; bytes read", 10 * time.Minute, withStore(restoreAccount)},
 		{"store-accept", "acceptance rate during a backup", 8 * time.Minute, withStore(acceptDuringBackup)},
+		{"objects-accept", "three nodes accept 4 KiB with and without an object store", 8 * time.Minute, acceptWithObjects},
+		{"objects-requests", "requests to store 100,000 messages of 50 KiB", 15 * time.Minute, countObjectRequests},
+		{"objects-drain", "a login drains 10,000 messages, from disk and from a store with 20 ms per request", 10 * time.Minute, drainObjects},
+		{"objects-small", "objects-large with a tenth of the mail; memory use", 15 * time.Minute, smallObjectStore},
+		{"objects-large", "three nodes with 4 GB disks hold -objects of mail, replace a node, compact and deliver", 60 * time.Minute, largeObjectStore},
+		{"sizing", "state per account and per message", 10 * time.Minute, measureSizing},
 	}
 }
 
@@ -94,6 +100,12 @@ func run(args []string) error {
 		}
 		return err
 	})
+	flags.Func("objects", "send `SIZE` of mail in objects-large (default 20GB, or 200MB with -quick)", func(text string) error {
+		size, err := mail.ParseSize(text)
+		b.objectBytes = int64(size)
+		return err
+	})
+	flags.StringVar(&b.minio, "minio", ".cache/minio/bin/minio", "MinIO binary for the objects-* and sizing scenarios")
 	flags.BoolVar(&b.keepDir, "keep", false, "keep the working directory")
 	flags.StringVar(&b.binary, "bsmtpd", "", "bsmtpd binary to measure (default: build from source)")
 	flags.StringVar(&b.resultsDir, "results", ".cache/bench", "directory for results")
@@ -108,6 +120,7 @@ func run(args []string) error {
 		return fmt.Errorf("-customers: %d is out of range; use 1000 to 1000000", b.customers)
 	}
 	b.storeBytes = cmp.Or(b.storeBytes, fullOrQuick[int64](b, 10e9, 30e6))
+	b.objectBytes = cmp.Or(b.objectBytes, fullOrQuick[int64](b, 20e9, 200e6))
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q; see -help", flags.Arg(0))
 	}

@@ -183,8 +183,7 @@ func (s *mailStore) addFollower(ctx context.Context, diskBytes int64) error {
 	s.follower, s.cluster.nodes = f, append(s.cluster.nodes, f)
 	f.nodeSettings["node.cluster.learner"] = true
 	if diskBytes > 0 && os.Geteuid() == 0 {
-		const script = `truncate -s "$1" "$0.img" && mkfs.ext4 -q -m 0 -E lazy_journal_init=1 "$0.img" && mount -o loop,noinit_itable "$0.img" "$0"`
-		if _, err := runCommand(ctx, "sh", "-c", script, f.dir, strconv.FormatInt(diskBytes, 10)); err != nil {
+		if err := mountDisk(ctx, f.dir, diskBytes); err != nil {
 			return err
 		}
 		s.mount = f.dir
@@ -213,12 +212,24 @@ func (s *mailStore) unmount() error {
 	if s.mount == "" {
 		return nil
 	}
-	if _, err := runCommand(context.Background(), "umount", "--lazy", s.mount); err != nil {
+	dir := s.mount
+	s.mount = ""
+	return unmountDisk(dir)
+}
+
+// mountDisk mounts a new ext4 file system of the given size on dir. It requires root.
+func mountDisk(ctx context.Context, dir string, size int64) error {
+	const script = `truncate -s "$1" "$0.img" && mkfs.ext4 -q -m 0 -E lazy_journal_init=1 "$0.img" && mount -o loop,noinit_itable "$0.img" "$0"`
+	_, err := runCommand(ctx, "sh", "-c", script, dir, strconv.FormatInt(size, 10))
+	return err
+}
+
+// unmountDisk deletes a file system that mountDisk has created.
+func unmountDisk(dir string) error {
+	if _, err := runCommand(context.Background(), "umount", "--lazy", dir); err != nil {
 		return err
 	}
-	image := s.mount + ".img"
-	s.mount = ""
-	return os.Remove(image)
+	return os.Remove(dir + ".img")
 }
 
 // close stops all processes. Unless -keep is set, it deletes the mail, to make room for the next store.

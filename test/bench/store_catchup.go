@@ -354,14 +354,19 @@ func fillDisk(ctx context.Context, dir string) (percent float64, err error) {
 
 // stateBytes returns the size of the keys and values in a stopped node's state store, without message data ("b/") and
 // local records ("own/").
-func stateBytes(dir string) (total int64, err error) {
+func stateBytes(dir string) (int64, error) {
+	return recordBytes(dir, [2]string{"\x00", "b/"}, [2]string{"b0", "own/"}, [2]string{"own0", "\xff"})
+}
+
+// recordBytes returns the size of the keys and values in the given key ranges of a stopped node's state store.
+func recordBytes(dir string, ranges ...[2]string) (total int64, err error) {
 	fsys := host.System().FS
 	db, err := datadir.OpenState(fsys, dir, datadir.DiscardLogger{}, kv.Options{FS: fsys, ReadOnly: true, MustExist: true})
 	if err != nil {
 		return 0, err
 	}
 	defer db.Close()
-	for _, bounds := range [][2]string{{"\x00", "b/"}, {"b0", "own/"}, {"own0", "\xff"}} {
+	for _, bounds := range ranges {
 		for key, value := range db.Scan([]byte(bounds[0]), []byte(bounds[1]), &err) {
 			total += int64(len(key) + len(value))
 		}

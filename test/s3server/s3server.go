@@ -2,6 +2,7 @@
 package s3server
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -71,27 +72,36 @@ func (s *Server) Kill() {
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Kill()
-	address := strings.TrimPrefix(s.Endpoint, "http://")
 	var err error
-	s.proc, err = harness.StartWith(func(cmd *exec.Cmd) error {
+	if s.proc, err = Launch(s.t.Context(), s.program, s.dir, strings.TrimPrefix(s.Endpoint, "http://")); err != nil {
+		s.t.Fatalf("start MinIO: %v", err)
+	}
+}
+
+// Launch starts the MinIO binary at program with its data in dir, and waits until it serves the bucket at address. It
+// is for programs that are not tests. The caller must kill the process.
+func Launch(ctx context.Context, program, dir, address string) (*harness.Process, error) {
+	proc, err := harness.StartWith(func(cmd *exec.Cmd) error {
 		// The server inherits no settings, and makes no outbound connections.
-		cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH"),
+		cmd.Env = []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"),
 			"MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_SITE_REGION=" + Region,
 			"MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off",
 			"MINIO_CI_CD=on", // allocates less memory in advance
 		}
 		return cmd.Start()
-	}, []string{s.program, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(s.dir, "certs"), filepath.Join(s.dir, "data")})
-	if err == nil {
-		err = s.proc.WaitUntil(func() error { return s.createBucket(address) })
-	}
+	}, []string{program, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data")})
 	if err != nil {
-		s.t.Fatalf("start MinIO: %v", err)
+		return nil, err
 	}
+	if err := proc.WaitUntil(func() error { return createBucket(ctx, address) }); err != nil {
+		proc.Kill()
+		return nil, err
+	}
+	return proc, nil
 }
 
 // createBucket returns nil once the bucket exists and the server accepts writes.
-func (s *Server) createBucket(address string) error {
+func createBucket(ctx context.Context, address string) error {
 	if err := harness.CheckListening(address); err != nil {
 		return err
 	}
@@ -100,7 +110,7 @@ func (s *Server) createBucket(address string) error {
 	if err != nil {
 		return err
 	}
-	err = client.MakeBucket(s.t.Context(), Bucket, minio.MakeBucketOptions{Region: Region})
+	err = client.MakeBucket(ctx, Bucket, minio.MakeBucketOptions{Region: Region})
 	if err != nil && minio.ToErrorResponse(err).Code != "BucketAlreadyOwnedByYou" {
 		return fmt.Errorf("create the bucket: %w", err)
 	}
