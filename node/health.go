@@ -135,8 +135,8 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.port25.Warnings()...)
 	out = append(out, n.webhooks.Warnings()...)
 	out = append(out, n.backups.Warnings()...)
-	out = append(out, n.objects.Warnings()...)
 	out = append(out, n.mover.Warnings()...)
+	out = append(out, n.objectsWarnings()...)
 	out = append(out, n.postmaster.Warnings()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil && n.cluster.CatchUpProgress() == nil {

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -22,6 +23,18 @@ func (n *Node) newObjects() *offload.Service {
 		deps.PollInterval = simulatedObjectsPoll
 	}
 	return offload.New(c.Objects, deps)
+}
+
+// objectsWarnings returns the problems of the object store's background work, of this node's reads and of the objects.
+func (n *Node) objectsWarnings() []string {
+	out := n.objects.Warnings()
+	if reads := n.cluster.ObjectCache().Health(); !reads.FailingSince.IsZero() && len(out) == 0 {
+		out = append(out, fmt.Sprintf("object store: reads have failed since %s, so older mail is deferred: %s", reads.FailingSince.UTC().Format(time.RFC3339), reads.LastError))
+	}
+	if totals, _ := n.cluster.Spool().Bodies().RemoteTotals(); totals.DamagedPacks > 0 {
+		out = append(out, fmt.Sprintf(`object store: objects with mail are missing or corrupt (%d known); "bsmtpd objects verify" lists the affected messages`, totals.DamagedPacks))
+	}
+	return out
 }
 
 // objectsDisk returns the space on the data file system, or zero if it is unknown.
