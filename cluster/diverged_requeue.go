@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/objcache"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
@@ -247,7 +248,9 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	if err := n.checkSupport(machine.Screened[machine.Requeue]{}); err != nil && !legacy {
 		return err
 	}
-	stored, err := old.Spool().OpenBody(m.Body)
+	source := old.Spool()
+	source.Remote = objcache.Uncached{Context: n.ctx, Store: n.opts.ObjectStore, State: source.Bodies()}
+	stored, err := source.OpenBody(m.Body)
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,12 @@ package node
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/keysource"
+	"bsmtpd/cluster/objcache"
 	"bsmtpd/cluster/objscan"
 	"bsmtpd/cluster/offload"
 	"bsmtpd/host"
@@ -55,12 +57,16 @@ func VerifyWithObjects(ctx context.Context, h host.Host, c *config.Config, geten
 type SalvageResult = datadir.SalvageResult
 
 // Salvage copies everything readable from a stopped node's data directory into a new one: see datadir.Salvage.
-func Salvage(h host.Host, c config.Node, to string, progress func(phase string, done int64)) (*SalvageResult, error) {
+// getenv supplies the credentials of the object store, and may be nil.
+func Salvage(h host.Host, conf *config.Config, getenv func(string) string, to string, progress func(phase string, done int64)) (*SalvageResult, error) {
+	c := conf.Node
+	remote := objcache.Uncached{Context: context.Background(), Store: sync.OnceValues(func() (objstore.Store, error) { return offload.Open(h, conf.Objects, getenv) })}
 	keyring, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return nil, err
 	}
 	h = withDataDirOwner(h, c)
 	h.FS = host.InheritOwner(h.FS, to)
-	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, Progress: progress})
+	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, Progress: progress,
+		PackContents: remote.Contents})
 }

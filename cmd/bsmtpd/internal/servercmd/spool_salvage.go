@@ -44,7 +44,7 @@ on standard error).`,
 			if !slices.Contains(o.overrides, "node.name="+conf.Node.Name) { // an explicit name may have to replace a lost identity
 				clearDefaultNodeName(o.file, conf)
 			}
-			result, err := node.Salvage(a.Host, conf.Node, args[0], checkProgress(a))
+			result, err := node.Salvage(a.Host, conf, a.Getenv, args[0], checkProgress(a))
 			clearProgress(a)
 			if err != nil {
 				return err
