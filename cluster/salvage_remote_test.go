@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/objcache"
+	"bsmtpd/cluster/pack"
+	"bsmtpd/host"
+	"bsmtpd/host/objstore"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+)
+
+// moveToPack moves single-chunk bodies, local or remote, to a new pack in store.
+func moveToPack(t *testing.T, n *Node, store objstore.Store, bodies map[mail.ID]string, ids []mail.ID) {
+	t.Helper()
+	begin := body.BeginPack{}
+	copy(begin.ID[:], randomText(n.AppliedIndex(), 16))
+	copy(begin.Key[:], randomText(n.AppliedIndex(), 32))
+	for _, id := range ids {
+		begin.Chunks = append(begin.Chunks, body.ChunkID{Body: id})
+	}
+	number, err := command.Propose(t.Context(), n, begin)
+	w, commit := pack.NewWriter(begin.ID, (*pack.Key)(&begin.Key)), body.CommitPack{Pack: number}
+	for _, id := range begin.Chunks {
+		data := []byte(bodies[id.Body])
+		at, _ := w.Add(id.Name(), data)
+		c := body.RemoteChunk{ChunkID: id, Offset: at.Offset, Size: at.Size, Len: uint32(len(data)), Checksum: body.Checksum(data)}
+		if old, _ := n.Spool().Bodies().RemoteChunk(id); old != nil {
+			c.Pack = old.Pack
+		}
+		commit.Chunks = append(commit.Chunks, c)
+	}
+	object := w.Finish()
+	if commit.Size = int64(len(object)); err == nil {
+		err = store.Put(t.Context(), pack.ID(begin.ID).Object(), object)
+	}
+	if moved, commitErr := command.Propose(t.Context(), n, commit); err != nil || int(moved) != len(ids) {
+		t.Fatalf("%d of %d bodies have moved: %v, %v", moved, len(ids), err, commitErr)
+	}
+}
+
+// The last upload and a rewrite are only in the log, and the rewritten object is gone.
+func TestSalvageKeepsRemoteBodies(t *testing.T) {
+	t.Parallel()
+	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx.start(false)
+	fx.addAccount("jansen", 1<<30)
+	store := objstore.NewDir(host.MemFS(vfs.NewMem()), "/objects")
+	if err := command.Do(t.Context(), fx.node, body.SetObjectStore{New: body.ObjectStore{Mode: body.StoreOn, ID: "test"}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fx.node.Downgrade(t.Context(), "test"); err == nil || !strings.Contains(err.Error(), "objects drain") {
+		t.Errorf("a downgrade with an object store returns %v", err)
+	}
+	bodies, ids := map[mail.ID]string{}, []mail.ID{}
+	for i := range uint64(400) {
+		sent, err := fx.sendMail(randomText(i, 1000), "jansen")
+		if err != nil {
+			t.Fatal(err)
+		}
+		bodies[sent.ID], ids = randomText(i, 1000), append(ids, sent.ID)
+	}
+	for i := 0; i < 390; i += 5 {
+		moveToPack(t, fx.node, store, bodies, ids[i:i+5])
+	}
+	fx.node.Close()
+	fx.start(false)
+	first, _ := fx.node.Spool().Bodies().RemoteChunk(body.ChunkID{Body: ids[0]})
+	rewritten, _ := fx.node.Spool().Bodies().Pack(first.Pack)
+	moveToPack(t, fx.node, store, bodies, ids[390:])
+	moveToPack(t, fx.node, store, bodies, ids[:5])
+	store.Delete(t.Context(), pack.ID(rewritten.ID).Object())
+	fx.crash(1)
+
+	remote := objcache.Uncached{Context: t.Context(), Store: func() (objstore.Store, error) { return store, nil }}
+	for _, prefixes := range []string{"", "0/applied", "Oa/", "Oc/", "Oi/", "Op/", "Os", "Oc/ Oi/"} {
+		t.Run(prefixes, func(t *testing.T) {
+			disk := fx.disk.CrashClone(vfs.CrashCloneCfg{})
+			for prefix := range strings.FieldsSeq(prefixes) {
+				damageMiddleOf(t, disk, prefix)
+			}
+			h, o := offlineOptions(disk, "/new", "n1")
+			res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1, PackContents: remote.Contents})
+			if err != nil || res.FromLog || res.Lost > 0 {
+				t.Fatalf("the salvage returns %+v, %v", res, err)
+			}
+			if report, err := datadir.Verify(h, o.Dir, o.Node, o.Keyring, nil); err != nil || !report.OK() {
+				t.Errorf("verify finds %+v, %v", report, err)
+			}
+			n, err := openOffline(h, o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer n.closeStores()
+			state := n.Spool()
+			remote.State = state.Bodies()
+			state.Remote = remote
+			for id, want := range bodies {
+				m, _, _ := state.Message(spool.AccountQueue("jansen"), id)
+				r, _ := state.OpenBody(m.Body)
+				if got, err := io.ReadAll(r); string(got) != want {
+					t.Fatalf("message %s has %d other bytes: %v", id, len(got), err)
+				}
+			}
+		})
+	}
+}
