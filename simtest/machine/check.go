@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -206,6 +207,7 @@ func (m *spoolModel) checkSchedule(node *replica) {
 // checkBodies checks that all queued messages are intact, and that no unreferenced body remains.
 func (sim *simulation) checkBodies() {
 	reader := sim.node.spool()
+	reader.Remote = sim.model.objects
 	needed := map[spool.BodyID]bool{}
 	var err error
 	for it, msg := range sim.model.spool.queues {
@@ -241,9 +243,9 @@ func (sim *simulation) checkBodies() {
 	for id := range sim.model.mirrors.copies {
 		needed[id] = true
 	}
-	for _, prefix := range []string{"b/", "B/"} {
-		for k := range sim.node.Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
-			if id := spool.BodyID(binary.BigEndian.Uint64(k[2:])); !needed[id] {
+	for _, prefix := range []string{"b/", "B/", "Oc/", "Oh/"} {
+		for k := range sim.node.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+			if id := spool.BodyID(binary.BigEndian.Uint64(k[len(prefix):])); !needed[id] {
 				fail(0, "record %q remains of unreferenced body %s", prefix, id)
 			}
 		}

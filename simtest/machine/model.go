@@ -12,6 +12,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // violation is a failed check. invariant is the number of the simulation invariant in doc/reference/guarantees.md,
@@ -68,6 +69,7 @@ type model struct {
 	mirrors       *mirrorModel
 	ownership     *ownershipModel
 	screening     *screeningModel
+	objects       *objectModel
 
 	restores map[mail.Login]directory.RestoreState // of the accounts that have been restored
 
@@ -86,6 +88,7 @@ func newModel() *model {
 	m := &model{baseModel: base, accountRouting: map[mail.Login]bool{}, domainRouting: map[mail.Domain]bool{}}
 	m.restores = map[mail.Login]directory.RestoreState{}
 	m.membership = newMembershipModel()
+	m.objects = &objectModel{baseModel: base, packs: map[body.PackNumber]*packModel{}}
 	m.rules = newRuleModel(base, m.membership)
 	m.folders = newFolderModel(base)
 	m.spool = newSpoolModel(base, m.rules, m.folders)

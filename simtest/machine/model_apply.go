@@ -22,6 +22,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
@@ -98,6 +99,8 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.history.expire(c, r)
 	case spool.Stage:
 		m.spool.stage(c, p.body, r)
+	case body.SetObjectStore, body.BeginPack, body.PutSummaries, body.CommitPack, body.AbortPack, body.ForgetPacks, body.MarkPackDamaged, body.RecallChunks:
+		m.objects.apply(p, r)
 	case spool.Claim:
 		m.spool.claim(c, mustResult[spool.ClaimResult](r))
 	case spool.RequestDelivery:
@@ -191,6 +194,10 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.detachDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.Downgrade:
+		if m.objects.store.Mode != body.StoreOff {
+			expectErr(r.Err, true, mail.Conflict)
+			break
+		}
 		if len(m.port25.newerRecords)+len(m.learned.ldap) > 0 && mail.KindOf(r.Err) == mail.Conflict {
 			break
 		}

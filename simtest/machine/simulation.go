@@ -42,6 +42,9 @@ type simulation struct {
 	acknowledged  []copyKey
 	restoreWeight int // of stepRestore; 0 in most runs, which leaves their steps to the rarer commands
 
+	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
+
+	objectGen  *objectGenerator
 	delivery   *deliverySimulator
 	relayGen   *relayGenerator
 	spoolGen   *spoolGenerator
@@ -81,6 +84,9 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	if seed%8 == 5 {
 		sim.restoreWeight = 10
 	}
+	if seed%4 == 2 {
+		sim.objectWeight = 25
+	}
 	newStore := func(usePebble bool) store {
 		if usePebble {
 			return newPebbleStore()
@@ -104,6 +110,7 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	sim.ruleGen = &ruleGenerator{environment: env, rules: m.rules, spool: m.spool, mirrors: m.mirrors,
 		spoolGen: sim.spoolGen}
 	sim.memberGen = &membershipGenerator{environment: env, model: m.membership}
+	sim.objectGen = &objectGenerator{environment: env, model: m.objects, node: sim.node, submit: sim.submit}
 	sim.delivery.resetPlan()
 	sim.hasOldMember = sim.rng.IntN(4) == 0
 	return sim
@@ -232,6 +239,7 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 	}
 	if e != nil {
 		sim.model.mailbox.syncFolders(sim.node)
+		sim.model.objects.sync(sim.node)
 	}
 }
 
@@ -339,7 +347,13 @@ func (sim *simulation) heal() {
 	}
 	sim.submit(proposal{payload: spool.Expire{Limit: fullExpiryLimit}})
 	sim.check()
+	sim.objectGen.abortUploads()
 	sim.checkBodies()
 	sim.verify()
+	if sim.objectWeight > 0 {
+		sim.advanceFollower(true)
+		sim.objectGen.disable()
+		sim.checkBodies()
+	}
 	sim.advanceFollower(true)
 }

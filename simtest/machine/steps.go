@@ -70,6 +70,7 @@ func (sim *simulation) step() {
 		{4, sim.stepOwnership},
 		{8, sim.stepRules},
 		{3, sim.stepWebhooks},
+		{sim.objectWeight, sim.objectGen.step},
 		{sim.restoreWeight, sim.stepRestore},
 		{6, func() { sim.advanceFollower(false) }}, {2, func() { sim.advanceFollower(true) }}, {3, sim.node.flush}, {1, sim.stepPowerFailure}, {1, sim.delivery.killRandomSession}, {1, sim.restoreFollower}, {1, sim.skewClock}, {1, sim.stepDowngrade},
 	}
