@@ -22,6 +22,7 @@ type checker struct {
 	peers   *peerSet
 	ledger  *ledger
 
+	objects     objectChecker
 	monitor     livenessMonitor
 	mu          sync.Mutex                      // guards removed
 	removed     map[mail.ID]time.Time           // time of removal by the operator; zero if requeued
@@ -41,6 +42,8 @@ func (ck *checker) Check() {
 		ck.cluster.WaitConverged(5 * time.Minute)
 		ck.cluster.checkReplicas()
 	}
+	ck.checkBodies()
+	ck.checkStoreBouncesNothing()
 	s := ck.takeInventory()
 	ck.checkNothingIsLost(s)
 	ck.checkNewServersBounceNothing()
@@ -283,6 +286,9 @@ func (ck *checker) checkOrder() {
 	if ck.config.Delivery.ConnectionsPerAccount > 1 {
 		return // parallel connections may reorder messages
 	}
+	if s := ck.objects.store; s != nil && s.hasFailed() {
+		return // local mail overtakes mail that cannot be read
+	}
 	for login, c := range ck.peers.customers {
 		tried := map[int]bool{}
 		last, lastNumber := mail.ID(0), 0
@@ -396,6 +402,7 @@ func (ck *checker) tick() {
 	if ck.monitor.ticks++; len(ck.cluster.nodes) > 1 && ck.monitor.ticks%replicaCheckTicks == 0 {
 		ck.cluster.checkReplicas()
 	}
+	ck.checkBodies()
 	if ck.cluster.isDown() || ck.monitor.disabled || len(ck.cluster.nodes) > 1 && ck.cluster.leader() == nil {
 		clear(ck.monitor.activity)
 		return

@@ -10,6 +10,8 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/test/tier"
 )
 
@@ -38,6 +40,8 @@ var plantedBugs = []plantedBug{
 			}
 		})
 	}},
+	{"drop a local copy before the commit", 13, func(sim *simulation) { sim.repeat(2*time.Minute, sim.dropReservedChunks) }},
+	{"delete an object that is needed", 13, func(sim *simulation) { sim.repeat(20*time.Minute, sim.deleteSparsePacks) }},
 	{"refund quota twice", 3, func(sim *simulation) {
 		sim.corruptPeriodically(func(tx *kv.Batch, name string) {
 			u, err := sim.w.cluster.Instance().Cluster().Quota().Usage(mail.Login(name))
@@ -62,6 +66,35 @@ func (sim *simulation) loseSyncedWrites() {
 			}
 		}
 	})
+}
+
+// dropReservedChunks deletes the local copies of the chunks that are being uploaded.
+func (sim *simulation) dropReservedChunks() {
+	for _, n := range sim.w.cluster.nodes {
+		sim.mutateState(n, func(tx *kv.Batch, r spool.Reader) {
+			const prefix, reservationLen = "Oc/", 8
+			sim.w.must("find the reservations", kv.Each(r.R, kv.Prefix(prefix), func(key, value []byte) error {
+				if id, _ := body.ParseChunkName(key[len(prefix):]); len(value) == reservationLen {
+					return tx.Delete(body.ChunkKey(id.Body, id.N))
+				}
+				return nil
+			}))
+		})
+	}
+}
+
+// deleteSparsePacks deletes the objects that hold deleted mail, without rewriting the rest.
+func (sim *simulation) deleteSparsePacks() {
+	if sim.w.cluster.isDown() {
+		return
+	}
+	var err error
+	for p := range sim.w.cluster.spoolState().Bodies().Packs(0, &err) {
+		if p.FirstDeletion != 0 {
+			sim.w.Store.put(packKey(p), nil)
+		}
+	}
+	sim.w.must("read the packs", err)
 }
 
 func be64(n uint64) []byte {
@@ -97,6 +130,9 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.mustDetect(t, plantedSeeds, func(w *World) {
+				if bug.guarantee == 13 {
+					useObjectStore(w.Config)
+				}
 				w.Start()
 				sim := newSimulation(w)
 				bug.plant(sim)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/node"
+	"bsmtpd/spool/body"
 )
 
 // process is one run of a node, from its start until a shutdown or power failure. Goroutines cannot be killed, so a
@@ -52,6 +53,10 @@ func (p *process) rand(name string) *rand.Rand {
 // startProcess starts a new process on the node's disk.
 func (n *Node) startProcess() error {
 	w := n.w
+	if w.Store == nil && w.Config.Objects.IsSet() {
+		w.Store = w.newObjectStore()
+		w.checker.objects = objectChecker{store: w.Store, verified: map[body.RemoteChunk]bool{}}
+	}
 	p := &process{owner: n, generation: len(n.pastProcs) + 1, machine: w.Net.AddMachine(n.addr), disk: n.disk, startedAt: time.Now(),
 		done: make(chan struct{}), crashDone: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())

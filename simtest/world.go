@@ -9,7 +9,9 @@
 // A World is one simulation. It has an in-memory network (Net) and resolver (DNS), and one or more Nodes, each of
 // which runs a real node.Node on an in-memory disk. A Server is a customer's or remote mail server, which can be
 // offline, slow or faulty (see Behavior). Senders record every 250 reply to a Message in a ledger, and an access
-// server reports logins by RADIUS. A World runs in a testing/synctest bubble, so a simulated day takes about a
+// server reports logins by RADIUS. An ObjectStore is an S3 service with faults.
+//
+// A World runs in a testing/synctest bubble, so a simulated day takes about a
 // second and simulated timings are exact.
 //
 // A test passes a scenario to Run, RunWith or RunCluster. The scenario calls methods such as
@@ -53,6 +55,9 @@ type World struct {
 	Seed uint64
 	Net  *Net
 	DNS  *DNS
+
+	// Store is the object store. It is nil unless Config names one.
+	Store *ObjectStore
 
 	// Config is the configuration with which nodes start. It has the first node's names and addresses, which
 	// Node.config replaces for the other nodes.
@@ -130,6 +135,9 @@ func (w *World) close() {
 	}
 	for _, s := range w.peers.servers {
 		s.machine.Fail(false)
+	}
+	if w.Store != nil {
+		w.Store.machine.Fail(false)
 	}
 	w.senders.Fail(false)
 	w.nas.machine.Fail(false)

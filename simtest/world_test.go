@@ -31,6 +31,7 @@ func TestWorld(t *testing.T) {
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()
+				sim.checkStore()
 				if w.cluster.Metric("log_brought_home_bytes_total") > 0 {
 					w.countFault("mail comes home before the log is cut")
 				}
@@ -55,13 +56,14 @@ func TestClusterWorld(t *testing.T) {
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()
+				sim.checkStore()
 				for range w.journal.count(snapshotInstalled) {
 					w.countFault("a node installs a snapshot")
 				}
 				for range w.journal.count(fetchingBodies) {
 					w.countFault("a node fetches bodies")
 				}
-				if w.journal.count(fetchingBodies) == 0 || w.journal.count(snapshotInstalled) == 0 {
+				if w.journal.count(fetchingBodies) == 0 && w.Store == nil || w.journal.count(snapshotInstalled) == 0 {
 					w.Errorf("no node has fetched bodies and installed a snapshot")
 				}
 				t.Log(w.Summary())
@@ -100,7 +102,8 @@ func randomDeliveryConfig(seed uint64) func(*config.Config) {
 }
 
 // simulationConfig extends randomDeliveryConfig with a short Raft log retention, so that a mirror causes many
-// compactions in one run. For some seeds it also enables encryption at rest.
+// compactions in one run. For some seeds it also enables encryption at rest, and configures an
+// object store.
 func simulationConfig(seed uint64) func(*config.Config) {
 	return func(conf *config.Config) {
 		randomDeliveryConfig(seed)(conf)
@@ -108,6 +111,9 @@ func simulationConfig(seed uint64) func(*config.Config) {
 		conf.Node.Raft.Retention = 20 * time.Minute
 		if isEncrypted(seed) {
 			conf.Node.Encryption.KeyFile = keyFile
+		}
+		if hasObjectStore(seed) {
+			useObjectStore(conf)
 		}
 	}
 }
@@ -159,6 +165,9 @@ func newSimulation(w *World) *simulation {
 	w.Net.SetLink(w.Server("visser").addr, Link{Latency: 300 * time.Millisecond, Rate: 4000})
 	w.Net.SetLink(w.Server("bakker").addr, Link{Latency: 80 * time.Millisecond, Rate: 30_000})
 	w.Server("devries").SetBehavior(Behavior{PIX: true})
+	if w.Store != nil {
+		w.Objects("enable")
+	}
 	return sim
 }
 
@@ -180,6 +189,7 @@ func (sim *simulation) run(d time.Duration) {
 	}
 	events = append(events, sim.clusterEvents()...)
 	events = append(events, sim.keyEvents()...)
+	events = append(events, sim.objectEvents()...)
 	total := 0
 	for _, e := range events {
 		total += e.weight
