@@ -9,7 +9,7 @@ type VerifyObjects struct {
 type RestoreObjects struct {
 	BackupSource
 	Backup string `json:"backup,omitempty" maxLength:"64" doc:"backup ID; by default all backups are searched, newest first"`
-	All    bool   `json:"all,omitempty" doc:"treat every object as missing, without accessing the store"`
+	All    bool   `json:"all,omitempty" doc:"treat every object as missing; refused while the store is readable"`
 }
 
 // ObjectsVerified is the result of checking the object store.

@@ -51,6 +51,12 @@ func (j Job) Restore(ctx context.Context, o RestoreOptions) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+	switch err := reader.CheckAccess(ctx); {
+	case err == nil && o.Depth == objscan.AssumeLost: // the result would list intact mail as lost
+		return Restored{}, mail.Fail(mail.Conflict, `the object store is not lost, because it is readable; omit --all, or use "bsmtpd objects drain"`)
+	case err != nil && o.Depth != objscan.AssumeLost:
+		return Restored{}, fmt.Errorf("%w; if the whole store is permanently lost, add --all", err)
+	}
 	r := restoration{Job: j, RestoreOptions: o, live: reader.Live}
 	r.result.Totals, err = reader.Check(ctx, o.Depth, j.Progress, func(f objscan.Finding) error {
 		if len(f.Damaged) == 0 {
@@ -100,7 +106,9 @@ func (r *restoration) runRound(ctx context.Context) error {
 			r.result.Repaired++
 			f.Reason = ""
 		}
-		r.result.Add(f)
+		if r.result.Add(f); r.Depth == objscan.AssumeLost { // the damage is not confirmed
+			continue
+		}
 		if err := r.mark(ctx, f); err != nil {
 			return err
 		}

@@ -94,7 +94,10 @@ func TestRestoreObjectsSearchesAllBackups(t *testing.T) {
 		t.Errorf("result: %+v", result)
 	}
 
-	s.objects.memStore, o.Depth = newStore(), objscan.AssumeLost
+	o.Depth = objscan.AssumeLost
+	_, err = objrepair.Job{Cluster: s.node}.Restore(t.Context(), o)
+	wantError(t, err, mail.Conflict, "is not lost")
+	s.objects.memStore = newStore()
 	_, err = objrepair.Job{Cluster: s.node}.Restore(t.Context(), o)
 	must(t, err)
 	s.wantLocalMail(unsaved...)

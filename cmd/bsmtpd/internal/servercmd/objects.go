@@ -111,8 +111,8 @@ and flags, and are uploaded again later. It is safe to repeat the command.
 The command searches all backups in the repository, newest first, or only BACKUP. It lists
 the messages that no backup has, and then exits with 1.
 
-With --all, copy all mail that is in the store from the backups to the nodes, without
-accessing the store. Use this if the whole store is lost.`,
+With --all, copy all mail that is in the store from the backups to the nodes. Use this
+only if the whole store is permanently lost; it is refused while the store is readable.`,
 		Example: `  bsmtpd objects restore
   bsmtpd objects restore --repo /mnt/backup/bsmtpd`,
 		Args: cli.OptionalArgs("BACKUP"),
