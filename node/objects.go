@@ -9,7 +9,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/offload"
+	"bsmtpd/server/imap"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/listing"
 )
 
 // simulatedObjectsPoll is offload.Deps.PollInterval with Options.SimulatedTime.
@@ -18,7 +20,8 @@ const simulatedObjectsPoll = 5 * time.Second
 // newObjects creates the service for the object store. It is attached to the cluster once that is open.
 func (n *Node) newObjects() *offload.Service {
 	c := n.opts.Config
-	deps := offload.Deps{Host: n.opts.Host, Node: c.Node.Name, Getenv: n.opts.getenv, Disk: n.objectsDisk, Log: n.log, Metrics: n.reg}
+	deps := offload.Deps{Host: n.opts.Host, Node: c.Node.Name, Getenv: n.opts.getenv, Disk: n.objectsDisk, Log: n.log, Metrics: n.reg,
+		Summarize: listing.NewSummarizer(imap.Structure).Summarize}
 	if n.opts.SimulatedTime {
 		deps.PollInterval = simulatedObjectsPoll
 	}

@@ -13,6 +13,7 @@
 //	folders           mailbox folders, message flags and POP3 leases
 //	history           the outcome of each attempt to send mail to a customer
 //	history/recorder  batches rejected attempts from SMTP sessions into the history
+//	listing           summaries of bodies, so that message lists do not read the object store
 //	queuemetrics      exports the size, state and age of the queues as metrics
 package spool
 

@@ -48,6 +48,9 @@ func IdentityOf(getHeader func(name string) string) MessageIdentity {
 	return MessageIdentity{MessageID: getHeader("Message-ID"), Date: getHeader("Date"), From: getHeader("From")}
 }
 
+// IdentityFields returns the names of the header fields that IdentityOf reads.
+func IdentityFields() []string { return []string{"Message-ID", "Date", "From"} }
+
 // Header returns the complete signed header, folded and with its final CRLF.
 func (s Summary) Header(key Key, id MessageIdentity) string {
 	pairs := []string{

@@ -37,8 +37,9 @@ func (s backend) Fetch(_ *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 	var seen []folders.UID
 	var readErr error
 	missing := false
+	s.lookahead = lookahead{s: s.session, ranges: ranges}
 	for i, e := range s.entries(ranges, &err) {
-		if e == nil {
+		if s.lookahead.current = i; e == nil {
 			missing = true
 			continue
 		}
@@ -102,13 +103,13 @@ func (s *session) fetch(i int, e *folders.Entry, r *fetchRequest, sendFlags bool
 		item("RFC822.SIZE").printf("%d", msg.Size)
 	}
 	if r.Envelope {
-		item("ENVELOPE").envelope(msg.root.header)
+		item("ENVELOPE").envelope(msg.envelope)
 	}
 	if r.BodyStructure != nil && r.plainBody {
-		item("BODY").body(msg.root, false)
+		msg.writeStructure(item("BODY"), false)
 	}
 	if r.BodyStructure != nil && r.BodyStructure.Extended {
-		item("BODYSTRUCTURE").body(msg.root, true)
+		msg.writeStructure(item("BODYSTRUCTURE"), true)
 	}
 	for n, p := range sections {
 		item(r.sectionNames[n]).printf("{%d}\r\n", p.size)
@@ -138,29 +139,55 @@ func (s *session) prepareFetch(e *folders.Entry, o *imap.FetchOptions) (msg *mes
 		if err != nil {
 			return nil, nil, err
 		}
-		s.lastFetched = &messageReader{Message: stored, acquireSlot: s.acquireScanSlot}
+		s.lastFetched = &messageReader{Message: stored, open: s.openMessage, acquireSlot: s.acquireScanSlot}
 	}
-	if msg = s.lastFetched; o.Envelope || o.BodyStructure != nil {
-		err = msg.scan(o.BodyStructure != nil)
+	if msg = s.lastFetched; o.BodyStructure != nil {
+		if _, known := msg.Structure(); !known {
+			err = msg.scan(true)
+		}
+	}
+	if err == nil && o.Envelope {
+		err = msg.loadEnvelope()
 	}
 	sections = make([]sectionRange, len(o.BodySection))
 	for i := 0; err == nil && i < len(sections); i++ {
 		sections[i], err = msg.resolveSection(o.BodySection[i])
 	}
-	if err == nil && len(sections) > 0 {
-		err = msg.seek(sections[0].from)
+	if err == nil {
+		err = msg.prepareSections(sections)
 	}
 	return msg, sections, err
+}
+
+// prepareSections opens the message at the first section that needs it. It preloads a remote message if more than its
+// start will be sent.
+func (msg *messageReader) prepareSections(sections []sectionRange) error {
+	if !msg.preloaded && slices.ContainsFunc(sections, func(p sectionRange) bool { return p.from+p.size > maxBufferedBytes }) {
+		if err := msg.Preload(); err != nil {
+			return err
+		}
+		msg.preloaded = true
+	}
+	if i := slices.IndexFunc(sections, func(p sectionRange) bool { return p.listed == nil }); i >= 0 {
+		return msg.seek(sections[i].from)
+	}
+	return nil
 }
 
 // acquireScanSlot waits for one of the node's scan slots, which FETCH shares with SEARCH.
 func (s *session) acquireScanSlot() (release func(), err error) {
 	select {
 	case s.protocol.scanSlots <- struct{}{}:
-		return func() { <-s.protocol.scanSlots }, nil
+		s.holdsScanSlot = true
+		return s.releaseScanSlot, nil
 	case <-s.ctx.Done():
 		return nil, s.ctx.Err()
 	}
+}
+
+func (s *session) releaseScanSlot() {
+	s.holdsScanSlot = false
+	<-s.protocol.scanSlots
 }
 
 // sectionRange holds the position and size of a requested body section.
@@ -169,6 +196,8 @@ type sectionRange struct {
 	from, to int64 // byte range in the message
 	skip     int64 // bytes of the filtered header fields to skip
 	size     int64 // bytes to send
+
+	listed io.Reader // the bytes to send, if they are from the message's summary; otherwise nil
 }
 
 func (p *sectionRange) filtersHeaders() bool {
@@ -177,6 +206,9 @@ func (p *sectionRange) filtersHeaders() bool {
 
 // resolveSection locates a body section (RFC 3501 section 6.4.5). A section that does not exist is empty.
 func (msg *messageReader) resolveSection(b *imap.FetchItemBodySection) (p sectionRange, err error) {
+	if p, ok := msg.listedSection(b); ok {
+		return p, nil
+	}
 	p = sectionRange{section: b, to: msg.Size}
 	if len(b.Part) > 0 || b.Specifier != imap.PartSpecifierNone {
 		if err := msg.scan(len(b.Part) > 0); err != nil {
@@ -200,6 +232,10 @@ func (msg *messageReader) resolveSection(b *imap.FetchItemBodySection) (p sectio
 }
 
 func (p *sectionRange) send(dst io.Writer, msg *messageReader) error {
+	if p.listed != nil {
+		_, err := io.Copy(dst, p.listed)
+		return err
+	}
 	if p.filtersHeaders() {
 		return p.writeHeaderFields(&rangeWriter{dst: dst, skip: p.skip, size: p.size}, msg)
 	}
@@ -215,11 +251,16 @@ func (p *sectionRange) writeHeaderFields(dst io.Writer, msg *messageReader) erro
 	if err := msg.seek(p.from); err != nil {
 		return err
 	}
-	names, include := p.section.HeaderFields, true
+	return filterHeader(dst, io.LimitReader(msg, p.to-p.from), p.section)
+}
+
+// filterHeader copies the fields of a header that section selects, and the blank line.
+func filterHeader(dst io.Writer, header io.Reader, section *imap.FetchItemBodySection) error {
+	names, include := section.HeaderFields, true
 	if len(names) == 0 {
-		names, include = p.section.HeaderFieldsNot, false
+		names, include = section.HeaderFieldsNot, false
 	}
-	r := bufio.NewReader(io.LimitReader(msg, p.to-p.from))
+	r := bufio.NewReader(header)
 	for keep, midLine := !include, false; ; {
 		line, err := r.ReadSlice('\n')
 		if !midLine && len(line) > 0 && !isContinuation(line) {

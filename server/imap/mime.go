@@ -53,7 +53,14 @@ type scanner struct {
 // scan parses a message's header and, if withParts is set, its MIME structure. It returns only read errors;
 // malformed content is not an error.
 func scan(r io.Reader, withParts bool) (*part, error) {
-	s := &scanner{r: bufio.NewReader(r), fieldBytes: map[string]int{}}
+	return newScanner(r).scan(withParts)
+}
+
+func newScanner(r io.Reader) *scanner {
+	return &scanner{r: bufio.NewReader(r), fieldBytes: map[string]int{}}
+}
+
+func (s *scanner) scan(withParts bool) (*part, error) {
 	s.advance()
 	root := s.readHeader()
 	if withParts {

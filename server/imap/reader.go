@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/mailbox"
 )
 
@@ -21,6 +22,11 @@ type messageReader struct {
 
 	root     *part // nil until the message is scanned
 	hasParts bool  // root includes the MIME structure, not only the header
+
+	envelope  mimeparse.Header // see loadEnvelope
+	preloaded bool
+
+	open func(*mailbox.Message) (io.Reader, error)
 
 	// acquireSlot waits for a scan slot. Slots limit large reads whose data is not sent to the client, because the
 	// network does not throttle them. It is nil if the caller already holds a slot.
@@ -42,7 +48,7 @@ func (m *messageReader) withScanSlot(n int64, work func() error) error {
 
 func (m *messageReader) seek(offset int64) (err error) {
 	if m.buffered == nil && (m.r == nil || offset < m.offset) {
-		if m.r, err = m.Open(); err != nil {
+		if m.r, err = m.open(m.Message); err != nil {
 			return err
 		}
 		if m.offset = 0; m.Size <= maxBufferedBytes {

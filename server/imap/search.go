@@ -58,7 +58,8 @@ type candidate struct {
 	message *mailbox.Message
 	opened  bool
 	header  mimeparse.Header
-	found   []bool // one result per search term; nil until the body is read
+	listed  mimeparse.Header // from the summary of a remote message; nil until it is needed
+	found   []bool           // one result per search term; nil until the body is read
 	err     error
 }
 
@@ -78,8 +79,10 @@ func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap
 	var seqNums imap.SeqSet
 	var err error
 	data := &imap.SearchData{}
-	for i, e := range s.entries(q.candidateRanges(c), &err) {
-		if e == nil {
+	ranges := q.candidateRanges(c)
+	s.lookahead = lookahead{s: s.session, ranges: ranges, wanted: q.entryFilter(c)}
+	for i, e := range s.entries(ranges, &err) {
+		if s.lookahead.current = i; e == nil {
 			continue
 		}
 		q.current = candidate{Entry: e, index: i}
@@ -117,6 +120,16 @@ func (q *search) candidateRanges(c *imap.SearchCriteria) []slotRange {
 	return ranges
 }
 
+// entryFilter returns a function that reports whether a folder entry leaves it possible that its message matches c.
+func (q *search) entryFilter(c *imap.SearchCriteria) func(int, *folders.Entry) bool {
+	preds := q.entryPredicates(c)
+	return func(index int, e *folders.Entry) bool {
+		defer func(saved candidate) { q.current = saved }(q.current)
+		q.current = candidate{Entry: e, index: index}
+		return !slices.ContainsFunc(preds, func(t predicate) bool { return !t() })
+	}
+}
+
 // compile combines search criteria into one predicate. The tests that read the least data run first.
 func (q *search) compile(c *imap.SearchCriteria) predicate {
 	preds := q.entryPredicates(c)
@@ -126,11 +139,11 @@ func (q *search) compile(c *imap.SearchCriteria) predicate {
 		})
 	}
 	if !c.SentSince.IsZero() || !c.SentBefore.IsZero() {
-		preds = append(preds, func() bool { return inDateRange(dateOf(q.header()), c.SentSince, c.SentBefore) })
+		preds = append(preds, func() bool { return inDateRange(dateOf(q.headerWith("date")), c.SentSince, c.SentBefore) })
 	}
 	for _, h := range c.Header {
 		value := strings.ToLower(h.Value)
-		preds = append(preds, func() bool { return headerContains(q.header(), h.Key, value) })
+		preds = append(preds, func() bool { return headerContains(q.headerWith(h.Key), h.Key, value) })
 	}
 	for i := range c.Not {
 		t := q.compile(&c.Not[i])
@@ -215,7 +228,8 @@ func (q *search) withScanSlot(work func()) {
 	for q.keepAlive() {
 		select {
 		case q.protocol.scanSlots <- struct{}{}:
-			defer func() { <-q.protocol.scanSlots }()
+			q.holdsScanSlot = true
+			defer q.releaseScanSlot()
 			work()
 			return
 		case <-time.After(searchProgressInterval):
@@ -232,6 +246,21 @@ func (q *search) loadMessage() bool {
 	return q.current.err == nil
 }
 
+// headerWith returns a header that has at least the candidate's fields with the given name.
+func (q *search) headerWith(name string) mimeparse.Header {
+	if q.current.opened || !q.loadMessage() {
+		return q.current.header
+	}
+	r, ok := q.current.message.ListedHeader(name)
+	if !ok {
+		return q.header()
+	}
+	if q.current.listed == nil {
+		q.current.listed = mimeparse.Open(r, mimeparse.Primary).Header
+	}
+	return q.current.listed
+}
+
 func (q *search) header() mimeparse.Header {
 	if !q.current.opened && q.loadMessage() {
 		q.withScanSlot(q.open)
@@ -240,7 +269,7 @@ func (q *search) header() mimeparse.Header {
 }
 
 func (q *search) open() {
-	r, err := q.current.message.Open()
+	r, err := q.openMessage(q.current.message)
 	if q.current.opened, q.current.err = true, err; err != nil {
 		return
 	}

@@ -61,6 +61,9 @@ type session struct {
 	mailbox     *mailbox.Mailbox // nil before login
 	view        *view            // nil if no folder is selected
 	lastFetched *messageReader   // kept between FETCH commands, for clients that fetch a message in pieces
+
+	lookahead     lookahead // of the current FETCH or SEARCH
+	holdsScanSlot bool
 }
 
 // Serve implements mailbox.Protocol.

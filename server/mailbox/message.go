@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/spool/listing"
 )
 
 // Message is one recipient's copy of a message as served to the customer, with envelope headers prepended. Its size
@@ -28,6 +29,9 @@ type Message struct {
 	record spool.Message
 	spool  spool.Reader
 	signer *policy.Signer
+
+	listed        *listing.Summary // see summary
+	summaryLoaded bool
 }
 
 // Message looks up a copy. It returns mail.NotFound if the copy has been removed or is on hold.
@@ -118,7 +122,9 @@ func (m *Message) Open() (io.Reader, error) {
 	data, err := m.spool.ReadSmall(&m.record)
 	var stored io.Reader = bytes.NewReader(data)
 	if err == nil && data == nil {
-		stored, err = m.spool.Open(&m.record)
+		if err = m.spool.Bodies().Preload(m.record.Body, 1); err == nil { // fail here, not after the prepended headers
+			stored, err = m.spool.Open(&m.record)
+		}
 	}
 	if err != nil {
 		return nil, m.notFoundOr(err)
@@ -127,9 +133,14 @@ func (m *Message) Open() (io.Reader, error) {
 	if err != nil {
 		return nil, m.notFoundOr(err)
 	}
+	return m.serve(stored, m.record.Size, summary), nil
+}
+
+// serve converts size bytes of the stored message to the form that Open returns. summary is from summaryHeader.
+func (m *Message) serve(stored io.Reader, size int64, summary string) io.Reader {
 	envelope := m.envelopeHeaders()
-	r := &messageReader{msg: m, src: bufio.NewReaderSize(stored, 1<<10), remaining: m.record.Size, inHeader: envelope != ""}
-	return io.MultiReader(strings.NewReader(envelope+summary), r), nil
+	r := &messageReader{msg: m, src: bufio.NewReaderSize(stored, 1<<10), remaining: size, inHeader: envelope != ""}
+	return io.MultiReader(strings.NewReader(envelope+summary), r)
 }
 
 // notFoundOr returns mail.NotFound if the message has been removed, and err otherwise.
@@ -166,13 +177,7 @@ func (r *messageReader) Read(p []byte) (n int, err error) {
 		more, err = r.src.Read(p[n:])
 		n += more
 	}
-	for rest := p[:n]; ; { // Outlook hangs at a NUL byte and fetches nothing after it
-		i := bytes.IndexByte(rest, 0)
-		if i < 0 {
-			break
-		}
-		rest[i], rest = 0x80, rest[i+1:]
-	}
+	ReplaceNUL(p[:n])
 	if r.remaining -= int64(n); r.remaining < 0 || err == io.EOF && r.remaining > 0 {
 		err = mail.Fail(mail.Broken, fmt.Sprintf("message %s does not match its recorded size of %d bytes", r.msg.ID, r.msg.record.Size))
 	}
@@ -180,6 +185,13 @@ func (r *messageReader) Read(p []byte) (n int, err error) {
 		err = r.msg.notFoundOr(err)
 	}
 	return n, err
+}
+
+// ReplaceNUL replaces the NUL bytes in data. Outlook hangs at a NUL byte and fetches nothing after it.
+func ReplaceNUL(data []byte) {
+	for i := bytes.IndexByte(data, 0); i >= 0; i = bytes.IndexByte(data, 0) {
+		data[i], data = 0x80, data[i+1:]
+	}
 }
 
 // nextLine reads a line of the header, or a part of a long one.

@@ -27,6 +27,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 )
 
@@ -165,6 +166,9 @@ func (s *Service) addCount(counts map[mail.Login]int, login mail.Login, n int) i
 // ClientText returns the text to show a customer for err, which omits node and file names. internal reports a
 // server-side failure, which the caller should log.
 func ClientText(err error) (msg string, internal bool) {
+	if body.IsRemoteError(err) {
+		return "cannot read the message from the object store; it is not lost, try again later", true
+	}
 	var e *mail.Error
 	if errors.As(err, &e) {
 		switch e.Kind {

@@ -17,6 +17,9 @@ import (
 // revalidateInterval is how long a successful check of the customer's credential is reused.
 const revalidateInterval = time.Second
 
+// maxPreviewLines is the line count above which TOP is treated like RETR. fetchmail downloads with "TOP n 99999999".
+const maxPreviewLines = 1000
+
 // maildrop is a session's view of the account's mail (RFC 1939). Message number n is lease.Listings[n-1] for the
 // whole session.
 type maildrop struct {
@@ -143,6 +146,9 @@ func (s *session) list(args []string, appendField func([]byte, *mailbox.Listing)
 // retrieve sends the header of message i and at most the given number of body lines.
 func (s *session) retrieve(i int, lines int64) error {
 	msg, err := s.lease.Message(s.ctx, s.lease.Listings[i].Copy)
+	if err == nil && lines > maxPreviewLines {
+		err = msg.Preload()
+	}
 	var r io.Reader
 	if err == nil {
 		r, err = msg.Open()

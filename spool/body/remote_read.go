@@ -144,6 +144,35 @@ func (r Reader) Prefetch(bodies []ID) {
 	}
 }
 
+// IsRemote reports whether a body has a remote chunk.
+func (r Reader) IsRemote(id ID) bool {
+	var err error // a read of the body reports it
+	for range r.RemoteChunksOf(id, &err) {
+		return true
+	}
+	return false
+}
+
+// PreloadBytes is the usual limit for Preload. It bounds the delay before a client gets the first byte, and is small
+// enough for the data to stay cached until it is sent.
+const PreloadBytes = 4 << 20
+
+// Preload reads a body's remote chunks until it has read limit bytes, which leaves them in the cache of r.Remote. It
+// lets a caller detect a failure of the object store before it starts to send the body.
+func (r Reader) Preload(id ID, limit int64) (err error) {
+	var numbers []int
+	for c := range r.RemoteChunksOf(id, &err) {
+		numbers = append(numbers, c.N)
+		if limit -= int64(c.Len); limit <= 0 {
+			break
+		}
+	}
+	for i := 0; i < len(numbers) && err == nil; i++ {
+		_, err = r.readChunk(id, numbers[i])
+	}
+	return err
+}
+
 // ObjectStore returns the record of the cluster's object store.
 func (r Reader) ObjectStore() (ObjectStore, error) {
 	return objectStores.GetOrZero(r.R, []byte(objectStoreKey))
