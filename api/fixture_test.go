@@ -25,6 +25,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
 )
 
@@ -52,6 +53,7 @@ type fixture struct {
 	noticeErr error    // returned by CheckLoginLinks
 
 	filter fakeFilter
+	remote body.Remote // may be nil
 
 	net *fakeNetwork
 

@@ -11,6 +11,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // copyTimeout limits the time for all copies of one message. They also get at most half of the caller's remaining
@@ -26,6 +27,8 @@ func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, da
 	if !s.Cluster.HasMirrors() {
 		return nil
 	}
+	ctx, cancel := withCopyTimeout(ctx)
+	defer cancel()
 	size := cmd.Enqueue.Size
 	return s.stageAll(ctx, cmd, func() (io.ReadCloser, error) {
 		readerAt, ok := data.(io.ReaderAt)
@@ -37,17 +40,25 @@ func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, da
 }
 
 // StageForRelease is like StageCopies, for a quarantined message that is about to be released to targets. headers
-// corresponds to spool.EnqueueFiltered.Copies.
-func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) []catalog.StagedCopy {
+// corresponds to spool.EnqueueFiltered.Copies. It fails if the message cannot be read from the object store, because
+// the release can be repeated later.
+func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) ([]catalog.StagedCopy, error) {
 	if !s.Cluster.HasMirrors() {
-		return nil
+		return nil, nil
 	}
 	msg, ok, _ := s.Cluster.Spool().Message(item.Queue, item.ID)
 	if !ok { // the release reports why
-		return nil
+		return nil, nil
 	}
 	cmd := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: msg.Envelope(), Targets: targets, Size: msg.BodySize()}, Copies: headers}
-	return s.stageAll(ctx, cmd, func() (io.ReadCloser, error) { return s.Cluster.Spool().OpenBody(msg.Body) })
+	stored := storedBody{spool: s.Cluster.Spool(), id: msg.Body}
+	ctx, cancel := withCopyTimeout(ctx)
+	defer cancel()
+	staged := s.stageAll(ctx, cmd, stored.open)
+	if ctx.Err() != nil && len(staged) > 0 && stored.spool.Bodies().IsRemote(msg.Body) {
+		stored.note(&mail.Error{Kind: mail.Unavailable, Err: &body.RemoteError{Err: ctx.Err()}})
+	}
+	return staged, stored.remoteErr()
 }
 
 // StageForLegacyRelease is like StageForRelease, for a cluster below protocol version 14, whose release commands
@@ -55,7 +66,7 @@ func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets 
 // left the quarantine, and reports whether that command succeeded.
 func (s *Service) StageForLegacyRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) (done func(id mail.ID) bool) {
 	before, _, _ := s.Cluster.Spool().Message(item.Queue, item.ID)
-	staged := s.StageForRelease(ctx, item, targets, headers)
+	staged, _ := s.StageForRelease(ctx, item, targets, headers) // such a cluster has no object store
 	return func(id mail.ID) bool {
 		if len(staged) == 0 {
 			return true
@@ -71,13 +82,16 @@ func (s *Service) StageForLegacyRelease(ctx context.Context, item spool.Item, ta
 	}
 }
 
-func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open func() (io.ReadCloser, error)) (staged []catalog.StagedCopy) {
+// withCopyTimeout returns the context for stageAll; see copyTimeout.
+func withCopyTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	timeout := copyTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+	return context.WithTimeout(ctx, timeout)
+}
+
+func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open func() (io.ReadCloser, error)) (staged []catalog.StagedCopy) {
 	for i, t := range cmd.Enqueue.Targets {
 		if !t.Queue.IsFetchable() {
 			continue
@@ -142,8 +156,10 @@ func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog
 			c.Body, err = s.Cluster.StageMirrorCopy(ctx, sealed, paddedSize(meta.Size+minPaddedSize))
 		}
 	}
-	if err != nil {
+	if err != nil && !body.IsRemoteError(err) { // StageForRelease returns that error
 		s.Log.Warn("cannot create mirror copy; accepting the message without one", "domain", string(m.Domain), "error", err)
+	}
+	if err != nil {
 		return c, "failed"
 	}
 	return c, "made"

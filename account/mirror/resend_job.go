@@ -139,7 +139,11 @@ func (j *resendJob) heartbeat(ctx context.Context) error {
 func (j *resendJob) resend(ctx context.Context, c *catalog.Copy) error {
 	var failingSince time.Time
 	for {
-		err := j.tryResend(ctx, c)
+		stored := &storedBody{spool: j.Cluster.Spool(), id: c.Body}
+		err := j.tryResend(ctx, c, stored)
+		if err != nil && stored.remoteErr() != nil { // temporary, so the copy must not count as unreadable
+			err = stored.remoteErr()
+		}
 		unreadable := unreadableError{}
 		switch {
 		case err == nil, mail.KindOf(err) == mail.Exists: // Exists: an earlier attempt succeeded, but its reply was lost
@@ -161,7 +165,7 @@ func (j *resendJob) resend(ctx context.Context, c *catalog.Copy) error {
 	}
 }
 
-func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
+func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy, stored *storedBody) error {
 	secret, ok := j.secrets.get(j.mirror.Key.ID)
 	if !ok {
 		return catalog.NoMirrorError(j.mirror.Domain)
@@ -170,7 +174,7 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
 		return unreadableError{errors.New("the hourly key for this copy has been destroyed")}
 	}
 	secret = secret.advanceTo(c.Hour)
-	sealed, err := j.Cluster.Spool().OpenBody(c.Body)
+	sealed, err := stored.open()
 	if err != nil {
 		return unreadableError{err}
 	}

@@ -17,8 +17,9 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+	"bsmtpd/spool/listing"
 )
 
 // outboundChecks lists the checks for an account's outbound mail. The summary is the first result with the worst
@@ -228,13 +229,11 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 			if opened++; opened > maxHeaderScan {
 				return "", err
 			}
-			content, oerr := rd.Open(&m)
-			if oerr != nil {
-				continue // corrupt content is reported elsewhere
+			header, herr := listing.Header(rd, &m, "Message-ID")
+			if body.IsRemoteError(herr) { // corrupt content is reported elsewhere
+				return "", herr
 			}
-			messageID := mimeparse.Open(content, mimeparse.Primary).Header.Get("Message-ID")
-			content.Close()
-			if strings.Trim(strings.TrimSpace(messageID), "<>") == want {
+			if header != nil && strings.Trim(strings.TrimSpace(header.Get("Message-ID")), "<>") == want {
 				e.id = m.ID
 				return m.Sender.Login, nil
 			}

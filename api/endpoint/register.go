@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/spool/body"
 )
 
 const ScopeMeta = "scope"
@@ -40,10 +41,19 @@ func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Cont
 		}
 		out, err := handler(ctx, in)
 		if err != nil {
-			return nil, &problemError{*ProblemOf(err)}
+			return nil, &problemError{*ProblemOf(hideStoreDetails(ctx, err))}
 		}
 		return out, nil
 	})
+}
+
+// hideStoreDetails replaces an error of the object store if the caller is a customer or a partner, because it may name the
+// provider's servers and buckets.
+func hideStoreDetails(ctx context.Context, err error) error {
+	if c := CallerOf(ctx); c.Account == "" && c.Partner == "" || !body.IsRemoteError(err) {
+		return err
+	}
+	return mail.Fail(mail.Unavailable, wire.ObjectStoreFailure+"; it is not lost, try again later")
 }
 
 // problemError adapts a wire.Problem to huma.StatusError.

@@ -55,6 +55,11 @@ func correspondents(h mimeparse.Header, field string) (out []wire.Correspondent)
 	return out
 }
 
+// ListFields returns the names of the header fields that suffice for ReadHeader, for DraftKey and to identify a message.
+func ListFields() []string {
+	return []string{"Subject", "From", "To", "Cc", "Content-Type", "Message-ID", draftField}
+}
+
 // ReadHeader sets the Subject, To and From of out from a message header. If the header has no From address,
 // out.From is unchanged.
 func ReadHeader(h mimeparse.Header, out *wire.LetterHead) {

@@ -22,6 +22,15 @@ func NewSearch(query, scope string) Search {
 	return Search{strings.Fields(strings.ToLower(query)), scope}
 }
 
+// Fields returns the names of the header fields that suffice for Matches and ReadHeader, or nil if the search may need
+// the whole message.
+func (s Search) Fields() []string {
+	if len(s.terms) > 0 && (s.scope == "" || s.scope == "text") {
+		return nil
+	}
+	return ListFields()
+}
+
 // Matches reports whether m contains all the search terms. from and to are the envelope sender and recipient. It
 // reads only as much of the message as necessary.
 func (s Search) Matches(m *mimeparse.Message, from, to string) bool {

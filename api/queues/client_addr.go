@@ -1,13 +1,14 @@
 package queues
 
 import (
-	"io"
 	"net/netip"
 	"strings"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+	"bsmtpd/spool/listing"
 )
 
 // ClientAddr returns the IP address of the SMTP client that sent a message, or the zero address if there is none,
@@ -26,12 +27,13 @@ func (s *Search) ClientAddr(id mail.ID, loadMessage func() (*spool.Message, erro
 	if err != nil || m == nil {
 		return zero, nil
 	}
-	content, err := s.Node.Spool().Open(m)
-	if err != nil {
-		return zero, nil
+	header := mimeparse.Open(strings.NewReader(m.PrependHeaders), mimeparse.Primary).Header
+	if header.Get("Received") == "" { // it is prepended only if it has the queue ID
+		if header, err = listing.Header(s.Node.Spool(), m, "Received"); body.IsRemoteError(err) {
+			return zero, err
+		}
 	}
-	defer content.Close()
-	return parseReceivedAddr(mimeparse.Open(io.LimitReader(content, maxHeaderBytes), mimeparse.Primary).Header.Get("Received")), nil
+	return parseReceivedAddr(header.Get("Received")), nil
 }
 
 // parseReceivedAddr returns the client address in a Received header of the form that smtpd writes: "from NAME

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // MessageHandler lists messages and returns their content.
@@ -185,6 +186,13 @@ func (h *MessageHandler) getBody(ctx context.Context, in *struct {
 		}
 	}
 	if err := h.auditView(ctx, hits, in.Headers); err != nil {
+		return nil, err
+	}
+	preload := int64(body.PreloadBytes)
+	if in.Headers {
+		preload = 1
+	}
+	if err := h.Node.Spool().Bodies().Preload(hits[0].Body, preload); err != nil { // while the status can still report it
 		return nil, err
 	}
 	content, err := h.Node.Spool().Open(&hits[0].Message)

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/listing"
 )
 
 // maxPlainTextBytes limits the text that writePlain extracts from a message.
@@ -54,11 +55,6 @@ func writePlain(w io.Writer, r io.Reader) error {
 // addHeaderFields copies a message's From, Subject and Message-ID headers to out. It leaves them empty if the
 // message cannot be read.
 func (h *MessageHandler) addHeaderFields(m *spool.Message, out *wire.Message) {
-	content, err := h.Node.Spool().Open(m)
-	if err != nil {
-		return
-	}
-	defer content.Close()
-	header := mimeparse.Open(io.LimitReader(content, maxHeaderBytes), mimeparse.Primary).Header
+	header, _ := listing.Header(h.Node.Spool(), m, "From", "Subject", "Message-ID")
 	out.From, out.Subject, out.MessageID = header.Decoded("From"), header.Decoded("Subject"), strings.TrimSpace(header.Get("Message-ID"))
 }

@@ -3,9 +3,7 @@ package queues
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -13,8 +11,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/listing"
 )
 
 // QuarantineHandler serves quarantined messages.
@@ -126,30 +124,9 @@ func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDP
 
 // addPreview adds a message's From and Subject headers and the start of its text to out.
 func (h *QuarantineHandler) addPreview(msg *spool.Message, out *wire.Quarantined) error {
-	content, err := h.Node.Spool().Open(msg)
-	if err != nil {
-		return err
-	}
-	defer content.Close()
-	m := mimeparse.Open(io.LimitReader(content, maxPeekBytes), mimeparse.Primary)
-	out.From, out.Subject = m.Header.Decoded("From"), m.Header.Decoded("Subject")
-	for p := m.Next(); p != nil && out.Words == ""; p = m.Next() {
-		if p.IsText() {
-			out.Words = truncatePreview(strings.Join(strings.Fields(p.ReadText(maxPeekTextBytes).Text), " "))
-		}
-	}
-	return m.Err()
-}
-
-func truncatePreview(text string) string {
-	if len(text) <= maxPreviewBytes {
-		return text
-	}
-	end := maxPreviewBytes
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + "…"
+	header, text, err := listing.Preview(h.Node.Spool(), msg, "From", "Subject")
+	out.From, out.Subject, out.Words = header.Decoded("From"), header.Decoded("Subject"), text
+	return err
 }
 
 func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {

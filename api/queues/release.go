@@ -12,9 +12,10 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
+	"bsmtpd/spool/listing"
 )
 
 // maxReleaseHeaderBytes is the total size of prepended headers above which a release is split into another command.
@@ -150,7 +151,11 @@ func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d direct
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
 	}
-	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, r.h.peekMessage(msg))
+	start, err := r.h.peekMessage(msg)
+	if err != nil {
+		return nil, err
+	}
+	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, start)
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
@@ -226,23 +231,23 @@ func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forward
 }
 
 // peekMessage returns the first maxPeekBytes of a message, which include its header, as a policy.Message that can be
-// opened repeatedly. The result is empty if the message cannot be read.
-func (h *ActionHandler) peekMessage(msg *spool.Message) policy.Message {
+// opened repeatedly. The result is incomplete if the message is damaged. A failure of the object store is an error,
+// because the checks for loops and forged authors need the header.
+func (h *ActionHandler) peekMessage(msg *spool.Message) (policy.Message, error) {
+	var prefix []byte
 	content, err := h.Node.Spool().Open(msg)
-	if err != nil {
-		return policy.Message{Open: func() io.Reader { return strings.NewReader("") }}
+	if err == nil {
+		defer content.Close()
+		prefix, err = io.ReadAll(io.LimitReader(content, maxPeekBytes))
 	}
-	defer content.Close()
-	prefix, _ := io.ReadAll(io.LimitReader(content, maxPeekBytes))
-	return policy.Message{Open: func() io.Reader { return bytes.NewReader(prefix) }, Size: int64(len(prefix))}
+	if body.IsRemoteError(err) {
+		return policy.Message{}, err
+	}
+	return policy.Message{Open: func() io.Reader { return bytes.NewReader(prefix) }, Size: int64(len(prefix))}, nil
 }
 
-// Limits for message previews, which only need to make a message recognizable.
-const (
-	maxPeekBytes     = 1 << 20 // read from the message
-	maxPeekTextBytes = 4 << 10 // decoded from one text part
-	maxPreviewBytes  = 300     // returned as the preview
-)
+// maxPeekBytes limits how much of a message is read to inspect its header.
+const maxPeekBytes = 1 << 20
 
 // releasedHeaders returns the headers to prepend to a released message. The filter summary is rewritten to accept
 // the message and to name who released it, and the spam flag is removed. This keeps the customer's server from
@@ -253,12 +258,10 @@ func (h *ActionHandler) releasedHeaders(msg *spool.Message, keys []policy.Key, b
 	if !found || len(keys) == 0 || len(keys[0].Secret) < policy.MinSecretBytes {
 		return headers, nil
 	}
-	content, err := h.Node.Spool().Open(msg)
-	if err != nil {
+	header, err := listing.Header(h.Node.Spool(), msg, policy.IdentityFields()...)
+	if err != nil && (header == nil || body.IsRemoteError(err)) {
 		return "", err
 	}
-	defer content.Close()
-	header := mimeparse.Open(content, mimeparse.Primary).Header
 	sum.Verdict, sum.Node, sum.At = policy.Accept, h.NodeName, h.Node.Now()
 	sum.Reason = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Reason, "; quarantined for: ")
 	return before + sum.Header(keys[0], policy.IdentityOf(header.Get)) + after, nil

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // Matcher is a parsed wire.Filter, restricted to the messages that the caller may see.
@@ -355,7 +356,7 @@ func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) i
 	}
 }
 
-// findInQueue yields the matching messages of one queue. It returns false if yield stopped the iteration.
+// findInQueue yields the matching messages of one queue. It returns false if the search must stop.
 func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensions Suspensions, errp *error, yield func(Hit) bool) bool {
 	rd := s.Node.Spool()
 	suspended := suspensions.ActiveFor(q.Name, m.now) != nil
@@ -369,7 +370,10 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		messages = rd.NewestFirst(q.Name, from, errp)
 	}
 	for msg := range messages {
-		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg) {
+		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg, errp) {
+			if body.IsRemoteError(*errp) {
+				return false
+			}
 			continue
 		}
 		h := Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}
@@ -402,6 +406,9 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 				return
 			}
 			if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) {
+				if body.IsRemoteError(*errp) {
+					return
+				}
 				continue
 			}
 			if q == nil || q.Name != msg.Queue {

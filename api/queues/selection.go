@@ -11,8 +11,8 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/listing"
 )
 
 // Limits on the size of a wire.Selection.
@@ -177,7 +177,7 @@ func (sel *selectionBuilder) build() wire.Selection {
 		m := &sel.sample[i]
 		subject, err := sel.h.readSubject(m)
 		if err != nil {
-			continue // the content is corrupt, which does not affect the action
+			continue // the content is unreadable, which does not affect the action
 		}
 		sel.Looked++
 		n, ok := index[subject]
@@ -198,10 +198,6 @@ func (sel *selectionBuilder) build() wire.Selection {
 
 // readSubject returns the decoded Subject header of a message.
 func (h *ActionHandler) readSubject(m *spool.Message) (string, error) {
-	content, err := h.Node.Spool().Open(m)
-	if err != nil {
-		return "", err
-	}
-	defer content.Close()
-	return mimeparse.Open(content, mimeparse.Primary).Header.Decoded("Subject"), nil
+	header, err := listing.Header(h.Node.Spool(), m, "Subject")
+	return header.Decoded("Subject"), err
 }

@@ -9,6 +9,8 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
+	"bsmtpd/spool/listing"
 )
 
 // setSubject makes m match only messages whose subject contains text. This is limited to the quarantine, because staff
@@ -28,16 +30,37 @@ func (m *Matcher) setSubject(c endpoint.Caller, text string) error {
 }
 
 // matchesSubject reports whether a message has the matcher's subject, if it has one. This reads the message's header,
-// so it should be the last condition checked. An unreadable message does not match.
-func (s *Search) matchesSubject(m *Matcher, msg *spool.Message) bool {
+// so it should be the last condition checked. A damaged message does not match. A failure of the object store is an
+// error.
+func (s *Search) matchesSubject(m *Matcher, msg *spool.Message, errp *error) bool {
 	if m.subject == "" {
 		return true
 	}
-	content, err := s.Node.Spool().Open(msg)
-	if err != nil {
+	content, err := listing.OpenHeader(s.Node.Spool(), msg, "Subject")
+	subject := ""
+	if err == nil {
+		defer content.Close()
+		r := &errorRecorder{r: io.LimitReader(content, maxPeekBytes)}
+		_, subject = mimeparse.ReadIdentity(r, true)
+		err = r.err
+	}
+	if body.IsRemoteError(err) {
+		*errp = err
 		return false
 	}
-	defer content.Close()
-	_, subject := mimeparse.ReadIdentity(io.LimitReader(content, maxPeekBytes), true)
 	return strings.Contains(strings.ToLower(subject), m.subject)
+}
+
+// errorRecorder keeps the most recent read error, for parsers that do not return it.
+type errorRecorder struct {
+	r   io.Reader
+	err error
+}
+
+func (r *errorRecorder) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
+	if err != nil {
+		r.err = err
+	}
+	return n, err
 }

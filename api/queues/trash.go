@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // listTrash summarizes removed mail by its original queue. Such mail uses disk space until it is purged.
@@ -89,7 +90,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] 
 				if m.State == wire.StateReturned && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
-				if h := trashHit(&r); m.matches(&h.Message) && s.matchesClient(m, &h.Message, errp) && !yield(h) {
+				if h := trashHit(&r); m.matches(&h.Message) && s.matchesClient(m, &h.Message, errp) && !yield(h) || body.IsRemoteError(*errp) {
 					return
 				}
 			}

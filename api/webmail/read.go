@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/mailbox"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
 )
 
@@ -32,11 +33,13 @@ const (
 type openedMessage struct {
 	summary wire.LetterHead
 	from    mail.Address // envelope sender
+	stored  *mailbox.Message
 	data    io.Reader
 }
 
 // openEntry opens the message of a folder entry. Even on error, o.summary contains the entry's own metadata.
-func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry) (o openedMessage, err error) {
+// If fields are named, o.data may have only those header fields, which avoids a read from the object store.
+func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry, fields ...string) (o openedMessage, err error) {
 	o.summary = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
 	if !folders.IsPlaceholder(e.To) {
 		o.summary.Recipient = e.To
@@ -46,7 +49,11 @@ func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry) 
 		return o, err
 	}
 	o.from, o.summary.From.Address, o.summary.Size = msg.From, string(msg.From), msg.Size
-	o.data, err = msg.Open()
+	if o.stored = msg; len(fields) > 0 {
+		o.data, err = msg.OpenHeader(fields...)
+	} else {
+		o.data, err = msg.Open()
+	}
 	return o, err
 }
 
@@ -69,6 +76,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 	search, start, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
 	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // reused for every message
 	var bytesRead int64
+	fields, ahead := search.Fields(), lookahead{mbox: mbox, folder: f.ID}
 	for e := range mbox.NewestFirst(f.ID, folders.UID(in.Before), &err) {
 		limitReached := len(out.Letters) == cmp.Or(in.Limit, defaultPageSize) || out.Looked == maxSearchMessages || bytesRead > maxSearchBytes
 		if limitReached || in.Words != "" && last != 0 && time.Since(start) > maxSearchTime || ctx.Err() != nil {
@@ -76,7 +84,10 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 			break
 		}
 		last, out.Looked, out.Reached = e.UID, out.Looked+1, e.Date.Std()
-		o, oerr := openEntry(mbox, f.ID, e)
+		o, oerr := openEntry(mbox, f.ID, e, fields...)
+		if oerr == nil && fields == nil && o.stored.IsRemote() {
+			ahead.prefetch(e.UID)
+		}
 		found := in.Words == ""
 		if oerr == nil {
 			m.Reset(o.data, mimeparse.Primary)
@@ -85,12 +96,40 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 			}
 			bytesRead, oerr = bytesRead+m.Size(), m.Err()
 		}
-		// A corrupt message is still listed, so that the listing continues and the user can delete it.
-		if o.summary.Damaged = oerr != nil; found && mail.KindOf(oerr) != mail.NotFound {
+		if o.summary.Unavailable = body.IsRemoteError(oerr); o.summary.Unavailable && in.Words != "" {
+			return nil, oerr // the message may be a match
+		}
+		// An unreadable message is still listed, so that the listing continues and the user can delete it.
+		if o.summary.Damaged = oerr != nil && !o.summary.Unavailable; found && mail.KindOf(oerr) != mail.NotFound {
 			out.Letters = append(out.Letters, o.summary)
 		}
 	}
 	return &endpoint.Response[wire.Letters]{Body: out}, cmp.Or(err, ctx.Err())
+}
+
+// lookahead prefetches the remote messages that a search will read next.
+type lookahead struct {
+	mbox    *mailbox.Mailbox
+	folder  folders.FolderID
+	oldest  folders.UID // of the messages announced so far; 0 if there are none
+	trigger folders.UID // at which the next batch is due
+}
+
+// prefetch announces the next batch of messages, once the search has reached the previous batch.
+func (l *lookahead) prefetch(current folders.UID) {
+	if l.oldest != 0 && current > l.trigger {
+		return
+	}
+	l.oldest, l.trigger = min(cmp.Or(l.oldest, current), current), 0
+	var batch []folders.Entry
+	var err error // the search reports it
+	for e := range l.mbox.NewestFirst(l.folder, l.oldest, &err) {
+		l.oldest, l.trigger = e.UID, max(l.trigger, e.UID)
+		if batch = append(batch, e); len(batch) == mailbox.PrefetchBatch {
+			break
+		}
+	}
+	l.mbox.Prefetch(l.folder, batch)
 }
 
 // MessagePath holds the path parameters that identify a message in a folder.
@@ -109,6 +148,9 @@ func (h *Handler) openMessage(ctx context.Context, in MessagePath) (*mailbox.Mai
 		return nil, openedMessage{}, cmp.Or(err, error(mail.Fail(mail.NotFound, "the message is no longer in this folder")))
 	}
 	o, err := openEntry(mbox, f.ID, e)
+	if err == nil {
+		err = o.stored.Preload() // before a read slot is taken or a response is started
+	}
 	return mbox, o, err
 }
 
@@ -216,7 +258,7 @@ func (h *Handler) streamResponse(header map[string]string, write func(io.Writer)
 		_, w := humago.Unwrap(ctx)
 		out := h.Streams.NewLineWriter(w)
 		if err := write(out.Buf); err != nil {
-			if mail.KindOf(err) == mail.Broken {
+			if mail.KindOf(err) == mail.Broken || body.IsRemoteError(err) {
 				h.Log.Error("cannot return the complete message", "path", ctx.URL().Path, "error", err)
 			}
 			panic(http.ErrAbortHandler)

@@ -98,6 +98,7 @@ func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 }
 
 // newestHeaders yields the UIDs and headers of the newest limit messages in a special folder, skipping unreadable ones.
+// A header may have only the fields of mailview.ListFields.
 func newestHeaders(mbox *mailbox.Mailbox, use folders.SpecialUse, limit int) iter.Seq2[folders.UID, mimeparse.Header] {
 	return func(yield func(folders.UID, mimeparse.Header) bool) {
 		f, err := specialFolder(mbox, use)
@@ -106,7 +107,7 @@ func newestHeaders(mbox *mailbox.Mailbox, use folders.SpecialUse, limit int) ite
 		}
 		remaining := limit
 		for e := range mbox.NewestFirst(f.ID, 0, &err) {
-			if o, err := openEntry(mbox, f.ID, e); err == nil && !yield(e.UID, mimeparse.Open(o.data, mimeparse.Primary).Header) {
+			if o, err := openEntry(mbox, f.ID, e, mailview.ListFields()...); err == nil && !yield(e.UID, mimeparse.Open(o.data, mimeparse.Primary).Header) {
 				return
 			}
 			if remaining--; remaining == 0 {

@@ -63,6 +63,8 @@ type LetterHead struct {
 	Seen      bool            `json:"seen"`
 	Answered  bool            `json:"answered"`
 	Damaged   bool            `json:"damaged,omitempty" doc:"the message content cannot be read on this node"`
+
+	Unavailable bool `json:"unavailable,omitempty" doc:"the header cannot be read from the object store right now, so only the envelope is listed"`
 }
 
 // LetterQuery holds the parameters for listing or searching the messages in a folder.

@@ -44,6 +44,9 @@ type Ending struct {
 // NoSpace is the prefix of the error with which a node reports that its disk is full.
 const NoSpace = "the mail store is out of space"
 
+// ObjectStoreFailure is part of the error for a message that cannot be read from the object store right now.
+const ObjectStoreFailure = "cannot read the message from the object store"
+
 // Refusing is the prefix of the warning from a node that defers new mail because its disk is nearly full.
 const Refusing = "new mail is refused: "
 

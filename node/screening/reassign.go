@@ -26,7 +26,11 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 			continue
 		}
 		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain, q.cluster.Spool().HostedName)}
-		for _, mirrorCopy := range q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
+		copies, err := q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}})
+		if err != nil {
+			return spool.ReassignResult{}, err
+		}
+		for _, mirrorCopy := range copies {
 			mirrorCopy.Target = i
 			command.Copies = append(command.Copies, mirrorCopy)
 		}

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
 )
 
@@ -81,7 +82,11 @@ func (q *Queue) releaseBatch(ctx context.Context, c spool.ReleaseQuarantine) (sp
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
 	for _, item := range c.Items {
-		for _, mirrorCopy := range q.mirror().StageForRelease(ctx, item.Item, item.Targets, releasedCopies(&item)) {
+		copies, err := q.mirror().StageForRelease(ctx, item.Item, item.Targets, releasedCopies(&item))
+		if err != nil {
+			return spool.ActResult{}, err
+		}
+		for _, mirrorCopy := range copies {
 			mirrorCopy.Target += len(targets)
 			command.Copies = append(command.Copies, mirrorCopy)
 		}
@@ -143,12 +148,20 @@ func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantin
 	enqueue, header := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
 	if msg != nil {
 		enqueue.Enqueue.Envelope.From = msg.From
-		if body, err := q.cluster.Spool().OpenBody(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
-			header, _, _ = peekHeader(body)
-			body.Close()
+		stored, err := q.cluster.Spool().OpenBody(msg.Body)
+		if err == nil {
+			header, _, err = peekHeader(stored)
+			stored.Close()
+		}
+		if body.IsRemoteError(err) { // after other errors the message has just left, or cannot be delivered either
+			return spool.EnqueueResult{}, err
 		}
 	}
-	command := machine.MirroredForward{Forward: machine.ForwardQuarantined{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
+	copies, err := q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)
+	if err != nil {
+		return spool.EnqueueResult{}, err
+	}
+	command := machine.MirroredForward{Forward: machine.ForwardQuarantined{Release: c, History: h}, Copies: copies}
 	return q.cluster.ScreenedForward(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(enqueue, h, header) })
 }
 

@@ -64,7 +64,7 @@ func (req *Request) IsStaff() bool { return req.Me.Role == "operator" || req.Me.
 // this node's stale data, which operators need most when the cluster is broken.
 func (req *Request) serve(h Handler) {
 	err := h(req)
-	if mail.KindOf(err) == mail.Unavailable && req.HTTP.Method == http.MethodGet && req.Ctx.Err() == nil {
+	if mail.KindOf(err) == mail.Unavailable && !isObjectStoreFailure(err) && req.HTTP.Method == http.MethodGet && req.Ctx.Err() == nil {
 		req.API.ReadStale(func(a wire.AsOf) { req.AsOf = &a })
 		if serr := h(req); serr == nil {
 			return
@@ -219,6 +219,9 @@ func (req *Request) renderError(err error) {
 	}
 	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
 	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(kind, err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Temporary: kind == mail.Unavailable}
+	if isObjectStoreFailure(err) {
+		p.key = objectStoreKey
+	}
 	if serr := req.RenderStatus("error", wire.StatusOf(kind), &p); serr != nil {
 		http.Error(req.Writer, err.Error(), wire.StatusOf(kind))
 	}
@@ -247,11 +250,16 @@ func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
 	if (kind == mail.Other || kind == mail.Broken) && !req.IsStaff() {
 		return req.Text("error.ours")
 	}
+	if isObjectStoreFailure(err) && !req.IsStaff() {
+		return req.Text(objectStoreKey)
+	}
 	return err.Error()
 }
 
 // errorPage is the template data of the error page.
 type errorPage struct {
+	key string // catalog key, if Kind does not determine it
+
 	Frame
 	Kind, Text                  string
 	Missing, Refused, Temporary bool

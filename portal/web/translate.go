@@ -1,8 +1,11 @@
 package web
 
 import (
+	"cmp"
 	"regexp"
+	"strings"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
@@ -18,7 +21,14 @@ var ErrorKeys = map[string]string{
 }
 
 // CatalogKey names the text that replaces the English error message in other languages.
-func (p *errorPage) CatalogKey() string { return ErrorKeys[p.Kind] }
+func (p *errorPage) CatalogKey() string { return cmp.Or(p.key, ErrorKeys[p.Kind]) }
+
+// objectStoreKey is the catalog key for a message that cannot be read from the object store.
+const objectStoreKey = "error.object-store"
+
+func isObjectStoreFailure(err error) bool {
+	return mail.KindOf(err) == mail.Unavailable && strings.Contains(err.Error(), wire.ObjectStoreFailure)
+}
 
 // EnglishOr returns text on an English page, and the catalog entry for key on any other.
 func (req *Request) EnglishOr(text, key string) string {
@@ -30,6 +40,9 @@ func (req *Request) EnglishOr(text, key string) string {
 
 // ErrorText describes an API error in the page's language.
 func (req *Request) ErrorText(err error) string {
+	if isObjectStoreFailure(err) {
+		return req.EnglishOr(req.PublicErrorText(mail.Unavailable, err), objectStoreKey)
+	}
 	return req.EnglishOr(err.Error(), ErrorKeys[mail.KindOf(err).String()])
 }
 

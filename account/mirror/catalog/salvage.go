@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // DropUnreadable deletes the copies whose body a salvage could not read. The Tx must write through (kv.Direct).
@@ -16,10 +17,13 @@ func DropUnreadable(txn *spool.Txn) error {
 			return nil
 		}
 		var size int64
-		body, err := spool.Reader{R: txn.Tx}.OpenBody(id.Body)
+		sealed, err := spool.Reader{R: txn.Tx}.OpenBody(id.Body)
 		if err == nil {
-			size, err = io.Copy(io.Discard, body)
-			body.Close()
+			size, err = io.Copy(io.Discard, sealed)
+			sealed.Close()
+		}
+		if body.IsRemoteError(err) { // the damage to this node's disk does not affect it
+			return nil
 		}
 		if isUndecodable(err) || err == nil && size != c.Size {
 			return deleteCopy(txn, key)

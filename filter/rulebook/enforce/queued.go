@@ -1,6 +1,7 @@
 package enforce
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -8,21 +9,23 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
+	"bsmtpd/spool/listing"
 )
 
 // BlocksDelivery reports whether a rule forbids delivering a message that has no hold. That is the case if a
 // suspend rule matches a generated or released message, or if a new hold rule has not been applied to the message
 // yet. The hold is then placed asynchronously, so BlocksDelivery never waits for another node. It also returns true
-// if the rules cannot be read.
+// if the rules, or a subject that one of them needs, cannot be read.
 func (e *Enforcer) BlocksDelivery(m *spool.Message) bool {
 	rs, err := e.ruleSet()
 	if err != nil || len(rs.Rules) == 0 {
 		return err != nil
 	}
-	r := e.blockingRule(rs, m)
+	r, err := e.blockingRule(rs, m)
 	if r == nil {
-		return false
+		return err != nil
 	}
 	e.mu.Lock()
 	if len(e.pendingHolds) < maxBatch {
@@ -33,19 +36,23 @@ func (e *Enforcer) BlocksDelivery(m *spool.Message) bool {
 	return true
 }
 
-func (e *Enforcer) blockingRule(rs *rulebook.RuleSet, m *spool.Message) *rulebook.Matcher {
+func (e *Enforcer) blockingRule(rs *rulebook.RuleSet, m *spool.Message) (*rulebook.Matcher, error) {
 	now := e.Cluster.Now()
 	for _, r := range rs.Rules {
-		if r.Spec.Action == rulebook.Hold && r.Stage == rulebook.StagePending && r.IsActive(now) && e.isPending(r.ID, m) && e.matchesQueued(r, m) {
-			return r
+		if r.Spec.Action == rulebook.Hold && r.Stage == rulebook.StagePending && r.IsActive(now) && e.isPending(r.ID, m) {
+			if matches, err := e.matchesQueued(r, m); err != nil {
+				return nil, err
+			} else if matches {
+				return r, nil
+			}
 		}
 	}
 	for _, msg := range e.expandQueued(m, rulebook.Mail{From: m.From}, rs.NeedsRoute) {
 		if r := rs.SuspendingRule(&msg, now); r != nil {
-			return r
+			return r, nil
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // isPending reports whether a new rule has yet to be applied to m. It rereads the rule, because the cached rule set
@@ -70,7 +77,9 @@ func (e *Enforcer) WouldHold(m spool.Message) (rulebook.ID, error) {
 			continue
 		}
 		for _, m.Queue = range []spool.QueueName{spool.InboundQueue(login, false), spool.MailboxQueue(login)} {
-			if e.matchesQueued(r, &m) {
+			if matches, err := e.matchesQueued(r, &m); err != nil {
+				return 0, err
+			} else if matches {
 				return r.ID, nil
 			}
 		}
@@ -103,11 +112,11 @@ func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop
 
 // scanQueued iterates over all messages awaiting delivery. It yields each message that r would hold, and nil for
 // every other message so that the caller can check its deadline. Mailboxes are skipped, because their mail is
-// already delivered.
+// already delivered. If a subject cannot be read from the object store, the scan continues and ends with that error.
 func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.Message] {
 	return func(yield func(*spool.Message) bool) {
 		reader := e.Cluster.Spool()
-		var qerr error
+		var qerr, readErr error
 		for q := range reader.Queues("", &qerr) {
 			if !q.Name.IsPushed() || q.Messages == 0 {
 				continue
@@ -115,8 +124,11 @@ func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.M
 			var merr error
 			for m := range reader.Messages(q.Name, 0, &merr) {
 				var found *spool.Message
-				if r.CanReplaceHold(m.Hold) && e.matchesQueued(r, &m) {
-					found = &m
+				if r.CanReplaceHold(m.Hold) {
+					matches, err := e.matchesQueued(r, &m)
+					if readErr = cmp.Or(readErr, err); matches {
+						found = &m
+					}
 				}
 				if !yield(found) {
 					return
@@ -126,7 +138,7 @@ func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.M
 				return
 			}
 		}
-		*err = ignoreUndecodable(qerr)
+		*err = cmp.Or(ignoreUndecodable(qerr), readErr)
 	}
 }
 
@@ -140,8 +152,8 @@ func ignoreUndecodable(err error) error {
 }
 
 // matchesQueued reports whether r matches any recipient of a queued message. It reads the history and the message
-// data only if the rule's conditions require them.
-func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) bool {
+// data only if the rule's conditions require them. Its only errors are failures of the object store.
+func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) (bool, error) {
 	c, msg := &r.Spec.When, rulebook.Mail{From: m.From}
 	if c.Client+c.Helo != "" || c.Sender != "" && m.Sender != nil { // the sender of outbound mail may have been rewritten
 		if entries, _ := e.Cluster.History().Lookup(history.AttemptID{ID: m.ID}, ""); len(entries) > 0 {
@@ -151,13 +163,12 @@ func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) bool {
 	rcpts := e.expandQueued(m, msg, c.Route != "")
 	i := slices.IndexFunc(rcpts, func(msg rulebook.Mail) bool { return r.MatchesEnvelope(&msg) })
 	if i < 0 || c.Subject == "" {
-		return i >= 0
+		return i >= 0, nil
 	}
-	data, err := e.Cluster.Spool().OpenBody(m.Body)
-	if err != nil { // the message has left the queue
-		return false
+	header, err := listing.Header(e.Cluster.Spool(), &spool.Message{Body: m.Body}, "Subject") // without any subject tag
+	if body.IsRemoteError(err) {
+		return false, err
 	}
-	defer data.Close()
-	rcpts[i].Subject = readSubject(data)
-	return r.Matches(&rcpts[i])
+	rcpts[i].Subject = subjectOf(header) // empty if the message has left the queue
+	return r.Matches(&rcpts[i]), nil
 }

@@ -41,7 +41,12 @@ func (e *Enforcer) ScreenStored(n int, load func(i int) (*spool.Message, error))
 			return s, err
 		}
 		for k, r := range rs.Rules {
-			if m != nil && r.Spec.Action.HoldsMail() && r.IsActive(now) && r.AppliesToQueue(m.Queue) && e.matchesQueued(r, m) {
+			if m == nil || !r.Spec.Action.HoldsMail() || !r.IsActive(now) || !r.AppliesToQueue(m.Queue) {
+				continue
+			}
+			if matches, err := e.matchesQueued(r, m); err != nil {
+				return s, err
+			} else if matches {
 				targets[k] = append(targets[k], i)
 				e.matches.WithLabelValues(string(r.Spec.Action)).Inc()
 			}

@@ -204,6 +204,10 @@ func (e *Enforcer) expandTargets(msg rulebook.Mail, cmd spool.EnqueueFiltered, f
 
 // readSubject returns the message's decoded Subject header, truncated to maxSubjectLen.
 func readSubject(data io.Reader) string {
-	s := mimeparse.Open(io.LimitReader(data, mimeparse.MaxHeaderBytes), mimeparse.Primary).Header.Decoded("Subject")
+	return subjectOf(mimeparse.Open(io.LimitReader(data, mimeparse.MaxHeaderBytes), mimeparse.Primary).Header)
+}
+
+func subjectOf(h mimeparse.Header) string {
+	s := h.Decoded("Subject")
 	return s[:min(len(s), maxSubjectLen)]
 }
