@@ -10,7 +10,7 @@ import (
 // This file has the random events of the runs with an object store.
 
 // hasObjectStore reports whether the run with this seed has an object store.
-func hasObjectStore(seed uint64) bool { return seed%2 == 0 || seed%8 == 1 }
+func hasObjectStore(seed uint64) bool { return seed%2 == 0 || seed%8 == 5 }
 
 var objectFaults = []ObjectFault{ObjectThrottled, ObjectLostRequest, ObjectLostReply, ObjectLateReply, ObjectLateRequest, ObjectCorruptReply, ObjectShortReply, ObjectCorruptWrite}
 
