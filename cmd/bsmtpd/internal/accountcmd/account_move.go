@@ -67,7 +67,7 @@ The destination's token needs the scope admin, and is not stored. It is read fro
 	f.BoolVar(&m.detach, "detach", false, "do not wait for the move or cancellation to finish")
 	f.BoolVar(&m.status, "status", false, "show the account's latest move")
 	f.BoolVar(&m.cancel, "cancel", false, "cancel the move, unless the destination has opened the account")
-	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer; with --end-forwarding, ignore that an earlier cluster still forwards through this one")
+	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
 	f.BoolVar(&m.endForwarding, "end-forwarding", false, "stop accepting and forwarding the mail of a moved account")
 	return c
 }
