@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,7 +15,9 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node/backup"
 	"bsmtpd/node/config"
+	"bsmtpd/server/imap"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/listing"
 )
 
 func (n *Node) buildBackups(c *config.Config) {
@@ -84,7 +85,7 @@ func RestoreIntoObjects(ctx context.Context, h host.Host, c offload.Config, gete
 		return err
 	}
 	random := host.RandReader(h.Rand("object-store"))
-	o.Bodies = objimport.Target{Store: store, Rand: random, Summarize: func(io.Reader, bool) ([]byte, error) { return nil, nil },
+	o.Bodies = objimport.Target{Store: store, Rand: random, Summarize: listing.NewSummarizer(imap.Structure).Summarize,
 		Claim: func(ctx context.Context, cluster string) (body.ObjectStore, error) {
 			return offload.Claim(ctx, store, cluster, random)
 		},
