@@ -27,6 +27,7 @@ type fakeStore struct {
 	readyAt  map[spool.BodyID]time.Time // of the bodies that were requested
 	latency  time.Duration
 	down     bool
+	crowded  bool  // the cache keeps a body only while a call of Load waits for it
 	readErr  error // the cause with which reads fail after a load has succeeded
 	goodOpen int   // calls of Open that succeed despite readErr
 }
@@ -86,7 +87,12 @@ func (s *fakeStore) Load(ctx context.Context, id spool.BodyID) error {
 	}
 	s.Prefetch([]spool.BodyID{id})
 	var wait time.Duration
-	if s.set(func() { wait = time.Until(s.readyAt[id]) }); wait <= 0 {
+	s.set(func() {
+		if wait = time.Until(s.readyAt[id]); s.crowded {
+			wait = s.latency
+		}
+	})
+	if wait <= 0 {
 		return nil
 	}
 	return host.Sleep(ctx, wait)
@@ -189,6 +195,16 @@ func TestStoreOutageDefersOnlyRemoteMailUntilTheStoreReturns(t *testing.T) {
 		s.set(func() { s.down = false })
 		f.advance(storePollInterval + time.Second)
 		wantBodies(t, m, "3 4 1 2")
+	})
+}
+
+func TestRemoteMailIsDeliveredThroughACrowdedCache(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		s, m := f.oldAndRecent()
+		s.set(func() { s.crowded, s.latency = true, time.Second })
+		f.scheduler.Pause(false)
+		f.advance(3 * time.Second)
+		wantBodies(t, m, "1 2 3")
 	})
 }
 

@@ -45,7 +45,7 @@ type block struct {
 
 	// Cache.mu guards the remaining fields.
 	request *request      // nil once done is closed
-	list    *list.List    // blockSet.recent or blockSet.unread; nil after removal
+	list    *list.List    // blockSet.recent or blockSet.unread; nil after eviction or removal
 	element *list.Element // in list
 	streak  int64         // bytes that were read in order up to this block; 0 if no chunk that ends here was read
 }
@@ -71,6 +71,8 @@ func (b *block) wait(ctx context.Context) error {
 
 // blockSet holds the blocks of a Cache and decides which to evict. Prefetched blocks are kept apart until they are
 // read. Otherwise many concurrent readers would evict each other's data before using it.
+//
+// An evicted block stays in byKey until its request ends, so that a reader that retries makes no second request.
 type blockSet struct {
 	byKey  map[blockKey]*block
 	recent list.List // least recently used first
@@ -99,27 +101,39 @@ func (s *blockSet) add(key blockKey, prefetched bool) *block {
 
 // touch marks a block as the most recently used.
 func (s *blockSet) touch(b *block) {
-	b.list.Remove(b.element)
+	b.unlink()
 	b.list, b.element = &s.recent, s.recent.PushBack(b)
+}
+
+func (b *block) unlink() {
+	if b.list != nil {
+		b.list.Remove(b.element)
+		b.list, b.element = nil, nil
+	}
 }
 
 // remove removes a block, unless that has already happened. Its readers can still use it.
 func (s *blockSet) remove(b *block) {
-	if b.list != nil {
-		b.list.Remove(b.element)
-		b.list, b.element = nil, nil
+	if b.unlink(); s.byKey[b.blockKey] == b {
 		delete(s.byKey, b.blockKey)
 	}
 }
 
+// bytes returns the size of the blocks that are not evicted.
+func (s *blockSet) bytes() int64 { return int64(s.recent.Len()+s.unread.Len()) * blockSize }
+
 // trim evicts blocks until the rest fit in size bytes.
 func (s *blockSet) trim(size int64) {
-	for int64(len(s.byKey))*blockSize > size {
+	for s.bytes() > size {
 		victim := s.recent.Front()
 		if int64(s.unread.Len())*blockSize > size/2 { // the size was reduced
 			victim = s.unread.Front()
 		}
-		s.remove(victim.Value.(*block))
+		if b := victim.Value.(*block); b.request != nil {
+			b.unlink()
+		} else {
+			s.remove(b)
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func (c *Cache) Health() Health {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	b := &c.breaker
-	h := Health{LastErrorAt: b.lastErrorAt, CachedBytes: int64(len(c.blocks.byKey)) * blockSize}
+	h := Health{LastErrorAt: b.lastErrorAt, CachedBytes: c.blocks.bytes()}
 	if b.cause != nil {
 		h.FailingSince = b.since
 	}

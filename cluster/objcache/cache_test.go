@@ -53,6 +53,28 @@ func TestReadingInOrderReadsAheadWithinTheCacheSize(t *testing.T) {
 	})
 }
 
+func TestRetriedLoadsShareRequestsThatExceedTheCache(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		var ids []body.ID
+		for range 12 {
+			ids = append(ids, f.upload(maxRequestBlocks*blockSize-1000)...)
+		}
+		for range 5 {
+			for _, id := range ids {
+				ctx, cancel := context.WithTimeout(f.t.Context(), time.Microsecond)
+				f.cache.Load(ctx, id) // times out
+				cancel()
+			}
+		}
+		time.Sleep(time.Second)
+		f.wantRequests(int64(len(ids)))
+		if n := len(f.cache.blocks.byKey) * blockSize; n > MinSize {
+			t.Errorf("the cache holds %d bytes", n)
+		}
+		f.mustRead(ids...)
+	})
+}
+
 func TestScatteredBodiesArePrefetchedInParallel(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		ids := f.uploadScattered(100)

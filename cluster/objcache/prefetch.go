@@ -43,7 +43,8 @@ func (c *Cache) Load(ctx context.Context, id body.ID) error {
 	c.mu.Lock()
 	blocks, err := c.demand(ctx, spans)
 	c.mu.Unlock()
-	for _, b := range blocks {
+	for i, b := range blocks {
+		blocks[i] = nil // an evicted block must not stay in memory until the last one arrives
 		if err := b.wait(ctx); err != nil && !isDamage(err) {
 			return err
 		}

@@ -120,7 +120,7 @@ func (c *Cache) request(created []*block, urgent bool) {
 		b.request, r.blocks = r, append(r.blocks, b)
 	}
 	c.blocks.trim(c.size())
-	c.deps.Metrics.cached.Set(float64(len(c.blocks.byKey) * blockSize))
+	c.deps.Metrics.cached.Set(float64(c.blocks.bytes()))
 	c.startRequests()
 }
 
@@ -169,15 +169,18 @@ func (c *Cache) fail(r *request, err error) {
 		if !errors.Is(err, objstore.ErrNotFound) {
 			c.blocks.remove(r.blocks[0])
 		}
-		r.finishBlock(nil, err)
+		c.finishBlock(r, nil, err)
 	}
 }
 
-// finishBlock ends the first remaining block of r. Cache.mu must be held.
-func (r *request) finishBlock(data []byte, err error) {
+// finishBlock ends the first remaining block of r. c.mu must be held.
+func (c *Cache) finishBlock(r *request, data []byte, err error) {
 	b := r.blocks[0]
 	b.data, b.err, b.loaded, b.request, r.blocks = data, err, time.Now(), nil, r.blocks[1:]
 	close(b.done)
+	if b.list == nil { // evicted meanwhile
+		c.blocks.remove(b)
+	}
 }
 
 func (c *Cache) run(r *request) {
@@ -185,7 +188,7 @@ func (c *Cache) run(r *request) {
 	err := c.download(first, len(r.blocks), func(data []byte) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		r.finishBlock(data, nil)
+		c.finishBlock(r, data, nil)
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()

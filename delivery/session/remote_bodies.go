@@ -153,20 +153,31 @@ func (l *remoteLoader) release(j *job) {
 
 // load waits at most timeout for a body. It returns errLoadInterrupted if the pass must end or, with yield, if there
 // is new mail.
+//
+// It calls Load only once. A crowded cache evicts the body between two calls, so that repeated calls might never succeed.
 func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) error {
-	for deadline := time.Now().Add(timeout); ; {
-		ctx, cancel := context.WithTimeout(l.f.ctx, loadPollInterval)
-		err := l.bodies.Load(ctx, id)
-		timedOut := err != nil && err == ctx.Err()
-		cancel()
-		if errors.Is(err, context.Canceled) && l.f.ctx.Err() == nil { // the node is shutting down
-			l.f.s.control.halt()
-		}
-		switch {
-		case err != nil && l.f.mustEnd(), timedOut && yield && l.hasNewMail():
-			return errLoadInterrupted
-		case !timedOut || !time.Now().Before(deadline):
+	ctx, cancel := context.WithTimeout(l.f.ctx, timeout)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- l.bodies.Load(ctx, id) }()
+	poll := time.NewTicker(loadPollInterval)
+	defer poll.Stop()
+	for {
+		select {
+		case err := <-result:
+			if errors.Is(err, context.Canceled) && l.f.ctx.Err() == nil { // the node is shutting down
+				l.f.s.control.halt()
+			}
+			if err != nil && l.f.mustEnd() {
+				return errLoadInterrupted
+			}
 			return err
+		case <-poll.C:
+			if l.f.mustEnd() || yield && l.hasNewMail() {
+				cancel()
+				<-result
+				return errLoadInterrupted
+			}
 		}
 	}
 }
