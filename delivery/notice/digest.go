@@ -24,7 +24,7 @@ const (
 	digestPollInterval = 5 * time.Minute // also the maximum delay of a digest
 	maxDigests         = 10_000          // per poll; the next poll sends the rest
 	maxDigestItems     = 20              // messages listed in each group of a digest
-	digestLoadTimeout  = 5 * time.Second // wait for the listed messages that are in the object store
+	digestLoadTimeout  = 5 * time.Second // wait for each listed message that is in the object store
 )
 
 // DigesterDeps are the dependencies of a Digester.
@@ -256,14 +256,15 @@ func (d *Digester) loadBodies(ctx context.Context, content *digestContent) error
 			ids = append(ids, group.newest[i].Body)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, digestLoadTimeout)
-	defer cancel()
+	timeout := digestLoadTimeout
 	if d.storeFailed {
-		cancel()
+		timeout = 0
 	}
 	d.deps.RemoteBodies.Prefetch(ids)
-	for _, id := range ids {
-		if err := d.deps.RemoteBodies.Load(ctx, id); err != nil {
+	for _, id := range ids { // a common deadline could never be met for messages that together exceed the cache
+		loadCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := d.deps.RemoteBodies.Load(loadCtx, id)
+		if cancel(); err != nil {
 			return err
 		}
 	}

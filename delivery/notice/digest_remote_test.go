@@ -5,8 +5,10 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"bsmtpd/filter/policy"
+	"bsmtpd/host"
 	"bsmtpd/spool"
 )
 
@@ -33,5 +35,26 @@ func TestDigestWaitsForTheObjectStore(t *testing.T) {
 		store.up.Store(true)
 		f.advanceTo("08:10")
 		f.wantDigests(1, "after the store has returned")
+	})
+}
+
+// slowStore takes nearly all of the allowed time for each body, and caches none.
+type slowStore struct{}
+
+func (slowStore) Prefetch([]spool.BodyID) {}
+
+func (slowStore) Load(ctx context.Context, _ spool.BodyID) error {
+	return host.Sleep(ctx, digestLoadTimeout-time.Second)
+}
+
+func TestDigestOfManyLargeRemoteMessagesIsSent(t *testing.T) {
+	withDigester(t, func(_ context.Context, f *digestFixture) {
+		f.nodes[0].deps.RemoteBodies = slowStore{}
+		f.advanceTo("09:15")
+		for range 3 {
+			f.quarantine(policy.CategorySpam, "", invoice)
+		}
+		f.advanceTo("08:10")
+		f.wantDigests(1, "although loading all messages takes long")
 	})
 }
