@@ -48,7 +48,7 @@ func (n *Node) openBackupStream() (*dump.Stream, error) {
 
 // ObjectReader returns a reader for remote chunks that bypasses the cache.
 func (n *Node) ObjectReader() *objscan.Reader {
-	return &objscan.Reader{Objects: objscan.Objects{Store: n.opts.ObjectStore, Check: n.opts.CheckObjectStore}, Live: n.Spool().Bodies()}
+	return &objscan.Reader{Objects: objscan.Objects{Store: n.opts.ObjectStore, Check: n.opts.CheckObjectStore}, Live: n.Spool().Bodies(), CatchUp: n.CatchUp}
 }
 
 // BackupKeyring returns the operator's current keys, for reading a backup.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -45,6 +46,9 @@ type Objects struct {
 type Reader struct {
 	Objects Objects     // if it is incomplete, reading a chunk fails
 	Live    body.Reader // the current state, for chunks that have moved; its Remote is not used
+
+	// CatchUp waits until Live has all committed changes. It is nil if the node is not running.
+	CatchUp func(ctx context.Context) error
 }
 
 // Result is the outcome of reading a chunk. Both fields are nil if the chunk has been deleted.
@@ -98,6 +102,11 @@ func (r Reader) Read(ctx context.Context, state kv.Reader, chunks []body.RemoteC
 		}
 		if err := r.fetch(ctx, body.Reader{R: state}, pending); err != nil {
 			return nil, err
+		}
+		// A node that is behind may look for a chunk in an object that was rewritten and deleted. An error is ignored,
+		// so that a node without a quorum can still back up the rest of its mail.
+		if attempt == 1 && r.CatchUp != nil && slices.ContainsFunc(results, func(result Result) bool { return result.Damage != nil }) {
+			_ = r.CatchUp(ctx)
 		}
 		var again []request
 		for _, q := range pending {

@@ -137,6 +137,27 @@ func TestBackupFollowsChunksThatMoveMeanwhile(t *testing.T) {
 	})
 }
 
+func TestBackupOnALaggingNodeFindsRewrittenChunks(t *testing.T) {
+	s := newServerWithObjects(t)
+	ids, object := s.addRemote(2, 1000)
+	src, err := s.source().Snapshot(true)
+	must(t, err)
+	live, catchUp := &struct{ kv.Reader }{src.Snapshot}, src.Objects.CatchUp
+	src.Objects.Live.R, src.Objects.CatchUp = live, func(ctx context.Context) error {
+		live.Reader = src.Live
+		return catchUp(ctx)
+	}
+	s.upload(s.chunksOf(ids...)...)
+	s.deleteObject(object)
+	stream, err := dump.NewStream(src)
+	must(t, err)
+	defer stream.Close()
+	data, err := io.ReadAll(stream)
+	if must(t, err); stream.Info().LostChunks != 0 || !bytes.Contains(data, []byte(s.mail[ids[1]])) {
+		t.Errorf("the stream lacks the mail: %+v", stream.Info())
+	}
+}
+
 // truncatedLog is a Raft log that no longer has any entry.
 type truncatedLog struct{}
 
