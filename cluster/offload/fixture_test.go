@@ -155,6 +155,7 @@ type fixture struct {
 	stop   func()
 	stores sync.Map // by Config.Prefix
 	free   atomic.Int64
+	panics atomic.Bool             // Summarize does
 	peer   atomic.Pointer[Service] // see addPeer
 	mail   map[spool.Item][]byte
 	logins map[string]bool
@@ -179,6 +180,9 @@ func newFixture(t *testing.T, disk *vfs.MemFS, store objstore.Store) *fixture {
 	fx.Service = New(testConfig(), Deps{Host: h, Node: "n1", Log: log, Metrics: reg,
 		Disk: func() Disk { return Disk{Total: testDiskBytes, Free: fx.free.Load(), Reserve: 1 << 30} },
 		Summarize: func(r io.Reader, _ bool) ([]byte, error) {
+			if fx.panics.Load() {
+				panic("parser bug")
+			}
 			n, err := io.Copy(io.Discard, r)
 			return fmt.Append(nil, n), err
 		},

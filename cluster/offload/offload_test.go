@@ -152,6 +152,17 @@ func TestSteadyMailFillsPacks(t *testing.T) {
 	})
 }
 
+func TestBodyThatPanicsTheParserMovesWithoutASummary(t *testing.T) {
+	run(t, func(t *testing.T) {
+		fx, _ := newEnabledFixture(t)
+		fx.panics.Store(true)
+		fx.send(1, 1000, "alice")
+		time.Sleep(settle)
+		fx.wantRemote(1000)
+		fx.checkMail()
+	})
+}
+
 func TestLocalCopyStaysUntilTheObjectIsVerified(t *testing.T) {
 	run(t, func(t *testing.T) {
 		fx, b := newEnabledFixture(t)

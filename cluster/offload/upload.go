@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -209,13 +210,24 @@ func (u *uploader) read(c candidate) (data, summary []byte, err error) {
 		defer whole.Close()
 		r = whole
 	}
-	summary, err = u.deps.Summarize(r, c.item.Queue.IsQuarantine())
+	summary, err = u.summarize(c, r)
 	if mail.KindOf(err) == mail.Broken {
 		if first, readErr := u.bodies().LocalChunk(c.ChunkID); first == nil && readErr == nil { // deleted meanwhile
 			return nil, nil, nil
 		}
 	}
 	return data, summary, err
+}
+
+// summarize returns the summary of a body, or nil if a parser panics. Malicious mail would otherwise crash each
+// successive leader.
+func (u *uploader) summarize(c candidate, r io.Reader) (summary []byte, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			u.log.Error("panic while parsing a message for upload; please report this bug", "body", c.Body, "panic", p, "stack", string(debug.Stack()))
+		}
+	}()
+	return u.deps.Summarize(r, c.item.Queue.IsQuarantine())
 }
 
 // summaryBatch collects summaries for body.PutSummaries.
