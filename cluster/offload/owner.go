@@ -37,6 +37,10 @@ type owner struct {
 	lock  chan struct{} // capacity 1; held while the marker or body.ObjectStore is changed
 	lease atomic.Pointer[lease]
 	start atomic.Pointer[ownerStart] // nil until Service.Run is called
+
+	// overtaken is the body.ObjectStore.NextToken for which a marker has shown that another copy of the state has gone
+	// further. An older marker that reappears, after a delayed write or from a replica of the store, must not undo that.
+	overtaken atomic.Pointer[string]
 }
 
 // ownerStart is when the node became ready, and body.ObjectStore.NextToken at that time.
@@ -101,6 +105,9 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 	if m.Token == record.NextToken { // otherwise NextToken has yet to be written
 		next.Token, next.NextToken = m.Token, o.newToken(m.Token)
 	}
+	if l := o.lease.Load(); l != nil && l.marker.Store == m.Store && l.marker.Adopted.After(m.Adopted) { // the marker is an old one
+		m.Adopted = l.marker.Adopted
+	}
 	return o.publish(ctx, store, record, next, m.Adopted)
 }
 
@@ -124,10 +131,14 @@ func (o *owner) checkTokens(record body.ObjectStore, store objstore.Store, m mar
 	const advice = "mail is read from it, but nothing is written or deleted; if no other cluster uses it any more, run \"bsmtpd objects adopt\""
 	ours, theirs := generation(record.Token), generation(m.Token)
 	isLate := theirs < ours && ours-theirs <= maxLateGenerations && store.String() == record.Location
+	if m.Token != record.NextToken && theirs >= generation(record.NextToken) && store.String() == record.Location {
+		o.overtaken.Store(&record.NextToken)
+	}
+	overtaken := o.overtaken.Load()
 	switch {
 	case record.Cluster != o.cluster.Identity().Cluster:
 		return conflict("%s belongs to cluster %s, and this cluster has a new ID after a rescue, salvage or rename; %s", store, m.owner(), advice)
-	case m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate:
+	case overtaken != nil && *overtaken == record.NextToken, m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate:
 		return conflict("the marker in %s does not match this cluster's state, so one of them is an old copy, or another cluster has adopted the store; %s", store, advice)
 	}
 	return nil
