@@ -244,8 +244,9 @@ func (s *Service) advance(ctx context.Context, o *move.Outgoing) (more bool, err
 }
 
 func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Message) error {
+	// A suspension of the account alone has moved with it, and only the destination can end it.
 	suspension, err := s.deps.Spool.ActiveSuspension(spool.AccountQueue(o.Login), s.deps.Now())
-	if err != nil || suspension != nil {
+	if err != nil || suspension != nil && suspension.Scope == spool.ScopeAll {
 		return cmp.Or(err, errors.New("delivery is suspended in this cluster"))
 	}
 	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),

@@ -140,14 +140,19 @@ type fixture struct {
 	source, destination   *cluster
 	moves                 move.Reader // the source's
 	unreachable, noAnswer atomic.Bool
+	refusing              atomic.Bool // the destination's Store queues nothing, and returns no error
 }
 
-func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
+// withFixture applies the setup commands at the source before the move.
+func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 	synctest.Test(t, func(t *testing.T) {
 		src, dst := newCluster(t), newCluster(t)
 		f := &fixture{source: src, destination: dst, moves: move.Reader{R: src.db}}
 		src.do(putAccount(1000))
 		src.receive(mailbox, "old")
+		for _, c := range setup {
+			src.do(c)
+		}
 		src.do(move.Begin{Ref: ref, To: move.Peer{URL: "https://two.example"}, Secret: "s", Grace: time.Hour})
 		dst.do(move.Reserve{ID: ref.ID, Account: move.Candidate{Names: directory.Names{Login: ref.Login}}, SecretHash: move.Secret("s").Hash()})
 		src.do(move.Close{Ref: ref})
@@ -181,11 +186,15 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,
 		Limits: func() directory.Limits { return directory.Limits{} }, Admit: func() error { return nil },
 		Store: func(_ context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
+			if f.refusing.Load() {
+				return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
+			}
 			c := machine.Screened[machine.EnqueueForwarded]{Command: machine.EnqueueForwarded{Receipt: *r}}
 			c.Command.Message.Message.Relayed = machine.EnqueueRelayed{Message: m, History: a}
 			data, _ := io.ReadAll(body)
-			_, err := dst.apply(c, data)
-			return spool.EnqueueResult{}, err
+			reply, err := dst.apply(c, data)
+			out, _ := reply.(spool.EnqueueResult)
+			return out, err
 		}}
 	reply, err := r.Receive(ctx, o.Ref, request)
 	if f.noAnswer.Load() {
@@ -216,6 +225,24 @@ func TestMailIsForwardedAtOnceInOrderAndOnlyOnce(t *testing.T) {
 		f.destination.wantMail("1", "2 in quarantine/jansen", "3")
 		f.source.wantMail("old")
 	})
+}
+
+func TestMailThatTheDestinationHasNotQueuedStays(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.refusing.Store(true)
+		f.source.receive(mailbox, "1")
+		f.source.wantMail("old", "1")
+		f.refusing.Store(false)
+		f.destination.wantMail("1")
+	})
+}
+
+// The account's suspension moves with it, and cannot be ended at the source.
+func TestMailOfASuspendedAccountIsForwarded(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.source.receive(mailbox, "1")
+		f.destination.wantMail("1")
+	}, spool.Suspend{Scope: "account/jansen", By: "test"})
 }
 
 func TestCopyIsKeptUntilTheDestinationConfirms(t *testing.T) {

@@ -109,10 +109,14 @@ func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
 	}
 	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: history.NewHeaders(m.Headers.MessageID, m.Headers.Subject)}
-	if _, err = r.Store(ctx, &move.Receipt{Ref: ref, Key: m.Key}, msg, arrival, body); mail.KindOf(err) == mail.Exists {
+	switch out, err := r.Store(ctx, &move.Receipt{Ref: ref, Key: m.Key}, msg, arrival, body); {
+	case mail.KindOf(err) == mail.Exists:
 		return nil
+	case err == nil && out.ID == 0: // the source deletes every message that is confirmed
+		return mail.Fail(mail.Limit, "the destination has not queued the message")
+	default:
+		return err
 	}
-	return err
 }
 
 // buffer reads a body of size bytes, so that the rules and the mirror can read it again.
