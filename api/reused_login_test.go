@@ -6,9 +6,13 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // reuseLogin removes the account jansen and gives its login to a new customer a second later.
@@ -82,6 +86,30 @@ func TestAFormerCustomersTokenDoesNotOpenTheNewAccount(t *testing.T) {
 	want("new", 200)
 	if _, text := fx.rawAdmin("GET", wire.Prefix+"/status", ""); !strings.Contains(text, "was reused: old;") {
 		t.Errorf("status: %s", text)
+	}
+}
+
+// An account that moves here keeps its creation time, so it can be older than a former customer's token.
+func TestAFormerCustomersTokenDoesNotOpenAMovedAccount(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	old := "old read " + digest("old") + " jansen"
+	fx.must(nil, fx.setTokens(old))
+	fx.must(nil, fx.admin.RemoveDomain(fx.ctx(), "jansen.example"))
+	fx.must(nil, fx.admin.RemoveAccount(fx.ctx(), "jansen"))
+	fx.clockOffset += time.Second
+
+	tx, ref := &spool.Txn{Tx: kv.Direct{Store: fx.store}, Now: fx.server.deps.Node.Now()}, move.Ref{Login: "jansen", ID: "m"}
+	fx.must(move.Reserve{ID: ref.ID, Account: move.Candidate{Names: directory.Names{Login: ref.Login}}, SecretHash: move.Secret("s").Hash()}.Apply(tx))
+	fx.must(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: ref.Login}}}}.Apply(tx.Tx, tx.Now.Add(-time.Hour)))
+	fx.must(nil, move.MarkImported(tx.Tx, ref, true))
+	fx.must(move.Open{Ref: ref}.Apply(tx))
+
+	fx.must(nil, fx.setTokens(old, "new read "+digest("new")+" jansen"))
+	for token, want := range map[string]int{"old": 403, "new": 200} {
+		if got, text := fx.requestWithToken(token, "GET", "/accounts/jansen", ""); got != want {
+			t.Errorf("token %s: %d %s, want %d", token, got, text, want)
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -33,7 +34,7 @@ const maxTokenAges = 10 * maxTokens
 type tokenAges struct {
 	mu            sync.Mutex
 	firstSeen     map[string]mail.Time     // by token.id
-	firstAccounts map[mail.Login]mail.Time // creation times of accounts known to be the first with their login
+	firstAccounts map[mail.Login]mail.Time // for accounts known to be the first with their login, since when they have had it
 }
 
 // id identifies a token together with its account, and does not reveal its digest.
@@ -110,12 +111,17 @@ func (s *Server) readTokenAges() map[string]mail.Time {
 // isFormerToken reports whether a token that was first read at firstSeen may have been issued to a former account
 // with the login of a. firstSeen is 0 for callers without an account token.
 func (s *Server) isFormerToken(firstSeen mail.Time, a *directory.Account) (bool, error) {
-	if firstSeen == 0 || !a.CreatedAfter(firstSeen) {
+	if firstSeen == 0 || a == nil {
 		return false, nil
+	}
+	arrived, err := move.Reader{R: s.deps.Node.Directory().R}.ArrivedAt(a.Login)
+	since := max(a.Created, arrived)
+	if err != nil || since <= firstSeen {
+		return false, err
 	}
 	ages := &s.tokenAges
 	ages.mu.Lock()
-	known := ages.firstAccounts[a.Login] == a.Created
+	known := ages.firstAccounts[a.Login] == since
 	ages.mu.Unlock()
 	if known {
 		return false, nil
@@ -129,7 +135,7 @@ func (s *Server) isFormerToken(firstSeen mail.Time, a *directory.Account) (bool,
 	if ages.firstAccounts == nil || len(ages.firstAccounts) >= maxTokenAges {
 		ages.firstAccounts = map[mail.Login]mail.Time{}
 	}
-	ages.firstAccounts[a.Login] = a.Created
+	ages.firstAccounts[a.Login] = since
 	return false, nil
 }
 

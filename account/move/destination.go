@@ -174,7 +174,16 @@ func MarkPurged(tx kv.Tx, ref Ref) error {
 	if err != nil || o != nil && o.Returning {
 		return cmp.Or(err, in.store(tx))
 	}
-	return in.releaseNames(tx)
+	return in.abandon(tx, o)
+}
+
+// abandon releases the names of a cancelled move. o is the login's outgoing move, or nil. If it has ended, the login
+// becomes free for another customer, so the moves that Finish has kept for the account's return are revoked.
+func (in *Incoming) abandon(tx kv.Tx, o *Outgoing) (err error) {
+	if o != nil && o.Phase == Ended {
+		err = DeleteAccount(tx, in.Login)
+	}
+	return cmp.Or(err, in.releaseNames(tx))
 }
 
 // Open is the command that opens the account at the destination, and starts the delivery of its queue.
@@ -198,7 +207,11 @@ func (c Open) Apply(tx *spool.Txn) (Phase, error) {
 	if !in.Imported {
 		return 0, conflictf("cannot open account %s: its data has not arrived completely", c.Login)
 	}
-	in.Phase, in.Changed = Opened, tx.Now
+	o, err := Reader{R: tx.Tx}.Outgoing(c.Login)
+	if err != nil {
+		return 0, err
+	}
+	in.Phase, in.Changed, in.Returned = Opened, tx.Now, o != nil && o.Returning
 	return Opened, cmp.Or(directory.Reader{R: tx.Tx}.CheckOwner(c.Login, ""), tx.Tx.Delete(loginKey(outgoingPrefix, c.Login)), in.releaseNames(tx.Tx),
 		audit(tx.Tx, tx.Now, c.By, "open", c.Ref, "from "+in.From.String()), startDelivery(tx, c.Login))
 }

@@ -131,6 +131,19 @@ func (c RequestCancel) Apply(tx *spool.Txn) error {
 	return cmp.Or(err, job.instruct(tx, c.Login))
 }
 
+// cancelRestoredJob is RequestCancel for a state that no node has opened yet. It creates the job if there is none.
+func cancelRestoredJob(tx kv.Tx, ref Ref) error {
+	job, err := Reader{R: tx}.Job(ref)
+	if err != nil {
+		return err
+	}
+	if job == nil {
+		job = &Job{ID: ref.ID}
+	}
+	job.CancelBy, job.CancelReason = "restore", "the cluster was restored from a backup"
+	return jobTable.Put(tx, loginKey(jobPrefix, ref.Login), *job)
+}
+
 // ReportProgress is the command that records the leader's progress, so that every node can show it.
 type ReportProgress struct {
 	Ref      `cbor:"1,keyasint"`

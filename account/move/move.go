@@ -174,6 +174,8 @@ type Incoming struct {
 
 	Received int64        `cbor:"12,keyasint,omitempty"` // messages that the source has forwarded
 	Recent   []MessageKey `cbor:"13,keyasint,omitempty"` // the last of them, to recognize a repeated request
+
+	Returned bool `cbor:"14,keyasint,omitempty"` // the account has moved back, and no other has had its login meanwhile
 }
 
 // HasSecret reports whether s is the move's credential. in may be nil.

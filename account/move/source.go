@@ -153,6 +153,10 @@ func (c Abort) Apply(tx *spool.Txn) error {
 	default:
 		return o.wrongPhase("reopen the account without the destination's confirmation")
 	}
+	// The import would replace the reopened account, including the mail that has not been forwarded.
+	if in, err := (Reader{R: tx.Tx}).Staged(c.Login); err != nil || in != nil && in.Phase == Staging {
+		return cmp.Or(err, conflictf("cannot reopen account %s while it is moving back here; cancel that move first", c.Login))
+	}
 	detail := "to " + o.To.String()
 	if c.Force {
 		detail += ", forced"
@@ -259,5 +263,5 @@ func (o *Outgoing) abandonReturn(tx kv.Tx) error {
 	if err != nil || in == nil || !in.Purged {
 		return err
 	}
-	return in.releaseNames(tx)
+	return in.abandon(tx, o)
 }

@@ -96,6 +96,17 @@ func (r Reader) Arrival(login mail.Login) (latest *Incoming, err error) {
 	return latest, err
 }
 
+// ArrivedAt returns when a move last took over a login in this cluster, or 0. A moved account keeps its creation time,
+// so only this time separates it from a removed account with the same login. Moving back does not count.
+func (r Reader) ArrivedAt(login mail.Login) (at mail.Time, err error) {
+	for in := range r.AllIncoming(login, &err) {
+		if in.Phase == Opened && !in.Returned {
+			at = max(at, in.Began)
+		}
+	}
+	return at, err
+}
+
 // Candidate describes an account to the cluster that it is to move to.
 type Candidate struct {
 	Names directory.Names `cbor:"1,keyasint" json:"names"`
@@ -144,6 +155,8 @@ func (r Reader) Conflicts(id ID, c *Candidate) (conflicts []string, err error) {
 		conflicts = append(conflicts, fmt.Sprintf("the data of a cancelled move of account %s is still being deleted; try again shortly", login))
 	case account != nil && !(out.IsForwarding() && slices.Contains(c.Earlier, out.ID)):
 		conflicts = append(conflicts, fmt.Sprintf("account %s already exists", login))
+	case out != nil && out.Returning && !slices.Contains(c.Earlier, out.ID):
+		conflicts = append(conflicts, fmt.Sprintf("login %s is reserved for an account that was moving back; to release it, run at the destination: bsmtpd account move %[1]s --end-forwarding", login))
 	}
 	taken, err := dir.TakenNames(&c.Names)
 	return append(conflicts, taken...), err

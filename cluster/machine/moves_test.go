@@ -85,7 +85,7 @@ func (f *moveFixture) moveAway() {
 
 func (f *moveFixture) outgoing() *move.Outgoing {
 	f.t.Helper()
-	o, err := f.Outgoing("a")
+	o, err := f.Outgoing(f.ref.Login)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -407,6 +407,48 @@ func TestAccountThatMovesBackIsNeverUnknown(t *testing.T) {
 	f.wantState("x@a.example", directory.NotMoving)
 }
 
+func TestAccountThatIsMovingBackCannotBeReopened(t *testing.T) {
+	f := newMoveFixture(t)
+	f.moveAway()
+	f.do(reserveCmd("back", directory.Names{Login: "a"}, false, f.ref.ID))
+	f.wantError(cmd(move.Abort{Ref: f.ref, Force: true}), mail.Conflict, "moving back")
+	f.do(cmd(move.Cancel{Ref: move.Ref{Login: "a", ID: "back"}}))
+	f.do(cmd(move.Abort{Ref: f.ref, Force: true}))
+}
+
+// The account has come from a cluster that still forwards its mail, has moved on, and fails to move back.
+func TestCancelledReturnLeavesNoMailForAnotherCustomer(t *testing.T) {
+	for _, endsFirst := range []bool{false, true} {
+		f := newMoveFixture(t)
+		arrival, back, names := move.Ref{Login: "c", ID: "arrival"}, move.Ref{Login: "c", ID: "back"}, directory.Names{Login: "c"}
+		f.do(reserveCmd(arrival.ID, names, true))
+		f.write(func(tx kv.Tx) error {
+			directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "c"}}}}.Apply(tx, f.at)
+			return move.MarkImported(tx, arrival, true)
+		})
+		f.do(cmd(move.Open{Ref: arrival}))
+		f.ref.Login = "c"
+		f.moveAway()
+		f.do(reserveCmd(back.ID, names, true, arrival.ID, f.ref.ID))
+		f.removeMovedAccount()
+		f.do(cmd(move.Cancel{Ref: back}))
+		if endsFirst {
+			f.do(cmd(move.End{Ref: f.ref}))
+		}
+		f.write(func(tx kv.Tx) error { return move.MarkPurged(tx, back) })
+		if !endsFirst {
+			if _, err := f.Receiving(arrival); err != nil {
+				t.Errorf("forwarding would not continue if the account returned: %v", err)
+			}
+			f.wantError(reserveCmd("stranger", names, false), mail.Exists, "is reserved")
+			f.do(cmd(move.End{Ref: f.ref}))
+		}
+		if _, err := f.Receiving(arrival); mail.KindOf(err) != mail.Conflict {
+			t.Errorf("the next customer with the login would get the forwarded mail: %v", err)
+		}
+	}
+}
+
 func TestBackupFromDuringTheCopyIsRestoredClosed(t *testing.T) {
 	f := newMoveFixture(t)
 	f.begin()
@@ -415,6 +457,9 @@ func TestBackupFromDuringTheCopyIsRestoredClosed(t *testing.T) {
 	f.wantState("x@a.example", directory.MoveClosed)
 	if o := f.outgoing(); o.Phase != move.Closed || o.Boundary < id {
 		t.Errorf("the move is %+v", o)
+	}
+	if job, err := f.Job(f.ref); job == nil || job.CancelBy == "" {
+		t.Errorf("the job is %+v (%v), so it may send the outdated account to the destination", job, err)
 	}
 	f.wantError(cmd(Downgrade{Limit: 1}), mail.Conflict, "between clusters")
 }

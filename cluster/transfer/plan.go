@@ -18,6 +18,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // Findings are sentences for the operator.
@@ -171,7 +172,36 @@ func (d Destination) Check(p Plan) (f Findings, err error) {
 	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account); err != nil {
 		return f, err
 	}
-	return f, cmp.Or(d.checkAddresses(&p, &f), d.checkLimits(&p, &f), d.checkPartner(&p, &f))
+	return f, cmp.Or(d.checkAddresses(&p, &f), d.checkLimits(&p, &f), d.checkPartner(&p, &f), d.checkFormerAccount(&p, &f))
+}
+
+// checkFormerAccount reports outbound mail of a removed account with the same login. A moved account keeps its creation
+// time, so it could see that mail and receive its bounces.
+func (d Destination) checkFormerAccount(p *Plan, f *Findings) error {
+	state := d.Cluster.Spool()
+	o, err := move.Reader{R: state.R}.Outgoing(p.Login)
+	if err != nil || o != nil && slices.Contains(p.Account.Earlier, o.ID) { // the mail is its own
+		return err
+	}
+	if a, err := d.Cluster.Directory().Account(p.Login); err != nil || a != nil { // Conflicts reports it
+		return err
+	}
+	if retired, err := d.Cluster.Directory().LoginRetired(p.Login); err != nil || !retired {
+		return err
+	}
+	var scanErr error
+	for q := range state.Queues(spool.OutboundQueue(""), &err) {
+		if !q.Name.IsOutbound() {
+			break
+		}
+		for m := range state.Messages(q.Name, 0, &scanErr) {
+			if m.Sender != nil && m.Sender.Login == p.Login {
+				f.problemf("the destination is still sending mail of a removed account %s, such as message %s; wait until it has left, or remove it", p.Login, m.ID)
+				return nil
+			}
+		}
+	}
+	return cmp.Or(err, scanErr)
 }
 
 func (d Destination) checkAddresses(p *Plan, f *Findings) error {

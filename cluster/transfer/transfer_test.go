@@ -22,6 +22,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -306,6 +307,9 @@ func TestAccountMovesBackOverItsOldCopy(t *testing.T) {
 		a.do(move.Finish{Ref: away.ref})
 	}
 	back.complete()
+	if at, err := (move.Reader{R: a.node.Spool().R}).ArrivedAt(login); at != 0 || err != nil {
+		t.Errorf("the account counts as new since %d (%v), so its tokens are rejected", at, err)
+	}
 	a.wantView(view)
 	a.wantState(a.settings(), settings)
 }
@@ -364,6 +368,28 @@ func TestPlanNamesWhatCannotMove(t *testing.T) {
 	wantAll(f.Problems, "upgrade")
 	_, err = a.src.Plan(t.Context(), "nobody")
 	a.wantError(err, mail.NotFound, "nobody")
+}
+
+// The moving account is older than the former customer's mail, so it would see that mail and get its bounces.
+func TestMoveWaitsForAFormerCustomersOutboundMail(t *testing.T) {
+	a, b := newPair(t)
+	b.putAccount(directory.Account{Login: login})
+	it := spool.Item{Queue: spool.OutboundQueue("example.org")}
+	m := spool.EnqueueFiltered{Copies: []spool.Copy{{Sender: &spool.Sender{Login: login}}},
+		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "jansen@isp.example"}, Targets: []spool.Target{target(it.Queue, "x@example.org")}, Size: 4}}
+	out, err := b.node.StoreMessage(t.Context(), intake.Message{Mail: m}, strings.NewReader("text"), nil)
+	b.must(err)
+	it.ID = out.ID
+	b.must(b.node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: login, By: "test"}))
+	plan, err := a.src.Plan(t.Context(), login)
+	a.must(err)
+	if f, err := b.dst.Check(plan); err != nil || len(f.Problems) != 1 || !strings.Contains(f.Problems[0], it.ID.String()) {
+		t.Errorf("the check returned %q, %v", f.Problems, err)
+	}
+	b.ok(b.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{it}, By: "test"}))
+	if f, err := b.dst.Check(plan); err != nil || len(f.Problems) > 0 {
+		t.Errorf("without the message, the check returned %q, %v", f.Problems, err)
+	}
 }
 
 // Moved attempts are older than their IDs. They must neither hide the attempts before them nor expire them.
