@@ -236,6 +236,9 @@ func (j *job) copyBodies(ctx context.Context) (sent int, err error) {
 		if err != nil {
 			return sent, err
 		}
+		if err := checkOffered(r.Bodies, page); err != nil {
+			return sent, err
+		}
 		present += totalSize(page) - totalSize(r.Bodies)
 		for missing := r.Bodies; len(missing) > 0; {
 			n := streamLength(missing)
@@ -249,6 +252,21 @@ func (j *job) copyBodies(ctx context.Context) (sent int, err error) {
 			return sent, nil
 		}
 	}
+}
+
+// checkOffered returns an error if the destination has requested a body that is not on offer, and may therefore be
+// another customer's.
+func checkOffered(requested, offer []transfer.Body) error {
+	offered := make(map[transfer.Body]bool, len(offer))
+	for _, b := range offer {
+		offered[b] = true
+	}
+	for _, b := range requested {
+		if !offered[b] {
+			return &peerError{mail.Fail(mail.Invalid, fmt.Sprintf("it has requested body %s, which does not belong to the account", b.ID))}
+		}
+	}
+	return nil
 }
 
 func totalSize(bodies []transfer.Body) (size int64) {

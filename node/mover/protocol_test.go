@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/move"
+	"bsmtpd/cluster/transfer"
 )
 
 func TestParseURL(t *testing.T) {
@@ -28,6 +29,16 @@ func TestParseURL(t *testing.T) {
 		if got != want || (err == nil) != (want != "") || err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("parseURL(%q) = %q, %v; want %q", text, got, err, want)
 		}
+	}
+}
+
+func TestDestinationGetsOnlyOfferedBodies(t *testing.T) {
+	offer := []transfer.Body{{ID: 1, Size: 10}, {ID: 3, Size: 30}}
+	if err := checkOffered(offer[1:], offer); err != nil {
+		t.Error(err)
+	}
+	if checkOffered([]transfer.Body{offer[0], {ID: 2, Size: 30}}, offer) == nil {
+		t.Error("the body of another account would be sent")
 	}
 }
 

@@ -277,6 +277,8 @@ func (s *Service) Warnings() (out []string) {
 		for in := range s.moves().AllStaged(&err) {
 			if in.Phase == move.Staging && s.deps.Cluster.Now().Sub(in.Began) > stagingWarningAge {
 				out = append(out, fmt.Sprintf("account %s has been moving here for more than a day; if its source has given up, run \"bsmtpd account move %[1]s --cancel\"", in.Login))
+			} else if in.Purged { // see move.MarkPurged
+				out = append(out, fmt.Sprintf("mail for account %s is deferred, because its move back here was canceled; repeat that move, or reject the mail with \"bsmtpd account move %[1]s --end-forwarding\"", in.Login))
 			}
 		}
 	}

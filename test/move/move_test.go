@@ -52,6 +52,21 @@ func TestAccountMovesAndMovesBack(t *testing.T) {
 	waitForMove(t, fx.destination, "the forwarding has ended", func(m wire.Move) bool { return m.Phase == wire.MoveEnded })
 }
 
+func TestStatusReportsMailThatACanceledReturnDefers(t *testing.T) {
+	fx := newFixture(t)
+	fx.source.CLI(fx.moveArgs()...)
+	back := &fixture{t: t, source: fx.destination, destination: fx.source, proxy: newProxy(t, fx.source.Addr("api.address"))}
+	resume := back.moveUntil(point{"records", false})
+	fx.source.CLI("account", "move", login, "--cancel")
+	resume(false)
+	warns := func() bool {
+		return strings.Contains(strings.Join(strings.Fields(fx.source.Try("status").Output()), " "), "mail for account jansen is deferred")
+	}
+	harness.Until(t, "the status has a warning", warns)
+	fx.source.CLI("account", "move", login, "--end-forwarding")
+	harness.Until(t, "the warning is gone", func() bool { return !warns() })
+}
+
 func TestNothingChangesIfTheMoveCannotStart(t *testing.T) {
 	fx := newFixture(t)
 	try := func(url, tokenFile string, extra ...string) harness.Result {
