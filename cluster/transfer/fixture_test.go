@@ -53,9 +53,10 @@ const (
 // fixture is a cluster of one node, on a disk in memory.
 type fixture struct {
 	testing.TB
-	node *cluster.Node
-	src  Source
-	dst  Destination
+	node    *cluster.Node
+	cluster Cluster // node, unless uploadAll has given it an object store
+	src     Source
+	dst     Destination
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -64,7 +65,7 @@ func newFixture(t testing.TB) *fixture {
 	h := host.Host{FS: host.MemFS(vfs.NewMem()), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(base, seed.Add(1))) }}
 	node, err := cluster.Open(h, cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 4 << 20, ProviderDomains: []mail.Domain{"isp.example"},
 		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
-	f := &fixture{TB: t, node: node, src: Source{node}, dst: Destination{node}}
+	f := &fixture{TB: t, node: node, cluster: node, src: Source{node}, dst: Destination{node}}
 	f.must(err)
 	t.Cleanup(func() { node.Close() })
 	f.must(node.WaitReady(t.Context()))
@@ -236,7 +237,7 @@ func (f *fixture) messages(q spool.QueueName) []spool.Message {
 
 // describe returns a message's record and content, without what is local to the cluster.
 func (f *fixture) describe(m spool.Message) string {
-	r, err := f.node.Spool().Open(&m)
+	r, err := f.cluster.Spool().Open(&m)
 	f.must(err)
 	data, err := io.ReadAll(r)
 	f.must(err)
@@ -306,7 +307,7 @@ func hasPrefix(key string, prefixes ...string) bool {
 
 func (f *fixture) verify() {
 	f.Helper()
-	state := f.node.Spool()
+	state := f.cluster.Spool()
 	f.ok(state.Verify(func(fault spool.Inconsistency) { f.Errorf("%+v", fault) }, nil, machine.BodyRefs(state.R)))
 	f.ok(f.node.Folders().Verify(func(fault string) { f.Error(fault) }))
 }
