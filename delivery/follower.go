@@ -61,7 +61,7 @@ func (sch *Scheduler) Capacity() Capacity {
 		}
 	}
 	dialing, backgroundDialing := sch.dialWaiters.releasedSlots()
-	return Capacity{Sessions: sch.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting}
+	return Capacity{Sessions: sch.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting, StoreFailing: sch.isStoreFailing()}
 }
 
 // slots returns the current limit on this node's sessions, including sessions that released their slots while

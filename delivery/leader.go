@@ -179,7 +179,7 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 		return l
 	}
 	rs := &sch.remotes
-	rs.nodes = append(rs.nodes[:0], nodeLoad{sch.Self.Node, cfg.Sessions + dialing, len(sch.sessions) + rs.countByNode[sch.Self.Node], true})
+	rs.nodes = append(rs.nodes[:0], nodeLoad{sch.Self.Node, cfg.Sessions + dialing, len(sch.sessions) + rs.countByNode[sch.Self.Node], true, sch.isStoreFailing()})
 	for _, n := range sch.Remote.Nodes() {
 		if n.Name == sch.Self.Node {
 			continue
@@ -189,7 +189,7 @@ func (sch *Scheduler) currentLimits(now time.Time) planLimits {
 			delete(rs.backoffUntil, n.Name)
 			inBackoff = false
 		}
-		rs.nodes = append(rs.nodes, nodeLoad{n.Name, n.Sessions + n.Dialing, rs.countByNode[n.Name], n.Usable && !inBackoff})
+		rs.nodes = append(rs.nodes, nodeLoad{n.Name, n.Sessions + n.Dialing, rs.countByNode[n.Name], n.Usable && !inBackoff, n.StoreFailing})
 		dialing += n.Dialing
 		backgroundDialing += n.BackgroundDialing
 	}

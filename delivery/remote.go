@@ -43,6 +43,7 @@ type RemoteNode struct {
 	Dialing           int  // sessions that have released their slots while connecting
 	BackgroundDialing int  // how many of those were started by a timer or sweep
 	Usable            bool // the node is reachable and accepts sessions
+	StoreFailing      bool // the node cannot read from the object store
 }
 
 // ErrNotStarted is wrapped by an error from Remote.Push if the node has definitely not started the session and will
@@ -75,7 +76,8 @@ type Capacity struct {
 	Sessions          int  `json:"sessions"`
 	Dialing           int  `json:"waiting,omitempty"` // see RemoteNode
 	BackgroundDialing int  `json:"timers,omitempty"`
-	Accepting         bool `json:"open"` // the node currently accepts sessions
+	Accepting         bool `json:"open"`                    // the node currently accepts sessions
+	StoreFailing      bool `json:"store_failing,omitempty"` // see RemoteNode
 }
 
 // nodeLoad is a node's current load, used to choose a node for a session.
@@ -84,14 +86,24 @@ type nodeLoad struct {
 	limit   int // maximum number of sessions
 	running int
 	usable  bool
+
+	storeFailing bool
 }
 
 // leastLoaded returns the index of the usable node with the lowest load relative to its limit, or -1 if none has a
 // free slot. Ties go to the first node. The leader is listed first, because a local session needs no RPC.
+//
+// A node that cannot read from the object store comes last. It would otherwise defer the same mail at every retry.
 func leastLoaded(nodes []nodeLoad) int {
 	best := -1
 	for i, n := range nodes {
 		if !n.usable || n.running >= n.limit {
+			continue
+		}
+		if best >= 0 && n.storeFailing != nodes[best].storeFailing {
+			if !n.storeFailing {
+				best = i
+			}
 			continue
 		}
 		// Include the new session, so that the largest of several idle nodes is chosen.

@@ -311,3 +311,24 @@ func TestOutboundMailDoesNotExpireWhileTheStoreIsDown(t *testing.T) {
 		wantBodies(t, m, "1")
 	}, func(c *Config) { c.Smarthost = "192.0.2.25:25" })
 }
+
+func TestSessionsAvoidNodesThatCannotReadTheStore(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
+		remote := map[spool.BodyID]bool{}
+		for name, n := range f.nodes {
+			n.cancel()
+			<-n.done
+			n.RemoteBodies = &fakeStore{remote: remote, readyAt: map[spool.BodyID]time.Time{}, down: name != "n3"}
+			n.Pause(true)
+			n.run()
+		}
+		servers := f.addCustomers(1, slowServers(0))
+		f.enqueueFor("c1", "1\r\n")
+		remote[f.messages(spool.AccountQueue("c1"))[0].Body] = true
+		for _, name := range []string{"n3", "n2", "n1"} {
+			f.nodes[name].Pause(false)
+		}
+		f.advance(time.Hour)
+		f.wantDelivered(servers, "1")
+	})
+}

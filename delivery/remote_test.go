@@ -17,14 +17,15 @@ func TestLeastLoadedNodeIsChosen(t *testing.T) {
 		want  int
 	}{
 		{nil, -1},
-		{[]nodeLoad{{"a", 10, 0, true}, {"b", 10, 0, true}}, 0},    // the leader wins a tie
-		{[]nodeLoad{{"a", 10, 1, true}, {"b", 10, 0, true}}, 1},    // the lower load
-		{[]nodeLoad{{"a", 10, 0, true}, {"b", 200, 0, true}}, 1},   // the larger of two idle nodes
-		{[]nodeLoad{{"a", 10, 5, true}, {"b", 200, 120, true}}, 0}, // relative to the limit: 0.6 and 0.605
-		{[]nodeLoad{{"a", 10, 10, true}, {"b", 10, 9, false}}, -1}, // one is full and the other unusable
-		{[]nodeLoad{{"a", 10, 12, true}, {"b", 10, 9, true}}, 1},   // over a limit that was lowered
-		{[]nodeLoad{{"a", 0, 0, true}, {"b", 1, 0, true}}, 1},      // a node without slots
-		{[]nodeLoad{{"a", 1, 0, false}, {"b", 1, 1, true}, {"c", 2, 1, true}}, 2},
+		{[]nodeLoad{{"a", 10, 0, true, false}, {"b", 10, 0, true, false}}, 0},    // the leader wins a tie
+		{[]nodeLoad{{"a", 10, 1, true, false}, {"b", 10, 0, true, false}}, 1},    // the lower load
+		{[]nodeLoad{{"a", 10, 0, true, false}, {"b", 200, 0, true, false}}, 1},   // the larger of two idle nodes
+		{[]nodeLoad{{"a", 10, 5, true, false}, {"b", 200, 120, true, false}}, 0}, // relative to the limit: 0.6 and 0.605
+		{[]nodeLoad{{"a", 10, 10, true, false}, {"b", 10, 9, false, false}}, -1}, // one is full and the other unusable
+		{[]nodeLoad{{"a", 10, 12, true, false}, {"b", 10, 9, true, false}}, 1},   // over a limit that was lowered
+		{[]nodeLoad{{"a", 0, 0, true, false}, {"b", 1, 0, true, false}}, 1},      // a node without slots
+		{[]nodeLoad{{"a", 1, 0, false, false}, {"b", 1, 1, true, false}, {"c", 2, 1, true, false}}, 2},
+		{[]nodeLoad{{"a", 1, 0, true, true}, {"b", 1, 1, true, false}}, 0}, // local mail can still be delivered
 	} {
 		if got := leastLoaded(c.nodes); got != c.want {
 			t.Errorf("%v: %d, want %d", c.nodes, got, c.want)

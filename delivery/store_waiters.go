@@ -45,11 +45,15 @@ func (w *storeWaiters) take() []spool.QueueName {
 	return queues
 }
 
+func (sch *Scheduler) isStoreFailing() bool {
+	return sch.RemoteBodies != nil && sch.RemoteBodies.IsFailing()
+}
+
 // retryStoreWaiters triggers the waiting queues whenever the object store works, until ctx is done. The cause is not
 // urgent, so mail that a server has deferred keeps its retry time.
 func (sch *Scheduler) retryStoreWaiters(ctx context.Context) {
 	for host.Sleep(ctx, storePollInterval) == nil {
-		if sch.RemoteBodies.IsFailing() {
+		if sch.isStoreFailing() {
 			continue
 		}
 		var g errgroup.Group

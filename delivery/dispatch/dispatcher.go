@@ -116,7 +116,7 @@ func (d *Dispatcher) Nodes() []delivery.RemoteNode {
 	out := make([]delivery.RemoteNode, 0, len(d.streams))
 	for node, s := range d.streams {
 		c := s.currentCapacity()
-		out = append(out, delivery.RemoteNode{Name: node, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting})
+		out = append(out, delivery.RemoteNode{Name: node, Sessions: c.Sessions, Dialing: c.Dialing, BackgroundDialing: c.BackgroundDialing, Usable: c.Accepting, StoreFailing: c.StoreFailing})
 	}
 	slices.SortFunc(out, func(a, b delivery.RemoteNode) int { return strings.Compare(a.Name, b.Name) })
 	return out
