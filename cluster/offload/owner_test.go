@@ -1,9 +1,89 @@
 package offload
 
 import (
+	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/host/objstore"
+	"bsmtpd/mail"
 )
+
+func TestCopyOfADataDirectoryOnlyReads(t *testing.T) {
+	run(t, func(t *testing.T) {
+		live, b := newEnabledFixture(t)
+		items := live.send(2, 1000, "alice")
+		time.Sleep(settle)
+		twin := newFixture(t, live.copyDisk(), readOnlyBucket{b, t}) // its tokens are still valid
+		twin.mail[items[0]] = live.mail[items[0]]
+		twin.checkMail()
+		twin.deliver(items...)
+		twin.send(1, 1000, "bob")
+		live.send(1, 1000, "alice")
+		time.Sleep(2 * leaseTime)
+		twin.wantWarning("bsmtpd objects adopt")
+		twin.wantError(twin.Compact(t.Context()), mail.Conflict, "bsmtpd objects adopt")
+		twin.must(twin.Disable(t.Context()))
+		live.wantRemote(3000)
+		live.wantWarning("")
+		live.checkMail()
+	})
+}
+
+func TestAdoptionFencesThePreviousOwner(t *testing.T) {
+	run(t, func(t *testing.T) {
+		old, b := newEnabledFixture(t)
+		old.send(1, 1000, "alice")
+		time.Sleep(settle)
+		disk := old.copyDisk()
+		old.send(1, 1000, "alice")
+		time.Sleep(2 * renewInterval)
+		fx := newFixture(t, disk, b)
+		fx.wantWarning("bsmtpd objects adopt")
+		fx.must(fx.Adopt(t.Context()))
+		fx.wantWarning("")
+		fx.send(1, 1000, "bob")
+		fx.compactAndWait()
+		time.Sleep(renewInterval + time.Second)
+		fx.wantRemote(2000)
+		old.wantWarning("bsmtpd objects adopt")
+		old.checkMail() // including the pack that the new owner does not know
+	})
+}
+
+func TestOwnershipSurvivesRestartsAndLateWrites(t *testing.T) {
+	run(t, func(t *testing.T) {
+		fx, b := newEnabledFixture(t)
+		var first storedObject
+		b.with(func() { first = b.objects[markerName] })
+		time.Sleep(3*renewInterval + 5*time.Second)
+		b.with(func() { b.objects[markerName] = first })
+		time.Sleep(renewInterval)
+		fx.wantWarning("")
+
+		fx.stop()
+		if fx = newFixture(t, fx.disk, b); !fx.status().Owner {
+			t.Errorf("after a clean restart: %+v", fx.status())
+		}
+		disk := fx.copyDisk()
+		b.with(func() { b.fault = func(string, string) error { return objstore.ErrUnreachable } })
+		fx.stop()
+		b.with(func() { b.fault = nil })
+		if fx = newFixture(t, disk, b); fx.status().Owner || !strings.Contains(fx.status().Paused, "resumes") {
+			t.Errorf("after a crash: %+v", fx.status())
+		}
+		time.Sleep(leaseTime + recheckInterval)
+		if s := fx.status(); !s.Owner || s.Paused != "" {
+			t.Errorf("after the wait: %+v", s)
+		}
+
+		fx.must(b.Delete(t.Context(), markerName))
+		time.Sleep(renewInterval + time.Second)
+		fx.wantWarning("no marker")
+		fx.must(fx.Adopt(t.Context()))
+		fx.wantWarning("")
+	})
+}
 
 func TestOldMarkerDoesNotMakeAnOutdatedCopyTheOwner(t *testing.T) {
 	run(t, func(t *testing.T) {
