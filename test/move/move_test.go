@@ -67,6 +67,19 @@ func TestStatusReportsMailThatACanceledReturnDefers(t *testing.T) {
 	harness.Until(t, "the warning is gone", func() bool { return !warns() })
 }
 
+func TestRestoredCopyOfTheSourceDoesNotCompleteTheMove(t *testing.T) {
+	fx := newFixture(t)
+	resume := fx.moveUntil(point{"missing", false})
+	backup, restored := filepath.Join(t.TempDir(), "backup"), fx.newServer("mx3")
+	fx.source.CLI("cluster", "backup", backup)
+	restored.CLI("cluster", "restore", backup, "--config", restored.Config)
+	restored.Start()
+	expectOutcome(t, restored, wire.MoveCanceled)
+	resume(false)
+	expectOutcome(t, fx.source, wire.MoveCanceled)
+	expectOutcome(t, fx.destination, wire.MoveCanceled)
+}
+
 func TestNothingChangesIfTheMoveCannotStart(t *testing.T) {
 	fx := newFixture(t)
 	try := func(url, tokenFile string, extra ...string) harness.Result {
