@@ -147,11 +147,15 @@ type stringAddr struct{ network, text string }
 func (a stringAddr) Network() string { return a.network }
 func (a stringAddr) String() string  { return a.text }
 
-// bind parses a listen address and checks that it is available on the machine. Port 0 selects a free port.
+// bind parses a listen address and checks that it is available on the machine. Port 0 selects a free port, and
+// 0.0.0.0 the machine's first address.
 func (m *Machine) bind(address string, inUse func(netip.AddrPort) bool) (netip.AddrPort, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return addr, err
+	}
+	if addr.Addr().IsUnspecified() {
+		addr = netip.AddrPortFrom(m.addrs[0], addr.Port())
 	}
 	if m.net.owners[addr.Addr()] != m {
 		return addr, syscall.EADDRNOTAVAIL

@@ -53,8 +53,9 @@ func hostname(number int) string {
 func nodeName(number int) string { return fmt.Sprintf("node%d", number) }
 
 // addNode adds a stopped node with an empty disk.
-func (w *World) addNode() *Node {
-	number := len(w.cluster.nodes) + 1
+func (w *World) addNode() *Node { return w.addNumberedNode(len(w.cluster.nodes) + 1) }
+
+func (w *World) addNumberedNode(number int) *Node {
 	n := &Node{w: w, number: number, addr: nodeAddr(number), name: nodeName(number), disk: newDisk()}
 	n.disk.setFree(diskBytes / 2)
 	w.cluster.nodes = append(w.cluster.nodes, n)
@@ -98,7 +99,7 @@ func (n *Node) rng(format string, args ...any) *rand.Rand {
 
 // logName returns the journal's label for one of the node's processes.
 func (n *Node) logName(generation int) string {
-	if len(n.w.cluster.nodes) == 1 {
+	if len(n.w.cluster.nodes) == 1 && n.number == 1 {
 		return fmt.Sprintf("node%d", generation)
 	}
 	return fmt.Sprintf("%d.%d", n.number, generation)
@@ -107,7 +108,7 @@ func (n *Node) logName(generation int) string {
 // logEvent adds a line about the node to the journal. The text continues a sentence whose subject is the node.
 func (n *Node) logEvent(format string, args ...any) {
 	subject := "the node"
-	if len(n.w.cluster.nodes) > 1 {
+	if len(n.w.cluster.nodes) > 1 || n.number > 1 {
 		subject = n.name
 	}
 	n.w.Logf("%s %s", subject, fmt.Sprintf(format, args...))
