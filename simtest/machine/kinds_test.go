@@ -9,12 +9,15 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// knownKinds discovers the command kinds that the state machine supports, by applying each with an invalid payload.
+// knownKinds returns the command kinds that the random simulation must cover.
+func knownKinds(t *testing.T) map[uint64]bool { return kindsBetween(t, 0, 299) }
+
+// kindsBetween discovers the command kinds that the state machine supports, by applying each with an invalid payload.
 // Only a supported kind fails because of its payload.
-func knownKinds(t *testing.T) map[uint64]bool {
+func kindsBetween(t *testing.T, first, last uint64) map[uint64]bool {
 	t.Helper()
 	known := map[uint64]bool{}
-	for kind := range uint64(300) {
+	for kind := first; kind <= last; kind++ {
 		b := binary.BigEndian.AppendUint64([]byte{1}, uint64(epoch))
 		b = binary.AppendUvarint(binary.AppendUvarint(b, kind), 1)
 		b = append(b, 1, 0xff, 0) // a one-byte payload and no body

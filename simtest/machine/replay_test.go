@@ -92,6 +92,9 @@ func writeRecording(t *testing.T) {
 		runs = append(runs, recordedRun{sim.log, replayHashes(sim.log)})
 		sim.close()
 	}
+	for _, side := range runMoves() {
+		runs = append(runs, recordedRun{side.log, replayHashes(side.log)})
+	}
 	var packed bytes.Buffer
 	z, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
 	must(err)
