@@ -315,11 +315,15 @@ func TestOutboundMailDoesNotExpireWhileTheStoreIsDown(t *testing.T) {
 func TestSessionsAvoidNodesThatCannotReadTheStore(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		remote := map[spool.BodyID]bool{}
-		for name, n := range f.nodes {
+		for _, n := range f.nodes {
 			n.cancel()
 			<-n.done
+		}
+		for name, n := range f.nodes {
 			n.RemoteBodies = &fakeStore{remote: remote, readyAt: map[spool.BodyID]time.Time{}, down: name != "n3"}
 			n.Pause(true)
+		}
+		for _, n := range f.nodes {
 			n.run()
 		}
 		servers := f.addCustomers(1, slowServers(0))

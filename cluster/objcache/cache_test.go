@@ -68,9 +68,11 @@ func TestRetriedLoadsShareRequestsThatExceedTheCache(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		f.wantRequests(int64(len(ids)))
+		f.cache.mu.Lock()
 		if n := len(f.cache.blocks.byKey) * blockSize; n > MinSize {
 			t.Errorf("the cache holds %d bytes", n)
 		}
+		f.cache.mu.Unlock()
 		f.mustRead(ids...)
 	})
 }
@@ -181,6 +183,7 @@ func TestFailingStoreFailsFastAndIsProbed(t *testing.T) {
 			withFixture(t, func(f *fixture) {
 				ids := f.uploadScattered(3)
 				f.mustRead(ids[0])
+				synctest.Wait() // the request records its success after the read has returned
 				f.store.setFault(fault)
 				start := time.Now()
 				if err := f.read(ids[1]); !body.IsRemoteError(err) || time.Since(start) > stallTimeout {
