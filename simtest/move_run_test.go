@@ -84,7 +84,7 @@ func (r *moveRun) run() {
 	r.startLoad()
 	r.runUntil("the source forwards mail", func() bool {
 		o := r.source.out
-		if o == nil || o.Phase == move.Cancelled || !r.source.hasJob {
+		if o == nil || o.Phase == move.Canceled || !r.source.hasJob {
 			r.operate(r.startMove())
 		}
 		return o.IsForwarding() && o.Forwarded >= minForwarded
@@ -204,7 +204,7 @@ func (r *moveRun) observe() {
 	synctest.Wait()
 	r.source.observe()
 	r.destination.observe()
-	if o := r.source.out; o != nil && o.Phase == move.Cancelled {
+	if o := r.source.out; o != nil && o.Phase == move.Canceled {
 		r.canceled = true
 		r.reserved.Store(false)
 	}

@@ -193,7 +193,7 @@ func TestPlantedMoveBugsAreFound(t *testing.T) {
 			case m.step.name == "open" && m.isReply:
 				r.cancelAndDelay(m)
 			case m.step.name == "cancel":
-				m.reply, _ = json.Marshal(map[string]any{"cluster": r.source.out.To.Cluster, "phase": move.Cancelled})
+				m.reply, _ = json.Marshal(map[string]any{"cluster": r.source.out.To.Cluster, "phase": move.Canceled})
 			}
 		},
 	} {

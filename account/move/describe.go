@@ -31,7 +31,7 @@ func (r Reader) Describe(login mail.Login) (Description, error) {
 	case in.Phase == Staging:
 		return Description{Phase: Staging, Text: fmt.Sprintf("the account is moving here from %s; its mail and logins are deferred until it opens", in.From)}, nil
 	default:
-		return Description{Phase: in.Phase, Text: fmt.Sprintf("the account's move from %s was cancelled; its mail is deferred while its names are reserved", in.From)}, nil
+		return Description{Phase: in.Phase, Text: fmt.Sprintf("the account's move from %s was canceled; its mail is deferred while its names are reserved", in.From)}, nil
 	}
 }
 

@@ -87,7 +87,7 @@ func (c Reserve) Apply(tx *spool.Txn) (ReserveResult, error) {
 	return ReserveResult{Phase: Staging, Ready: ready}, err
 }
 
-// begin returns the record of a new move. It takes over from a cancelled move that still holds the login.
+// begin returns the record of a new move. It takes over from a canceled move that still holds the login.
 func (c *Reserve) begin(tx *spool.Txn, ref Ref) (*Incoming, error) {
 	if len(c.SecretHash) != sha256.Size {
 		return nil, mail.Fail(mail.Invalid, "a move needs a credential")
@@ -157,7 +157,7 @@ func MarkImported(tx kv.Tx, ref Ref, complete bool) error {
 	return in.store(tx)
 }
 
-// MarkPurged records that the staged data of a cancelled move is gone, and releases its names.
+// MarkPurged records that the staged data of a canceled move is gone, and releases its names.
 //
 // If the move was to bring the account back and has already ended its forwarding, the names stay reserved. The MX
 // records may still point here, so mail is deferred until the move is tried again or End gives up on it.
@@ -166,7 +166,7 @@ func MarkPurged(tx kv.Tx, ref Ref) error {
 	switch {
 	case err != nil || in.Purged:
 		return err
-	case in.Phase != Cancelled:
+	case in.Phase != Canceled:
 		return in.wrongPhase()
 	}
 	in.Purged = true
@@ -177,7 +177,7 @@ func MarkPurged(tx kv.Tx, ref Ref) error {
 	return in.abandon(tx, o)
 }
 
-// abandon releases the names of a cancelled move. o is the login's outgoing move, or nil. If it has ended, the login
+// abandon releases the names of a canceled move. o is the login's outgoing move, or nil. If it has ended, the login
 // becomes free for another customer, so the moves that Finish has kept for the account's return are revoked.
 func (in *Incoming) abandon(tx kv.Tx, o *Outgoing) (err error) {
 	if o != nil && o.Phase == Ended {
@@ -192,7 +192,7 @@ type Open struct {
 	By  string `cbor:"2,keyasint"`
 }
 
-// Result implements command.WithResult. It is the outcome of the move: Opened or Cancelled.
+// Result implements command.WithResult. It is the outcome of the move: Opened or Canceled.
 func (Open) Result() (_ Phase) { return }
 
 // Apply returns mail.Conflict if the import is not complete.
@@ -223,7 +223,7 @@ type Cancel struct {
 	By  string `cbor:"2,keyasint"`
 }
 
-// Result implements command.WithResult. It is the outcome of the move: Opened or Cancelled.
+// Result implements command.WithResult. It is the outcome of the move: Opened or Canceled.
 func (Cancel) Result() (_ Phase) { return }
 
 // Apply leaves the names reserved until MarkPurged.
@@ -236,13 +236,13 @@ func (c Cancel) Apply(tx *spool.Txn) (Phase, error) {
 	case err != nil:
 		return 0, err
 	case in == nil:
-		in = &Incoming{Ref: c.Ref, Phase: Cancelled, By: c.By, Began: tx.Now, Changed: tx.Now, Purged: true}
-		return Cancelled, in.store(tx.Tx)
+		in = &Incoming{Ref: c.Ref, Phase: Canceled, By: c.By, Began: tx.Now, Changed: tx.Now, Purged: true}
+		return Canceled, in.store(tx.Tx)
 	case in.Phase != Staging:
 		return in.Phase, nil
 	}
-	in.Phase, in.Changed, in.Imported = Cancelled, tx.Now, false
-	return Cancelled, cmp.Or(in.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, "from "+in.From.String()))
+	in.Phase, in.Changed, in.Imported = Canceled, tx.Now, false
+	return Canceled, cmp.Or(in.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, "from "+in.From.String()))
 }
 
 // Revoke is the command that invalidates the credential of a move, once its source has no more use for it.

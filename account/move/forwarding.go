@@ -219,7 +219,7 @@ func (r Reader) Receiving(ref Ref) (*Incoming, error) {
 
 // CloseRestored closes the accounts that were being copied when a backup was made, in the state restored from it.
 // Their moves may have completed since, so each stays closed until its destination reports the outcome. The moves are
-// cancelled rather than continued, because the original cluster may still be serving the accounts. lastID is the
+// canceled rather than continued, because the original cluster may still be serving the accounts. lastID is the
 // greatest ID that the state can contain.
 func CloseRestored(tx kv.Tx, now mail.Time, lastID mail.ID) (err error) {
 	for _, o := range slices.Collect(Reader{R: tx}.ActiveOutgoing(&err)) {

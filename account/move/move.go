@@ -1,10 +1,10 @@
 // Package move stores the phases of accounts that move between clusters, on both sides of a move.
 //
-//	source (Outgoing)       Copying -> Closed -> Forwarding -> Ending -> Ended, or Cancelled
-//	destination (Incoming)  Staging -> Opened, or Cancelled
+//	source (Outgoing)       Copying -> Closed -> Forwarding -> Ending -> Ended, or Canceled
+//	destination (Incoming)  Staging -> Opened, or Canceled
 //
 // The destination's record decides the outcome, which is final for that move ID. The source reopens a closed account
-// only after the destination has reported Cancelled, so an account is open in at most one cluster. Each command can
+// only after the destination has reported Canceled, so an account is open in at most one cluster. Each command can
 // be repeated.
 //
 // The commands derive the account's directory.MoveState from these records, and the rest of the server acts on that.
@@ -66,10 +66,10 @@ const (
 	Ended      Phase = 5 // source: the account is gone
 	Staging    Phase = 6 // destination: the names are reserved, and the data is arriving
 	Opened     Phase = 7 // destination: the account was opened here
-	Cancelled  Phase = 8 // either side: the account stays at the source
+	Canceled   Phase = 8 // either side: the account stays at the source
 )
 
-var phaseNames = [...]string{"none", "copying", "closed", "forwarding", "ending", "ended", "staging", "opened", "cancelled"}
+var phaseNames = [...]string{"none", "copying", "closed", "forwarding", "ending", "ended", "staging", "opened", "canceled"}
 
 // String returns the phase's name, as used in logs and JSON.
 func (p Phase) String() string {
@@ -148,7 +148,7 @@ type Outgoing struct {
 }
 
 // IsActive reports whether the move exists and is not over. o may be nil.
-func (o *Outgoing) IsActive() bool { return o != nil && o.Phase != Ended && o.Phase != Cancelled }
+func (o *Outgoing) IsActive() bool { return o != nil && o.Phase != Ended && o.Phase != Canceled }
 
 // IsForwarding reports whether mail above the Boundary is passed on to the destination. o may be nil.
 func (o *Outgoing) IsForwarding() bool {
@@ -170,7 +170,7 @@ type Incoming struct {
 	Earlier    []ID            `cbor:"9,keyasint,omitempty"` // as in Candidate
 
 	Imported bool `cbor:"10,keyasint,omitempty"` // the staged data is complete; see MarkImported
-	Purged   bool `cbor:"11,keyasint,omitempty"` // the staged data of a cancelled move is gone; see MarkPurged
+	Purged   bool `cbor:"11,keyasint,omitempty"` // the staged data of a canceled move is gone; see MarkPurged
 
 	Received int64        `cbor:"12,keyasint,omitempty"` // messages that the source has forwarded
 	Recent   []MessageKey `cbor:"13,keyasint,omitempty"` // the last of them, to recognize a repeated request

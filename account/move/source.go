@@ -86,13 +86,13 @@ type CloseResult struct {
 // Result implements command.WithResult.
 func (Close) Result() (_ CloseResult) { return }
 
-// Apply returns mail.Conflict if the move was cancelled.
+// Apply returns mail.Conflict if the move was canceled.
 func (c Close) Apply(tx *spool.Txn) (CloseResult, error) {
 	o, err := loadOutgoing(tx.Tx, c.Ref)
 	switch {
 	case err != nil:
 		return CloseResult{}, err
-	case o.Phase == Cancelled:
+	case o.Phase == Canceled:
 		return CloseResult{}, o.wrongPhase("close the account")
 	case o.Phase != Copying:
 		return CloseResult{Closed: true}, nil
@@ -129,7 +129,7 @@ func stopSessions(tx *spool.Txn, login mail.Login) (busy string, err error) {
 type Abort struct {
 	Ref `cbor:"1,keyasint"`
 
-	// Confirmed states that the destination has reported the move as Cancelled. A closed account needs it, or Force.
+	// Confirmed states that the destination has reported the move as Canceled. A closed account needs it, or Force.
 	Confirmed bool `cbor:"2,keyasint,omitempty"`
 
 	// Force is the operator's statement that the destination has lost the account for good. It also reopens an account
@@ -145,7 +145,7 @@ func (Abort) NoResult() {}
 func (c Abort) Apply(tx *spool.Txn) error {
 	o, err := loadOutgoing(tx.Tx, c.Ref)
 	switch {
-	case err != nil || o.Phase == Cancelled:
+	case err != nil || o.Phase == Canceled:
 		return err
 	case o.Deleting:
 		return conflictf("cannot reopen account %s: its mail has been deleted here; restore it from a backup", o.Login)
@@ -161,7 +161,7 @@ func (c Abort) Apply(tx *spool.Txn) error {
 	if c.Force {
 		detail += ", forced"
 	}
-	o.enter(Cancelled, tx.Now)
+	o.enter(Canceled, tx.Now)
 	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, detail), startDelivery(tx, c.Login))
 }
 
@@ -253,7 +253,7 @@ func (c End) Apply(tx *spool.Txn) error {
 	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "end", c.Ref, "to "+o.To.String()))
 }
 
-// abandonReturn releases the names that a cancelled move back has left reserved. See MarkPurged.
+// abandonReturn releases the names that a canceled move back has left reserved. See MarkPurged.
 func (o *Outgoing) abandonReturn(tx kv.Tx) error {
 	o.Returning = false
 	if err := o.store(tx); err != nil {

@@ -70,7 +70,7 @@ func (r Reader) AllIncoming(login mail.Login, err *error) iter.Seq[Incoming] {
 	return incomingTable.Scan(r.R, kv.Prefix(incomingKey(Ref{Login: login})), err)
 }
 
-// Staged returns the incoming move that holds a login's names, or nil. It is Staging or Cancelled.
+// Staged returns the incoming move that holds a login's names, or nil. It is Staging or Canceled.
 func (r Reader) Staged(login mail.Login) (*Incoming, error) {
 	id, err := r.R.Get(loginKey(stagingPrefix, login))
 	if err != nil || id == nil {
@@ -152,7 +152,7 @@ func (r Reader) Conflicts(id ID, c *Candidate) (conflicts []string, err error) {
 	case staged != nil && staged.Phase == Staging:
 		conflicts = append(conflicts, fmt.Sprintf("account %s is already moving here from %s", login, staged.From))
 	case staged != nil && !staged.Purged:
-		conflicts = append(conflicts, fmt.Sprintf("the data of a cancelled move of account %s is still being deleted; try again shortly", login))
+		conflicts = append(conflicts, fmt.Sprintf("the data of a canceled move of account %s is still being deleted; try again shortly", login))
 	case account != nil && !(out.IsForwarding() && slices.Contains(c.Earlier, out.ID)):
 		conflicts = append(conflicts, fmt.Sprintf("account %s already exists", login))
 	case out != nil && out.Returning && !slices.Contains(c.Earlier, out.ID):

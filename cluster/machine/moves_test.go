@@ -202,10 +202,10 @@ func TestClosedAccountDefersMailForAllRecipientsAndKeepsItsOwn(t *testing.T) {
 
 	f.wantError(cmd(move.Abort{Ref: f.ref}), mail.Conflict, "confirmation")
 	f.do(cmd(move.Abort{Ref: f.ref, Confirmed: true}))
-	f.wantError(cmd(move.Close{Ref: f.ref}), mail.Conflict, "cancelled")
+	f.wantError(cmd(move.Close{Ref: f.ref}), mail.Conflict, "canceled")
 	f.begin() // a late repetition
 	f.do(cmd(spool.Expire{Limit: 1}))
-	if o := f.outgoing(); o.Phase != move.Cancelled || o.Secret != "" || len(f.stored()) != 0 || f.m.hasMoves {
+	if o := f.outgoing(); o.Phase != move.Canceled || o.Secret != "" || len(f.stored()) != 0 || f.m.hasMoves {
 		t.Errorf("after the cancellation, the move is %+v and %v are stored", o, f.stored())
 	}
 }
@@ -337,7 +337,7 @@ func TestReservedNamesAreDeferredAndCannotBeTaken(t *testing.T) {
 
 	for _, ref := range []move.Ref{{Login: "c", ID: "x"}, {Login: "c", ID: "late"}} {
 		f.do(cmd(move.Cancel{Ref: ref}))
-		if res, outcome := f.do(reserveCmd(ref.ID, names, false)).(move.ReserveResult), f.do(cmd(move.Open{Ref: ref})); res.Phase != move.Cancelled || outcome != move.Cancelled {
+		if res, outcome := f.do(reserveCmd(ref.ID, names, false)).(move.ReserveResult), f.do(cmd(move.Open{Ref: ref})); res.Phase != move.Canceled || outcome != move.Canceled {
 			t.Errorf("move %s was revived: %+v, %v", ref.ID, res, outcome)
 		}
 	}
@@ -362,8 +362,8 @@ func TestForwardedMailIsStoredOnceAndOnlyForItsCustomer(t *testing.T) {
 		return move.MarkImported(tx, ref, true)
 	})
 	f.wantError(forwarded(1), mail.Conflict, "staging")
-	if opened, cancelled := f.do(cmd(move.Open{Ref: ref})), f.do(cmd(move.Cancel{Ref: ref})); opened != move.Opened || cancelled != move.Opened {
-		t.Fatalf("the outcome is %v, and then %v", opened, cancelled)
+	if opened, canceled := f.do(cmd(move.Open{Ref: ref})), f.do(cmd(move.Cancel{Ref: ref})); opened != move.Opened || canceled != move.Opened {
+		t.Fatalf("the outcome is %v, and then %v", opened, canceled)
 	}
 	id := f.do(forwarded(1)).(spool.EnqueueResult).ID
 	f.wantError(forwarded(1), mail.Exists, "already been forwarded")
@@ -417,7 +417,7 @@ func TestAccountThatIsMovingBackCannotBeReopened(t *testing.T) {
 }
 
 // The account has come from a cluster that still forwards its mail, has moved on, and fails to move back.
-func TestCancelledReturnLeavesNoMailForAnotherCustomer(t *testing.T) {
+func TestCanceledReturnLeavesNoMailForAnotherCustomer(t *testing.T) {
 	for _, endsFirst := range []bool{false, true} {
 		f := newMoveFixture(t)
 		arrival, back, names := move.Ref{Login: "c", ID: "arrival"}, move.Ref{Login: "c", ID: "back"}, directory.Names{Login: "c"}

@@ -101,7 +101,7 @@ func (d Destination) Verify(ctx context.Context, ref move.Ref, manifest Manifest
 	return command.Do(ctx, d.Cluster, records.Seal{Move: ref, Manifest: manifest})
 }
 
-// Finish deletes the staged bodies that an opened account does not use, or all data of a cancelled move.
+// Finish deletes the staged bodies that an opened account does not use, or all data of a canceled move.
 func (d Destination) Finish(ctx context.Context, ref move.Ref) error {
 	return d.repeat(ctx, records.Finish{Move: ref})
 }
@@ -120,7 +120,7 @@ func (d Destination) Unfinished() (refs []move.Ref, err error) {
 	state := d.Cluster.Spool().R
 	moves := move.Reader{R: state}
 	for in := range moves.AllStaged(&err) {
-		if in.Phase == move.Cancelled && !in.Purged {
+		if in.Phase == move.Canceled && !in.Purged {
 			refs = append(refs, in.Ref)
 		}
 	}

@@ -231,7 +231,7 @@ func TestRepeatedAndRestartedExports(t *testing.T) {
 	b.wantView(a.view())
 }
 
-// lasting returns the records that a cancelled move must leave as they were.
+// lasting returns the records that a canceled move must leave as they were.
 func (f *fixture) lasting() map[string]string {
 	all := f.state()
 	maps.DeleteFunc(all, func(key, _ string) bool {
@@ -263,7 +263,7 @@ func TestCancelLeavesNothingBehind(t *testing.T) {
 		b.wantError(b.dst.Finish(t.Context(), r.ref), mail.Conflict, "neither")
 		propose(b, move.Cancel{Ref: r.ref, By: "test"})
 		a.do(move.Abort{Ref: r.ref, Confirmed: true, By: "test"})
-		b.wantError(r.store(batches[0]), mail.Conflict, "cancelled")
+		b.wantError(r.store(batches[0]), mail.Conflict, "canceled")
 		r.finish()
 		b.wantState(b.lasting(), before)
 		b.verify()
@@ -275,7 +275,7 @@ func TestCancelLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestCancelledReturnKeepsTheForwardingAccount(t *testing.T) {
+func TestCanceledReturnKeepsTheForwardingAccount(t *testing.T) {
 	a, b := newPair(t)
 	begin(a, b, "away").complete()
 	settings := a.settings()

@@ -131,7 +131,7 @@ func (s *Service) settle(ctx context.Context, o *move.Outgoing, phase move.Phase
 		return nil
 	case move.Opened:
 		err = command.Do(ctx, s.deps.Cluster, move.StartForwarding{Ref: o.Ref, By: o.By})
-	case move.Cancelled:
+	case move.Canceled:
 		err = command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Confirmed: true, By: by})
 	default:
 		err = &peerError{mail.Fail(mail.Invalid, fmt.Sprintf("unknown phase %d", phase))}

@@ -132,7 +132,7 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 // check returns what prevents an account from moving here, and what the operator should know.
 func (s *Service) check(ctx context.Context, plan *transfer.Plan) (transfer.Findings, error) {
 	staged, err := s.moves().Staged(plan.Login)
-	if err == nil && staged != nil && staged.Phase == move.Cancelled && !staged.Purged {
+	if err == nil && staged != nil && staged.Phase == move.Canceled && !staged.Purged {
 		err = s.destination.Finish(ctx, staged.Ref)
 	}
 	if err != nil {

@@ -186,7 +186,7 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	}
 	record, err := s.moves().Job(o.Ref)
 	switch {
-	case err != nil || o.Phase == move.Cancelled:
+	case err != nil || o.Phase == move.Canceled:
 		return err
 	case record == nil: // without a job, the account was never closed
 		s.cancelAtDestination(ctx, o, "")
@@ -200,9 +200,9 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	switch s.cancelAtDestination(ctx, o, record.CA) {
 	case move.Opened:
 		return tooLate(login)
-	case move.Cancelled:
+	case move.Canceled:
 		if o.IsRunning() {
-			return ignoreDecided(s.settle(ctx, o, move.Cancelled, by))
+			return ignoreDecided(s.settle(ctx, o, move.Canceled, by))
 		}
 	}
 	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})

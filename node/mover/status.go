@@ -15,7 +15,7 @@ import (
 
 var phaseNames = map[move.Phase]string{
 	move.Copying: wire.MoveCopying, move.Closed: wire.MoveClosed, move.Forwarding: wire.MoveForwarding, move.Ending: wire.MoveEnding,
-	move.Ended: wire.MoveEnded, move.Staging: wire.MoveStaging, move.Opened: wire.MoveOpen, move.Cancelled: wire.MoveCanceled,
+	move.Ended: wire.MoveEnded, move.Staging: wire.MoveStaging, move.Opened: wire.MoveOpen, move.Canceled: wire.MoveCanceled,
 }
 
 // latest returns an account's current move, which is either outgoing or incoming. A running move precedes one that is
@@ -75,7 +75,7 @@ func (s *Service) Get(login mail.Login) (wire.Move, error) {
 	case o.IsRunning():
 		p := record.Progress
 		m.Bytes, m.CopiedBytes, m.Problem, m.Stalled, m.Canceling = p.Bytes, p.Copied, p.Problem, p.Stalled, record.CancelBy != ""
-	case o.Phase == move.Cancelled:
+	case o.Phase == move.Canceled:
 		m.Problem = cmp.Or(record.CancelReason, "canceled by an operator; see the audit logs of both clusters")
 	case o.Phase == move.Forwarding:
 		m.NextSteps, err = s.nextSteps(login, record.Hosts)

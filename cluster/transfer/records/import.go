@@ -234,7 +234,7 @@ func (c Seal) Apply(tx *Txn) error {
 }
 
 // Finish is the command that cleans up after a move has its outcome. It deletes the staged bodies that no record
-// refers to and, if the move was cancelled, all imported records. It must be repeated until it reports that it is
+// refers to and, if the move was canceled, all imported records. It must be repeated until it reports that it is
 // done.
 type Finish struct {
 	Move move.Ref `cbor:"1,keyasint"`
@@ -251,10 +251,10 @@ func (c Finish) Apply(tx *Txn) (done bool, err error) {
 		return false, err
 	}
 	if in == nil || in.Phase == move.Staging {
-		return false, errorf(mail.Conflict, "move %s of account %s has neither been opened nor cancelled", c.Move.ID, c.Move.Login)
+		return false, errorf(mail.Conflict, "move %s of account %s has neither been opened nor canceled", c.Move.ID, c.Move.Login)
 	}
-	cancelled := in.Phase == move.Cancelled && !in.Purged
-	if cancelled {
+	canceled := in.Phase == move.Canceled && !in.Purged
+	if canceled {
 		if done, err := c.purge(tx, key); !done || err != nil {
 			return false, err
 		}
@@ -262,13 +262,13 @@ func (c Finish) Apply(tx *Txn) (done bool, err error) {
 	if done, err := releasePins(tx, c.Move); !done || err != nil {
 		return false, err
 	}
-	if cancelled {
+	if canceled {
 		err = move.MarkPurged(tx.Tx, c.Move)
 	}
 	return true, cmp.Or(err, tx.Tx.Delete(key))
 }
 
-// purge deletes one batch of the records that a cancelled move has imported. Before Begin, the records under the
+// purge deletes one batch of the records that a canceled move has imported. Before Begin, the records under the
 // login are those of a former account, which may still be forwarding its mail.
 func (c Finish) purge(tx *Txn, key []byte) (done bool, err error) {
 	former, err := move.Reader{R: tx.Tx}.Outgoing(c.Move.Login)

@@ -3,7 +3,7 @@
 //
 // The table in kinds.go lists every kind of record that belongs to an account. An [Exporter] walks it at the source.
 // The destination applies [StageBodies] while the account is still in use. Once it is closed, [Begin], [Store] and
-// [Seal] import the records, and [Finish] cleans up after the move is opened or cancelled.
+// [Seal] import the records, and [Finish] cleans up after the move is opened or canceled.
 //
 // A [Record] names no key. The destination builds each key from the move's login, and rebuilds the indexes that
 // accounts share, so a batch cannot change another account.
