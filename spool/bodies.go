@@ -57,7 +57,10 @@ func (r Reader) Open(m *Message) (io.ReadCloser, error) {
 	}
 	if _, err := io.CopyN(io.Discard, rc, m.SkipBytes); err != nil {
 		rc.Close()
-		return nil, fmt.Errorf("the stored body ends within its first %d bytes: %w", m.SkipBytes, err)
+		if err == io.EOF {
+			err = fmt.Errorf("the stored body ends within its first %d bytes: %w", m.SkipBytes, err)
+		}
+		return nil, err
 	}
 	return &readCloser{io.MultiReader(strings.NewReader(m.PrependHeaders), rc), rc}, nil
 }

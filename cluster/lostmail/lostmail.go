@@ -62,13 +62,15 @@ func RecordsOf(state kv.Reader) Records {
 
 // Find returns the messages whose bodies are lost, and the number of those beyond MaxMessages.
 func Find(records Records, isLost func(body.ID) bool) (messages []Message, more int, err error) {
+	listed := map[spool.BodyUse]bool{} // a bounced message has a record in the trash and one for each pending DSN
 	err = records(func(key, value []byte) error {
 		use, ok := spool.DecodeBodyUse(key, value)
 		switch {
-		case !ok || !isLost(use.Body):
+		case !ok || !isLost(use.Body) || listed[use]:
 		case len(messages) == MaxMessages:
 			more++
 		default:
+			listed[use] = true
 			messages = append(messages, Message{ID: use.ID, Account: use.Queue.Login(), Queue: string(use.Queue), Removed: use.Removed, Body: use.Body})
 		}
 		return nil

@@ -217,7 +217,7 @@ func (s *Service) drain(ctx context.Context, record body.ObjectStore, force bool
 		return err
 	}
 	if reason := lacksSpace(s.queryMembers(ctx, nil), totals.DataBytes); reason != "" && !force && totals.DataBytes > 0 {
-		return conflict("the store holds %s of mail, but %s; add disk space or delete mail, or force a drain that pauses when a disk runs low", mail.Size(totals.DataBytes), reason)
+		return conflict("the store holds %s of mail, but %s; add disk space or delete mail, or add --force for a drain that pauses when a disk runs low", mail.Size(totals.DataBytes), reason)
 	}
 	if err := s.setMode(ctx, body.StoreDraining); err != nil {
 		return err
@@ -322,7 +322,7 @@ func (s *Service) checkHoldsPacks(ctx context.Context, store objstore.Store) err
 			return err
 		}
 	}
-	return errors.Join(err, conflict("%s does not hold this cluster's objects; check objects.endpoint, objects.bucket and objects.prefix", store))
+	return errors.Join(err, conflict("%s does not hold this cluster's objects; check objects.endpoint, objects.bucket and objects.prefix; %s", store, lostAdvice))
 }
 
 func (s *Service) compact(ctx context.Context, record body.ObjectStore) error {

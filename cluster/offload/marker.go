@@ -32,6 +32,9 @@ type marker struct {
 	Released bool      `json:"released,omitempty"` // the owner has shut down
 }
 
+// lostAdvice is the next step if the store has lost the cluster's objects.
+const lostAdvice = `if the objects are permanently lost, first restore their mail from a backup with "bsmtpd objects restore --all"`
+
 var errNoMarker = errors.New("there is no marker")
 
 // generation returns the number of a token, or 0 if it has none.
@@ -89,7 +92,7 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	if err == nil && record.ID == body.UnknownStoreID {
 		return m, nil
 	}
-	advice := "if the objects are still there, run \"bsmtpd objects adopt\""
+	advice := `to write it again, run "bsmtpd objects adopt"; ` + lostAdvice
 	if store.String() != record.Location {
 		advice = fmt.Sprintf("this cluster's mail is in %s, so correct objects.endpoint, objects.bucket or objects.prefix", record.Location)
 	}

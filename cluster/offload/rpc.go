@@ -25,7 +25,8 @@ const (
 
 	maxRPCBytes    = 64 << 10
 	statusTimeout  = 2 * time.Second
-	controlTimeout = time.Hour // Disable may delete many objects
+	previewTimeout = 5 * time.Second // for the check of a store that is not enabled yet
+	controlTimeout = time.Hour       // Disable may delete many objects
 )
 
 // The operations of a request. All but the first go to the leader.
@@ -40,9 +41,10 @@ const (
 )
 
 type request struct {
-	Op    string `json:"op"`
-	Force bool   `json:"force,omitempty"`
-	Probe *probe `json:"probe,omitempty"`
+	Op      string `json:"op"`
+	Force   bool   `json:"force,omitempty"`
+	Probe   *probe `json:"probe,omitempty"`
+	Preview bool   `json:"preview,omitempty"` // check the member's settings if no store is enabled
 }
 
 type response struct {
@@ -71,7 +73,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Service) serve(ctx context.Context, r request) (resp response, err error) {
 	switch {
 	case r.Op == opMember:
-		resp.Member = s.memberStatus(ctx, r.Probe)
+		resp.Member = s.memberStatus(ctx, r)
 	case !s.isLeader.Load() || s.owner.start.Load() == nil:
 		err = errNotLeader
 	case r.Op == opProgress:
@@ -142,12 +144,17 @@ func (s *Service) queryMembers(ctx context.Context, p *probe) []MemberStatus {
 	if p != nil {
 		timeout += requestTimeout
 	}
+	return s.askMembers(ctx, request{Op: opMember, Probe: p}, timeout)
+}
+
+// askMembers sends a request for the member's status to all members, this node first.
+func (s *Service) askMembers(ctx context.Context, r request, timeout time.Duration) []MemberStatus {
 	nodes := append([]string{s.deps.Node}, s.cluster.PeerNames()...)
 	members := make([]MemberStatus, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
-			resp, err := s.call(ctx, node, request{Op: opMember, Probe: p}, timeout)
+			resp, err := s.call(ctx, node, r, timeout)
 			if members[i] = resp.Member; err != nil {
 				members[i] = MemberStatus{Node: node, Error: err.Error()}
 			}
@@ -157,19 +164,19 @@ func (s *Service) queryMembers(ctx context.Context, p *probe) []MemberStatus {
 	return members
 }
 
-func (s *Service) memberStatus(ctx context.Context, p *probe) MemberStatus {
+func (s *Service) memberStatus(ctx context.Context, r request) MemberStatus {
 	m := MemberStatus{Node: s.deps.Node, Reachable: true, Location: s.access.location(), Disk: s.deps.Disk(), Copying: s.cluster.IsCopyingState()}
 	record, err := s.record()
 	switch {
 	case err != nil:
-	case p != nil:
-		store, openErr := s.access.current()
-		if err = openErr; err == nil {
-			err = p.read(ctx, store)
-		}
-		if err != nil {
-			s.access.close() // the next attempt reads the credentials again
-		}
+	case r.Probe != nil:
+		err = s.tryStore(func(store objstore.Store) error { return r.Probe.read(ctx, store) })
+	case r.Preview && record.Mode == body.StoreOff:
+		err = s.tryStore(func(store objstore.Store) error {
+			return withTimeout(ctx, store, previewTimeout, func(ctx context.Context) error {
+				return checkUnused(ctx, store, s.cluster.Identity().Cluster)
+			})
+		})
 	case record.Mode != body.StoreOff:
 		_, err = s.access.result()
 		m.Misconfigured = isMisconfigured(err)
@@ -178,4 +185,16 @@ func (s *Service) memberStatus(ctx context.Context, p *probe) MemberStatus {
 		m.Error = err.Error()
 	}
 	return m
+}
+
+// tryStore calls check with the configured store. After an error, the next use reads the credentials again.
+func (s *Service) tryStore(check func(objstore.Store) error) error {
+	store, err := s.access.current()
+	if err == nil {
+		err = check(store)
+	}
+	if err != nil {
+		s.access.close()
+	}
+	return err
 }

@@ -56,10 +56,15 @@ func copyingMember(members []MemberStatus) string {
 	return ""
 }
 
-// Status returns the state of the store. It asks the other members, but sends no request to the store.
+// Status returns the state of the store. It asks the other members. If a store is configured but not enabled, each
+// member checks that it can read the prefix and that the prefix is unused. Otherwise no request is sent to the store.
 func (s *Service) Status(ctx context.Context) (st Status, err error) {
+	query, timeout := request{Op: opMember}, statusTimeout
+	if record, _ := s.record(); record.Mode == body.StoreOff && s.access.config().IsSet() { // an error is returned below
+		query.Preview, timeout = true, timeout+previewTimeout
+	}
 	var wg sync.WaitGroup
-	wg.Go(func() { st.Members = s.queryMembers(ctx, nil) })
+	wg.Go(func() { st.Members = s.askMembers(ctx, query, timeout) })
 	resp, leaderErr := s.call(ctx, s.cluster.Leader(), request{Op: opProgress}, statusTimeout)
 	wg.Wait()
 	if st.Progress, st.Configured = resp.Progress, s.access.location(); leaderErr != nil {

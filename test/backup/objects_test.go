@@ -35,7 +35,14 @@ func objectSettings(bucket *s3server.Server, prefix string) harness.Settings {
 }
 
 func startRemoteMail(t *testing.T, bucket *s3server.Server, prefix string) *remoteMail {
-	m := &remoteMail{Server: newServer(t, objectSettings(bucket, prefix)), t: t, ledger: harness.NewLedger()}
+	m := newRemoteMail(t, bucket, prefix, objectSettings(bucket, prefix))
+	m.CLI("objects", "enable")
+	return m
+}
+
+// newRemoteMail starts a server with the given settings, and does not enable the store.
+func newRemoteMail(t *testing.T, bucket *s3server.Server, prefix string, settings harness.Settings) *remoteMail {
+	m := &remoteMail{Server: newServer(t, settings), t: t, ledger: harness.NewLedger()}
 	m.customer = harness.NewCustomer(m.ledger, 0, harness.FreeAddr(t, "127.0.0.1"))
 	t.Cleanup(m.customer.Close)
 	var err error
@@ -44,7 +51,6 @@ func startRemoteMail(t *testing.T, bucket *s3server.Server, prefix string) *remo
 	}
 	m.Start()
 	m.AddAccount(wire.Account{Login: m.customer.Login, Route: m.customer.Addr, Quota: 1 << 30})
-	m.CLI("objects", "enable")
 	return m
 }
 
@@ -88,8 +94,55 @@ func TestBackupsWithObjectStorage(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	bucket := s3server.Start(t)
+	t.Run("Commands", func(t *testing.T) { t.Parallel(); testObjectCommands(t, bucket) })
 	t.Run("RestoreObjects", func(t *testing.T) { t.Parallel(); testRestoreObjects(t, bucket) })
 	t.Run("RestoreServer", func(t *testing.T) { t.Parallel(); testRestoreServerToObjects(t, bucket) })
+}
+
+// testObjectCommands follows doc/howto/object-storage.md on a running server.
+func testObjectCommands(t *testing.T, bucket *s3server.Server) {
+	m := newRemoteMail(t, bucket, "commands", nil)
+	expectOutput := func(want string, args ...string) {
+		t.Helper()
+		if got := strings.Join(strings.Fields(m.CLI(args...)), " "); !strings.Contains(got, want) {
+			t.Fatalf("%v printed %q, want %q", args, got, want)
+		}
+	}
+	expectOutput("off; set objects.bucket", "objects", "status")
+	expectFailure(t, m.Try("objects", "enable"), "no object store is configured")
+
+	if err := m.store.Put(t.Context(), "used/file", []byte("data")); err != nil {
+		t.Fatal(err)
+	}
+	for want, mistake := range map[string]harness.Settings{
+		"the secret key is wrong":  {"objects.secret_key": "wrong"},
+		"does not exist":           {"objects.bucket": "missing"},
+		"already holds other data": {"objects.prefix": "commands/used"},
+	} {
+		m.Reload(objectSettings(bucket, "commands").With(mistake))
+		expectOutput(want, "objects", "status")
+		expectFailure(t, m.Try("objects", "enable"), want)
+	}
+	if err := m.store.Delete(t.Context(), "used/file"); err != nil {
+		t.Fatal(err)
+	}
+	m.Reload(objectSettings(bucket, "commands"))
+	expectOutput("reaches the store", "objects", "status")
+	expectOutput("object storage is enabled", "objects", "enable")
+
+	kept := m.upload()
+	expectOutput("objects: 1 with", "objects", "status")
+	expectOutput("the store holds", "objects", "compact")
+	if got := m.objects(); !slices.Equal(got, []string{kept}) {
+		t.Fatalf("after the compaction the store holds %q, want %s", got, kept)
+	}
+	expectFailure(t, m.Try("objects", "disable"), "bsmtpd objects drain")
+	expectOutput("all mail is on the nodes", "objects", "drain")
+	expectOutput("drained", "objects", "status")
+	expectOutput("object storage is disabled", "objects", "disable")
+	expectOutput("reaches the store", "objects", "status") // so the prefix is empty
+	m.deliverFrom(m.Server)
+	m.Stop()
 }
 
 func testRestoreObjects(t *testing.T, bucket *s3server.Server) {

@@ -17,7 +17,7 @@ func status(a *cli.App) *cobra.Command {
 		Short: "Show what the store holds, and whether each node can reach it",
 		Long: `Show how much mail is in the object store, the progress of uploads or of a drain, and
 whether each node can reach the store. Before "bsmtpd objects enable", this tests the
-settings without writing anything.`,
+credentials, the bucket and the prefix without writing anything.`,
 		Example: "  bsmtpd objects status",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
