@@ -268,11 +268,14 @@ func (c Revoke) Apply(tx *spool.Txn) error {
 
 // DeleteAccount revokes the moves that brought a removed account here. A new customer with the same login must
 // neither receive its forwarded mail nor pass for it.
-// It returns mail.Conflict if the account is being copied to another cluster.
+// It returns mail.Conflict if the account is being copied to another cluster, or its mail is forwarded there.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	o, err := Reader{R: tx}.Outgoing(login)
 	if o.IsActive() && o.Phase == Copying {
 		return o.wrongPhase("remove the account")
+	}
+	if o.IsActive() && o.Phase == Forwarding {
+		return conflictf("account %s has moved, and its mail is forwarded; to delete it here, run: bsmtpd account move %[1]s --end-forwarding", login)
 	}
 	for _, in := range slices.Collect(Reader{R: tx}.AllIncoming(login, &err)) {
 		if in.Phase == Opened {

@@ -132,7 +132,7 @@ type Abort struct {
 	// Confirmed states that the destination has reported the move as Canceled. A closed account needs it, or Force.
 	Confirmed bool `cbor:"2,keyasint,omitempty"`
 
-	// Force is the operator's statement that the destination has lost the account for good. It also reopens an account
+	// Force is the operator's statement that the destination has permanently lost the account. It also reopens an account
 	// whose mail is being forwarded, until the deletion of the source's copy begins.
 	Force bool   `cbor:"3,keyasint,omitempty"`
 	By    string `cbor:"4,keyasint"`
@@ -241,7 +241,7 @@ func (c End) Apply(tx *spool.Txn) error {
 	}
 	for in := range (Reader{R: tx.Tx}).AllIncoming(c.Login, &err) {
 		if in.AcceptsMail() && !c.Force {
-			return conflictf("%s still forwards mail for account %s through this cluster; end the move there first", in.From, c.Login)
+			return conflictf("%s still forwards mail for account %s through this cluster; run --end-forwarding there first, or add --force if that cluster is gone", in.From, c.Login)
 		}
 	}
 	if err != nil {

@@ -381,6 +381,7 @@ func TestAccountThatMovesBackIsNeverUnknown(t *testing.T) {
 	f := newMoveFixture(t)
 	f.enqueueTo(movingMailbox)
 	f.moveAway()
+	f.wantError(cmd(directory.RemoveAccount{Login: "a"}), mail.Conflict, "--end-forwarding")
 	names := directory.Names{Login: "a", Domains: []mail.Domain{"a.example"}}
 	f.wantError(reserveCmd("back", names, false, "another customer's"), mail.Exists, "already exists")
 	for _, step := range []struct {

@@ -172,6 +172,9 @@ func (d Destination) Check(p Plan) (f Findings, err error) {
 	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account); err != nil {
 		return f, err
 	}
+	for i, taken := range f.Problems {
+		f.Problems[i] = "at the destination, " + taken
+	}
 	return f, cmp.Or(d.checkAddresses(&p, &f), d.checkLimits(&p, &f), d.checkPartner(&p, &f), d.checkFormerAccount(&p, &f))
 }
 

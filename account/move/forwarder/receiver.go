@@ -78,7 +78,7 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 	return move.Reply{Account: ref.Login, Full: full}.Encode(), nil
 }
 
-// isFull reports whether an account has no room for more mail. It returns mail.NotFound if the account is gone.
+// isFull reports whether an account has no quota left. It returns mail.NotFound if the account is gone.
 func (r *Receiver) isFull(login mail.Login) (bool, error) {
 	a, err := r.Directory.Account(login)
 	if err != nil || a == nil {

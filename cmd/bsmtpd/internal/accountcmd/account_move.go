@@ -61,7 +61,7 @@ The destination's token needs the scope admin, and is not stored. It is read fro
 	f.StringVar(&m.to, "to", "", "API URL of the destination cluster; HTTPS unless it is on loopback")
 	f.StringVar(&m.tokenFile, "to-token-file", "", "file containing the destination's API token, or - for standard input")
 	f.StringVar(&m.caFile, "to-ca", "", "PEM file of CA certificates to trust for the destination (default: system CAs)")
-	f.DurationVar(&m.keep, "keep", 0, "how long this cluster keeps its copy of the mail after the move (default 168h)")
+	f.Func("keep", "`DURATION` for which this cluster keeps its copy of the mail after the move (default 7d)", m.setKeep)
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would move and what cannot, and change nothing")
 	f.BoolVarP(&m.yes, "yes", "y", false, cli.YesHelp)
 	f.BoolVar(&m.detach, "detach", false, "do not wait for the move or cancellation to finish")
@@ -70,6 +70,13 @@ The destination's token needs the scope admin, and is not stored. It is read fro
 	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
 	f.BoolVar(&m.endForwarding, "end-forwarding", false, "stop accepting and forwarding the mail of a moved account")
 	return c
+}
+
+func (m *moveCommand) setKeep(value string) (err error) {
+	if m.keep, err = mail.ParseDuration(value); err == nil && m.keep < time.Second {
+		return errors.New("use at least 1s")
+	}
+	return err
 }
 
 // check rejects flags that do not belong together.
@@ -83,8 +90,6 @@ func (m *moveCommand) check() error {
 	switch {
 	case actions > 1:
 		return cli.Usagef("use only one of --to, --status, --cancel and --end-forwarding")
-	case m.keep != 0 && m.keep < time.Second:
-		return cli.Usagef("--keep must be at least 1s")
 	case m.force && !m.cancel && !m.endForwarding:
 		return cli.Usagef("--force applies only to --cancel and --end-forwarding")
 	case m.to == "" && (m.dryRun || m.keep != 0 || m.tokenFile != "" || m.caFile != ""):

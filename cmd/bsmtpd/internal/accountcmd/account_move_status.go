@@ -134,7 +134,7 @@ func printMove(a *cli.App, m wire.Move) error {
 	}
 	s.Line("forwarded", output.Nonzero(m.Forwarded))
 	s.Line("last forwarded", output.Since(now, m.LastForwarded))
-	s.Line("old copy deleted", output.Until(now, m.DeleteAt))
+	s.Line("copy kept until", output.Until(now, m.DeleteAt))
 	for i, step := range m.NextSteps {
 		s.WrappedLine("next step "+strconv.Itoa(i+1), step)
 	}
