@@ -126,29 +126,38 @@ type metrics struct{ bytes *prometheus.CounterVec }
 func (s *Service) registerMetrics(reg *metric.Registry) {
 	s.metrics.bytes = reg.CounterVecWithValues("objects_bytes_total", "Bytes that this node has uploaded, rewritten, recalled or deleted in the object store as the leader.",
 		"op", "upload", "rewrite", "recall", "delete")
-	flag := func(name, help string, f func() bool) {
-		reg.GaugeFunc(name, help, func() float64 {
+	flag := func(f func() bool) func() float64 {
+		return func() float64 {
 			if record, _ := s.record(); record.Mode != body.StoreOff && f() {
 				return 1
 			}
 			return 0
-		})
+		}
 	}
-	flag("objects_enabled", "1 if the cluster uses an object store, also during a drain.", func() bool { return true })
-	flag("objects_up", "1 if the cluster uses an object store and this node's last check of it succeeded.", func() bool { _, err := s.access.result(); return err == nil })
-	flag("objects_owner", "1 on the leader if it may write to the object store.", func() bool { return s.progress().Owner })
-	flag("objects_failing", "1 on the leader if uploads, compaction or a drain fail. See bsmtpd objects status.", func() bool { return s.progress().Error != "" })
-	total := func(name, help string, f func(body.RemoteTotals) int64) {
-		reg.GaugeFunc(name, help, func() float64 {
+	reg.GaugeFunc("objects_enabled", "1 if the cluster uses an object store, also during a drain.",
+		flag(func() bool { return true }))
+	reg.GaugeFunc("objects_up", "1 if the cluster uses an object store and this node's last check of it succeeded.",
+		flag(func() bool { _, err := s.access.result(); return err == nil }))
+	reg.GaugeFunc("objects_owner", "1 on the leader if it may write to the object store.",
+		flag(func() bool { return s.progress().Owner }))
+	reg.GaugeFunc("objects_failing", "1 on the leader if uploads, compaction or a drain fail. See bsmtpd objects status.",
+		flag(func() bool { return s.progress().Error != "" }))
+	total := func(f func(body.RemoteTotals) int64) func() float64 {
+		return func() float64 {
 			totals, _ := s.bodies().RemoteTotals() // zero after an error
 			return float64(f(totals))
-		})
+		}
 	}
-	total("objects_remote_bytes", "Bytes of mail in the object store, before compression.", func(t body.RemoteTotals) int64 { return t.DataBytes })
-	total("objects_live_bytes", "Bytes in the object store that are still needed.", func(t body.RemoteTotals) int64 { return t.LiveBytes })
-	total("objects_stored_bytes", "Size of all packs in the object store, including deleted mail.", func(t body.RemoteTotals) int64 { return t.StoredBytes })
-	total("objects_packs", "Packs in the object store.", func(t body.RemoteTotals) int64 { return t.Packs })
-	total("objects_damaged_packs", "Packs that hold mail and whose object is missing or corrupt.", func(t body.RemoteTotals) int64 { return t.DamagedPacks })
+	reg.GaugeFunc("objects_remote_bytes", "Bytes of mail in the object store, before compression.",
+		total(func(t body.RemoteTotals) int64 { return t.DataBytes }))
+	reg.GaugeFunc("objects_live_bytes", "Bytes in the object store that are still needed.",
+		total(func(t body.RemoteTotals) int64 { return t.LiveBytes }))
+	reg.GaugeFunc("objects_stored_bytes", "Size of all packs in the object store, including deleted mail.",
+		total(func(t body.RemoteTotals) int64 { return t.StoredBytes }))
+	reg.GaugeFunc("objects_packs", "Packs in the object store.",
+		total(func(t body.RemoteTotals) int64 { return t.Packs }))
+	reg.GaugeFunc("objects_damaged_packs", "Packs that hold mail and whose object is missing or corrupt.",
+		total(func(t body.RemoteTotals) int64 { return t.DamagedPacks }))
 	reg.GaugeFunc("objects_waiting_bytes", "On the leader, bytes of local mail that are due for upload, counted up to 192 MiB.", func() float64 { return float64(s.progress().WaitingBytes) })
 	reg.GaugeFunc("objects_unreadable_chunks", "On the leader, chunks that the upload or the drain has skipped because they are unreadable.", func() float64 { return float64(s.progress().Unreadable) })
 }
