@@ -30,6 +30,13 @@ type marker struct {
 	Renewed  time.Time `json:"renewed"`
 	Adopted  time.Time `json:"adopted,omitzero"`
 	Released bool      `json:"released,omitempty"` // the owner has shut down
+
+	// Checksum covers the other fields, so that a corrupt reply is not taken for the token of another cluster.
+	Checksum uint32 `json:"checksum"`
+}
+
+func (m marker) checksum() uint32 {
+	return body.Checksum(fmt.Appendf(nil, "%q %q %q %d %d %t", m.Store, m.Cluster, m.Token, m.Renewed.Unix(), m.Adopted.Unix(), m.Released))
 }
 
 // lostAdvice is the next step if the store has lost the cluster's objects.
@@ -71,7 +78,7 @@ func deleteObject(ctx context.Context, store objstore.Store, name string) error 
 	return withTimeout(ctx, store, requestTimeout, func(ctx context.Context) error { return store.Delete(ctx, name) })
 }
 
-// readMarker returns the marker, or errNoMarker if it is missing or cannot be decoded.
+// readMarker returns the marker, or errNoMarker if it is missing or corrupt.
 func readMarker(ctx context.Context, store objstore.Store) (m marker, err error) {
 	data, err := readSmall(ctx, store, markerName)
 	switch {
@@ -79,7 +86,7 @@ func readMarker(ctx context.Context, store objstore.Store) (m marker, err error)
 		return m, errNoMarker
 	case err != nil:
 		return m, err
-	case json.Unmarshal(data, &m) != nil || m.Store == "":
+	case json.Unmarshal(data, &m) != nil || m.Store == "" || m.Checksum != m.checksum():
 		return marker{}, errNoMarker
 	}
 	return m, nil
@@ -136,6 +143,7 @@ func Unclaim(ctx context.Context, store objstore.Store) error {
 func (m marker) owner() string { return objstore.Printable(m.Cluster, objstore.MaxNameLength) }
 
 func (m marker) write(ctx context.Context, store objstore.Store) error {
+	m.Checksum = m.checksum()
 	data, err := json.Marshal(m)
 	if err != nil {
 		return err
