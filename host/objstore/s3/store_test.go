@@ -182,6 +182,36 @@ func TestSilentServiceFailsAfterOneTimeout(t *testing.T) {
 	})
 }
 
+// silentNet is a network in which a Dial lasts until it is canceled.
+type silentNet struct {
+	host.Net
+	dialing atomic.Int32
+}
+
+func (n *silentNet) Dial(ctx context.Context, _ string, _ netip.Addr, _ string) (net.Conn, error) {
+	n.dialing.Add(1)
+	defer n.dialing.Add(-1)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestCanceledRequestEndsItsDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(connectTimeout)
+		network := &silentNet{}
+		s, err := Open(host.Host{Net: network}, "http://s3.test/mail/p", Config{Region: "test", AccessKey: "id", SecretKey: "HIDDEN"}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err = s.Delete(ctx, "a")
+		if synctest.Wait(); err == nil || network.dialing.Load() != 0 {
+			t.Errorf("Delete returned %v, and %d dials continue", err, network.dialing.Load())
+		}
+	})
+}
+
 // cutWriter ends a response after 1,000 bytes.
 type cutWriter struct {
 	http.ResponseWriter

@@ -45,6 +45,10 @@ type transport struct {
 	versioned    atomic.Bool // the last object that was written got a version ID
 }
 
+// requestKey is the context key for a request's own context. Package http detaches a dial from its request, so the dial
+// would otherwise continue after the node has stopped.
+type requestKey struct{}
+
 func newTransport(h host.Host, caFile string) (*transport, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if caFile != "" {
@@ -63,6 +67,9 @@ func newTransport(h host.Host, caFile string) (*transport, error) {
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 			defer cancel()
+			if request, ok := ctx.Value(requestKey{}).(context.Context); ok {
+				defer context.AfterFunc(request, cancel)()
+			}
 			return h.Net.Dial(ctx, network, netip.Addr{}, address)
 		},
 		TLSClientConfig: config, TLSHandshakeTimeout: connectTimeout,
@@ -77,7 +84,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	stall := func() { cancel(errStalled) }
 	sending := &requestBody{ReadCloser: req.Body, timeout: t.stallTimeout, watchdog: time.AfterFunc(t.stallTimeout, stall)}
-	req = req.Clone(ctx)
+	req = req.Clone(context.WithValue(ctx, requestKey{}, ctx))
 	if req.Body != nil {
 		req.Body = sending
 	}
