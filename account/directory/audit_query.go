@@ -32,10 +32,14 @@ type AuditPage struct {
 // AccountAuditPage returns up to limit audit records about an account that precede the sequence number before, or
 // the newest ones if before is 0. It omits records older than the account, which concern an earlier account with
 // the same login. Records of batch operations are reduced to this account's part.
+//
+// arrived is when the account moved to this cluster, or 0. Local records from before that time are omitted too.
 // Records from the clusters that had the account before come last.
-func (r Reader) AccountAuditPage(a *Account, before uint64, limit int) (page AuditPage, err error) {
+func (r Reader) AccountAuditPage(a *Account, arrived mail.Time, before uint64, limit int) (page AuditPage, err error) {
 	if before <= movedAuditBase {
-		if page, err = r.localAuditPage(a, before, limit); page.Next != 0 || err != nil {
+		local := *a
+		local.Created = max(a.Created, arrived)
+		if page, err = r.localAuditPage(&local, before, limit); page.Next != 0 || err != nil {
 			return page, err
 		}
 		before = 0

@@ -25,7 +25,7 @@ func (fx *fixture) auditPage(login string, before uint64, limit int) AuditPage {
 	if err != nil || a == nil {
 		fx.t.Fatal(a, err)
 	}
-	out, err := fx.reader().AccountAuditPage(a, before, limit)
+	out, err := fx.reader().AccountAuditPage(a, 0, before, limit)
 	if err != nil {
 		fx.t.Fatal(err)
 	}
@@ -79,6 +79,22 @@ account add account/jansen [] [{"login":"jansen","plan":"free","locale":"en","ve
 `
 	if got != want || strings.Contains(got, "zebra") {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+// A moved account keeps its creation time, so it can be older than a former account's records.
+func TestAuditOfAMovedAccountBeginsAtItsArrival(t *testing.T) {
+	fx := newFixture(t)
+	fx.mustPutAccount("jansen")
+	fx.appendAudit(AuditRecord{Action: "account view", Object: "account/jansen", Reason: "former"})
+	fx.appendAudit(AuditRecord{Action: "account view", Object: "account/jansen", Reason: "current"})
+	a, err := fx.reader().Account("jansen")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := fx.reader().AccountAuditPage(a, fx.now, 0, 100)
+	if got := formatAuditPage(page); err != nil || got != "account view account/jansen [] [] current\n" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 

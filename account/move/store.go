@@ -47,7 +47,7 @@ func (r Reader) Outgoing(login mail.Login) (*Outgoing, error) {
 	return outgoingTable.Get(r.R, loginKey(outgoingPrefix, login))
 }
 
-// AllOutgoing iterates in login order over the outgoing moves after the given login, including those that are over.
+// AllOutgoing iterates in login order over the outgoing moves after the given login, including finished ones.
 func (r Reader) AllOutgoing(after mail.Login, err *error) iter.Seq[Outgoing] {
 	return outgoingTable.ScanAfter(r.R, string(after), err)
 }
@@ -105,6 +105,15 @@ func (r Reader) ArrivedAt(login mail.Login) (at mail.Time, err error) {
 		}
 	}
 	return at, err
+}
+
+// AuditPage is directory.Reader.AccountAuditPage for an account that may have moved here.
+func (r Reader) AuditPage(a *directory.Account, before uint64, limit int) (directory.AuditPage, error) {
+	arrived, err := r.ArrivedAt(a.Login)
+	if err != nil {
+		return directory.AuditPage{}, err
+	}
+	return directory.Reader{R: r.R}.AccountAuditPage(a, arrived, before, limit)
 }
 
 // Candidate describes an account to the cluster that it is to move to.

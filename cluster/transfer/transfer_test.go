@@ -48,7 +48,7 @@ func (f *fixture) wantState(got, want map[string]string) {
 // auditLog returns the actions in the account's audit log, read in small pages.
 func (f *fixture) auditLog() (actions []string) {
 	for before := uint64(0); ; {
-		page, err := f.node.Directory().AccountAuditPage(f.account(), before, 2)
+		page, err := move.Reader{R: f.node.Directory().R}.AuditPage(f.account(), before, 2)
 		f.must(err)
 		for _, rec := range page.Records {
 			if !strings.HasPrefix(rec.Action, "account move") {

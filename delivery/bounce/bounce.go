@@ -127,6 +127,10 @@ type Deps struct {
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 
+	// LoginRetired reports whether an account with this login was ever removed. It is needed only if the Resolver sets
+	// AccountArrived.
+	LoginRetired func(mail.Login) (bool, error)
+
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
 	Sign func(ctx context.Context, msg []byte) string
 }

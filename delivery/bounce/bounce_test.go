@@ -209,6 +209,18 @@ func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
 	})
 }
 
+func TestMovedAccountGetsDSNsForMailFromBeforeItsMove(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountArrived: noon}
+		f.server.deps.LoginRetired = func(mail.Login) (bool, error) { return false, nil }
+		f.AddPending("els@example.org")
+		synctest.Wait()
+		if len(f.sent) != 1 || f.sent[0].queue != "mailbox/els" {
+			t.Errorf("sent %+v, discarded %+v", f.sent, f.discarded)
+		}
+	})
+}
+
 func TestExternalSenderGetsConfiguredLocale(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		cfg := f.server.config()
@@ -247,6 +259,10 @@ func TestUndeliverableDSNIsDiscardedWithReason(t *testing.T) {
 		"no such mailbox": {func(f *fixture) { f.resolveErr["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", discardSender},
 		"reused login": {func(f *fixture) {
 			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountCreated: noon}
+		}, "newer than the message", discardSender},
+		"login reused by a moved account": {func(f *fixture) {
+			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountArrived: noon}
+			f.server.deps.LoginRetired = func(login mail.Login) (bool, error) { return login == "els", nil }
 		}, "newer than the message", discardSender},
 		"invalid": {func(f *fixture) { f.enqueueErr["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", discardPoison},
 		"panic":   {func(f *fixture) { f.openBody = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", discardPoison},

@@ -88,12 +88,16 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	}
 	dest, local, err := s.deps.Resolver.Resolve(dsn.From)
 	dsn.From = cmp.Or(dest.OriginalSender, dsn.From)
+	var former bool
+	if err == nil {
+		former, err = s.isFromFormerAccount(dest, dsn.Arrived)
+	}
 	switch kind := mail.KindOf(err); {
 	case err != nil && (kind == mail.NotFound || kind == mail.Denied || kind == mail.Invalid):
 		return false, s.discard(ctx, dsn, discardSender, err.Error())
 	case err != nil:
 		return false, fmt.Errorf("look up route for %s: %w", dsn.From, err)
-	case dest.AccountCreated > dsn.Arrived:
+	case former:
 		return false, s.discard(ctx, dsn, discardSender, "the account that now has the sender's address is newer than the message")
 	case !local:
 		dest.Queue = spool.OutboundQueue(dsn.From.Domain())
@@ -134,6 +138,16 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	s.metrics.delay.Observe(max(0, mail.At(time.Now()).Sub(dsn.Created).Seconds()))
 	s.deps.MailLog.Bounced(dsn.Key.ID, res.ID, dsn.From, action)
 	return true, nil
+}
+
+// isFromFormerAccount reports whether a message may have been sent by a removed account with the login of dest. An
+// account that has moved here may have sent the message from its previous cluster, so the time of the move counts only
+// if the login was in use before.
+func (s *Service) isFromFormerAccount(dest mailgen.Destination, arrived mail.Time) (bool, error) {
+	if dest.AccountCreated <= arrived && arrived < dest.AccountArrived {
+		return s.deps.LoginRetired(dest.Queue.Login())
+	}
+	return dest.AccountCreated > arrived, nil
 }
 
 // composeSigned composes a DSN with the provider's DKIM signature. The signature never covers the original's body,
