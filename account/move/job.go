@@ -25,7 +25,7 @@ type Job struct {
 	Hosts    Hosts    `cbor:"4,keyasint,omitzero"`
 	Progress Progress `cbor:"5,keyasint,omitzero"`
 
-	CancelBy     string `cbor:"6,keyasint,omitempty"` // who has asked to cancel the move; empty if nobody has
+	CancelBy     string `cbor:"6,keyasint,omitempty"` // the user who requested cancellation; empty if there is no request
 	CancelReason string `cbor:"7,keyasint,omitempty"`
 }
 

@@ -120,7 +120,7 @@ type Outgoing struct {
 	Phase   Phase         `cbor:"2,keyasint"`
 	To      Peer          `cbor:"3,keyasint"`
 	Secret  Secret        `cbor:"4,keyasint,omitempty"` // empty once the move is over
-	By      string        `cbor:"5,keyasint,omitempty"` // who began the move
+	By      string        `cbor:"5,keyasint,omitempty"` // the user who began the move
 	Began   mail.Time     `cbor:"6,keyasint"`
 	Changed mail.Time     `cbor:"7,keyasint"`           // when Phase last changed
 	Grace   time.Duration `cbor:"8,keyasint,omitempty"` // from the start of forwarding to DeleteAt

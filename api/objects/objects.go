@@ -25,7 +25,7 @@ type Service interface {
 	Drain(ctx context.Context, force bool) error
 	// Disable releases a drained store.
 	Disable(ctx context.Context) error
-	// Adopt makes this cluster the one that may write and delete objects.
+	// Adopt makes this cluster the owner, which alone may write and delete objects.
 	Adopt(ctx context.Context) error
 }
 

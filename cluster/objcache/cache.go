@@ -126,7 +126,7 @@ func isDamage(err error) bool {
 	return errors.Is(err, pack.ErrCorrupt) || errors.Is(err, objstore.ErrNotFound)
 }
 
-// acquire returns the blocks of a chunk, and requests those that are not cached.
+// acquire returns the blocks of a chunk, and requests the uncached ones.
 func (c *Cache) acquire(p *body.Pack, chunk body.RemoteChunk) ([]*block, error) {
 	if !(pack.Location{Offset: chunk.Offset, Size: chunk.Size}).Valid() {
 		return nil, fmt.Errorf("%w: the recorded location in %s is invalid", body.ErrObjectDamaged, pack.ID(p.ID).Object())
@@ -154,7 +154,7 @@ func (c *Cache) decode(p *body.Pack, chunk body.RemoteChunk, blocks []*block) ([
 	defer c.decoders.Put(d)
 	data, err := d.Decode(p.ID, (*pack.Key)(&p.Key), chunk.Name(), chunk.Offset, record)
 	if err == nil && !chunk.Matches(data) {
-		err = fmt.Errorf("%w: the chunk differs from the one that was uploaded", pack.ErrCorrupt)
+		err = fmt.Errorf("%w: the chunk differs from the uploaded chunk", pack.ErrCorrupt)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s at offset %d: %w", pack.ID(p.ID).Object(), chunk.Offset, err)

@@ -28,7 +28,7 @@ var errStalled = fmt.Errorf("no data from the store for %s", stallTimeout)
 
 // request reads consecutive blocks of a pack.
 type request struct {
-	blocks  []*block // those that are not done
+	blocks  []*block // the unfinished blocks
 	urgent  bool     // a reader is waiting
 	started bool     // or failed while it was queued
 }

@@ -40,7 +40,7 @@ type Restored struct {
 	Result
 	Repaired      int // damaged objects that are no longer needed, or whose remaining mail is readable
 	Chunks, Bytes int64
-	Backups       []string // those that supplied chunks
+	Backups       []string // the backups that supplied chunks
 	Warnings      []string
 }
 

@@ -83,8 +83,8 @@ type candidate struct {
 
 // cutoff says which bodies are due.
 type cutoff struct {
-	index   uint64    // those that were created up to this log entry
-	arrived mail.Time // and those of the messages that arrived up to this time
+	index   uint64    // bodies created up to this log entry
+	arrived mail.Time // and bodies of the messages that arrived up to this time
 }
 
 // backlog finds the chunks that are due, oldest first. Bodies are numbered in the order of their creation, so each

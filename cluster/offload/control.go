@@ -263,7 +263,7 @@ func (s *Service) disable(ctx context.Context, record body.ObjectStore) error {
 	if err := c.collect(ctx, true, false); err != nil {
 		return err
 	}
-	if l != nil { // before the record: nobody could ever remove a marker that no cluster knows
+	if l != nil { // before the record, because a marker without a record would never be deleted
 		if err := deleteObject(ctx, l.store, markerName); err != nil {
 			return err
 		}

@@ -114,7 +114,7 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	return m, err
 }
 
-// CheckMarker returns nil if store is the one that record describes, whichever cluster owns it.
+// CheckMarker returns nil if record describes store, whichever cluster owns it.
 func CheckMarker(ctx context.Context, store objstore.Store, record body.ObjectStore) error {
 	_, err := readOwnMarker(ctx, store, record)
 	return operatorError(err)
