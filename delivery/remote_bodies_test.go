@@ -66,6 +66,11 @@ func (s *fakeStore) IsRemote(id spool.BodyID) (remote bool) {
 	return remote
 }
 
+func (s *fakeStore) IsLoaded(id spool.BodyID) (loaded bool) {
+	s.set(func() { loaded = !s.down && !s.crowded && !s.readyAt[id].IsZero() && time.Until(s.readyAt[id]) <= 0 })
+	return loaded
+}
+
 func (s *fakeStore) IsFailing() (down bool) {
 	s.set(func() { down = s.down })
 	return down

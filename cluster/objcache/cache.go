@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -55,7 +56,7 @@ type Cache struct {
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	decoders sync.Pool // of *pack.Decoder
+	decoders sync.Pool // of *decoder
 
 	mu       sync.Mutex // guards the fields below; never held during I/O
 	blocks   blockSet
@@ -74,7 +75,7 @@ func New(d Deps) *Cache {
 		d.Size = func() int64 { return DefaultSize }
 	}
 	c := &Cache{deps: d, blocks: blockSet{byKey: map[blockKey]*block{}}}
-	c.decoders.New = func() any { return new(pack.Decoder) }
+	c.decoders.New = func() any { return new(decoder) }
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -140,19 +141,28 @@ func (c *Cache) acquire(p *body.Pack, chunk body.RemoteChunk) ([]*block, error) 
 	return blocks, err
 }
 
+// decoder is a pack.Decoder with a reusable buffer for the record.
+type decoder struct {
+	pack.Decoder
+	record []byte
+}
+
 // decode waits for the blocks of a chunk and returns its verified data.
 func (c *Cache) decode(p *body.Pack, chunk body.RemoteChunk, blocks []*block) ([]byte, error) {
-	record, skip := make([]byte, 0, chunk.Size), int(chunk.Offset%blockSize)
 	for _, b := range blocks {
 		if err := b.wait(context.Background()); err != nil {
 			return nil, err
 		}
-		part := b.data[min(skip, len(b.data)):]
-		record, skip = append(record, part[:min(len(part), int(chunk.Size)-len(record))]...), 0
 	}
-	d := c.decoders.Get().(*pack.Decoder)
+	d := c.decoders.Get().(*decoder)
 	defer c.decoders.Put(d)
-	data, err := d.Decode(p.ID, (*pack.Key)(&p.Key), chunk.Name(), chunk.Offset, record)
+	d.record = slices.Grow(d.record[:0], int(chunk.Size))
+	skip := int(chunk.Offset % blockSize)
+	for _, b := range blocks {
+		part := b.data[min(skip, len(b.data)):]
+		d.record, skip = append(d.record, part[:min(len(part), int(chunk.Size)-len(d.record))]...), 0
+	}
+	data, err := d.Decode(p.ID, p.Key, chunk.Name(), chunk.Offset, d.record)
 	if err == nil && !chunk.Matches(data) {
 		err = fmt.Errorf("%w: the chunk differs from the uploaded chunk", pack.ErrCorrupt)
 	}

@@ -268,3 +268,40 @@ func TestCloseEndsReadsImmediately(t *testing.T) {
 		}
 	})
 }
+
+func TestIsLoadedMakesNoRequest(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		id := f.upload(2 * body.ChunkBytes)[0]
+		if f.cache.IsLoaded(id) {
+			t.Error("a body is loaded before it was requested")
+		}
+		synctest.Wait()
+		f.wantRequests(0)
+		if f.cache.Prefetch([]body.ID{id}); f.cache.IsLoaded(id) {
+			t.Error("a body is loaded during its request")
+		}
+		if time.Sleep(2 * latency); !f.cache.IsLoaded(id) {
+			t.Error("a prefetched body is not loaded")
+		}
+	})
+}
+
+// The bodies are incompressible, so they are decrypted in the decoder's own buffer.
+func TestChunkIsNotOverwrittenByLaterReads(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		ids := f.uploadScattered(20)
+		var chunks [][]byte
+		for _, id := range ids {
+			chunk, err := f.state().Chunk(body.ChunkID{Body: id})
+			if err != nil {
+				t.Fatal(err)
+			}
+			chunks = append(chunks, chunk)
+		}
+		for i, id := range ids {
+			if !bytes.Equal(chunks[i], f.bodies[id]) {
+				t.Errorf("body %s has the wrong content", id)
+			}
+		}
+	})
+}

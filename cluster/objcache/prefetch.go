@@ -52,9 +52,28 @@ func (c *Cache) Load(ctx context.Context, id body.ID) error {
 	return err
 }
 
+// IsLoaded reports whether all that Load would wait for is cached. If so, it counts as a use of that data.
+func (c *Cache) IsLoaded(id body.ID) bool {
+	spans := c.locate([]body.ID{id})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range spans {
+		for i := s.first; i <= s.last; i++ {
+			if b := c.blocks.get(blockKey{s.pack, i}); b == nil || b.request != nil || b.err != nil {
+				return false
+			}
+		}
+	}
+	_, err := c.demand(context.Background(), spans)
+	return err == nil
+}
+
 // Prefetch implements body.Remote. It ignores what exceeds a quarter of the cache, and does nothing while half of the
 // cache holds prefetched data that has not been read.
 func (c *Cache) Prefetch(bodies []body.ID) {
+	if !hasStore(c.deps.State()) {
+		return
+	}
 	spans := c.locate(bodies[:min(len(bodies), maxPrefetchCount)])
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,9 +95,6 @@ func (c *Cache) Prefetch(bodies []body.ID) {
 // locate returns the spans of the remote chunks of bodies, up to the limit of one call.
 func (c *Cache) locate(bodies []body.ID) (spans []span) {
 	state := c.deps.State()
-	if !hasStore(state) {
-		return nil
-	}
 	var p *body.Pack
 	budget := c.size() / callShare
 	for _, id := range bodies {

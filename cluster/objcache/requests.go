@@ -17,7 +17,7 @@ const (
 	maxRequests         = 64   // in progress
 	maxPrefetchRequests = 56   // prefetching starts no request while this many are in progress
 	maxQueuedPrefetches = 2048 // requests
-	maxRequestBlocks    = 32
+	maxRequestBlocks    = 128
 	maxGapBlocks        = 4 // unwanted blocks that are read to save a request
 
 	// stallTimeout is how long a request may take for each block, including the retries of the store's client.

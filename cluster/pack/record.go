@@ -114,12 +114,25 @@ func (s sealer) open(d *decompressor, record, name []byte, offset uint32) ([]byt
 
 // Decoder decodes records that were read without a Reader. The zero value is ready for use. It is not safe for
 // concurrent use.
-type Decoder struct{ decompressor decompressor }
+type Decoder struct {
+	decompressor decompressor
 
-// Decode returns the chunk in a record that was read at offset in the pack id. It overwrites record, and the result
-// may be part of it.
-func (d *Decoder) Decode(id ID, key *Key, name []byte, offset uint32, record []byte) ([]byte, error) {
-	return newSealer(id, key).open(&d.decompressor, record, name, offset)
+	// The sealer of the previous record is kept, because deriving its key costs as much as decoding a small chunk.
+	sealer sealer
+	key    Key
+}
+
+// Decode returns the chunk in a record that was read at offset in the encrypted pack id. It overwrites record, but
+// the result shares no memory with it.
+func (d *Decoder) Decode(id ID, key Key, name []byte, offset uint32, record []byte) ([]byte, error) {
+	if d.sealer.aead == nil || d.sealer.id != id || d.key != key {
+		d.sealer, d.key = newSealer(id, &key), key
+	}
+	chunk, err := d.sealer.open(&d.decompressor, record, name, offset)
+	if err == nil && record[4]&flagZstd == 0 {
+		chunk = bytes.Clone(chunk)
+	}
+	return chunk, err
 }
 
 // Intact reports whether the bytes at a Location are a record with a valid checksum. It needs no key.

@@ -350,7 +350,7 @@ func (f *feeder) abandonJob(j *job) {
 	f.jobDone()
 }
 
-// releaseReadAhead stops counting the body of j toward MaxReadAheadBytes and prefetchBytes.
+// releaseReadAhead stops counting the body of j toward MaxReadAheadBytes and maxLoadedBytes.
 func (f *feeder) releaseReadAhead(j *job) {
 	f.remote.release(j)
 	f.readAheadBytes.Add(-j.readAheadBytes)

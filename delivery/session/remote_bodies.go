@@ -19,13 +19,16 @@ type RemoteBodies interface {
 	Prefetch(ids []spool.BodyID)
 	// Load waits until reading a body will probably not block. If ctx ends first, loading continues.
 	Load(ctx context.Context, id spool.BodyID) error
+	// IsLoaded reports whether Load would return immediately and without an error.
+	IsLoaded(id spool.BodyID) bool
 	// IsFailing reports whether the store is known to be unavailable.
 	IsFailing() bool
 }
 
 const (
-	prefetchMessages = 256     // how far the feeder prefetches
-	prefetchBytes    = 4 << 20 // likewise; also limits the loaded bodies that wait for a worker
+	prefetchMessages = 512     // how far the feeder prefetches
+	prefetchBytes    = 8 << 20 // likewise
+	maxLoadedBytes   = 4 << 20 // of the loaded bodies that wait for a worker
 	maxLateMessages  = 100_000 // see remoteLoader.late
 
 	// A body is expected within normalLoadTime, plus its size at normalLoadRate. Once the loads of a pass have taken
@@ -106,7 +109,7 @@ func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 			return false
 		}
 		l.prefetchQueue(m.ID)
-		expected, start := normalLoadTime+time.Duration(min(m.Size, prefetchBytes))*time.Second/normalLoadRate, time.Now()
+		expected, start := normalLoadTime+time.Duration(min(m.Size, maxLoadedBytes))*time.Second/normalLoadRate, time.Now()
 		err := l.load(m.Body, expected+max(0, MaxStoreDelay-l.delay), false)
 		if l.delay += max(0, time.Since(start)-expected); err == nil {
 			return l.f.emitJobs(m, to, true)
@@ -130,7 +133,7 @@ func (l *remoteLoader) await(signal <-chan struct{}) bool {
 // awaitRoom waits until the workers have taken enough loaded bodies, which the cache would otherwise evict. It returns
 // false if the pass must end.
 func (l *remoteLoader) awaitRoom() bool {
-	for l.loadedBytes.Load() >= prefetchBytes {
+	for l.loadedBytes.Load() >= maxLoadedBytes {
 		if !l.await(l.taken) {
 			return false
 		}
@@ -156,6 +159,9 @@ func (l *remoteLoader) release(j *job) {
 //
 // It calls Load only once. A crowded cache evicts the body between two calls, so that repeated calls might never succeed.
 func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) error {
+	if l.bodies.IsLoaded(id) { // the usual case, which needs no goroutine or timers
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(l.f.ctx, timeout)
 	defer cancel()
 	result := make(chan error, 1)
