@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -83,8 +82,8 @@ func (s *Server) recordTokenAges(set *tokenSet) {
 // account, whose time may come from a clock that is ahead of this node's.
 func (s *Server) newTokenTime(login mail.Login) mail.Time {
 	now := s.deps.Node.Now()
-	if a, _ := s.deps.Node.Directory().Account(login); a.CreatedAfter(now) { // requests report a damaged account
-		return a.Created
+	if a, _ := s.deps.Node.Directory().Account(login); a.LocalAfter(now) { // requests report a damaged account
+		return a.LocalSince()
 	}
 	return now
 }
@@ -111,15 +110,10 @@ func (s *Server) readTokenAges() map[string]mail.Time {
 // isFormerToken reports whether a token that was first read at firstSeen may have been issued to a former account
 // with the login of a. firstSeen is 0 for callers without an account token.
 func (s *Server) isFormerToken(firstSeen mail.Time, a *directory.Account) (bool, error) {
-	if firstSeen == 0 || a == nil {
+	if firstSeen == 0 || !a.LocalAfter(firstSeen) {
 		return false, nil
 	}
-	arrived, err := move.Reader{R: s.deps.Node.Directory().R}.ArrivedAt(a.Login)
-	since := max(a.Created, arrived)
-	if err != nil || since <= firstSeen {
-		return false, err
-	}
-	ages := &s.tokenAges
+	since, ages := a.LocalSince(), &s.tokenAges
 	ages.mu.Lock()
 	known := ages.firstAccounts[a.Login] == since
 	ages.mu.Unlock()

@@ -84,6 +84,8 @@ type Account struct {
 
 	FallbackRoute Route          `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"`   // see FallbackOf
 	RelayNetworks []netip.Prefix `cbor:"23,keyasint,omitempty" json:"relay_networks,omitempty"` // clients that may relay without AUTH
+
+	MovedIn mail.Time `cbor:"24,keyasint,omitempty" json:"-"` // see LocalSince; 0 if the account was created in this cluster
 }
 
 // Domain is a mail domain that belongs to one account.

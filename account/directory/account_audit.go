@@ -181,7 +181,7 @@ func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditR
 			decodeErr = derr
 			continue
 		}
-		if a.CreatedAfter(rec.At) { // left by an account that was removed after a downgrade
+		if a.LocalAfter(rec.At) { // left by an account that was removed after a downgrade
 			break
 		}
 		rec.Seq = ^binary.BigEndian.Uint64(k[len(prefix):])

@@ -32,14 +32,10 @@ type AuditPage struct {
 // AccountAuditPage returns up to limit audit records about an account that precede the sequence number before, or
 // the newest ones if before is 0. It omits records older than the account, which concern an earlier account with
 // the same login. Records of batch operations are reduced to this account's part.
-//
-// arrived is when the account moved to this cluster, or 0. Local records from before that time are omitted too.
 // Records from the clusters that had the account before come last.
-func (r Reader) AccountAuditPage(a *Account, arrived mail.Time, before uint64, limit int) (page AuditPage, err error) {
+func (r Reader) AccountAuditPage(a *Account, before uint64, limit int) (page AuditPage, err error) {
 	if before <= movedAuditBase {
-		local := *a
-		local.Created = max(a.Created, arrived)
-		if page, err = r.localAuditPage(&local, before, limit); page.Next != 0 || err != nil {
+		if page, err = r.localAuditPage(a, before, limit); page.Next != 0 || err != nil {
 			return page, err
 		}
 		before = 0
@@ -61,14 +57,14 @@ func (r Reader) localAuditPage(a *Account, before uint64, limit int) (AuditPage,
 		return AuditPage{}, err
 	}
 	if copied.Last < last {
-		copied = copiedRange{First: last + 1, Since: a.Created}
+		copied = copiedRange{First: last + 1, Since: a.LocalSince()}
 	}
 	copies, decodeErr := r.accountAudit(a, before, limit+1)
 	if decodeErr != nil && !isUndecodable(decodeErr) {
 		return AuditPage{}, decodeErr
 	}
 	var out AuditPage
-	if !a.CreatedAfter(copied.Since) && (len(copies) <= limit || copies[limit].Seq < copied.First) {
+	if !a.LocalAfter(copied.Since) && (len(copies) <= limit || copies[limit].Seq < copied.First) {
 		out, err = r.searchAudit(a, min(before, copied.First))
 	}
 	copies = slices.DeleteFunc(copies, func(rec AuditRecord) bool { return rec.Seq < out.Next })
@@ -81,7 +77,7 @@ func (r Reader) localAuditPage(a *Account, before uint64, limit int) (AuditPage,
 	} else if n > 0 {
 		out.Since = min(out.Since, out.Records[n-1].At)
 	}
-	out.Since = max(out.Since, a.Created)
+	out.Since = max(out.Since, a.LocalSince())
 	return out, cmp.Or(err, decodeErr)
 }
 
@@ -121,11 +117,11 @@ func (r Reader) searchAudit(a *Account, before uint64) (AuditPage, error) {
 		if out.Since == 0 {
 			out.Since = rec.At
 		}
-		if rec.At >= a.Created && f.keep(rec) {
+		if rec.At >= a.LocalSince() && f.keep(rec) {
 			out.Records = append(out.Records, *rec)
 		}
 	}
-	if out.Since < a.Created {
+	if out.Since < a.LocalSince() {
 		out.Next = 0
 	}
 	return out, cmp.Or(err, decodeErr)

@@ -25,7 +25,7 @@ func (fx *fixture) auditPage(login string, before uint64, limit int) AuditPage {
 	if err != nil || a == nil {
 		fx.t.Fatal(a, err)
 	}
-	out, err := fx.reader().AccountAuditPage(a, 0, before, limit)
+	out, err := fx.reader().AccountAuditPage(a, before, limit)
 	if err != nil {
 		fx.t.Fatal(err)
 	}
@@ -88,13 +88,12 @@ func TestAuditOfAMovedAccountBeginsAtItsArrival(t *testing.T) {
 	fx.mustPutAccount("jansen")
 	fx.appendAudit(AuditRecord{Action: "account view", Object: "account/jansen", Reason: "former"})
 	fx.appendAudit(AuditRecord{Action: "account view", Object: "account/jansen", Reason: "current"})
-	a, err := fx.reader().Account("jansen")
-	if err != nil {
+	movedIn := fx.now.Add(-time.Second)
+	if err := fx.update(func(tx kv.Tx) error { return SetMovedIn(tx, "jansen", movedIn) }); err != nil {
 		t.Fatal(err)
 	}
-	page, err := fx.reader().AccountAuditPage(a, fx.now, 0, 100)
-	if got := formatAuditPage(page); err != nil || got != "account view account/jansen [] [] current\n" {
-		t.Errorf("got %q, %v", got, err)
+	if got := formatAuditPage(fx.auditPage("jansen", 0, 100)); got != "account view account/jansen [] [] current\n" {
+		t.Errorf("got %q", got)
 	}
 }
 

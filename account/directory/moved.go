@@ -26,6 +26,19 @@ func ImportAccount(tx kv.Tx, a Account) error {
 	return errors.Join(indexAccount(tx, nil, &a), accountTable.Put(tx, accountKey(a.Login), a))
 }
 
+// SetMovedIn sets Account.MovedIn. It does nothing if the account is missing or undecodable.
+func SetMovedIn(tx kv.Tx, login mail.Login, at mail.Time) error {
+	a, err := accountTable.Get(tx, accountKey(login))
+	if a == nil {
+		if isUndecodable(err) {
+			return nil
+		}
+		return err
+	}
+	a.MovedIn = at
+	return accountTable.Put(tx, accountKey(login), *a)
+}
+
 // ImportDomain stores a domain that is reserved for its account.
 func ImportDomain(tx kv.Tx, d Domain) error {
 	if checked, err := CheckDomain(d); err != nil || checked.Name != d.Name {

@@ -92,6 +92,9 @@ func (p PlanHistory) PlanDuring(from, until mail.Time, login mail.Login, current
 		plan = cmp.Or(current.Plan, PlanFree)
 	}
 	for _, c := range p.changes[login] {
+		if current != nil && c.at < current.MovedIn && current.Created < until { // a change of a former account
+			break
+		}
 		if c.at < until && (plan != "" || c.at < from) {
 			break
 		}

@@ -78,3 +78,10 @@ func TestPlanHistory(t *testing.T) {
 		t.Errorf("in memory are %s, %v; expected down, leaves, new, returns and up", got, err)
 	}
 }
+
+func TestMovedAccountIsNotBilledForAFormerAccountsPlan(t *testing.T) {
+	plans := PlanHistory{changes: map[mail.Login][]planChange{"jansen": {{at: 300, plan: PlanPaid}}}} // removed at 300
+	if got := plans.PlanDuring(100, 200, "jansen", &Account{Plan: PlanFree, Created: 50, MovedIn: 400}); got != PlanFree {
+		t.Errorf("the plan is %q", got)
+	}
+}

@@ -58,11 +58,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item Put
 			return PutResult{}, err
 		}
 	}
-	a.Created, a.Changed, a.Version = now, now, current+1
+	a.Created, a.MovedIn, a.Changed, a.Version = now, 0, now, current+1
 	a.CustomerRoute = c.RouteBy.customerFlag(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
 	a.PartnerRoute = c.RouteBy.partnerFlag(a.Route, old != nil && old.PartnerRoute && old.Route == a.Route)
 	if old != nil {
-		a.Created = old.Created
+		a.Created, a.MovedIn = old.Created, old.MovedIn
 		if sameAccount(a, *old) {
 			return PutResult{Version: current}, nil
 		}

@@ -41,3 +41,10 @@ func (r Reader) LoginRetired(login mail.Login) (bool, error) {
 // CreatedAfter reports whether the account was created after t, so that a record of that time belongs to
 // a former account with the same login. It is false for a nil account.
 func (a *Account) CreatedAfter(t mail.Time) bool { return a != nil && a.Created > t }
+
+// LocalSince returns since when the account has had its login in this cluster. An account that has moved here keeps its
+// creation time, so it can be older than a former account's records. Moving away and back does not change the result.
+func (a *Account) LocalSince() mail.Time { return max(a.Created, a.MovedIn) }
+
+// LocalAfter is like CreatedAfter, for records that do not move with an account, such as outbound mail.
+func (a *Account) LocalAfter(t mail.Time) bool { return a != nil && a.LocalSince() > t }

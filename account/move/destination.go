@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -213,7 +214,17 @@ func (c Open) Apply(tx *spool.Txn) (Phase, error) {
 	}
 	in.Phase, in.Changed, in.Returned = Opened, tx.Now, o != nil && o.Returning
 	return Opened, cmp.Or(directory.Reader{R: tx.Tx}.CheckOwner(c.Login, ""), tx.Tx.Delete(loginKey(outgoingPrefix, c.Login)), in.releaseNames(tx.Tx),
-		audit(tx.Tx, tx.Now, c.By, "open", c.Ref, "from "+in.From.String()), startDelivery(tx, c.Login))
+		in.takeOverLogin(tx.Tx), audit(tx.Tx, tx.Now, c.By, "open", c.Ref, "from "+in.From.String()), startDelivery(tx, c.Login))
+}
+
+// takeOverLogin separates the account from the records of former accounts with its login. in must have been stored
+// in phase Opened.
+func (in *Incoming) takeOverLogin(tx kv.Tx) error {
+	at, err := Reader{R: tx}.movedIn(in.Login)
+	if err == nil && !in.Returned {
+		err = catalog.DeleteUsage(tx, in.Login)
+	}
+	return cmp.Or(err, directory.SetMovedIn(tx, in.Login, at))
 }
 
 // Cancel is the command that makes sure that a move never opens the account, unless it already has. It also records

@@ -96,24 +96,14 @@ func (r Reader) Arrival(login mail.Login) (latest *Incoming, err error) {
 	return latest, err
 }
 
-// ArrivedAt returns when a move last took over a login in this cluster, or 0. A moved account keeps its creation time,
-// so only this time separates it from a removed account with the same login. Moving back does not count.
-func (r Reader) ArrivedAt(login mail.Login) (at mail.Time, err error) {
+// movedIn returns when a move last took over a login in this cluster, or 0. Moving back does not count.
+func (r Reader) movedIn(login mail.Login) (at mail.Time, err error) {
 	for in := range r.AllIncoming(login, &err) {
 		if in.Phase == Opened && !in.Returned {
 			at = max(at, in.Began)
 		}
 	}
 	return at, err
-}
-
-// AuditPage is directory.Reader.AccountAuditPage for an account that may have moved here.
-func (r Reader) AuditPage(a *directory.Account, before uint64, limit int) (directory.AuditPage, error) {
-	arrived, err := r.ArrivedAt(a.Login)
-	if err != nil {
-		return directory.AuditPage{}, err
-	}
-	return directory.Reader{R: r.R}.AccountAuditPage(a, arrived, before, limit)
 }
 
 // Candidate describes an account to the cluster that it is to move to.

@@ -8,7 +8,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -86,7 +85,7 @@ func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	page, err := move.Reader{R: h.Node.Directory().R}.AuditPage(acct, in.After, min(in.Limit, maxAuditPage))
+	page, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxAuditPage))
 	if err != nil && mail.KindOf(err) != mail.Broken { // return the records that are not corrupt
 		return nil, err
 	}

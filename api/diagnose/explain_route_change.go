@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/move"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -29,7 +28,7 @@ const maxRouteAuditRecords = 200
 // e.failedRoute or e.untriedRoute. It skips intermediate routes, so oldRoute is the route that last worked.
 func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 	hasDomainRoute := len(domains) > 0 && domains[0].Route != (directory.Route{})
-	page, err := move.Reader{R: e.h.Node.Directory().R}.AuditPage(e.acct, 0, maxRouteAuditRecords)
+	page, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxRouteAuditRecords)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}

@@ -263,7 +263,7 @@ func (e *outboundExplainer) scanQueues() error {
 				e.partial = true
 				break
 			}
-			if m.Sender == nil || m.Sender.Login != e.acct.Login || e.acct.CreatedAfter(m.Arrived) {
+			if m.Sender == nil || m.Sender.Login != e.acct.Login || e.acct.LocalAfter(m.Arrived) {
 				continue
 			}
 			if stats.messages++; stats.oldest == 0 {

@@ -33,7 +33,7 @@ func SenderAccount(dir directory.Reader, m *spool.Message) mail.Login {
 	if m.Sender == nil {
 		return ""
 	}
-	if a, _ := dir.Account(m.Sender.Login); a.CreatedAfter(m.Arrived) { // callers report a damaged account
+	if a, _ := dir.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // callers report a damaged account
 		return ""
 	}
 	return m.Sender.Login

@@ -59,7 +59,9 @@ func fillDistinct(v reflect.Value, n *int) {
 			return
 		}
 		for i := range v.NumField() {
-			if v.Type().Field(i).Tag.Get("cbor") != "-" {
+			field := v.Type().Field(i)
+			ignored := v.Type() == reflect.TypeFor[directory.Account]() && field.Name == "MovedIn" // by all commands
+			if field.Tag.Get("cbor") != "-" && !ignored {
 				fillDistinct(v.Field(i), n)
 			}
 		}

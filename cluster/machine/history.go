@@ -158,7 +158,7 @@ func (tx *txn) recordDisposition(d spool.Disposition) error {
 	}
 	if tx.Since(15) && (d.Item.Queue.IsOutbound() || d.Kind == spool.DispositionPurged) { // may outlive its account
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
-		if err = ignoreUndecodable(err); err != nil || a.CreatedAfter(d.Arrived) {
+		if err = ignoreUndecodable(err); err != nil || a.CreatedAfter(d.Arrived) || d.Item.Queue.IsOutbound() && a.LocalAfter(d.Arrived) {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -375,6 +376,29 @@ func TestForwardedMailIsStoredOnceAndOnlyForItsCustomer(t *testing.T) {
 	f.do(cmd(directory.RemoveAccount{Login: "c"}))
 	f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "c"}}}}))
 	f.wantError(forwarded(2), mail.Conflict, "no longer accepts")
+}
+
+// The moved account is older than the former customer's records.
+func TestMovedAccountInheritsNothingFromAFormerCustomer(t *testing.T) {
+	f := newMoveFixture(t)
+	ref, before := move.Ref{Login: "c", ID: "x"}, f.at
+	const mirrorUsage = "miru/c\x002026-12former.example"
+	f.at += 1000
+	f.do(reserveCmd("x", directory.Names{Login: "c"}, true))
+	f.write(func(tx kv.Tx) error {
+		_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "c"}}}}.Apply(tx, before-1000)
+		return cmp.Or(err, tx.Set([]byte(mirrorUsage), nil), move.MarkImported(tx, ref, true))
+	})
+	f.do(cmd(move.Open{Ref: ref}))
+	f.do(cmd(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "c", Quota: 1}, IfVersion: directory.AnyVersion}}}))
+
+	if v, err := f.db.Get([]byte(mirrorUsage)); v != nil || err != nil {
+		t.Errorf("the former customer's mirror usage remains (%v)", err)
+	}
+	complaint := relay.RecordComplaint{Message: relay.FeedbackID{Client: relay.Client{Login: "c"}, Submitted: before}}
+	f.wantError(cmd(complaint), mail.NotFound, "no longer exists")
+	complaint.Message.Submitted = f.at
+	f.do(cmd(complaint))
 }
 
 func TestAccountThatMovesBackIsNeverUnknown(t *testing.T) {

@@ -54,7 +54,7 @@ func recordComplaint(tx *txn, c relay.RecordComplaint) ([]relay.StatusChange, er
 	if err := ignoreUndecodable(err); err != nil {
 		return nil, err
 	}
-	if a == nil || a.CreatedAfter(c.Message.Submitted) {
+	if a == nil || a.LocalAfter(c.Message.Submitted) {
 		return nil, mail.Fail(mail.NotFound, "the sending account no longer exists")
 	}
 	changes, err := c.Apply(tx.Tx, tx.Now)

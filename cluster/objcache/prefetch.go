@@ -52,7 +52,7 @@ func (c *Cache) Load(ctx context.Context, id body.ID) error {
 	return err
 }
 
-// IsLoaded reports whether all that Load would wait for is cached. If so, it counts as a use of that data.
+// IsLoaded reports whether the remote chunks that Load would wait for are cached. If so, it marks them as used.
 func (c *Cache) IsLoaded(id body.ID) bool {
 	spans := c.locate([]body.ID{id})
 	c.mu.Lock()

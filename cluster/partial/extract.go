@@ -160,7 +160,7 @@ func (e *extract) addMessage(key, value []byte, isSelected func(*mailCopy) bool)
 	case err != nil:
 		e.undecodable = append(e.undecodable, spool.Item{Queue: msg.Queue, ID: msg.ID})
 		return e.budget.use(recordOverhead)
-	case msg.Queue.IsOutbound() && e.account.CreatedAfter(msg.Arrived): // sent by a former account with this login
+	case msg.Queue.IsOutbound() && e.account.LocalAfter(msg.Arrived): // sent by a former account with this login
 		return nil
 	}
 	return e.add(msg, isSelected)

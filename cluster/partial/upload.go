@@ -182,15 +182,15 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	return m
 }
 
-// isSenderReassigned reports whether a DSN could go to the mailbox of another account that was created after msg
-// arrived. Package bounce discards such a DSN, but cannot detect it once the message has a new arrival time.
+// isSenderReassigned reports whether a DSN could go to the mailbox of another account that got its login after
+// msg arrived. Package bounce discards such a DSN, but cannot detect it once the message has a new arrival time.
 func (u *uploader) isSenderReassigned(msg *spool.Message) bool {
 	from, err := u.originalSender(msg.From)
 	if err != nil {
 		return true
 	}
 	dest, err := u.cluster.Directory().Lookup(from)
-	return err != nil || dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.CreatedAfter(msg.Arrived)
+	return err != nil || dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.LocalAfter(msg.Arrived)
 }
 
 // originalSender reverses the cluster's own SRS addresses, as the routing of a DSN does.

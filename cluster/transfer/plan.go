@@ -178,12 +178,12 @@ func (d Destination) Check(p Plan) (f Findings, err error) {
 	return f, cmp.Or(d.checkAddresses(&p, &f), d.checkLimits(&p, &f), d.checkPartner(&p, &f), d.checkFormerAccount(&p, &f))
 }
 
-// checkFormerAccount reports outbound mail of a removed account with the same login. A moved account keeps its creation
-// time, so it could see that mail and receive its bounces.
+// checkFormerAccount reports outbound mail of a removed account with the same login. That may be the same account
+// before it moved away, and the bounces of its mail would then be discarded.
 func (d Destination) checkFormerAccount(p *Plan, f *Findings) error {
 	state := d.Cluster.Spool()
 	o, err := move.Reader{R: state.R}.Outgoing(p.Login)
-	if err != nil || o != nil && slices.Contains(p.Account.Earlier, o.ID) { // the mail is its own
+	if err != nil || o != nil && (o.IsActive() || o.Returning) && slices.Contains(p.Account.Earlier, o.ID) { // the mail is its own
 		return err
 	}
 	if a, err := d.Cluster.Directory().Account(p.Login); err != nil || a != nil { // Conflicts reports it

@@ -32,6 +32,11 @@ import (
 func (f *fixture) settings() map[string]string {
 	all := f.state("A/", "D/", "d/", "a/", "an/", "l/", "Ps/", "Pt/", "Pf/", "Pk/", "Pd/", "R", "f/", "fl/", "F/", "L/jansen\x00", "L/\xff", "acc", "ag/", "evtH/", "evtE/", "Cb/")
 	maps.DeleteFunc(all, func(key, value string) bool { return strings.Contains(key+value, string(neighbor)) })
+	if a := f.account(); a != nil {
+		local := *a
+		local.MovedIn = 0
+		all["A/"+string(login)] = string(kv.Encode(local))
+	}
 	return all
 }
 
@@ -48,7 +53,7 @@ func (f *fixture) wantState(got, want map[string]string) {
 // auditLog returns the actions in the account's audit log, read in small pages.
 func (f *fixture) auditLog() (actions []string) {
 	for before := uint64(0); ; {
-		page, err := move.Reader{R: f.node.Directory().R}.AuditPage(f.account(), before, 2)
+		page, err := f.node.Directory().AccountAuditPage(f.account(), before, 2)
 		f.must(err)
 		for _, rec := range page.Records {
 			if !strings.HasPrefix(rec.Action, "account move") {
@@ -307,8 +312,8 @@ func TestAccountMovesBackOverItsOldCopy(t *testing.T) {
 		a.do(move.Finish{Ref: away.ref})
 	}
 	back.complete()
-	if at, err := (move.Reader{R: a.node.Spool().R}).ArrivedAt(login); at != 0 || err != nil {
-		t.Errorf("the account counts as new since %d (%v), so its tokens are rejected", at, err)
+	if at := a.account().MovedIn; at != 0 {
+		t.Errorf("the account counts as new since %d, so its tokens are rejected", at)
 	}
 	a.wantView(view)
 	a.wantState(a.settings(), settings)

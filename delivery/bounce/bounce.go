@@ -128,7 +128,7 @@ type Deps struct {
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 
 	// LoginRetired reports whether an account with this login was ever removed. It is needed only if the Resolver sets
-	// AccountArrived.
+	// AccountMovedIn.
 	LoginRetired func(mail.Login) (bool, error)
 
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.

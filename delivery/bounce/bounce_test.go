@@ -211,7 +211,7 @@ func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
 
 func TestMovedAccountGetsDSNsForMailFromBeforeItsMove(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountArrived: noon}
+		f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountMovedIn: noon}
 		f.server.deps.LoginRetired = func(mail.Login) (bool, error) { return false, nil }
 		f.AddPending("els@example.org")
 		synctest.Wait()
@@ -259,11 +259,11 @@ func TestUndeliverableDSNIsDiscardedWithReason(t *testing.T) {
 		"no such mailbox": {func(f *fixture) { f.resolveErr["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", discardSender},
 		"reused login": {func(f *fixture) {
 			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountCreated: noon}
-		}, "newer than the message", discardSender},
+		}, "passed to another account", discardSender},
 		"login reused by a moved account": {func(f *fixture) {
-			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountArrived: noon}
+			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountMovedIn: noon}
 			f.server.deps.LoginRetired = func(login mail.Login) (bool, error) { return login == "els", nil }
-		}, "newer than the message", discardSender},
+		}, "passed to another account", discardSender},
 		"invalid": {func(f *fixture) { f.enqueueErr["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", discardPoison},
 		"panic":   {func(f *fixture) { f.openBody = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", discardPoison},
 	} {

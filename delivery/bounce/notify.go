@@ -98,7 +98,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	case err != nil:
 		return false, fmt.Errorf("look up route for %s: %w", dsn.From, err)
 	case former:
-		return false, s.discard(ctx, dsn, discardSender, "the account that now has the sender's address is newer than the message")
+		return false, s.discard(ctx, dsn, discardSender, "the sender's address has passed to another account since the message arrived")
 	case !local:
 		dest.Queue = spool.OutboundQueue(dsn.From.Domain())
 	}
@@ -144,7 +144,7 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 // account that has moved here may have sent the message from its previous cluster, so the time of the move counts only
 // if the login was in use before.
 func (s *Service) isFromFormerAccount(dest mailgen.Destination, arrived mail.Time) (bool, error) {
-	if dest.AccountCreated <= arrived && arrived < dest.AccountArrived {
+	if dest.AccountCreated <= arrived && arrived < dest.AccountMovedIn {
 		return s.deps.LoginRetired(dest.Queue.Login())
 	}
 	return dest.AccountCreated > arrived, nil

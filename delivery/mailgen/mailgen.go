@@ -25,5 +25,5 @@ type Destination struct {
 	Locale         Locale          // the account's language; empty if unknown
 	OriginalSender mail.Address    // for an SRS address, the address that it encodes
 	AccountCreated mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
-	AccountArrived mail.Time       // for such an address, when its account moved here from another cluster; otherwise 0
+	AccountMovedIn mail.Time       // for such an address, when its account moved here from another cluster; otherwise 0
 }

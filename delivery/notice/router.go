@@ -7,7 +7,6 @@ import (
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
-	"bsmtpd/account/move"
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -48,10 +47,9 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	}
 	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}
 	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
-		dest.AccountCreated = d.Account.Created
-		dest.AccountArrived, err = move.Reader{R: rt.Directory.R}.ArrivedAt(d.Account.Login)
+		dest.AccountCreated, dest.AccountMovedIn = d.Account.Created, d.Account.MovedIn
 	}
-	return dest, true, err
+	return dest, true, nil
 }
 
 // refusalToNotFound converts a rejection from forward.Forwarder.ReverseSRS to mail.NotFound. Package bounce then

@@ -72,7 +72,7 @@ func (fb *remoteFeedback) responsibleServer(m *spool.Message) (server relay.Clie
 	if m.Sender == nil || m.Sender.Forwarded || m.From.IsNull() {
 		return server, false
 	}
-	if a, _ := fb.dir.Account(m.Sender.Login); a.CreatedAfter(m.Arrived) { // sent by a former account with this login
+	if a, _ := fb.dir.Account(m.Sender.Login); a.LocalAfter(m.Arrived) { // sent by a former account with this login
 		return server, false
 	}
 	return relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}, true

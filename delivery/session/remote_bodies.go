@@ -28,7 +28,7 @@ type RemoteBodies interface {
 const (
 	prefetchMessages = 512     // how far the feeder prefetches
 	prefetchBytes    = 8 << 20 // likewise
-	maxLoadedBytes   = 4 << 20 // of the loaded bodies that wait for a worker
+	maxLoadedBytes   = 4 << 20 // total size of the loaded bodies that wait for a worker
 	maxLateMessages  = 100_000 // see remoteLoader.late
 
 	// A body is expected within normalLoadTime, plus its size at normalLoadRate. Once the loads of a pass have taken

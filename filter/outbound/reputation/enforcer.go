@@ -225,5 +225,5 @@ func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
 // new account's servers must neither hold nor release such mail.
 func (e *Enforcer) sentByFormerAccount(m *spool.Message) bool {
 	a, _ := directory.Reader{R: e.deps.Relay.R}.Account(m.Sender.Login) // a damaged account counts as the sender
-	return a.CreatedAfter(m.Arrived)
+	return a.LocalAfter(m.Arrived)
 }
