@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/bodysync"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/prefetch"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -123,6 +124,24 @@ func TestCatchUpWaitsForSpaceAcrossLeaders(t *testing.T) {
 	}
 	disk.free.Store(1 << 39)
 	tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
+}
+
+// A node can raise its term while it is cut off from the leader. Its log is too short to win an election.
+func TestFollowerWithAHigherTermCatchesUp(t *testing.T) {
+	for _, isVoter := range []bool{true, false} {
+		t.Run(fmt.Sprint("voter=", isVoter), func(t *testing.T) {
+			tc, lagging := newLaggingCluster(t, 10)
+			if !isVoter {
+				tc.eventually("the node is demoted", func() error { return tc.leader().raft.DemoteVoter(raft.ServerID(lagging.name), 0, 0).Error() })
+			}
+			lagging, _ = tc.bootWithFullDisk(lagging)
+			if err := errors.Join(lagging.logs.SetUint64([]byte(raftlog.CurrentTermKey), 1<<40), lagging.Close()); err != nil {
+				t.Fatal(err)
+			}
+			tc.boot(lagging)
+			tc.waitConverged()
+		})
+	}
 }
 
 func TestWaitForAFollowerEndsWhenItIsRemoved(t *testing.T) {

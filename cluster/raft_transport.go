@@ -66,6 +66,9 @@ func (t *guardedTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	if err == nil {
 		t.node.peerContacts.record(string(id))
 	}
+	if err == nil && resp.Term > args.Term {
+		t.node.elections.recordFollowerTerm(resp.Term)
+	}
 	t.node.recordPeerDivergence(string(id), err == nil && resp.Success && len(args.Entries) > 0, err)
 	if err == nil && resp.Success {
 		t.node.recordFollowerLog(string(id), key, args)
@@ -128,6 +131,11 @@ func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerA
 		return nil
 	case errors.Is(err, errNotReplicating), t.node.ctx.Err() != nil:
 		return err
+	case err != nil && t.node.elections.followerTerm.Load() > args.Term:
+		// A follower with a higher term refuses to prepare for the snapshot. Raft ignores the term in its responses to
+		// heartbeats, so only this response makes the leader step down.
+		*resp = raft.InstallSnapshotResponse{Term: t.node.elections.followerTerm.Load()}
+		return nil
 	}
 	t.node.recordPeerDivergence(string(id), false, err)
 	failed := err != nil || !resp.Success && resp.Term <= args.Term

@@ -309,6 +309,18 @@ type electionGuard struct {
 	waiting   atomic.Bool   // waiting for a slow member
 	minTerm   atomic.Uint64 // 0 if any term is allowed
 	slowPeers []string      // members that timed out at the start
+
+	// followerTerm is the highest term in which a follower has rejected this node as an outdated leader. Raft does not
+	// adopt that term, and asks only voters in the next election, so a non-voter would depose one leader after another.
+	// Elections for lower terms are therefore refused, also after lift.
+	followerTerm atomic.Uint64
+}
+
+// recordFollowerTerm raises followerTerm.
+func (g *electionGuard) recordFollowerTerm(term uint64) {
+	for old := g.followerTerm.Load(); old < term && !g.followerTerm.CompareAndSwap(old, term); {
+		old = g.followerTerm.Load()
+	}
 }
 
 // lift removes the restrictions.
@@ -323,7 +335,7 @@ func (g *electionGuard) check(term uint64) (responseTerm uint64, refused bool) {
 	if g.waiting.Load() {
 		return term, true
 	}
-	minTerm := g.minTerm.Load()
+	minTerm := max(g.minTerm.Load(), g.followerTerm.Load())
 	return max(term, minTerm), term < minTerm
 }
 
