@@ -35,7 +35,10 @@ func (sim *simulation) checkBackup() {
 		return
 	}
 	sim.w.countFault("a backup is taken")
-	restored := sim.w.restoreMessages(&buf)
+	restored, complete := sim.w.restoreMessages(&buf)
+	if !complete {
+		return
+	}
 	if !sim.w.cluster.isDown() {
 		sim.w.checker.scanTrash()
 	}
@@ -60,8 +63,10 @@ func (sim *simulation) mailboxMessages() map[mail.ID]*Message {
 	return out
 }
 
-// restoreMessages restores a backup to a new disk and returns the data of every message in it.
-func (w *World) restoreMessages(backup io.Reader) map[mail.ID][]byte {
+// restoreMessages restores a backup to a new disk and returns the data of every message in it. complete is false
+// if the backup reports missing mail after the object store has sent corrupt replies, which a node cannot distinguish
+// from a corrupt object.
+func (w *World) restoreMessages(backup io.Reader) (_ map[mail.ID][]byte, complete bool) {
 	w.t.Helper()
 	d, out := newDisk(), map[mail.ID][]byte{}
 	d.setFree(diskBytes)
@@ -71,8 +76,11 @@ func (w *World) restoreMessages(backup io.Reader) map[mail.ID][]byte {
 		w.keyring.writeKeyFileDurably(d, strings.Join(w.keyring.keys, ""))
 		conf.Encryption = config.Encryption{KeyFile: keyFile, Off: true}
 	}
-	_, err := node.Restore(h, conf, backup, nil)
+	info, err := node.Restore(h, conf, backup, nil)
 	w.must("restore a backup", err)
+	if info.LostChunks > 0 && strings.Contains(w.Coverage(), string(ObjectCorruptReply)) {
+		return nil, false
+	}
 	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, MustExist: true, Logger: fatalOnlyLogger{w}})
 	w.must("open what was restored", err)
 	state := spool.Reader{R: db}
@@ -87,7 +95,7 @@ func (w *World) restoreMessages(backup io.Reader) map[mail.ID][]byte {
 	}
 	w.must("read what was restored", err)
 	w.must("close what was restored", db.Close())
-	return out
+	return out, true
 }
 
 // fatalOnlyLogger is a state store logger that fails the test on a fatal error and discards everything else.
