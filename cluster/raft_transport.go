@@ -131,9 +131,9 @@ func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerA
 		return nil
 	case errors.Is(err, errNotReplicating), t.node.ctx.Err() != nil:
 		return err
-	case err != nil && t.node.elections.followerTerm.Load() > args.Term:
+	case err != nil && t.node.elections.followerTerm.Load() > args.Term && t.node.hasOtherVoters():
 		// A follower with a higher term refuses to prepare for the snapshot. Raft ignores the term in its responses to
-		// heartbeats, so only this response makes the leader step down.
+		// heartbeats, so only this response makes the leader step down. A sole voter would only elect itself again.
 		*resp = raft.InstallSnapshotResponse{Term: t.node.elections.followerTerm.Load()}
 		return nil
 	}
@@ -148,6 +148,13 @@ func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerA
 	}
 	t.node.awaitSnapshotRetry(string(id), args.Term, pause, err)
 	return err
+}
+
+// hasOtherVoters reports whether an election needs a vote from another node.
+func (n *Node) hasOtherVoters() bool {
+	return slices.ContainsFunc(n.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool {
+		return s.Suffrage == raft.Voter && string(s.ID) != n.opts.Node
+	})
 }
 
 // awaitSnapshotRetry waits until a snapshot transfer to a node should be retried. It returns early if this node is
