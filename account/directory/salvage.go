@@ -25,6 +25,9 @@ type Salvage struct {
 	// Created returns an account's creation time as found in other records, or 0.
 	Created func(mail.Login) mail.Time
 
+	// MovedIn returns Account.MovedIn as found in the records of moves.
+	MovedIn func(mail.Login) mail.Time
+
 	// Recreated is called for each account or domain that was recreated without its settings.
 	Recreated func(login mail.Login, description string)
 }
@@ -130,7 +133,7 @@ func (s Salvage) EnsureAccount(login mail.Login) error {
 	if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil {
 		return err
 	}
-	a := Account{Login: login, Quota: placeholderQuota, Created: s.Created(login), Changed: s.Now, Version: s.version()}
+	a := Account{Login: login, Quota: placeholderQuota, Created: s.Created(login), MovedIn: s.MovedIn(login), Changed: s.Now, Version: s.version()}
 	if a.Created == 0 {
 		a.Created = s.Now
 	}

@@ -220,7 +220,7 @@ func (c Open) Apply(tx *spool.Txn) (Phase, error) {
 // takeOverLogin separates the account from the records of former accounts with its login. in must have been stored
 // in phase Opened.
 func (in *Incoming) takeOverLogin(tx kv.Tx) error {
-	at, err := Reader{R: tx}.movedIn(in.Login)
+	at, err := Reader{R: tx}.MovedIn(in.Login)
 	if err == nil && !in.Returned {
 		err = catalog.DeleteUsage(tx, in.Login)
 	}

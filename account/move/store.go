@@ -96,8 +96,8 @@ func (r Reader) Arrival(login mail.Login) (latest *Incoming, err error) {
 	return latest, err
 }
 
-// movedIn returns when a move last took over a login in this cluster, or 0. Moving back does not count.
-func (r Reader) movedIn(login mail.Login) (at mail.Time, err error) {
+// MovedIn returns when a move last took over a login in this cluster, or 0. Moving back does not count.
+func (r Reader) MovedIn(login mail.Login) (at mail.Time, err error) {
 	for in := range r.AllIncoming(login, &err) {
 		if in.Phase == Opened && !in.Returned {
 			at = max(at, in.Began)

@@ -399,6 +399,15 @@ func TestMovedAccountInheritsNothingFromAFormerCustomer(t *testing.T) {
 	f.wantError(cmd(complaint), mail.NotFound, "no longer exists")
 	complaint.Message.Submitted = f.at
 	f.do(cmd(complaint))
+
+	moved, _ := directory.Reader{R: f.db}.Account("c")
+	f.write(func(tx kv.Tx) error {
+		s := Salvage{Tx: tx, Gaps: kv.Gaps{{Range: kv.Prefix("A/")}}, Report: func(spool.Finding) {}, uncertainRoutes: map[mail.Login]bool{}}
+		return cmp.Or(tx.Delete([]byte("A/c")), s.repairDirectory(f.at))
+	})
+	if a, err := (directory.Reader{R: f.db}).Account("c"); a == nil || a.MovedIn != moved.MovedIn {
+		t.Errorf("after a salvage, the account is %+v (%v)", a, err)
+	}
 }
 
 func TestAccountThatMovesBackIsNeverUnknown(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/move"
 	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -240,6 +241,13 @@ func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 		Created: func(login mail.Login) mail.Time {
 			mailbox, _ := folders.Reader{R: s.Tx}.Mailbox(login) // a different creation time would discard the folders
 			return mailbox.AccountCreated
+		},
+		MovedIn: func(login mail.Login) mail.Time {
+			at, err := move.Reader{R: s.Tx}.MovedIn(login)
+			if err != nil { // a former customer's tokens must not work again
+				return now
+			}
+			return at
 		},
 		Recreated: func(login mail.Login, object string) {
 			s.uncertainRoutes[login] = true

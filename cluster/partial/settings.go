@@ -93,6 +93,7 @@ func (s *settingsReader) account() (*machine.AccountBackup, error) {
 		return nil, err
 	}
 	b := &machine.AccountBackup{Account: *s.backup.account, Forwards: s.forwardsOf("")}
+	b.Account.MovedIn = 0 // the restore ignores it, and an older member could not decode it
 	s.withholdFromAccount(&b.Account)
 	var err error
 	for server := range (relay.Reader{R: s.dir.R}).Servers(s.Login, &err) {
