@@ -19,6 +19,7 @@ import (
 type bench struct {
 	out               io.Writer
 	quick             bool
+	rounds            int // measurements per server and scenario (-rounds)
 	skipPostfix       bool
 	profiling         bool
 	customers         int // number of accounts in the large scenarios (-customers)
@@ -45,7 +46,6 @@ type bench struct {
 const (
 	smtpSource = "/usr/sbin/smtp-source"
 	smtpSink   = "/usr/sbin/smtp-sink"
-	rounds     = 3
 )
 
 // skipError is returned by a scenario that cannot run on this machine.
@@ -192,7 +192,7 @@ func (b *bench) runRounds(ctx context.Context, s serverConfig, fn func(ctx conte
 
 // runRoundsWith is like runRounds, but calls servers to create the servers of each round.
 func (b *bench) runRoundsWith(ctx context.Context, s serverConfig, servers func() []server, fn func(ctx context.Context, srv server, round int) error) error {
-	for round := range fullOrQuick(b, rounds, 1) {
+	for round := range b.rounds {
 		for _, srv := range servers() {
 			if err := b.withServer(ctx, srv, s, func() error { return fn(ctx, srv, round) }); err != nil {
 				return fmt.Errorf("%s: %w", srv.name(), err)

@@ -99,7 +99,7 @@ func (r queueReport) measureDisk(ctx context.Context, prefix, dir string, n int)
 // and history commands need.
 func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, prefix string, n int) error {
 	var afterStop, afterKill []float64
-	for range fullOrQuick(r.b, rounds, 1) {
+	for range r.b.rounds {
 		srv.proc.stop(time.Minute)
 		elapsed, err := srv.restart(ctx)
 		if err != nil {
@@ -148,7 +148,7 @@ func (s *bsmtpd) cli(args ...string) []string {
 // measureCommand records the running time of a command, which must print at least minLines lines.
 func (r queueReport) measureCommand(ctx context.Context, name string, want target, minLines int, args []string) error {
 	var elapsed []float64
-	for range fullOrQuick(r.b, rounds, 1) {
+	for range r.b.rounds {
 		var out lineCounter
 		var stderr bytes.Buffer
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -205,7 +205,7 @@ func deepPostfix(ctx context.Context, b *bench) error {
 		return err
 	}
 	var elapsed []float64
-	for range fullOrQuick(b, rounds, 1) {
+	for range b.rounds {
 		p.stop()
 		start := time.Now()
 		if err := p.launch(ctx); err != nil {

@@ -104,7 +104,7 @@ func fetchPOP3(ctx context.Context, b *bench) error {
 		}
 		return err
 	}
-	for range fullOrQuick(b, rounds, 1) {
+	for range b.rounds {
 		d, err := b.startDovecot(ctx, count, 4096+300) // 300 for the headers that bsmtpd prepends
 		if err != nil {
 			return err

@@ -90,6 +90,7 @@ func run(args []string) error {
 	only := flags.String("only", "", "comma-separated scenarios to run, or patterns such as store-* (default: all)")
 	list := flags.Bool("list", false, "list the scenarios and exit")
 	flags.BoolVar(&b.quick, "quick", false, "run a smoke test with small counts and one round; the figures are not valid")
+	flags.IntVar(&b.rounds, "rounds", 0, "measure each server `N` times (default 3, or 1 with -quick)")
 	flags.BoolVar(&b.skipPostfix, "alone", false, "measure bsmtpd without Postfix")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
 	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, and 2*N messages in join3; storm duration scales with N")
@@ -119,6 +120,10 @@ func run(args []string) error {
 	if b.customers < 1000 || b.customers > 1_000_000 {
 		return fmt.Errorf("-customers: %d is out of range; use 1000 to 1000000", b.customers)
 	}
+	if b.rounds < 0 {
+		return fmt.Errorf("-rounds: %d is negative", b.rounds)
+	}
+	b.rounds = cmp.Or(b.rounds, fullOrQuick(b, 3, 1))
 	b.storeBytes = cmp.Or(b.storeBytes, fullOrQuick[int64](b, 10e9, 30e6))
 	b.objectBytes = cmp.Or(b.objectBytes, fullOrQuick[int64](b, 20e9, 200e6))
 	if flags.NArg() > 0 {

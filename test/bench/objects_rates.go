@@ -22,7 +22,7 @@ func acceptWithObjects(ctx context.Context, b *bench) error {
 		moveAfter time.Duration
 		rates     []float64
 	}{{name: "without a store"}, {name: "with the store enabled"}, {name: "while all mail is uploaded after a second", moveAfter: time.Second}}
-	for round := range fullOrQuick(b, rounds, 1) {
+	for round := range b.rounds {
 		for i := range variants {
 			i = (i + round) % len(variants) // the order changes with each round
 			v := &variants[i]
@@ -89,7 +89,7 @@ func drainObjects(ctx context.Context, b *bench) error {
 		name := fmt.Sprintf("drain %s messages of %d KiB", formatNumber(float64(n)), size>>10)
 		rates := [2]measurement{{Name: name + " from disk", Unit: "messages/s"}, {Name: name + " from the store", Unit: "messages/s"}}
 		first := measurement{Name: "first message from the store after the login", Unit: "ms", Target: target{AtMost: 250}}
-		for range fullOrQuick(b, rounds, 1) {
+		for range b.rounds {
 			for remote := range rates {
 				rate, delay, err := b.drainAfterLogin(ctx, n, size, remote == 1)
 				if err != nil {

@@ -166,7 +166,7 @@ func relayHalfDead(ctx context.Context, b *bench) error {
 	withDead := measurement{Name: "delivery time with " + name + " additional unresponsive destinations", Unit: "s"}
 	slowdown := measurement{Name: "slowdown factor", Target: target{AtMost: 2}}
 	peak := measurement{Name: "peak memory with unresponsive destinations, RSS", Unit: "MiB"}
-	for round := range fullOrQuick(b, rounds, 1) {
+	for round := range b.rounds {
 		var elapsed [2]float64
 		for i, dead := range []int{0, live} {
 			r, err := startRemoteDomains(live, dead)

@@ -42,7 +42,7 @@ func (b *bench) report() error {
 }
 
 func (b *bench) footnote() string {
-	s := fmt.Sprintf("server comparisons show the median of %d rounds, with the range in parentheses; total time %s", fullOrQuick(b, rounds, 1), time.Since(b.startedAt).Round(time.Second))
+	s := fmt.Sprintf("server comparisons show the median of %d rounds, with the range in parentheses; total time %s", b.rounds, time.Since(b.startedAt).Round(time.Second))
 	if b.quick {
 		s += "; -quick: SMOKE TEST ONLY, THESE FIGURES ARE NOT VALID"
 	}
