@@ -3,6 +3,7 @@ package mimeparse
 import (
 	"bytes"
 	"strings"
+	"unicode"
 )
 
 // maxAddresses is the maximum number of addresses parsed for one header name.
@@ -89,7 +90,10 @@ func (r *addressReader) flush(list []Address) []Address {
 	}
 	phrase := strings.TrimSpace(DecodeWords(string(r.phrase)))
 	names := []string{phrase, DecodeWords(r.comment), DecodeWords(r.group)}
-	addr := strings.Join(strings.Fields(ensureUTF8(r.addr)), "")
+	addr := ensureUTF8(r.addr)
+	if strings.ContainsFunc(addr, unicode.IsSpace) {
+		addr = strings.Join(strings.Fields(addr), "")
+	}
 	angle, quoted := r.angle, r.quoted
 	*r = addressReader{phrase: r.phrase[:0]}
 	if angle {

@@ -18,7 +18,7 @@ const (
 func (p *Part) readHTML(limit int) Text {
 	source := &htmlSource{Reader: io.LimitReader(contentReader{p}, maxHTML)}
 	source.Reader = p.decodeHTML(source.Reader)
-	w := htmlWriter{limit: limit}
+	w := htmlWriter{limit: limit, text: make([]byte, 0, min(len(p.pending), initialBufferSize))}
 	z := html.NewTokenizer(source)
 	z.SetMaxBuf(maxToken)
 	for last := html.TextToken; !w.full; {

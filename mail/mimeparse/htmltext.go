@@ -161,9 +161,13 @@ func (w *htmlWriter) write(text []byte) {
 	if w.hiddenTag != "" {
 		dst = &w.hidden
 	}
+	fits := len(w.text)+len(w.hidden)+len(text) < w.limit // otherwise the text must end at a word
 	for len(text) > 0 {
 		n := 0
-		for n < len(text) && text[n] > ' ' && text[n] != 0xC2 {
+		if fits {
+			n = singleSpacedLen(text)
+		}
+		for n < len(text) && spacing[text[n]] == wordByte {
 			n++
 		}
 		if n == 0 {
@@ -181,6 +185,34 @@ func (w *htmlWriter) write(text []byte) {
 		}
 		text = text[n:]
 	}
+}
+
+// The values of spacing.
+const (
+	wordByte   = 0
+	plainSpace = 1
+	otherSpace = 2 // also the first byte of a no-break space
+)
+
+// spacing classifies the bytes of a text.
+var spacing = func() (t [256]uint8) {
+	for c := range ' ' {
+		t[c] = otherSpace
+	}
+	t[' '], t[0xC2] = plainSpace, otherSpace
+	return t
+}()
+
+// singleSpacedLen returns the length of a prefix of text that consists of words with single spaces between them, and
+// can therefore be copied as a whole. It may end within a word.
+func singleSpacedLen(text []byte) (n int) {
+	if spacing[text[0]] != wordByte {
+		return 0
+	}
+	for n+1 < len(text) && spacing[text[n]]+spacing[text[n+1]] <= plainSpace {
+		n++
+	}
+	return n
 }
 
 // writeWord appends a word to dst, or sets w.full if that would exceed the limit.

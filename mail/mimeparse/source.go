@@ -3,6 +3,7 @@ package mimeparse
 import (
 	"bytes"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -54,10 +55,7 @@ type delimiter struct {
 }
 
 func (s *source) reset(in io.Reader, mode Mode, maxBuffer int) {
-	buf := s.buf
-	if buf == nil {
-		buf = make([]byte, initialBufferSize)
-	}
+	buf := slices.Grow(s.buf[:0], initialBufferSize)[:initialBufferSize] // an earlier message does not affect the chunks
 	*s = source{in: in, buf: buf, maxBuffer: maxBuffer, loose: mode == Alternate, boundaries: s.boundaries[:0], bol: true}
 }
 
@@ -76,11 +74,10 @@ func (s *source) fill() bool {
 	case s.w == size, s.size >= initialBufferSize:
 		size = min(2*size, s.maxBuffer)
 	}
-	if size > len(s.buf) {
-		buf := make([]byte, size)
-		s.w = copy(buf, s.buf[:s.w])
-		s.buf = buf
+	if size > cap(s.buf) {
+		s.buf = append(make([]byte, 0, size), s.buf[:s.w]...)
 	}
+	s.buf = s.buf[:max(size, len(s.buf))]
 	oldLen := s.w
 	for empty := 0; s.w < len(s.buf); {
 		n, err := s.in.Read(s.buf[s.w:])
