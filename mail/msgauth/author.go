@@ -55,7 +55,7 @@ func (h *Header) authorDomains() (list []mail.Domain, fields int, err error) {
 // more lenient than RFC 5322.
 func addressDomains(value []byte) []string {
 	var out []string
-	var text []byte // text since the last bracket
+	text := make([]byte, 0, 128) // text since the last bracket
 	angle := false
 	open := [2]bool{true, true} // false once an unterminated quote or comment, respectively, is found
 	for i := 0; i < len(value); i++ {

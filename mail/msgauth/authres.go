@@ -54,25 +54,21 @@ func (w *resultsWriter) writeResult(method string, r Result) {
 // quoteValue returns s unchanged if it is a simple token, and quoted otherwise. Characters that could end the
 // quoted string, or mislead a parser that ignores quotes, are replaced with question marks.
 func quoteValue(s string) string {
-	isToken, quoted := s != "", []byte{'"'}
-	for i := range len(s) {
-		c := s[i]
-		if i == maxValueBytes {
-			isToken = false
-			break
-		}
-		if ('0' > c || c > '9') && ('a' > lower(c) || lower(c) > 'z') && strings.IndexByte("-._", c) < 0 {
-			isToken = false
-			if strings.IndexByte("+/@:[]", c) < 0 {
-				c = '?'
-			}
+	if s != "" && len(s) <= maxValueBytes && !strings.ContainsFunc(s, func(r rune) bool { return r > '~' || !isTokenByte(byte(r)) }) {
+		return s
+	}
+	quoted := []byte{'"'}
+	for _, c := range []byte(s[:min(len(s), maxValueBytes)]) {
+		if !isTokenByte(c) && strings.IndexByte("+/@:[]", c) < 0 {
+			c = '?'
 		}
 		quoted = append(quoted, c)
 	}
-	if isToken {
-		return s
-	}
 	return string(append(quoted, '"'))
+}
+
+func isTokenByte(c byte) bool {
+	return 'a' <= lower(c) && lower(c) <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '.' || c == '_'
 }
 
 // resultsHeader formats report as an Authentication-Results header.

@@ -79,8 +79,14 @@ const (
 	hashBufferSize = 4 << 10
 )
 
-func newBodyHash(relaxed bool) *bodyHash {
-	return &bodyHash{hash: sha256.New(), relaxed: relaxed, out: make([]byte, 0, hashBufferSize)}
+// bodyBuffers is the memory for hashing a body.
+type bodyBuffers struct {
+	read [readBufferSize]byte
+	out  [2][hashBufferSize]byte // by canonIndex
+}
+
+func (bufs *bodyBuffers) newHash(relaxed bool) *bodyHash {
+	return &bodyHash{hash: sha256.New(), relaxed: relaxed, out: bufs.out[canonIndex(!relaxed)][:0]}
 }
 
 func (b *bodyHash) write(p []byte) {
@@ -205,11 +211,11 @@ func (b *bodyHash) sum() []byte {
 var errHeaderTooLong = errors.New("the header is too long")
 
 // hashBody writes the whole body to each of the hashes.
-func hashBody(ctx context.Context, body io.Reader, hashes ...*bodyHash) error {
+func (bufs *bodyBuffers) hashBody(ctx context.Context, body io.Reader, hashes ...*bodyHash) error {
 	if body == nil {
 		return errHeaderTooLong
 	}
-	buf := make([]byte, readBufferSize)
+	buf := bufs.read[:]
 	for {
 		n, err := body.Read(buf)
 		for _, h := range hashes {

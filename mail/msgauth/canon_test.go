@@ -21,7 +21,7 @@ func TestBodyCanonicalization(t *testing.T) {
 	} {
 		for i := range len(c.body) + 1 { // every split point
 			for relaxed, want := range map[bool]string{true: c.relaxed, false: c.simple} {
-				b := newBodyHash(relaxed)
+				b := new(bodyBuffers).newHash(relaxed)
 				b.write([]byte(c.body[:i]))
 				b.write([]byte(c.body[i:]))
 				if sum := sha256.Sum256([]byte(want)); !bytes.Equal(b.sum(), sum[:]) {

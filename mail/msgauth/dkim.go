@@ -188,19 +188,24 @@ func (v *Verifier) fetchKeys(ctx context.Context, list []*signature) {
 }
 
 // verifyHashes verifies the body hash and header signature of each entry in list. It reads the body only once.
-func verifyHashes(ctx context.Context, h *Header, body io.Reader, list []*signature) {
+func (v *Verifier) verifyHashes(ctx context.Context, h *Header, body io.Reader, list []*signature) {
+	bufs, ok := v.bodyBuffers.Get().(*bodyBuffers)
+	if !ok {
+		bufs = new(bodyBuffers)
+	}
+	defer v.bodyBuffers.Put(bufs)
 	var sums [2]*bodyHash // relaxed, simple
 	var hashes []*bodyHash
 	for _, s := range list {
 		if i := canonIndex(s.simple[1]); s.failure == nil && sums[i] == nil {
-			sums[i] = newBodyHash(i == 0)
+			sums[i] = bufs.newHash(i == 0)
 			hashes = append(hashes, sums[i])
 		}
 	}
 	if len(hashes) == 0 {
 		return
 	}
-	err := hashBody(ctx, body, hashes...)
+	err := bufs.hashBody(ctx, body, hashes...)
 	var sum [2][]byte
 	for i, b := range sums {
 		if b != nil {
@@ -297,7 +302,7 @@ func (v *Verifier) verifySignatures(ctx context.Context, h *Header, body io.Read
 			s.failure = failf(PermError, "key does not allow subdomains (t=s)")
 		}
 	}
-	verifyHashes(ctx, h, body, list)
+	v.verifyHashes(ctx, h, body, list)
 	var out []Signature
 	for _, s := range list[:len(dkim)] {
 		out = append(out, s.result())

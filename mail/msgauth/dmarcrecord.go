@@ -80,7 +80,7 @@ type dmarcRecord struct {
 // parseDMARCRecord parses a TXT record; ok is false if it is not a DMARC record. Malformed and unknown tags are
 // ignored (RFC 9989 section 4.8). Of duplicate tags, the first is used.
 func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
-	var t tags
+	t := make(tags, 0, 12)
 	for part := range strings.SplitSeq(s, ";") {
 		name, value, _ := strings.Cut(part, "=")
 		name, value = strings.ToLower(strings.Trim(name, whitespace)), strings.Trim(value, whitespace)

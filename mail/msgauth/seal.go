@@ -40,8 +40,9 @@ func (s *Sealer) Seal(ctx context.Context, m Message, report *Report, now time.T
 	if h.truncated || chain.failure != nil || string(report.ARC.Result) != cv || n > maxARCSets {
 		return "", nil
 	}
-	sum := newBodyHash(true)
-	if err := hashBody(ctx, body, sum); err != nil {
+	bufs := new(bodyBuffers)
+	sum := bufs.newHash(true)
+	if err := bufs.hashBody(ctx, body, sum); err != nil {
 		return "", fmt.Errorf("read the message: %w", err)
 	}
 	names := h.presentNames(sealedFields)

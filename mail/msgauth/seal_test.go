@@ -24,8 +24,9 @@ func addARCSet(t *testing.T, m, domain, results string) string {
 	if n > 1 {
 		cv = "pass"
 	}
-	sum := newBodyHash(true)
-	if err := hashBody(t.Context(), body, sum); err != nil {
+	bufs := new(bodyBuffers)
+	sum := bufs.newHash(true)
+	if err := bufs.hashBody(t.Context(), body, sum); err != nil {
 		t.Fatal(err)
 	}
 	sign := func(text []byte) string {

@@ -74,8 +74,8 @@ func stripSpace(s string) string {
 	var out strings.Builder
 	out.Grow(len(s))
 	for i := range len(s) {
-		if strings.IndexByte(whitespace, s[i]) < 0 {
-			out.WriteByte(s[i])
+		if c := s[i]; c > ' ' || strings.IndexByte(whitespace, c) < 0 {
+			out.WriteByte(c)
 		}
 	}
 	return out.String()

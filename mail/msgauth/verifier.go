@@ -55,6 +55,7 @@ type Verifier struct {
 	settings      Settings
 	dns           *dnsCache
 	headerBuffers sync.Pool // of *[headerBufferSize]byte
+	bodyBuffers   sync.Pool // of *bodyBuffers
 }
 
 // New returns a Verifier that uses dns for its lookups.
