@@ -32,7 +32,21 @@ func Classify(msg *mimeparse.Summary, store TokenStore) Result { return Base().C
 
 // Classify is like the function Classify, but uses m instead of the base model.
 func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
-	e := extractor{model: m}
+	return new(extractor).classify(m, msg, store)
+}
+
+// Classifier classifies one message at a time with the base model, and reuses its memory for the next. The zero value
+// is ready to use.
+type Classifier struct{ e extractor }
+
+// Classify is like the function Classify.
+func (c *Classifier) Classify(msg *mimeparse.Summary, store TokenStore) Result {
+	return c.e.classify(Base(), msg, store)
+}
+
+func (e *extractor) classify(m Model, msg *mimeparse.Summary, store TokenStore) Result {
+	e.reset(m)
+	e.wantTokens = store != nil
 	e.extract(msg)
 	similarity, tokenScore := 0.0, 0.0
 	if store != nil {
@@ -41,7 +55,7 @@ func (m Model) Classify(msg *mimeparse.Summary, store TokenStore) Result {
 	var score float64
 	var remarks []string
 	if kind := reportKind(msg); kind != "" {
-		e = extractor{model: m}
+		e.reset(m)
 		e.extractText(msg.Header, reportText(msg))
 		score, remarks = -reportDiscount, append(remarks, kind)
 	}
@@ -96,6 +110,14 @@ type extractor struct {
 	from                mimeparse.Address
 	subject, replyTo    string
 	tokens              tokenSet
+	wantTokens          bool // if not set, tokens lacks the words and phrases
+	batch               batch
+}
+
+// reset prepares e for another message.
+func (e *extractor) reset(m Model) {
+	*e = extractor{}
+	e.model = m
 }
 
 // extract processes the subject, text parts and structure of a message.
@@ -129,34 +151,36 @@ func (e *extractor) extractText(h mimeparse.Header, texts []mimeparse.Text) {
 	}
 }
 
+// wordBit is set in the hashes of words and pairs, which distinguishes them from trait IDs.
+const wordBit = 1 << 63
+
 // addFeature adds the word text[start:end] with hash h, and the pair that it forms with the previous word. isClass
 // means that h is the hash of a word class, not of the word itself.
 func (e *extractor) addFeature(sec section, h uint64, text string, start, end int, isClass bool) {
-	h |= 1 << 63 // distinguishes word hashes from trait IDs
+	h |= wordBit
 	if isClass {
-		e.addWeight(h, "")
+		e.addWeight(h, 0, 0)
 		start = -1
-	} else if known := e.addWeight(h, text[start:end]); sec == sectionBody {
-		e.coverage.addWord(text[start:end], known)
+	} else if f := e.addWeight(h, start, end); sec == sectionBody && countsForCoverage(text[start:end]) {
+		e.coverage.words++
+		f.coverageWord = 1
 	}
-	if e.prev != 0 {
-		pair := ""
-		if start >= 0 && e.prevOffset >= 0 {
-			pair = text[e.prevOffset:end]
-		}
-		before := e.knownWords
-		e.addWeight(mix(e.prev*fnvPrime^h)|1<<63, pair)
-		if sec == sectionBody && len(pair) > 2*minCoverageLen {
-			e.coverage.knownPairs += e.knownWords - before
+	switch pair := mix(e.prev*fnvPrime ^ h); {
+	case e.prev == 0:
+	case start < 0 || e.prevOffset < 0:
+		e.addWeight(pair, 0, 0)
+	default:
+		if f := e.addWeight(pair, e.prevOffset, end); sec == sectionBody && end-e.prevOffset > 2*minCoverageLen {
+			f.coveragePair = 1
 		}
 	}
 	switch sec {
 	case sectionBody:
 		e.numWords++
-		if !isClass && end-start > 3 {
+		if e.wantTokens && !isClass && end-start > 3 {
 			e.tokens.words.add(h)
 		}
-		if e.prev2 != 0 {
+		if e.wantTokens && e.prev2 != 0 {
 			e.tokens.phrases.add(mix(e.prev2*goldenRatio ^ e.prev*fnvPrime ^ h))
 		}
 	case sectionSubject:
@@ -165,31 +189,17 @@ func (e *extractor) addFeature(sec section, h uint64, text string, start, end in
 	e.prev2, e.prev, e.prevOffset = e.prev, h, start
 }
 
-// addWeight adds the model's weight for a word or pair, at most once per message. It reports whether the model knows
-// the feature.
-func (e *extractor) addWeight(h uint64, text string) bool {
-	if e.features != nil {
-		*e.features = append(*e.features, Feature{h, text})
-		return true
-	}
-	w, slot := e.model.lookup(h)
-	if slot < 0 || e.seenWords[slot/64]&(1<<(slot%64)) != 0 {
-		return slot >= 0
-	}
-	e.seenWords[slot/64] |= 1 << (slot % 64)
-	e.wordSum += w
-	e.knownWords++
-	e.top.addWord(w, text)
-	return true
-}
-
 // addTrait adds the weight of t if present is true, at most once per message.
 func (e *extractor) addTrait(t trait, present bool) {
-	if !present || e.seenTraits[t] {
-		return
+	if present && !e.seenTraits[t] {
+		e.addNewTrait(t)
 	}
+}
+
+func (e *extractor) addNewTrait(t trait) {
 	e.seenTraits[t] = true
 	if e.features != nil {
+		e.flush() // keeps the features in order
 		*e.features = append(*e.features, Feature{uint64(t), traitDescriptions[t]})
 		return
 	}

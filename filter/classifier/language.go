@@ -18,15 +18,9 @@ type coverage struct {
 	knownPairs        int // distinct pairs of words, neither of which is a word class
 }
 
-// addWord counts a word of the body.
-func (c *coverage) addWord(word string, known bool) {
-	if len(word) < minCoverageLen && charKinds[word[0]] != charCJK {
-		return
-	}
-	c.words++
-	if known {
-		c.knownWords++
-	}
+// countsForCoverage reports whether a word of the body says something about its language.
+func countsForCoverage(word string) bool {
+	return len(word) >= minCoverageLen || charKinds[word[0]] == charCJK
 }
 
 // isKnownLanguage reports whether the model knows enough of the words to score them.

@@ -39,18 +39,25 @@ func (m Model) traitWeight(t trait) int {
 	return int(int16(uint16(m.traits[2*t]) | uint16(m.traits[2*t+1])<<8))
 }
 
-// lookup returns the weight and table slot for a word hash. The slot is -1 for an unknown word.
-func (m Model) lookup(h uint64) (weight, slot int) {
-	for i := int(h % tableSlots); ; i = (i + 1) % tableSlots {
-		e := m.table[4*i : 4*i+4]
-		entry := uint32(e[0]) | uint32(e[1])<<8 | uint32(e[2])<<16 | uint32(e[3])<<24
-		if entry == 0 {
-			return 0, -1
-		}
+// firstSlot returns the table slot at which the search for a word hash starts.
+func firstSlot(h uint64) uint { return uint(h % tableSlots) }
+
+// entry returns the content of a table slot, which is 0 if it is free.
+func (m Model) entry(slot uint) uint32 {
+	e := m.table[4*slot : 4*slot+4]
+	return uint32(e[0]) | uint32(e[1])<<8 | uint32(e[2])<<16 | uint32(e[3])<<24
+}
+
+// lookup returns the weight and table slot for a word hash. The slot is -1 for an unknown word. entry is the content
+// of the hash's first slot.
+func (m Model) lookup(h uint64, entry uint32) (weight, slot int) {
+	for i := firstSlot(h); entry != 0; entry = m.entry(i) {
 		if entry>>8 == uint32(h>>40) {
-			return int(int8(entry)), i
+			return int(int8(entry)), int(i)
 		}
+		i = (i + 1) % tableSlots
 	}
+	return 0, -1
 }
 
 // Weight is the weight of a feature. A positive value indicates spam.

@@ -1,7 +1,6 @@
 package classifier
 
 import (
-	"fmt"
 	"strings"
 )
 
@@ -77,7 +76,7 @@ func (e *extractor) reasons(spam bool, similarity, tokenScore float64) []string 
 		if b.Len() > 0 {
 			b.WriteString(", ")
 		}
-		fmt.Fprintf(&b, "'%s'", strings.Join(strings.Fields(strings.ToLower(w.text)), " "))
+		b.WriteString("'" + strings.Join(strings.Fields(strings.ToLower(w.text)), " ") + "'")
 	}
 	if b.Len() > 0 {
 		reasons = append(reasons, "words: "+b.String())

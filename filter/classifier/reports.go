@@ -42,7 +42,7 @@ func reportKind(msg *mimeparse.Summary) string {
 
 // isFromMailSystem reports whether the author is one of the addresses from which mail servers send bounces.
 func isFromMailSystem(h mimeparse.Header) bool {
-	from := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(h.Get("From")))
+	from := strings.ReplaceAll(strings.ReplaceAll(strings.ToLower(h.Get("From")), "-", ""), "_", "")
 	return strings.Contains(from, "mailerdaemon") || strings.Contains(from, "postmaster") || strings.HasSuffix(from, "<>")
 }
 

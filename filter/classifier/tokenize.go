@@ -90,47 +90,62 @@ var charKinds, lowerTable = func() (k, l [256]byte) {
 
 // tokenize adds the words of text as features. In the body, it skips quoted lines.
 func (e *extractor) tokenize(sec section, text string) {
-	e.prev, e.prev2 = 0, 0
+	e.prev, e.prev2, e.batch.text = 0, 0, text
+	defer e.flush()
 	for i := 0; i < len(text); {
-		if i == 0 || text[i-1] == '\n' {
-			if sec == sectionBody && (text[i] == '>' || text[i] == '|') {
-				e.numQuoted++
-				end := strings.IndexByte(text[i:], '\n')
-				if end < 0 {
-					return
-				}
-				i += end + 1
-				continue
+		c := text[i]
+		if (c == '>' || c == '|') && sec == sectionBody && (i == 0 || text[i-1] == '\n') {
+			e.numQuoted++
+			end := strings.IndexByte(text[i:], '\n')
+			if end < 0 {
+				return
 			}
+			i += end + 1
+			continue
 		}
-		if charKinds[text[i]] == charSeparator {
+		if charKinds[c] == charSeparator {
 			i++
 			continue
 		}
-		end, colon, at := i, 0, 0
-		for end < len(text) && charKinds[text[end]] != charSeparator {
-			if c := text[end]; c == ':' {
-				colon = end
-			} else if c == '@' {
-				at = end
-			}
-			end++
+		// Most chunks are a single word of ASCII letters, which needs only one pass.
+		end, h := i, uint64(sec)
+		for ; end < len(text) && 'a' <= text[end]|0x20 && text[end]|0x20 <= 'z'; end++ {
+			h = (h ^ uint64(text[end]|0x20)) * fnvPrime
 		}
-		switch {
-		case sec == sectionBody && colon > i && strings.HasPrefix(text[colon:end], "://"):
-			e.addFeature(sec, sec.classHash(classLink), text, i, end, true)
-		case at > i && end > at+1:
-			addr := strings.Trim(text[i+strings.IndexByte(text[i:at], ':')+1:end], "*.[]")
-			e.addTrait(textFreemail, e.isOtherFreemail(addr) && !strings.EqualFold(addr, e.replyTo))
-			e.addFeature(sec, sec.classHash(classAddress), text, i, end, true)
-		default:
-			e.tokenizeChunk(sec, text, i, end)
+		if end < len(text) && charKinds[text[end]] == charSeparator {
+			e.addWord(sec, text, i, end, 0, h)
+			i = end + 1
+		} else {
+			i = e.addChunk(sec, text, i)
 		}
 		if e.numWords >= MaxWords {
 			return
 		}
-		i = end
 	}
+}
+
+// addChunk adds the link, address or words from text[i] to the next separator, and returns the separator's offset.
+func (e *extractor) addChunk(sec section, text string, i int) int {
+	end, colon, at := i, 0, 0
+	for end < len(text) && charKinds[text[end]] != charSeparator {
+		if c := text[end]; c == ':' {
+			colon = end
+		} else if c == '@' {
+			at = end
+		}
+		end++
+	}
+	switch {
+	case sec == sectionBody && colon > i && strings.HasPrefix(text[colon:end], "://"):
+		e.addFeature(sec, sec.classHash(classLink), text, i, end, true)
+	case at > i && end > at+1:
+		addr := strings.Trim(text[i+strings.IndexByte(text[i:at], ':')+1:end], "*.[]")
+		e.addTrait(textFreemail, e.isOtherFreemail(addr) && !strings.EqualFold(addr, e.replyTo))
+		e.addFeature(sec, sec.classHash(classAddress), text, i, end, true)
+	default:
+		e.tokenizeChunk(sec, text, i, end)
+	}
+	return end
 }
 
 // tokenizeChunk adds the words in text[i:end], a chunk without separators.
@@ -201,9 +216,11 @@ func (e *extractor) addWord(sec section, text string, start, end, digits int, h 
 		h = mix(h)
 	}
 	if digits == 0 && n >= stemLen && sec == sectionBody {
-		e.addWeight(hashString(sectionStem, text[start:start+stemLen])|1<<63, "")
+		e.addWeight(hashString(sectionStem, text[start:start+stemLen]), 0, 0)
 	}
-	e.addTrait(largeSum, sec != sectionLink && isLargeSum(text, start))
+	if c := lowerTable[text[start]]; (c == '0' || c == 'm') && sec != sectionLink { // no other word is a large sum
+		e.addTrait(largeSum, isLargeSum(text, start))
+	}
 	e.addFeature(sec, h, text, start, end, class > 0)
 }
 

@@ -36,7 +36,7 @@ type TokenStore interface {
 
 // Tokens returns the tokens of a message, at most MaxTokens, for training or for undoing it.
 func Tokens(msg *mimeparse.Summary) []uint64 {
-	e := extractor{model: Base()}
+	e := extractor{model: Base(), wantTokens: true}
 	e.extract(msg)
 	tokens, _ := e.tokens.list()
 	return tokens
@@ -57,21 +57,17 @@ type minHashes struct {
 }
 
 func (m *minHashes) add(h uint64) {
-	if m.n == len(m.hashes) && h >= m.hashes[m.n-1] {
-		return
+	if m.n < len(m.hashes) || h < m.hashes[len(m.hashes)-1] {
+		m.insert(h)
 	}
-	i := m.n
-	for i > 0 && m.hashes[i-1] >= h {
-		i--
+}
+
+func (m *minHashes) insert(h uint64) {
+	if i, found := slices.BinarySearch(m.hashes[:m.n], h); !found {
+		m.n = min(m.n+1, len(m.hashes))
+		copy(m.hashes[i+1:m.n], m.hashes[i:])
+		m.hashes[i] = h
 	}
-	if i < m.n && m.hashes[i] == h {
-		return
-	}
-	m.n = min(m.n+1, len(m.hashes))
-	for j := m.n - 1; j > i; j-- {
-		m.hashes[j] = m.hashes[j-1]
-	}
-	m.hashes[i] = h
 }
 
 func (ts *tokenSet) addHost(name string) {

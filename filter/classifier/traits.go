@@ -238,7 +238,19 @@ func countKind(s string, kind byte) int {
 // isValidDate reports whether s is a date (RFC 5322, section 3.3) with a plausible time zone. A missing date counts as
 // valid, because scripts often omit it.
 func isValidDate(s string) bool {
-	t, err := mail.ParseDate(s)
+	t, err := mail.ParseDate(trimWeekday(s))
 	_, offset := t.Zone()
 	return s == "" || err == nil && t.Year() >= 1980 && max(offset, -offset) <= 14*3600
+}
+
+// trimWeekday removes the day of the week from a date. mail.ParseDate ignores it, but tries every layout without it
+// first.
+func trimWeekday(date string) string {
+	switch day, rest, _ := strings.Cut(date, ", "); day {
+	case "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun":
+		if rest != "" && charKinds[rest[0]] == charDigit {
+			return rest
+		}
+	}
+	return date
 }

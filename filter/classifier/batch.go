@@ -1,0 +1,63 @@
+package classifier
+
+// batchSize is the number of features that are looked up together.
+const batchSize = 128
+
+// batch holds the features of one text whose weights have not been added yet. The model is larger than a processor's
+// fast caches, so a lookup mostly waits for memory. The lookups of a batch wait at the same time.
+type batch struct {
+	text     string
+	n        int
+	features [batchSize]pendingFeature
+}
+
+// pendingFeature is a word or pair in a batch.
+type pendingFeature struct {
+	hash       uint64
+	start, end int32  // its position in batch.text; both 0 if it cannot be displayed
+	entry      uint32 // the content of its first table slot
+	// What it adds to the extractor's coverage if the model knows it: 1 or 0.
+	coverageWord, coveragePair uint8
+}
+
+// addWeight schedules adding the model's weight for a word or pair. The text must end with a call of flush.
+func (e *extractor) addWeight(h uint64, start, end int) *pendingFeature {
+	b := &e.batch
+	if b.n == batchSize {
+		e.flush()
+	}
+	f := &b.features[b.n]
+	*f = pendingFeature{hash: h | wordBit, start: int32(start), end: int32(end)}
+	b.n++
+	return f
+}
+
+// flush adds the weights of the pending features, each at most once per message.
+func (e *extractor) flush() {
+	text, pending := e.batch.text, e.batch.features[:e.batch.n]
+	e.batch.n = 0
+	if e.features != nil {
+		for _, f := range pending {
+			*e.features = append(*e.features, Feature{f.hash, text[f.start:f.end]})
+		}
+		return
+	}
+	for i := range pending {
+		pending[i].entry = e.model.entry(firstSlot(pending[i].hash))
+	}
+	for i := range pending {
+		f := &pending[i]
+		w, slot := e.model.lookup(f.hash, f.entry)
+		if slot < 0 {
+			continue
+		}
+		e.coverage.knownWords += int(f.coverageWord)
+		if seen, bit := &e.seenWords[uint(slot)/64], uint64(1)<<(uint(slot)%64); *seen&bit == 0 {
+			*seen |= bit
+			e.coverage.knownPairs += int(f.coveragePair)
+			e.wordSum += w
+			e.knownWords++
+			e.top.addWord(w, text[f.start:f.end])
+		}
+	}
+}
