@@ -68,6 +68,15 @@ func messageOfSize(size int) string {
 	return sampleHeader + strings.Repeat(prose, (size-len(sampleHeader))/len(prose)+1)
 }
 
+// alternativeMessage returns a 4 KiB message that has its text both as plain text and as HTML.
+func alternativeMessage() string {
+	header, text, _ := strings.Cut(messageOfSize(2<<10), "\r\n\r\n")
+	return strings.Replace(header, "text/plain; charset=utf-8", "multipart/alternative; boundary=part", 1) +
+		"\r\n\r\n--part\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n" + text +
+		"--part\r\nContent-Type: text/html; charset=utf-8\r\n\r\n<html><body><p>" + strings.ReplaceAll(text, "\r\n\r\n", "</p>\r\n<p>") +
+		"</p></body></html>\r\n--part--\r\n"
+}
+
 type nopLogger struct{}
 
 func (nopLogger) Infof(string, ...any)      {}
@@ -123,6 +132,7 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 var (
 	sampleClient = policy.Client{Addr: netip.MustParseAddrPort("192.0.2.7:25"), Helo: "mail.shop.example", From: "anna@shop.example"}
 	jansen       = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen", Filtered: true}, Domain: &directory.Domain{Name: "jansen.example", Login: "jansen"}}
+	smit         = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "smit"}, Domain: &directory.Domain{Name: "smit.example", Login: "smit"}}
 )
 
 // receivedMessage wraps s as a message whose first header was added by the SMTP server.
@@ -143,6 +153,14 @@ func runChain(tb testing.TB, f *Filter, msg policy.Message) policy.Outcome {
 		tb.Fatal(err)
 	}
 	return out[0]
+}
+
+// runUnfiltered runs the checks that apply to the envelope of a message for an account without filtering.
+func runUnfiltered(tb testing.TB, f *Filter) {
+	tx := f.Begin(sampleClient)
+	if err := errors.Join(tx.CheckSender(tb.Context()), tx.CheckRecipient(tb.Context(), "info@smit.example", smit)); err != nil || tx.NeedsScan() {
+		tb.Fatalf("needs a scan: %t; error: %v", tx.NeedsScan(), err)
+	}
 }
 
 func TestMessagePassesWholeChain(t *testing.T) {
@@ -299,6 +317,9 @@ func BenchmarkChain(b *testing.B) {
 	}
 	run("all", func() { runChain(b, f, plain) })
 	run("all/signed", func() { runChain(b, f, receivedMessage(signed)) })
+	alternative := receivedMessage(alternativeMessage())
+	run("all/HTML", func() { runChain(b, f, alternative) })
+	run("unfiltered", func() { runUnfiltered(b, f) })
 
 	tx := f.Begin(sampleClient)
 	run("at MAIL", func() { tx.CheckSender(ctx) })

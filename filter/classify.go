@@ -37,33 +37,15 @@ func (sc *messageScan) classify(context.Context) {
 
 // classifyFor scores the message using the training data of the provider and of one account.
 func (sc *messageScan) classifyFor(login mail.Login) policy.Finding {
-	v := classifier.Classify(&sc.view, trainingData{sc.filter.recorder, login})
+	c, ok := sc.filter.classifiers.Get().(*classifier.Classifier)
+	if !ok {
+		c = new(classifier.Classifier)
+	}
+	defer sc.filter.classifiers.Put(c)
+	v := c.Classify(&sc.view, sc.filter.recorder.trainingOf("", login))
 	score := neutralScore + spamScale*v.Score
 	if v.Score < 0 {
 		score = neutralScore + hamScale*v.Score
 	}
 	return policy.Finding{Stage: "words", Score: score, Note: strings.Join(v.Reasons, ", ")}
-}
-
-// trainingData combines the token counts trained by an account and by the provider.
-type trainingData struct {
-	recorder *Recorder
-	login    mail.Login
-}
-
-var _ classifier.TokenStore = trainingData{}
-
-// Counts implements classifier.TokenStore. Unreadable counts are treated as zero, so the built-in model still
-// applies.
-func (t trainingData) Counts(features []uint64, counts []classifier.Count) {
-	for _, login := range []mail.Login{"", t.login} {
-		trained, err := t.recorder.TokenCounts(login, features)
-		if err != nil {
-			continue
-		}
-		for i, n := range trained {
-			counts[i].Spam += n.Spam
-			counts[i].Ham += n.Ham
-		}
-	}
 }

@@ -35,6 +35,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -109,6 +110,10 @@ type Filter struct {
 	unlisted       retryTable // by unlistedKey
 	harvestLog     harvestLog
 	rulesCache     rulesCache
+	listEnforced   stateCache[policy.Scope, bool]        // see policy.Reader.ListEnforced
+	ownDomains     stateCache[mail.Login, []mail.Domain] // each account's first maxOwnDomains domains
+	parsers        sync.Pool                             // of *mimeparse.Message
+	classifiers    sync.Pool                             // of *classifier.Classifier
 	connLimiter    *RateLimiter
 	messageLimiter *RateLimiter
 	pushResults    chan pushResult
@@ -134,6 +139,7 @@ func New(c Config, d Deps) (*Filter, error) {
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	f.senders = newSenderStore(f.recorder)
+	f.listEnforced.limit, f.ownDomains.limit = maxCachedRules, maxCachedDomainLists
 	var err error
 	if f.dnsbl, err = probe.NewDNSBL(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err

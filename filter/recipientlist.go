@@ -27,7 +27,8 @@ type ListSync interface {
 // checkRecipientList applies recipients=listed to mail that is not filtered. It never contacts the
 // customer's server. An empty list or a damaged setting rejects no recipient.
 func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) error {
-	enforced, err := tx.filter.deps.Policy.ListEnforced(policy.Scope{Login: rcpt.account.Login, Domain: rcpt.domain})
+	f := tx.filter
+	enforced, err := f.listEnforced.get(f.deps.Version(), policy.Scope{Login: rcpt.account.Login, Domain: rcpt.domain}, f.deps.Policy.ListEnforced)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}

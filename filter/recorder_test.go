@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
@@ -300,10 +301,11 @@ func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 		}
 		formatCounts := func(login mail.Login, features ...uint64) (out string) {
 			t.Helper()
-			counts, err := rec.TokenCounts(login, features)
-			if err != nil {
-				t.Fatal(err)
+			store, counts := rec.trainingOf(login), make([]classifier.Count, len(features))
+			if store == nil {
+				return ""
 			}
+			store.Counts(features, counts)
 			for i, y := range counts {
 				out += fmt.Sprint(i, ":", y.Spam, "/", y.Ham, " ")
 			}

@@ -3,11 +3,13 @@ package filter
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -26,12 +28,14 @@ type messageScan struct {
 	findings       []policy.Finding    // apply to all recipients
 	rcptFindings   [][]policy.Finding  // indexed like Transaction.rcpts
 	auth           msgauth.Report
-	verifiedAuthor mail.Address // the only author, if authenticated; set by scoreSender
-	scannerHeaders []string     // headers that scanners asked to prepend
-	outbound       bool         // the message is a customer's outbound mail
-	scannerScore   scannerScore // the contribution of Rspamd
-	domainListed   bool         // a domain blocklist has matched
-	err            error        // set if no verdict is possible now
+	verifiedAuthor mail.Address        // the only author, if authenticated; set by scoreSender
+	reputation     *learned.Reputation // of verifiedAuthor's domain; nil until it is read
+	parsedAuthors  []mimeparse.Address // see authors
+	scannerHeaders []string            // headers that scanners asked to prepend
+	outbound       bool                // the message is a customer's outbound mail
+	scannerScore   scannerScore        // the contribution of Rspamd
+	domainListed   bool                // a domain blocklist has matched
+	err            error               // set if no verdict is possible now
 }
 
 // runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that
@@ -57,7 +61,7 @@ func (sc *messageScan) runStage(name string, run func()) {
 // parse parses the message as a mail client would, in both modes if it is ambiguous.
 func (sc *messageScan) parse(context.Context) {
 	for _, mode := range []mimeparse.Mode{mimeparse.Primary, mimeparse.Alternate} {
-		v, err := mimeparse.Summarize(sc.msg.Open(), mode)
+		v, err := sc.filter.summarize(sc.msg.Open(), mode)
 		if err != nil {
 			sc.err = fmt.Errorf("read the message: %w", err)
 			return
@@ -67,6 +71,26 @@ func (sc *messageScan) parse(context.Context) {
 		}
 	}
 	sc.view = sc.views[0]
+}
+
+// summarize is like mimeparse.Summarize, but reuses the buffers of an earlier message.
+func (f *Filter) summarize(r io.Reader, mode mimeparse.Mode) (mimeparse.Summary, error) {
+	m, ok := f.parsers.Get().(*mimeparse.Message)
+	if ok {
+		m.Reset(r, mode)
+	} else {
+		m = mimeparse.Open(r, mode)
+	}
+	defer f.parsers.Put(m)
+	return m.Summarize()
+}
+
+// findingsFor returns the findings that apply to recipient i. The caller must not modify them.
+func (sc *messageScan) findingsFor(i int) []policy.Finding {
+	if len(sc.findings) == 0 {
+		return sc.rcptFindings[i]
+	}
+	return slices.Concat(sc.findings, sc.rcptFindings[i])
 }
 
 func (sc *messageScan) addFinding(f policy.Finding) { sc.findings = append(sc.findings, f) }
@@ -180,7 +204,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
 		o := &out[i]
-		rules, findings := rcpt.rules, append(slices.Clip(sc.findings), sc.rcptFindings[i]...)
+		rules, findings := rcpt.rules, sc.findingsFor(i)
 		switch {
 		case rules == nil && len(sc.rcptFindings[i]) == 0:
 			continue
@@ -228,7 +252,7 @@ func (sc *messageScan) noteSignals(outcomes []policy.Outcome) {
 		if outcomes[i].Verdict != policy.Accept || outcomes[i].Reason != "" || sc.rcpts[i].rules == nil {
 			continue
 		}
-		findings := slices.Concat(sc.findings, sc.rcptFindings[i])
+		findings := sc.findingsFor(i)
 		signals := policy.Signals(findings)
 		if len(signals) < 2 || slices.ContainsFunc(findings, func(f policy.Finding) bool { return f.Class == policy.Allowed && !f.TempError }) {
 			continue // the signals of an allowlisted sender do not count
@@ -278,10 +302,14 @@ func (sc *messageScan) prependLimit() int {
 	return min(spool.MaxPrependBytes, maxPrependBytes/copies)
 }
 
+// typicalSummaryBytes is the size of a summary header without a reason, rounded up.
+const typicalSummaryBytes = 192
+
 // buildHeaders sets the headers to prepend to a recipient's copy. Headers requested by scanners are included only
 // if they still fit within limit.
 func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int, spam bool) {
 	var b strings.Builder
+	b.Grow(typicalSummaryBytes + len(sc.auth.Header))
 	if key != nil {
 		h := sc.view.Header
 		b.WriteString(policy.Summary{Verdict: min(o.Verdict, policy.Quarantine), Score: o.Score, Node: sc.filter.deps.Node, At: sc.filter.deps.Now(), Reason: o.Reason, Domain: rcpt.domain, Category: o.Category}.

@@ -41,17 +41,23 @@ type cachedLookup[V any] struct {
 	expires time.Time
 }
 
-func (c *lookupCache[K, V]) get(ctx context.Context, key K, lookup func(context.Context, K) V) V {
+// cached returns the result for key, and whether it is current.
+func (c *lookupCache[K, V]) cached(key K) (V, bool) {
 	c.mu.Lock()
 	e := c.entries[key]
 	c.mu.Unlock()
-	if time.Now().Before(e.expires) {
-		return e.value
+	return e.value, time.Now().Before(e.expires)
+}
+
+func (c *lookupCache[K, V]) get(ctx context.Context, key K, lookup func(context.Context, K) V) V {
+	if v, ok := c.cached(key); ok {
+		return v
 	}
 	ctx, cancel := context.WithTimeout(ctx, senderDNSTimeout)
 	defer cancel()
 	var failed V
-	if e = (cachedLookup[V]{lookup(ctx, key), time.Now().Add(lookupTTL)}); e.value == failed {
+	e := cachedLookup[V]{lookup(ctx, key), time.Now().Add(lookupTTL)}
+	if e.value == failed {
 		e.expires = time.Now().Add(failedLookupTTL)
 	}
 	c.mu.Lock()

@@ -50,7 +50,7 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 		}
 		voted[rcpt.account.Login] = true
 		score, abstained := 0.0, false // a low score in an unknown language does not show that a message is wanted
-		for _, f := range slices.Concat(sc.findings, sc.rcptFindings[i]) {
+		for _, f := range sc.findingsFor(i) {
 			if f.Class == policy.Scored && f.Stage != sender.Stage && f.Score != scannerAllowScore {
 				score, abstained = score+f.Score, abstained || strings.Contains(f.Note, classifier.UnknownLanguage)
 			}
@@ -64,16 +64,31 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 		default:
 			continue
 		}
-		sc.filter.senders.vote(vote)
+		if sc.mayCount(vote) {
+			sc.filter.senders.vote(vote)
+		}
 	}
+}
+
+// mayCount reports whether a vote would change the reputation as it was when the message was scored. Most votes do not,
+// because each account has only a few a day.
+func (sc *messageScan) mayCount(v learned.Vote) bool {
+	if sc.reputation == nil {
+		return true
+	}
+	_, counts := sc.reputation.With(v, sc.filter.deps.Now())
+	return counts
 }
 
 // mayBeReplayed reports whether somebody else may have sent the author's message to this recipient. A DKIM signature
 // stays valid wherever a copy is sent (RFC 6376 section 8.6), but it covers the To header.
 func (sc *messageScan) mayBeReplayed(rcpt *recipient) bool {
+	if sc.auth.DMARC.Authors[0].SPF {
+		return false
+	}
 	h := sc.view.Header
 	addressed := len(h.All("To")) == 1 && slices.ContainsFunc(h.Addresses("To"), func(a mimeparse.Address) bool { return a.Domain() == string(rcpt.addr.Domain()) })
-	return !addressed && !sc.auth.DMARC.Authors[0].SPF
+	return !addressed
 }
 
 // learnCorrespondents records the recipients of a message that a user of a filtered account has written. Mail whose

@@ -19,6 +19,9 @@ import (
 // maxOwnDomains is the number of an account's domains, besides the recipient's, that are checked for look-alikes.
 const maxOwnDomains = 20
 
+// maxCachedDomainLists limits the cache of accounts' domains to about 8 MB.
+const maxCachedDomainLists = 8192
+
 // scoreSender adds the signals of package sender for each recipient (guarantee F20).
 func (sc *messageScan) scoreSender(ctx context.Context) {
 	common := sender.Facts{Auth: sc.auth, Author: soleAuthor(sc.authors()), Helo: sc.client.Helo}
@@ -87,14 +90,25 @@ func (sc *messageScan) lookUpSender(ctx context.Context, f *sender.Facts) {
 		})
 	}
 	dns, envelope, author := sc.config.senderDNS, sc.client.From.Domain(), f.Author.Domain()
+	lookUpDomain := func(result *sender.Domain, name mail.Domain) {
+		if status, ok := dns.domains.cached(name); ok {
+			*result = sender.Domain{Name: name, Status: status}
+		} else {
+			start(func() { *result = dns.domain(ctx, name) })
+		}
+	}
 	if f.Client.IsValid() && !(spfFailed && dmarcFailed) {
-		start(func() { f.Reverse = dns.reverse(ctx, f.Client) })
+		if reverse, ok := dns.clients.cached(f.Client); ok {
+			f.Reverse = reverse
+		} else {
+			start(func() { f.Reverse = dns.reverse(ctx, f.Client) })
+		}
 	}
 	if isDNSName(envelope) && !spfFailed && !(dmarcFailed && author == envelope) {
-		start(func() { f.EnvelopeDomain = dns.domain(ctx, envelope) })
+		lookUpDomain(&f.EnvelopeDomain, envelope)
 	}
 	if isDNSName(author) && author != envelope && !f.Authenticated && !dmarcFailed {
-		start(func() { f.AuthorDomain = dns.domain(ctx, author) })
+		lookUpDomain(&f.AuthorDomain, author)
 	}
 	wg.Wait()
 	if f.EnvelopeDomain.Status == sender.DomainMissing && sc.auth.SPF.Result != msgauth.None {
@@ -122,6 +136,7 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 		if rep, err = sc.filter.senders.reputation(domain); err != nil {
 			return err
 		}
+		sc.reputation = &rep
 		f.Reputation = rep.For(login, rcpt.account.Created, sc.filter.deps.Now())
 	}
 	f.Lookalike, err = sc.findLookalike(rcpt)
@@ -130,11 +145,16 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 
 // findLookalike returns the author domain that most resembles a domain of the recipient's account.
 func (sc *messageScan) findLookalike(rcpt *recipient) (best sender.Lookalike, err error) {
-	own, err := sc.filter.deps.Directory.DomainNames(rcpt.account.Login, maxOwnDomains)
+	deps := &sc.filter.deps
+	own, err := sc.filter.ownDomains.get(deps.Version(), rcpt.account.Login, func(login mail.Login) ([]mail.Domain, error) {
+		return deps.Directory.DomainNames(login, maxOwnDomains)
+	})
 	if err != nil {
 		return best, err
 	}
-	own = append([]mail.Domain{rcpt.domain}, own...)
+	if len(own) == 0 || own[0] != rcpt.domain { // the recipient's domain wins a tie
+		own = append([]mail.Domain{rcpt.domain}, own...)
+	}
 	for _, a := range sc.auth.DMARC.Authors {
 		l := sender.FindLookalike(a.Domain, own)
 		if l.Likeness <= best.Likeness {

@@ -76,17 +76,20 @@ func (sc *messageScan) isFrom(ctx context.Context, domain mail.Domain) (authenti
 }
 
 // authors returns every address that a mail client might show as the author, under any interpretation of the
-// message.
-func (sc *messageScan) authors() (all []mimeparse.Address) {
+// message. The caller must not modify the result.
+func (sc *messageScan) authors() []mimeparse.Address {
+	if sc.parsedAuthors != nil {
+		return sc.parsedAuthors
+	}
 	for i := range sc.views {
 		h := sc.views[i].Header
 		from := h.Addresses("From")
 		if len(from) == 0 { // mail clients then show Sender
 			from = h.Addresses("Sender")
 		}
-		all = append(all, from...)
+		sc.parsedAuthors = append(sc.parsedAuthors, from...)
 	}
-	return all
+	return sc.parsedAuthors
 }
 
 // maxAuthors is the maximum number of authors matched against the lists. No reader would take in more.

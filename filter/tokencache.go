@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -29,23 +30,39 @@ type tokenEntry struct {
 	lastUsed uint64 // tokenCache.clock at the last use
 }
 
-// TokenCount is the number of spam and ham training messages that contained a feature.
-type TokenCount struct{ Spam, Ham uint32 }
+// trainingData combines the token counts of several cache entries.
+type trainingData []*tokenEntry
 
-// TokenCounts returns an account's training counts for each feature, in order. An empty login selects the
-// provider's. The result is nil if there is no training data.
-func (rec *Recorder) TokenCounts(login mail.Login, features []uint64) ([]TokenCount, error) {
-	e, err := rec.loadTokens(login)
-	if e == nil || err != nil {
-		return nil, err
+// trainingOf returns the combined training data of accounts, or nil if there is none. An empty login selects the
+// provider's. Unreadable data is left out, so the built-in model still applies.
+func (rec *Recorder) trainingOf(logins ...mail.Login) classifier.TokenStore {
+	var t trainingData
+	for _, login := range logins {
+		if e, err := rec.loadTokens(login); e != nil && err == nil {
+			t = append(t, e)
+		}
 	}
+	if t == nil {
+		return nil
+	}
+	return t
+}
+
+// Counts implements classifier.TokenStore.
+func (t trainingData) Counts(tokens []uint64, counts []classifier.Count) {
+	for _, e := range t {
+		e.addCounts(tokens, counts)
+	}
+}
+
+func (e *tokenEntry) addCounts(tokens []uint64, counts []classifier.Count) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
-	out := make([]TokenCount, len(features))
-	for i, f := range features {
-		out[i].Spam, out[i].Ham = e.tokens.Count(f)
+	for i, token := range tokens {
+		spam, ham := e.tokens.Count(token)
+		counts[i].Spam += spam
+		counts[i].Ham += ham
 	}
-	return out, nil
 }
 
 // loadTokens returns an account's cache entry, synchronized with the state store. It returns nil if there is no

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"regexp"
 	"slices"
@@ -41,7 +40,7 @@ func Signals(findings []Finding) (signals []Signal) {
 			continue
 		}
 		note := strings.Map(func(r rune) rune { // brackets are reserved for the points
-			if strings.ContainsRune("()[]", r) {
+			if r == '(' || r == ')' || r == '[' || r == ']' {
 				return -1
 			}
 			return r
@@ -49,6 +48,9 @@ func Signals(findings []Finding) (signals []Signal) {
 		name, detail, _ := strings.Cut(note, ": ")
 		if f.Stage == "words" {
 			name, detail = ContentSignal, note
+		}
+		if signals == nil {
+			signals = make([]Signal, 0, len(findings))
 		}
 		signals = append(signals, Signal{cmp.Or(name, f.Stage), detail, points})
 	}
@@ -61,16 +63,19 @@ func FormatSignals(signals []Signal) string {
 	signals = slices.Clone(signals)
 	slices.SortStableFunc(signals, func(a, b Signal) int { return cmp.Compare(b.Points, a.Points) })
 	for limit := maxSignalsText; ; limit -= minDetail / 2 {
-		var parts []string
-		for _, s := range signals {
-			text := shorten(s.Name, maxSignalName)
-			if s.Detail != "" && limit >= minDetail {
-				text += ": " + shorten(s.Detail, limit)
+		text := make([]byte, 0, maxSignalsText)
+		for i, s := range signals {
+			if i > 0 {
+				text = append(text, ", "...)
 			}
-			parts = append(parts, fmt.Sprintf("%s (%.1f)", text, s.Points))
+			text = append(text, shorten(s.Name, maxSignalName)...)
+			if s.Detail != "" && limit >= minDetail {
+				text = append(append(text, ": "...), shorten(s.Detail, limit)...)
+			}
+			text = append(strconv.AppendFloat(append(text, " ("...), s.Points, 'f', 1, 64), ')')
 		}
-		if text := strings.Join(parts, ", "); len(text) <= maxSignalsText {
-			return text
+		if len(text) <= maxSignalsText {
+			return string(text)
 		}
 		if limit < minDetail {
 			weakest := slices.MinFunc(signals, func(a, b Signal) int { return cmp.Compare(math.Abs(a.Points), math.Abs(b.Points)) })

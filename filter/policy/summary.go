@@ -4,7 +4,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
-	"fmt"
 	"mime"
 	"strconv"
 	"strings"
@@ -73,11 +72,14 @@ func (s Summary) Header(key Key, id MessageIdentity) string {
 
 // sign returns the HMAC of the parameters and the message identity. The human-readable comment is not signed.
 func sign(secret []byte, params string, id MessageIdentity) string {
-	h := hmac.New(sha256.New, secret)
+	text := make([]byte, 0, 320)
 	for _, part := range []string{params, id.MessageID, id.Date, id.From} {
 		normalized := strings.Join(strings.Fields(part), " ")
-		fmt.Fprintf(h, "%d:%s,", len(normalized), normalized)
+		text = append(strconv.AppendInt(text, int64(len(normalized)), 10), ':')
+		text = append(append(text, normalized...), ',')
 	}
+	h := hmac.New(sha256.New, secret)
+	h.Write(text)
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:signatureBytes])
 }
 
@@ -90,7 +92,7 @@ const (
 // sanitizeToken replaces the characters that could end a parameter value with underscores.
 func sanitizeToken(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r <= ' ' || r > '~' || strings.ContainsRune(";()=\\\"", r) {
+		if r <= ' ' || r > '~' || r == ';' || r == '(' || r == ')' || r == '=' || r == '\\' || r == '"' {
 			return '_'
 		}
 		return r
@@ -103,10 +105,13 @@ const (
 	maxLineLen = 76  // lines are folded at this length if a word boundary allows it
 )
 
+// commentReplacer replaces the characters that are special in a comment, and the separator in file paths.
+var commentReplacer = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", "/")
+
 // formatComment converts untrusted text to the content of a header comment, folded if necessary. Non-ASCII text
 // becomes encoded words (RFC 2047 section 5), so that mail clients can display it.
 func formatComment(s string) string {
-	s = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", "/").Replace(truncateMiddle(strings.ToValidUTF8(s, "?"), maxComment))
+	s = commentReplacer.Replace(truncateMiddle(strings.ToValidUTF8(s, "?"), maxComment))
 	var b strings.Builder
 	line := len("\t(")
 	write := func(word string) {

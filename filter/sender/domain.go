@@ -53,12 +53,6 @@ func Organization(d mail.Domain) mail.Domain {
 	return mail.Domain(org)
 }
 
-// splitOrganization returns the first label of the organizational domain, and the public suffix that follows it.
-func splitOrganization(d mail.Domain) (name, suffix string) {
-	name, suffix, _ = strings.Cut(string(Organization(d)), ".")
-	return name, suffix
-}
-
 // Mailbox providers at which anybody can get an address. Those in sharedNames have a domain in many countries.
 var (
 	sharedNames   = strings.Fields("aol gmx hotmail live outlook yahoo yandex")
@@ -71,7 +65,9 @@ var (
 
 // IsShared reports whether d belongs to a well-known public mailbox provider. One user's mail says nothing about the
 // others, so such a domain has no reputation.
-func IsShared(d mail.Domain) bool {
-	name, _ := splitOrganization(d)
-	return slices.Contains(sharedNames, name) || slices.Contains(sharedDomains, string(Organization(d)))
+func IsShared(d mail.Domain) bool { return isSharedOrganization(Organization(d)) }
+
+func isSharedOrganization(org mail.Domain) bool {
+	name, _, _ := strings.Cut(string(org), ".")
+	return slices.Contains(sharedNames, name) || slices.Contains(sharedDomains, string(org))
 }

@@ -1,7 +1,6 @@
 package sender
 
 import (
-	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -40,39 +39,61 @@ const (
 // belongs to the same organization as any of them.
 func FindLookalike(d mail.Domain, own []mail.Domain) (best Lookalike) {
 	org := Organization(d)
-	if IsShared(d) || slices.ContainsFunc(own, func(o mail.Domain) bool { return Organization(o) == org }) {
+	if isSharedOrganization(org) {
 		return best
 	}
+	forms := formsOf(d, org)
 	for _, o := range own {
-		if l := compare(d, Organization(o)); l > best.Likeness {
-			best = Lookalike{l, d, Organization(o)}
+		ownOrg := Organization(o)
+		if ownOrg == org {
+			return Lookalike{}
+		}
+		if l := compare(forms, formsOf(ownOrg, ownOrg)); l > best.Likeness {
+			best = Lookalike{l, d, ownOrg}
 		}
 	}
 	return best
 }
 
+// domainForms holds the forms in which a domain is compared.
+type domainForms struct {
+	dotted       string // the whole domain between dots, and with dots for hyphens
+	name, suffix string // the organization's first label in Unicode, and the public suffix that follows it
+
+	latin, skeleton           string // of name
+	plainLatin, plainSkeleton string // of name without accents
+}
+
+// formsOf returns the forms of d, whose organizational domain is org.
+func formsOf(d, org mail.Domain) domainForms {
+	label, suffix, _ := strings.Cut(string(org), ".")
+	f := domainForms{dotted: "." + strings.ReplaceAll(string(d), "-", ".") + ".", name: toUnicode(label), suffix: suffix}
+	f.latin = strings.Map(toLatin, f.name)
+	f.skeleton = skeleton(f.latin)
+	f.plainLatin, f.plainSkeleton = f.latin, f.skeleton
+	if plain := stripAccents(f.name); plain != f.name {
+		f.plainLatin = strings.Map(toLatin, plain)
+		f.plainSkeleton = skeleton(f.plainLatin)
+	}
+	return f
+}
+
 // compare returns the likeness of d to the organizational domain own.
-func compare(d, own mail.Domain) Likeness {
-	label, suffix := splitOrganization(d)
-	ownLabel, ownSuffix := splitOrganization(own)
-	name, ownName := toUnicode(label), toUnicode(ownLabel)
-	length := utf8.RuneCountInString(ownName)
+func compare(d, own domainForms) Likeness {
+	length := utf8.RuneCountInString(own.name)
 	switch {
-	case name != ownName && strings.Map(toLatin, name) == strings.Map(toLatin, ownName):
+	case d.name != own.name && d.latin == own.latin:
 		return Confusable
 	case length < minNameLen:
 		return Unlike
-	case name == ownName && isGenericTLD(ownSuffix) && isOneEditApart(suffix, ownSuffix): // .co for .com, but not .be for .de
+	case d.name == own.name && isGenericTLD(own.suffix) && isOneEditApart(d.suffix, own.suffix): // .co for .com, but not .be for .de
 		return Similar
-	case name == ownName:
+	case d.name == own.name:
 		return OtherSuffix
-	case skeleton(name) == skeleton(ownName):
+	case d.skeleton == own.skeleton:
 		return Confusable
-	}
-	plain, ownPlain := stripAccents(name), stripAccents(ownName)
-	dotted := func(d mail.Domain) string { return "." + strings.ReplaceAll(string(d), "-", ".") + "." }
-	if skeleton(plain) == skeleton(ownPlain) || strings.Contains(dotted(d), dotted(own)) ||
-		length >= minTypoLen && isOneEditApart(strings.Map(toLatin, plain), strings.Map(toLatin, ownPlain)) {
+	case d.plainSkeleton == own.plainSkeleton, strings.Contains(d.dotted, own.dotted),
+		length >= minTypoLen && isOneEditApart(d.plainLatin, own.plainLatin):
 		return Similar
 	}
 	return Unlike
@@ -112,9 +133,8 @@ func toLatin(r rune) rune {
 }
 
 // skeleton returns a form of name that is equal for names that look the same, in the manner of Unicode TS 39
-// section 4.
+// section 4. name must have been mapped with toLatin.
 func skeleton(name string) string {
-	name = strings.Map(toLatin, name)
 	for _, pair := range [][2]string{{"m", "rn"}, {"w", "vv"}, {"0", "o"}, {"1", "l"}} {
 		name = strings.ReplaceAll(name, pair[0], pair[1])
 	}
@@ -123,7 +143,7 @@ func skeleton(name string) string {
 
 func stripAccents(name string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.Is(unicode.Mn, r) {
+		if r >= utf8.RuneSelf && unicode.Is(unicode.Mn, r) {
 			return -1
 		}
 		return r

@@ -45,13 +45,20 @@ type Facts struct {
 
 // Score returns a finding for each signal that applies, in the order of the tables.
 func Score(f *Facts) []policy.Finding {
-	return slices.Concat(evaluate(credits, f), limitSum(evaluate(faults, f), maxFaultPoints), evaluate(identities, f))
+	findings := evaluate(make([]policy.Finding, 0, len(credits)+1), credits, f)
+	firstFault := len(findings)
+	findings = evaluate(findings, faults, f)
+	limitSum(findings[firstFault:], maxFaultPoints)
+	return evaluate(findings, identities, f)
 }
 
-// evaluate returns a finding for each of the signals that applies, with its points rounded to tenths.
-func evaluate(signals []signal, f *Facts) (findings []policy.Finding) {
+// evaluate appends a finding for each of the signals that applies, with its points rounded to tenths.
+func evaluate(findings []policy.Finding, signals []signal, f *Facts) []policy.Finding {
 	for _, s := range signals {
 		weight, detail := s.test(f)
+		if weight == 0 {
+			continue
+		}
 		points := math.Round(s.points*weight*10) / 10
 		if points == 0 {
 			continue
@@ -66,7 +73,7 @@ func evaluate(signals []signal, f *Facts) (findings []policy.Finding) {
 }
 
 // limitSum reduces the points of the findings in proportion if their sum exceeds limit. It rounds them down to tenths.
-func limitSum(findings []policy.Finding, limit float64) []policy.Finding {
+func limitSum(findings []policy.Finding, limit float64) {
 	tenths, limitTenths := 0.0, math.Round(limit*10) // whole numbers, so that the sum is exact
 	for _, f := range findings {
 		tenths += math.Round(f.Score * 10)
@@ -76,7 +83,6 @@ func limitSum(findings []policy.Finding, limit float64) []policy.Finding {
 			findings[i].Score = math.Floor(math.Round(findings[i].Score*10)*limitTenths/tenths) / 10
 		}
 	}
-	return findings
 }
 
 // Names returns the names of all signals.

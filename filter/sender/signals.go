@@ -109,7 +109,10 @@ func unauthenticated(f *Facts) (float64, string) {
 
 func reverseStatus(status ReverseStatus) signalTest {
 	return func(f *Facts) (float64, string) {
-		return when(f.hasReverse(status), f.Client.String())
+		if !f.hasReverse(status) {
+			return 0, ""
+		}
+		return 1, f.Client.String()
 	}
 }
 
@@ -160,16 +163,19 @@ func domainStatus(status DomainStatus) signalTest {
 
 func likeness(l Likeness) signalTest {
 	return func(f *Facts) (float64, string) {
-		return when(f.Lookalike.Likeness == l, f.Lookalike.Domain+" ~ "+f.Lookalike.Own)
+		if f.Lookalike.Likeness != l {
+			return 0, ""
+		}
+		return 1, string(f.Lookalike.Domain + " ~ " + f.Lookalike.Own)
 	}
 }
 
 func reputation(sign float64) signalTest {
 	return func(f *Facts) (float64, string) {
-		if !f.Authenticated {
+		if !f.Authenticated || sign*f.Reputation <= 0 {
 			return 0, ""
 		}
-		return min(max(sign*f.Reputation, 0), 1), string(Organization(f.Author.Domain()))
+		return min(sign*f.Reputation, 1), string(Organization(f.Author.Domain()))
 	}
 }
 

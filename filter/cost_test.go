@@ -1,0 +1,106 @@
+package filter
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+	"strings"
+	"testing"
+
+	"bsmtpd/filter/classifier"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/test/tier"
+)
+
+// allocations returns the average number of objects and bytes that a call of do allocates once its caches are warm.
+func allocations(do func()) (objects, bytes uint64) {
+	const runs = 100
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // a sync.Pool has a cache for each processor
+	do()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range runs {
+		do()
+	}
+	runtime.ReadMemStats(&after)
+	return (after.Mallocs - before.Mallocs) / runs, (after.TotalAlloc - before.TotalAlloc) / runs
+}
+
+func TestChainAllocatesLittle(t *testing.T) {
+	tier.NoRace(t)
+	f, signed := newWarmFilter(t)
+	chain := func(data string) func() {
+		msg := receivedMessage(data)
+		return func() { runChain(t, f, msg) }
+	}
+	for _, c := range []struct {
+		name           string
+		do             func()
+		objects, bytes uint64
+	}{
+		{"unfiltered", func() { runUnfiltered(t, f) }, 10, 1 << 10},
+		{"plain text", chain(messageOfSize(4 << 10)), 230, 23 << 10},
+		{"HTML", chain(alternativeMessage()), 255, 31 << 10},
+		{"signed", chain(signed), 295, 32 << 10},
+	} {
+		if objects, bytes := allocations(c.do); objects > c.objects || bytes > c.bytes {
+			t.Errorf("%s: %d allocations of %d bytes in total, want at most %d of %d bytes", c.name, objects, bytes, c.objects, c.bytes)
+		}
+	}
+}
+
+// The parser and the classifier are reused, and must keep nothing of the previous message.
+func TestResultsDoNotDependOnEarlierMail(t *testing.T) {
+	spam := sampleHeader + strings.Repeat("> quoted\r\nWIN $4,500,000 now! http://192.0.2.1/%41\r\n", 2000)
+	var f Filter
+	var c classifier.Classifier
+	var got, want []any
+	for _, data := range []string{alternativeMessage(), spam, messageOfSize(20 << 10), alternativeMessage()} {
+		reused, err := f.summarize(strings.NewReader(data), mimeparse.Primary)
+		fresh, freshErr := mimeparse.Summarize(strings.NewReader(data), mimeparse.Primary)
+		got = append(got, reused, err, c.Classify(&reused, nil))
+		want = append(want, fresh, freshErr, classifier.Classify(&fresh, nil))
+	}
+	for i := range got {
+		if !reflect.DeepEqual(got[i], want[i]) {
+			t.Errorf("result %d is %.300s, want %.300s", i, fmt.Sprint(got[i]), fmt.Sprint(want[i]))
+		}
+	}
+}
+
+// unreadableState is a kv.Reader whose point reads fail.
+type unreadableState struct{ kv.Reader }
+
+func (unreadableState) Get([]byte) ([]byte, error) { return nil, errors.New("unexpected read") }
+
+func TestUnfilteredMailReadsNoState(t *testing.T) {
+	f, _ := newWarmFilter(t)
+	runUnfiltered(t, f)
+	f.deps.Policy = policy.Reader{R: unreadableState{}}
+	runUnfiltered(t, f)
+}
+
+func TestStateCacheIsCurrentAndBounded(t *testing.T) {
+	c := stateCache[int, string]{limit: 3}
+	expect := func(version uint64, key int, stored string, storeErr error, want string) {
+		t.Helper()
+		if got, _ := c.get(version, key, func(int) (string, error) { return stored, storeErr }); got != want {
+			t.Errorf("key %d at version %d is %q, want %q", key, version, got, want)
+		}
+	}
+	expect(1, 1, "a", nil, "a")
+	expect(1, 1, "not read", nil, "a")
+	expect(2, 1, "b", nil, "b")
+	expect(1, 1, "late", nil, "late") // a reader that started before the change
+	expect(2, 1, "not read", nil, "b")
+	expect(2, 2, "", errors.New("unreadable"), "")
+	expect(2, 2, "c", nil, "c")
+	for key := range 10 {
+		if expect(3, key, "d", nil, "d"); len(c.entries) > c.limit {
+			t.Fatalf("%d entries, want at most %d", len(c.entries), c.limit)
+		}
+	}
+}
