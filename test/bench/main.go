@@ -30,6 +30,7 @@ func scenarios() []scenario {
 	return []scenario{
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; rate and CPU time", 5 * time.Minute, accept4k},
 		{"accept4k-filtered", "accept4k with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
+		{"rspamd", "accept4k-filtered, compared with Postfix with Rspamd as a milter", 12 * time.Minute, compareWithRspamd},
 		{"engines", "accept 4 KiB with Rspamd and clamd scanning; overhead of the built-in filter stages", 8 * time.Minute, acceptWithScanners},
 		{"files", "CPU time to inspect attachments for executables and macros", 5 * time.Minute, inspectAttachments},
 		{"accept64k", "accept 64 KiB, 16 sessions", 5 * time.Minute, accept64k},

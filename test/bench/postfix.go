@@ -25,6 +25,8 @@ type postfix struct {
 	smtp  string
 	proc  *process
 	procs *processGroup
+
+	extraSettings string // appended to main.cf
 }
 
 var _ server = (*postfix)(nil)
@@ -60,7 +62,7 @@ func (p *postfix) configure(s serverConfig) error {
 	if err := chownToUser(p.path("data"), "postfix"); err != nil {
 		return err
 	}
-	if err := os.WriteFile(p.path("etc/main.cf"), []byte(p.mainCF(s)), 0o644); err != nil {
+	if err := os.WriteFile(p.path("etc/main.cf"), []byte(p.mainCF(s)+p.extraSettings), 0o644); err != nil {
 		return err
 	}
 	if err := os.WriteFile(p.path("etc/transports"), []byte(s.transports), 0o644); err != nil {

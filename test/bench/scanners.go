@@ -5,15 +5,10 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"time"
 )
 
-const (
-	rspamdProgram = "/usr/bin/rspamd"
-	clamdProgram  = "/usr/sbin/clamd"
-	rspamdConfig  = "/etc/rspamd/rspamd.conf"
-)
+const clamdProgram = "/usr/sbin/clamd"
 
 // scanners runs Rspamd and clamd. Each has its own network namespace without even loopback, because they would
 // otherwise fetch lists and resolve names over the Internet. bsmtpd connects to them through Unix domain sockets.
@@ -23,36 +18,27 @@ type scanners struct {
 	daemons       []*process
 }
 
-// startScanners starts Rspamd and clamd with their files in dir. Rspamd's patterns take a minute to compile, so
-// they are kept in cacheDir between runs.
-func startScanners(ctx context.Context, dir, cacheDir string) (*scanners, error) {
+// startScanners starts Rspamd and clamd with their files in dir.
+func startScanners(ctx context.Context, dir string) (*scanners, error) {
 	s := &scanners{rspamd: dir + "/run/scan.sock", clamd: dir + "/run/clamd.sock", procs: newProcessGroup("engines")}
-	for _, d := range []string{cacheDir, dir + "/db", dir + "/run", dir + "/log", dir + "/conf/local.d", dir + "/conf/override.d", dir + "/signatures", dir + "/tmp"} {
-		if err := os.MkdirAll(d, 0o755); err != nil {
-			return s, err
-		}
+	if err := configureRspamd(dir, "127.0.0.1:53", map[string]string{
+		"override.d/logging.inc":       `level = "notice";`,
+		"override.d/worker-normal.inc": fmt.Sprintf(`count = 2; bind_socket = "%s mode=0666";`, s.rspamd),
+		"override.d/worker-proxy.inc":  "enabled = false;",
+	}); err != nil {
+		return s, err
 	}
-	for name, text := range map[string]string{
-		"conf/override.d/options.inc":           fmt.Sprintf(`hs_cache_dir = %q; dns { nameserver = ["127.0.0.1:53"]; }`, cacheDir),
-		"conf/override.d/logging.inc":           `level = "notice";`,
-		"conf/override.d/worker-normal.inc":     fmt.Sprintf(`count = 2; bind_socket = "%s mode=0666";`, s.rspamd),
-		"conf/override.d/worker-controller.inc": fmt.Sprintf(`bind_socket = "%s/run/control.sock mode=0600";`, dir),
-		"conf/override.d/worker-proxy.inc":      "enabled = false;",
-		"conf/local.d/fuzzy_check.conf":         "enabled = false;",
-		"conf/local.d/rbl.conf":                 "enabled = false;",
-		"conf/local.d/rspamd_update.conf":       "enabled = false;",
-		"signatures/own.hdb":                    "44d88612fea8a8f36de82e1278abb02f:68:Test.Eicar\n",
+	if err := os.MkdirAll(dir+"/tmp", 0o755); err != nil {
+		return s, err
+	}
+	if err := writeFiles(dir, map[string]string{
+		"signatures/own.hdb": "44d88612fea8a8f36de82e1278abb02f:68:Test.Eicar\n",
 		"clamd.conf": fmt.Sprintf("Foreground yes\nLogFile %s/log/clamd\nTemporaryDirectory %s/tmp\nDatabaseDirectory %s/signatures\nLocalSocket %s\nPhishingScanURLs no\nSelfCheck 0\n",
 			dir, dir, dir, s.clamd),
-	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			return s, err
-		}
+	}); err != nil {
+		return s, err
 	}
-	for _, argv := range [][]string{
-		{clamdProgram, "-c", dir + "/clamd.conf"},
-		{rspamdProgram, "-f", "-i", "-c", rspamdConfig, "--var", "DBDIR=" + dir + "/db", "--var", "RUNDIR=" + dir + "/run", "--var", "LOGDIR=" + dir + "/log", "--var", "LOCAL_CONFDIR=" + dir + "/conf"},
-	} {
+	for _, argv := range [][]string{{clamdProgram, "-c", dir + "/clamd.conf"}, append([]string{rspamdProgram}, rspamdArgs(dir)...)} {
 		p, err := startProcess(s.procs.command("/usr/bin/unshare", append([]string{"--net"}, argv...)...))
 		if err != nil {
 			return s, err
@@ -90,15 +76,11 @@ func acceptWithScanners(ctx context.Context, b *bench) error {
 	if err := requireFiles(rspamdProgram, clamdProgram, rspamdConfig, "/usr/bin/unshare"); err != nil {
 		return err
 	}
-	cacheDir, err := filepath.Abs(".cache/rspamd")
-	if err != nil {
-		return err
-	}
 	dir, err := b.newDir("engines")
 	if err != nil {
 		return err
 	}
-	s, err := startScanners(ctx, dir, cacheDir)
+	s, err := startScanners(ctx, dir)
 	defer s.stop()
 	if err != nil {
 		return err
@@ -126,9 +108,6 @@ func acceptWithScanners(ctx context.Context, b *bench) error {
 		n := a.messageCount(b, perSecond)
 		waitProfile := b.profile(srv, round, b.roundDuration())
 		elapsed, err := a.send(ctx, srv.addr(), n)
-		if err != nil {
-			return err
-		}
 		if err != nil {
 			return err
 		}
