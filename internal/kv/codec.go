@@ -45,3 +45,7 @@ func Decode(data []byte, v any) error {
 	}
 	return nil
 }
+
+// CheckLimits returns an error if data, which Encode has written, exceeds the limits of Decode. It is much faster
+// than Decode.
+func CheckLimits(data []byte) error { return decMode.Wellformed(data) }

@@ -47,6 +47,9 @@ func (d *DamageError) Damaged() {}
 
 // IsDamage reports whether a read failed because of a damaged file.
 func IsDamage(err error) bool {
+	if err == nil { // avoids an allocation
+		return false
+	}
 	var d *DamageError
 	return errors.As(err, &d)
 }
@@ -77,6 +80,9 @@ func wrapValueDamage(key []byte, err error) error {
 
 // reportDamage calls Options.OnDamage for damage in blob values, which pebble's event listener does not report.
 func (s *Store) reportDamage(err error) {
+	if err == nil {
+		return
+	}
 	var d *DamageError
 	if s.onDamage != nil && errors.As(err, &d) && (d.File == "" || d.Key != nil) {
 		s.onDamage(d)

@@ -133,6 +133,8 @@ func (s *Store) Drop(r Range) error {
 	if err := s.checkExcise(r); err != nil {
 		return err
 	}
+	s.recent.suspend()
+	defer s.recent.resume()
 	if err := s.db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
 		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, wrapDamage(err))
 	}

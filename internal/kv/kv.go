@@ -13,8 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/bits"
-	"slices"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -35,7 +33,7 @@ type Reader interface {
 	Last(lower, upper []byte) (key, value []byte, err error)
 }
 
-// Tx is an atomic transaction whose reads see its own writes.
+// Tx is an atomic transaction whose reads see its own writes. Set and Delete do not retain key.
 type Tx interface {
 	Reader
 	Set(key, value []byte) error
@@ -83,6 +81,7 @@ func compression() *sstable.CompressionProfile { return sstable.SnappyCompressio
 type Store struct {
 	db       *pebble.DB
 	live     liveView
+	recent   recordCache
 	fs       vfs.FS
 	dir      string
 	splits   [][]byte
@@ -175,6 +174,7 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 // Close closes the database without flushing it. Unflushed changes are replayed from the Raft log.
 func (s *Store) Close() (err error) {
 	defer recoverLeakPanic(&err)
+	s.recent.suspend()
 	return s.db.Close()
 }
 
@@ -197,7 +197,7 @@ var _ Reader = (*Store)(nil)
 
 // Get implements Reader on the newest committed state.
 func (s *Store) Get(key []byte) ([]byte, error) {
-	v, err := s.live.get(key)
+	v, err := s.recent.get(key, s.live.get)
 	s.reportDamage(err)
 	return v, err
 }
@@ -236,160 +236,6 @@ func (s *Snapshot) Last(lower, upper []byte) ([]byte, []byte, error) { return la
 
 // Close releases the snapshot.
 func (s *Snapshot) Close() error { return s.sn.Close() }
-
-// Batch is a Tx on a Store. Its writes are invisible to other readers until Commit.
-//
-// Most transactions only get and set single records, for which a map of the accessed keys is enough. Pebble's batch
-// index doubles the cost of a batch, so it is built only when needed, as for a scan. Until then, a record that is
-// set repeatedly, such as a queue record for each new message, is written only once.
-type Batch struct {
-	db      *pebble.DB
-	b       *pebble.Batch
-	indexed bool
-	cache   map[string]cacheEntry
-}
-
-// cacheEntry is a record that a Batch has read or written.
-type cacheEntry struct {
-	value     []byte // nil if the record does not exist
-	batchOnly bool   // the value is too large to cache, and is only in the pebble batch
-	dirty     bool   // the write or deletion is not in the pebble batch yet
-}
-
-// maxCachedValueBytes is the size of the largest value that a Batch caches.
-const maxCachedValueBytes = 1 << 10
-
-var _ Tx = (*Batch)(nil)
-
-// maxRetainedBatchBytes is the size of the largest batch buffer that is kept for reuse.
-const maxRetainedBatchBytes = 2 << 20
-
-// Begin starts a transaction, which the caller must end with Commit or Discard.
-func (s *Store) Begin() *Batch { return s.BeginSized(0) }
-
-// BeginSized is like Begin, but preallocates the expected number of bytes, because a batch that grows gradually
-// copies its bodies repeatedly. Pebble reuses earlier batches with their buffers, however small, unless a size is
-// requested. The size is rounded up to a power of two, so that the next transaction can reuse the buffer.
-func (s *Store) BeginSized(bytes int) *Batch {
-	capacity := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
-	b := s.db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
-	return &Batch{db: s.db, b: b, cache: map[string]cacheEntry{}}
-}
-
-// ensureIndexed converts the pebble batch to an indexed one, which supports reading its own writes.
-func (tx *Batch) ensureIndexed() error {
-	if tx.indexed {
-		return nil
-	}
-	if err := tx.writeDirty(); err != nil {
-		return err
-	}
-	b := tx.db.NewIndexedBatch()
-	if err := b.Apply(tx.b, nil); err != nil {
-		return fmt.Errorf("index a change: %w", err)
-	}
-	old := tx.b
-	tx.b, tx.indexed = b, true
-	return old.Close()
-}
-
-// Get implements Reader.
-func (tx *Batch) Get(key []byte) ([]byte, error) {
-	entry, ok := tx.cache[string(key)]
-	if ok && !entry.batchOnly {
-		return bytes.Clone(entry.value), nil
-	}
-	if !ok { // the batch has not written this key
-		v, err := get(tx.db, key)
-		if err == nil && len(v) <= maxCachedValueBytes {
-			tx.cache[string(key)] = cacheEntry{value: bytes.Clone(v)}
-		}
-		return v, err
-	}
-	if err := tx.ensureIndexed(); err != nil {
-		return nil, err
-	}
-	return get(tx.b, key)
-}
-
-// Scan implements Reader.
-func (tx *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
-	if e := tx.ensureIndexed(); e != nil {
-		*err = e
-		return func(func(k, v []byte) bool) {}
-	}
-	return scan(tx.b, lower, upper, err)
-}
-
-// Last implements Reader.
-func (tx *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
-	if err := tx.ensureIndexed(); err != nil {
-		return nil, nil, err
-	}
-	return last(tx.b, lower, upper)
-}
-
-// Set implements Tx; it copies key and value.
-func (tx *Batch) Set(key, value []byte) error {
-	if len(value) > maxCachedValueBytes {
-		tx.cache[string(key)] = cacheEntry{batchOnly: true}
-		return tx.b.Set(key, value, nil)
-	}
-	return tx.putCached(key, append([]byte{}, value...))
-}
-
-// Delete implements Tx.
-func (tx *Batch) Delete(key []byte) error { return tx.putCached(key, nil) }
-
-func (tx *Batch) putCached(key, value []byte) error {
-	tx.cache[string(key)] = cacheEntry{value: value, dirty: !tx.indexed}
-	if tx.indexed {
-		return tx.write(key, value)
-	}
-	return nil
-}
-
-func (tx *Batch) write(key, value []byte) error {
-	if value == nil {
-		return tx.b.Delete(key, nil)
-	}
-	return tx.b.Set(key, value, nil)
-}
-
-// writeDirty writes the dirty cache entries to the pebble batch. It sorts them, because pebble applies sorted keys
-// faster.
-func (tx *Batch) writeDirty() error {
-	keys := make([]string, 0, len(tx.cache))
-	for k, entry := range tx.cache { // order does not matter: sorted below
-		if entry.dirty {
-			keys = append(keys, k)
-		}
-	}
-	slices.Sort(keys)
-	for _, k := range keys {
-		entry := tx.cache[k]
-		if err := tx.write([]byte(k), entry.value); err != nil {
-			return err
-		}
-		entry.dirty = false
-		tx.cache[k] = entry
-	}
-	return nil
-}
-
-// Commit makes the batch's writes visible atomically. It does not make them durable; see Store.Flush.
-func (tx *Batch) Commit() error {
-	if err := tx.writeDirty(); err != nil {
-		return fmt.Errorf("write a change: %w", err)
-	}
-	if err := tx.b.Commit(pebble.NoSync); err != nil {
-		return fmt.Errorf("commit to the state store: %w", err)
-	}
-	return tx.b.Close()
-}
-
-// Discard abandons the batch's writes.
-func (tx *Batch) Discard() error { return tx.b.Close() }
 
 func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	defer func() {

@@ -12,6 +12,7 @@ import (
 type Overlay struct {
 	base   Tx
 	writes map[string][]byte // a nil value is a deletion
+	key    []byte            // buffer for Apply
 }
 
 var _ Tx = (*Overlay)(nil)
@@ -38,10 +39,10 @@ func (o *Overlay) Delete(key []byte) error {
 func (o *Overlay) Apply() error {
 	for k, v := range o.writes { // order does not matter: each key occurs once
 		var err error
-		if v != nil {
-			err = o.base.Set([]byte(k), v)
+		if o.key = append(o.key[:0], k...); v != nil {
+			err = o.base.Set(o.key, v)
 		} else {
-			err = o.base.Delete([]byte(k))
+			err = o.base.Delete(o.key)
 		}
 		if err != nil {
 			return err

@@ -37,8 +37,15 @@ func (s *Store) Replace(scratchDir string, fill func(put func(key, value []byte)
 		if err := errors.Join(fill(t.put), t.finish(endKey)); err != nil {
 			return err
 		}
-		return s.live.withFrozen(func() error { return s.ingest(t.names, Range{firstKey, endKey}) })
+		return s.withFrozen(func() error { return s.ingest(t.names, Range{firstKey, endKey}) })
 	})
+}
+
+// withFrozen calls replace, and shows readers the previous state until it returns.
+func (s *Store) withFrozen(replace func() error) error {
+	s.recent.suspend()
+	defer s.recent.resume()
+	return s.live.withFrozen(replace)
 }
 
 // withScratchDir calls replace with an empty directory, and removes it afterward.
@@ -110,7 +117,7 @@ func (s *Store) ReplaceAround(scratchDir string, kept Range, fill func(*Replacem
 		if err := errors.Join(fill(r), r.lower.finish(kept.To), r.upper.finish(endKey), r.upperCopy.finish(endKey)); err != nil {
 			return err
 		}
-		return s.live.withFrozen(func() error {
+		return s.withFrozen(func() error {
 			if err := s.checkExcise(below); err != nil {
 				return err
 			}

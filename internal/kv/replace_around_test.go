@@ -199,7 +199,7 @@ func TestReplaceAroundDropsDamagedTables(t *testing.T) {
 		f.Close()
 	}
 	release()
-	if _, err := s.Get([]byte("z/00000")); !IsDamage(err) {
+	if _, err := s.live.get([]byte("z/00000")); !IsDamage(err) { // Get would find it in the record cache
 		t.Fatalf("no damage: %v", err)
 	}
 	changes := randomRecords(2, 10, 3, 20, "a/", "x/", "z/")
