@@ -258,9 +258,9 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeaderBytes)))
 	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
 	header = bytes.Clone(header)
-	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
 		if c.Message.Message.Enqueue = e; legacy {
-			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, data)
+			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, data...)
 		}
 		return proposeScreened[spool.EnqueueResult](n.ctx, n.proposer, c, data, func() (rulebook.Screening, error) {
 			if n.opts.Screen == nil {

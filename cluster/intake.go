@@ -44,7 +44,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		retry = true
 		return m.Rules, nil
 	}
-	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, m.Mail.Enqueue, body, func(e spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
 		c.Relayed.Message.Enqueue = e
 		if !n.SupportsTracing() {
 			return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
@@ -195,13 +195,13 @@ const maxScreenings = rulebook.MaxRules + 1
 
 // proposeScreened proposes a command, and repeats that if a new rule was committed ahead of it. The rejection arrives
 // when this node has applied the command, and therefore also that rule.
-func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, data []byte, screen ScreenFunc) (out R, err error) {
+func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, data [][]byte, screen ScreenFunc) (out R, err error) {
 	for range maxScreenings {
 		command := machine.Screened[C]{Command: c}
 		if command.Rules, err = screen(); err != nil {
 			break
 		}
-		if out, err = propose[R](ctx, n, command, data); !errors.Is(err, rulebook.ErrStale) {
+		if out, err = propose[R](ctx, n, command, data...); !errors.Is(err, rulebook.ErrStale) {
 			break
 		}
 	}
@@ -210,7 +210,7 @@ func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, data []byt
 
 // ScreenedResend is Resend with rule holds.
 func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen ScreenFunc) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
 		c.Message.Enqueue = m
 		return proposeScreened[spool.EnqueueResult](ctx, n, c, data, screen)
 	})
@@ -218,7 +218,7 @@ func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io
 
 // ScreenedEnqueue is Enqueue with rule holds.
 func (n *proposer) ScreenedEnqueue(ctx context.Context, c spool.Enqueue, body io.Reader, screen ScreenFunc) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, c, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
+	return n.withBody(ctx, c, body, func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
 		return proposeScreened[spool.EnqueueResult](ctx, n, m, data, screen)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -197,7 +198,7 @@ func (n *proposer) Barrier(ctx context.Context) error {
 
 // propose is the typed form of proposer.propose. It checks that all members support the command payload, proposes
 // it with the body data, and returns the reply of type R.
-func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) (R, error) {
+func propose[R any](ctx context.Context, n *proposer, payload any, data ...[]byte) (R, error) {
 	var zero R
 	if err := n.Failed(); err != nil {
 		return zero, mail.Fail(mail.Unavailable, "the spool has failed: "+err.Error())
@@ -212,10 +213,12 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) 
 			return zero, err
 		}
 	}
-	if sign := n.opts.SignNotice; sign != nil && len(data) > 0 {
-		payload, data = machine.PrependToNotice(payload, data, func() string { return sign(ctx, data) })
+	if sign := n.opts.SignNotice; sign != nil && len(data) == 1 && len(data[0]) > 0 { // only SMTP mail comes in pieces
+		var signed []byte
+		payload, signed = machine.PrependToNotice(payload, data[0], func() string { return sign(ctx, data[0]) })
+		data = [][]byte{signed}
 	}
-	c, err := machine.NewCommand(payload, data)
+	c, err := machine.NewCommand(payload, data...)
 	if err != nil {
 		return zero, err
 	}
@@ -258,6 +261,22 @@ func (p *chunkPool) put(b *[]byte) {
 	}
 }
 
+// read returns the next n bytes of body, at most spool.ChunkBytes. It borrows them if possible, and otherwise copies
+// them to a buffer. The same rule applies to release as to put.
+func (p *chunkPool) read(body io.Reader, n int) (data [][]byte, release func(), err error) {
+	if lender, ok := body.(intake.Lender); ok {
+		data, release, err = lender.Lend(n)
+	} else {
+		buf := p.get(n)
+		data, release = [][]byte{*buf}, func() { p.put(buf) }
+		_, err = io.ReadFull(body, *buf)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("read the message: %w", err)
+	}
+	return data, release, nil
+}
+
 // Enqueue stores a message, reading exactly m.Size bytes from body. It returns after the message was committed and
 // applied. A large body is staged in chunks first.
 func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
@@ -266,24 +285,24 @@ func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader)
 
 // proposeMessage reads or stages a message's body, and then proposes the payload that command builds.
 func (n *proposer) proposeMessage(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, m, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
-		return propose[spool.EnqueueResult](ctx, n, command(m), data)
+	return n.withBody(ctx, m, body, func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
+		return propose[spool.EnqueueResult](ctx, n, command(m), data...)
 	})
 }
 
 // withBody reads or stages a message's body, then calls store to propose the message. data is nil if the body is
 // staged.
-func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
+func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
 	m.Staged = 0
 	if m.Size <= spool.ChunkBytes {
-		buf := n.pool.get(int(m.Size))
-		if _, err := io.ReadFull(body, *buf); err != nil {
-			return spool.EnqueueResult{}, fmt.Errorf("read the message: %w", err)
+		data, release, err := n.pool.read(body, int(m.Size))
+		if err != nil {
+			return spool.EnqueueResult{}, err
 		}
 		defer n.intakeCounts.begin(1)()
-		res, err := store(m, *buf)
+		res, err := store(m, data)
 		if err == nil {
-			n.pool.put(buf)
+			release()
 		}
 		return res, err
 	}
@@ -307,16 +326,17 @@ func (n *proposer) stage(ctx context.Context, size int64, body io.Reader) (spool
 	}
 	var id spool.BodyID
 	for number := 0; size > 0; number++ {
-		chunk := n.pool.get(int(min(size, spool.ChunkBytes)))
-		if _, err := io.ReadFull(body, *chunk); err != nil {
-			return 0, fmt.Errorf("read the message: %w", err)
-		}
-		size -= int64(len(*chunk))
-		s, err := propose[spool.StageResult](ctx, n, spool.Stage{Body: id, N: number}, *chunk)
+		length := min(size, spool.ChunkBytes)
+		chunk, release, err := n.pool.read(body, int(length))
 		if err != nil {
 			return 0, err
 		}
-		n.pool.put(chunk)
+		size -= length
+		s, err := propose[spool.StageResult](ctx, n, spool.Stage{Body: id, N: number}, chunk...)
+		if err != nil {
+			return 0, err
+		}
+		release()
 		id = s.Body
 	}
 	return id, nil

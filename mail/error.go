@@ -78,6 +78,9 @@ func (e *Error) Unwrap() error { return e.Err }
 // KindOf returns the Kind of the first Error in err's chain. If there is none, it returns Broken if an error in the
 // chain has a Damaged method, as kv.DamageError does, and Other otherwise.
 func KindOf(err error) Kind {
+	if err == nil { // avoids two allocations
+		return Other
+	}
 	var e *Error
 	if errors.As(err, &e) {
 		return e.Kind

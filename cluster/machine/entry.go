@@ -58,6 +58,8 @@ type Command struct {
 	payload    []byte // CBOR
 	data       []byte // a body or chunk, or nil
 	dataOffset int    // offset of data in the entry; set by decodeEntry
+
+	moreData [][]byte // the rest of the data, if NewCommand got it in several pieces
 }
 
 // KindOf returns the command kind for the type of payload. It panics if the type is not in the command table.
@@ -69,22 +71,24 @@ func KindOf(payload any) Kind {
 	return kind
 }
 
-// NewCommand encodes a command from its payload and its attached body or chunk. It returns an error if the command
-// is too large or cannot be decoded again.
-func NewCommand(payload any, data []byte) (Command, error) {
+// NewCommand encodes a command from its payload and its attached body or chunk, which may be in pieces and is not
+// copied. It returns an error if the command is too large or cannot be decoded again.
+func NewCommand(payload any, data ...[]byte) (Command, error) {
 	kind := KindOf(payload)
-	c := Command{kind: kind, version: payloadVersion(kind, payload), payload: kv.Encode(payload), data: data}
-	return c, c.check()
+	c := Command{kind: kind, version: payloadVersion(kind, payload), payload: kv.Encode(payload)}
+	if len(data) > 0 {
+		c.data, c.moreData = data[0], data[1:]
+	}
+	return c, c.check(kv.CheckLimits) // within the limits, every payload type decodes what it has encoded
 }
 
 // check rejects a command that could be written to the log but not read back. Such a command would be replicated to
 // all nodes and stop them at every start. The proposer calls check, and so does the leader for forwarded commands.
-// c.kind must be in the command table.
-func (c *Command) check() error {
+func (c *Command) check(checkPayload func([]byte) error) error {
 	if c.Size() > MaxCommandBytes {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes))
 	}
-	if err := commands[c.kind].checkPayload(c.payload); err != nil {
+	if err := checkPayload(c.payload); err != nil {
 		return &mail.Error{Op: "cluster", Kind: mail.Invalid, Err: fmt.Errorf("command %d cannot be decoded, or is too large: %w", c.kind, err)}
 	}
 	return nil
@@ -94,22 +98,32 @@ func (c *Command) check() error {
 func (c *Command) IsEmpty() bool { return c.kind == 0 }
 
 // Size returns an upper bound on the number of bytes that c occupies in an entry.
-func (c *Command) Size() int { return len(c.payload) + len(c.data) + 4*binary.MaxVarintLen64 }
+func (c *Command) Size() int { return len(c.payload) + c.dataLen() + 4*binary.MaxVarintLen64 }
+
+func (c *Command) dataLen() int {
+	n := len(c.data)
+	for _, piece := range c.moreData {
+		n += len(piece)
+	}
+	return n
+}
 
 // EncodeEntry encodes cmds as a log entry, and leaves the first HeaderBytes for the caller to fill in. It releases
 // each command's payload and data. ends[i] is the offset at which cmds[i] ends. An empty command occupies no bytes.
 func EncodeEntry(cmds []*Command) (entry []byte, ends []int) {
-	size := HeaderBytes
+	size, numParts := HeaderBytes, 1
 	for _, c := range cmds {
-		size += c.Size() - len(c.data)
+		size += c.Size() - c.dataLen()
+		numParts += 2 + len(c.moreData)
 	}
 	heads := make([]byte, HeaderBytes, size)
-	parts, end := append(make([][]byte, 0, 1+2*len(cmds)), heads), HeaderBytes
+	parts, end := append(make([][]byte, 0, numParts), heads), HeaderBytes
 	for _, c := range cmds {
 		if from := len(heads); !c.IsEmpty() {
 			heads = c.appendHead(heads)
-			parts, end = append(parts, heads[from:], c.data), end+len(heads)-from+len(c.data)
-			c.payload, c.data = nil, nil
+			parts = append(append(parts, heads[from:], c.data), c.moreData...)
+			end += len(heads) - from + c.dataLen()
+			c.payload, c.data, c.moreData = nil, nil, nil
 		}
 		ends = append(ends, end)
 	}
@@ -122,7 +136,7 @@ func (c *Command) appendHead(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.version)
 	b = binary.AppendUvarint(b, uint64(len(c.payload)))
 	b = append(b, c.payload...)
-	return binary.AppendUvarint(b, uint64(len(c.data)))
+	return binary.AppendUvarint(b, uint64(c.dataLen()))
 }
 
 // Header is the header of a log entry.
@@ -167,7 +181,7 @@ func ValidateEntry(entry []byte, leader string) (h Header, messages int64, err e
 		if spec, ok := commands[c.kind]; !ok || c.version > spec.version {
 			return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not support command kind %d version %d: upgrade it, or transfer leadership to a newer node", leader, c.kind, c.version)
 		}
-		if err := c.check(); err != nil {
+		if err := c.check(commands[c.kind].checkPayload); err != nil {
 			return h, 0, err
 		}
 		if c.kind == kindEnqueue || c.kind == kindEnqueueFiltered {

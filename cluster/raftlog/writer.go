@@ -106,6 +106,9 @@ func (t *tailWriter) Close() error { return errors.Join(t.closeOutput(), t.Reade
 // writeBufferBytes is the maximum size of one write to a segment.
 const writeBufferBytes = 2 << 20
 
+// checksumStepBytes is how much data is copied before it is added to the CRC, while it is still in the CPU cache.
+const checksumStepBytes = 24 << 10
+
 // batchWriter writes one batch. It copies or encrypts the data once, into a buffer with the same block alignment as
 // the file, so that the buffer can be written with direct I/O.
 type batchWriter struct {
@@ -133,13 +136,16 @@ func (w *batchWriter) writeEncrypted(p []byte, stream cipher.Stream) {
 			w.flush()
 			w.base, w.start, w.end, w.crcEnd = w.offset(), 0, 0, 0
 		}
-		n := min(len(p), len(w.buf)-w.end)
+		n := min(len(p), len(w.buf)-w.end, checksumStepBytes)
 		if stream != nil {
 			stream.XORKeyStream(w.buf[w.end:], p[:n])
 		} else {
 			copy(w.buf[w.end:], p[:n])
 		}
 		w.end, p = w.end+n, p[n:]
+		if w.end-w.crcEnd >= checksumStepBytes {
+			w.checksum()
+		}
 	}
 }
 

@@ -19,16 +19,17 @@ func (m *MailLog) logEvent(level slog.Level, event string, id mail.ID, attrs ...
 	if m == nil || !m.log.Enabled(context.Background(), level) {
 		return
 	}
-	all := make([]slog.Attr, 0, len(attrs)+1)
-	all = append(all, slog.String("id", id.String()))
-	m.log.LogAttrs(context.Background(), level, event, append(all, attrs...)...)
+	r := slog.NewRecord(time.Now(), level, event, 0) // Logger.LogAttrs would also walk the stack
+	r.AddAttrs(slog.String("id", id.String()))
+	r.AddAttrs(attrs...)
+	m.log.Handler().Handle(context.Background(), r)
 }
 
 // Queued logs that a message was committed to the given queues. reason is why it was quarantined, or empty if it
 // was not.
 func (m *MailLog) Queued(id mail.ID, client, messageID string, env *mail.Envelope, size int64, queues []string, reason string) {
-	attrs := []slog.Attr{slog.String("client", client), slog.String("from", string(env.From)),
-		slog.Int("recipients", len(env.To)), slog.Int64("size", size), slog.Any("queues", queues)}
+	attrs := append(make([]slog.Attr, 0, 7), slog.String("client", client), slog.String("from", string(env.From)),
+		slog.Int("recipients", len(env.To)), slog.Int64("size", size), slog.Any("queues", queues))
 	if reason != "" {
 		attrs = append(attrs, slog.String("why", reason))
 	}

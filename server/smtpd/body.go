@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 )
 
 const (
@@ -81,6 +82,7 @@ type body struct {
 	size   int64 // total bytes
 	file   vfs.File
 	name   string
+	loans  int // calls of Lend that have not been released
 }
 
 // open initializes b for a message that starts with prefix. b does not enforce the message size limit.
@@ -197,14 +199,16 @@ func (b *body) finish() *rejection {
 // io.ReaderAt, for callers that make copies.
 func (b *body) reader() io.Reader {
 	if b.file == nil {
-		return io.NewSectionReader(chunkReader(b.chunks), 0, b.size)
+		return memoryReader{io.NewSectionReader(chunkReader(b.chunks), 0, b.size), b}
 	}
 	return io.NewSectionReader(b.file, 0, b.size)
 }
 
 func (b *body) release(chunks []*chunk) {
 	for i, c := range chunks {
-		b.pool.chunks.Put(c)
+		if b.loans == 0 { // after a timeout, the cluster may still read a chunk, so no other message must get it
+			b.pool.chunks.Put(c)
+		}
 		chunks[i] = nil
 	}
 	b.pool.used.Add(-chunkBytes * int64(len(chunks)))
@@ -223,6 +227,30 @@ func (b *body) close() {
 		}
 	}
 	*b = body{chunks: b.chunks[:0]}
+}
+
+// memoryReader reads a message that has not been spilled to a file.
+type memoryReader struct {
+	*io.SectionReader
+	body *body
+}
+
+var _ intake.Lender = memoryReader{}
+
+// Lend implements intake.Lender.
+func (r memoryReader) Lend(n int) (pieces [][]byte, release func(), err error) {
+	end, err := r.Seek(int64(n), io.SeekCurrent)
+	if err != nil || end > r.Size() {
+		return nil, nil, io.ErrUnexpectedEOF
+	}
+	pieces = make([][]byte, 0, 1+n/chunkBytes)
+	for pos := end - int64(n); pos < end; {
+		piece := r.body.chunks[pos/chunkBytes][pos%chunkBytes:]
+		piece = piece[:min(int64(len(piece)), end-pos)]
+		pieces, pos = append(pieces, piece), pos+int64(len(piece))
+	}
+	r.body.loans++
+	return pieces, func() { r.body.loans-- }, nil
 }
 
 // chunkReader is an io.ReaderAt over chunks. The caller must limit reads to the message size.

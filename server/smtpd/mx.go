@@ -123,8 +123,11 @@ func (h mxHandler) resolveRecipient(s *session, to mail.Address) (spool.QueueNam
 // fails.
 func (h mxHandler) confirmRejection(s *session, address string, check func() error) error {
 	err := check()
+	if err == nil || h.barrier == nil {
+		return err
+	}
 	var r *rejection
-	if h.barrier == nil || !errors.As(err, &r) || r.Code < 500 && r.reason != reasonRelay {
+	if !errors.As(err, &r) || r.Code < 500 && r.reason != reasonRelay {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)

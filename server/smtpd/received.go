@@ -17,7 +17,8 @@ type receivedHeader struct {
 	esmtp         bool
 	authenticated bool // the client has logged in
 	utf8          bool
-	tls           *tls.ConnectionState
+	tlsVersion    uint16 // 0 without TLS
+	cipherSuite   uint16
 	rcpt          mail.Address // empty if there are several recipients, so as not to disclose them
 	received      time.Time
 }
@@ -39,11 +40,11 @@ func (h *receivedHeader) appendTo(b []byte) (header []byte, idOffset int) {
 	b = append(b, h.host...)
 	b = append(b, " with "...)
 	b = append(b, h.protocol()...)
-	if h.tls != nil {
+	if h.tlsVersion != 0 {
 		b = append(b, " (version="...)
-		b = append(b, strings.ReplaceAll(tls.VersionName(h.tls.Version), " ", "")...)
+		b = append(b, strings.ReplaceAll(tls.VersionName(h.tlsVersion), " ", "")...)
 		b = append(b, " cipher="...)
-		b = append(b, tls.CipherSuiteName(h.tls.CipherSuite)...)
+		b = append(b, tls.CipherSuiteName(h.cipherSuite)...)
 		b = append(b, ')')
 	}
 	idOffset = len(b)
@@ -66,11 +67,11 @@ func (h *receivedHeader) protocol() string {
 		unauth := *h
 		unauth.authenticated = false
 		return unauth.protocol() + "A"
-	case h.utf8 && h.tls != nil:
+	case h.utf8 && h.tlsVersion != 0:
 		return "UTF8SMTPS"
 	case h.utf8:
 		return "UTF8SMTP"
-	case h.tls != nil:
+	case h.tlsVersion != 0:
 		return "ESMTPS"
 	case h.esmtp:
 		return "ESMTP"

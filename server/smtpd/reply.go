@@ -135,9 +135,12 @@ func rejectionForKind(e *mail.Error) *rejection {
 // rejection. Mail must not be rejected permanently because one component of this server refuses the output of
 // another.
 func asTemporary(err error) error {
+	if err == nil {
+		return nil
+	}
 	var r *rejection
 	var policyErr *policy.Rejection
-	if err == nil || errors.As(err, &r) || errors.As(err, &policyErr) || toRejection(err).Code < 500 {
+	if errors.As(err, &r) || errors.As(err, &policyErr) || toRejection(err).Code < 500 {
 		return err
 	}
 	return &mail.Error{Kind: mail.Other, Err: err}

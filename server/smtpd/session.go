@@ -275,7 +275,7 @@ func (s *session) rejectCommand(r *rejection) (strict.Response, bool) {
 func (s *session) newReceivedHeader() *receivedHeader {
 	h := &receivedHeader{helo: s.helo, authenticated: s.authClient != nil, client: s.client, host: s.cfg.Hostname, esmtp: s.esmtp, utf8: s.tx.env.UTF8, received: time.Now()}
 	if state, ok := s.conn.TLS(); ok {
-		h.tls = &state
+		h.tlsVersion, h.cipherSuite = state.Version, state.CipherSuite
 	}
 	h.rcpt = s.onlyRecipient()
 	return h
