@@ -45,8 +45,8 @@ func loadAssets() assets {
 	return out
 }
 
-func (s *Server) serveAsset(w http.ResponseWriter, r *http.Request) {
-	f, ok := s.assets.byPath[r.URL.Path]
+func (a assets) serve(w http.ResponseWriter, r *http.Request) {
+	f, ok := a.byPath[r.URL.Path]
 	if !ok {
 		http.NotFound(w, r)
 		return

@@ -11,16 +11,16 @@ import (
 )
 
 // registerRoutes registers the handlers of all portal pages.
-func (s *Server) registerRoutes() {
-	s.site.Mux.HandleFunc("GET /static/", s.serveAsset)
-	s.site.Mux.HandleFunc("GET /{$}", s.site.RequireLogin(landingPage))
-	s.site.Mux.HandleFunc("GET /", s.site.RequireLogin(func(req *web.Request) error { return web.NotFound() }))
-	s.site.Mux.HandleFunc("GET /favicon.ico", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+func registerRoutes(site *web.Site, files assets) {
+	site.Mux.HandleFunc("GET /static/", files.serve)
+	site.Mux.HandleFunc("GET /{$}", site.RequireLogin(landingPage))
+	site.Mux.HandleFunc("GET /", site.RequireLogin(func(req *web.Request) error { return web.NotFound() }))
+	site.Mux.HandleFunc("GET /favicon.ico", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 
-	login.Register(s.site)
-	staff.Register(s.site)
-	customer.Register(s.site)
-	webhooks.Register(s.site)
+	login.Register(site)
+	staff.Register(site)
+	customer.Register(site)
+	webhooks.Register(site)
 }
 
 // landingPage shows or redirects to the start page for the user's role.

@@ -21,6 +21,7 @@ import (
 	"net/url"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,8 +47,7 @@ type Deps struct {
 type Server struct {
 	deps     Deps
 	settings atomic.Pointer[settings]
-	site     *web.Site
-	assets   assets
+	site     func() *web.Site // built at the first request, so that an unused portal takes no memory
 
 	requests *prometheus.CounterVec
 	duration prometheus.Histogram
@@ -72,15 +72,21 @@ func New(c Config, d Deps) *Server {
 		duration: d.Metrics.DurationHistogram("portal_page_seconds", "Portal response time, from request to last byte."),
 	}
 	s.SetConfig(c)
-	s.assets = loadAssets()
-	s.site = &web.Site{
-		Mux: http.NewServeMux(), API: d.API, Node: d.Node, Version: d.Version, Log: d.Log, Zone: zone,
+	s.site = sync.OnceValue(func() *web.Site { return s.newSite(zone) })
+	return s
+}
+
+// newSite loads the static files and the message catalogs, and registers the pages.
+func (s *Server) newSite(zone *time.Location) *web.Site {
+	site := &web.Site{
+		Mux: http.NewServeMux(), API: s.deps.API, Node: s.deps.Node, Version: s.deps.Version, Log: s.deps.Log, Zone: zone,
 		Catalogs: map[string]i18n.Catalog{web.English: i18n.Parse(englishCatalog), web.Dutch: i18n.Parse(dutchCatalog)},
 		Settings: func() *web.Settings { return &s.settings.Load().Settings },
 	}
-	s.site.ParseTemplates(templateFS, s.assets.urls)
-	s.registerRoutes()
-	return s
+	files := loadAssets()
+	site.SetTemplates(templateFS, files.urls)
+	registerRoutes(site, files)
+	return site
 }
 
 // SetConfig applies the settings that can be reloaded at run time.
@@ -126,7 +132,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(rec, crossOriginMessage(r), http.StatusForbidden)
 		return
 	}
-	s.site.Mux.ServeHTTP(rec, r)
+	s.site().Mux.ServeHTTP(rec, r)
 }
 
 // crossOriginMessage returns the error text for a form that failed the CSRF check. If the browser sends no

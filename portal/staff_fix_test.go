@@ -54,7 +54,7 @@ func checkTarget(t *testing.T, fx *fixture, target string, post bool) {
 	t.Helper()
 	path, anchor, _ := strings.Cut(target, "#")
 	if post {
-		_, pattern := fx.server.site.Mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
+		_, pattern := fx.server.site().Mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
 		if code, _, _ := fx.request(path, url.Values{"pick": {"account/jansen"}}); pattern == "" || code == http.StatusForbidden {
 			t.Errorf("%s is offered POST %s: status %d", fx.role, path, code)
 		}

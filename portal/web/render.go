@@ -8,17 +8,19 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync"
 	"time"
 
 	"bsmtpd/api/wire"
 )
 
-// ParseTemplates loads the directory "pages" of sources for each language. staticURLs maps the names of static files
-// to their URL paths. It panics if a template is invalid.
-func (s *Site) ParseTemplates(sources fs.FS, staticURLs map[string]string) {
-	s.templates = map[string]*template.Template{}
+// SetTemplates selects the directory "pages" of sources as the templates. staticURLs maps the names of static files
+// to their URL paths. The templates take 3 MiB for each language, so they are parsed when the first page in that
+// language is rendered. An invalid template then causes a panic.
+func (s *Site) SetTemplates(sources fs.FS, staticURLs map[string]string) {
+	s.templates = map[string]func() *template.Template{}
 	for lang := range s.Catalogs {
-		s.templates[lang] = s.parseLanguage(lang, sources, staticURLs)
+		s.templates[lang] = sync.OnceValue(func() *template.Template { return s.parseLanguage(lang, sources, staticURLs) })
 	}
 }
 
@@ -99,7 +101,7 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 	}
 	var b bytes.Buffer
 	for _, part := range []string{"page-header", pagePrefix + name, "page-footer"} {
-		if err := req.Site.templates[req.Lang].ExecuteTemplate(&b, part, p); err != nil {
+		if err := req.Site.templates[req.Lang]().ExecuteTemplate(&b, part, p); err != nil {
 			return fmt.Errorf("page %s: %w", name, err)
 		}
 	}

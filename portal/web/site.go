@@ -15,7 +15,7 @@ import (
 	"bsmtpd/internal/i18n"
 )
 
-// Site is the state that all requests share. Set its fields, call ParseTemplates and register the pages before serving
+// Site is the state that all requests share. Set its fields, call SetTemplates and register the pages before serving
 // the first request.
 type Site struct {
 	Mux      *http.ServeMux
@@ -27,7 +27,7 @@ type Site struct {
 	Catalogs map[string]i18n.Catalog // by language
 	Settings func() *Settings        // returns the current settings, which a reload replaces
 
-	templates map[string]*template.Template // by language
+	templates map[string]func() *template.Template // by language
 }
 
 // Settings is the part of the portal's configuration that pages use.
