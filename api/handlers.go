@@ -19,10 +19,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// buildHandlers returns the root handlers for the admin socket and the TCP listener.
-func (s *Server) buildHandlers() (admin, tcp http.Handler) {
-	apiMux := http.NewServeMux()
-	a := humago.New(apiMux, huma.Config{
+// newAPI returns an API that serves mux. It has the middleware, but no endpoints.
+func (s *Server) newAPI(mux *http.ServeMux) huma.API {
+	a := humago.New(mux, huma.Config{
 		OpenAPI: &huma.OpenAPI{
 			Info: &huma.Info{Title: "bsmtpd", Version: s.deps.Version,
 				Description: "Manage the accounts, domains, queues, delivery, logins and audit log of a bsmtpd node. " +
@@ -38,11 +37,17 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 		Transformers:                 []huma.Transformer{endpoint.TransformError},
 	})
 	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.recheckSession(a), s.checkAccount(a))
-	s.registerAll(a)
+	return a
+}
+
+// buildHandlers returns the root handlers for the admin socket and the TCP listener.
+func (s *Server) buildHandlers() (admin, tcp http.Handler) {
+	apiMux := http.NewServeMux()
+	s.registerAll(endpoint.NewLazyAPI(apiMux, s.newAPI))
 	apiMux.HandleFunc("/", unknownEndpoint)
 
 	apiHandler := endpoint.ExtractStaleParam(apiMux)
-	doc := sync.OnceValue(func() openAPIDocument { return newOpenAPIDocument(a) })
+	doc := sync.OnceValue(s.newOpenAPIDocument)
 	s.local = s.withClientAddr(s.requireToken(apiHandler))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
 		return promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
@@ -85,7 +90,9 @@ func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
 // the rest of startup. huma's own endpoint is not used, because it generates the document without locking.
 type openAPIDocument struct{ json, yaml []byte }
 
-func newOpenAPIDocument(a huma.API) openAPIDocument {
+func (s *Server) newOpenAPIDocument() openAPIDocument {
+	a := s.newAPI(http.NewServeMux())
+	s.registerAll(a)
 	describeJSONLines(a.OpenAPI())
 	js, err := a.OpenAPI().MarshalJSON()
 	if err != nil {

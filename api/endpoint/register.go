@@ -28,6 +28,10 @@ func Operation(method, path, tag, id, summary string, scope Scope) huma.Operatio
 // Register adds an endpoint to the API. The handler's errors are sent as wire.Problem. For methods other than GET,
 // the caller is authorized again just before the handler runs.
 func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Context, *I) (*O, error)) {
+	if lazy, ok := a.(*LazyAPI); ok {
+		lazy.addRoute(op.Method, op.Path, func(a huma.API) { Register(a, op, handler) })
+		return
+	}
 	documentStaleParam(&op)
 	op.Responses = map[string]*huma.Response{"default": {
 		Description: "Problem",
