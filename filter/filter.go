@@ -202,7 +202,7 @@ func (f *Filter) Run(ctx context.Context) error {
 	defer f.scanners.Close()
 	defer f.workers.Close()
 	var group errgroup.Group
-	group.Go(func() error { f.workers.Prestart(ctx); return nil })
+	group.Go(func() error { f.workers.Probe(ctx); return nil })
 	for _, run := range []func(context.Context) error{f.recorder.Run, f.senders.run, f.dnsbl.Run, f.domainLists.Run, f.verifier.Run, f.monitorScanners, f.processPushResults} {
 		group.Go(func() error { return run(ctx) })
 	}

@@ -39,10 +39,18 @@ func childPIDs(t testing.TB) (pids []int) {
 	return pids
 }
 
+func TestProbeLeavesNoWorker(t *testing.T) {
+	fx := newFixture(t, 1)
+	fx.Probe(t.Context())
+	if pids := childPIDs(t); !fx.everStarted || len(pids) > 0 {
+		t.Errorf("a worker was started: %t; child processes: %v", fx.everStarted, pids)
+	}
+}
+
 func TestKilledWorkersHideNoFile(t *testing.T) {
 	tier.LongUnderRace(t)
 	fx := newFixture(t, 4)
-	fx.Prestart(t.Context())
+	fx.Probe(t.Context())
 	long := damagedZip("").Content.(*strings.Reader)
 	head, _ := io.ReadAll(long)
 	content := string(head) + strings.Repeat("x", 2<<20)

@@ -75,16 +75,15 @@ func (p *Pool) Instrument(log *slog.Logger, r *metric.Registry) *Pool {
 	return p
 }
 
-// Prestart starts one worker and leaves it idle, so that any problem with starting or sandboxing workers is logged
-// early.
-func (p *Pool) Prestart(ctx context.Context) {
+// Probe starts one worker and terminates it, so that any problem with starting or sandboxing workers is logged early.
+// An idle worker would take memory on a node that never inspects an attachment.
+func (p *Pool) Probe(ctx context.Context) {
 	if p.start == nil || p.slots.Acquire(ctx, 1) != nil {
 		return
 	}
 	defer p.slots.Release(1)
-	proc, err := p.get(ctx, false)
-	if err == nil {
-		p.put(proc)
+	if proc, err := p.get(ctx, true); err == nil {
+		proc.Close()
 	}
 }
 

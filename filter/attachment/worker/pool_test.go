@@ -72,7 +72,7 @@ func TestErrUnavailableOnlyIfNoWorkerEverStarted(t *testing.T) {
 	fx := newFixture(t, 1)
 	realStart := fx.start
 	fx.start = func() (io.ReadWriteCloser, error) { return nil, errors.New("not allowed") }
-	fx.Prestart(t.Context())
+	fx.Probe(t.Context())
 	for range 2 {
 		if _, err := fx.inspectFiles(t.Context(), "one.zip"); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("the error is %v", err)
