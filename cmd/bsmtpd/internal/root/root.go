@@ -2,6 +2,7 @@ package root
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -56,7 +57,9 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	addFormerNames(root)
 	rejectUnknownCommands(root, a.Args)
 	wrapHelp(a, root)
-	registerCompletions(a, root)
+	if slices.Contains(a.Args, cobra.ShellCompRequestCmd) || slices.Contains(a.Args, cobra.ShellCompNoDescRequestCmd) {
+		registerCompletions(a, root) // doubles the size of the tree, which a server keeps in memory
+	}
 	return root
 }
 
