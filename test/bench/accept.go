@@ -14,7 +14,7 @@ type acceptScenario struct {
 }
 
 func accept4k(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 5.5}}, "accept 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 9})
+	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 6}}, "accept 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 10})
 }
 
 // accept4kFiltered measures the acceptance of mail for a customer with filtering enabled.
@@ -24,7 +24,7 @@ func accept4kFiltered(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer cleanup()
-	return b.measureAccept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 4})
+	return b.measureAccept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 5})
 }
 
 // filteredScenario returns a scenario that sends varied messages through the filter. All built-in stages run except
@@ -39,7 +39,7 @@ func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error)
 		dns.close()
 		return a, nil, err
 	}
-	return acceptScenario{load: load{bench: b, sessions: 64, size: 4096, messages: messages}, maxMessages: 100_000, target: target{TimesPostfix: 3.5},
+	return acceptScenario{load: load{bench: b, sessions: 64, size: 4096, messages: messages}, maxMessages: 100_000, target: target{TimesPostfix: 4},
 		setup: serverConfig{filtered: true, settings: map[string]any{
 			"filter.ask.resolver": []string{dns.addr()}, "filter.trusted": []string{}, "filter.defaults": []string{"greylist=off"},
 			"filter.connections": 0, "filter.messages": 0,
@@ -47,11 +47,11 @@ func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error)
 }
 
 func accept64k(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 64 << 10}, maxMessages: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{FractionOfPostfix: 1. / 5})
+	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 64 << 10}, maxMessages: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
 }
 
 func accept1m(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 1 << 20}, maxMessages: 1500, target: target{TimesPostfix: 1.5}}, "accept 1 MiB, 16 sessions", target{})
+	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 1 << 20}, maxMessages: 1500, target: target{TimesPostfix: 1.5}}, "accept 1 MiB, 16 sessions", target{FractionOfPostfix: 1. / 6})
 }
 
 // roundDuration returns the intended length of a measured round. The results of rounds shorter than two seconds
@@ -111,7 +111,7 @@ func memory256(ctx context.Context, b *bench) error {
 		return err
 	}
 	a := acceptScenario{load: load{bench: b, sessions: 256, size: 4096}, maxMessages: 100_000, target: target{}}
-	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{FractionOfPostfix: 1. / 3}}
+	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{AtMost: 70}}
 	err := b.runRounds(ctx, serverConfig{hold: true}, func(ctx context.Context, srv server, _ int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {

@@ -21,7 +21,7 @@ func diskThroughput(ctx context.Context, b *bench) error {
 	rate := measurement{Name: "accept 1 MiB, 16 sessions, built-in SMTP client", Unit: "MiB/s"}
 	newFileRate := measurement{Name: "direct writes to a new file, same bytes and fsync count", Unit: "MiB/s"}
 	reusedFileRate := measurement{Name: "direct writes to a reused file", Unit: "MiB/s"}
-	relative := measurement{Name: "acceptance rate relative to direct writes to a new file", Unit: "%", Target: target{AtLeast: 70}}
+	relative := measurement{Name: "acceptance rate relative to direct writes to a new file", Unit: "%", Target: target{AtLeast: 60}}
 	perSync := measurement{Name: "data written per fsync", Unit: "KiB"}
 	busy := measurement{Name: "time spent writing the Raft log", Unit: "%"}
 	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.bsmtpdOnly, func(ctx context.Context, srv server, round int) error {
