@@ -208,7 +208,7 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data ...[]byt
 	}
 	switch payload.(type) {
 	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, folders.ImportMessage, spool.Stage, machine.RestoreMail, records.StageBodies,
-		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.EnqueueTraced], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
+		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.EnqueueTraced], machine.Screened[machine.EnqueueWithCopies], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
 		if err := n.CheckLag(); err != nil {
 			return zero, err
 		}

@@ -155,5 +155,10 @@ func (n *store) SupportsTracing() bool {
 	return n.allSupport(machine.Screened[machine.EnqueueTraced]{})
 }
 
+// SupportsAttachedCopies reports whether all members support machine.EnqueueWithCopies.
+func (n *store) SupportsAttachedCopies() bool {
+	return n.allSupport(machine.Screened[machine.EnqueueWithCopies]{})
+}
+
 // SupportsScreening reports whether all members support the screened commands.
 func (n *store) SupportsScreening() bool { return n.allSupport(machine.Screened[spool.Act]{}) }

@@ -184,7 +184,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 		w.setMirror(wire.SetMirror{Password: mirrorPassword})
 		w.SendMail(1)
 		w.setMirror(wire.SetMirror{Keep: "6h"})
-		w.SendMail(1)
+		w.must("post", w.Send(w.NewMessage(200_000, "jansen"))) // too large for the compact format
 		w.setMirror(wire.SetMirror{Keep: "1h"}) // applies only to new mail
 		w.Sleep(time.Minute)
 		stolen, disk := w.stealBackup(), w.cluster.nodes[0]

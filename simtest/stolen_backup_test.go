@@ -3,14 +3,20 @@ package simtest
 import (
 	"bytes"
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/ecdh"
 	"crypto/hkdf"
+	"crypto/hpke"
 	"crypto/sha256"
+	"encoding/base32"
 	"encoding/binary"
 	"encoding/hex"
 	"io"
 	"math/rand/v2"
 	"path"
 	"slices"
+	"strings"
 
 	"filippo.io/age"
 	"golang.org/x/crypto/chacha20poly1305"
@@ -115,6 +121,9 @@ func (c *stolenCopy) decrypt(keyPart []byte, password string) []byte {
 	for h := catalog.Hour(binary.BigEndian.Uint64(keyPart[8:])); h < c.hour; h++ {
 		k.secret = sha256.Sum256(k.secret[:])
 	}
+	if bytes.HasPrefix(c.ciphertext, []byte("bsmtpd/1")) {
+		return k.decryptCompact(c.ciphertext)
+	}
 	if r, err = age.Decrypt(bytes.NewReader(c.ciphertext), k); err != nil {
 		return nil
 	}
@@ -135,4 +144,21 @@ func (k hourIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 		return nil, err
 	}
 	return k.private.Unwrap([]*age.Stanza{{Type: "X25519", Args: stanzas[0].Args, Body: inner}})
+}
+
+func (k hourIdentity) decryptCompact(b []byte) []byte {
+	bech32 := base32.NewEncoding("QPZRY9X8GF2TVDW0S3JN54KHCE6MUA7L").WithPadding(base32.NoPadding)
+	raw, _ := bech32.DecodeString(strings.TrimPrefix(k.private.String(), "AGE-SECRET-KEY-1")[:52])
+	private, _ := hpke.DHKEM(ecdh.X25519()).NewPrivateKey(raw)
+	recipient, _ := hpke.NewRecipient(b[8:40], private, hpke.HKDFSHA256(), hpke.ExportOnly(), []byte("bsmtpd-ratchet"))
+	exported, _ := recipient.Export("", 32)
+	value := [32]byte(exported)
+	for range b[40] {
+		value = sha256.Sum256(value[:])
+	}
+	key, _ := hkdf.Key(sha256.New, value[:], k.secret[:], "bsmtpd/1", 32)
+	block, _ := aes.NewCipher(key)
+	c, _ := cipher.NewGCM(block)
+	data, _ := c.Open(nil, b[41:53], b[53:], b[:41])
+	return data
 }

@@ -20,23 +20,43 @@ const copyTimeout = time.Minute
 
 // StageCopies encrypts a message for each recipient domain that has a mirror, and stages the copies. The command
 // that stores the message also commits them. Quarantined mail is copied on release instead; see StageForRelease.
+// If attach is set, the copies that fit into that command are returned in their Data instead of being staged.
 //
-// StageCopies never fails: a copy that cannot be made has no Body. data must implement io.ReaderAt, and its read
-// position does not change.
-func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, data io.Reader) []catalog.StagedCopy {
+// StageCopies never fails: a copy that cannot be made has neither Body nor Data. data must implement io.ReaderAt,
+// and its read position does not change.
+func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, data io.Reader, attach bool) []catalog.StagedCopy {
 	if !s.Cluster.HasMirrors() {
 		return nil
 	}
 	ctx, cancel := withCopyTimeout(ctx)
 	defer cancel()
 	size := cmd.Enqueue.Size
-	return s.stageAll(ctx, cmd, func() (io.ReadCloser, error) {
+	var space attachSpace
+	if attach && s.Cluster.SupportsAttachedCopies() {
+		space = attachSpace{copies: catalog.MaxAttached, bytes: spool.ChunkBytes - size}
+	}
+	return s.stageAll(ctx, cmd, &space, func() (io.ReadCloser, error) {
 		readerAt, ok := data.(io.ReaderAt)
 		if !ok {
 			return nil, errors.New("the message data is not seekable; please report this bug")
 		}
 		return io.NopCloser(io.NewSectionReader(readerAt, 0, size)), nil
 	})
+}
+
+// attachSpace is the space for copies that is left in a message's command.
+type attachSpace struct {
+	copies int
+	bytes  int64
+}
+
+// reserve takes the space for one copy, and reports whether there was enough.
+func (a *attachSpace) reserve(size int64) bool {
+	if a.copies == 0 || size > a.bytes {
+		return false
+	}
+	a.copies, a.bytes = a.copies-1, a.bytes-size
+	return true
 }
 
 // StageForRelease is like StageCopies, for a quarantined message that is about to be released to targets. headers
@@ -54,7 +74,7 @@ func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets 
 	stored := storedBody{spool: s.Cluster.Spool(), id: msg.Body}
 	ctx, cancel := withCopyTimeout(ctx)
 	defer cancel()
-	staged := s.stageAll(ctx, cmd, stored.open)
+	staged := s.stageAll(ctx, cmd, &attachSpace{}, stored.open)
 	if ctx.Err() != nil && len(staged) > 0 && stored.spool.Bodies().IsRemote(msg.Body) {
 		stored.note(&mail.Error{Kind: mail.Unavailable, Err: &body.RemoteError{Err: ctx.Err()}})
 	}
@@ -91,7 +111,7 @@ func withCopyTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 	return context.WithTimeout(ctx, timeout)
 }
 
-func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open func() (io.ReadCloser, error)) (staged []catalog.StagedCopy) {
+func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, space *attachSpace, open func() (io.ReadCloser, error)) (staged []catalog.StagedCopy) {
 	for i, t := range cmd.Enqueue.Targets {
 		if !t.Queue.IsFetchable() {
 			continue
@@ -110,7 +130,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 			if meta.Envelope.To = to; len(cmd.Copies) > i {
 				meta.PrependHeaders, meta.SkipBytes = cmd.Copies[i].PrependHeaders, cmd.Copies[i].SkipBytes
 			}
-			c, result := s.stageOne(ctx, m, &meta, open)
+			c, result := s.stageOne(ctx, m, &meta, space, open)
 			s.copies.WithLabelValues(result).Inc()
 			c.Target = i
 			staged = append(staged, c)
@@ -133,10 +153,10 @@ func (s *Service) groupByDomain(recipients []mail.Recipient) (domains []mail.Dom
 	return domains, groups
 }
 
-// stageOne encrypts and stages one copy. It also returns the result label for the metric.
-func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog.Metadata, open func() (io.ReadCloser, error)) (catalog.StagedCopy, string) {
+// stageOne encrypts one copy, and attaches or stages it. It also returns the result label for the metric.
+func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog.Metadata, space *attachSpace, open func() (io.ReadCloser, error)) (catalog.StagedCopy, string) {
 	c := catalog.StagedCopy{Ref: m.Ref(), Domain: m.Domain, Retention: m.Retention, Expires: s.Cluster.Now().Add(m.Retention), MaxBytes: int64(s.cfg.Load().MaxBytes)}
-	secret, ok := s.secrets.get(m.Key.ID)
+	secret, ok := s.secrets.getAdvanced(m.Key.ID, catalog.ExpiryHour(c.Expires))
 	if !ok {
 		return c, "no-key" // reported by Warnings
 	}
@@ -146,15 +166,11 @@ func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog
 	if ctx.Err() != nil {
 		return c, "failed" // the previous copy has logged the cause
 	}
-	secret = secret.advanceTo(catalog.ExpiryHour(c.Expires))
 	c.Hour = secret.Hour // later than requested if a clock was ahead
 	data, err := open()
 	if err == nil {
 		defer data.Close()
-		var sealed io.Reader
-		if sealed, err = seal(m.Key.Public, &secret, meta, data); err == nil {
-			c.Body, err = s.Cluster.StageMirrorCopy(ctx, sealed, paddedSize(meta.Size+minPaddedSize))
-		}
+		c.Body, c.Data, err = s.writeCopy(ctx, m.Key.Public, &secret, meta, data, space)
 	}
 	if err != nil && !body.IsRemoteError(err) { // StageForRelease returns that error
 		s.Log.Warn("cannot create mirror copy; accepting the message without one", "domain", string(m.Domain), "error", err)
@@ -163,4 +179,20 @@ func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog
 		return c, "failed"
 	}
 	return c, "made"
+}
+
+// writeCopy encrypts a copy. It returns the copy itself if that fits into space, and otherwise its staged body.
+func (s *Service) writeCopy(ctx context.Context, public string, secret *keySecret, meta *catalog.Metadata, data io.Reader, space *attachSpace) (staged spool.BodyID, attached []byte, err error) {
+	if prefix := encodePrefix(meta); space.reserve(compactSize(prefix, meta.Size)) {
+		r, err := s.ratchets.use(public, time.Now())
+		if err == nil {
+			attached, err = sealCompact(r, secret, prefix, data, meta.Size)
+		}
+		return 0, attached, err
+	}
+	sealed, err := seal(public, secret, meta, data)
+	if err == nil {
+		staged, err = s.Cluster.StageMirrorCopy(ctx, sealed, paddedSize(meta.Size+minPaddedSize))
+	}
+	return staged, nil, err
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/cipher"
 	"crypto/hkdf"
@@ -18,7 +19,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 )
 
-// A mirror copy is an age file (https://age-encryption.org/v1) with this plaintext:
+// A staged mirror copy is an age file (https://age-encryption.org/v1) with this plaintext:
 //
 //	4 bytes  length of the encoded catalog.Metadata, big-endian
 //	rest     the metadata, the message data, and zeros up to the next size class
@@ -135,6 +136,12 @@ func (h *hourlyKey) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return h.private.Unwrap([]*age.Stanza{{Type: "X25519", Args: stanzas[0].Args, Body: inner}})
 }
 
+// encodePrefix returns the part of a copy's plaintext that precedes the message data.
+func encodePrefix(meta *catalog.Metadata) []byte {
+	encoded := meta.Encode()
+	return append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(encoded)), uint32(len(encoded))), encoded...)
+}
+
 // seal returns a reader that encrypts a copy for the hour secret.Hour as it is read. data must have meta.Size
 // bytes.
 func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Reader) (io.Reader, error) {
@@ -142,8 +149,7 @@ func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Read
 	if err != nil {
 		return nil, err
 	}
-	encoded := meta.Encode()
-	prefix := append(binary.BigEndian.AppendUint32(nil, uint32(len(encoded))), encoded...)
+	prefix := encodePrefix(meta)
 	size := int64(len(prefix)) + meta.Size
 	plaintext := io.MultiReader(bytes.NewReader(prefix), &exactReader{data, meta.Size}, io.LimitReader(zeroReader{}, paddedSize(size)-size))
 	return age.EncryptReader(plaintext, &hourlyKey{public: recipient, secret: secret.Chain})
@@ -152,7 +158,7 @@ func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Read
 // unseal decrypts a copy that was sealed for the hour secret.Hour. data yields only authenticated bytes, and ends
 // with an error if the message is truncated.
 func unseal(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (meta catalog.Metadata, data io.Reader, err error) {
-	r, err := age.Decrypt(sealed, &hourlyKey{private: identity, secret: secret.Chain})
+	r, err := decrypt(identity, secret, sealed)
 	if err != nil {
 		return meta, nil, err
 	}
@@ -171,6 +177,20 @@ func unseal(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (
 		return meta, nil, err
 	}
 	return meta, &exactReader{r, meta.Size}, nil
+}
+
+// decrypt returns the plaintext of a copy in either format.
+func decrypt(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (io.Reader, error) {
+	r := bufio.NewReader(sealed)
+	magic, err := r.Peek(len(compactMagic))
+	if err != nil {
+		return nil, err
+	}
+	if string(magic) != compactMagic {
+		return age.Decrypt(r, &hourlyKey{private: identity, secret: secret.Chain})
+	}
+	plaintext, err := openCompact(identity, secret, r)
+	return bytes.NewReader(plaintext), err
 }
 
 // exactReader reads a fixed number of bytes from r. It returns errTruncated if r ends early.

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"reflect"
@@ -13,6 +14,7 @@ import (
 
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 const password = "a password of jansen"
@@ -33,8 +35,21 @@ func newKeyPair(t testing.TB, secret *keySecret) (catalog.Key, *age.X25519Identi
 	return key, identity
 }
 
-func sealBytes(key *catalog.Key, secret *keySecret, meta *catalog.Metadata, data []byte) ([]byte, error) {
-	r, err := seal(key.Public, secret, meta, bytes.NewReader(data))
+// sealFunc encrypts a copy in one of the formats.
+type sealFunc func(key *catalog.Key, secret *keySecret, meta *catalog.Metadata, data io.Reader) ([]byte, error)
+
+func eachFormat(t *testing.T, test func(*testing.T, sealFunc)) {
+	t.Run("age", func(t *testing.T) { test(t, sealAge) })
+	t.Run("compact", func(t *testing.T) { test(t, new(Service).sealAttached) })
+}
+
+func (s *Service) sealAttached(key *catalog.Key, secret *keySecret, meta *catalog.Metadata, data io.Reader) ([]byte, error) {
+	_, sealed, err := s.writeCopy(context.Background(), key.Public, secret, meta, data, &attachSpace{1, spool.ChunkBytes})
+	return sealed, err
+}
+
+func sealAge(key *catalog.Key, secret *keySecret, meta *catalog.Metadata, data io.Reader) ([]byte, error) {
+	r, err := seal(key.Public, secret, meta, data)
 	if err != nil {
 		return nil, err
 	}
@@ -50,14 +65,16 @@ func unsealBytes(identity *age.X25519Identity, secret *keySecret, b []byte) (cat
 	return meta, data, err
 }
 
-func TestACopyIsItsMessageOrAnError(t *testing.T) {
+func TestACopyIsItsMessageOrAnError(t *testing.T) { eachFormat(t, testCopyIsMessageOrError) }
+
+func testCopyIsMessageOrError(t *testing.T, sealBytes sealFunc) {
 	secret := testSecret(1)
 	key, identity := newKeyPair(t, &secret)
 	rapid.Check(t, func(t *rapid.T) {
 		size := rapid.OneOf(rapid.IntRange(0, 3000), rapid.IntRange(65_400, 65_600), rapid.IntRange(131_000, 131_200)).Draw(t, "size")
 		data := bytes.Repeat([]byte("secret "), size/7+1)[:size]
 		meta := catalog.Metadata{Envelope: mail.Envelope{From: "secret@else.example", To: []mail.Recipient{{Address: "secret@jansen.example"}}}, PrependHeaders: "X: secret\r\n", Size: int64(size)}
-		b, err := sealBytes(&key, &secret, &meta, data)
+		b, err := sealBytes(&key, &secret, &meta, bytes.NewReader(data))
 		if err != nil || bytes.Contains(b, []byte("secret")) {
 			t.Fatalf("%v, or it can be read", err)
 		}
@@ -76,12 +93,14 @@ func TestACopyIsItsMessageOrAnError(t *testing.T) {
 	})
 }
 
-func TestPasswordKeyAndHourAreAllNeeded(t *testing.T) {
+func TestPasswordKeyAndHourAreAllNeeded(t *testing.T) { eachFormat(t, testAllSecretsAreNeeded) }
+
+func testAllSecretsAreNeeded(t *testing.T, sealBytes sealFunc) {
 	secret, other := testSecret(1), testSecret(2)
 	key, identity := newKeyPair(t, &secret)
 	_, otherIdentity := newKeyPair(t, &other)
 	advanced := secret.advanceTo(105)
-	b, err := sealBytes(&key, &advanced, &catalog.Metadata{Size: 2}, []byte("hi"))
+	b, err := sealBytes(&key, &advanced, &catalog.Metadata{Size: 2}, bytes.NewReader([]byte("hi")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,15 +124,13 @@ func TestPasswordKeyAndHourAreAllNeeded(t *testing.T) {
 	}
 }
 
-func TestSealFailsOnTruncatedMessage(t *testing.T) {
+func TestSealFailsOnTruncatedMessage(t *testing.T) { eachFormat(t, testTruncatedMessage) }
+
+func testTruncatedMessage(t *testing.T, sealBytes sealFunc) {
 	secret := testSecret(1)
 	key, _ := newKeyPair(t, &secret)
 	for _, data := range []io.Reader{bytes.NewReader(make([]byte, 99)), iotest.ErrReader(io.ErrUnexpectedEOF)} {
-		r, err := seal(key.Public, &secret, &catalog.Metadata{Size: 100}, data)
-		if err == nil {
-			_, err = io.ReadAll(r)
-		}
-		if !errors.Is(err, errTruncated) {
+		if _, err := sealBytes(&key, &secret, &catalog.Metadata{Size: 100}, data); !errors.Is(err, errTruncated) {
 			t.Errorf("%T: %v", data, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -68,6 +69,11 @@ type secretStore struct {
 	byID      atomic.Pointer[map[catalog.KeyID]keySecret] // matches the file; each map is immutable
 	writeLock chan struct{}                               // capacity 1; holds a token during an update
 
+	// advanced caches the latest result of getAdvanced for each key, because a retention of 30 days takes 720
+	// hashes. Every update empties it, so that it outlives no secret.
+	advancedMu sync.Mutex
+	advanced   map[catalog.KeyID]keySecret
+
 	loadErr error // why the file could not be read; if set, it is never overwritten
 }
 
@@ -77,7 +83,7 @@ const (
 )
 
 func openSecretStore(fsys host.FS, dir string) (s *secretStore, damaged int, err error) {
-	s = &secretStore{fs: fsys, dir: dir, writeLock: make(chan struct{}, 1)}
+	s = &secretStore{fs: fsys, dir: dir, writeLock: make(chan struct{}, 1), advanced: map[catalog.KeyID]keySecret{}}
 	if err := s.removeTempFile(); err != nil {
 		return nil, 0, err
 	}
@@ -105,6 +111,22 @@ func (s *secretStore) get(id catalog.KeyID) (keySecret, bool) {
 	return secret, ok
 }
 
+// getAdvanced returns the secret of a key, advanced to hour h.
+func (s *secretStore) getAdvanced(id catalog.KeyID, h catalog.Hour) (keySecret, bool) {
+	s.advancedMu.Lock()
+	defer s.advancedMu.Unlock()
+	secret, ok := s.get(id)
+	if !ok {
+		return secret, false
+	}
+	if cached, ok := s.advanced[id]; ok && secret.Hour <= cached.Hour && cached.Hour <= h {
+		secret = cached
+	}
+	secret = secret.advanceTo(h)
+	s.advanced[id] = secret
+	return secret, true
+}
+
 // update calls fn to modify a copy of the secrets, and stores the result. If it returns nil, the new secrets are
 // durable and the old file has been overwritten with zeros.
 func (s *secretStore) update(fn func(secrets map[catalog.KeyID]keySecret)) error {
@@ -130,6 +152,9 @@ func (s *secretStore) update(fn func(secrets map[catalog.KeyID]keySecret)) error
 		return errors.Join(err, s.removeTempFile())
 	}
 	s.byID.Store(&updated)
+	s.advancedMu.Lock()
+	defer s.advancedMu.Unlock()
+	clear(s.advanced)
 	return nil
 }
 

@@ -47,6 +47,20 @@ func TestDestroyedSecretsAreOverwritten(t *testing.T) {
 	}
 }
 
+func TestAdvancedSecretsFollowTheStoredOnes(t *testing.T) {
+	s := mustOpenStore(t, t.TempDir(), 0)
+	must(t, s.update(func(secrets map[catalog.KeyID]keySecret) { secrets[1] = testSecret(1) }))
+	for _, hour := range []catalog.Hour{820, 820, 821, 103, 99} {
+		if got, ok := s.getAdvanced(1, hour); !ok || got != testSecret(1).advanceTo(hour) {
+			t.Errorf("hour %d has the secret of hour %d, %v", hour, got.Hour, ok)
+		}
+	}
+	must(t, s.update(func(secrets map[catalog.KeyID]keySecret) { delete(secrets, 1) }))
+	if _, ok := s.getAdvanced(1, 820); ok || len(s.advanced) > 0 {
+		t.Error("a destroyed secret is still in memory")
+	}
+}
+
 func TestABadByteCostsOneKey(t *testing.T) {
 	dir := t.TempDir()
 	b := appendSecret(appendSecret(nil, new(testSecret(1))), new(testSecret(2)))

@@ -37,7 +37,8 @@ import (
 type Cluster interface {
 	command.Proposer
 	Barrier(context.Context) error
-	CheckMirrorSupport() error // fails unless all nodes support mirrors
+	CheckMirrorSupport() error    // fails unless all nodes support mirrors
+	SupportsAttachedCopies() bool // all nodes support attached copies, and can read their compact format
 	StageMirrorCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.MarkResent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 
@@ -69,8 +70,9 @@ type Deps struct {
 // Service creates mirror copies, maintains their keys and resends mail. Each node has one.
 type Service struct {
 	Deps
-	cfg     atomic.Pointer[Config]
-	secrets *secretStore
+	cfg      atomic.Pointer[Config]
+	secrets  *secretStore
+	ratchets ratchetSet
 
 	rng        chan io.Reader  // capacity 1; receiving the reader locks it
 	hashSlot   chan struct{}   // capacity 1; holds a token while a password is hashed

@@ -173,6 +173,7 @@ var commands = map[Kind]commandSpec{
 	145: {1, 12, noCache, handleWithBody[Resend]((*txn).resend)},
 	146: {1, 12, noCache, onStateUntimed(catalog.ConfirmDestroyed.Apply)},
 	147: {1, 12, noCache, handle[catalog.Expire](expireMirrorCopies)},
+	425: {1, 22, noCache, handleScreened((*txn).screenedEnqueueWithCopies)},
 
 	150: {1, 12, noCache, handlePort25[port25.RequestException]()},
 	151: {1, 12, noCache, handlePort25[port25.DecideException]()},

@@ -180,8 +180,9 @@ func (tx *txn) usageDomain(q spool.QueueName, name mail.Domain) (mail.Domain, er
 }
 
 // The commands below are the log formats of an intake.Message. They are nested because each protocol version
-// wrapped the format of an earlier one. The current format is Screened[EnqueueTraced]. The two oldest,
-// spool.Enqueue and EnqueueFiltered, consist of step 4 of storeMessage alone.
+// wrapped the format of an earlier one. The current format is Screened[EnqueueTraced], or
+// Screened[EnqueueWithCopies] with small mirror copies. The two oldest, spool.Enqueue and EnqueueFiltered, consist of
+// step 4 of storeMessage alone.
 
 // EnqueueRelayed is like EnqueueFiltered, but also counts the message toward sending limits and usage.
 type EnqueueRelayed struct {

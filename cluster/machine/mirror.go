@@ -2,14 +2,17 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/membership"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
 )
 
@@ -56,6 +59,59 @@ func deleteMirror(tx *txn, d *directory.Domain) error {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectMirror})
 	}
 	return err
+}
+
+// EnqueueWithCopies is like EnqueueTraced, but small mirror copies follow the message's body in the command's data.
+// This saves the commit that would stage them.
+type EnqueueWithCopies struct {
+	Message EnqueueTraced `cbor:"1,keyasint"`
+	Sizes   []int         `cbor:"2,keyasint"` // bytes of data for each of the message's copies; 0 if it is not attached
+}
+
+// AttachCopies returns the command and the pieces of its data, for a message whose copies may have Data.
+func AttachCopies(message EnqueueTraced, body ...[]byte) (EnqueueWithCopies, [][]byte) {
+	c, parts := EnqueueWithCopies{Message: message}, slices.Clip(body)
+	for _, staged := range message.Message.Copies {
+		c.Sizes, parts = append(c.Sizes, len(staged.Data)), append(parts, staged.Data)
+	}
+	return c, parts
+}
+
+// screenedEnqueueWithCopies first writes the bodies of all attached copies, also of those that are then dropped. The
+// number of IDs that they take thus does not depend on the state, which a salvage may have lost.
+func (tx *txn) screenedEnqueueWithCopies(c EnqueueWithCopies, rules *rulebook.Screening, data []byte) (spool.EnqueueResult, error) {
+	copies, end, attached := c.Message.Message.Copies, len(data), 0
+	if len(c.Sizes) != len(copies) {
+		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("%d sizes for %d mirror copies", len(c.Sizes), len(copies)))
+	}
+	for i, size := range slices.Backward(c.Sizes) {
+		if size == 0 {
+			continue
+		}
+		if attached++; size < 0 || size > min(end, spool.ChunkBytes) || copies[i].Body != 0 || attached > catalog.MaxAttached {
+			return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("mirror copy %d cannot be attached with %d bytes", i, size))
+		}
+		end -= size
+		copies[i].Body, copies[i].Data = tx.NewID(), data[end:end+size]
+		tx.replay.noteAttachedCopy(copies[i].Body)
+		if err := tx.bodiesAt(end).Put(copies[i].Body, copies[i].Data, 1); err != nil {
+			return spool.EnqueueResult{}, err
+		}
+	}
+	return tx.screenedEnqueueTraced(c.Message, rules, data[:end])
+}
+
+// bodiesAt returns the writer for a chunk that begins at an offset in the command's data.
+func (tx *txn) bodiesAt(offset int) body.Writer {
+	w := tx.BodyStore()
+	if locate := w.Locate; locate != nil {
+		w.Locate = func(chunk []byte) body.LogPos {
+			pos := locate(chunk)
+			pos.Offset += uint32(offset)
+			return pos
+		}
+	}
+	return w
 }
 
 // storeMirrorCopies stores the staged mirror copies whose target accepted the message, and drops the others.

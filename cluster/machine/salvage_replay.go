@@ -24,6 +24,7 @@ const spareSeqBase = (mail.MaxPlace + 1) / 2
 type replayRules struct {
 	seqMap         map[int]int              // replacements for the sequence numbers that IDs must not use
 	idsUsed        int                      // number of IDs that the entry has taken
+	attachedCopies []int                    // sequence numbers of the bodies of attached mirror copies
 	waived         bool                     // a message was stored that would have been rejected
 	skippedDeletes map[spool.QueueName]bool // see Salvage
 
@@ -37,6 +38,13 @@ func (r *replayRules) waiveLimit() bool {
 		r.waived = true
 	}
 	return r != nil
+}
+
+// noteAttachedCopy records the body of an attached mirror copy for planIDs. Outside a salvage, r is nil.
+func (r *replayRules) noteAttachedCopy(id spool.BodyID) {
+	if r != nil {
+		r.attachedCopies = append(r.attachedCopies, seqOf(id))
+	}
 }
 
 // apply applies a command so that a different result loses no mail. IMAP commands name messages by UID, and UIDs
@@ -138,6 +146,11 @@ func (s *Salvage) planIDs(p Position, entry []byte, cmds []Command) (*replayRule
 		}
 		for _, queue := range queuesOf[seq] {
 			count[queue]++
+		}
+	}
+	for _, seq := range rules.attachedCopies {
+		if shifted && seq < spareSeqBase { // planBodies may have given the ID to a staged body
+			rules.seqMap[seq] = spareSeqBase + seq
 		}
 	}
 	var renumbered []spool.Item

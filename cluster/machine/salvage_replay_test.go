@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
@@ -114,6 +115,18 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 			checkQueue(t, r, outQueue, "a held", "b held", "c held", "dD", "e", "fF")
 		})
 	}
+}
+
+// The first message is now rejected, so the attached copy is next in line for the staged body's original ID.
+func TestSalvageDoesNotGiveAnAttachedCopyTheIDOfAStagedBody(t *testing.T) {
+	var traced EnqueueTraced
+	traced.Message.Relayed.Message.Enqueue = enqueueFor(outQueue, 1, 0)
+	traced.Message.Copies = []catalog.StagedCopy{{Data: []byte("copy")}}
+	withCopies, data := AttachCopies(traced, []byte("a"))
+	r := salvageLog(t,
+		[]loggedCommand{smallMessage("account/lost", "x"), {spool.Stage{}, "d"}, {Screened[EnqueueWithCopies]{Command: withCopies}, string(slices.Concat(data...))}},
+		[]loggedCommand{{enqueueFor(outQueue, 1, mail.NewID(2, 1)), ""}})
+	checkQueue(t, r, outQueue, "a held", "d")
 }
 
 func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {

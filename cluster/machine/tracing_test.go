@@ -2,10 +2,12 @@ package machine
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -47,6 +49,29 @@ func (f *fixture) delivered(q spool.QueueName, id mail.ID) (spool.Message, strin
 		f.t.Fatalf("%d bytes for a size of %d and a body of %d: %v", len(b), m.Size, m.BodySize(), err)
 	}
 	return m, string(b)
+}
+
+func TestAttachedCopiesMustMatchTheData(t *testing.T) {
+	for name, c := range map[string]struct {
+		copies []catalog.StagedCopy
+		sizes  []int
+	}{
+		"no size":       {make([]catalog.StagedCopy, 1), nil},
+		"negative size": {make([]catalog.StagedCopy, 1), []int{-1}},
+		"missing data":  {make([]catalog.StagedCopy, 2), []int{6, 6}},
+		"short body":    {make([]catalog.StagedCopy, 1), []int{10}},
+		"also staged":   {[]catalog.StagedCopy{{Body: 7}}, []int{9}},
+		"too many":      {make([]catalog.StagedCopy, 9), slices.Repeat([]int{1}, 9)},
+	} {
+		f, payload := newFixture(t), EnqueueWithCopies{Sizes: c.sizes}
+		payload.Message.Message = EnqueueMirrored{Copies: c.copies}
+		payload.Message.Message.Relayed.Message.Enqueue = enqueueFor(outQueue, 1, 0)
+		command := cmd(Screened[EnqueueWithCopies]{Command: payload})
+		command.data = make([]byte, 10)
+		if replies, _ := f.apply(f.next, entryOf(f.at, command)); mail.KindOf(replies[0][0].Err) != mail.Invalid {
+			t.Errorf("%s: %+v", name, replies[0][0])
+		}
+	}
 }
 
 func TestReceivedHeaderGetsTheQueueID(t *testing.T) {

@@ -216,7 +216,7 @@ func (m *mirrorModel) configure(c catalog.Configure, err error) {
 
 // storeCopy models storing a copy. An accepted message either gets its copy or is counted as missed.
 func (m *mirrorModel) storeCopy(c catalog.StagedCopy, messageID mail.ID) {
-	staged, state := m.spool.staged[c.Body] != nil, m.byDomain[c.Domain]
+	staged, state := m.spool.staged[c.Body] != nil || c.Data != nil, m.byDomain[c.Domain]
 	delete(m.spool.staged, c.Body)
 	switch {
 	case state == nil || messageID == 0:

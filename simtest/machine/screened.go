@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"errors"
 	"maps"
 	"slices"
@@ -52,6 +53,11 @@ func (g *ruleGenerator) screenedCommand() proposal {
 				e := &traced.Message.Relayed.Message.Enqueue
 				e.Targets = append(e.Targets, spool.Target{Queue: spool.AccountQueue(pick(g.rng, logins[1:]...)), To: []mail.Recipient{{Address: "info@example.com"}}})
 			}
+			if len(copies) > 0 && g.rng.IntN(3) > 0 {
+				copies[0].Body, copies[0].Data = 0, bytes.Repeat([]byte("nobody can read this"), 20)
+				withCopies, data := machine.AttachCopies(traced, body)
+				return proposal{machine.Screened[machine.EnqueueWithCopies]{Command: withCopies, Rules: g.screening()}, slices.Concat(data...)}
+			}
 			return proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}, body}
 		}
 		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: c, Rules: g.screening()}, body}
@@ -86,6 +92,11 @@ type screeningModel struct {
 func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply) bool {
 	stored, _ := r.Value.(spool.EnqueueResult)
 	switch c := p.payload.(type) {
+	case machine.Screened[machine.EnqueueWithCopies]:
+		traced := c.Command.Message
+		traced.Message.Copies = slices.Clone(traced.Message.Copies)
+		traced.Message.Copies[0].Body = stored.ID - 1 // the copy takes its ID first
+		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: c.Rules}, p.body[:len(p.body)-c.Command.Sizes[0]]}, r)
 	case machine.Screened[machine.EnqueueTraced]:
 		c.Command.Message.Relayed.Message.AllOrNone = c.Command.AllOrNone
 		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueMirrored]{Command: c.Command.Message, Rules: c.Rules}, p.body}, r)

@@ -65,16 +65,20 @@ func (m *Metadata) Encode() []byte { return kv.Encode(m) }
 // Decode decodes the output of Encode into m.
 func (m *Metadata) Decode(b []byte) error { return kv.Decode(b, m) }
 
-// StagedCopy is a copy whose encrypted body is staged but not yet committed.
+// StagedCopy is a copy whose encrypted body is staged, or attached to its message's command, but not yet committed.
 type StagedCopy struct {
 	Ref       KeyRef        `cbor:"1,keyasint"`
 	Domain    mail.Domain   `cbor:"2,keyasint"`
 	Target    int           `cbor:"3,keyasint,omitempty"` // index into the message's targets
-	Body      spool.BodyID  `cbor:"4,keyasint,omitempty"` // 0 if the copy could not be made
+	Body      spool.BodyID  `cbor:"4,keyasint,omitempty"` // 0 if the copy is attached or could not be made
 	Retention time.Duration `cbor:"5,keyasint"`
 	Expires   mail.Time     `cbor:"6,keyasint"`
 	Hour      Hour          `cbor:"7,keyasint"`
 	MaxBytes  int64         `cbor:"8,keyasint"` // limit on the total size of the mirror's copies
+
+	// Data is the encrypted body of an attached copy. It is logged by machine.EnqueueWithCopies, which writes it to
+	// a new Body before it calls Apply.
+	Data []byte `cbor:"-"`
 }
 
 // WithMissing returns the copies of a message, plus one without a body for each recipient domain of each target that
@@ -120,6 +124,12 @@ func (c StoreCopies) Apply(txn *spool.Txn) error {
 // released. A copy that cannot be stored is counted as missed. Apply fails only on a disk error, so that mail is
 // never rejected because of its copy.
 func (c *StagedCopy) Apply(txn *spool.Txn, messageID mail.ID) error {
+	if c.Data != nil {
+		if stored, err := c.store(txn, messageID, true, int64(len(c.Data))); stored || err != nil {
+			return err
+		}
+		return txn.BodyStore().Release(c.Body)
+	}
 	size, err := int64(0), error(nil)
 	if c.Body != 0 {
 		if size, err = txn.BodyStore().StagedSize(c.Body); err != nil && mail.KindOf(err) != mail.Invalid && !isUndecodable(err) {
