@@ -185,7 +185,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 		w.SendMail(1)
 		w.setMirror(wire.SetMirror{Keep: "6h"})
 		w.must("post", w.Send(w.NewMessage(200_000, "jansen"))) // too large for the compact format
-		w.setMirror(wire.SetMirror{Keep: "1h"}) // applies only to new mail
+		w.setMirror(wire.SetMirror{Keep: "1h"})                 // applies only to new mail
 		w.Sleep(time.Minute)
 		stolen, disk := w.stealBackup(), w.cluster.nodes[0]
 		if bytes.Contains(stolen.backup, []byte("of letter")) || bytes.Contains(stolen.backup, []byte("Subject")) || stolen.decryptableMessages(disk, "the operator guesses") != nil {

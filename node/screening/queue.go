@@ -38,7 +38,7 @@ func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Read
 		m.Mail.Received = spool.Received{}
 	}
 	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body, m.Forwarded == nil) // machine.EnqueueForwarded has no attached copies
-	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
+	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 {             // copying does not count against the timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), deadline.Sub(start))
 		defer cancel()
