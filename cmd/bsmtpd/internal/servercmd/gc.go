@@ -41,9 +41,11 @@ type gcTuner struct {
 }
 
 func (t *gcTuner) adjust() {
-	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(heap)
-	inUse, allocated := heap[0].Value.Uint64(), heap[1].Value.Uint64()
+	// The runtime applies the percentage to stacks and global variables too.
+	inUse := heap[0].Value.Uint64() + heap[1].Value.Uint64() + heap[2].Value.Uint64()
+	allocated := heap[3].Value.Uint64()
 	headroom := headroomFor(allocated-t.allocated, time.Since(t.lastGC))
 	t.lastGC, t.allocated = time.Now(), allocated
 	if percent := gcPercent(t.minPercent, headroom, inUse); percent != t.percent {
