@@ -123,7 +123,7 @@ func Plural(n int64, noun string) string {
 	if strings.HasSuffix(noun, "s") {
 		noun += "e"
 	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	return strconv.FormatInt(n, 10) + " " + noun + "s"
 }
 
 // Hours formats n hours in the syntax of --keep, as in "2h" or "3d".

@@ -56,18 +56,19 @@ to group by client IP address.`,
 				}
 				return showGroupedSummary(c.Context(), a, cl, groupBy, sortBy, limit)
 			}
-			var queues []*wire.QueueSummary
+			var queues []*summaryRow
+			now := time.Now()
 			for q, err := range cl.QueuesIn(c.Context(), state, true, false, client.Page{}) {
 				if err != nil {
 					return err
 				}
-				queues = append(queues, &q)
+				queues = append(queues, newSummaryRow(a, now, &q))
 			}
 			slices.SortStableFunc(queues, compare)
 			if wire.InTrash(state) && len(queues) > 0 {
 				defer a.Note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", AllKeyword)
 			}
-			return showSummary(a, queues, limit, state == "", c.Flags().Changed("sort"))
+			return showSummary(a, now, queues, limit, state == "", c.Flags().Changed("sort"))
 		},
 	}
 	c.Flags().StringVar(&groupBy, "by", "queue", "group by queue, sender (domain) or client (IP address)")
@@ -77,23 +78,57 @@ to group by client IP address.`,
 	return c
 }
 
+// summaryRow is one queue in the summary. It is formatted on arrival, while the server is still reading later
+// queues, because there may be 100,000 and none can be printed before all are sorted.
+type summaryRow struct {
+	name            string
+	messages, bytes int64
+	quotaPercent    float64
+	oldest          time.Time
+	mailbox         bool
+	ages            []int64
+	buckets         wire.Buckets // holds ages, which saves a cache miss for each row after sorting
+
+	size, age, quota, state string             // table cells
+	summary                 *wire.QueueSummary // replaces the cells for JSON output
+}
+
+func newSummaryRow(a *cli.App, now time.Time, q *wire.QueueSummary) *summaryRow {
+	r := &summaryRow{name: q.Queue, messages: q.Messages, bytes: q.Bytes, quotaPercent: q.QuotaPercent, oldest: q.Oldest, mailbox: isMailbox(q.Queue)}
+	r.ages = append(r.buckets[:0], q.Ages...)
+	if a.JSON() {
+		r.summary = new(*q)
+		return r
+	}
+	r.size, r.age, r.state = a.Size(q.Bytes), a.Age(now, q.Oldest), queueState(now, q)
+	if q.QuotaBytes > 0 {
+		r.quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
+	}
+	return r
+}
+
+func (r *summaryRow) cells(ages ageGroups) []string {
+	cells := append(make([]string, 0, len(wire.Ages)+7), r.name, strconv.FormatInt(r.messages, 10))
+	return append(ages.appendCells(cells, r.ages), r.size, r.age, r.quota, r.state)
+}
+
 // summaryOrders maps the values of --sort to comparison functions. The largest, oldest or fullest queues come
 // first.
-var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
-	"messages": func(a, b *wire.QueueSummary) int { return int(b.Messages - a.Messages) },
-	"bytes":    func(a, b *wire.QueueSummary) int { return int(b.Bytes - a.Bytes) },
-	"oldest":   func(a, b *wire.QueueSummary) int { return a.Oldest.Compare(b.Oldest) },
-	"quota":    func(a, b *wire.QueueSummary) int { return int(1000 * (b.QuotaPercent - a.QuotaPercent)) },
-	"name":     func(a, b *wire.QueueSummary) int { return strings.Compare(a.Queue, b.Queue) },
+var summaryOrders = map[string]func(a, b *summaryRow) int{
+	"messages": func(a, b *summaryRow) int { return int(b.messages - a.messages) },
+	"bytes":    func(a, b *summaryRow) int { return int(b.bytes - a.bytes) },
+	"oldest":   func(a, b *summaryRow) int { return a.oldest.Compare(b.oldest) },
+	"quota":    func(a, b *summaryRow) int { return int(1000 * (b.quotaPercent - a.quotaPercent)) },
+	"name":     func(a, b *summaryRow) int { return strings.Compare(a.name, b.name) },
 }
 
 // showSummary prints queues. With separateMailboxes, mailboxes are not part of the total, and come last unless
 // keepOrder is set.
-func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMailboxes, keepOrder bool) error {
-	isStored := func(q *wire.QueueSummary) bool { return separateMailboxes && isMailbox(q.Queue) }
+func showSummary(a *cli.App, now time.Time, queues []*summaryRow, limit int, separateMailboxes, keepOrder bool) error {
+	isStored := func(q *summaryRow) bool { return separateMailboxes && q.mailbox }
 	waiting := slices.DeleteFunc(slices.Clone(queues), isStored)
 	if !keepOrder && !a.JSON() && !a.CSV() {
-		queues = slices.Concat(waiting, slices.DeleteFunc(queues, func(q *wire.QueueSummary) bool { return !isStored(q) }))
+		queues = slices.Concat(waiting, slices.DeleteFunc(queues, func(q *summaryRow) bool { return !isStored(q) }))
 	}
 	shown := queues
 	if limit > 0 && len(queues) > limit {
@@ -101,7 +136,7 @@ func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMai
 	}
 	if a.JSON() {
 		for _, q := range shown {
-			if err := a.PrintJSON(q); err != nil {
+			if err := a.PrintJSON(q.summary); err != nil {
 				return err
 			}
 		}
@@ -111,33 +146,31 @@ func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMai
 		a.Note("no queued messages")
 		return nil
 	}
-	now := time.Now()
 	textWidth := 0
 	for _, q := range shown[:min(len(shown), output.TableLookahead)] {
-		textWidth = max(textWidth, len(q.Queue)+len(queueState(now, q)))
+		textWidth = max(textWidth, len(q.name)+len(q.state))
 	}
 	ages := fitAgeGroups(a, textWidth+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
 	t := a.Table(append(ages.columns("QUEUE"), ">QUOTA", "STATE")...)
 	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
 	for _, q := range waiting {
-		total.Messages += q.Messages
-		total.Bytes += q.Bytes
-		if total.Oldest.IsZero() || !q.Oldest.IsZero() && q.Oldest.Before(total.Oldest) {
-			total.Oldest = q.Oldest
+		total.Messages += q.messages
+		total.Bytes += q.bytes
+		if total.Oldest.IsZero() || !q.oldest.IsZero() && q.oldest.Before(total.Oldest) {
+			total.Oldest = q.oldest
 		}
-		for i := range min(len(q.Ages), len(total.Ages)) {
-			total.Ages[i] += q.Ages[i]
+		for i := range min(len(q.ages), len(total.Ages)) {
+			total.Ages[i] += q.ages[i]
 		}
 	}
 	if !a.CSV() { // a spreadsheet can compute its own totals
-		t.Row(summaryCells(a, now, &total, ages, "")...)
+		t.Row(newSummaryRow(a, now, &total).cells(ages)...)
 	}
-	for i := range shown {
-		state := queueState(now, shown[i])
-		if isStored(shown[i]) {
-			state = strings.TrimSuffix("stored, "+state, ", ")
+	for _, q := range shown {
+		if isStored(q) {
+			q.state = strings.TrimSuffix("stored, "+q.state, ", ")
 		}
-		t.Row(summaryCells(a, now, shown[i], ages, state)...)
+		t.Row(q.cells(ages)...)
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -148,16 +181,6 @@ func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMai
 	return nil
 }
 
-func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, ages ageGroups, state string) []string {
-	cells := append(make([]string, 0, len(wire.Ages)+7), q.Queue, strconv.FormatInt(q.Messages, 10))
-	cells = ages.appendCells(cells, q.Ages)
-	quota := ""
-	if q.QuotaBytes > 0 {
-		quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
-	}
-	return append(cells, a.Size(q.Bytes), a.Age(now, q.Oldest), quota, state)
-}
-
 // outcomeLabels explains the attempt outcomes whose names could mislead. For example, "done" includes a server that
 // rejected every message.
 var outcomeLabels = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
@@ -165,17 +188,17 @@ var outcomeLabels = map[string]string{"done": "the server replied to every messa
 // FormatFailure describes a queue's failed delivery attempts. It shows them even while a retry is in progress,
 // because that does not mean that the server has recovered.
 func FormatFailure(f *wire.Failing) string {
-	text := "failed " + output.Plural(int64(f.Times), "time")
+	var retrying, since, last string
 	if f.Trying {
-		text = "retrying, " + text
+		retrying = "retrying, "
 	}
 	if !f.Since.IsZero() {
-		text += " since " + output.Timestamp(f.Since)
+		since = " since "
 	}
 	if f.Words != "" {
-		text += ", last: " + f.Words
+		last = ", last: "
 	}
-	return text
+	return retrying + "failed " + output.Plural(int64(f.Times), "time") + since + output.Timestamp(f.Since) + last + f.Words
 }
 
 // queueState briefly describes why a queue is waiting.
@@ -192,7 +215,7 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	case q.Active != "" && !q.Failing && !q.LeavesAll():
 		return "active"
 	}
-	var parts []string
+	parts := make([]string, 0, 2)
 	if q.Active == "" && !q.NextAttempt.IsZero() {
 		next := "retry due now"
 		if q.NextAttempt.After(now) {
