@@ -22,6 +22,9 @@ func (r Reader) Queue(name QueueName) (Queue, bool, error) {
 }
 
 func decodeQueue(name QueueName, v []byte) (Queue, error) {
+	if q := (Queue{Name: name}); q.decodeFast(v) {
+		return q, nil
+	}
 	var q Queue
 	if err := kv.Decode(v, &q); err != nil {
 		return Queue{Name: name}, damagedError(fmt.Sprintf("queue %s", name), err)

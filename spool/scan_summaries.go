@@ -3,6 +3,7 @@ package spool
 import (
 	"iter"
 
+	"bsmtpd/internal/cborscan"
 	"bsmtpd/mail"
 )
 
@@ -35,22 +36,17 @@ func decodeSummary(queue QueueName, id mail.ID, v []byte) (MessageSummary, error
 	return s, err
 }
 
-func (s *MessageSummary) decodeFast(v []byte) bool {
-	return eachField(v, 0, func(field uint64, off int) bool {
+func (s *MessageSummary) decodeFast(record cborscan.Value) bool {
+	return record.Fields(func(field uint64, v cborscan.Value) (ok bool) {
 		switch field {
 		case fromField:
-			major, n, end := cborHead(v, off)
-			if end == 0 || major != cborText || n > uint64(len(v)-end) {
-				return false
-			}
-			s.From = v[end : end+int(n)]
+			s.From, ok = v.Text()
+			return ok
 		case sizeField:
-			major, n, end := cborHead(v, off)
-			s.Size = int64(n)
-			return end > 0 && major == cborUint
+			return cborscan.Uint(v, &s.Size)
 		case arrivedField:
-			return cborTime(v, off, &s.Arrived)
+			return cborscan.Uint(v, &s.Arrived)
 		}
 		return true
-	}) == len(v) && s.Arrived != 0
+	}) && s.Arrived != 0
 }

@@ -416,8 +416,10 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 					queues = newJoinCursor(AllQueues(s.Node.Spool(), nameBefore(msg.Queue), errp), func(q *spool.Queue) string { return string(q.Name) })
 					defer queues.stop()
 				}
-				record, ok := queues.seek(string(msg.Queue))
-				if !ok { // the queue may have been created since the scan started
+				record, ok := spool.Queue{}, true
+				if found := queues.seek(string(msg.Queue)); found != nil {
+					record = *found
+				} else { // the queue may have been created since the scan started
 					var err error
 					if record, ok, err = rd.Queue(msg.Queue); err != nil {
 						*errp = err

@@ -25,7 +25,7 @@ func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wi
 	if err != nil {
 		return nil, err
 	}
-	out := summaryToWire(&q, suspension, at)
+	out := new(summaryToWire(&q, suspension, at))
 	if problem, ok, err := s.Node.Spool().Problem(q.Name); err == nil && ok {
 		addProblem(out, &problem)
 	}
@@ -53,8 +53,8 @@ func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wi
 	return out, nil
 }
 
-func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) *wire.QueueSummary {
-	out := &wire.QueueSummary{
+func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) wire.QueueSummary {
+	out := wire.QueueSummary{
 		Queue: string(q.Name), Account: q.Name.Login(), Messages: q.Messages, Bytes: q.Bytes,
 		NextAttempt: q.Next.Std(), NextCause: q.Cause.String(), Failing: q.Failing, Failures: q.Failures,
 		LastAttempt: q.LastAttempt.Std(), LastCause: q.LastCause.String(), LastOutcome: q.LastOutcome.String(), LastWords: q.LastReason,
@@ -168,8 +168,9 @@ type summaryScanner struct {
 	problems    map[spool.QueueName]spool.DeliveryProblem
 	section     string // "account/" or "mailbox/": the prefix for which accounts and siblings were opened
 	ages        *joinCursor[queueAges]
-	accounts    *joinCursor[directory.Account]
+	accounts    *joinCursor[directory.AccountQuota]
 	siblings    *joinCursor[spool.Queue] // the account's queue in the other section; both count toward its quota
+	summary     wire.QueueSummary        // the result of Summarize
 	err         error
 }
 
@@ -206,17 +207,21 @@ func (s *summaryScanner) closeSection() {
 	}
 }
 
+// Summarize returns the summary of q, which is valid only until the next call.
 func (s *summaryScanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSummary, error) {
-	out := summaryToWire(q, s.suspensions.ActiveFor(q.Name, s.now), s.now)
+	s.summary = summaryToWire(q, s.suspensions.ActiveFor(q.Name, s.now), s.now)
+	out := &s.summary
 	if problem, ok := s.problems[q.Name]; ok {
 		addProblem(out, &problem)
 	}
 	if out.Account != "" && !q.Name.IsQuarantine() {
 		s.openSection(q.Name)
-		acct, ok := s.accounts.seek(string(out.Account))
-		sibling, _ := s.siblings.seek(string(out.Account))
-		if ok {
-			addQuota(out, s.limits.QuotaOf(&acct), q.Bytes+sibling.Bytes)
+		used := q.Bytes
+		if sibling := s.siblings.seek(string(out.Account)); sibling != nil {
+			used += sibling.Bytes
+		}
+		if quota := s.accounts.seek(string(out.Account)); quota != nil {
+			addQuota(out, quota.Bytes, used)
 		}
 	}
 	if q.Messages > 0 {
@@ -227,7 +232,7 @@ func (s *summaryScanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSu
 			}
 			s.ages = newJoinCursor(prefetch(from, &s.err), func(a *queueAges) string { return string(a.queue) })
 		}
-		if a, ok := s.ages.seek(string(q.Name)); ok {
+		if a := s.ages.seek(string(q.Name)); a != nil {
 			a.addTo(out, withAges)
 		}
 	}
@@ -265,8 +270,14 @@ func (s *summaryScanner) openSection(q spool.QueueName) {
 	// Position the cursors just before the queue's login.
 	before := string(q.Login())
 	before = before[:len(before)-1]
-	s.accounts = newJoinCursor(endpoint.AccountsAfter(s.summarizer.Node.Directory(), mail.Login(before), &s.err),
-		func(a *directory.Account) string { return string(a.Login) })
+	quotas := endpoint.Paginate(endpoint.ScanPageSize, func(last *directory.AccountQuota, err *error) iter.Seq[directory.AccountQuota] {
+		after := mail.Login(before)
+		if last != nil {
+			after = last.Login
+		}
+		return s.summarizer.Node.Directory().Quotas(after, s.limits, err)
+	}, &s.err)
+	s.accounts = newJoinCursor(quotas, func(a *directory.AccountQuota) string { return string(a.Login) })
 	s.siblings = newJoinCursor(AllQueues(s.summarizer.Node.Spool(), spool.QueueName(other+before), &s.err), func(q *spool.Queue) string {
 		if login, ok := strings.CutPrefix(string(q.Name), other); ok {
 			return login
@@ -291,16 +302,16 @@ func newJoinCursor[T any](seq iter.Seq[T], key func(*T) string) *joinCursor[T] {
 	return c
 }
 
-// seek advances to key and returns its value, if there is one. Keys must be requested in ascending order.
-func (c *joinCursor[T]) seek(key string) (T, bool) {
+// seek advances to key and returns its value, or nil if there is none. The value is valid only until the next call.
+// Keys must be requested in ascending order.
+func (c *joinCursor[T]) seek(key string) *T {
 	for c.ok && c.key(&c.cur) < key {
 		c.cur, c.ok = c.next()
 	}
 	if c.ok && c.key(&c.cur) == key {
-		return c.cur, true
+		return &c.cur
 	}
-	var zero T
-	return zero, false
+	return nil
 }
 
 func holdToWire(h *spool.Hold) *wire.Hold {

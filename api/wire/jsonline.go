@@ -217,6 +217,8 @@ func (l *lineCodec) decimalField(name string, v *float64) {
 	switch {
 	case !l.beginField(name, *v != 0):
 		*v = 0
+	case l.encoding && 0.1 <= *v && *v <= maxDecimal: // encoding/json uses no exponent in this range
+		l.out = strconv.AppendFloat(l.out, *v, 'f', -1, 64)
 	case l.encoding:
 		l.writeJSON(*v)
 	default:

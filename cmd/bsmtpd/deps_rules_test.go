@@ -53,7 +53,7 @@ const statePackages = `
 	filter/outbound/arf filter/policy filter/rulebook
 	delivery/ippool server/intake cluster/machine cluster/membership cluster/transfer/records`
 
-const stateLeaves = "mail mail/idn internal/kv internal/textfile"
+const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"
 
 // importLimits lists all that a package may import, or for a state package, what it may import
 // in addition.
