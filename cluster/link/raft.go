@@ -21,6 +21,7 @@ type Raft struct {
 	backlog chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
+	writers sync.Pool // for batchingConn
 }
 
 var _ raft.StreamLayer = (*Raft)(nil)
@@ -43,7 +44,7 @@ func (r *Raft) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn
 		tc.NetConn().Close()
 		return nil, errClosed
 	}
-	return tc, nil
+	return newBatchingConn(tc, &r.writers), nil
 }
 
 // Accept implements net.Listener.
