@@ -203,22 +203,53 @@ func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	return err
 }
 
-// AppendEntries implements raft.Transport. Entries are read from disk without a checksum, so they are
-// verified here; the follower would store damage as valid data.
+// AppendEntries implements raft.Transport.
 func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := t.node.verifyEntries(args.PrevLogEntry+1, args.PrevLogEntry+uint64(len(args.Entries))); err != nil {
+	if err := t.node.verifyRequest(args); err != nil {
+		return err
+	}
+	return t.fullTransport.AppendEntries(id, target, args, resp)
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *catchUpTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	p, err := t.fullTransport.AppendEntriesPipeline(id, target)
+	if err != nil {
+		return nil, err
+	}
+	return verifyingPipeline{p, t.node}, nil
+}
+
+// verifyingPipeline is a pipeline that sends only intact entries.
+type verifyingPipeline struct {
+	raft.AppendPipeline
+	node *Node
+}
+
+// AppendEntries implements raft.AppendPipeline.
+func (p verifyingPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if err := p.node.verifyRequest(args); err != nil {
+		return nil, err
+	}
+	return p.AppendPipeline.AppendEntries(args, resp)
+}
+
+// verifyRequest returns an error unless the entries of an outgoing request are intact. Entries are read from disk
+// without a checksum, and the follower would store damage as valid data.
+func (n *Node) verifyRequest(args *raft.AppendEntriesRequest) error {
+	if err := n.verifyEntries(args.PrevLogEntry+1, args.PrevLogEntry+uint64(len(args.Entries))); err != nil {
 		return err
 	}
 	// A damaged term of the previous entry would make a healthy follower consider itself diverged.
 	// At the snapshot's index, Raft takes that term from the snapshot.
 	if prev := args.PrevLogEntry; len(args.Entries) > 0 && args.Entries[0].Term != args.PrevLogTerm {
-		if metas, _ := t.node.snaps.List(); prev != snapshots.LastIndex(metas) {
-			if err := t.node.verifyEntries(prev, prev); kv.IsDamage(err) {
+		if metas, _ := n.snaps.List(); prev != snapshots.LastIndex(metas) {
+			if err := n.verifyEntries(prev, prev); kv.IsDamage(err) {
 				return err
 			}
 		}
 	}
-	return t.fullTransport.AppendEntries(id, target, args, resp)
+	return nil
 }
 
 // verifyEntries returns an error unless the log entries from first to last are intact, and reports damage.

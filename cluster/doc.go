@@ -29,12 +29,13 @@
 //	objrepair      records missing and corrupt objects, and restores their mail from backups
 //	objscan        reads remote bodies in bulk, for backups and verification
 //	offload        moves message bodies to an object store and back
+//	pacing         when a node submits its next batch of commands
 //	pack           many chunks in one immutable object, compressed, encrypted and readable by range
 //	partial        restores one account, folder or message from a backup into the running cluster
 //	pki            built-in certificate authority
 //	prefetch       bodies that a follower stores ahead of a snapshot
 //	raftlog        the Raft log on disk
-//	rafttransport  Raft's network transport, with early commit notification
+//	rafttransport  Raft's network transport, with early commit notification and pipelining
 //	repository     incremental backups in a directory or an object store
 //	reclaim        decides when an idle node frees the space of deleted mail
 //	snapshots      local snapshots, and those received from another node

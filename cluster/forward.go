@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 
@@ -107,6 +108,8 @@ func (n *proposer) postBatch(ctx context.Context, leader string, b *batch) error
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	switch resp.StatusCode {
 	case http.StatusNoContent:
+		micros, _ := strconv.ParseInt(resp.Header.Get(headerRoundTrip), 10, 64)
+		n.pacer.SetRoundTrip(time.Duration(micros) * time.Microsecond)
 		if index, err := strconv.ParseUint(resp.Header.Get(headerEntry), 10, 64); err == nil && n.trans != nil {
 			n.trans.NotifyCommit(ctx, leader, b.term, index)
 		}
@@ -133,15 +136,27 @@ func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer n.intakeCounts.begin(messages)()
-	switch index, err := n.inbox.doOnce(h, func() (uint64, error) { return n.appendForwarded(h, body.Bytes()) }); {
+	peer, _ := link.PeerOf(r)
+	switch index, err := n.inbox.doOnce(peer.Node, h, func() (uint64, error) { return n.appendForwarded(h, body.Bytes()) }); {
 	case err == nil:
 		w.Header().Set(headerEntry, strconv.FormatUint(index, 10))
+		w.Header().Set(headerRoundTrip, strconv.FormatInt(n.commitRoundTrip(peer.Node).Microseconds(), 10))
 		w.WriteHeader(http.StatusNoContent)
 	case isNotProposed(err):
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}
+}
+
+// commitRoundTrip returns how long a batch from the given node spends on the network before this leader has committed
+// it and replied.
+func (n *proposer) commitRoundTrip(from string) time.Duration {
+	if n.trans == nil {
+		return 0
+	}
+	servers := n.raft.GetConfiguration().Configuration().Servers
+	return n.trans.RoundTrip(raft.ServerID(from)) + n.trans.QuorumRoundTrip(servers, raft.ServerID(n.opts.Node))
 }
 
 // appendForwarded is like appendLocal, but for a forwarded batch. It returns the index of the new entry.
@@ -169,7 +184,7 @@ func (n *proposer) appendForwarded(h machine.Header, entry []byte) (uint64, erro
 type inbox struct {
 	mu      sync.Mutex // guards the fields below
 	entries map[machine.Header]*inboxEntry
-	order   []machine.Header
+	order   map[string][]machine.Header // for each sending node, oldest first
 }
 
 // inboxEntry is the result of appending a forwarded batch.
@@ -179,13 +194,14 @@ type inboxEntry struct {
 	err   error  // valid after done is closed
 }
 
-// maxInbox is the number of batches in the inbox. It far exceeds what all nodes can have in flight (maxInFlight
-// each).
+// maxInbox is the number of batches in the inbox for each node. A node retries only a batch that it has not applied, so
+// it has applied no later entry either, and the batches that it has added since are still in flight. Those are far
+// fewer; see package pacing.
 const maxInbox = 4096
 
-// doOnce calls do to append the batch with header h, and returns the entry's index. For a duplicate it waits for
+// doOnce calls do to append a node's batch with header h, and returns the entry's index. For a duplicate it waits for
 // the first call and returns the same result.
-func (i *inbox) doOnce(h machine.Header, do func() (uint64, error)) (uint64, error) {
+func (i *inbox) doOnce(node string, h machine.Header, do func() (uint64, error)) (uint64, error) {
 	h.At = 0
 	i.mu.Lock()
 	e := i.entries[h]
@@ -196,13 +212,15 @@ func (i *inbox) doOnce(h machine.Header, do func() (uint64, error)) (uint64, err
 	}
 	e = &inboxEntry{done: make(chan struct{})}
 	if i.entries == nil {
-		i.entries = map[machine.Header]*inboxEntry{}
+		i.entries, i.order = map[machine.Header]*inboxEntry{}, map[string][]machine.Header{}
 	}
 	i.entries[h] = e
-	if i.order = append(i.order, h); len(i.order) > maxInbox {
-		delete(i.entries, i.order[0])
-		i.order = i.order[1:]
+	order := append(i.order[node], h)
+	if len(order) > maxInbox {
+		delete(i.entries, order[0])
+		order = order[1:]
 	}
+	i.order[node] = order
 	i.mu.Unlock()
 	e.index, e.err = do()
 	close(e.done)

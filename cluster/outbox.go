@@ -249,6 +249,7 @@ func (n *proposer) appendLocal(b *batch) error {
 	if !n.clockSynced.Load() {
 		return raft.ErrNotLeader // makes the caller retry until the clock is synchronized
 	}
+	n.pacer.SetRoundTrip(n.commitRoundTrip(n.opts.Node))
 	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
 	return n.raft.Apply(b.entry, n.opts.ApplyTimeout).Error()
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/pacing"
 	"bsmtpd/cluster/transfer/records"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
@@ -22,8 +23,6 @@ import (
 const (
 	maxProposals     = 8192      // queued commands
 	maxProposalBytes = 64 << 20  // total size of the queued commands
-	maxInFlight      = 8         // batches submitted concurrently
-	largeBatchBytes  = 64 << 10  // a batch of this size does not delay the next one
 	fullBatchBytes   = 256 << 10 // a batch of this size takes no further commands
 	maxStaging       = 16        // large bodies staged concurrently
 )
@@ -38,16 +37,16 @@ type proposal struct {
 }
 
 // proposer is the component of a Node that collects commands into batches, each of which becomes one log entry.
-// While a small batch or maxInFlight large ones are in flight, new commands accumulate for the next batch. The
-// busier the node is, the more commands share each RPC and fsync.
+// New commands accumulate until the pacer allows the next batch. The busier the node is, the more commands share each
+// RPC and fsync.
 type proposer struct {
 	*clockSync
-	proposals     chan *proposal
-	byteBudget    *semaphore.Weighted
-	stagingSlots  chan struct{} // semaphore with maxStaging slots
-	inFlightSlots chan struct{} // semaphore with maxInFlight slots
-	batcherStop   chan struct{} // closed to stop batchLoop
-	batchWG       sync.WaitGroup
+	proposals    chan *proposal
+	byteBudget   *semaphore.Weighted
+	stagingSlots chan struct{} // semaphore with maxStaging slots
+	pacer        *pacing.Pacer
+	batcherStop  chan struct{} // closed to stop batchLoop
+	batchWG      sync.WaitGroup
 
 	outbox       *outbox
 	inbox        inbox
@@ -60,7 +59,7 @@ type proposer struct {
 // initProposer prepares the proposer for batchLoop. origin identifies this process in entry headers.
 func (n *proposer) initProposer(origin uint64) {
 	n.proposals, n.byteBudget = make(chan *proposal, maxProposals), semaphore.NewWeighted(maxProposalBytes)
-	n.stagingSlots, n.inFlightSlots = make(chan struct{}, maxStaging), make(chan struct{}, maxInFlight)
+	n.stagingSlots, n.pacer = make(chan struct{}, maxStaging), pacing.New()
 	n.batcherStop, n.lagWake = make(chan struct{}), make(chan struct{}, 1)
 	n.outbox = newOutbox(origin)
 }
@@ -122,12 +121,7 @@ func (n *proposer) releaseBudget(pr *proposal) {
 
 func (n *proposer) batchLoop() {
 	var overflow *proposal
-	for {
-		select {
-		case n.inFlightSlots <- struct{}{}:
-		case <-n.batcherStop:
-			return
-		}
+	for n.pacer.Wait(n.batcherStop) {
 		var proposals []*proposal
 		for len(proposals) == 0 {
 			first := overflow
@@ -142,15 +136,16 @@ func (n *proposer) batchLoop() {
 		}
 		n.metrics.entryCommands.Observe(float64(len(proposals)))
 		b := newBatch(proposals)
-		if len(b.entry) < largeBatchBytes { // a small batch has drained the queue
+		finish, exclusive := n.pacer.Start(len(b.entry))
+		commit := func() {
+			defer finish()
 			n.commitBatch(b)
-			<-n.inFlightSlots
-			continue
 		}
-		n.batchWG.Go(func() {
-			n.commitBatch(b)
-			<-n.inFlightSlots
-		})
+		if exclusive {
+			commit()
+		} else {
+			n.batchWG.Go(commit)
+		}
 	}
 }
 
@@ -167,6 +162,9 @@ func (n *proposer) fillBatch(next *proposal) (proposals []*proposal, overflow *p
 		}
 		if size >= fullBatchBytes || len(proposals) >= machine.MaxCommands {
 			return proposals, nil
+		}
+		if len(n.proposals) == 0 {
+			n.pacer.Linger()
 		}
 		select {
 		case next = <-n.proposals:

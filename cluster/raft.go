@@ -98,9 +98,7 @@ func (n *Node) newTransport() raft.Transport {
 	}
 	n.trans = rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.link.Raft(), MaxPool: raftPoolSize, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
-		// With pipelining, Raft can deadlock after a follower rejects a request: its sender waits for a reader that
-		// has exited. That blocks both replication to the follower and shutdown (hashicorp/raft issue 612).
-		MaxRPCsInFlight: 1,
+		MaxRPCsInFlight: rafttransport.MaxRPCsInFlight,
 	}), n.interceptRPC)
 	return &guardedTransport{Transport: n.trans, node: n}
 }

@@ -58,28 +58,44 @@ var (
 
 // AppendEntries implements raft.Transport; only a leader calls it.
 func (t *guardedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if t.node.isDiskStalled() {
-		return errStalled
-	}
-	key := t.node.memberKey(string(id))
-	err := t.Transport.AppendEntries(id, target, args, resp)
+	onResponse, err := t.node.guardAppend(id, args)
 	if err == nil {
-		t.node.peerContacts.record(string(id))
-	}
-	if err == nil && resp.Term > args.Term {
-		t.node.elections.recordFollowerTerm(resp.Term)
-	}
-	t.node.recordPeerDivergence(string(id), err == nil && resp.Success && len(args.Entries) > 0, err)
-	if err == nil && resp.Success {
-		t.node.recordFollowerLog(string(id), key, args)
-		if end := lastPositionOf(args); end.Index > 0 { // not a heartbeat
-			t.node.pins.Accepted(time.Now(), string(id), end.Index, args.LeaderCommitIndex)
-			if end.Index >= args.LeaderCommitIndex {
-				t.node.catchingUp.CompareAndDelete(string(id), args.Term)
-			}
-		}
+		err = t.Transport.AppendEntries(id, target, args, resp)
+		onResponse(resp, err)
 	}
 	return err
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *guardedTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	return t.Pipeline(id, target, t.node.guardAppend)
+}
+
+// guardAppend is the rafttransport.Guard for all AppendEntries requests, whether pipelined or not.
+func (n *Node) guardAppend(id raft.ServerID, args *raft.AppendEntriesRequest) (func(*raft.AppendEntriesResponse, error), error) {
+	if n.isDiskStalled() {
+		return nil, errStalled
+	}
+	follower, key := string(id), n.memberKey(string(id))
+	return func(resp *raft.AppendEntriesResponse, err error) {
+		if err == nil {
+			n.peerContacts.record(follower)
+		}
+		if err == nil && resp.Term > args.Term {
+			n.elections.recordFollowerTerm(resp.Term)
+		}
+		n.recordPeerDivergence(follower, err == nil && resp.Success && len(args.Entries) > 0, err)
+		if err != nil || !resp.Success {
+			return
+		}
+		n.recordFollowerLog(follower, key, args)
+		if end := lastPositionOf(args); end.Index > 0 { // not a heartbeat
+			n.pins.Accepted(time.Now(), follower, end.Index, args.LeaderCommitIndex)
+			if end.Index >= args.LeaderCommitIndex {
+				n.catchingUp.CompareAndDelete(follower, args.Term)
+			}
+		}
+	}, nil
 }
 
 // Raft would keep resending a snapshot to a follower that does not accept it, and each attempt scans the leader's

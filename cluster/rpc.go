@@ -24,6 +24,9 @@ const (
 	pathStatus  = "/v1/status"
 
 	headerEntry = "Bsmtpd-Entry" // response header with the committed index of a forwarded batch
+	// headerRoundTrip is a response header with the part of a forwarded batch's latency that is due to the network, in
+	// microseconds. An older leader omits it.
+	headerRoundTrip = "Bsmtpd-Round-Trip"
 
 	maxResponseBytes = 64 << 10 // limit on a response body
 )

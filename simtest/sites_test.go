@@ -20,6 +20,7 @@ import (
 const (
 	interSiteLatency = 10 * time.Millisecond  // one-way delay
 	siteSyncDelay    = 200 * time.Microsecond // duration of a Raft log sync
+	siteOverhead     = 5 * time.Millisecond   // allowance for local round trips, syncs and batching
 	siteMessageSize  = 4 << 10
 )
 
@@ -123,14 +124,19 @@ func (s *sendStats) record(msg *Message) {
 
 // String returns the median, 99th percentile and maximum latency, and the message rate.
 func (s *sendStats) String() string {
-	slices.Sort(s.latencies)
-	percentile := func(fraction float64) time.Duration {
-		return s.latencies[int(fraction*float64(len(s.latencies)-1))].Round(100 * time.Microsecond)
-	}
-	return fmt.Sprintf("p50 %s, p99 %s, longest %s, %.0f/s", percentile(0.5), percentile(0.99), percentile(1), float64(len(s.latencies))/s.elapsed.Seconds())
+	return fmt.Sprintf("p50 %s, p99 %s, longest %s, %.0f/s", s.percentile(0.5), s.percentile(0.99), s.percentile(1), s.rate())
 }
 
+func (s *sendStats) percentile(fraction float64) time.Duration {
+	slices.Sort(s.latencies)
+	return s.latencies[int(fraction*float64(len(s.latencies)-1))].Round(100 * time.Microsecond)
+}
+
+// rate returns the accepted messages per second.
+func (s *sendStats) rate() float64 { return float64(len(s.latencies)) / s.elapsed.Seconds() }
+
 // Losing the leader's site loses no mail, and the other site accepts mail again as soon as a leader is elected.
+// Even under load, a message waits for one round trip between the sites, or two if the leader is at the other site.
 // With -v, the test logs the senders' latency before, during and after the outage. Computation takes no simulated
 // time, so the figures reflect only network and disk delays.
 func TestASiteIsLost(t *testing.T) {
@@ -145,7 +151,15 @@ func TestASiteIsLost(t *testing.T) {
 		w.makeLeader(first.nodes[0])
 		measure := func(when string, s *site, where string) {
 			t.Logf("%s, %s, 1 connection:   %s", when, where, s.sendLoad(1, 100))
-			t.Logf("%s, %s, 64 connections: %s", when, where, s.sendLoad(64, 10))
+			busy := s.sendLoad(64, 10)
+			t.Logf("%s, %s, 64 connections: %s", when, where, busy)
+			roundTrips := time.Duration(2)
+			if slices.Contains(s.nodes, w.cluster.leader()) {
+				roundTrips = 1
+			}
+			if limit := roundTrips*2*interSiteLatency + siteOverhead; busy.percentile(0.9) > limit {
+				t.Errorf("%s, %s, a tenth of the messages took %s or more; the limit is %s", when, where, busy.percentile(0.9), limit)
+			}
 		}
 		measure("before", first, "at the leader's site")
 		measure("before", other, "at the other site")
@@ -172,6 +186,30 @@ func TestASiteIsLost(t *testing.T) {
 		t.Logf("%s leads", w.cluster.leader().name)
 		measure("after it came back", first, "at the site that was lost")
 		measure("after it came back", other, "at the other site")
+		for _, s := range sites {
+			s.senders.Fail(false)
+		}
+	})
+}
+
+// The bursts in TestASiteIsLost last a quarter of a second, so their rates include the time to connect. This test
+// measures the sustained rate, and logs it with -v. A sender at the follower needs at least 25.4 ms for each
+// message, so 64 senders cannot exceed 2,520 messages/s.
+func TestSustainedRateAtTheLeadersSite(t *testing.T) {
+	tier.Long(t)
+	tier.NoRace(t)
+	election := config.Default().Node.Cluster.ElectionTimeout
+	RunCluster(t, 5, 1, func(c *config.Config) { c.Node.Cluster.ElectionTimeout = election }, func(w *World) {
+		w.AddAccountWith("jansen", func(a *wire.Account) { a.Quota = 1 << 30 })
+		w.SetOffline("jansen")
+		sites := w.splitIntoSites(2, 2, 1)
+		w.makeLeader(sites[0].nodes[0])
+		sites[0].sendLoad(2, 100)         // the nodes reconnect and measure their new distances
+		busy := sites[0].sendLoad(64, 80) // within the per-minute limit for one sender address
+		t.Logf("64 connections: %s", busy)
+		if busy.rate() < 2400 {
+			t.Error("the rate is below 2,400 messages/s")
+		}
 		for _, s := range sites {
 			s.senders.Fail(false)
 		}

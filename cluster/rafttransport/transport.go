@@ -1,5 +1,6 @@
-// Package rafttransport wraps Raft's network transport. [Transport] lets a node intercept incoming requests, and
-// lets a follower learn of a commit without waiting for the leader's next request.
+// Package rafttransport wraps Raft's network transport. [Transport] lets a node intercept incoming requests,
+// lets a follower learn of a commit without waiting for the leader's next request, and pipelines the requests to
+// distant followers.
 package rafttransport
 
 import (
@@ -23,6 +24,8 @@ type Transport struct {
 	rpcs      chan raft.RPC
 	closed    chan struct{}
 	once      sync.Once
+
+	roundTrips roundTrips
 }
 
 var (
