@@ -53,20 +53,13 @@ func (s *bulkSender) send(ctx context.Context, from, end int, stop <-chan struct
 
 // runWorker sends messages over one connection, taking their numbers from next.
 func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int64, end int, stop <-chan struct{}) error {
-	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.addrs[worker%len(s.addrs)])
+	c, err := dialSMTP(ctx, s.addrs[worker%len(s.addrs)])
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	r := bufio.NewReader(c)
-	rng := rand.New(rand.NewPCG(uint64(s.size), uint64(worker)))
-	if err := exchange(c, r, "", "220"); err != nil {
-		return err
-	}
-	if err := exchange(c, r, "EHLO bench.example\r\n", "250"); err != nil {
-		return err
-	}
+	r, rng := c.r, rand.New(rand.NewPCG(uint64(s.size), uint64(worker)))
 	var lastData string
 	var terminated []byte // lastData followed by the end-of-data marker
 	for {

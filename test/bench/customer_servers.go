@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"net"
 	"slices"
@@ -31,6 +32,7 @@ type customerServers struct {
 	keepData   atomic.Bool
 	listeners  []net.Listener
 	wg         sync.WaitGroup
+	sessions   sync.Pool // of *customerSession, for their buffers
 
 	mu     sync.Mutex // guards the fields below
 	conns  map[net.Conn]bool
@@ -41,7 +43,7 @@ type customerServers struct {
 func startCustomerServers(addrs []string, onMessage func(arrival), extensions ...string) (*customerServers, error) {
 	cs := &customerServers{extensions: append(extensions, "8BITMIME"), onMessage: onMessage, conns: map[net.Conn]bool{}}
 	for _, addr := range addrs {
-		l, err := net.Listen("tcp", addr)
+		l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(context.Background(), "tcp", addr) // saves four system calls per connection
 		if err != nil {
 			cs.stop()
 			return nil, err
@@ -97,8 +99,14 @@ func (cs *customerServers) serveConn(c net.Conn) {
 		delete(cs.conns, c)
 		cs.mu.Unlock()
 	}()
-	s := customerSession{servers: cs, w: bufio.NewWriter(c), current: arrival{connectedAt: time.Now(), serverIP: hostOf(c.LocalAddr()), clientIP: hostOf(c.RemoteAddr())}}
-	s.r = bufio.NewReaderSize(flushingReader{c, s.w}, 16<<10)
+	s, ok := cs.sessions.Get().(*customerSession)
+	if !ok {
+		s = &customerSession{servers: cs, r: bufio.NewReaderSize(nil, 16<<10), w: bufio.NewWriter(nil)}
+	}
+	defer cs.sessions.Put(s)
+	s.w.Reset(c)
+	s.r.Reset(flushingReader{c, s.w})
+	s.current = arrival{connectedAt: time.Now(), serverIP: hostOf(c.LocalAddr()), clientIP: hostOf(c.RemoteAddr())}
 	s.reply("220 customer.example ESMTP")
 	for {
 		line, err := s.r.ReadString('\n')

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -42,8 +44,8 @@ func newStormRun(b *bench, c *populatedServer, srv server, nodes ...*bsmtpd) *st
 	return r
 }
 
-// loginStorm simulates the end of a power outage: all customers log in within a minute, while new mail keeps
-// arriving.
+// loginStorm simulates the end of a power outage: all customers log in within a minute, while new mail
+// arrives at a quarter of the maximum rate.
 func loginStorm(ctx context.Context, b *bench) error {
 	c := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 3000)}
 	defer c.stop()
@@ -91,28 +93,43 @@ func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 		return err
 	}
 	defer customers.stop()
-	inbound, err := r.startInbound(ctx)
+	maxRate, err := r.measureMaxRate(ctx)
 	if err != nil {
 		return err
 	}
-	baselineRate, err := inbound.measureRate(ctx, fullOrQuick(r.bench, 10*time.Second, time.Second))
+	inbound := &scheduledSender{addrs: r.smtpAddrs, rate: maxRate / 4, size: 4096}
+	stopInbound, err := inbound.start(ctx)
 	if err != nil {
 		return err
 	}
 	peak := watchMemory(r.srv.group(), time.Second)
 	defer peak()
-	waitProfile := r.profile(r.srv, 0, r.duration/2)
-	before, start := inbound.sender.accepted.Load(), time.Now()
+	waitProfile := r.profile(r.srv, 0, r.duration*9/10)
+	defer waitProfile()
+	serverBefore, errBefore := r.srv.group().cpu()
+	generatorBefore, start := ownCPU(), time.Now()
 	err = r.sendLogins(ctx)
 	loginTime := time.Since(start)
 	if err == nil {
 		err = r.waitAllServed(ctx)
 	}
-	stormRate := float64(inbound.sender.accepted.Load()-before) / time.Since(start).Seconds()
-	waitProfile()
-	memory := peak()
-	r.addResults(start, loginTime, baselineRate, stormRate, memory)
-	return errors.Join(err, inbound.stop())
+	err = errors.Join(err, stopInbound())
+	serverAfter, errAfter := r.srv.group().cpu()
+	elapsed := time.Since(start)
+	r.addLoginResults(start, loginTime)
+	r.addInboundResults(inbound, maxRate)
+	r.addCPU("server", serverAfter-serverBefore, elapsed)
+	r.addCPU("load generator", ownCPU()-generatorBefore, elapsed)
+	r.add("peak memory, RSS of all nodes", "MiB", mib(peak().rss), target{}, "")
+	return errors.Join(err, errBefore, errAfter)
+}
+
+// ownCPU returns the user and system CPU time of this process, which simulates the access servers, the customers'
+// servers and the senders.
+func ownCPU() time.Duration {
+	var u syscall.Rusage
+	syscall.Getrusage(syscall.RUSAGE_SELF, &u) // fails only for invalid arguments
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 // recordArrival records that a customer server received a message.
@@ -131,36 +148,15 @@ func (r *stormRun) recordArrival(a arrival) {
 	r.mu.Unlock()
 }
 
-// inboundLoad sends a continuous stream of mail to the default customer, whose queue is on hold.
-type inboundLoad struct {
-	sender *bulkSender
-	stopCh chan struct{}
-	done   chan error
-}
-
-func (r *stormRun) startInbound(ctx context.Context) (*inboundLoad, error) {
-	s := &inboundLoad{sender: &bulkSender{addrs: r.smtpAddrs, connections: 16, size: 4096, to: func(int) string { return recipient }}, stopCh: make(chan struct{}), done: make(chan error, 1)}
-	go func() { s.done <- s.sender.send(ctx, 0, 1<<40, s.stopCh) }()
-	return s, waitUntil(ctx, 10*time.Millisecond, "mail is being accepted", func() (bool, error) { return s.sender.accepted.Load() > 1000, nil })
-}
-
-// measureRate returns the acceptance rate over the given duration, in messages per second.
-func (s *inboundLoad) measureRate(ctx context.Context, duration time.Duration) (float64, error) {
-	before, start := s.sender.accepted.Load(), time.Now()
-	select {
-	case <-time.After(duration):
-		return float64(s.sender.accepted.Load()-before) / time.Since(start).Seconds(), nil
-	case err := <-s.done:
-		s.done <- err
-		return 0, fmt.Errorf("new mail is not accepted: %w", err)
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
-}
-
-func (s *inboundLoad) stop() error {
-	close(s.stopCh)
-	return <-s.done
+// measureMaxRate returns how many messages per second the idle server accepts from 64 connections. The mail is for
+// the default customer, whose queue is on hold.
+func (r *stormRun) measureMaxRate(ctx context.Context) (float64, error) {
+	s := &bulkSender{addrs: r.smtpAddrs, connections: 64, size: 4096, to: func(int) string { return recipient }}
+	stop := make(chan struct{})
+	defer time.AfterFunc(fullOrQuick(r.bench, r.duration/6, time.Second), func() { close(stop) }).Stop()
+	start := time.Now()
+	err := s.send(ctx, 0, math.MaxInt, stop)
+	return float64(s.accepted.Load()) / time.Since(start).Seconds(), err
 }
 
 // numAccessServers is the number of simulated access servers that report logins concurrently.
@@ -210,7 +206,7 @@ func (r *stormRun) add(name, unit string, value float64, want target, note strin
 	r.measurements = append(r.measurements, measurement{Name: r.prefix + name, Unit: unit, Bsmtpd: []float64{value}, Target: want, Note: note})
 }
 
-func (r *stormRun) addResults(start time.Time, loginTime time.Duration, baselineRate, stormRate float64, m memoryUsage) {
+func (r *stormRun) addLoginResults(start time.Time, loginTime time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var latencies []float64
@@ -222,14 +218,24 @@ func (r *stormRun) addResults(start time.Time, loginTime time.Duration, baseline
 	slices.Sort(latencies)
 	r.add("customers served", "", float64(r.served.Load()), target{AtLeast: float64(r.populated.accounts)}, "")
 	r.add("time until all logins are acknowledged", "s", loginTime.Seconds(), target{AtMost: r.duration.Seconds() * 1.05}, "")
-	r.add("time from first login to last customer served", "s", r.lastDelivery.Sub(start).Seconds(), target{}, "")
-	r.add("login to first byte, p50", "ms", quantile(latencies, 0.5), target{}, "")
+	r.add("time from first login to last customer served", "s", r.lastDelivery.Sub(start).Seconds(), target{AtMost: r.duration.Seconds() * 1.25}, "")
+	r.add("login to first byte, p50", "ms", quantile(latencies, 0.5), target{AtMost: 5000}, "")
 	r.add("login to first byte, p99", "ms", quantile(latencies, 0.99), target{}, fmt.Sprintf("max: %s", formatNumber(quantile(latencies, 1))))
 	if len(r.nodes) > 1 {
 		for _, s := range r.nodes {
 			r.add("served by "+s.node, "%", float64(r.servedByNode[s.ip])/float64(r.populated.accounts)*100, target{}, "")
 		}
 	}
-	r.add("peak memory, RSS of all nodes", "MiB", mib(m.rss), target{}, "")
-	r.add("inbound acceptance rate", "% of normal", stormRate/baselineRate*100, target{AtLeast: 50}, fmt.Sprintf("normal: %s/s", formatNumber(baselineRate)))
+}
+
+func (r *stormRun) addInboundResults(s *scheduledSender, maxRate float64) {
+	r.add("new mail offered", "messages/s", s.rate, target{}, fmt.Sprintf("a quarter of the maximum, %s/s", formatNumber(maxRate)))
+	r.add("new mail accepted, p50", "ms", quantile(s.latencies, 0.5), target{}, "")
+	r.add("new mail accepted, p99", "ms", quantile(s.latencies, 0.99), target{AtMost: 250}, fmt.Sprintf("max: %s", formatNumber(quantile(s.latencies, 1))))
+	r.add("new mail deferred", "messages", float64(s.deferred), target{}, "")
+}
+
+// addCPU records the CPU time that was used for both the logins and the new mail.
+func (r *stormRun) addCPU(who string, cpu, elapsed time.Duration) {
+	r.add("CPU time of the "+who, "s", cpu.Seconds(), target{}, fmt.Sprintf("%.2f cores", cpu.Seconds()/elapsed.Seconds()))
 }

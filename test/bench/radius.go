@@ -14,8 +14,9 @@ import (
 
 // accessServer simulates a network access server that reports logins by RADIUS accounting, one at a time.
 type accessServer struct {
-	conn net.Conn
-	id   byte
+	conn     net.Conn
+	id       byte
+	response [radius.MaxPacketLength]byte
 }
 
 func newAccessServer(addr string) (*accessServer, error) {
@@ -50,7 +51,7 @@ func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, 
 		return sent, err
 	}
 	sent = time.Now()
-	response := make([]byte, 4096)
+	response := a.response[:]
 	for range maxRADIUSAttempts {
 		if _, err := a.conn.Write(b); err != nil {
 			return sent, err
