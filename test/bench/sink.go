@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
-	"regexp"
 	"strconv"
 	"sync"
 	"time"
@@ -70,24 +69,31 @@ type counterParser struct {
 	tail []byte // end of the output so far, which may hold an incomplete count
 }
 
-var messageCountRE = regexp.MustCompile(`mesg=(\d+)[^\d]`)
+// counterPause is the time between two reads of smtp-sink's output. Without it, every message would wake this process
+// and take CPU time from the server.
+const counterPause = time.Millisecond
 
 func (c *counterParser) Write(b []byte) (int, error) {
 	now := time.Now()
 	c.tail = append(c.tail, b...)
-	if matches := messageCountRE.FindAllSubmatch(c.tail, -1); len(matches) > 0 {
-		n, _ := strconv.Atoi(string(matches[len(matches)-1][1]))
-		c.s.mu.Lock()
-		if n > c.s.count {
-			if c.s.count == 0 {
-				c.s.first = now
-			}
-			c.s.count, c.s.last = n, now
-		}
-		c.s.mu.Unlock()
+	complete := c.tail[:bytes.LastIndexAny(c.tail, "\r\n")+1]
+	if i := bytes.LastIndex(complete, []byte("mesg=")); i >= 0 {
+		n, _ := strconv.Atoi(string(bytes.TrimSpace(complete[i+len("mesg="):])))
+		c.s.record(n, now)
 	}
-	if i := bytes.LastIndex(c.tail, []byte("mesg=")); i > 0 {
-		c.tail = append(c.tail[:0], c.tail[i:]...)
-	}
+	c.tail = append(c.tail[:0], c.tail[len(complete):]...)
+	time.Sleep(counterPause)
 	return len(b), nil
+}
+
+// record notes that the sink had received count messages at the given time.
+func (s *sink) record(count int, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if count > s.count {
+		if s.count == 0 {
+			s.first = at
+		}
+		s.count, s.last = count, at
+	}
 }
