@@ -108,7 +108,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	sch.plan = newPlan(sch.conf.Load().limits(), sch.plan.destLimiter)
 	sch.mxCache = newMXCache()
 	sch.remotes = newRemoteSessions()
-	sch.moreDue, sch.hadBacklog = false, false
+	sch.moreDue = false
 	sch.backlog.Store(false)
 	if !isLeaderTerm(term) {
 		sch.Log.Info("delivery scheduler running as follower", "sessions", len(sch.sessions))

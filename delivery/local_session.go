@@ -54,7 +54,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 // smtpClient returns a client that uses the next source address in the rotation.
 func (sch *Scheduler) smtpClient(cfg *parsedConfig) smtpclient.Client {
 	return smtpclient.Client{Host: sch.Host, Self: &sch.Self.Identity, Sources: cfg.sources, OwnNetworks: cfg.ownNetworks, Policies: sch.TLSPolicies,
-		SourceIndex: sch.sourceRotation.next(), Rand: sch.rng,
+		SourceIndex: sch.sourceRotation.next(), Rand: sch.rng, Buffers: &sch.buffers,
 		ConnectTimeout: cfg.ConnectTimeout, GreetingTimeout: cfg.GreetingTimeout}
 }
 

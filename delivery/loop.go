@@ -54,9 +54,7 @@ func (sch *Scheduler) leaderStep(ctx context.Context, now time.Time) {
 			sch.dispatch(ctx, it)
 		}
 	}
-	backlog := sch.plan.HasBacklog()
-	sch.hadBacklog = sch.hadBacklog || backlog
-	sch.backlog.Store(backlog)
+	sch.backlog.Store(sch.plan.HasBacklog())
 }
 
 // updateLimits sets the plan's limits from the settings, the usable nodes and the pacer.
@@ -65,11 +63,9 @@ func (sch *Scheduler) updateLimits(now time.Time) {
 	if sch.EnqueueStats != nil {
 		sch.pacer.maxLimit = l.Sessions
 		if !now.Before(sch.pacer.nextUpdate()) {
-			sch.pacer.update(now, sch.EnqueueStats(), sch.hadBacklog)
-			sch.hadBacklog = false
-			sch.plan.ResetAdmissions()
+			sch.pacer.update(now, sch.EnqueueStats())
 		}
-		l.Starting, l.Admissions = sch.pacer.maxStarting(), sch.pacer.maxAdmissions()
+		l.Starting = sch.pacer.maxStarting()
 		sch.metrics.startingLimit.Set(float64(l.Starting))
 	}
 	sch.plan.SetLimits(l)

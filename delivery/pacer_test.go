@@ -49,7 +49,7 @@ func (p *pacerSim) run(d time.Duration, storm bool) {
 		p.stats.TotalLatency += time.Duration(n) * latency
 		p.stats.InFlight = int(p.senders)
 		p.now = p.now.Add(paceInterval)
-		p.pacer.update(p.now, p.stats, storm)
+		p.pacer.update(p.now, p.stats)
 	}
 }
 
@@ -60,17 +60,28 @@ func cpuBoundLatency(starting float64) time.Duration {
 	return time.Duration((1 + starting/4) * float64(2*time.Millisecond))
 }
 
-func TestInAStormNewMailKeepsHalfOfItsSpeed(t *testing.T) {
-	p := newPacerSim(16, cpuBoundLatency)
-	p.runQuiet(10 * time.Second)
-	normal := p.stored / 10
-	p.runStorm(5 * time.Second) // let the pacer converge
-	p.runStorm(time.Minute)
-	if part := p.stored / 60 / normal; part < 0.5 || part > 0.9 {
-		t.Errorf("new mail has %.0f %% of its speed", part*100)
+func (p *pacerSim) meanLatency() time.Duration {
+	return time.Duration(p.senders * float64(p.steps) * float64(paceInterval) / p.stored)
+}
+
+func TestStormKeepsNewMailNearTheLatencyBudget(t *testing.T) {
+	for _, quiet := range []time.Duration{0, time.Minute} { // after an outage, the node starts in the middle of a storm
+		p := newPacerSim(16, cpuBoundLatency)
+		p.runQuiet(quiet)
+		p.runStorm(10 * time.Minute) // the baseline must not creep up
+		p.runStorm(time.Minute)
+		if got := p.meanLatency(); got < latencyBudget/2 || got > latencyBudget*5/4 {
+			t.Errorf("after %s without sessions, storing takes %s while %.0f sessions start", quiet, got, p.meanStarting())
+		}
 	}
-	if p.meanStarting() < 1 {
-		t.Errorf("%.1f sessions start at a time", p.meanStarting())
+}
+
+func TestSlowdownWithinTheBudgetThrottlesNothing(t *testing.T) {
+	p := newPacerSim(16, func(starting float64) time.Duration { return cpuBoundLatency(starting / 4) })
+	p.runQuiet(10 * time.Second)
+	p.runStorm(10 * time.Second)
+	if n := p.meanStarting(); n != 200 {
+		t.Errorf("%.0f sessions start, although storing takes only %s", n, p.meanLatency())
 	}
 }
 
@@ -81,7 +92,7 @@ func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
 	p.stats.InFlight = 0
 	for range 20 {
 		p.now = p.now.Add(paceInterval)
-		p.pacer.update(p.now, p.stats, true)
+		p.pacer.update(p.now, p.stats)
 	}
 	if n := p.pacer.maxStarting(); n != 200 {
 		t.Errorf("%d sessions may start, two seconds after the last mail", n)
@@ -90,51 +101,42 @@ func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
 
 // Many commands share one fsync, so sessions do not slow down incoming mail on a disk-bound node.
 func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
-	p := newPacerSim(16, func(float64) time.Duration { return 20 * time.Millisecond })
+	p := newPacerSim(16, func(float64) time.Duration { return 2 * latencyBudget })
 	p.runQuiet(10 * time.Second)
-	p.runStorm(10 * time.Second)
-	if n := p.pacer.maxStarting(); n != 200 {
-		t.Errorf("%d sessions may start", n)
-	}
-}
-
-// After an outage, the node starts in the middle of a login storm.
-func TestBaselineIsMeasuredDuringStorm(t *testing.T) {
-	p := newPacerSim(16, cpuBoundLatency)
-	p.runStorm(5 * time.Second)
-	p.runStorm(time.Minute)
-	if normal, now := 16/cpuBoundLatency(0).Seconds(), p.stored/60; now < normal/2 {
-		t.Errorf("new mail has %.0f a second, of %.0f", now, normal)
+	p.runStorm(5 * time.Minute)
+	if n := p.meanStarting(); n < 160 {
+		t.Errorf("%.0f sessions start", n)
 	}
 }
 
 // The queues were filled by many concurrent senders, so the earlier baseline is too high.
 func TestBaselineAdaptsToFewerSenders(t *testing.T) {
-	p := newPacerSim(64, func(starting float64) time.Duration { return 4 * cpuBoundLatency(starting) })
+	p := newPacerSim(640, func(float64) time.Duration { return 10 * latencyBudget })
 	p.runQuiet(time.Minute)
 	p.senders, p.latency = 16, cpuBoundLatency
-	p.runStorm(5 * time.Second)
 	p.runStorm(time.Minute)
-	if normal, now := 16/cpuBoundLatency(0).Seconds(), p.stored/60; now < normal/2 {
-		t.Errorf("new mail has %.0f a second, of %.0f", now, normal)
+	p.runStorm(time.Minute)
+	if got := p.meanLatency(); got > latencyBudget*5/4 {
+		t.Errorf("storing takes %s", got)
 	}
 }
 
 func TestSessionsKeepAShareHoweverSlowNewMailIs(t *testing.T) {
-	p := newPacerSim(64, func(starting float64) time.Duration {
-		return time.Duration((1 + starting*starting) * float64(time.Millisecond))
+	const senders = 256
+	p := newPacerSim(senders, func(starting float64) time.Duration {
+		return time.Duration(starting*starting*float64(time.Millisecond)/20) + time.Millisecond
 	})
 	p.runQuiet(10 * time.Second)
-	p.runStorm(9 * time.Second)
-	if n := p.pacer.maxStarting(); n < 64/messagesPerStarting || n > 64/messagesPerStarting*3/2 {
-		t.Errorf("%d sessions may start; a share of 1 in %d is theirs", n, messagesPerStarting)
+	p.runStorm(10 * time.Second)
+	if n := p.meanStarting(); n < senders/messagesPerStarting || n > 2*senders/messagesPerStarting {
+		t.Errorf("%.0f sessions start; a share of 1 in %d is theirs", n, messagesPerStarting)
 	}
 	for range 50 { // the disk stalls for five seconds
 		p.now, p.stats.InFlight = p.now.Add(paceInterval), 64
-		p.pacer.update(p.now, p.stats, true)
+		p.pacer.update(p.now, p.stats)
 	}
-	if n := p.pacer.maxStarting(); n < minStarting {
-		t.Errorf("%d sessions may start: they starve", n)
+	if n := p.pacer.maxStarting(); n != minStarting {
+		t.Errorf("%d sessions may start while the disk is stalled, want %d", n, minStarting)
 	}
 }
 

@@ -28,7 +28,6 @@ type planLimits struct {
 	PerDestination int // upper bound on connections per remote destination; see destLimiter
 	MaxWaiting     int
 	Starting       int // sessions waiting for the result of their claim; 0 for no limit
-	Admissions     int // sessions admitted between calls to ResetAdmissions; 0 for no limit
 }
 
 // plan decides which due queues are tried next. The spool decides when a queue is due (spool/retry.go). A plan
@@ -55,7 +54,6 @@ type plan struct {
 	running    map[spool.QueueName]*activeQueue
 	background int                 // running queues in the background class
 	starting   int                 // running queues that await the result of their claim
-	admitted   int                 // queues admitted since ResetAdmissions
 	conns      map[Destination]int // connections allotted to running queues
 }
 
@@ -270,13 +268,10 @@ func (p *plan) nextWaiter() *waiter {
 	return p.candidate()
 }
 
-// atPaceLimit reports whether the Starting or Admissions limit prevents new sessions, even if slots are free.
+// atPaceLimit reports whether the Starting limit prevents new sessions, even if slots are free.
 func (p *plan) atPaceLimit() bool {
-	return p.limits.Starting > 0 && p.starting >= p.limits.Starting || p.limits.Admissions > 0 && p.admitted >= p.limits.Admissions
+	return p.limits.Starting > 0 && p.starting >= p.limits.Starting
 }
-
-// ResetAdmissions restarts the count for the Admissions limit.
-func (p *plan) ResetAdmissions() { p.admitted = 0 }
 
 // candidate returns the best-ranked waiter for which a slot is free, or nil if there is none.
 func (p *plan) candidate() *waiter {
@@ -311,7 +306,6 @@ func (p *plan) Next(now mail.Time) []planItem {
 		}
 		p.running[w.Queue] = &activeQueue{dest: w.Dest, conns: w.MaxConns, class: w.class, starting: true}
 		p.starting++
-		p.admitted++
 		if w.class == background {
 			p.background++
 		}
@@ -342,7 +336,7 @@ func (p *plan) MarkStarted(q spool.QueueName) {
 	}
 }
 
-// IsThrottled reports whether a queue is delayed only by the Starting or Admissions limit.
+// IsThrottled reports whether a queue is delayed only by the Starting limit.
 func (p *plan) IsThrottled() bool { return p.atPaceLimit() && p.candidate() != nil }
 
 // Done records that a queue's session has ended. It returns the most urgent cause added during the session, or

@@ -314,16 +314,6 @@ func TestPlanStartsOnlySoManyAtATime(t *testing.T) {
 	for _, q := range []string{"a", "c", "d"} {
 		p.Done(spool.AccountQueue(mail.Login(q)))
 	}
-	p.limits.Admissions = 4
-	p.Add(planStart, dueItem("e", spool.CauseLogin))
-	if got := p.Next(planStart); len(got) != 0 || !p.IsThrottled() {
-		t.Fatal("began a fifth", got)
-	}
-	p.ResetAdmissions()
-	if got := itemLogins(p.Next(planStart)); got != "e " {
-		t.Fatal(got)
-	}
-	p.Done(spool.AccountQueue("e"))
 	if p.starting != 0 {
 		t.Fatal(p.starting, "are starting, and none runs")
 	}

@@ -100,6 +100,7 @@ type Scheduler struct {
 	metrics        *metrics
 	rng            *smtpclient.LockedRand
 	sourceRotation rotation
+	buffers        smtpclient.BufferPool
 	limiter        *rate.Limiter
 	wakeups        *wakeupQueue
 	dialWaiters    *dialWaiters
@@ -118,7 +119,6 @@ type Scheduler struct {
 	// jump, so it is used only for comparisons with stored times.
 	plan         *plan
 	pacer        pacer
-	hadBacklog   bool // there has been a backlog since the pacer's last update
 	sessions     map[spool.QueueName]*localSession
 	term         uint64
 	remotes      remoteSessions

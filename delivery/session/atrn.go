@@ -46,7 +46,7 @@ func (a *ATRN) connect(ctx context.Context, s *Session) (*conn, *smtpclient.Conn
 	case c := <-a.Conn:
 		var nc *smtpclient.Conn
 		if nc, connErr = s.client.ConnectODMR(ctx, c); connErr == nil {
-			return &conn{Conn: nc, cfg: s.cfg, limiter: s.client.limiter}, nil
+			return s.client.newConn(nc), nil
 		}
 		s.status.update(func(n *progress) {
 			n.remote, n.banner = connErr.Remote, connErr.Banner

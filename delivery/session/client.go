@@ -27,7 +27,11 @@ func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtp
 	if connErr != nil {
 		return nil, connErr
 	}
-	return &conn{Conn: nc, cfg: c.cfg, limiter: c.limiter}, nil
+	return c.newConn(nc), nil
+}
+
+func (c *client) newConn(nc *smtpclient.Conn) *conn {
+	return &conn{Conn: nc, cfg: c.cfg, limiter: c.limiter, hostPort: net.JoinHostPort(nc.Host, strconv.Itoa(int(nc.Remote.Port())))}
 }
 
 // OutboundTarget returns the servers for outbound mail to d: the smarthost if one is configured, otherwise the
@@ -57,7 +61,8 @@ type conn struct {
 	cfg     *Config
 	limiter *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 
-	isFallback bool // the server is a customer's fallback route
+	hostPort   string // see server
+	isFallback bool   // the server is a customer's fallback route
 }
 
 // wrapError adds a description to a network error. It returns local errors (an unreadable body or an expired claim)

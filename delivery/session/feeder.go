@@ -41,7 +41,8 @@ type feeder struct {
 
 	remote *remoteLoader
 
-	outstanding atomic.Int64 // jobs emitted but not yet finished or abandoned
+	outstanding atomic.Int64  // jobs emitted but not yet finished or abandoned
+	idle        chan struct{} // signals that outstanding has fallen to zero
 
 	jobsSinceGrowth int           // jobs emitted since the last request for another worker
 	needWorker      chan struct{} // signals that the backlog justifies another connection
@@ -52,7 +53,7 @@ type feeder struct {
 }
 
 func newFeeder(s *Session, p *pass) *feeder {
-	f := &feeder{s: s, pass: p, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1)}
+	f := &feeder{s: s, pass: p, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(s.control.ctx)
 	f.remote = newRemoteLoader(f)
 	return f
@@ -341,7 +342,14 @@ func (f *feeder) readAhead(j *job) {
 }
 
 // jobDone records that a job is no longer outstanding.
-func (f *feeder) jobDone() { f.outstanding.Add(-1) }
+func (f *feeder) jobDone() {
+	if f.outstanding.Add(-1) == 0 {
+		select {
+		case f.idle <- struct{}{}:
+		default:
+		}
+	}
+}
 
 // abandonJob releases an unanswered job. Its message stays in the queue unchanged.
 func (f *feeder) abandonJob(j *job) {
@@ -370,7 +378,8 @@ func (f *feeder) linger() bool {
 	interval := min(linger, BacklogPollInterval)
 	t := time.NewTimer(interval)
 	defer t.Stop()
-	for waited := interval; ; waited += interval {
+	var idle <-chan struct{} // replaces the timer while only outstanding replies keep the session open
+	for waited := time.Duration(0); ; {
 		select {
 		case <-f.s.control.wake:
 			return true
@@ -378,14 +387,20 @@ func (f *feeder) linger() bool {
 			return false
 		case <-f.ctx.Done():
 			return false
-		case <-t.C:
-		}
-		if expired := waited >= linger || f.s.deps.Backlog != nil && f.s.deps.Backlog.Load(); expired {
-			if f.outstanding.Load() == 0 || linger == 0 {
-				return false
-			}
+		case <-idle:
 			waited = 0
+		case <-t.C:
+			waited += interval
 		}
-		t.Reset(interval)
+		expired := waited >= linger || f.s.deps.Backlog != nil && f.s.deps.Backlog.Load()
+		switch {
+		case !expired:
+			idle = nil
+			t.Reset(interval)
+		case f.outstanding.Load() == 0 || linger == 0:
+			return false
+		default:
+			idle = f.idle
+		}
 	}
 }

@@ -63,7 +63,8 @@ type pipeline struct {
 	mu      sync.Mutex // guards the following fields and the replies of jobs in flight
 	tracker *jobTracker
 	win     window
-	err     error // why the connection was lost
+	err     error       // why the connection was lost
+	awaited func() bool // the condition on which the writer is blocked in await, or nil
 
 	onBytesSent func(n int64)
 	isStopping  func() bool
@@ -120,6 +121,15 @@ func (p *pipeline) abort(err error) {
 	p.c.Abort() // interrupts a blocked write
 }
 
+// signalIfReady signals the writer after a reply, unless the writer is blocked on a condition that is still false.
+func (p *pipeline) signalIfReady() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.awaited == nil || p.awaited() {
+		p.signal()
+	}
+}
+
 func (p *pipeline) signal() {
 	select {
 	case p.changed <- struct{}{}:
@@ -127,9 +137,11 @@ func (p *pipeline) signal() {
 	}
 }
 
-// await flushes the output and waits until ready returns true or the connection fails. It calls ready with p.mu
-// held.
+// await flushes the output and waits until ready returns true or the connection fails. Both goroutines call ready,
+// with p.mu held.
 func (p *pipeline) await(ready func() bool) error {
+	p.setAwaited(ready)
+	defer p.setAwaited(nil)
 	for {
 		p.mu.Lock()
 		ok, err := ready(), p.err
@@ -149,6 +161,12 @@ func (p *pipeline) await(ready func() bool) error {
 			return context.Cause(p.ctx)
 		}
 	}
+}
+
+func (p *pipeline) setAwaited(ready func() bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.awaited = ready
 }
 
 // abortMidBody aborts the connection after a read error in the middle of the body of j. This is the only way to

@@ -2,9 +2,7 @@ package session
 
 import (
 	"context"
-	"net"
 	"slices"
-	"strconv"
 	"time"
 
 	"bsmtpd/mail"
@@ -38,7 +36,7 @@ type refusalPolicy struct {
 func (rp *refusalPolicy) isEnabled() bool { return rp.queue.IsAccount() || rp.cfg.Smarthost != "" }
 
 // server returns the connection's server as "host:port", the format of a route.
-func (c *conn) server() string { return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Remote.Port()))) }
+func (c *conn) server() string { return c.hostPort }
 
 // isUnproven reports whether the server has yet to accept mail from this queue since the route was set. Such a
 // server is sent one message at a time, and gets the data only after accepting the envelope.

@@ -31,7 +31,7 @@ func (p *pipeline) readLoop() {
 		if done != nil {
 			p.completeJob(done)
 		}
-		p.signal()
+		p.signalIfReady()
 	}
 }
 

@@ -38,9 +38,9 @@ type resultReporter struct {
 	start         time.Time                     // taken just before the claim was requested
 	metrics       *Metrics
 
-	unreported []spool.Result // results left when run returned; committed by flush or finish
-	err        error          // the error that set failed
-	in         chan spool.Result
+	unreported []spool.Result     // results left when run returned; committed by flush or finish
+	err        error              // the error that set failed
+	in         chan *spool.Result // pointers keep the buffer small, because most sessions have few results
 	done       chan struct{}
 	grant      atomic.Pointer[claimGrant]
 	stale      atomic.Bool // another session has claimed the queue
@@ -56,7 +56,8 @@ func (rep *resultReporter) run() {
 	flush := time.NewTimer(time.Hour)
 	flush.Stop()
 	defer flush.Stop()
-	batch, size := make([]spool.Result, 0, maxReportResults), 0
+	var batch []spool.Result
+	size := 0
 	for {
 		select {
 		case r, ok := <-rep.in:
@@ -64,10 +65,10 @@ func (rep *resultReporter) run() {
 				rep.unreported = batch
 				return
 			}
-			if batch = append(batch, r); len(batch) == 1 {
+			if batch = append(batch, *r); len(batch) == 1 {
 				flush.Reset(rep.cfg.ReportInterval)
 			}
-			if size += resultBytes(&r); len(batch) < reportBatchSize && size < maxReportBytes {
+			if size += resultBytes(r); len(batch) < reportBatchSize && size < maxReportBytes {
 				continue
 			}
 		case <-flush.C:
@@ -89,8 +90,8 @@ func (rep *resultReporter) fillBatch(batch []spool.Result, size int) []spool.Res
 			if !ok {
 				return batch
 			}
-			batch = append(batch, r)
-			size += resultBytes(&r)
+			batch = append(batch, *r)
+			size += resultBytes(r)
 		default:
 			return batch
 		}
@@ -242,7 +243,7 @@ func elapsedSince(since time.Time) time.Duration {
 }
 
 // report queues a result to be committed. It blocks while the backlog is full.
-func (rep *resultReporter) report(r spool.Result) { rep.in <- r }
+func (rep *resultReporter) report(r spool.Result) { rep.in <- &r }
 
 // flush commits the results that run left for finish. It returns false if the claim is lost or any results could
 // not be recorded.

@@ -41,7 +41,7 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conf := Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}
 		sp := &recordingSpool{}
-		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog),
+		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan *spool.Result, reportBacklog),
 			done: make(chan struct{}), abort: func(err error) { t.Error(err) }}
 		go rep.run()
 		text := strings.Repeat("x", spool.MaxReplyTextBytes)
@@ -75,7 +75,7 @@ func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sizes []int
 		rep := &resultReporter{spool: slowSpool{sizes: &sizes}, ctx: t.Context(), cfg: &Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond},
-			metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog), done: make(chan struct{})}
+			metrics: NewMetrics(metric.New()), in: make(chan *spool.Result, reportBacklog), done: make(chan struct{})}
 		go rep.run()
 		for i := range reportBatchSize {
 			rep.report(spool.Result{ID: mail.ID(i)})

@@ -144,7 +144,7 @@ func (s *Session) run(reportCtx context.Context) Result {
 	s.policy.serverState.load(s.deps.State, s.queue)
 	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: s.id,
 		cause: s.cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
-		metrics: s.deps.Metrics, in: make(chan spool.Result, reportBacklog), done: make(chan struct{}),
+		metrics: s.deps.Metrics, in: make(chan *spool.Result, reportBacklog), done: make(chan struct{}),
 		abort: func(err error) { s.control.cancel(err) }}
 	s.results.reporter = s.reporter
 	s.reporter.setGrant(s.start, res.Until)

@@ -70,7 +70,7 @@ func parseExtensions(lines []string) Extensions {
 // Conn is a connection to an SMTP server. Command sends a command and reads the reply. To pipeline commands, write
 // to W and call ReadResponse from another goroutine.
 type Conn struct {
-	W          *bufio.Writer // buffered commands; Flush sends them
+	W          *bufio.Writer // buffered commands; Flush sends them; nil after Close
 	Watchdog   *Watchdog
 	Trace      *smtptrace.Session // taken from the context passed to Connect; may be nil
 	WriteFence func() error       // if set, called before each write; an error prevents the write
@@ -97,6 +97,7 @@ type Conn struct {
 	raw        net.Conn // the underlying connection; closing it ends all I/O
 	net        net.Conn // raw, or a TLS connection over it
 	r          *bufio.Reader
+	buffers    *BufferPool // the source of W
 	stopAbort  func() bool // cancels the abort on the end of Client.ConnContext
 	unregister func()      // removes the watchdog from Client.Watchdogs
 }
@@ -130,8 +131,9 @@ func (e *ConnectError) Error() string {
 // Unwrap returns the underlying error.
 func (e *ConnectError) Unwrap() error { return e.Err }
 
-func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration) *Conn {
-	c := &Conn{raw: nc, net: nc}
+// newConn returns a Conn over nc. buffers may be nil.
+func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration, buffers *BufferPool) *Conn {
+	c := &Conn{raw: nc, net: nc, W: buffers.get(), buffers: buffers, r: bufio.NewReaderSize(nc, maxReplyLine)}
 	c.Watchdog = newWatchdog(greetingTimeout, nc)
 	c.stopAbort = context.AfterFunc(ctx, func() { host.Abort(nc) })
 	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
@@ -142,14 +144,19 @@ func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration) *C
 	return c
 }
 
-// resetBuffers replaces the buffers, so that data read before the TLS handshake is not trusted after it.
+// resetBuffers empties the buffers, so that data read before the TLS handshake is not trusted after it.
 func (c *Conn) resetBuffers() {
-	c.r = bufio.NewReaderSize(c.net, maxReplyLine)
-	c.W = bufio.NewWriterSize(chunkWriter{c}, maxWriteBytes)
+	c.r.Reset(c.net)
+	c.W.Reset(chunkWriter{c})
 }
 
-// Close closes the connection and stops its watchdog.
+// Close closes the connection, stops its watchdog and releases W. It must not be called concurrently with a write;
+// use Abort to interrupt one.
 func (c *Conn) Close() {
+	if c.W != nil {
+		c.buffers.put(c.W)
+		c.W = nil
+	}
 	if c.unregister != nil {
 		c.unregister()
 	}

@@ -31,6 +31,7 @@ type Client struct {
 	Sources     *Sources    // source IPs; nil lets the system choose
 	SourceIndex uint64      // selects one of Sources
 	Rand        *LockedRand // spreads the load over servers of equal preference
+	Buffers     *BufferPool // may be nil
 
 	// OwnNetworks are the non-public networks to which outbound mail may be sent.
 	OwnNetworks []netip.Prefix
@@ -304,7 +305,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	if c.OnConnect != nil {
 		c.OnConnect()
 	}
-	conn := newConn(c.ConnContext, nc, c.GreetingTimeout)
+	conn := newConn(c.ConnContext, nc, c.GreetingTimeout, c.Buffers)
 	if c.Watchdogs != nil {
 		conn.unregister = c.Watchdogs.add(conn.Watchdog)
 	}

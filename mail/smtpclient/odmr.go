@@ -23,7 +23,7 @@ func (c *Client) ConnectODMR(ctx context.Context, nc net.Conn) (*Conn, *ConnectE
 	if c.OnConnect != nil {
 		c.OnConnect()
 	}
-	conn := newConn(c.ConnContext, raw, c.GreetingTimeout)
+	conn := newConn(c.ConnContext, raw, c.GreetingTimeout, c.Buffers)
 	conn.Trace = smtptrace.FromContext(ctx)
 	conn.Trace.RecordATRN(conn.Remote.Addr())
 	if c.Watchdogs != nil {

@@ -97,6 +97,10 @@ func makeReply(code int, lines []string) mail.Reply {
 		if s, rest := mail.ParseStatus(line); s != (mail.Status{}) && int(s[0]) == code/100 {
 			r.Status, line = s, rest
 		}
+		if len(lines) == 1 {
+			r.Text = Printable(line, MaxReplyText)
+			return r
+		}
 		if i > 0 {
 			b.WriteByte('\n')
 		}
@@ -112,6 +116,9 @@ func makeReply(code int, lines []string) mail.Reply {
 // Printable sanitizes untrusted text for logs, stored records and terminals. It replaces unprintable characters
 // other than line breaks with '?' and truncates the result to limit bytes.
 func Printable(s string, limit int) string {
+	if len(s) <= limit && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return strings.TrimRight(s, " ")
+	}
 	var b strings.Builder
 	for i, r := range s {
 		if r == utf8.RuneError {
