@@ -27,7 +27,7 @@ type Config struct {
 type Radius struct {
 	Listen    string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: RADIUS is disabled."`
 	Clients   []Client      `key:"clients" reload:"yes" doc:"Clients allowed to send requests. The most specific matching network applies. Empty: localhost with the publicly known secret testing123, suitable only for testing."`
-	Workers   int           `key:"workers" default:"64" doc:"Maximum concurrent requests, 1 to 1024."`
+	Workers   int           `key:"workers" default:"256" doc:"Maximum concurrent requests, 1 to 1024. Each waits for a Raft commit, so this limits the login rate."`
 	QueueSize int           `key:"queue" default:"4096" doc:"Maximum requests waiting for a worker, 1 to 1000000. Further requests are dropped and counted, and the NAS retransmits them."`
 	Timeout   time.Duration `key:"timeout" default:"5s" doc:"Timeout for committing an event. A request that times out gets no response."`
 }
