@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -88,6 +89,7 @@ func loginStorm3(ctx context.Context, b *bench) error {
 
 // run starts the customer servers, logs all customers in and records the results.
 func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, but each collection scans thousands of stacks
 	customers, err := startCustomerServers(serverAddrs, r.recordArrival, "PIPELINING", "CHUNKING")
 	if err != nil {
 		return err
