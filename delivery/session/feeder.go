@@ -38,6 +38,7 @@ type feeder struct {
 	// attempts find the server offline.
 	connected      atomic.Bool
 	readAheadBytes atomic.Int64 // total size of the bodies buffered in out
+	signer         jobSigner    // signs those bodies
 
 	remote *remoteLoader
 
@@ -56,6 +57,9 @@ func newFeeder(s *Session, p *pass) *feeder {
 	f := &feeder{s: s, pass: p, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(s.control.ctx)
 	f.remote = newRemoteLoader(f)
+	if !s.queue.IsOutbound() {
+		f.signer.current = s.deps.Signer
+	}
 	return f
 }
 
@@ -328,8 +332,8 @@ func (f *feeder) spawnWorkers(n int, spawn func(), done <-chan struct{}) {
 	}
 }
 
-// readAhead preloads a small body, so that the connection does not wait for the disk. It ignores errors, which are
-// detected when the body is opened.
+// readAhead preloads and signs a small body, so that the connection waits for neither. It ignores errors, which are
+// detected when the pipeline prepares the job.
 func (f *feeder) readAhead(j *job) {
 	n := j.msg.Size
 	if !f.connected.Load() || n > MaxSmallBody || f.readAheadBytes.Load()+n > MaxReadAheadBytes {
@@ -338,6 +342,7 @@ func (f *feeder) readAhead(j *job) {
 	if b, err := f.s.deps.State.ReadSmall(&j.msg); err == nil && b != nil {
 		j.smallBody, j.readAheadBytes = b, n
 		f.readAheadBytes.Add(n)
+		f.signer.sign(j, f.s.openBody)
 	}
 }
 

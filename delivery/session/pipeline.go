@@ -7,9 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -41,10 +39,9 @@ type pipeline struct {
 	policyReply mail.Reply // defers mail that may not use a connection that skips the TLS policy
 	ctx         context.Context
 	openBody    func(*job) (bodyReader, error)
-	signer      func() *policy.Signer // nil unless the server is a customer's
-	parser      *mimeparse.Message    // reused by sign; nil until then
-	drained     <-chan struct{}       // closed when the feeder first reaches the end of the queue
-	onTaken     func(*job)            // called for each job received from the feeder
+	signer      jobSigner
+	drained     <-chan struct{} // closed when the feeder first reaches the end of the queue
+	onTaken     func(*job)      // called for each job received from the feeder
 	// onAnswered records the results of an answered job and leaves the recipients to resend in job.to. It is called
 	// from both goroutines.
 	onAnswered  func(*job)

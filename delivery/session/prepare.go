@@ -62,37 +62,50 @@ func (p *pipeline) prepare(j *job) bool {
 	return !long || p.convert(j, sevenbit.NewLongLinePlan)
 }
 
-// sign prepends the signed summary header to a customer's message that has none (guarantee F12). It returns false if
-// the body is unreadable.
+// sign signs a customer's message, unless the feeder has already done so. It returns false if the body is unreadable.
 func (p *pipeline) sign(j *job) bool {
-	if p.signer == nil {
-		return true
-	}
-	signer := p.signer()
-	if !signer.Signs(j.msg.PrependHeaders) {
-		return true
-	}
-	r, err := p.openBody(j)
+	err := p.signer.sign(j, p.openBody)
 	if err != nil {
 		p.onBodyError(j, err)
-		return false
+	}
+	return err == nil
+}
+
+// jobSigner prepends the signed summary header to a customer's message that has none (guarantee F12). It is not safe
+// for concurrent use.
+type jobSigner struct {
+	current func() *policy.Signer // nil unless the server is a customer's
+	parser  *mimeparse.Message    // reused for each message; nil before the first
+}
+
+// sign signs j. If it returns an error, j is unsigned.
+func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
+	if s.current == nil {
+		return nil
+	}
+	signer := s.current()
+	if !signer.Signs(j.msg.PrependHeaders) {
+		return nil
+	}
+	r, err := open(j)
+	if err != nil {
+		return err
 	}
 	defer r.Close()
-	if p.parser == nil {
-		p.parser = mimeparse.Open(r, mimeparse.Primary)
+	if s.parser == nil {
+		s.parser = mimeparse.Open(r, mimeparse.Primary)
 	} else {
-		p.parser.Reset(r, mimeparse.Primary)
+		s.parser.Reset(r, mimeparse.Primary)
 	}
-	if err := p.parser.Err(); err != nil {
-		p.onBodyError(j, err)
-		return false
+	if err := s.parser.Err(); err != nil {
+		return err
 	}
-	header := signer.Header(j.msg.Arrived, policy.IdentityOf(p.parser.Header.Get))
+	header := signer.Header(j.msg.Arrived, policy.IdentityOf(s.parser.Header.Get))
 	j.msg.PrependHeaders, j.msg.Size = header+j.msg.PrependHeaders, j.msg.Size+int64(len(header))
 	if j.smallBody != nil {
 		j.smallBody = slices.Concat([]byte(header), j.smallBody)
 	}
-	return true
+	return nil
 }
 
 // eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
@@ -199,12 +212,12 @@ func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
 
 // openBody opens the body of j. A small body is read in full, so that read errors are detected before the
 // transaction starts. It is cached in j for later calls.
-func openBody(state State, j *job) (bodyReader, error) {
+func (s *Session) openBody(j *job) (bodyReader, error) {
 	if j.smallBody != nil {
 		return io.NopCloser(bytes.NewReader(j.smallBody)), nil
 	}
 	if j.msg.Size <= MaxSmallBody {
-		b, err := state.ReadSmall(&j.msg)
+		b, err := s.deps.State.ReadSmall(&j.msg)
 		if err != nil {
 			return nil, err
 		}
@@ -213,7 +226,7 @@ func openBody(state State, j *job) (bodyReader, error) {
 			return io.NopCloser(bytes.NewReader(b)), nil
 		}
 	}
-	r, err := state.Open(&j.msg)
+	r, err := s.deps.State.Open(&j.msg)
 	if err != nil || j.msg.Size > MaxSmallBody {
 		return r, err
 	}

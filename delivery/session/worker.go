@@ -213,10 +213,10 @@ func (w *worker) push(c *conn) error {
 		isUnproven:   func() bool { return s.policy.isUnproven(c) },
 		nextProbe:    func(last bool) mail.Address { return s.policy.serverState.nextProbe(c.server(), last) },
 		onProbeReply: func(to mail.Address, r mail.Reply) { s.handleProbeReply(c, to, r) },
-		openBody:     func(j *job) (bodyReader, error) { return openBody(s.deps.State, j) },
+		openBody:     s.openBody,
 		onBytesSent:  func(n int64) { s.deps.Metrics.bytes.Add(float64(n)) }}
 	if !s.queue.IsOutbound() || s.feedback.hosted {
-		p.signer = s.deps.Signer
+		p.signer.current = s.deps.Signer
 	}
 	if c.isFallback {
 		p.recordLocal = func(j *job, results []spool.RecipientResult) { s.results.recordLocal(j, deferFailures(results)) }
