@@ -12,8 +12,7 @@ type EnqueueStats struct {
 
 const (
 	paceInterval        = 100 * time.Millisecond // time between updates
-	latencyBudget       = 40 * time.Millisecond  // mean enqueue latency that never throttles delivery
-	maxSlowdown         = 2                      // ratio of enqueue latency to the baseline that never throttles delivery
+	latencyBudget       = 20 * time.Millisecond  // mean enqueue latency that delivery may add to the baseline
 	minStarting         = 8                      // lower bound for the limit on starting sessions
 	messagesPerStarting = 8                      // the lower bound is at least one session per this many messages in flight
 	initialStarting     = 32                     // the limit before any measurement
@@ -27,12 +26,11 @@ const (
 // number of running sessions is a poor measure of load, because sessions may spend most of their time waiting for
 // slow links. The number of starting sessions is a good measure, because starting costs the same for every customer.
 //
-// The limit falls while storing a new message takes longer than latencyBudget on average, and otherwise rises until
-// it has no effect. It has a lower bound, so neither kind of work starves the other.
+// The limit falls while storing a new message takes over latencyBudget longer than the baseline, on average, and
+// otherwise rises until it has no effect. It has a lower bound, so neither kind of work starves the other.
 //
-// Latency that remains at the lower bound is not caused by delivery, but by a slow disk, a distant quorum or the
-// senders themselves. That latency is the baseline, and the budget is at least maxSlowdown times the baseline. The
-// baseline decays, so that it is measured again from time to time.
+// The baseline is the latency that remains at the lower bound. Its cause is not delivery, but a slow disk, a distant
+// quorum or the senders themselves. It starts at zero and decays, so that it is measured again from time to time.
 type pacer struct {
 	maxLimit int     // upper bound for limit: the number of session slots
 	limit    float64 // number of sessions that may be starting
@@ -79,4 +77,4 @@ func (p *pacer) update(now time.Time, stats EnqueueStats) {
 }
 
 // budget returns the mean enqueue latency above which delivery is throttled.
-func (p *pacer) budget() time.Duration { return max(latencyBudget, maxSlowdown*p.baseline) }
+func (p *pacer) budget() time.Duration { return p.baseline + latencyBudget }

@@ -70,14 +70,14 @@ func TestStormKeepsNewMailNearTheLatencyBudget(t *testing.T) {
 		p.runQuiet(quiet)
 		p.runStorm(10 * time.Minute) // the baseline must not creep up
 		p.runStorm(time.Minute)
-		if got := p.meanLatency(); got < latencyBudget/2 || got > latencyBudget*5/4 {
+		if got := p.meanLatency(); got < latencyBudget/2 || got > latencyBudget*3/2 {
 			t.Errorf("after %s without sessions, storing takes %s while %.0f sessions start", quiet, got, p.meanStarting())
 		}
 	}
 }
 
 func TestSlowdownWithinTheBudgetThrottlesNothing(t *testing.T) {
-	p := newPacerSim(16, func(starting float64) time.Duration { return cpuBoundLatency(starting / 4) })
+	p := newPacerSim(16, func(starting float64) time.Duration { return cpuBoundLatency(starting / 8) })
 	p.runQuiet(10 * time.Second)
 	p.runStorm(10 * time.Second)
 	if n := p.meanStarting(); n != 200 {
@@ -101,7 +101,7 @@ func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
 
 // Many commands share one fsync, so sessions do not slow down incoming mail on a disk-bound node.
 func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
-	p := newPacerSim(16, func(float64) time.Duration { return 2 * latencyBudget })
+	p := newPacerSim(16, func(float64) time.Duration { return 3 * latencyBudget })
 	p.runQuiet(10 * time.Second)
 	p.runStorm(5 * time.Minute)
 	if n := p.meanStarting(); n < 160 {
@@ -114,9 +114,9 @@ func TestBaselineAdaptsToFewerSenders(t *testing.T) {
 	p := newPacerSim(640, func(float64) time.Duration { return 10 * latencyBudget })
 	p.runQuiet(time.Minute)
 	p.senders, p.latency = 16, cpuBoundLatency
+	p.runStorm(3 * time.Minute) // let the baseline decay
 	p.runStorm(time.Minute)
-	p.runStorm(time.Minute)
-	if got := p.meanLatency(); got > latencyBudget*5/4 {
+	if got := p.meanLatency(); got > latencyBudget*3/2 {
 		t.Errorf("storing takes %s", got)
 	}
 }
