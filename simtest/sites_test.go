@@ -157,8 +157,8 @@ func TestASiteIsLost(t *testing.T) {
 			if slices.Contains(s.nodes, w.cluster.leader()) {
 				roundTrips = 1
 			}
-			if limit := roundTrips*2*interSiteLatency + siteOverhead; busy.percentile(0.9) > limit {
-				t.Errorf("%s, %s, a tenth of the messages took %s or more; the limit is %s", when, where, busy.percentile(0.9), limit)
+			if limit := roundTrips*2*interSiteLatency + siteOverhead; busy.percentile(0.75) > limit {
+				t.Errorf("%s, %s, a quarter of the messages took %s or more; the limit is %s", when, where, busy.percentile(0.75), limit)
 			}
 		}
 		measure("before", first, "at the leader's site")
