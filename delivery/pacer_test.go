@@ -99,12 +99,13 @@ func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
 	}
 }
 
-// Many commands share one fsync, so sessions do not slow down incoming mail on a disk-bound node.
-func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
+// Many commands share one fsync, so sessions do not slow down incoming mail on a disk-bound node. They are
+// throttled only while the baseline is being measured.
+func TestSlowDiskRarelyThrottlesSessions(t *testing.T) {
 	p := newPacerSim(16, func(float64) time.Duration { return 3 * latencyBudget })
 	p.runQuiet(10 * time.Second)
 	p.runStorm(5 * time.Minute)
-	if n := p.meanStarting(); n < 160 {
+	if n := p.meanStarting(); n < 150 {
 		t.Errorf("%.0f sessions start", n)
 	}
 }
