@@ -56,7 +56,7 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 	if replies, _ := r.apply(4, entryOf(2600, announced)); replies[0][0].Err != nil {
 		t.Fatal(replies[0][0].Err)
 	}
-	steps := 0
+	steps, directoryVersion := 0, r.m.DirectoryVersion()
 	for c := (Downgrade{By: "op", Limit: 1}); ; steps++ {
 		replies, _ := r.apply(uint64(5+steps), entryOf(3000, cmd(c)))
 		if replies[0][0].Err != nil || steps > 50 {
@@ -70,6 +70,9 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 	}
 	if hasNewer() {
 		t.Errorf("something newer is left after %d parts", steps)
+	}
+	if r.m.DirectoryVersion() == directoryVersion {
+		t.Error("cached settings outlive the downgrade")
 	}
 	if d, err := (spool.Reader{R: r.db}).DigestPosition("quarantine/anna"); err != nil || d.UpTo != 0 {
 		t.Errorf("the downgrade left anna's digest position behind: %+v, %v", d, err)

@@ -271,6 +271,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	}
 	if c.kind == kindDowngrade {
 		m.protocol = 0
+		m.directoryVersion++ // a downgrade deletes settings that are cached with accounts
 	}
 	if spec.invalidates == memberCache || spec.invalidates == feedCache {
 		err = m.reloadFeedState(tx, spec.invalidates)
