@@ -112,6 +112,7 @@ func memory256(ctx context.Context, b *bench) error {
 	}
 	a := acceptScenario{load: load{bench: b, sessions: 256, size: 4096}, maxMessages: 100_000, target: target{}}
 	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{AtMost: 70}}
+	anonymous := measurement{Name: "of which allocated, not mapped from files", Unit: "MiB"}
 	err := b.runRounds(ctx, serverConfig{hold: true}, func(ctx context.Context, srv server, _ int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {
@@ -121,9 +122,10 @@ func memory256(ctx context.Context, b *bench) error {
 		defer peak()
 		_, err = a.send(ctx, srv.addr(), a.messageCount(b, perSecond))
 		f.add(srv.name(), mib(peak().pss))
+		anonymous.add(srv.name(), mib(peak().anonymous))
 		return err
 	})
-	b.measurements = append(b.measurements, f)
+	b.measurements = append(b.measurements, f, anonymous)
 	return err
 }
 

@@ -120,7 +120,7 @@ func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, 
 	defer peak()
 	queues := srv.accounts
 	err = errors.Join(
-		r.measureCommand(ctx, prefix+"queue summary", target{AtMost: 1}, queues, srv.cli("queue", "summary")),
+		r.measureCommand(ctx, prefix+"queue summary", target{AtMost: 0.2}, queues, srv.cli("queue", "summary")),
 		r.measureCommand(ctx, prefix+"queue list", target{AtMost: 5}, n, srv.cli("queue", "list")),
 		r.measureCommand(ctx, prefix+"queue list -o json", target{}, n, srv.cli("queue", "list", "-o", "json")),
 		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // matches the probe messages

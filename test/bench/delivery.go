@@ -14,7 +14,7 @@ func deliver4k(ctx context.Context, b *bench) error {
 	}
 	l := load{bench: b, sessions: 64, size: 4096}
 	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 40_000, 2000)} // over ten seconds per server
-	rate := measurement{Name: "accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 5}}
+	rate := measurement{Name: "accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 8}}
 	cpu := measurement{Name: "CPU time per 1,000 messages", Unit: "s"}
 	sinkAddr, err := freeAddr()
 	if err != nil {

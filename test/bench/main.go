@@ -29,6 +29,7 @@ type scenario struct {
 func scenarios() []scenario {
 	return []scenario{
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; rate and CPU time", 5 * time.Minute, accept4k},
+		{"floor", "the load of accept4k, sent to a bare go-smtp server that discards it", 5 * time.Minute, protocolFloor},
 		{"accept4k-filtered", "accept4k with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
 		{"rspamd", "accept4k-filtered, compared with Postfix with Rspamd as a milter", 12 * time.Minute, compareWithRspamd},
 		{"engines", "accept 4 KiB with Rspamd and clamd scanning; overhead of the built-in filter stages", 8 * time.Minute, acceptWithScanners},

@@ -79,6 +79,7 @@ func (g *processGroup) treeCPU() (time.Duration, error) {
 // memoryUsage is the memory use of a set of processes, in bytes.
 type memoryUsage struct {
 	pss       int64 // proportional set size: private pages plus a share of shared pages
+	anonymous int64 // the part of pss that is not mapped from files, such as the program
 	rss       int64
 	processes int
 }
@@ -86,8 +87,10 @@ type memoryUsage struct {
 func (g *processGroup) memory() memoryUsage {
 	var m memoryUsage
 	for _, pid := range g.pids() {
-		if pss, ok := readProcSize(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:"); ok {
-			m.pss += pss
+		rollup := fmt.Sprintf("/proc/%d/smaps_rollup", pid)
+		if pss, ok := readProcSize(rollup, "Pss:"); ok {
+			anonymous, _ := readProcSize(rollup, "Pss_Anon:")
+			m.pss, m.anonymous = m.pss+pss, m.anonymous+anonymous
 			m.processes++
 		}
 		rss, _ := readProcSize(fmt.Sprintf("/proc/%d/status", pid), "VmRSS:")
@@ -122,6 +125,7 @@ func watchMemory(g *processGroup, interval time.Duration) (stop func() memoryUsa
 		for {
 			m := g.memory()
 			peak.pss, peak.rss, peak.processes = max(peak.pss, m.pss), max(peak.rss, m.rss), max(peak.processes, m.processes)
+			peak.anonymous = max(peak.anonymous, m.anonymous)
 			select {
 			case <-t.C:
 			case <-quit:
