@@ -233,7 +233,7 @@ func (s *Server) connectResources() {
 
 func (s *Server) probeTimeout() time.Duration { return s.config().ProbeTimeout }
 
-// registerAll registers every endpoint. It runs again for the OpenAPI document, so it must not change the handlers.
+// registerAll registers every endpoint. It runs again for the OpenAPI document, so it must have no other effect.
 func (s *Server) registerAll(a huma.API) {
 	r := &s.resources
 	r.status.Register(a)

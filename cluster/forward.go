@@ -194,9 +194,9 @@ type inboxEntry struct {
 	err   error  // valid after done is closed
 }
 
-// maxInbox is the number of batches in the inbox for each node. A node retries only a batch that it has not applied, so
-// it has applied no later entry either, and the batches that it has added since are still in flight. Those are far
-// fewer; see package pacing.
+// maxInbox is the number of batches in the inbox for each node. It is large enough that a batch is never evicted
+// before its retry. A node retries only a batch that it has not applied, so all batches that the leader has appended
+// for it since are still in flight. Package pacing limits those to far fewer than maxInbox.
 const maxInbox = 4096
 
 // doOnce calls do to append a node's batch with header h, and returns the entry's index. For a duplicate it waits for

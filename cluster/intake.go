@@ -53,7 +53,7 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 		if m.Forwarded != nil {
 			return proposeScreened[spool.EnqueueResult](ctx, n, machine.EnqueueForwarded{Receipt: *m.Forwarded, Message: traced}, data, screen)
 		}
-		// If an older member has just appeared, the attached copies are left out and count as missed.
+		// If a member with an older protocol version has just appeared, attached copies are dropped and count as missed.
 		if slices.ContainsFunc(c.Copies, func(c catalog.StagedCopy) bool { return c.Data != nil }) && n.SupportsAttachedCopies() {
 			withCopies, data := machine.AttachCopies(traced, data...)
 			return proposeScreened[spool.EnqueueResult](ctx, n, withCopies, data, screen)

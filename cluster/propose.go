@@ -260,7 +260,7 @@ func (p *chunkPool) put(b *[]byte) {
 }
 
 // read returns the next n bytes of body, at most spool.ChunkBytes. It borrows them if possible, and otherwise copies
-// them to a buffer. The same rule applies to release as to put.
+// them to a buffer. release may be called only after the command's reply has arrived.
 func (p *chunkPool) read(body io.Reader, n int) (data [][]byte, release func(), err error) {
 	if lender, ok := body.(intake.Lender); ok {
 		data, release, err = lender.Lend(n)

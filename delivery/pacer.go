@@ -55,7 +55,7 @@ func (p *pacer) nextUpdate() time.Time { return p.updatedAt.Add(paceInterval) }
 func (p *pacer) update(now time.Time, stats EnqueueStats) {
 	elapsed := now.Sub(p.updatedAt)
 	stored, totalLatency := stats.Stored-p.lastStats.Stored, stats.TotalLatency-p.lastStats.TotalLatency
-	slow := stats.InFlight > 0 && p.lastStats.InFlight > 0 && elapsed > p.budget() // storing has stalled, unless a message finished
+	slow := stats.InFlight > 0 && p.lastStats.InFlight > 0 && elapsed > p.budget() // a stall; overridden below if a message was stored
 	if stored > 0 {
 		latency := totalLatency / time.Duration(stored)
 		p.baseline = time.Duration(baselineDecay * float64(p.baseline))

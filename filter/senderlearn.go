@@ -71,7 +71,7 @@ func (sc *messageScan) learnReputation(outcomes []policy.Outcome) {
 }
 
 // mayCount reports whether a vote would change the reputation as it was when the message was scored. Most votes do not,
-// because each account has only a few a day.
+// because only a few of an account's votes count each day.
 func (sc *messageScan) mayCount(v learned.Vote) bool {
 	if sc.reputation == nil {
 		return true

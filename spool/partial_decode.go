@@ -5,8 +5,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file has fast decoders for the records that a queue summary scans. A record that one of them does not
-// support is decoded by kv.Decode, which also detects any damage.
+// This file has fast decoders for message and queue records. A record that one of them does not support is decoded
+// by kv.Decode, which also detects any damage. Replicated commands also read queue records through Queue.decodeFast,
+// so its result must equal that of kv.Decode; FuzzQueueRecord checks this.
 
 // The CBOR map keys that decodeArrival reads.
 const (
@@ -50,6 +51,7 @@ func (q *Queue) decodeFast(record cborscan.Value) bool {
 	return record.Fields(q.decodeField)
 }
 
+// decodeField decodes one field of a queue record. The numbers are the cbor struct tags of Queue.
 func (q *Queue) decodeField(field uint64, v cborscan.Value) bool {
 	switch field {
 	case 1:

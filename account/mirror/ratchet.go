@@ -18,11 +18,11 @@ import (
 // current value, which is then replaced by its hash. The node thus keeps nothing that decrypts a copy that it has made.
 
 const (
-	ratchetInfo    = "bsmtpd-ratchet" // the info of HPKE
+	ratchetInfo    = "bsmtpd-ratchet" // HPKE's info parameter
 	x25519KeyBytes = 32
 
-	// ratchetLifetime is how long a key agreement is used. Whoever reads a node's memory can decrypt the copies of
-	// that much future mail, so it must not be much longer than a message stays in memory anyway.
+	// ratchetLifetime is how long a key agreement is used. An attacker who reads a node's memory can decrypt the
+	// copies made for that long afterward, so it must not be much longer than a message stays in memory anyway.
 	ratchetLifetime = time.Second
 
 	maxRatchetSteps = 256  // copies per key agreement

@@ -70,7 +70,7 @@ type secretStore struct {
 	writeLock chan struct{}                               // capacity 1; holds a token during an update
 
 	// advanced caches the latest result of getAdvanced for each key, because a retention of 30 days takes 720
-	// hashes. Every update empties it, so that it outlives no secret.
+	// hashes. Every update empties it, so that a destroyed secret does not survive here.
 	advancedMu sync.Mutex
 	advanced   map[catalog.KeyID]keySecret
 

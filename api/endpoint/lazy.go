@@ -8,7 +8,7 @@ import (
 )
 
 // LazyAPI is a huma.API for which Register adds only the route, and builds the endpoint at its first request. The
-// schemas of all endpoints take several megabytes, which every garbage collection would have to scan, and most nodes
+// schemas of all endpoints take much memory, which every garbage collection would have to scan, and most nodes
 // use few endpoints.
 type LazyAPI struct {
 	huma.API // has no endpoints

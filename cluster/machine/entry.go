@@ -72,7 +72,7 @@ func KindOf(payload any) Kind {
 }
 
 // NewCommand encodes a command from its payload and its attached body or chunk, which may be in pieces and is not
-// copied. It returns an error if the command is too large or cannot be decoded again.
+// copied. It returns an error if the command is too large or exceeds the limits of kv.Decode.
 func NewCommand(payload any, data ...[]byte) (Command, error) {
 	kind := KindOf(payload)
 	c := Command{kind: kind, version: payloadVersion(kind, payload), payload: kv.Encode(payload)}
@@ -84,6 +84,7 @@ func NewCommand(payload any, data ...[]byte) (Command, error) {
 
 // check rejects a command that could be written to the log but not read back. Such a command would be replicated to
 // all nodes and stop them at every start. The proposer calls check, and so does the leader for forwarded commands.
+// checkPayload returns an error if the encoded payload cannot be decoded.
 func (c *Command) check(checkPayload func([]byte) error) error {
 	if c.Size() > MaxCommandBytes {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes))

@@ -77,8 +77,9 @@ func AttachCopies(message EnqueueTraced, body ...[]byte) (EnqueueWithCopies, [][
 	return c, parts
 }
 
-// screenedEnqueueWithCopies first writes the bodies of all attached copies, also of those that are then dropped. The
-// number of IDs that they take thus does not depend on the state, which a salvage may have lost.
+// screenedEnqueueWithCopies stores a message and its attached mirror copies. It first writes the bodies of all attached
+// copies, even those that are then dropped. The number of IDs that they take thus does not depend on the state, which
+// may be incomplete when a salvage replays the command.
 func (tx *txn) screenedEnqueueWithCopies(c EnqueueWithCopies, rules *rulebook.Screening, data []byte) (spool.EnqueueResult, error) {
 	copies, end, attached := c.Message.Message.Copies, len(data), 0
 	if len(c.Sizes) != len(copies) {

@@ -56,7 +56,7 @@ import (
 //	21  message bodies move to an object store (spool/body/remote.go);
 //	    an unreadable body extends a message's queue lifetime;
 //	    accounts move between clusters (account/move)
-//	22  small mirror copies accompany their message (EnqueueWithCopies) in a compact format (account/mirror)
+//	22  small mirror copies are attached to their message (EnqueueWithCopies) in a compact format (account/mirror)
 const ProtocolVersion = 22 + newer
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field

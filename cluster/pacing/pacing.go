@@ -7,8 +7,8 @@
 //   - If the nodes are far apart, a batch spends most of its time on the network, and waiting for it would double the
 //     latency. Batches then overlap, and start at a fixed interval.
 //
-// The distance is measured with heartbeats. The latency of commits would also grow on a node that is short of CPU
-// time, where more and smaller batches would make matters worse.
+// The distance is measured with heartbeats. Commit latency is not used, because it also grows on a node that is short
+// of CPU time, where more and smaller batches would add to the load.
 package pacing
 
 import (
@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	largeBytes      = 64 << 10             // size from which a batch is large
+	largeBytes      = 64 << 10             // minimum size of a large batch
 	maxLarge        = 8                    // large batches in flight
 	maxSmall        = 32                   // other batches in flight, if they overlap
-	minRoundTrip    = 2 * time.Millisecond // round-trip time from which they overlap
-	overlapInterval = time.Millisecond     // least time between their starts
+	minRoundTrip    = 2 * time.Millisecond // minimum round-trip time at which they overlap
+	overlapInterval = time.Millisecond     // minimum time between their starts
 )
 
 // Pacer paces the batches of one node. One goroutine calls Wait, Linger and Start, in that order, for each batch.

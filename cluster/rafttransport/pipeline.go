@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// MinPipelineRoundTrip is the round-trip time from which requests to a follower are pipelined. A nearer follower
-	// gets one request at a time, so that more entries share each request and fsync.
+	// MinPipelineRoundTrip is the lowest round-trip time at which requests to a follower are pipelined. A nearer
+	// follower gets one request at a time, so that more entries share each request and fsync.
 	MinPipelineRoundTrip = 2 * time.Millisecond
 
 	// MaxRPCsInFlight is the limit on unanswered requests in a pipeline, and the value to use for the field of
@@ -18,8 +18,8 @@ const (
 	MaxRPCsInFlight = 64
 )
 
-// Guard is called before an AppendEntries request is sent, and prevents that by returning an error. Otherwise
-// onResponse is called with the outcome, before Raft sees it. It may be skipped if the request's pipeline has ended.
+// Guard is called before each AppendEntries request. If it returns an error, the request is not sent. Otherwise
+// onResponse is called with the outcome, before Raft sees it. That call may be skipped if the pipeline has ended.
 type Guard func(id raft.ServerID, args *raft.AppendEntriesRequest) (onResponse func(*raft.AppendEntriesResponse, error), err error)
 
 // pipeline sends a follower further requests while earlier ones are unanswered. It corrects two problems of Raft's

@@ -38,7 +38,7 @@ type feeder struct {
 	// attempts find the server offline.
 	connected      atomic.Bool
 	readAheadBytes atomic.Int64 // total size of the bodies buffered in out
-	signer         jobSigner    // signs those bodies
+	signer         jobSigner    // adds the signed summary header to those bodies
 
 	remote *remoteLoader
 
@@ -332,8 +332,8 @@ func (f *feeder) spawnWorkers(n int, spawn func(), done <-chan struct{}) {
 	}
 }
 
-// readAhead preloads and signs a small body, so that the connection waits for neither. It ignores errors, which are
-// detected when the pipeline prepares the job.
+// readAhead preloads a small body and adds its signed summary header (see jobSigner), so that the connection waits for
+// neither. It ignores errors, which are detected when the pipeline prepares the job.
 func (f *feeder) readAhead(j *job) {
 	n := j.msg.Size
 	if !f.connected.Load() || n > MaxSmallBody || f.readAheadBytes.Load()+n > MaxReadAheadBytes {

@@ -62,7 +62,8 @@ func (p *pipeline) prepare(j *job) bool {
 	return !long || p.convert(j, sevenbit.NewLongLinePlan)
 }
 
-// sign signs a customer's message, unless the feeder has already done so. It returns false if the body is unreadable.
+// sign adds the signed summary header to a customer's message, unless the feeder has already done so. It returns false
+// if the body is unreadable.
 func (p *pipeline) sign(j *job) bool {
 	err := p.signer.sign(j, p.openBody)
 	if err != nil {
@@ -78,7 +79,7 @@ type jobSigner struct {
 	parser  *mimeparse.Message    // reused for each message; nil before the first
 }
 
-// sign signs j. If it returns an error, j is unsigned.
+// sign prepends the header to j if it needs one. If it returns an error, no header was added.
 func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
 	if s.current == nil {
 		return nil

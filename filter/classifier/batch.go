@@ -4,7 +4,7 @@ package classifier
 const batchSize = 128
 
 // batch holds the features of one text whose weights have not been added yet. The model is larger than a processor's
-// fast caches, so a lookup mostly waits for memory. The lookups of a batch wait at the same time.
+// fast caches, so a lookup mostly waits for memory. In a batch, those memory accesses overlap.
 type batch struct {
 	text     string
 	n        int
@@ -16,11 +16,12 @@ type pendingFeature struct {
 	hash       uint64
 	start, end int32  // its position in batch.text; both 0 if it cannot be displayed
 	entry      uint32 // the content of its first table slot
-	// What it adds to the extractor's coverage if the model knows it: 1 or 0.
+	// The amounts, 0 or 1, to add to coverage.knownWords and coverage.knownPairs if the model knows the feature.
 	coverageWord, coveragePair uint8
 }
 
-// addWeight schedules adding the model's weight for a word or pair. The text must end with a call of flush.
+// addWeight queues the word or pair at batch.text[start:end], whose weight flush then adds. The caller must call flush
+// before batch.text changes. The result is valid until the next call.
 func (e *extractor) addWeight(h uint64, start, end int) *pendingFeature {
 	b := &e.batch
 	if b.n == batchSize {
@@ -42,7 +43,7 @@ func (e *extractor) flush() {
 		}
 		return
 	}
-	for i := range pending {
+	for i := range pending { // a separate loop, so that the memory accesses overlap
 		pending[i].entry = e.model.entry(firstSlot(pending[i].hash))
 	}
 	for i := range pending {

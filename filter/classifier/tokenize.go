@@ -107,7 +107,7 @@ func (e *extractor) tokenize(sec section, text string) {
 			i++
 			continue
 		}
-		// Most chunks are a single word of ASCII letters, which needs only one pass.
+		// Most chunks are a single word of ASCII letters, which needs only one pass. ORing with 0x20 gives lower case.
 		end, h := i, uint64(sec)
 		for ; end < len(text) && 'a' <= text[end]|0x20 && text[end]|0x20 <= 'z'; end++ {
 			h = (h ^ uint64(text[end]|0x20)) * fnvPrime
@@ -218,7 +218,7 @@ func (e *extractor) addWord(sec section, text string, start, end, digits int, h 
 	if digits == 0 && n >= stemLen && sec == sectionBody {
 		e.addWeight(hashString(sectionStem, text[start:start+stemLen]), 0, 0)
 	}
-	if c := lowerTable[text[start]]; (c == '0' || c == 'm') && sec != sectionLink { // no other word is a large sum
+	if c := lowerTable[text[start]]; (c == '0' || c == 'm') && sec != sectionLink { // isLargeSum matches no other first byte
 		e.addTrait(largeSum, isLargeSum(text, start))
 	}
 	e.addFeature(sec, h, text, start, end, class > 0)

@@ -243,8 +243,8 @@ func isValidDate(s string) bool {
 	return s == "" || err == nil && t.Year() >= 1980 && max(offset, -offset) <= 14*3600
 }
 
-// trimWeekday removes the day of the week from a date. mail.ParseDate ignores it, but tries every layout without it
-// first.
+// trimWeekday removes the day of the week from a date. That only saves time: mail.ParseDate ignores the day, but tries
+// the layouts that have one last.
 func trimWeekday(date string) string {
 	switch day, rest, _ := strings.Cut(date, ", "); day {
 	case "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun":

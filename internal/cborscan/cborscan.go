@@ -1,6 +1,6 @@
-// Package cborscan reads single fields of the records that kv.Encode writes, without reflection. It is for scans of
-// very many records. Its functions report input in any other form as unsupported, and the caller then falls back to
-// kv.Decode, which has the final say on whether a record is damaged.
+// Package cborscan reads single fields of the records that kv.Encode writes, without reflection. It is for records
+// that are read very often. Its functions return false for input in any other form. The caller then falls back to
+// kv.Decode, which determines whether the record is damaged.
 package cborscan
 
 import (

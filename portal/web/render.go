@@ -15,7 +15,7 @@ import (
 )
 
 // SetTemplates selects the directory "pages" of sources as the templates. staticURLs maps the names of static files
-// to their URL paths. The templates take 3 MiB for each language, so they are parsed when the first page in that
+// to their URL paths. To save memory, the templates for a language are parsed only when the first page in that
 // language is rendered. An invalid template then causes a panic.
 func (s *Site) SetTemplates(sources fs.FS, staticURLs map[string]string) {
 	s.templates = map[string]func() *template.Template{}

@@ -79,7 +79,7 @@ func (g *processGroup) treeCPU() (time.Duration, error) {
 // memoryUsage is the memory use of a set of processes, in bytes.
 type memoryUsage struct {
 	pss       int64 // proportional set size: private pages plus a share of shared pages
-	anonymous int64 // the part of pss that is not mapped from files, such as the program
+	anonymous int64 // the part of pss that is not mapped from files: mainly heap and stacks
 	rss       int64
 	processes int
 }

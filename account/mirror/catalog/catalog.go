@@ -40,7 +40,7 @@ const (
 	MinRetention  = time.Hour
 	MaxRetention  = 366 * 24 * time.Hour
 	MaxCopies     = 500_000
-	MaxAttached   = 8 // copies that accompany one message's command; each takes one of the command's IDs
+	MaxAttached   = 8 // copies attached to one message's command; each takes one of the command's IDs
 )
 
 // KeyID identifies a mirror's key, which changes with the password. It is random and never 0.

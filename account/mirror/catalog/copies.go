@@ -76,8 +76,8 @@ type StagedCopy struct {
 	Hour      Hour          `cbor:"7,keyasint"`
 	MaxBytes  int64         `cbor:"8,keyasint"` // limit on the total size of the mirror's copies
 
-	// Data is the encrypted body of an attached copy. It is logged by machine.EnqueueWithCopies, which writes it to
-	// a new Body before it calls Apply.
+	// Data is the encrypted body of an attached copy. It is not encoded with this struct, but follows the message in
+	// the data of machine.EnqueueWithCopies. That command writes it to a new Body before it calls Apply.
 	Data []byte `cbor:"-"`
 }
 

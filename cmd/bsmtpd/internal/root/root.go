@@ -58,7 +58,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	rejectUnknownCommands(root, a.Args)
 	wrapHelp(a, root)
 	if slices.Contains(a.Args, cobra.ShellCompRequestCmd) || slices.Contains(a.Args, cobra.ShellCompNoDescRequestCmd) {
-		registerCompletions(a, root) // doubles the size of the tree, which a server keeps in memory
+		registerCompletions(a, root) // only on request, because a server keeps the command tree in memory
 	}
 	return root
 }
