@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -191,6 +192,9 @@ func (n *proposer) commitBatch(b *batch) {
 		if leader == "" || !n.outbox.add(b, term) {
 			if host.Sleep(ctx, leaderPollInterval) != nil {
 				b.complete(batchResult{err: errors.New("the cluster has no leader" + n.leaderHint())})
+				return
+			}
+			if slices.ContainsFunc(b.proposals, func(pr *proposal) bool { return pr.abandoned.Load() }) && !b.prepareRetry() {
 				return
 			}
 			continue

@@ -120,19 +120,21 @@ func (n *proposer) releaseBudget(pr *proposal) {
 }
 
 func (n *proposer) batchLoop() {
-	var overflow *proposal
-	for n.pacer.Wait(n.batcherStop) {
-		var proposals []*proposal
-		for len(proposals) == 0 {
-			first := overflow
-			if first == nil {
-				select {
-				case first = <-n.proposals:
-				case <-n.batcherStop:
-					return
-				}
+	var next *proposal
+	for {
+		if next == nil {
+			select {
+			case next = <-n.proposals:
+			case <-n.batcherStop:
+				return
 			}
-			proposals, overflow = n.fillBatch(first)
+		}
+		if !n.pacer.Wait(n.batcherStop) {
+			return
+		}
+		var proposals []*proposal
+		if proposals, next = n.fillBatch(next); len(proposals) == 0 {
+			continue
 		}
 		n.metrics.entryCommands.Observe(float64(len(proposals)))
 		b := newBatch(proposals)

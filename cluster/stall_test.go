@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"math"
 	"sync"
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -57,5 +59,26 @@ func TestAbandonedProposalsUseBudgetAndAreDropped(t *testing.T) {
 	}
 	if err := fx.node.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// The caller has reported a temporary failure, so a later leader must not get the command.
+func TestAnAbandonedProposalStopsWaitingForALeader(t *testing.T) {
+	n := &newFixture(t).node.proposer
+	setTerm := func(term uint64) {
+		n.outbox.mu.Lock()
+		defer n.outbox.mu.Unlock()
+		n.outbox.term = term
+	}
+	setTerm(math.MaxUint64) // the known leader's term has ended
+	defer setTerm(0)
+	c, err := machine.NewCommand(spool.Stage{}, []byte("data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	pr := &proposal{Command: c, done: make(chan machine.Reply, 1)}
+	pr.abandoned.Store(true)
+	if n.commitBatch(newBatch([]*proposal{pr})); len(pr.done) > 0 {
+		t.Errorf("the proposal waited until its batch failed: %v", (<-pr.done).Err)
 	}
 }

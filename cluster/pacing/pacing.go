@@ -12,6 +12,8 @@
 package pacing
 
 import (
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -22,14 +24,20 @@ const (
 	maxSmall        = 32                   // other batches in flight, if they overlap
 	minRoundTrip    = 2 * time.Millisecond // minimum round-trip time at which they overlap
 	overlapInterval = time.Millisecond     // minimum time between their starts
+
+	// maxCommitDelay is how long a small batch may take, beyond the round trip, before later ones wait for it. During an
+	// election, commands would otherwise overtake others that were proposed seconds earlier.
+	maxCommitDelay = 50 * time.Millisecond
 )
 
 // Pacer paces the batches of one node. One goroutine calls Wait, Linger and Start, in that order, for each batch.
 type Pacer struct {
-	roundTrip    atomic.Int64  // a time.Duration
-	small, large atomic.Int64  // batches in flight
-	finished     chan struct{} // capacity 1; signaled when a batch finishes
-	lingerUntil  time.Time
+	roundTrip   atomic.Int64  // a time.Duration
+	finished    chan struct{} // capacity 1; signaled when a batch finishes
+	lingerUntil time.Time
+
+	mu           sync.Mutex  // guards the fields below
+	small, large []time.Time // start times of the batches in flight, oldest first
 }
 
 // New returns a Pacer for nodes that are close together.
@@ -40,17 +48,25 @@ func (p *Pacer) SetRoundTrip(d time.Duration) { p.roundTrip.Store(int64(d)) }
 
 // window returns the limit on small batches in flight. It covers the round trip and little more, so batches grow
 // when commits take longer than that.
-func (p *Pacer) window() int64 {
+func (p *Pacer) window() int {
 	rtt := time.Duration(p.roundTrip.Load())
 	if rtt < minRoundTrip {
 		return 1
 	}
-	return min(2+int64(rtt/overlapInterval), maxSmall)
+	return min(2+int(rtt/overlapInterval), maxSmall)
+}
+
+// isFull reports whether the next batch must wait.
+func (p *Pacer) isFull() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	overdue := len(p.small) > 0 && time.Since(p.small[0]) > time.Duration(p.roundTrip.Load())+maxCommitDelay
+	return overdue || len(p.large) >= maxLarge || len(p.small) >= p.window()
 }
 
 // Wait waits until another batch may be in flight. It returns false if stop is closed first.
 func (p *Pacer) Wait(stop <-chan struct{}) bool {
-	for p.large.Load() >= maxLarge || p.small.Load() >= p.window() {
+	for p.isFull() {
 		select {
 		case <-p.finished:
 		case <-stop:
@@ -67,18 +83,23 @@ func (p *Pacer) Linger() { time.Sleep(time.Until(p.lingerUntil)) }
 // Start records that a batch of the given size is in flight, until finish is called. If exclusive is true, no batch
 // can start before then, so the caller needs no other goroutine to commit it.
 func (p *Pacer) Start(bytes int) (finish func(), exclusive bool) {
-	inFlight := &p.small
+	inFlight, now := &p.small, time.Now()
 	switch {
 	case bytes >= largeBytes:
 		inFlight = &p.large
 	case p.window() > 1:
-		p.lingerUntil = time.Now().Add(overlapInterval)
+		p.lingerUntil = now.Add(overlapInterval)
 	default:
 		exclusive = true
 	}
-	inFlight.Add(1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	*inFlight = append(*inFlight, now)
 	return func() {
-		inFlight.Add(-1)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		i := slices.Index(*inFlight, now)
+		*inFlight = slices.Delete(*inFlight, i, i+1)
 		select {
 		case p.finished <- struct{}{}:
 		default:
