@@ -63,10 +63,6 @@ type Options struct {
 // maxMemTables is the number of unflushed memtables at which writes stall.
 const maxMemTables = 4
 
-// l0CompactionThreshold makes pebble compact after about five flushes instead of two. Every flush has keys of all
-// kinds, so each such compaction rewrites the whole next level. In return, a lookup may search more tables.
-const l0CompactionThreshold = 10
-
 // targetTableBytes is the target size of a table, including the blob values to which it refers.
 const targetTableBytes = 64 << 20
 
@@ -135,8 +131,6 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 		DisableWAL:                  true,
 		MemTableSize:                o.MemTableBytes,
 		MemTableStopWritesThreshold: maxMemTables,
-		L0CompactionThreshold:       l0CompactionThreshold,
-		L0StopWritesThreshold:       3 * l0CompactionThreshold,
 		MaxOpenFiles:                o.OpenFiles,
 		FormatMajorVersion:          formatVersion,
 		ReadOnly:                    o.ReadOnly,
