@@ -12,7 +12,7 @@ type EnqueueStats struct {
 
 const (
 	paceInterval        = 100 * time.Millisecond // time between updates
-	latencyBudget       = 20 * time.Millisecond  // mean enqueue latency that delivery may add to the baseline
+	latencyBudget       = 8 * time.Millisecond   // mean enqueue latency that delivery may add to the baseline
 	minStarting         = 2                      // lower bound for the limit on starting sessions
 	messagesPerStarting = 8                      // the lower bound is at least one session per this many messages in flight
 	initialStarting     = 32                     // the limit before any measurement

@@ -77,7 +77,7 @@ func TestStormKeepsNewMailNearTheLatencyBudget(t *testing.T) {
 }
 
 func TestSlowdownWithinTheBudgetThrottlesNothing(t *testing.T) {
-	p := newPacerSim(16, func(starting float64) time.Duration { return cpuBoundLatency(starting / 8) })
+	p := newPacerSim(16, func(starting float64) time.Duration { return cpuBoundLatency(starting / 24) }) // up to 6 ms
 	p.runQuiet(10 * time.Second)
 	p.runStorm(10 * time.Second)
 	if n := p.meanStarting(); n != 200 {
