@@ -91,7 +91,7 @@ func (b *bucket) Get(_ context.Context, name string, offset, length int64) (r io
 		if length == objstore.ToEnd {
 			length = int64(len(o.data))
 		}
-		r = io.NopCloser(io.NewSectionReader(bytes.NewReader(o.data), offset, length))
+		r = io.NopCloser(io.NewSectionReader(bytes.NewReader(bytes.Clone(o.data)), offset, length)) // tests damage o.data in place
 		return nil
 	})
 	return r, err
