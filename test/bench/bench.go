@@ -34,6 +34,8 @@ type bench struct {
 	measurements      []measurement
 	startedAt         time.Time
 
+	deepServer *populatedServer // the stopped server of the deep scenario; nil if that has not run
+
 	storeBytes       int64      // mail in the store-* scenarios (-store)
 	store            *mailStore // nil until a scenario needs it
 	smallStoreMemory peakMemory // result of store-small; zero if it has not run

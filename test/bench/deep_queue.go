@@ -40,24 +40,57 @@ func (r queueReport) add(name, unit string, want target, values ...float64) {
 	r.b.measurements = append(r.b.measurements, f)
 }
 
-func deepBsmtpd(ctx context.Context, b *bench) error {
-	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
-	n, firstBatch := fullOrQuick(b, 1_000_000, 10_000), fullOrQuick(b, 100_000, 5000)
-	r := queueReport{b, srv.name()}
-	defer srv.stop()
-	if err := srv.start(ctx, serverConfig{hold: true}); err != nil {
-		return err
+// deepMessages returns the number of messages in the deep queue.
+func deepMessages(b *bench) int { return fullOrQuick(b, 1_000_000, 10_000) }
+
+func newDeepServer(b *bench) *populatedServer {
+	return &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
+}
+
+// startWithOfflineAccounts starts s with accounts whose servers refuse connections. It returns a sender that
+// distributes messages evenly among them.
+func (s *populatedServer) startWithOfflineAccounts(ctx context.Context, cfg serverConfig) (*bulkSender, error) {
+	if err := s.start(ctx, cfg); err != nil {
+		return nil, err
 	}
 	downAddr, err := freeAddr()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := srv.importAccounts(ctx, func(int) string { return downAddr }); err != nil {
+	if err := s.importAccounts(ctx, func(int) string { return downAddr }); err != nil {
+		return nil, err
+	}
+	return &bulkSender{addrs: []string{s.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % s.accounts) }}, nil
+}
+
+// startWithDeepQueue starts a server that holds the deep queue. Filling the queue takes many minutes, so the server
+// of the deep scenario is reused if that has run. The caller must stop the server, even after an error.
+func startWithDeepQueue(ctx context.Context, b *bench, cfg serverConfig) (*populatedServer, error) {
+	if srv := b.deepServer; srv != nil {
+		if err := srv.writeConfig(cfg); err != nil {
+			return srv, err
+		}
+		return srv, srv.launch(ctx)
+	}
+	srv := newDeepServer(b)
+	sender, err := srv.startWithOfflineAccounts(ctx, cfg)
+	if err != nil {
+		return srv, err
+	}
+	return srv, sender.send(ctx, 0, deepMessages(b), nil)
+}
+
+func deepBsmtpd(ctx context.Context, b *bench) error {
+	srv := newDeepServer(b)
+	n, firstBatch := deepMessages(b), fullOrQuick(b, 100_000, 5000)
+	r := queueReport{b, srv.name()}
+	defer srv.stop()
+	f, err := srv.startWithOfflineAccounts(ctx, serverConfig{hold: true})
+	if err != nil {
 		return err
 	}
 	peak := watchMemory(srv.group(), time.Second)
 	defer peak()
-	f := &bulkSender{addrs: []string{srv.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % srv.accounts) }}
 	start := time.Now()
 	if err := f.send(ctx, 0, firstBatch, nil); err != nil {
 		return err
@@ -76,6 +109,7 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 	if err := srv.waitAllFailing(ctx); err != nil {
 		return err
 	}
+	b.deepServer = srv
 	r.add(prefix+"peak memory while filling, RSS", "MiB", target{}, mib(peak().rss))
 	if err := r.measureDisk(ctx, prefix, srv.dataDir(), n); err != nil {
 		return err

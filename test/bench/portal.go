@@ -17,31 +17,20 @@ import (
 // portalLatency measures the response times of operator and customer portal pages with 100,000 accounts and
 // 1,000,000 messages.
 func portalLatency(ctx context.Context, b *bench) error {
-	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
-	n := fullOrQuick(b, 1_000_000, 10_000)
-	report := queueReport{b, srv.name()}
-	defer srv.stop()
 	addr, err := freeAddr()
 	if err != nil {
 		return err
 	}
-	if err := srv.start(ctx, serverConfig{hold: true, settings: map[string]any{"api.address": addr}}); err != nil {
-		return err
-	}
-	downAddr, err := freeAddr()
+	srv, err := startWithDeepQueue(ctx, b, serverConfig{hold: true, settings: map[string]any{"api.address": addr}})
+	defer srv.stop()
 	if err != nil {
-		return err
-	}
-	if err := srv.importAccounts(ctx, func(int) string { return downAddr }); err != nil {
-		return err
-	}
-	f := &bulkSender{addrs: []string{srv.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % srv.accounts) }}
-	if err := f.send(ctx, 0, n, nil); err != nil {
 		return err
 	}
 	if err := srv.waitAllFailing(ctx); err != nil {
 		return err
 	}
+	n := deepMessages(b)
+	report := queueReport{b, srv.name()}
 	login := accountLogin(srv.accounts / 2)
 	prefix := formatNumber(float64(n)) + " queued for " + formatNumber(float64(srv.accounts)) + " accounts: "
 	start := time.Now()
