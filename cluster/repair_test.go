@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
 )
 
 func TestANodeWithPeersRepairsItself(t *testing.T) {
@@ -216,6 +218,56 @@ func TestALeaderDoesNotReplicateADamagedEntry(t *testing.T) {
 	})
 	if string(got) != text {
 		t.Error("the follower has stored a damaged body")
+	}
+}
+
+// countingPipeline counts requests instead of sending them.
+type countingPipeline struct {
+	raft.AppendPipeline
+	sent int
+}
+
+func (p *countingPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.sent++
+	return nil, nil
+}
+
+// pipelineTransport is a transport that always opens the same pipeline.
+type pipelineTransport struct {
+	fullTransport
+	pipeline raft.AppendPipeline
+}
+
+func (t pipelineTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return t.pipeline, nil
+}
+
+func TestAPipelineDoesNotSendADamagedEntry(t *testing.T) {
+	tc, damaged, _ := withUnreadyFollower(t)
+	before, text := tc.leader().progress().applied, randomText(1, 400)
+	tc.leader().storeMessage(t, "account/jansen", text)
+	after := tc.leader().progress().applied
+	tc.leader().storeMessage(t, "account/jansen", "next")
+	tc.waitConverged()
+	damaged.Close()
+	damageInLog(t, damaged.disk, text)
+	tc.start(damaged)
+
+	inner := &countingPipeline{}
+	pipeline, err := newCatchUpTransport(damaged.Node, pipelineTransport{pipeline: inner}).AppendEntriesPipeline("", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	send := func(previous, last uint64) error {
+		entries := slices.Repeat([]*raft.Log{{}}, int(last-previous))
+		_, err := pipeline.AppendEntries(&raft.AppendEntriesRequest{PrevLogEntry: previous, Entries: entries}, nil)
+		return err
+	}
+	if err := send(before, before); err != nil || inner.sent != 1 {
+		t.Errorf("a request without entries: sent %d, error %v", inner.sent, err)
+	}
+	if err := send(before, after); !kv.IsDamage(err) || inner.sent != 1 {
+		t.Errorf("a request with the damaged entry: sent %d, error %v", inner.sent-1, err)
 	}
 }
 
