@@ -161,9 +161,10 @@ func (s *bsmtpd) launch(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
 	defer cancel()
+	exited := s.proc.exited
 	go func() {
 		select {
-		case <-s.proc.exited: // the node will never accept mail
+		case <-exited: // the node will never accept mail
 			cancel()
 		case <-ctx.Done():
 		}

@@ -63,21 +63,22 @@ func (s *populatedServer) startWithOfflineAccounts(ctx context.Context, cfg serv
 	return &bulkSender{addrs: []string{s.smtp}, connections: 64, size: deepMessageSize, to: func(i int) string { return accountAddress(i % s.accounts) }}, nil
 }
 
-// startWithDeepQueue starts a server that holds the deep queue. Filling the queue takes many minutes, so the server
-// of the deep scenario is reused if that has run. The caller must stop the server, even after an error.
-func startWithDeepQueue(ctx context.Context, b *bench, cfg serverConfig) (*populatedServer, error) {
-	if srv := b.deepServer; srv != nil {
-		if err := srv.writeConfig(cfg); err != nil {
-			return srv, err
-		}
-		return srv, srv.launch(ctx)
+// stoppedDeepServer returns a stopped server that holds the deep queue. Filling the queue takes many minutes, so the
+// server of the deep scenario is reused if that has run.
+func stoppedDeepServer(ctx context.Context, b *bench) (*populatedServer, error) {
+	if b.deepServer != nil {
+		return b.deepServer, nil
 	}
 	srv := newDeepServer(b)
-	sender, err := srv.startWithOfflineAccounts(ctx, cfg)
+	defer srv.stop()
+	sender, err := srv.startWithOfflineAccounts(ctx, serverConfig{hold: true})
 	if err != nil {
-		return srv, err
+		return nil, err
 	}
-	return srv, sender.send(ctx, 0, deepMessages(b), nil)
+	if err := sender.send(ctx, 0, deepMessages(b), nil); err != nil {
+		return nil, err
+	}
+	return srv, srv.waitAllFailing(ctx)
 }
 
 func deepBsmtpd(ctx context.Context, b *bench) error {

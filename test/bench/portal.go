@@ -15,15 +15,21 @@ import (
 )
 
 // portalLatency measures the response times of operator and customer portal pages with 100,000 accounts and
-// 1,000,000 messages.
+// 1,000,000 messages, just after a restart.
 func portalLatency(ctx context.Context, b *bench) error {
 	addr, err := freeAddr()
 	if err != nil {
 		return err
 	}
-	srv, err := startWithDeepQueue(ctx, b, serverConfig{hold: true, settings: map[string]any{"api.address": addr}})
-	defer srv.stop()
+	srv, err := stoppedDeepServer(ctx, b)
 	if err != nil {
+		return err
+	}
+	if err := srv.writeConfig(serverConfig{settings: map[string]any{"api.address": addr}}); err != nil {
+		return err
+	}
+	defer srv.stop()
+	if err := srv.launch(ctx); err != nil {
 		return err
 	}
 	if err := srv.waitAllFailing(ctx); err != nil {
@@ -38,7 +44,7 @@ func portalLatency(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	report.add(prefix+"login and first load of / after a minute", "ms", target{}, time.Since(start).Seconds()*1000)
+	report.add(prefix+"login and first load of / after a restart", "ms", target{}, time.Since(start).Seconds()*1000)
 	customerClient, err := srv.portalLogin(ctx, addr, login)
 	if err != nil {
 		return err
