@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/bodysync"
-	"bsmtpd/cluster/dump"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/bodies/bodysync"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/mail"
 )
 
-// The whole state is streamed (cluster/dump) as a backup, or as a snapshot for a follower that is too far behind.
+// The whole state is streamed (cluster/consensus/dump) as a backup, or as a snapshot for a follower that is too far behind.
 // An open stream pins the Raft log, which postpones truncation.
 
 const (

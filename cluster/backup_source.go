@@ -1,12 +1,12 @@
 package cluster
 
 import (
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/dump"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/objscan"
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/backup/repository"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/objects/objscan"
 )
 
 // BackupSource returns the input of repository.Create, with the current key. The backup has the same contents as

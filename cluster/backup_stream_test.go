@@ -9,8 +9,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

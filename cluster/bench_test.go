@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"

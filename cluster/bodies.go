@@ -8,13 +8,13 @@ import (
 	"syscall"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/bodysync"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/objcache"
-	"bsmtpd/cluster/raftlog"
-	"bsmtpd/cluster/reclaim"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/bodies/bodysync"
+	"bsmtpd/cluster/bodies/reclaim"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/objects/objcache"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -27,7 +27,7 @@ import (
 // Message bodies are stored in the Raft log, and records in the state store point to them (spool/body/chunk.go).
 // The node therefore keeps more log than a restart needs, namely Options.LogBytes. A message that is delivered
 // before that much log follows it is never written a second time. If most of the mail in a segment is still queued
-// at truncation, the file is retained (cluster/bodystore). Otherwise the live chunks are first copied out to the
+// at truncation, the file is retained (cluster/bodies/bodystore). Otherwise the live chunks are first copied out to the
 // state store and flushed.
 //
 // A segment is truncated when it is sealed, a snapshot covers it, and the other segments add up to LogBytes. When

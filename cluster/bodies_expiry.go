@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/consensus/snapshots"
 
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/types"

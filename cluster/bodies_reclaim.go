@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"bsmtpd/cluster/reclaim"
+	"bsmtpd/cluster/bodies/reclaim"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/reclaim"
+	"bsmtpd/cluster/bodies/reclaim"
 	"bsmtpd/mail"
 )
 

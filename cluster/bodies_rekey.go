@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 
 	"github.com/hashicorp/raft-wal/types"
 )

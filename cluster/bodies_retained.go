@@ -6,9 +6,9 @@ import (
 	"path"
 	"time"
 
-	"bsmtpd/cluster/bodyrepair"
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/bodies/bodyrepair"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 

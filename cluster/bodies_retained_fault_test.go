@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

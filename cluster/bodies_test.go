@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"

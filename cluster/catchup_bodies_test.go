@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/bodysync"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/prefetch"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/bodies/bodysync"
+	"bsmtpd/cluster/bodies/prefetch"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/pki"
 )
 
 // All nodes were down for two months, so all certificates have expired. The cluster holds all customers' mail and

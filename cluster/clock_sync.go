@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/clock"
+	"bsmtpd/cluster/consensus/clock"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
 // The leader's time becomes the time of the whole cluster and never goes backwards, so no node relies on its own
 // wall clock alone. A node queries its peers' clocks at startup, before it acts as leader, and periodically. If its
-// own clock disagrees with the median, it uses the median, advanced by the monotonic clock (cluster/clock).
+// own clock disagrees with the median, it uses the median, advanced by the monotonic clock (cluster/consensus/clock).
 
 const (
 	clockSyncInterval          = time.Minute            // between clock comparisons

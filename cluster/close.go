@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/disk/fulldisk"
 )
 
 // Close shuts the node down. It flushes the state store so that the next start has nothing to replay; a crash

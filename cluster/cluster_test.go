@@ -17,8 +17,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/bootstrap"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/members/bootstrap"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/raftlog"
-	"bsmtpd/cluster/snapshots"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -19,9 +19,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 )
 

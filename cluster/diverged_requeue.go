@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/objcache"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/objects/objcache"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"

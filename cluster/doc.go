@@ -5,42 +5,57 @@
 // combines hashicorp/raft, the log on disk, the proposer that batches commands into log entries, and snapshots.
 // Code that needs no Node is in a sub-package:
 //
-//	atrest         encryption at rest: keys, state files and backups
-//	barrier        shares one read barrier among many callers
-//	bodyrepair     replaces damaged or missing message bodies with copies from other members
-//	bodystore      reads message bodies from the log and from retained segments
-//	bodysync       transfers message bodies between members, for catch-up and repair
-//	bootstrap      creates or joins a cluster before the first start
-//	clock          cluster time, which never goes backwards
-//	datadir        layout and consistency checks of the data directory
-//	dump           the whole state as a stream, for a follower or a backup
-//	fulldisk       monitors free disk space, and waits for space or file descriptors
-//	install        replaces a follower's state with a snapshot, keeping the bodies that it holds
-//	keysource      loads and monitors the key file or key command for encryption at rest
-//	leadership     transfers leadership on request, from any member
-//	link           TLS transport between nodes
-//	logadapter     passes the log output of Pebble and Raft to slog
-//	lostmail       names the messages whose bodies are unreadable
-//	machine        the state machine: applies commands identically on every replica
-//	membership     member records and join tokens
-//	migrate        data directory upgrades and downgrades, and the index of all such code
-//	objcache       reads message bodies from the object store, with a cache and prefetching
-//	objimport      writes the bodies of a backup to a new object store during a restore
-//	objrepair      records missing and corrupt objects, and restores their mail from backups
-//	objscan        reads remote bodies in bulk, for backups and verification
-//	offload        moves message bodies to an object store and back
-//	pacing         when a node submits its next batch of commands
-//	pack           many chunks in one immutable object, compressed, encrypted and readable by range
-//	partial        restores one account, folder or message from a backup into the running cluster
-//	pki            built-in certificate authority
-//	prefetch       bodies that a follower stores ahead of a snapshot
-//	raftlog        the Raft log on disk
-//	rafttransport  Raft's network transport, with early commit notification and pipelining
-//	repository     incremental backups in a directory or an object store
-//	reclaim        decides when an idle node frees the space of deleted mail
-//	snapshots      local snapshots, and those received from another node
-//	traffic        per-minute message counts for the last day
-//	transfer       copies an account to another cluster; transfer/records holds its state and commands
+//	machine          the state machine: applies commands identically on every replica
+//	traffic          per-minute message counts for the last day
+//
+//	consensus/       the Raft log, its transport and snapshots
+//	  barrier        shares one read barrier among many callers
+//	  clock          cluster time, which never goes backwards
+//	  dump           the whole state as a stream, for a follower or a backup
+//	  install        replaces a follower's state with a snapshot, keeping the bodies that it holds
+//	  leadership     transfers leadership on request, from any member
+//	  logadapter     passes the log output of Pebble and Raft to slog
+//	  pacing         when a node submits its next batch of commands
+//	  raftlog        the Raft log on disk
+//	  rafttransport  Raft's network transport, with early commit notification and pipelining
+//	  snapshots      local snapshots, and those received from another node
+//
+//	members/         who belongs to the cluster, and how members connect
+//	  bootstrap      creates or joins a cluster before the first start
+//	  link           TLS transport between nodes
+//	  membership     member records and join tokens
+//	  pki            built-in certificate authority
+//
+//	disk/            a node's data directory
+//	  atrest         encryption at rest: keys, state files and backups
+//	  datadir        layout and consistency checks of the data directory
+//	  fulldisk       monitors free disk space, and waits for space or file descriptors
+//	  keysource      loads and monitors the key file or key command for encryption at rest
+//	  migrate        data directory upgrades and downgrades, and the index of all such code
+//
+//	bodies/          message bodies on the members' disks
+//	  bodyrepair     replaces damaged or missing message bodies with copies from other members
+//	  bodystore      reads message bodies from the log and from retained segments
+//	  bodysync       transfers message bodies between members, for catch-up and repair
+//	  lostmail       names the messages whose bodies are unreadable
+//	  prefetch       bodies that a follower stores ahead of a snapshot
+//	  reclaim        decides when an idle node frees the space of deleted mail
+//
+//	objects/         message bodies in an object store
+//	  objcache       reads message bodies from the object store, with a cache and prefetching
+//	  objimport      writes the bodies of a backup to a new object store during a restore
+//	  objrepair      records missing and corrupt objects, and restores their mail from backups
+//	  objscan        reads remote bodies in bulk, for backups and verification
+//	  offload        moves message bodies to an object store and back
+//	  pack           many chunks in one immutable object, compressed, encrypted and readable by range
+//
+//	backup/          incremental backups and partial restores
+//	  partial        restores one account, folder or message from a backup into the running cluster
+//	  repository     incremental backups in a directory or an object store
+//
+//	move/            account moves between clusters
+//	  records        exports and imports an account's records
+//	  transfer       copies an account to another cluster
 //
 // A Node consists of components. Each embeds the component to its left, and can access only that chain:
 //

@@ -11,9 +11,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 )
 

@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"

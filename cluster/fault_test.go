@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"

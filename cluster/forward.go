@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/members/link"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"

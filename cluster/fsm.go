@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/cluster/bodies/prefetch"
+	"bsmtpd/cluster/bodies/reclaim"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/prefetch"
-	"bsmtpd/cluster/reclaim"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -7,9 +7,9 @@ import (
 	"path"
 	"sync/atomic"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/link"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

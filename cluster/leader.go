@@ -9,9 +9,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/consensus/rafttransport"
+	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/rafttransport"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

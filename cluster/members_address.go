@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/link"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

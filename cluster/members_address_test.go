@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/pki"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

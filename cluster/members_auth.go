@@ -11,10 +11,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )

@@ -3,8 +3,8 @@ package cluster
 import (
 	"time"
 
-	"bsmtpd/cluster/clock"
-	"bsmtpd/cluster/objcache"
+	"bsmtpd/cluster/consensus/clock"
+	"bsmtpd/cluster/objects/objcache"
 	"bsmtpd/internal/metric"
 
 	"github.com/prometheus/client_golang/prometheus"

@@ -14,9 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/migrate"
-	"bsmtpd/cluster/prefetch"
+	"bsmtpd/cluster/bodies/prefetch"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/disk/migrate"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 
 	"github.com/hashicorp/raft"

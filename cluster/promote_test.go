@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/bootstrap"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/bootstrap"
+	"bsmtpd/cluster/members/pki"
 )
 
 // requestJoin asks the leader to admit a node, and does not start the node.

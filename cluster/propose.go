@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"bsmtpd/cluster/consensus/pacing"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/pacing"
-	"bsmtpd/cluster/transfer/records"
+	"bsmtpd/cluster/move/records"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"

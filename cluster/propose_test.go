@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

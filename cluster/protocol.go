@@ -9,7 +9,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/kv"
 )
 

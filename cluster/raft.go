@@ -7,10 +7,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/logadapter"
-	"bsmtpd/cluster/raftlog"
-	"bsmtpd/cluster/rafttransport"
+	"bsmtpd/cluster/consensus/logadapter"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/consensus/rafttransport"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

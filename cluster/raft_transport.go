@@ -14,10 +14,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/bodies/bodysync"
+	"bsmtpd/cluster/consensus/rafttransport"
+	"bsmtpd/cluster/consensus/snapshots"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/rafttransport"
-	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

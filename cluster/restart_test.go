@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 

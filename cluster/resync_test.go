@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/spool"

@@ -15,8 +15,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"bsmtpd/cluster/pki"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 )
 

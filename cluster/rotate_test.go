@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"sync"
 
-	"bsmtpd/cluster/bodysync"
-	"bsmtpd/cluster/link"
+	"bsmtpd/cluster/bodies/bodysync"
+	"bsmtpd/cluster/members/link"
 	"bsmtpd/mail"
 )
 
-// RPCs between nodes are HTTP/2 requests over the link; see cluster/link.
+// RPCs between nodes are HTTP/2 requests over the link; see cluster/members/link.
 const (
 	pathPropose = "/v1/propose"
 	pathStatus  = "/v1/status"

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"

@@ -15,8 +15,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"

@@ -7,9 +7,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/objcache"
-	"bsmtpd/cluster/pack"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/objects/objcache"
+	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"

@@ -8,12 +8,12 @@ import (
 	"path"
 	"slices"
 
-	"bsmtpd/cluster/bodystore"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/dump"
-	"bsmtpd/cluster/install"
-	"bsmtpd/cluster/prefetch"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/bodies/bodystore"
+	"bsmtpd/cluster/bodies/prefetch"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/consensus/install"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"

@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/dump"
-	"bsmtpd/cluster/snapshots"
+	"bsmtpd/cluster/consensus/dump"
+	"bsmtpd/cluster/consensus/snapshots"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"

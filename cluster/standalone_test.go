@@ -12,10 +12,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/bootstrap"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/members/bootstrap"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

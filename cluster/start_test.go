@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"

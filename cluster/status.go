@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/mail"

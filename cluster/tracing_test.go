@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"

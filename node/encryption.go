@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/keysource"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/keysource"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/clusteradmin"

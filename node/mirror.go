@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"bsmtpd/account/mirror"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"

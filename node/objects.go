@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/offload"
+	"bsmtpd/cluster/objects/offload"
 	"bsmtpd/server/imap"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/listing"

@@ -12,7 +12,7 @@ import (
 
 	"bsmtpd/account/events/webhook"
 	"bsmtpd/api"
-	"bsmtpd/cluster/bootstrap"
+	"bsmtpd/cluster/members/bootstrap"
 	"bsmtpd/host"
 	"bsmtpd/node/config"
 )

@@ -9,8 +9,8 @@ import (
 	"net"
 	"net/netip"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"bsmtpd/account/mirror"
-	"bsmtpd/cluster/leadership"
-	"bsmtpd/cluster/offload"
+	"bsmtpd/cluster/consensus/leadership"
+	"bsmtpd/cluster/objects/offload"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/mail/dmarcreport"
 	"bsmtpd/node/backup"

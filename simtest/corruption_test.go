@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/internal/kv"
 	"bsmtpd/node/config"
 	"bsmtpd/test/tier"

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
-	"bsmtpd/cluster/bootstrap"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/bootstrap"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/objcache"
-	"bsmtpd/cluster/pack"
+	"bsmtpd/cluster/objects/objcache"
+	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/s3"
 	"bsmtpd/node/config"

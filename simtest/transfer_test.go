@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/api/client"
-	"bsmtpd/cluster/prefetch"
+	"bsmtpd/cluster/bodies/prefetch"
 	"bsmtpd/host"
 	"bsmtpd/node"
 	"bsmtpd/node/config"

@@ -36,7 +36,7 @@ import (
 //	w/sweep                   when the last sweep began
 //	w/owed                    the last DSNKey.Seq assigned
 //
-// Records under own/ are local to this replica (local.go, cluster/datadir/local.go). All others are identical on
+// Records under own/ are local to this replica (local.go, cluster/disk/datadir/local.go). All others are identical on
 // every replica, except for the representation of b/ (see Reader.Canonical).
 const (
 	queuePrefix       = "q/"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/spool"

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/account/move"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/events"
 	"bsmtpd/account/port25"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"testing"
 
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/test/tier"

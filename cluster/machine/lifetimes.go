@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -6,7 +6,7 @@
 // damaged state offline.
 //
 // The table in commands.go lists every command and its handler. Most commands are implemented by a state package
-// such as spool, account/directory or cluster/membership. Logic that spans several state packages is in this
+// such as spool, account/directory or cluster/members/membership. Logic that spans several state packages is in this
 // package, for example in quota_login.go and accounts.go.
 package machine
 

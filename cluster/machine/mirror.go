@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/kv"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -3,7 +3,7 @@ package machine
 import (
 	"fmt"
 
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// The commands in this file restore one account from a backup; package cluster/partial proposes them.
+// The commands in this file restore one account from a backup; package cluster/backup/partial proposes them.
 //
 // A restore begins with StartRestore, which ends all earlier restores of the account. Only then does the proposer
 // compare the backup with the state. No command of an earlier restore can take effect after that comparison, so a

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/transfer/records"
+	"bsmtpd/cluster/move/records"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"

@@ -6,7 +6,7 @@ import (
 
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/cluster/transfer/records"
+	"bsmtpd/cluster/move/records"
 	"bsmtpd/internal/kv"
 	"bsmtpd/quota"
 	"bsmtpd/spool"

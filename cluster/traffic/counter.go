@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

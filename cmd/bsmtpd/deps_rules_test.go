@@ -51,7 +51,7 @@ const statePackages = `
 	account/move account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
-	delivery/ippool server/intake cluster/machine cluster/membership cluster/transfer/records`
+	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records`
 
 const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"
 
@@ -72,17 +72,17 @@ var importLimits = map[string]string{
 	"portal/webhooks": "api/client api/wire mail portal/web",
 
 	// State packages import these.
-	"mail/idn":          "golang.org/x/net/idna golang.org/x/net/publicsuffix",
-	"internal/kv":       "github.com/cockroachdb/pebble github.com/fxamacker/cbor",
-	"internal/textfile": "golang.org/x/text/encoding",
-	"cluster/pki":       "mail",
+	"mail/idn":            "golang.org/x/net/idna golang.org/x/net/publicsuffix",
+	"internal/kv":         "github.com/cockroachdb/pebble github.com/fxamacker/cbor",
+	"internal/textfile":   "golang.org/x/text/encoding",
+	"cluster/members/pki": "mail",
 
 	// These are state packages.
-	"mail/mimeparse":      "golang.org/x/net/html golang.org/x/text/encoding",
-	"mail/tlspolicy":      "host",
-	"account/auth/pwhash": "github.com/go-crypt github.com/xdg-go golang.org/x/crypto",
-	"filter/attachment":   "github.com/bodgit/sevenzip github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz",
-	"cluster/membership":  "cluster/pki",
+	"mail/mimeparse":             "golang.org/x/net/html golang.org/x/text/encoding",
+	"mail/tlspolicy":             "host",
+	"account/auth/pwhash":        "github.com/go-crypt github.com/xdg-go golang.org/x/crypto",
+	"filter/attachment":          "github.com/bodgit/sevenzip github.com/klauspost/compress/zstd github.com/nwaples/rardecode github.com/ulikunitz/xz",
+	"cluster/members/membership": "cluster/members/pki",
 }
 
 // servicePackages are the long-running components that node connects to each other. The

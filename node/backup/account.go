@@ -8,8 +8,8 @@ import (
 	"bsmtpd/api/backups"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/backup/partial"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/partial"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )

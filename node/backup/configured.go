@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/s3"

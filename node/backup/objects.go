@@ -8,10 +8,10 @@ import (
 
 	"bsmtpd/api/backups"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/objrepair"
-	"bsmtpd/cluster/objscan"
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/objects/objrepair"
+	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )

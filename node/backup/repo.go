@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/backup/repository"
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/s3"

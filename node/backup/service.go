@@ -1,6 +1,6 @@
 // Package backup runs a node's backups. [Service] performs the jobs of the API, and makes and prunes scheduled backups
 // as [Config] says. [Repo] has the operations that the command line also performs without a server. Package
-// cluster/repository implements the repository format.
+// cluster/backup/repository implements the repository format.
 package backup
 
 import (
@@ -17,10 +17,10 @@ import (
 	"bsmtpd/api/backups"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/backup/partial"
+	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/partial"
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"

@@ -2,7 +2,7 @@ package backup
 
 import (
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/repository"
+	"bsmtpd/cluster/backup/repository"
 )
 
 func backupToWire(b repository.Backup) wire.Backup {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/bodysync"
+	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/internal/metric"
 )
 

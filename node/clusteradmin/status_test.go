@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/mail"
 )
 

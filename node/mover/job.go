@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"

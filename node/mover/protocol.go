@@ -16,7 +16,7 @@ import (
 	"bsmtpd/account/move"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/mail"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 )
 
 func TestParseURL(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )

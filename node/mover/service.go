@@ -1,6 +1,6 @@
 // Package mover moves accounts to and from other clusters. [Service] performs the operations of the API, runs each
 // outgoing move on the leader, and answers the requests of source clusters. Package account/move stores the phases,
-// and cluster/transfer exports and imports the data. See doc/design/account-moves.md.
+// and cluster/move/transfer exports and imports the data. See doc/design/account-moves.md.
 package mover
 
 import (
@@ -21,7 +21,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/moves"
 	"bsmtpd/cluster"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"

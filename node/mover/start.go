@@ -11,7 +11,7 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/api/wire"
-	"bsmtpd/cluster/transfer"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )

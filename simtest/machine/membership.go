@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
-	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )

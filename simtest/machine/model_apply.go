@@ -14,7 +14,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"

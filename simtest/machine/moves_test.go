@@ -8,10 +8,10 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/transfer"
-	"bsmtpd/cluster/transfer/records"
+	"bsmtpd/cluster/move/records"
+	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

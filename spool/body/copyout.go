@@ -176,7 +176,7 @@ func parseLogIndexKey(k []byte) (c LogChunk, ok bool) {
 	return c, true
 }
 
-// A Raft log position is meaningless to a replica that receives a full copy of the records. Package cluster/dump
+// A Raft log position is meaningless to a replica that receives a full copy of the records. Package cluster/consensus/dump
 // uses the following functions to convert chunk records for such a transfer.
 
 // DecodeLogPos reports whether a record is a log-resident chunk and, if so, returns its position.

@@ -120,7 +120,7 @@ const (
 	PackDead                         // aborted or no longer needed; its object may be deleted
 )
 
-// Pack is the record of one object in the store, in the format of cluster/pack.
+// Pack is the record of one object in the store, in the format of cluster/objects/pack.
 type Pack struct {
 	Number PackNumber `cbor:"-"`
 	ID     [16]byte   `cbor:"1,keyasint"` // random; determines the object's name

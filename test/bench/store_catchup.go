@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/consensus/raftlog"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 )

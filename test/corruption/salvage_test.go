@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/internal/kv"
 	"bsmtpd/test/tier"
 )
