@@ -106,6 +106,23 @@ func TestAProposalThatWaitsTooLongIsUnavailable(t *testing.T) {
 	}
 }
 
+// queueBehindStalledWrite calls send, which proposes a command in another goroutine, 1+queued times. It returns when
+// the first command is being written to the stalled disk and the others are queued.
+func (fx *fixture) queueBehindStalledWrite(queued int, send func()) {
+	send()
+	for !fx.node.logs.Writing.HasRunFor(0) {
+		time.Sleep(time.Millisecond)
+	}
+	for range queued {
+		send()
+	}
+	for start := time.Now(); len(fx.node.proposer.proposals) < queued; time.Sleep(time.Millisecond) {
+		if time.Since(start) > time.Minute {
+			fx.t.Fatalf("%d of %d commands are queued", len(fx.node.proposer.proposals), queued)
+		}
+	}
+}
+
 func TestWaitingProposalsShareNextBatch(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -122,18 +139,7 @@ func TestWaitingProposalsShareNextBatch(t *testing.T) {
 			}
 		})
 	}
-	send()
-	for !fx.node.logs.Writing.HasRunFor(0) { // wait until the first message is being written
-		time.Sleep(time.Millisecond)
-	}
-	for range 20 {
-		send()
-	}
-	for start := time.Now(); len(fx.node.proposer.proposals) < 20; time.Sleep(time.Millisecond) {
-		if time.Since(start) > time.Minute {
-			t.Fatalf("%d of 20 wait", len(fx.node.proposer.proposals))
-		}
-	}
+	fx.queueBehindStalledWrite(20, send)
 	release()
 	senders.Wait()
 	if entries := fx.node.progress().applied - before; entries != 2 {
@@ -150,13 +156,12 @@ func TestCloseFailsPendingProposals(t *testing.T) {
 	release := disk.stall()
 	var waiting sync.WaitGroup
 	errs := make(chan error, 100)
-	for range cap(errs) {
+	fx.queueBehindStalledWrite(cap(errs)-1, func() {
 		waiting.Go(func() {
 			_, err := fx.sendMail("x", "jansen")
 			errs <- err
 		})
-	}
-	time.Sleep(50 * time.Millisecond) // let them reach the log
+	})
 	closed := make(chan error)
 	go func() { closed <- fx.node.Close() }()
 	all := make(chan struct{})

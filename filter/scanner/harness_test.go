@@ -2,6 +2,7 @@ package scanner
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"log/slog"
 	"net"
@@ -16,9 +17,6 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
-
-// shortTimeout is the timeout for fake scanners that never respond. The others use the default timeout.
-const shortTimeout = 200 * time.Millisecond
 
 // defaultConfig returns a T with each field set from its default tag.
 func defaultConfig[T any](t testing.TB) T {
@@ -65,15 +63,6 @@ func milterConfig(t testing.TB, addr string) Config {
 	return Config{Milters: []MilterConfig{m}}
 }
 
-// withShortTimeout sets the timeout of all scanners to shortTimeout.
-func withShortTimeout(c Config) Config {
-	c.Clamd.Timeout, c.Rspamd.Timeout = shortTimeout, shortTimeout
-	for i := range c.Milters {
-		c.Milters[i].Timeout = shortTimeout
-	}
-	return c
-}
-
 // fixture is a Manager whose log and metrics are captured.
 type fixture struct {
 	*Manager
@@ -84,8 +73,13 @@ type fixture struct {
 
 func newFixture(t testing.TB, c Config) *fixture {
 	t.Helper()
+	return newFixtureOn(t, host.System().Net, c)
+}
+
+func newFixtureOn(t testing.TB, network host.Net, c Config) *fixture {
+	t.Helper()
 	fx := &fixture{t: t, reg: metric.New()}
-	fx.Manager = NewManager(host.System().Net, slog.New(slog.NewTextHandler(&fx.logs, nil)), fx.reg)
+	fx.Manager = NewManager(network, slog.New(slog.NewTextHandler(&fx.logs, nil)), fx.reg)
 	fx.mustSetConfig(c)
 	t.Cleanup(fx.Close)
 	return fx
@@ -182,6 +176,22 @@ func serve(t testing.TB, f func(net.Conn)) string {
 		wg.Wait()
 	})
 	return l.Addr().String()
+}
+
+// pipeNet connects every address to a fake scanner in memory. Tests of timeouts use it with synctest, whose clock
+// does not advance while a goroutine waits for a real socket.
+type pipeNet struct {
+	host.Net
+	handle func(net.Conn)
+}
+
+func (n pipeNet) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	go func() {
+		defer server.Close()
+		n.handle(server)
+	}()
+	return client, nil
 }
 
 // closedAddr is an address without a listener. The system never assigns this port automatically.

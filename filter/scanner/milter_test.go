@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"bsmtpd/mail"
 )
@@ -285,18 +287,24 @@ func TestAMilterRefusesSomeRecipients(t *testing.T) {
 
 // A scan must end even if the milter sends progress packets forever.
 func TestAMilterMakesProgressForEver(t *testing.T) {
-	addr := serve(t, func(c net.Conn) {
-		f := fakeMilter{respond: func(code byte, _ string) []string {
-			for code == 'E' {
-				if _, err := c.Write([]byte("\x00\x00\x00\x01p")); err != nil {
-					return []string{}
+	milter := &fakeMilter{}
+	synctest.Test(t, func(t *testing.T) {
+		handle := func(c net.Conn) {
+			milter.respond = func(code byte, _ string) []string {
+				for ; code == 'E'; time.Sleep(time.Second) {
+					if _, err := c.Write([]byte("\x00\x00\x00\x01p")); err != nil {
+						return []string{}
+					}
 				}
+				return nil
 			}
-			return nil
-		}}
-		f.handle(c)
+			milter.handle(c)
+		}
+		c, start := milterConfig(t, closedAddr), time.Now()
+		r := newFixtureOn(t, pipeNet{handle: handle}, c).scan(testMessage)
+		if took := time.Since(start); r.Failure != TimedOut || took != c.Milters[0].Timeout {
+			t.Errorf("after %s: %+v", took, r)
+		}
+		time.Sleep(time.Minute) // until the milter notices the closed connection
 	})
-	if r := newFixture(t, withShortTimeout(milterConfig(t, addr))).scan(testMessage); r.Failure != TimedOut && r.Failure != ProtocolError {
-		t.Errorf("%+v", r)
-	}
 }

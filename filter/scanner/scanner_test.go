@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 )
 
@@ -93,8 +94,6 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 		}
 	}
 	for name, handler := range map[string]func(net.Conn){
-		"says nothing":            func(c net.Conn) { io.Copy(io.Discard, c) },
-		"does not even read":      func(c net.Conn) { time.Sleep(2 * shortTimeout) },
 		"hangs up at once":        func(net.Conn) {},
 		"hangs up in the middle":  after(10, ""),
 		"random bytes":            func(c net.Conn) { go io.Copy(io.Discard, c); io.CopyN(c, rand.NewChaCha8([32]byte{7}), 100_000) },
@@ -106,14 +105,12 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 		"a packet of 256 MB":      after(1, "\x10\x00\x00\x00O"),
 	} {
 		for kind, c := range allConfigs(t, serve(t, handler)) {
-			fx := newFixture(t, withShortTimeout(c))
+			fx := newFixture(t, c)
 			var before, afterScan runtime.MemStats
 			runtime.ReadMemStats(&before)
 			r := fx.scan(testMessage + strings.Repeat("more of the same\r\n", 20_000))
 			runtime.ReadMemStats(&afterScan)
-			// On a busy machine any step may time out, including the connect.
-			late := r.Failure == TimedOut || r.Failure == Down && strings.Contains(r.FailureText, "i/o timeout")
-			if silent := name == "says nothing" || name == "does not even read"; !late && (silent || r.Failure != ProtocolError) {
+			if r.Failure != ProtocolError {
 				t.Errorf("%s, %s: %+v", kind, name, r)
 			}
 			if used := afterScan.TotalAlloc - before.TotalAlloc; used > 24<<20 {
@@ -121,6 +118,23 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSilentScannerTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, handler := range map[string]func(net.Conn){
+			"says nothing":       func(c net.Conn) { io.Copy(io.Discard, c) },
+			"does not even read": func(net.Conn) { <-t.Context().Done() },
+		} {
+			for kind, c := range allConfigs(t, closedAddr) {
+				fx, start := newFixtureOn(t, pipeNet{handle: handler}, c), time.Now()
+				r := fx.scan(testMessage)
+				if took := time.Since(start); r.Failure != TimedOut || took != fx.Scanners()[0].settings.Timeout {
+					t.Errorf("%s, %s: after %s: %+v", kind, name, took, r)
+				}
+			}
+		}
+	})
 }
 
 // endlessReader returns an infinite stream of text lines.
@@ -352,28 +366,30 @@ type slowReader struct{ readers *atomic.Int32 }
 func (s slowReader) Read(p []byte) (int, error) {
 	s.readers.Add(1)
 	defer s.readers.Add(-1)
-	time.Sleep(5 * time.Millisecond)
+	time.Sleep(7 * time.Second) // no timeout is a multiple of this, so it expires during a read
 	return len(p), nil
 }
 
 // The caller may release the message as soon as Scan returns.
 func TestNoReadsAfterScanReturns(t *testing.T) {
-	early := serve(t, func(c net.Conn) {
+	early := func(c net.Conn) {
 		drain(c, 1000)
-		io.WriteString(c, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
+		go io.WriteString(c, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
 		io.Copy(io.Discard, c)
-	})
-	hangs := serve(t, func(c net.Conn) { io.Copy(io.Discard, c) })
-	for _, addr := range []string{early, hangs} {
-		for kind, c := range allConfigs(t, addr) {
-			var readers atomic.Int32
-			m := Message{Size: 1 << 20, Open: func() io.Reader { return slowReader{&readers} }}
-			fx := newFixture(t, withShortTimeout(c))
-			if r := fx.Scanners()[0].Scan(t.Context(), testEnvelope(), m); r.Failure == "" || readers.Load() != 0 {
-				t.Errorf("%s: %d still read the message: %+v", kind, readers.Load(), r)
+	}
+	hangs := func(c net.Conn) { io.Copy(io.Discard, c) }
+	synctest.Test(t, func(t *testing.T) {
+		for _, handler := range []func(net.Conn){early, hangs} {
+			for kind, c := range allConfigs(t, closedAddr) {
+				var readers atomic.Int32
+				m := Message{Size: 1 << 20, Open: func() io.Reader { return slowReader{&readers} }}
+				r := newFixtureOn(t, pipeNet{handle: handler}, c).Scanners()[0].Scan(t.Context(), testEnvelope(), m)
+				if synctest.Wait(); r.Failure == "" || readers.Load() != 0 {
+					t.Errorf("%s: %d still read the message: %+v", kind, readers.Load(), r)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestReloadLetsScanFinish(t *testing.T) {

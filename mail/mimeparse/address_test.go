@@ -1,10 +1,14 @@
 package mimeparse
 
 import (
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // The cases include tricks that are used to spoof senders.
@@ -44,25 +48,39 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	}
 }
 
-// A crafted header of hundreds of kilobytes must not consume excessive CPU time.
-func TestNoAddressTakesLongerThanItsLength(t *testing.T) {
-	const size = 1 << 20
-	measure := func(value string) time.Duration {
-		fastest := time.Hour
-		for range 3 {
-			start := time.Now()
-			appendAddresses(nil, value)
-			fastest = min(fastest, time.Since(start))
+// A crafted header must not take quadratic time. The test compares one long value with the same bytes in many short
+// values: linear code needs the same CPU time for both, and quadratic code up to 256 times as much for the long one.
+// The CPU time of one thread includes neither other programs nor, with the collector stopped, garbage collection.
+func TestAddressParsingTakesLinearTime(t *testing.T) {
+	const size, pieces, maxFactor = 1 << 20, 256, 16
+	const minCost = 50 * time.Millisecond // smaller differences are noise, such as page faults
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	threadTime := func() time.Duration {
+		var now unix.Timespec
+		if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &now); err != nil {
+			t.Fatal(err)
 		}
-		return fastest
+		return time.Duration(now.Nano())
 	}
-	baseline := measure(strings.Repeat("Anna =?utf-8?q?B=2E?= ", size/22) + "<anna@example.net>")
-	for _, value := range []string{
-		strings.Repeat("a", size/2) + "[" + strings.Repeat(":", size/2), strings.Repeat("<", size), strings.Repeat("(", size),
-		strings.Repeat(`"\`, size/2), strings.Repeat("a:;", size/3), strings.Repeat("=?", size/2), strings.Repeat("@ ", size/2),
+	measure := func(value string, times int) time.Duration {
+		runtime.GC()
+		start := threadTime()
+		for range times {
+			appendAddresses(nil, value)
+		}
+		return threadTime() - start
+	}
+	for _, c := range []struct{ head, middle, tail string }{
+		{"a", "[", ":"}, {"<", "", "<"}, {"<,", "", "<,"}, {"(", "", "("}, {`"\`, "", `"\`}, {"a:;", "", "a:;"}, {"=?", "", "=?"}, {"@ ", "", "@ "},
 	} {
-		if elapsed := measure(value); elapsed > 50*baseline {
-			t.Errorf("%.5s…%s take %s, and as many bytes of a name %s", value, value[len(value)-5:], elapsed, baseline)
+		value := func(n int) string {
+			return strings.Repeat(c.head, n/2/len(c.head)) + c.middle + strings.Repeat(c.tail, n/2/len(c.tail))
+		}
+		short, long := measure(value(size/pieces), pieces), measure(value(size), 1)
+		if long > maxFactor*short+minCost {
+			t.Errorf("%q: one value takes %s, and %d values of the same total size %s", value(8), long, pieces, short)
 		}
 	}
 }
