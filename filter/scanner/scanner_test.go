@@ -78,6 +78,7 @@ func TestScannerDownDefersOrPassesMail(t *testing.T) {
 // Each kind of scanner misbehavior must be classified correctly and use bounded memory.
 func TestBrokenScannerCostsLittle(t *testing.T) {
 	endless := func(text string) func(net.Conn) {
+		text = strings.Repeat(text, 100) // fewer system calls
 		return func(c net.Conn) {
 			go io.Copy(io.Discard, c)
 			for {
