@@ -3,6 +3,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 status=0
+# The analyzers run faster with fewer garbage collections.
+export GOGC=${GOGC:-400} GOMEMLIMIT=${GOMEMLIMIT:-4GiB}
 
 step() { # step NAME COMMAND…
 	local name=$1 out

@@ -46,86 +46,122 @@ step() {
 	echo "$result $name" >>"$steps"
 }
 
+# Compilers and package tests run faster with fewer garbage collections. The system tests keep the
+# default, because the servers that they start would inherit the setting.
+gc=400
+niceness=0
+
 # go_test ARGUMENT... prints the results as JSON. Many tests mostly wait, so more of them run at
-# once than there are cores.
+# once than there are cores. Packages start in the order of the arguments.
 go_test() {
 	# shellcheck disable=SC2086 # TEST_FLAGS is a list of words
-	"$go" test -json -count=1 -vet=off -shuffle=$shuffle -timeout=$timeout -p $((2 * cores)) -parallel $((4 * cores)) \
-		${TEST_FLAGS:-} "$@" </dev/null || echo "failed go test (exit status $?)" >>"$steps"
+	nice -n $niceness "$go" test -json -count=1 -vet=off -shuffle=$shuffle -timeout=$timeout \
+		-p $((2 * cores)) -parallel $((4 * cores)) ${TEST_FLAGS:-} "$@" </dev/null ||
+		echo "failed go test (exit status $?)" >>"$steps"
 }
+
+# The race detector needs its own build of every package. That build omits debug information and
+# pebble's C library for zstd, which the state store does not use. It does not optimize the API,
+# which instantiates a large generic function for each endpoint.
+race_flags=(-race -tags=pebblegozstd -gcflags=all=-dwarf=false '-gcflags=bsmtpd/api/...=-dwarf=false -N -l')
 
 # race_test runs go_test with the race detector, which needs cgo.
 race_test() {
 	if echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
-		CGO_ENABLED=1 go_test -race "$@"
+		CGO_ENABLED=1 GOGC=$gc go_test "${race_flags[@]}" "$@"
 	else
 		echo "out the race detector: it needs a C compiler" >>"$steps"
-		go_test "$@"
+		GOGC=$gc go_test "$@"
 	fi
 }
 
-run_tests() {
-	# Most tests below test/ run the server in another process, which the race detector does not see.
-	local packages system
-	read -rd '' -a packages < <("$go" list ./... | grep -v '^bsmtpd/test/')
-	read -rd '' -a system < <("$go" list ./test/... | grep -vE '^bsmtpd/test/(soak|interop)$')
-	local raced=("${packages[@]}" ./test/harness ./test/radius)
-	# Package tests and the linker run faster with fewer garbage collections. The system tests keep the
-	# default, because the servers that they start would inherit the setting.
-	local gc=400
-	case $tier in
-	unit)
-		section "package tests"
-		GOGC=$gc go_test ./...
-		;;
-	integration)
-		section "system tests and simulations"
-		go_test ./test/... ./simtest/...
-		section "package tests with the race detector"
-		GOGC=$gc race_test "${raced[@]}"
-		;;
-	long)
-		# Real peers time out if other tests take their CPU time.
-		section "real peers"
-		go_test ./test/interop
-		section "package tests with the race detector"
-		GOGC=$gc race_test "${raced[@]}"
-		section "real peers with the race detector"
-		GOGC=$gc race_test ./test/interop
-		section "system tests"
-		go_test "${system[@]}"
-		section "soak test"
-		go_test ./test/soak
-		section "package tests and simulations"
-		go_test "${packages[@]}"
-		;;
-	esac
+# matching REGEXP PACKAGE... prints the packages whose code or tests contain a match.
+matching() {
+	local regexp=$1 package
+	shift
+	for package; do
+		if grep -qE "$regexp" "$package"/*.go; then echo "$package"; fi
+	done
 }
 
-# build_program builds the program for the tests below test/. The unit tier uses the configuration of
-# the tests, which saves a second compilation. The other tiers test what "make" builds.
-build_program() (
-	[ "$tier" = unit ] || unset CGO_ENABLED
-	make -s build BIN="$BSMTPD_TEST_PROGRAM"
+# prepare installs the peers and builds the program for the tests below test/. The unit tier uses the
+# configuration of the tests, which saves a second compilation. The other tiers test what "make" builds.
+prepare() (
+	if [ "$tier" != unit ]; then
+		section "installing peers"
+		test/scripts/peers.sh "$steps"
+		unset CGO_ENABLED
+	fi
+	section "building the program"
+	GOGC=$gc make -s build BIN="$BSMTPD_TEST_PROGRAM" && return
+	echo "failed building the program" >>"$steps"
+	return 1
 )
 
-if [ "$tier" != unit ]; then
-	section "installing peers"
-	test/scripts/peers.sh "$steps"
-fi
-if [ "$tier" = integration ]; then
-	step lint test/scripts/lint.sh
-fi
+# idle_work PACKAGE... does the work that needs only CPU time, at the lowest priority: lint, the
+# simulations, and compiling the packages for race_test.
+idle_work() {
+	local niceness=19
+	step lint nice -n $niceness test/scripts/lint.sh
+	section simulations
+	go_test ./simtest/...
+	# race_test reports any error.
+	CGO_ENABLED=1 GOGC=$gc nice -n $niceness "$go" list -export -test "${race_flags[@]}" "$@" &>/dev/null
+}
 
-section "building the program"
-if ! build_program || ! "$go" build -o "$work/" ./test/scripts/summary; then
+integration_tests() {
+	# The race detector can find nothing in a package without a sign of concurrency or unsafe memory
+	# access. The unit tier has run its tests, except for those that depend on the tier.
+	local signs='^\s*go \S|\bchan\b|AfterFunc|"(sync.*|.*/x/sync/.*|testing/synctest|net/http/httptest|unsafe)"$'
+	local concurrent tiered
+	read -rd '' -a concurrent < <(matching "$signs" "${raced[@]}")
+	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick)' "${packages[@]}" |
+		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
+	# The system tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
+	idle_work "${concurrent[@]}" &>"$work/idle" | {
+		prepare && section "system tests" && go_test ./test/... "${tiered[@]}"
+	}
+	cat "$work/idle"
+	section "package tests with the race detector"
+	race_test "${concurrent[@]}"
+}
+
+long_tests() {
+	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
+	# Real peers time out if other tests take their CPU time.
+	section "real peers"
+	go_test ./test/interop
+	section "package tests with the race detector"
+	race_test "${raced[@]}"
+	section "real peers with the race detector"
+	race_test ./test/interop
+	section "system tests"
+	go_test "${system[@]}"
+	section "soak test"
+	go_test ./test/soak
+	section "package tests and simulations"
+	go_test "${packages[@]}"
+}
+
+# The slowest packages start first, so that no core is idle at the end.
+slowest=(./cluster ./simtest ./api ./delivery)
+read -rd '' -a packages < <(
+	printf '%s\n' "${slowest[@]}"
+	"$go" list ./... | sed 's/^bsmtpd/./' | grep -v '^./test/' | grep -vxF -f <(printf '%s\n' "${slowest[@]}")
+)
+read -rd '' -a system < <("$go" list ./test/... | grep -vE '^bsmtpd/test/(soak|interop)$')
+# Most tests below test/ run the server in another process, which the race detector does not see.
+raced=("${packages[@]}" ./test/harness ./test/radius)
+
+if ! "$go" build -o "$work/" ./test/scripts/summary; then
 	echo "0 passed, 1 failed, 0 skipped"
 	exit 1
 fi
-if [ "$tier" = long ]; then
-	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
-fi
-run_tests | "$work/summary" read "$work/tests"
+case $tier in
+unit) prepare && section "package tests" && GOGC=$gc go_test "${slowest[@]}" ./... ;;
+integration) integration_tests ;;
+long) prepare && long_tests ;;
+esac | "$work/summary" read "$work/tests"
 
 if [ "$tier" = long ]; then
 	DAYS=0.25 SEEDS=200 step "200 single-node simulations" test/scripts/sim.sh
