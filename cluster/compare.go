@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,6 +15,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -175,7 +175,7 @@ func (n *comparer) fetchDigests(local digest, peerSums map[string]string) (compl
 		}
 		ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
 		var d digest
-		err := n.callPeer(ctx, m.Node, pathDigest, nil, &d, maxResponseBytes)
+		err := rpc.Call(ctx, n.Client(), http.MethodGet, m.Node, pathDigest, nil, &d, maxResponseBytes)
 		cancel()
 		switch {
 		case err == nil && d.Entry == local.Entry && d.Sum != "" && d.Build == local.Build:
@@ -192,8 +192,7 @@ func (n *comparer) serveDigest(w http.ResponseWriter, _ *http.Request) {
 	n.mu.Lock()
 	d := n.localDigest
 	n.mu.Unlock()
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(d)
+	rpc.Respond(w, d)
 }
 
 // evaluateDigests records and logs which nodes have a different state. A matching result clears an earlier mismatch

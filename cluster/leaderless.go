@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/host"
-
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/host"
 )
 
 // A node without contact to a leader cannot determine whether its work has been reassigned. This file measures such
@@ -145,7 +145,7 @@ func (n *leaderState) describePeers(ctx context.Context) string {
 			s, err := n.fetchStatus(ctx, peer)
 			switch {
 			case err != nil:
-				reports[i] = fmt.Sprintf("%s: %s", peer, rpcErrorText(err))
+				reports[i] = err.Error()
 			case len(s.NotReady) > 0:
 				reports[i] = fmt.Sprintf("%s reports: %s", peer, strings.Join(s.NotReady, ", "))
 			default:

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,6 +12,7 @@ import (
 	"bsmtpd/cluster/members/link"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -108,7 +108,7 @@ func (n *membershipReconciler) advertiseLoop() {
 		}
 		if err := n.advertiseAddress(n.ctx); err != nil && time.Since(logged) >= advertiseLogInterval && n.ctx.Err() == nil {
 			logged = time.Now()
-			n.log.Warn("another node cannot verify this node's advertised address", "address", n.opts.Advertise, "error", rpcErrorText(err))
+			n.log.Warn("another node cannot verify this node's advertised address", "address", n.opts.Advertise, "error", err)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func (n *members) hasPendingAddress(node string) bool { _, ok := n.pendingAddres
 // sendAddressUpdate sends an address update to a peer and returns that peer's pending addresses. The error has kind
 // Conflict if the peer rejects the update.
 func (n *membershipReconciler) sendAddressUpdate(ctx context.Context, to string, m addressUpdate) (pending map[string]string, err error) {
-	err = n.callPeer(ctx, to, pathMoved, m, &pending, maxResponseBytes)
+	err = rpc.Call(ctx, n.Client(), http.MethodPost, to, pathMoved, m, &pending, maxResponseBytes)
 	return pending, err
 }
 
@@ -158,9 +158,12 @@ func (n *membershipReconciler) sendAddressUpdate(ctx context.Context, to string,
 // forwarded by another member.
 func (n *membershipReconciler) serveAddressUpdate(w http.ResponseWriter, r *http.Request) {
 	var m addressUpdate
+	if !rpc.ReadRequest(w, r, &m, maxResponseBytes) {
+		return
+	}
 	peer, ok := link.PeerOf(r)
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxResponseBytes)).Decode(&m); err != nil || !ok {
-		http.Error(w, "expected a node name and address", http.StatusBadRequest)
+	if !ok {
+		http.Error(w, "the request is not from a node", http.StatusBadRequest)
 		return
 	}
 	direct := m.Node == ""
@@ -171,8 +174,7 @@ func (n *membershipReconciler) serveAddressUpdate(w http.ResponseWriter, r *http
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(n.pendingAddresses())
+	rpc.Respond(w, n.pendingAddresses())
 }
 
 func (n *membershipReconciler) applyAddressUpdate(ctx context.Context, m addressUpdate, direct bool) error {

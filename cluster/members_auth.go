@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -134,7 +134,7 @@ func (n *members) refreshMembers() {
 }
 
 func (n *members) fetchMembers(ctx context.Context, node string) (reply membersReply, err error) {
-	err = n.callPeer(ctx, node, pathMembers, nil, &reply, datadir.MaxPeersBytes)
+	err = rpc.Call(ctx, n.Client(), http.MethodGet, node, pathMembers, nil, &reply, datadir.MaxPeersBytes)
 	return reply, err
 }
 
@@ -169,8 +169,7 @@ func (n *members) localMembers() membersReply {
 }
 
 func (n *members) serveMembers(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(n.localMembers())
+	rpc.Respond(w, n.localMembers())
 }
 
 // isKnownToQuorum reports whether a majority of the voters have saved m in their peers files. Only then may a

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 
 	"github.com/hashicorp/raft"
 )
@@ -218,12 +219,11 @@ func (n *logGuard) servePeerLogs(w http.ResponseWriter, _ *http.Request) {
 	if r := n.resync.Load(); r != nil {
 		report.Term, report.End, report.Unknown = max(report.Term, r.Term), report.End.latest(logPosition{r.LastIndex, r.LastTerm}), report.Unknown || r.Unknown
 	}
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(report)
+	rpc.Respond(w, report)
 }
 
 func (n *logGuard) fetchPeerLogs(ctx context.Context, node string) (report peerLogReport, err error) {
-	err = n.callPeer(ctx, node, pathPeerLogs, nil, &report, maxPeerLogReportBytes)
+	err = rpc.Call(ctx, n.Client(), http.MethodGet, node, pathPeerLogs, nil, &report, maxPeerLogReportBytes)
 	return report, err
 }
 

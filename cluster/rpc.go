@@ -1,24 +1,17 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"net/url"
-	"strings"
 	"sync"
 
 	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/cluster/members/link"
-	"bsmtpd/mail"
+	"bsmtpd/internal/rpc"
 )
 
-// RPCs between nodes are HTTP/2 requests over the link; see cluster/members/link.
+// RPCs between nodes are HTTP/2 requests over the link; see cluster/members/link and internal/rpc.
 const (
 	pathPropose = "/v1/propose"
 	pathStatus  = "/v1/status"
@@ -81,39 +74,6 @@ func (n *rpcClient) Client() *http.Client {
 	return n.link.Client()
 }
 
-// callPeer sends an RPC to a peer and decodes a JSON response of at most limit bytes. A non-nil request is sent as
-// JSON with POST; otherwise the method is GET. An error of kind Conflict means that the peer rejected the request.
-// NotFound means that the peer's build does not support the RPC.
-func (n *rpcClient) callPeer(ctx context.Context, node, path string, request, response any, limit int64) error {
-	method, body := http.MethodGet, io.Reader(nil)
-	if request != nil {
-		data, err := json.Marshal(request)
-		if err != nil {
-			return err
-		}
-		method, body = http.MethodPost, bytes.NewReader(data)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+node+path, body)
-	if err != nil {
-		return err
-	}
-	resp, err := n.link.Client().Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-		return json.NewDecoder(io.LimitReader(resp.Body, limit)).Decode(response)
-	case http.StatusConflict:
-		reason, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s: %s", node, strings.TrimSpace(string(reason))))
-	case http.StatusNotFound:
-		return mail.Fail(mail.NotFound, fmt.Sprintf("%s does not support the RPC %s", node, path))
-	}
-	return fmt.Errorf("%s answered %s", node, resp.Status)
-}
-
 // Addr returns the address of the cluster port, or nil on a standalone node.
 func (n *rpcClient) Addr() net.Addr {
 	if n.link == nil {
@@ -124,10 +84,7 @@ func (n *rpcClient) Addr() net.Addr {
 
 // fetchStatus fetches a peer's SelfStatus.
 func (n *rpcClient) fetchStatus(ctx context.Context, node string) (s SelfStatus, err error) {
-	if n.link == nil {
-		return s, mail.Fail(mail.Unavailable, "this node has no cluster port")
-	}
-	err = n.callPeer(ctx, node, pathStatus, nil, &s, maxResponseBytes)
+	err = rpc.Call(ctx, n.Client(), http.MethodGet, node, pathStatus, nil, &s, maxResponseBytes)
 	return s, err
 }
 
@@ -140,12 +97,4 @@ func inParallel(count int, do func(i int) error) []error {
 	}
 	wg.Wait()
 	return errs
-}
-
-// rpcErrorText returns the text of an RPC error without the URL.
-func rpcErrorText(err error) string {
-	if u := (*url.Error)(nil); errors.As(err, &u) {
-		err = u.Err
-	}
-	return err.Error()
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"net/netip"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
@@ -91,7 +91,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 		}
 		out[i].Self, out[i].Reachable = s, err == nil
 		if err != nil {
-			out[i].Reason = rpcErrorText(err)
+			out[i].Reason = rpc.Cause(err).Error()
 		} else if !s.Clock.IsZero() {
 			out[i].ClockOffset = s.Clock.Sub(n.opts.Wall().Round(0)) + time.Since(start)/2
 		}
@@ -182,6 +182,5 @@ func (n *Node) Warnings() (out []string) {
 }
 
 func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(n.SelfStatus())
+	rpc.Respond(w, n.SelfStatus())
 }

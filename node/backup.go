@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -38,15 +37,6 @@ func (o *Options) getenv(name string) string {
 		}
 	}
 	return ""
-}
-
-// serveBackupStatus handles another node's RPC about scheduled backups. It replies 503 unless this node is ready.
-func (n *Node) serveBackupStatus(w http.ResponseWriter, r *http.Request) {
-	if !n.ready.Load() {
-		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
-		return
-	}
-	n.backups.ServeStatus(w, r)
 }
 
 // UnlockRepo gives repo the configured encryption keys.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -48,15 +47,6 @@ func (n *Node) objectsDisk() offload.Disk {
 		return offload.Disk{}
 	}
 	return offload.Disk{Total: int64(usage.TotalBytes), Free: int64(usage.AvailBytes), Reserve: int64(max(c.LowSpace.SoftBytes, c.LowSpace.HardBytes))}
-}
-
-// serveObjects handles another node's RPC about the object store. It replies 503 unless this node is ready.
-func (n *Node) serveObjects(w http.ResponseWriter, r *http.Request) {
-	if !n.ready.Load() {
-		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
-		return
-	}
-	n.objects.ServeHTTP(w, r)
 }
 
 // Objects returns the service for the object store, for tests and simulations.

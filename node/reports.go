@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net/http"
 
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
@@ -121,13 +120,4 @@ func (n *Node) admitDMARCReports() error {
 		return fmt.Errorf("mail is already waiting for %d remote domains", totals.Outbound.Queues)
 	}
 	return nil
-}
-
-// serveDMARCReports handles another node's RPC about DMARC reports. It replies 503 unless this node is ready.
-func (n *Node) serveDMARCReports(w http.ResponseWriter, r *http.Request) {
-	if !n.ready.Load() {
-		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
-		return
-	}
-	n.dmarcReports.ServeHTTP(w, r)
 }

@@ -15,21 +15,24 @@ import (
 // rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
 func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Scheduler: n.scheduler.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
-	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
+	handlers[leadership.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { leadership.Serve(n.cluster, w, r) })
 	handlers[mirror.RPCPattern] = http.HandlerFunc(n.serveMirror)
-	handlers[backup.Route] = http.HandlerFunc(n.serveBackupStatus)
-	handlers[offload.Route] = http.HandlerFunc(n.serveObjects)
-	handlers[dmarcreport.RPCPath] = http.HandlerFunc(n.serveDMARCReports)
+	handlers[backup.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.backups.ServeStatus(w, r) })
+	handlers[offload.Route] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.objects.ServeHTTP(w, r) })
+	handlers[dmarcreport.RPCPath] = n.serveIfReady(func(w http.ResponseWriter, r *http.Request) { n.dmarcReports.ServeHTTP(w, r) })
 	maps.Copy(handlers, n.traces.Handlers())
 	maps.Copy(handlers, n.acme.Handlers())
 	return handlers
 }
 
-// serveTransfer handles another node's RPC for a leadership transfer. It replies 503 unless this node is ready.
-func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
-	if !n.ready.Load() {
-		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
-		return
+// serveIfReady returns an RPC handler that calls serve if this node is ready, and otherwise replies 503. The services
+// that serve uses do not exist yet when the handler is registered.
+func (n *Node) serveIfReady(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !n.ready.Load() {
+			http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
+			return
+		}
+		serve(w, r)
 	}
-	leadership.Serve(n.cluster, w, r)
 }

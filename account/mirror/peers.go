@@ -1,16 +1,14 @@
 package mirror
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -36,8 +34,7 @@ type peerMessage struct {
 // ServeHTTP handles RPCPattern. Only cluster members can reach it.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var in, out peerMessage
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxRPCBytes)).Decode(&in); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+	if !rpc.ReadRequest(w, r, &in, maxRPCBytes) {
 		return
 	}
 	received, damaged := decodeSecrets(in.Secrets)
@@ -46,12 +43,12 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := s.storeSecrets(received); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		rpc.RespondError(w, err)
 		return
 	}
 	if in.Barrier {
 		if err := s.Cluster.Barrier(r.Context()); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			rpc.RespondError(w, err)
 			return
 		}
 	}
@@ -60,7 +57,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			out.Secrets = appendSecret(out.Secrets, &secret)
 		}
 	}
-	json.NewEncoder(w).Encode(out)
+	rpc.Respond(w, out)
 }
 
 // storeSecrets stores the secrets that this node lacks. It also restores hours that this node destroyed too early
@@ -84,24 +81,8 @@ func (s *Service) storeSecrets(received []keySecret) error {
 func (s *Service) callPeer(ctx context.Context, node string, in peerMessage) ([]keySecret, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	data, err := json.Marshal(in)
-	if err != nil {
-		return nil, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+rpcPath, bytes.NewReader(data))
-	if err != nil {
-		return nil, err
-	}
-	resp, err := s.Cluster.Client().Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s returned %s", node, resp.Status)
-	}
 	var out peerMessage
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRPCBytes)).Decode(&out); err != nil {
+	if err := rpc.Call(ctx, s.Cluster.Client(), http.MethodPost, node, rpcPath, in, &out, maxRPCBytes); err != nil {
 		return nil, err
 	}
 	received, _ := decodeSecrets(out.Secrets)

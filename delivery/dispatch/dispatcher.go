@@ -32,7 +32,6 @@ type Deps struct {
 // nil *Dispatcher.
 type Dispatcher struct {
 	Deps
-	url                         func(node, path string) string
 	idleTimeout, reconnectDelay time.Duration // streamIdleTimeout and streamReconnectDelay, except in tests
 	queryTimeout                time.Duration // idleQueryTimeout, except in tests
 
@@ -47,8 +46,8 @@ var _ delivery.Remote = (*Dispatcher)(nil)
 
 // New returns a Dispatcher that starts as a follower.
 func New(d Deps) *Dispatcher {
-	return &Dispatcher{Deps: d, url: func(node, path string) string { return "https://" + node + path },
-		idleTimeout: streamIdleTimeout, reconnectDelay: streamReconnectDelay, queryTimeout: idleQueryTimeout, leaderChanged: make(chan struct{}, 1), streams: map[string]*stream{}}
+	return &Dispatcher{Deps: d, idleTimeout: streamIdleTimeout, reconnectDelay: streamReconnectDelay, queryTimeout: idleQueryTimeout,
+		leaderChanged: make(chan struct{}, 1), streams: map[string]*stream{}}
 }
 
 // SetLeader sets whether this node is the leader. Only the leader keeps streams open. SetLeader never blocks.
@@ -102,7 +101,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, wg *sync.WaitGroup) {
 	for _, node := range peers {
 		if d.streams[node] == nil {
 			streamCtx, cancel := context.WithCancel(ctx)
-			s := &stream{node: node, url: d.url(node, pushPath), client: d.Client, log: d.Log, idleTimeout: d.idleTimeout, reconnectDelay: d.reconnectDelay, cancel: cancel}
+			s := &stream{node: node, client: d.Client, log: d.Log, idleTimeout: d.idleTimeout, reconnectDelay: d.reconnectDelay, cancel: cancel}
 			d.streams[node] = s
 			wg.Go(func() { s.run(streamCtx) })
 		}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -73,14 +74,30 @@ func (runner *fakeRunner) finish(q spool.QueueName) {
 	close(runner.done[q])
 }
 
+// nodeTransport sends the requests for each node to the URL of its test server.
+type nodeTransport struct {
+	next http.RoundTripper
+	urls map[string]string
+}
+
+func clientFor(next http.RoundTripper, urls map[string]string) *http.Client {
+	return &http.Client{Transport: nodeTransport{next, urls}}
+}
+
+func (t nodeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.URL.Scheme, r.URL.Host, _ = strings.Cut(t.urls[r.URL.Host], "://")
+	return t.next.RoundTrip(r)
+}
+
 // startTwoNodes returns a Dispatcher and a fakeRunner that it reaches over real HTTP/2.
 func startTwoNodes(t *testing.T, limit int) (*Dispatcher, *fakeRunner, *httptest.Server) {
 	runner := &fakeRunner{limit: limit, sessions: map[spool.QueueName]delivery.Assignment{}, done: map[spool.QueueName]chan string{}}
 	srv := httptest.NewUnstartedServer(streamHandler{func() sessionRunner { return runner }})
 	srv.EnableHTTP2 = true
 	srv.StartTLS()
-	d := New(Deps{Client: srv.Client(), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
-	d.url, d.idleTimeout, d.reconnectDelay = func(_, path string) string { return srv.URL + path }, time.Minute, 10*time.Millisecond
+	d := New(Deps{Client: clientFor(srv.Client().Transport, map[string]string{"n2": srv.URL}), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
+	d.idleTimeout, d.reconnectDelay = time.Minute, 10*time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -233,8 +250,8 @@ func TestANodeThatSaysNothingIsNotUsable(t *testing.T) {
 	srv.EnableHTTP2 = true
 	srv.StartTLS()
 	defer srv.Close()
-	d := New(Deps{Client: srv.Client(), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
-	d.url, d.idleTimeout, d.reconnectDelay = func(string, string) string { return srv.URL }, 300*time.Millisecond, 10*time.Millisecond
+	d := New(Deps{Client: clientFor(srv.Client().Transport, map[string]string{"n2": srv.URL}), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
+	d.idleTimeout, d.reconnectDelay = 300*time.Millisecond, 10*time.Millisecond
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go d.Run(ctx)
@@ -284,8 +301,7 @@ func BenchmarkSessionsOverOneStream(b *testing.B) {
 	srv.EnableHTTP2 = true
 	srv.StartTLS()
 	defer srv.Close()
-	d := New(Deps{Client: srv.Client(), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
-	d.url = func(string, string) string { return srv.URL }
+	d := New(Deps{Client: clientFor(srv.Client().Transport, map[string]string{"n2": srv.URL}), Peers: func() []string { return []string{"n2"} }, Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go d.Run(ctx)

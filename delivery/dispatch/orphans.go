@@ -1,17 +1,15 @@
 package dispatch
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"sync"
 	"syscall"
 	"time"
 
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -42,8 +40,7 @@ type idleResponse struct {
 // startup, when it reports all queues as idle, because claims from before the restart have no session.
 func (s Server) serveIdleQuery(w http.ResponseWriter, r *http.Request) {
 	var q idleQuery
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxIdleQueryBytes)).Decode(&q); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+	if !rpc.ReadRequest(w, r, &q, maxIdleQueryBytes) {
 		return
 	}
 	res := idleResponse{Responded: true, Idle: q.Queues}
@@ -56,33 +53,19 @@ func (s Server) serveIdleQuery(w http.ResponseWriter, r *http.Request) {
 	case scheduler != nil:
 		var err error
 		if res.Idle, err = scheduler.IdleQueues(r.Context(), q.Queues); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			rpc.RespondError(w, err)
 			return
 		}
 	}
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(res)
+	rpc.Respond(w, res)
 }
 
 // queryIdle sends q to node, which relays it unless it is q.Node.
 func (d *Dispatcher) queryIdle(ctx context.Context, node string, q idleQuery, timeout time.Duration) (res idleResponse) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	data, err := json.Marshal(q)
-	if err != nil {
-		return res
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, d.url(node, idleQueryPath), bytes.NewReader(data))
-	if err != nil {
-		return res
-	}
-	resp, err := d.Client.Do(req)
-	if err != nil {
+	if err := rpc.Call(ctx, d.Client, http.MethodPost, node, idleQueryPath, q, &res, maxIdleQueryBytes); err != nil {
 		return idleResponse{ConnRefused: errors.Is(err, syscall.ECONNREFUSED)}
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK || json.NewDecoder(io.LimitReader(resp.Body, maxIdleQueryBytes)).Decode(&res) != nil {
-		return idleResponse{}
 	}
 	return res
 }

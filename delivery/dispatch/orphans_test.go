@@ -45,16 +45,15 @@ func TestFindOrphans(t *testing.T) {
 		"it is cut off in a slow cluster": {from: unreachable.URL, fromPeer: unreachable.URL, sinceContact: orphanedAfter, selfFences: true, election: ElectionTimeout(2 * defaultElectionTimeout)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			from := func(baseURL string) *Dispatcher {
-				d := New(Deps{Client: http.DefaultClient, Peers: func() []string { return []string{"n2", "n3"} }, ElectionTimeout: c.election, Log: slog.New(slog.DiscardHandler),
+			from := func(urls map[string]string) *Dispatcher {
+				d := New(Deps{Client: clientFor(http.DefaultTransport, urls), Peers: func() []string { return []string{"n2", "n3"} }, ElectionTimeout: c.election, Log: slog.New(slog.DiscardHandler),
 					SinceContact: func(string) time.Duration { return c.sinceContact }, SelfFences: func(string) bool { return c.selfFences }})
-				d.url, d.queryTimeout = func(_, path string) string { return baseURL + path }, time.Minute
+				d.queryTimeout = time.Minute
 				return d
 			}
-			n3 := httptest.NewServer(startingNodeHandler("n3", from(c.fromPeer)))
+			n3 := httptest.NewServer(startingNodeHandler("n3", from(map[string]string{"n2": c.fromPeer})))
 			defer n3.Close()
-			leader := from(c.from)
-			leader.url = func(node, path string) string { return map[string]string{"n2": c.from, "n3": n3.URL}[node] + path }
+			leader := from(map[string]string{"n2": c.from, "n3": n3.URL})
 			orphans, reason, err := leader.FindOrphans(t.Context(), "n2", queues)
 			switch {
 			case c.want == "" && mail.KindOf(err) != mail.Unavailable:

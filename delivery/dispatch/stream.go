@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,13 +14,13 @@ import (
 
 	"bsmtpd/delivery"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
 // stream is the leader's dispatch stream to one node. It reconnects after every failure.
 type stream struct {
 	node   string
-	url    string
 	client *http.Client
 	log    *slog.Logger
 	cancel context.CancelFunc
@@ -133,19 +132,11 @@ func (s *stream) runOnce(ctx context.Context) error {
 	// net/http does not check ctx while it is blocked reading the request body.
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
 	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{}), pending: map[uint64]chan event{}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, r)
+	events, err := rpc.Open(ctx, s.client, http.MethodPost, s.node, pushPath, r)
 	if err != nil {
-		return err
+		return rpc.Cause(err)
 	}
-	resp, err := s.client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
-		return fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(body))
-	}
+	defer events.Close()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer w.Close() // unblocks writeLoop
@@ -153,7 +144,7 @@ func (s *stream) runOnce(ctx context.Context) error {
 	wg.Go(func() { c.writeLoop(w) })
 	s.setConn(c)
 	defer s.setConn(nil)
-	err = s.readLoop(resp.Body, c, func() { idleTimer.Reset(s.idleTimeout) })
+	err = s.readLoop(events, c, func() { idleTimer.Reset(s.idleTimeout) })
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}

@@ -3,9 +3,6 @@ package dmarcreport
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -13,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -73,7 +71,7 @@ func (r *Reporter) answer(method string, domain mail.Domain) wire.DMARCNode {
 
 // ServeHTTP answers the RPC of another node.
 func (r *Reporter) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	json.NewEncoder(w).Encode(r.answer(req.Method, mail.Domain(req.URL.Query().Get("domain"))))
+	rpc.Respond(w, r.answer(req.Method, mail.Domain(req.URL.Query().Get("domain"))))
 }
 
 // Cluster gives one node access to the reports of all nodes.
@@ -104,8 +102,12 @@ func (c Cluster) callAll(ctx context.Context, method string, domain mail.Domain)
 	var wg sync.WaitGroup
 	for i, node := range peers {
 		wg.Go(func() {
-			if err := c.call(ctx, method, "https://"+node+RPCPath+"?domain="+url.QueryEscape(string(domain)), &nodes[i]); err != nil {
-				nodes[i] = wire.DMARCNode{Node: node, Error: err.Error(), Reports: []wire.DMARCReport{}}
+			if err := rpc.Call(ctx, c.Client, method, node, RPCPath+"?domain="+url.QueryEscape(string(domain)), nil, &nodes[i], maxStatusBytes); err != nil {
+				reason := rpc.Cause(err).Error()
+				if mail.KindOf(err) == mail.Unavailable {
+					reason = "the node is not responding: " + reason
+				}
+				nodes[i] = wire.DMARCNode{Node: node, Error: reason, Reports: []wire.DMARCReport{}}
 			}
 		})
 	}
@@ -113,24 +115,4 @@ func (c Cluster) callAll(ctx context.Context, method string, domain mail.Domain)
 	nodes = append(nodes, c.Local.answer(method, domain))
 	slices.SortFunc(nodes, func(a, b wire.DMARCNode) int { return cmp.Compare(a.Node, b.Node) })
 	return wire.DMARCReports{Nodes: nodes}
-}
-
-// call performs the RPC on another node. Its errors are worded for operators.
-func (c Cluster) call(ctx context.Context, method, target string, out *wire.DMARCNode) error {
-	req, err := http.NewRequestWithContext(ctx, method, target, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := c.Client.Do(req)
-	if err != nil {
-		return errors.New("the node is not responding")
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return errors.New("the node runs an older build")
-	}
-	if resp.StatusCode != http.StatusOK || json.NewDecoder(io.LimitReader(resp.Body, maxStatusBytes)).Decode(out) != nil {
-		return errors.New("the node is not ready")
-	}
-	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,6 +13,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
+	"bsmtpd/mail"
 )
 
 // Paths and limits of the RPCs between nodes. Neither RPC needs a leader.
@@ -26,16 +27,13 @@ const (
 	maxLiveBytes    = 1 << 20         // maximum size of a pathLive response
 )
 
-var (
-	errOlderBuild  = errors.New("the node runs an older build")
-	errUnreachable = errors.New("the node is not responding")
-)
+var errUnreachable = errors.New("the node is not responding")
 
 // Handlers returns the RPC handlers that this node serves to other nodes.
 func (reg *Registry) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET " + pathTrace: http.HandlerFunc(reg.serveTrace),
-		"GET " + pathLive:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(reg.snapshot()) }),
+		"GET " + pathLive:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { rpc.Respond(w, reg.snapshot()) }),
 	}
 }
 
@@ -72,33 +70,12 @@ func (c Cluster) peers() []string {
 	return c.Peers()
 }
 
-// get sends a request to another node and passes the response body to read. The body can be read until ctx is done.
-// Errors are worded for operators.
-func (c Cluster) get(ctx context.Context, node, path string, read func(io.Reader) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+node+path, nil)
-	if err != nil {
-		return err
-	}
-	timer := time.AfterFunc(responseTimeout, cancel)
-	resp, err := c.Client.Do(req)
-	if timer.Stop(); err != nil {
+// operatorError words the error of an RPC for operators.
+func operatorError(err error) error {
+	if mail.KindOf(err) == mail.Unavailable {
 		return errUnreachable
 	}
-	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-		if read(resp.Body) == nil {
-			return nil
-		}
-	case http.StatusNotFound:
-		return errOlderBuild
-	case http.StatusConflict:
-		reason, _ := io.ReadAll(io.LimitReader(resp.Body, maxLineBytes))
-		return errors.New(strings.TrimSpace(string(reason)))
-	}
-	return errUnreachable
+	return rpc.Cause(err)
 }
 
 // Live returns the open sessions and counters of all nodes.
@@ -110,8 +87,8 @@ func (c Cluster) Live(ctx context.Context) wire.Live {
 	var wg sync.WaitGroup
 	for i, node := range peers {
 		wg.Go(func() {
-			if err := c.get(ctx, node, pathLive, func(r io.Reader) error { return json.NewDecoder(io.LimitReader(r, maxLiveBytes)).Decode(&nodes[i]) }); err != nil {
-				nodes[i] = wire.LiveNode{Node: node, Unseen: err.Error()}
+			if err := rpc.Call(ctx, c.Client, http.MethodGet, node, pathLive, nil, &nodes[i], maxLiveBytes); err != nil {
+				nodes[i] = wire.LiveNode{Node: node, Unseen: operatorError(err).Error()}
 			}
 		})
 	}
@@ -143,16 +120,7 @@ func (c Cluster) Watch(ctx context.Context, filter Filter) (*Viewer, error) {
 func (c Cluster) streamPeer(ctx context.Context, v *Viewer, node string, ready func()) {
 	lastWarning := ""
 	for {
-		err := c.get(ctx, node, pathTrace+"?"+v.filter.query().Values().Encode(), func(r io.Reader) error {
-			ready()
-			for dec := json.NewDecoder(r); ; lastWarning = "" {
-				var l wire.TraceLine
-				if err := dec.Decode(&l); err != nil {
-					return err
-				}
-				v.send(l)
-			}
-		})
+		err := c.readTrace(ctx, v, node, ready, func() { lastWarning = "" })
 		if text := fmt.Sprintf("NOT tracing sessions on this node: %v", err); ctx.Err() == nil && text != lastWarning {
 			lastWarning = text
 			v.sendStatus(node, text)
@@ -160,5 +128,26 @@ func (c Cluster) streamPeer(ctx context.Context, v *Viewer, node string, ready f
 		if ready(); host.Sleep(ctx, reconnectDelay) != nil {
 			return
 		}
+	}
+}
+
+// readTrace forwards a node's trace lines to v until the stream fails. It calls opened once the node is tracing, and
+// received after each line.
+func (c Cluster) readTrace(ctx context.Context, v *Viewer, node string, opened, received func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(responseTimeout, cancel)
+	body, err := rpc.Open(ctx, c.Client, http.MethodGet, node, pathTrace+"?"+v.filter.query().Values().Encode(), nil)
+	if timer.Stop(); err != nil {
+		return operatorError(err)
+	}
+	defer body.Close()
+	opened()
+	for dec := json.NewDecoder(body); ; received() {
+		var l wire.TraceLine
+		if dec.Decode(&l) != nil {
+			return errUnreachable
+		}
+		v.send(l)
 	}
 }

@@ -130,7 +130,7 @@ func TestOlderAndUnreachableNodesAreReported(t *testing.T) {
 		http.NotFound(w, r)
 		return w.Result(), nil
 	})}}
-	if all := n.Live(t.Context()).Nodes; all[0].Unseen != errUnreachable.Error() || all[1].Unseen != "" || all[2].Unseen != errOlderBuild.Error() {
+	if all := n.Live(t.Context()).Nodes; all[0].Unseen != errUnreachable.Error() || all[1].Unseen != "" || all[2].Unseen != "the node runs an older build" {
 		t.Errorf("%+v", all)
 	}
 	v, err := n.Watch(t.Context(), Filter{Account: "jansen"})

@@ -2,12 +2,12 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
-	"io"
 	"net/http"
 	"net/url"
 	"sync"
 	"time"
+
+	"bsmtpd/internal/rpc"
 )
 
 const (
@@ -53,7 +53,7 @@ func (s *Service) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	status := s.schedule.status(at)
 	status.Due = status.Due && s.deps.IsReady()
-	json.NewEncoder(w).Encode(status)
+	rpc.Respond(w, status)
 }
 
 // queryPeers returns the status of the nodes that answer. An older build does not, and makes no scheduled backups.
@@ -64,11 +64,13 @@ func (s *Service) queryPeers(ctx context.Context, at time.Time) (out []peerStatu
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
+	path := statusPath + "?at=" + url.QueryEscape(at.Format(time.RFC3339Nano))
 	var mu sync.Mutex // guards out
 	var wg sync.WaitGroup
 	for _, peer := range s.deps.Cluster.PeerNames() {
 		wg.Go(func() {
-			if status, ok := queryPeer(ctx, client, peer, at); ok {
+			var status peerStatus
+			if rpc.Call(ctx, client, http.MethodGet, peer, path, nil, &status, maxStatusBytes) == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				out = append(out, status)
@@ -77,18 +79,4 @@ func (s *Service) queryPeers(ctx context.Context, at time.Time) (out []peerStatu
 	}
 	wg.Wait()
 	return out
-}
-
-func queryPeer(ctx context.Context, client *http.Client, peer string, at time.Time) (status peerStatus, ok bool) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+peer+statusPath+"?at="+url.QueryEscape(at.Format(time.RFC3339Nano)), nil)
-	if err != nil {
-		return status, false
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return status, false
-	}
-	defer resp.Body.Close()
-	ok = resp.StatusCode == http.StatusOK && json.NewDecoder(io.LimitReader(resp.Body, maxStatusBytes)).Decode(&status) == nil
-	return status, ok
 }

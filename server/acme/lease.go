@@ -1,11 +1,7 @@
 package acme
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"sync"
@@ -14,6 +10,8 @@ import (
 	acmeapi "github.com/mholt/acmez/v3/acme"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
+	"bsmtpd/mail"
 )
 
 const (
@@ -49,10 +47,8 @@ func (m *Manager) Handlers() map[string]http.Handler {
 
 func (m *Manager) serveLease(w http.ResponseWriter, r *http.Request) {
 	var request leaseRequest
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLeaseBytes)).Decode(&request); err != nil {
-		http.Error(w, "invalid lease request", http.StatusBadRequest)
-	} else if !m.challenges.update(request) {
-		http.Error(w, errLeased.Error(), http.StatusConflict)
+	if rpc.ReadRequest(w, r, &request, maxLeaseBytes) && !m.challenges.update(request) {
+		rpc.RespondError(w, errLeased)
 	}
 }
 
@@ -62,7 +58,7 @@ func (m *Manager) acquireLease(ctx context.Context, ttl time.Duration) (*lease, 
 	l := &lease{m: m}
 	for {
 		nodes, request := l.nodes(), leaseRequest{Node: m.deps.Node, TTL: ttl}
-		refusedBy := slices.IndexFunc(nodes, func(node string) bool { return l.send(ctx, node, request) == errLeased })
+		refusedBy := slices.IndexFunc(nodes, func(node string) bool { return mail.KindOf(l.send(ctx, node, request)) == mail.Conflict })
 		if refusedBy < 0 {
 			l.expires = time.Now().Add(ttl)
 			return l, nil
@@ -125,9 +121,10 @@ func (l *lease) broadcast(ctx context.Context, nodes []string, r leaseRequest) [
 }
 
 // errLeased reports that a node has granted its lease to another node.
-var errLeased = errors.New("another node is ordering a certificate")
+var errLeased = mail.Fail(mail.Conflict, "another node is ordering a certificate")
 
-// send sends a request to one node, which may be this one.
+// send sends a request to one node, which may be this one. The error has the kind mail.Conflict if another node holds
+// the lease.
 func (l *lease) send(ctx context.Context, node string, r leaseRequest) error {
 	client, _ := l.m.deps.Peers()
 	if node == r.Node || client == nil {
@@ -138,24 +135,5 @@ func (l *lease) send(ctx context.Context, node string, r leaseRequest) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	body, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+leasePath, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-		return nil
-	case http.StatusConflict:
-		return errLeased
-	}
-	return fmt.Errorf("the node replied %s", resp.Status) // 404 from a build without ACME
+	return rpc.Call(ctx, client, http.MethodPost, node, leasePath, r, nil, 0)
 }

@@ -8,13 +8,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"bsmtpd/cluster/consensus/dump"
-	"bsmtpd/mail"
+	"bsmtpd/internal/rpc"
 )
 
 // stallTimeout ends an RPC whose response makes no progress. There is no limit on its total duration.
@@ -126,37 +124,16 @@ func decodePage(data []byte, req listRequest) (p page, err error) {
 
 // call sends a request, and passes the body of a successful response to read.
 func (c Client) call(ctx context.Context, node, path string, request any, read func(io.Reader) error) error {
-	data, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(stallTimeout, func() { cancel(errStalled) })
 	defer timer.Stop()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+path, bytes.NewReader(data))
+	body, err := rpc.Open(ctx, c.HTTP, http.MethodPost, node, path, request)
 	if err != nil {
 		return err
 	}
-	resp, err := c.HTTP.Do(req)
-	if u := (*url.Error)(nil); errors.As(err, &u) {
-		return u.Err
-	} else if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusOK {
-		return read(stallReader{resp.Body, timer})
-	}
-	reason, _ := io.ReadAll(io.LimitReader(resp.Body, maxReasonBytes))
-	text := strings.TrimSpace(string(reason))
-	switch resp.StatusCode {
-	case http.StatusNotFound:
-		return mail.Fail(mail.NotFound, fmt.Sprintf("%s does not support the RPC %s", node, path))
-	case http.StatusConflict:
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s: %s", node, text))
-	}
-	return fmt.Errorf("%s answered %s: %s", node, resp.Status, text)
+	defer body.Close()
+	return read(stallReader{body, timer})
 }
 
 // stallReader runs a timer of stallTimeout during each Read. The time that the caller needs to store the data does

@@ -55,7 +55,7 @@ func TestFetchIsRefused(t *testing.T) {
 		}{
 			{"n1", Position{10, 1}, mail.Conflict, "not yet entry 10"},
 			{"n1", Position{8, 2}, mail.Conflict, "another branch"},
-			{"old", Position{}, mail.NotFound, "does not support"},
+			{"old", Position{}, mail.NotFound, "older build"},
 		} {
 			err := net.client().Fetch(t.Context(), c.node, c.at, []dump.ChunkRef{refAt(2, 300)}, func(int, []byte, error) error { return errors.New("sent") })
 			if mail.KindOf(err) != c.kind || !strings.Contains(err.Error(), c.text) {

@@ -2,7 +2,6 @@ package bodysync
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -13,6 +12,7 @@ import (
 
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -91,7 +91,7 @@ func (f *Follower) Run(ctx context.Context) {
 // ServePrepare serves PathPrepare. It responds when the node is ready for the snapshot, or after pollInterval.
 func (f *Follower) ServePrepare(w http.ResponseWriter, r *http.Request) {
 	var a Attempt
-	if !decodeRequest(w, r, &a) {
+	if !rpc.ReadRequest(w, r, &a, maxMessageBytes) {
 		return
 	}
 	var s *session
@@ -99,7 +99,7 @@ func (f *Follower) ServePrepare(w http.ResponseWriter, r *http.Request) {
 		s = f.sessionFor(a)
 	}
 	if s == nil {
-		respondError(w, mail.Fail(mail.Conflict, "the node has a newer leader, or is stopping"))
+		rpc.RespondError(w, mail.Fail(mail.Conflict, "the node has a newer leader, or is stopping"))
 		return
 	}
 	timer := time.NewTimer(pollInterval)
@@ -110,12 +110,12 @@ func (f *Follower) ServePrepare(w http.ResponseWriter, r *http.Request) {
 	case <-timer.C:
 	case <-s.done:
 		if s.refusal != nil {
-			respondError(w, mail.Fail(mail.Conflict, s.refusal.Error()))
+			rpc.RespondError(w, mail.Fail(mail.Conflict, s.refusal.Error()))
 			return
 		}
 		reply.Coverage = &s.coverage
 	}
-	json.NewEncoder(w).Encode(reply)
+	rpc.Respond(w, reply)
 }
 
 // sessionFor returns the session of an Attempt, which it starts if necessary, or nil for an outdated Attempt.

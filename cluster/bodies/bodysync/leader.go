@@ -2,7 +2,6 @@ package bodysync
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -67,9 +67,7 @@ func (c *Coverage) Omit() func(dump.ChunkRef) bool {
 func (c Client) AwaitPrepared(ctx context.Context, follower string, a Attempt, onError func(error)) (*Coverage, error) {
 	for failing := false; ; {
 		var reply prepareReply
-		err := c.call(ctx, follower, PathPrepare, a, func(r io.Reader) error {
-			return json.NewDecoder(io.LimitReader(r, maxMessageBytes)).Decode(&reply)
-		})
+		err := c.call(ctx, follower, PathPrepare, a, func(r io.Reader) error { return rpc.Decode(r, &reply, maxMessageBytes) })
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)

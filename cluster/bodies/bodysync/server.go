@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -15,6 +13,7 @@ import (
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
@@ -36,28 +35,10 @@ type Server struct {
 	IsLeader func(term uint64) bool // reports whether this node is the leader of a term
 }
 
-// decodeRequest decodes a JSON request. On failure it sends the response and returns false.
-func decodeRequest(w http.ResponseWriter, r *http.Request, req any) bool {
-	err := json.NewDecoder(io.LimitReader(r.Body, maxMessageBytes)).Decode(req)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	}
-	return err == nil
-}
-
-// respondError sends an error in the form that Client.call decodes.
-func respondError(w http.ResponseWriter, err error) {
-	status := http.StatusServiceUnavailable
-	if mail.KindOf(err) == mail.Conflict {
-		status = http.StatusConflict
-	}
-	http.Error(w, err.Error(), status)
-}
-
 // ServeList serves PathList.
 func (s *Server) ServeList(w http.ResponseWriter, r *http.Request) {
 	var req listRequest
-	if !decodeRequest(w, r, &req) {
+	if !rpc.ReadRequest(w, r, &req, maxMessageBytes) {
 		return
 	}
 	state := s.State.Snapshot()
@@ -70,10 +51,10 @@ func (s *Server) ServeList(w http.ResponseWriter, r *http.Request) {
 		err = mail.Fail(mail.Conflict, "the node is no longer the leader")
 	}
 	if err != nil {
-		respondError(w, err)
+		rpc.RespondError(w, err)
 		return
 	}
-	json.NewEncoder(w).Encode(p)
+	rpc.Respond(w, p)
 	w.Write(packRefs(p.refs))
 }
 
@@ -122,7 +103,7 @@ func (p *page) beginRound(state kv.Reader, check []Position) (err error) {
 // ServeFetch serves PathFetch.
 func (s *Server) ServeFetch(w http.ResponseWriter, r *http.Request) {
 	var req fetchRequest
-	if !decodeRequest(w, r, &req) {
+	if !rpc.ReadRequest(w, r, &req, maxMessageBytes) {
 		return
 	}
 	refs, err := unpackRefs(req.Refs, MaxFetchChunks)
@@ -131,7 +112,7 @@ func (s *Server) ServeFetch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := s.awaitEntry(r.Context(), req.At); err != nil {
-		respondError(w, err)
+		rpc.RespondError(w, err)
 		return
 	}
 	out := frameWriter{bufio.NewWriterSize(w, sendBufferBytes), !req.ChecksumsOnly}

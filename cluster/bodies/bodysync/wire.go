@@ -28,7 +28,6 @@ const (
 	maxChunkBytes  = 1 << 20 // data in one frame; more than body.ChunkBytes
 
 	maxMessageBytes = 1 << 20 // a request, or a response other than that of PathFetch
-	maxReasonBytes  = 4 << 10 // the text of an error response
 )
 
 // AnyLen is the Len of a reference to a chunk whose length is unknown.

@@ -5,15 +5,14 @@ package leadership
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 )
 
@@ -23,8 +22,7 @@ const (
 	transferTimeout    = 15 * time.Second
 	leaderPollInterval = 20 * time.Millisecond
 
-	pathTransfer     = "/v1/transfer" // RPC to the leader: POST with the target in the query parameter "to"
-	maxResponseBytes = 4 << 10        // limit on its response body
+	pathTransfer = "/v1/transfer" // RPC to the leader: POST with the target in the query parameter "to"
 )
 
 // Route is the pattern under which each node registers Serve for the other nodes.
@@ -109,18 +107,8 @@ func transferLocal(ctx context.Context, n Node, target string) error {
 }
 
 func forwardTransfer(ctx context.Context, n Node, leader, target string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+leader+pathTransfer+"?to="+url.QueryEscape(target), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := n.Client().Do(req)
-	if err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %s: %w", leader, err)}
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-	if resp.StatusCode != http.StatusNoContent {
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text))))
+	if err := rpc.Call(ctx, n.Client(), http.MethodPost, leader, pathTransfer+"?to="+url.QueryEscape(target), nil, nil, 0); err != nil {
+		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %w", err)}
 	}
 	return nil
 }
@@ -130,7 +118,7 @@ func Serve(n Node, w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), transferTimeout)
 	defer cancel()
 	if err := transferLocal(ctx, n, r.URL.Query().Get("to")); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		rpc.RespondError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)

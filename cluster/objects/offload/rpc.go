@@ -1,18 +1,15 @@
 package offload
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"sync"
 	"time"
 
 	"bsmtpd/host/objstore"
+	"bsmtpd/internal/rpc"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
@@ -59,15 +56,14 @@ var errNotLeader = mail.Fail(mail.Unavailable, "the cluster is electing a leader
 // ServeHTTP answers another node's request.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req request
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxRPCBytes)).Decode(&req); err != nil {
-		http.Error(w, "invalid request", http.StatusBadRequest)
+	if !rpc.ReadRequest(w, r, &req, maxRPCBytes) {
 		return
 	}
 	resp, err := s.serve(r.Context(), req)
 	if err != nil {
 		resp.Kind, resp.Error = mail.KindOf(err).String(), err.Error()
 	}
-	json.NewEncoder(w).Encode(resp)
+	rpc.Respond(w, resp)
 }
 
 func (s *Service) serve(ctx context.Context, r request) (resp response, err error) {
@@ -99,32 +95,12 @@ func (s *Service) call(ctx context.Context, node string, r request, timeout time
 	if node == "" || s.cluster.Client() == nil {
 		return resp, errNotLeader
 	}
-	data, err := json.Marshal(r)
-	if err != nil {
-		return resp, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+node+rpcPath, bytes.NewReader(data))
-	if err != nil {
-		return resp, err
-	}
-	reply, err := s.cluster.Client().Do(req)
-	if wrapper, ok := errors.AsType[*url.Error](err); ok {
-		err = wrapper.Err
-	}
-	if err != nil {
-		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot reach node %s: %v", node, err))
-	}
-	defer reply.Body.Close()
-	switch {
-	case reply.StatusCode == http.StatusNotFound:
+	switch err := rpc.Call(ctx, s.cluster.Client(), http.MethodPost, node, rpcPath, r, &resp, maxRPCBytes); {
+	case mail.KindOf(err) == mail.NotFound:
 		return resp, conflict("node %s runs a version without object storage; upgrade it", node)
-	case reply.StatusCode != http.StatusOK:
-		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("node %s is starting or stopping (%s)", node, reply.Status))
-	}
-	if err := json.NewDecoder(io.LimitReader(reply.Body, maxRPCBytes)).Decode(&resp); err != nil {
-		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot read the reply of node %s: %v", node, err))
-	}
-	if resp.Error != "" {
+	case err != nil:
+		return resp, mail.Fail(mail.Unavailable, fmt.Sprintf("cannot reach node %s: %v", node, rpc.Cause(err)))
+	case resp.Error != "":
 		return resp, mail.Fail(mail.ParseKind(resp.Kind), resp.Error)
 	}
 	return resp, nil
