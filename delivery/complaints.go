@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/lru"
 )
 
 // An attacker with a mail server can attract mail from customers, such as newsletters and auto-replies, and reject
@@ -14,13 +15,13 @@ import (
 const (
 	maxComplaintsPerNetwork = 3
 	complaintWindow         = 24 * time.Hour
-	complaintCacheSize      = 10_000 // entries per genCache generation
+	complaintCacheSize      = 10_000 // entries per cache generation
 )
 
 // complaintLimiter counts each remote network's spam complaints about each customer's server.
 type complaintLimiter struct {
 	mu     sync.Mutex // guards counts
-	counts genCache[complaintKey, *complaintCount]
+	counts *lru.Cache[complaintKey, *complaintCount]
 }
 
 type complaintKey struct {
@@ -34,7 +35,7 @@ type complaintCount struct {
 }
 
 func newComplaintLimiter() *complaintLimiter {
-	return &complaintLimiter{counts: newGenCache[complaintKey, *complaintCount](complaintCacheSize)}
+	return &complaintLimiter{counts: lru.New[complaintKey, *complaintCount](complaintCacheSize)}
 }
 
 // Allow records a complaint and reports whether it is within the limit.
@@ -42,10 +43,10 @@ func (c *complaintLimiter) Allow(client relay.Client, reporter netip.Addr, now t
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := complaintKey{client, networkPrefix(reporter)}
-	e, ok := c.counts.get(k)
+	e, ok := c.counts.Get(k)
 	if !ok || now.Sub(e.since) >= complaintWindow {
 		e = &complaintCount{since: now}
-		c.counts.put(k, e)
+		c.counts.Put(k, e)
 	}
 	e.count++
 	return e.count <= maxComplaintsPerNetwork

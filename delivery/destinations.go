@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -25,7 +26,7 @@ const providerPrefix = "@"
 // Parameters of destLimiter.
 const (
 	initialWindow    = 5      // connection limit for a new destination
-	skippedCacheSize = 50_000 // skipped queues per genCache generation
+	skippedCacheSize = 50_000 // skipped queues per cache generation
 	throttleCooldown = time.Minute
 )
 
@@ -43,8 +44,8 @@ const (
 // starts at initialWindow.
 type destLimiter struct {
 	maxConns int // maximum connections per destination
-	states   genCache[Destination, *destState]
-	skipped  genCache[spool.QueueName, Destination] // queues that were skipped because their destination was down
+	states   *lru.Cache[Destination, *destState]
+	skipped  *lru.Cache[spool.QueueName, Destination] // queues that were skipped because their destination was down
 }
 
 // destState holds the connection limit (window) and availability of one destination.
@@ -58,14 +59,14 @@ type destState struct {
 }
 
 func newDestLimiter() *destLimiter {
-	return &destLimiter{states: newGenCache[Destination, *destState](destCacheSize), skipped: newGenCache[spool.QueueName, Destination](skippedCacheSize)}
+	return &destLimiter{states: lru.New[Destination, *destState](destCacheSize), skipped: lru.New[spool.QueueName, Destination](skippedCacheSize)}
 }
 
 func (l *destLimiter) get(dest Destination) *destState {
-	d, ok := l.states.get(dest)
+	d, ok := l.states.Get(dest)
 	if !ok {
 		d = &destState{window: initialWindow}
-		l.states.put(dest, d)
+		l.states.Put(dest, d)
 	}
 	return d
 }
@@ -73,7 +74,7 @@ func (l *destLimiter) get(dest Destination) *destState {
 // connLimit returns the connection limit for dest. A destination that is down has no limit, because its sessions do
 // not connect.
 func (l *destLimiter) connLimit(dest Destination) int {
-	d, ok := l.states.get(dest)
+	d, ok := l.states.Get(dest)
 	switch {
 	case !ok:
 		return min(initialWindow, l.maxConns)
@@ -89,7 +90,7 @@ func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
 	if it.Dest.MXSet == "" {
 		return ""
 	}
-	d, ok := l.states.get(it.Dest)
+	d, ok := l.states.Get(it.Dest)
 	switch {
 	case !ok || d.downReason == "":
 		return ""
@@ -97,7 +98,7 @@ func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
 		d.probeQueue = it.Queue
 		return ""
 	}
-	l.skipped.put(it.Queue, it.Dest)
+	l.skipped.Put(it.Queue, it.Dest)
 	return d.downReason
 }
 
@@ -112,23 +113,23 @@ func (l *destLimiter) sessionConns(dest Destination, used int) int {
 
 // endProbe records that the session of q has ended, so that another queue may probe dest.
 func (l *destLimiter) endProbe(dest Destination, q spool.QueueName) {
-	if d, ok := l.states.get(dest); ok && d.probeQueue == q {
+	if d, ok := l.states.Get(dest); ok && d.probeQueue == q {
 		d.probeQueue = ""
 	}
 }
 
 // takeSkipped removes and returns the queues that were skipped while dest was down.
 func (l *destLimiter) takeSkipped(dest Destination) (queues []spool.QueueName) {
-	for _, m := range []map[spool.QueueName]Destination{l.skipped.current, l.skipped.previous} {
-		for q, queueDest := range m {
-			if queueDest == dest {
-				queues = append(queues, q)
-				delete(m, q)
-			}
+	for q, queueDest := range l.skipped.All() {
+		if queueDest == dest {
+			queues = append(queues, q)
 		}
 	}
 	slices.Sort(queues)
-	return slices.Compact(queues)
+	for _, q := range queues {
+		l.skipped.Delete(q)
+	}
+	return queues
 }
 
 // applyFeedback updates the state of dest from a session's feedback. If dest has recovered, it returns the skipped

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -24,13 +25,13 @@ const (
 	mxLookupTimeout = 250 * time.Millisecond // on timeout, the domain's name serves as its MX set
 	mxCacheTTL      = time.Hour              // limited because MX records change
 	maxMXLookups    = 200                    // concurrent lookups
-	destCacheSize   = 50_000                 // domains or destinations per genCache generation
+	destCacheSize   = 50_000                 // domains or destinations per cache generation
 	maxMXSetHosts   = 5                      // hostnames included in the name of an MX set
 )
 
 // mxCache maps remote domains to their MX sets. Only the scheduler loop uses it.
 type mxCache struct {
-	entries  genCache[mail.Domain, mxResult]
+	entries  *lru.Cache[mail.Domain, mxResult]
 	pending  map[spool.QueueName]planItem // queues that are waiting for a lookup result
 	queued   []spool.QueueName            // pending queues whose lookup has not started
 	inFlight int                          // number of lookups in progress
@@ -45,7 +46,7 @@ type mxResult struct {
 }
 
 func newMXCache() mxCache {
-	return mxCache{entries: newGenCache[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]planItem{}}
+	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]planItem{}}
 }
 
 // destination returns the destination of q. known is false if an MX lookup is needed. Mail to a smarthost has the
@@ -57,7 +58,7 @@ func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bo
 	if sch.conf.Load().Smarthost != "" {
 		return Destination{}, true
 	}
-	entry, ok := sch.mxCache.entries.get(q.Domain())
+	entry, ok := sch.mxCache.entries.Get(q.Domain())
 	return Destination{MXSet: entry.mxSet}, ok && time.Since(entry.at) < mxCacheTTL
 }
 
@@ -140,7 +141,7 @@ func (sch *Scheduler) handleMXResult(res mxResult) {
 	it, ok := c.pending[res.queue]
 	delete(c.pending, res.queue)
 	if res.mxSet != "" {
-		c.entries.put(res.queue.Domain(), res)
+		c.entries.Put(res.queue.Domain(), res)
 	}
 	if ok {
 		it.Dest.MXSet = cmp.Or(res.mxSet, string(res.queue.Domain()))

@@ -33,7 +33,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool/history"
-	"bsmtpd/test/tier"
 )
 
 // txtZone is a host.DNS with only TXT records.
@@ -276,19 +275,6 @@ func TestEveryRetryIntervalHitsExemptHour(t *testing.T) {
 				t.Fatalf("who tries every %s never gets through to %s", interval, to)
 			}
 		}
-	}
-}
-
-func TestRulesCacheIsBounded(t *testing.T) {
-	tier.LongUnderRace(t)
-	f, _ := newWarmFilter(t)
-	for i := range maxCachedRules + 10 {
-		if _, err := f.rulesFor(directory.Destination{Account: &directory.Account{Login: mail.Login(fmt.Sprint("c", i))}}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if n := len(f.rulesCache.rules); n == 0 || n > maxCachedRules {
-		t.Errorf("those of %d", n)
 	}
 }
 

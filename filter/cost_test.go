@@ -82,25 +82,3 @@ func TestUnfilteredMailReadsNoState(t *testing.T) {
 	f.deps.Policy = policy.Reader{R: unreadableState{}}
 	runUnfiltered(t, f)
 }
-
-func TestStateCacheIsCurrentAndBounded(t *testing.T) {
-	c := stateCache[int, string]{limit: 3}
-	expect := func(version uint64, key int, stored string, storeErr error, want string) {
-		t.Helper()
-		if got, _ := c.get(version, key, func(int) (string, error) { return stored, storeErr }); got != want {
-			t.Errorf("key %d at version %d is %q, want %q", key, version, got, want)
-		}
-	}
-	expect(1, 1, "a", nil, "a")
-	expect(1, 1, "not read", nil, "a")
-	expect(2, 1, "b", nil, "b")
-	expect(1, 1, "late", nil, "late") // a reader that started before the change
-	expect(2, 1, "not read", nil, "b")
-	expect(2, 2, "", errors.New("unreadable"), "")
-	expect(2, 2, "c", nil, "c")
-	for key := range 10 {
-		if expect(3, key, "d", nil, "d"); len(c.entries) > c.limit {
-			t.Fatalf("%d entries, want at most %d", len(c.entries), c.limit)
-		}
-	}
-}

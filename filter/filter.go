@@ -51,6 +51,7 @@ import (
 	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
@@ -109,9 +110,10 @@ type Filter struct {
 	retries        retryTable // by retryKey
 	unlisted       retryTable // by unlistedKey
 	harvestLog     harvestLog
-	rulesCache     rulesCache
-	listEnforced   stateCache[policy.Scope, bool]        // see policy.Reader.ListEnforced
-	ownDomains     stateCache[mail.Login, []mail.Domain] // each account's first maxOwnDomains domains
+	summaryKey     *lru.Cache[struct{}, *policy.Key]     // see signingKey
+	summarySigner  *lru.Cache[struct{}, *policy.Signer]  // see Signer
+	listEnforced   *lru.Cache[policy.Scope, bool]        // see policy.Reader.ListEnforced
+	ownDomains     *lru.Cache[mail.Login, []mail.Domain] // each account's first maxOwnDomains domains
 	parsers        sync.Pool                             // of *mimeparse.Message
 	classifiers    sync.Pool                             // of *classifier.Classifier
 	connLimiter    *RateLimiter
@@ -126,6 +128,7 @@ const maxWorkers = 4
 type parsedConfig struct {
 	Config
 	defaults   policy.Settings
+	rules      *lru.Cache[policy.Scope, *policy.Rules] // customers' settings, resolved with these defaults
 	trusted    []netip.Prefix
 	upstreamMX []netip.Prefix
 	auth       *msgauth.Verifier
@@ -139,7 +142,8 @@ func New(c Config, d Deps) (*Filter, error) {
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
 		workers: worker.New(d.Host.StartWorker, maxWorkers).Instrument(d.Log, d.Metrics)}
 	f.senders = newSenderStore(f.recorder)
-	f.listEnforced.limit, f.ownDomains.limit = maxCachedRules, maxCachedDomainLists
+	f.summaryKey, f.summarySigner = lru.New[struct{}, *policy.Key](1), lru.New[struct{}, *policy.Signer](1)
+	f.listEnforced, f.ownDomains = lru.New[policy.Scope, bool](maxCachedRules), lru.New[mail.Login, []mail.Domain](maxCachedDomainLists)
 	var err error
 	if f.dnsbl, err = probe.NewDNSBL(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
@@ -155,7 +159,7 @@ func (f *Filter) SetConfig(c Config) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
-	cfg := &parsedConfig{Config: c}
+	cfg := &parsedConfig{Config: c, rules: lru.New[policy.Scope, *policy.Rules](maxCachedRules)}
 	cfg.defaults, _ = policy.Parse(c.Defaults)
 	cfg.trusted, _ = mail.ParseNetworks(c.TrustedNetworks)
 	cfg.upstreamMX, _ = mail.ParseNetworks(c.UpstreamMX)
@@ -169,13 +173,12 @@ func (f *Filter) SetConfig(c Config) error {
 	} else {
 		cfg.auth = msgauth.New(cfg.dns, msgauth.Settings{AuthservID: f.deps.Hostname, TrustedSealers: sealers})
 	}
-	cfg.senderDNS = &senderDNS{dns: cfg.dns}
+	cfg.senderDNS = newSenderDNS(cfg.dns)
 	f.verifier.SetConfig(c.Probe.Callouts)
 	if err := errors.Join(f.scanners.SetConfig(c.Config), f.dnsbl.SetConfig(c.Probe), f.domainLists.SetConfig(c.Probe)); err != nil {
 		return err
 	}
 	f.config.Store(cfg)
-	f.rulesCache.invalidate()
 	return nil
 }
 

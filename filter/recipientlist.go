@@ -28,7 +28,11 @@ type ListSync interface {
 // customer's server. An empty list or a damaged setting rejects no recipient.
 func (tx *Transaction) checkRecipientList(ctx context.Context, rcpt *recipient) error {
 	f := tx.filter
-	enforced, err := f.listEnforced.get(f.deps.Version(), policy.Scope{Login: rcpt.account.Login, Domain: rcpt.domain}, f.deps.Policy.ListEnforced)
+	scope := policy.Scope{Login: rcpt.account.Login, Domain: rcpt.domain}
+	enforced, err := f.listEnforced.Load(f.deps.Version(), scope, func() (bool, bool, error) {
+		enforced, err := f.deps.Policy.ListEnforced(scope)
+		return enforced, true, err
+	})
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}

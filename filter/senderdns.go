@@ -6,11 +6,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"bsmtpd/filter/sender"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
 )
 
@@ -18,7 +18,7 @@ import (
 const (
 	senderDNSTimeout = 3 * time.Second // for the queries about one client or domain
 	maxReverseNames  = 3               // PTR names that are confirmed
-	maxCachedLookups = 20_000          // the cache is cleared when full
+	maxCachedLookups = 10_000          // per cache generation
 	lookupTTL        = 5 * time.Minute
 	failedLookupTTL  = 30 * time.Second // so that an unresponsive name server does not delay every message
 )
@@ -26,52 +26,33 @@ const (
 // senderDNS looks up clients' names and senders' domains, and caches the results.
 type senderDNS struct {
 	dns     host.DNS
-	clients lookupCache[netip.Addr, sender.Reverse]
-	domains lookupCache[mail.Domain, sender.DomainStatus]
+	clients *lru.Cache[netip.Addr, sender.Reverse]
+	domains *lru.Cache[mail.Domain, sender.DomainStatus]
 }
 
-// lookupCache caches the results of a lookup, whose zero value means that it failed.
-type lookupCache[K, V comparable] struct {
-	mu      sync.Mutex // never held during a lookup
-	entries map[K]cachedLookup[V]
+func newSenderDNS(dns host.DNS) *senderDNS {
+	return &senderDNS{dns, lru.New[netip.Addr, sender.Reverse](maxCachedLookups), lru.New[mail.Domain, sender.DomainStatus](maxCachedLookups)}
 }
 
-type cachedLookup[V any] struct {
-	value   V
-	expires time.Time
-}
-
-// cached returns the result for key, and whether it is current.
-func (c *lookupCache[K, V]) cached(key K) (V, bool) {
-	c.mu.Lock()
-	e := c.entries[key]
-	c.mu.Unlock()
-	return e.value, time.Now().Before(e.expires)
-}
-
-func (c *lookupCache[K, V]) get(ctx context.Context, key K, lookup func(context.Context, K) V) V {
-	if v, ok := c.cached(key); ok {
+// cachedLookup returns the cached result for key, or else that of lookup, whose zero value means that it failed.
+func cachedLookup[K, V comparable](ctx context.Context, c *lru.Cache[K, V], key K, lookup func(context.Context, K) V) V {
+	if v, ok := c.Get(key); ok {
 		return v
 	}
 	ctx, cancel := context.WithTimeout(ctx, senderDNSTimeout)
 	defer cancel()
 	var failed V
-	e := cachedLookup[V]{lookup(ctx, key), time.Now().Add(lookupTTL)}
-	if e.value == failed {
-		e.expires = time.Now().Add(failedLookupTTL)
+	v, ttl := lookup(ctx, key), lookupTTL
+	if v == failed {
+		ttl = failedLookupTTL
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.entries == nil || len(c.entries) >= maxCachedLookups {
-		c.entries = map[K]cachedLookup[V]{}
-	}
-	c.entries[key] = e
-	return e.value
+	c.PutFor(key, v, ttl)
+	return v
 }
 
 // reverse returns the forward-confirmed reverse DNS name of a client.
 func (d *senderDNS) reverse(ctx context.Context, client netip.Addr) sender.Reverse {
-	return d.clients.get(ctx, client.Unmap().WithZone(""), d.lookupReverse)
+	return cachedLookup(ctx, d.clients, client.Unmap().WithZone(""), d.lookupReverse)
 }
 
 func (d *senderDNS) lookupReverse(ctx context.Context, client netip.Addr) sender.Reverse {
@@ -100,7 +81,7 @@ func (d *senderDNS) lookupReverse(ctx context.Context, client netip.Addr) sender
 
 // domain returns whether a domain can receive mail (RFC 5321 section 5.1).
 func (d *senderDNS) domain(ctx context.Context, name mail.Domain) sender.Domain {
-	return sender.Domain{Name: name, Status: d.domains.get(ctx, name, d.lookupDomain)}
+	return sender.Domain{Name: name, Status: cachedLookup(ctx, d.domains, name, d.lookupDomain)}
 }
 
 func (d *senderDNS) lookupDomain(ctx context.Context, name mail.Domain) sender.DomainStatus {

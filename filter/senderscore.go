@@ -19,7 +19,7 @@ import (
 // maxOwnDomains is the number of an account's domains, besides the recipient's, that are checked for look-alikes.
 const maxOwnDomains = 20
 
-// maxCachedDomainLists limits the cache of accounts' domains to about 8 MB.
+// maxCachedDomainLists limits each generation of the cache of accounts' domains to about 8 MB.
 const maxCachedDomainLists = 8192
 
 // scoreSender adds the signals of package sender for each recipient (guarantee F20).
@@ -91,14 +91,14 @@ func (sc *messageScan) lookUpSender(ctx context.Context, f *sender.Facts) {
 	}
 	dns, envelope, author := sc.config.senderDNS, sc.client.From.Domain(), f.Author.Domain()
 	lookUpDomain := func(result *sender.Domain, name mail.Domain) {
-		if status, ok := dns.domains.cached(name); ok {
+		if status, ok := dns.domains.Get(name); ok {
 			*result = sender.Domain{Name: name, Status: status}
 		} else {
 			start(func() { *result = dns.domain(ctx, name) })
 		}
 	}
 	if f.Client.IsValid() && !(spfFailed && dmarcFailed) {
-		if reverse, ok := dns.clients.cached(f.Client); ok {
+		if reverse, ok := dns.clients.Get(f.Client); ok {
 			f.Reverse = reverse
 		} else {
 			start(func() { f.Reverse = dns.reverse(ctx, f.Client) })
@@ -146,8 +146,9 @@ func (sc *messageScan) addRecipientFacts(f *sender.Facts, rcpt *recipient) (err 
 // findLookalike returns the author domain that most resembles a domain of the recipient's account.
 func (sc *messageScan) findLookalike(rcpt *recipient) (best sender.Lookalike, err error) {
 	deps := &sc.filter.deps
-	own, err := sc.filter.ownDomains.get(deps.Version(), rcpt.account.Login, func(login mail.Login) ([]mail.Domain, error) {
-		return deps.Directory.DomainNames(login, maxOwnDomains)
+	own, err := sc.filter.ownDomains.Load(deps.Version(), rcpt.account.Login, func() ([]mail.Domain, bool, error) {
+		names, err := deps.Directory.DomainNames(rcpt.account.Login, maxOwnDomains)
+		return names, true, err
 	})
 	if err != nil {
 		return best, err

@@ -26,6 +26,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -101,6 +102,7 @@ func New(c Config, deps Deps) *Authenticator {
 	}}
 	a.attempts, a.hashShares = newSemaphores(maxAttempts), newSemaphores(max(1, c.MaxChecks-1))
 	a.cache.init(a.randomBytes(32))
+	a.rechecks.byLogin = lru.New[mail.Login, []*recheckEntry](maxRecheckAccounts)
 	a.limiter.init(a.reportGuessing)
 	a.radius.init(deps, a.randomBytes)
 	a.SetConfig(c)

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"bsmtpd/internal/lru"
 )
 
 // passwordCache caches the results of password checks. An entry's key is an HMAC of the client, the stored hash and
@@ -13,10 +15,8 @@ import (
 // Changing or removing a password invalidates its entries.
 type passwordCache struct {
 	hmacKey []byte
-
-	mu       sync.Mutex // guards the fields below
-	current  map[cacheKey]cacheEntry
-	previous map[cacheKey]cacheEntry // the older generation; dropped when current is full
+	entries *lru.Cache[cacheKey, cacheEntry]
+	putMu   sync.Mutex // makes put atomic
 }
 
 type cacheKey [sha256.Size]byte
@@ -41,7 +41,9 @@ const (
 	externalCacheTTL = time.Minute // maximum lifetime of a RADIUS result
 )
 
-func (c *passwordCache) init(key []byte) { c.hmacKey, c.current = key, map[cacheKey]cacheEntry{} }
+func (c *passwordCache) init(key []byte) {
+	c.hmacKey, c.entries = key, lru.New[cacheKey, cacheEntry](maxCacheEntries)
+}
 
 func (c *passwordCache) keyFor(id *identity, password string) (key cacheKey) {
 	name := "?" + id.username
@@ -59,12 +61,7 @@ func (c *passwordCache) keyFor(id *identity, password string) (key cacheKey) {
 // get returns the cached result for key. An acceptance expires after ttl, and a local rejection never does.
 // External results expire after at most externalCacheTTL.
 func (c *passwordCache) get(key cacheKey, ttl time.Duration) checkResult {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	entry, ok := c.current[key]
-	if !ok {
-		entry = c.previous[key]
-	}
+	entry, _ := c.entries.Get(key)
 	if entry.result == resultAccepted {
 		if entry.external {
 			ttl = min(ttl, externalCacheTTL)
@@ -82,15 +79,9 @@ func (c *passwordCache) get(key cacheKey, ttl time.Duration) checkResult {
 // put caches a result. It returns false if the same result was already cached, which means that the attempt is not
 // a new guess.
 func (c *passwordCache) put(key cacheKey, result checkResult, external bool) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	prev := c.current[key].result
-	if prev == resultUnknown {
-		prev = c.previous[key].result
-	}
-	if len(c.current) >= maxCacheEntries {
-		c.current, c.previous = map[cacheKey]cacheEntry{}, c.current
-	}
-	c.current[key] = cacheEntry{result, external, time.Now()}
-	return prev != result
+	c.putMu.Lock()
+	defer c.putMu.Unlock()
+	prev, _ := c.entries.Get(key)
+	c.entries.Put(key, cacheEntry{result, external, time.Now()})
+	return prev.result != result
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
 )
 
@@ -25,9 +26,9 @@ func (r *RadiusConfig) recheckEnabled() bool { return r.RecheckInterval > 0 && l
 // recheckTable holds the latest RADIUS answer for each password that sessions on this node use. All sessions with
 // one password share its rechecks. A password that is not in the table is due, so eviction only costs a request.
 type recheckTable struct {
-	mu                sync.Mutex // guards the fields below and all entries
-	current, previous map[mail.Login][]*recheckEntry
-	running           int
+	mu      sync.Mutex // guards the fields below and all entries
+	byLogin *lru.Cache[mail.Login, []*recheckEntry]
+	running int
 }
 
 // recheckEntry is the recheck state of one password.
@@ -46,21 +47,10 @@ func (e *recheckEntry) isDue(interval time.Duration) bool {
 	return e.result != resultRejected && (e.requestedAt.IsZero() || time.Since(e.requestedAt) >= interval)
 }
 
-// entries returns an account's entries and promotes them to the current generation.
+// entries returns an account's entries.
 func (t *recheckTable) entries(login mail.Login) []*recheckEntry {
-	entries, ok := t.current[login]
-	if !ok && t.previous[login] != nil {
-		entries = t.previous[login]
-		t.store(login, entries)
-	}
+	entries, _ := t.byLogin.Get(login)
 	return entries
-}
-
-func (t *recheckTable) store(login mail.Login, entries []*recheckEntry) {
-	if t.current == nil || len(t.current) >= maxRecheckAccounts {
-		t.current, t.previous = map[mail.Login][]*recheckEntry{}, t.current
-	}
-	t.current[login] = entries
 }
 
 // find returns a password's entry, or nil.
@@ -78,7 +68,7 @@ func (t *recheckTable) ensure(login mail.Login, digest cacheKey) *recheckEntry {
 	if e == nil {
 		e = &recheckEntry{digest: digest}
 		entries := append(t.entries(login), e)
-		t.store(login, entries[max(0, len(entries)-maxRecheckPasswords):])
+		t.byLogin.Put(login, entries[max(0, len(entries)-maxRecheckPasswords):])
 	}
 	return e
 }

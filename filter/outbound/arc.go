@@ -18,7 +18,7 @@ func (c *Checker) Sealer(ctx context.Context, domain mail.Domain) (*policy.Seale
 	if k == nil {
 		return nil, nil
 	}
-	key, err := c.signers.get(k.RSA)
+	key, err := c.signer(k.RSA)
 	if err != nil {
 		c.deps.Log.Error("cannot load the ARC key; forwarding mail without a seal", "domain", domain, "selector", k.Selector, "error", err)
 		return nil, nil

@@ -5,6 +5,7 @@ package outbound
 
 import (
 	"context"
+	"crypto"
 	"errors"
 	"log/slog"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -73,7 +75,7 @@ type Checker struct {
 	config atomic.Pointer[Config]
 
 	dns                  *dnsCache
-	signers              signerCache
+	signers              *lru.Cache[string, crypto.Signer] // by encoded private key
 	unknownAuthorSenders senderSet
 }
 
@@ -88,7 +90,7 @@ func New(cfg Config, deps Deps) *Checker {
 	if deps.SourceIPs == nil {
 		deps.SourceIPs = func() []netip.Addr { return nil }
 	}
-	checker := &Checker{deps: deps, dns: newDNSCache()}
+	checker := &Checker{deps: deps, dns: newDNSCache(), signers: lru.New[string, crypto.Signer](maxSigners)}
 	checker.SetConfig(cfg)
 	return checker
 }

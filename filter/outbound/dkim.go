@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/emersion/go-msgauth/dkim"
@@ -214,7 +213,7 @@ func (c *Checker) sign(domain mail.Domain, k *relay.DKIMKey, headers []string, m
 	}()
 	var writers []io.Writer
 	for _, s := range dnsrecords.SigningKeys(k) {
-		key, err := c.signers.get(s.Secret)
+		key, err := c.signer(s.Secret)
 		if err != nil {
 			return "", err
 		}
@@ -238,30 +237,16 @@ func (c *Checker) sign(domain mail.Domain, k *relay.DKIMKey, headers []string, m
 	return out.String(), nil
 }
 
-// signerCache caches parsed private keys by their encoded form. Parsing a key takes longer than signing.
-type signerCache struct {
-	mu       sync.Mutex // guards bySecret
-	bySecret map[string]crypto.Signer
-}
+const maxSigners = 2500 // per cache generation; about 10 KB each
 
-const maxSigners = 5000 // about 10 KB each
-
-func (s *signerCache) get(secret []byte) (crypto.Signer, error) {
-	s.mu.Lock()
-	k := s.bySecret[string(secret)]
-	s.mu.Unlock()
-	if k != nil {
+// signer returns the parsed form of a private key. It is cached, because parsing takes longer than signing.
+func (c *Checker) signer(secret []byte) (crypto.Signer, error) {
+	if k, ok := c.signers.Get(string(secret)); ok {
 		return k, nil
 	}
 	k, err := dnsrecords.NewSigner(secret)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		c.signers.Put(string(secret), k)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.bySecret) >= maxSigners || s.bySecret == nil {
-		s.bySecret = map[string]crypto.Signer{}
-	}
-	s.bySecret[string(secret)] = k
-	return k, nil
+	return k, err
 }

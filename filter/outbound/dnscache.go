@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"bsmtpd/internal/lru"
 )
 
 // Limits for DNS lookups made while an SMTP client waits. A slow lookup continues in the background, so that a
@@ -15,7 +17,7 @@ const (
 	lookupTimeout  = 20 * time.Second
 
 	maxLookups       = 200    // concurrent lookups
-	maxCachedLookups = 20_000 // about 4 MB
+	maxCachedLookups = 10_000 // per cache generation; about 2 MB
 )
 
 // Cache lifetimes.
@@ -25,21 +27,20 @@ const (
 	failureTTL  = 30 * time.Second
 )
 
-// dnsCache runs DNS-based checks and caches their results in two generations. When current reaches half of
-// maxCachedLookups it replaces previous, whose entries are dropped.
+// dnsCache runs DNS-based checks and caches their results.
 type dnsCache struct {
 	ctx    context.Context // parent context of all lookups
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // running lookups
 
-	mu                sync.Mutex // guards the fields below; never held during a DNS query
-	current, previous map[string]*dnsEntry
-	inFlight          int
-	lastTimeout       time.Time // when a wait last timed out
+	mu          sync.Mutex // guards the fields below; never held during a DNS query
+	entries     *lru.Cache[string, *dnsEntry]
+	inFlight    int
+	lastTimeout time.Time // when a wait last timed out
 }
 
 func newDNSCache() *dnsCache {
-	c := &dnsCache{}
+	c := &dnsCache{entries: lru.New[string, *dnsEntry](maxCachedLookups)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -100,12 +101,7 @@ func (c *dnsCache) start(key string, query func(context.Context) (string, time.D
 	if wait = lookupWait; now.Sub(c.lastTimeout) < slowPeriod {
 		wait = slowLookupWait
 	}
-	if e = c.current[key]; e == nil {
-		if e = c.previous[key]; e != nil {
-			c.store(key, e)
-		}
-	}
-	if e != nil && e.isFresh(now) {
+	if e, ok := c.entries.Get(key); ok && e.isFresh(now) {
 		return e, wait
 	}
 	if c.inFlight >= maxLookups || c.ctx.Err() != nil {
@@ -113,7 +109,7 @@ func (c *dnsCache) start(key string, query func(context.Context) (string, time.D
 	}
 	c.inFlight++
 	e = &dnsEntry{done: make(chan struct{})}
-	c.store(key, e)
+	c.entries.Put(key, e)
 	c.wg.Go(func() { c.resolve(e, query) })
 	return e, wait
 }
@@ -130,12 +126,4 @@ func (c *dnsCache) resolve(e *dnsEntry, query func(context.Context) (string, tim
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.inFlight--
-}
-
-// store adds an entry to the current generation. c.mu must be held.
-func (c *dnsCache) store(key string, e *dnsEntry) {
-	if len(c.current) >= maxCachedLookups/2 || c.current == nil {
-		c.current, c.previous = map[string]*dnsEntry{}, c.current
-	}
-	c.current[key] = e
 }

@@ -11,15 +11,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 )
 
 // Limits and intervals of DNSBL queries.
 const (
 	dnsblTimeout        = 3 * time.Second // per list
-	dnsblCacheTTL       = 5 * time.Minute // a result is cached for up to twice this long
-	maxCachedClients    = 50_000          // per cache generation
-	maxLookups          = 500             // clients looked up concurrently
+	dnsblCacheTTL       = 5 * time.Minute
+	maxCachedClients    = 50_000 // per cache generation
+	maxLookups          = 500    // clients looked up concurrently
 	healthCheckInterval = time.Hour
 	healthCheckRetry    = time.Minute // after a health check got no answer
 )
@@ -40,11 +41,10 @@ type DNSBL struct {
 	disabled *prometheus.GaugeVec
 	changed  chan struct{} // capacity 1; signaled when new lists need a health check
 
-	mu                sync.Mutex // guards the fields below; never held during a DNS query
-	lists             []*blockList
-	inFlight          int
-	current, previous map[netip.Addr]*dnsblQuery // cache generations: queries since and before rotatedAt
-	rotatedAt         time.Time
+	mu       sync.Mutex // guards the fields below; never held during a DNS query
+	lists    []*blockList
+	inFlight int
+	queries  *lru.Cache[netip.Addr, *dnsblQuery]
 }
 
 // blockList is one configured DNSBL and its health.
@@ -113,7 +113,7 @@ func (d *DNSBL) SetConfig(cfg Config) error {
 
 // clearCache drops all cached results. d.mu must be held.
 func (d *DNSBL) clearCache() {
-	d.current, d.previous, d.rotatedAt = map[netip.Addr]*dnsblQuery{}, nil, time.Now()
+	d.queries = lru.New[netip.Addr, *dnsblQuery](maxCachedClients)
 }
 
 // Prefetch starts looking up a client in the background, so that the result is ready for Lookup.
@@ -142,16 +142,8 @@ func (d *DNSBL) startQuery(client netip.Addr) *dnsblQuery {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if now := time.Now(); now.Sub(d.rotatedAt) >= dnsblCacheTTL || len(d.current) >= maxCachedClients {
-		if now.Sub(d.rotatedAt) >= 2*dnsblCacheTTL {
-			d.current = nil
-		}
-		d.previous, d.current, d.rotatedAt = d.current, map[netip.Addr]*dnsblQuery{}, now
-	}
-	for _, cache := range []map[netip.Addr]*dnsblQuery{d.current, d.previous} {
-		if q := cache[client]; q != nil {
-			return q
-		}
+	if q, ok := d.queries.Get(client); ok {
+		return q
 	}
 	var lists []*blockList
 	for _, l := range d.lists {
@@ -168,7 +160,7 @@ func (d *DNSBL) startQuery(client netip.Addr) *dnsblQuery {
 		close(q.done)
 		return q
 	}
-	d.current[client] = q
+	d.queries.PutFor(client, q, dnsblCacheTTL)
 	d.inFlight++
 	go d.queryAll(client, lists, q)
 	return q

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -330,7 +331,7 @@ func TestLookupsAndCacheAreBounded(t *testing.T) {
 		for i := range 2*maxCachedClients + 10 {
 			b.Lookup(t.Context(), client(i))
 		}
-		if n := len(b.current) + len(b.previous); n > 2*maxCachedClients {
+		if n := len(maps.Collect(b.queries.All())); n > 2*maxCachedClients {
 			t.Errorf("%d answers are kept", n)
 		}
 	})

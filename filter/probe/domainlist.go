@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 )
 
@@ -24,9 +25,9 @@ const (
 	// MaxDomainQueries is the number of queries that one message may cause at each list. Cached results are free.
 	MaxDomainQueries = 30
 
-	maxParallelQueries = 10              // per message and list
-	domainCacheTTL     = 2 * time.Minute // a result is cached for up to twice this long
-	maxCachedDomains   = 20_000          // per list and cache generation
+	maxParallelQueries = 10 // per message and list
+	domainCacheTTL     = 2 * time.Minute
+	maxCachedDomains   = 20_000 // per list and cache generation
 )
 
 // DomainQuery is a domain to look up.
@@ -63,12 +64,11 @@ type domainList struct {
 	DomainListConfig // Name and Type are set
 	dns              host.DNS
 	codes            []netip.Prefix
+	cache            *lru.Cache[string, listing] // by queryKey
 
-	mu                sync.Mutex // guards the fields below; never held during a DNS query
-	broken            bool
-	nextCheck         time.Time
-	current, previous map[string]listing // cache generations: results since and before rotatedAt
-	rotatedAt         time.Time
+	mu        sync.Mutex // guards the fields below; never held during a DNS query
+	broken    bool
+	nextCheck time.Time
 }
 
 // NewDomainLists returns a DomainLists without lists. It uses dns unless the configuration specifies a resolver.
@@ -90,7 +90,7 @@ func (d *DomainLists) SetConfig(cfg Config) error {
 	}
 	var lists []*domainList
 	for i, named := range common.namedLists() {
-		l := &domainList{DomainListConfig: cfg.Domains[i], dns: dns}
+		l := &domainList{DomainListConfig: cfg.Domains[i], dns: dns, cache: lru.New[string, listing](maxCachedDomains)}
 		l.Name, l.Type = named.Name, l.listType()
 		if l.codes, err = named.returnCodes(); err != nil {
 			return err
@@ -150,7 +150,7 @@ func (d *DomainLists) lookupIn(ctx context.Context, l *domainList, domains []Dom
 		if !ok {
 			continue
 		}
-		if listings[i], ok = l.cached(key); !ok && queries < MaxDomainQueries {
+		if listings[i], ok = l.cache.Get(key); !ok && queries < MaxDomainQueries {
 			queries++
 			group.Go(func() error { listings[i] = d.query(ctx, l, key); return nil })
 		}
@@ -169,7 +169,7 @@ func (d *DomainLists) lookupIn(ctx context.Context, l *domainList, domains []Dom
 func (l *domainList) queryKey(name string) (string, bool) {
 	a, err := netip.ParseAddr(name)
 	if err != nil {
-		return name, true
+		return strings.Clone(name), true // the cache keeps the key, and name may be part of a message's text
 	}
 	return strings.TrimSuffix(queryName(a, ""), "."), l.Type == typeSURBL || l.Type == typeURIBL
 }
@@ -200,7 +200,7 @@ func (d *DomainLists) query(ctx context.Context, l *domainList, key string) list
 		l.scheduleCheck(0)
 		return listing{}
 	}
-	l.store(key, found)
+	l.cache.PutFor(key, found, domainCacheTTL)
 	return found
 }
 
@@ -220,33 +220,4 @@ func (l *domainList) lookup(ctx context.Context, key string) (strongest listing,
 		}
 	}
 	return strongest, len(answers) > 0, err
-}
-
-func (l *domainList) cached(key string) (listing, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.rotateCache()
-	found, ok := l.current[key]
-	if !ok {
-		found, ok = l.previous[key]
-	}
-	return found, ok
-}
-
-func (l *domainList) store(key string, found listing) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.rotateCache()
-	l.current[strings.Clone(key)] = found // key may be part of a message's text
-}
-
-// rotateCache starts a new cache generation if the current one is old or full. l.mu must be held.
-func (l *domainList) rotateCache() {
-	age := time.Since(l.rotatedAt)
-	if age >= 2*domainCacheTTL {
-		l.current = nil
-	}
-	if age >= domainCacheTTL || len(l.current) >= maxCachedDomains {
-		l.previous, l.current, l.rotatedAt = l.current, map[string]listing{}, time.Now()
-	}
 }

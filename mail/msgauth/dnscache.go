@@ -6,10 +6,10 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-	"sync"
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 )
 
 // Cache lifetimes. They are fixed because host.DNS returns no TTLs, and they bound the time until a changed record
@@ -28,21 +28,16 @@ const (
 	cacheEntryOverhead = 400
 )
 
-// dnsCache caches TXT lookups in two generations, each limited to half of maxCacheBytes. Recently used entries are
-// in young. When young is full it replaces old, whose entries are dropped.
+// dnsCache caches TXT lookups.
 type dnsCache struct {
-	dns host.DNS
-
-	mu         sync.Mutex // guards the fields below; never held during a DNS query
-	young, old map[string]cacheEntry
-	bytes      int // size of young
+	dns     host.DNS
+	entries *lru.Cache[string, cacheEntry]
 }
 
 // cacheEntry is the cached result of one TXT lookup.
 type cacheEntry struct {
 	records []string
 	err     error
-	expires time.Time
 
 	// The parsed key, for DKIM key names. Parsing a key takes as long as verifying a signature.
 	key     publicKey
@@ -50,36 +45,10 @@ type cacheEntry struct {
 }
 
 func newDNSCache(dns host.DNS) *dnsCache {
-	return &dnsCache{dns: dns, young: map[string]cacheEntry{}}
+	return &dnsCache{dns, lru.NewSized(maxCacheBytes/2, entrySize)}
 }
 
-func (c *dnsCache) get(name string) (cacheEntry, bool) {
-	now := time.Now()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if e, ok := c.young[name]; ok {
-		return e, now.Before(e.expires)
-	}
-	e, ok := c.old[name]
-	if !ok || !now.Before(e.expires) {
-		return e, false
-	}
-	c.putLocked(name, e)
-	return e, true
-}
-
-// putLocked stores an entry. c.mu must be held.
-func (c *dnsCache) putLocked(name string, e cacheEntry) {
-	if old, exists := c.young[name]; exists {
-		c.bytes -= old.size(name)
-	}
-	if c.bytes += e.size(name); c.bytes > maxCacheBytes/2 {
-		c.young, c.old, c.bytes = map[string]cacheEntry{}, c.young, e.size(name)
-	}
-	c.young[name] = e
-}
-
-func (e cacheEntry) size(name string) int {
+func entrySize(name string, e cacheEntry) int {
 	n := cacheEntryOverhead + len(name)
 	for _, s := range e.records {
 		n += len(s) + 16
@@ -89,7 +58,7 @@ func (e cacheEntry) size(name string) int {
 
 // has reports whether name is cached, so that a lookup would not block.
 func (c *dnsCache) has(name string) bool {
-	_, ok := c.get(name)
+	_, ok := c.entries.Get(name)
 	return ok
 }
 
@@ -100,7 +69,7 @@ func (c *dnsCache) TXT(ctx context.Context, name string) ([]string, error) {
 }
 
 func (c *dnsCache) lookup(ctx context.Context, name string) cacheEntry {
-	if e, ok := c.get(name); ok {
+	if e, ok := c.entries.Get(name); ok {
 		return e
 	}
 	queryCtx, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -120,10 +89,7 @@ func (c *dnsCache) lookup(ctx context.Context, name string) cacheEntry {
 	if strings.Contains(name, domainKeyInfix) {
 		e.key, e.failure = firstValidKey(e.records)
 	}
-	e.expires = time.Now().Add(ttl)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.putLocked(name, e)
+	c.entries.PutFor(name, e, ttl)
 	return e
 }
 

@@ -141,10 +141,8 @@ func TestDNSCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 		delete(z.txt, name)
 		total := 0
 		if i%500 == 0 {
-			for _, m := range []map[string]cacheEntry{cache.young, cache.old} {
-				for n, r := range m {
-					total += r.size(n)
-				}
+			for n, r := range cache.entries.All() {
+				total += entrySize(n, r)
 			}
 		}
 		if total > maxCacheBytes {

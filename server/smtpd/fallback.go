@@ -6,8 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
+
+	"bsmtpd/internal/lru"
 )
 
 // Some clients choose an extension whenever it is offered, fail to use it, and never retry without it. The server
@@ -24,7 +25,7 @@ const (
 
 const (
 	fallbackTTL  = 24 * time.Hour // longer than the retry interval of mail servers
-	maxFallbacks = 10_000
+	maxFallbacks = 5000           // per cache generation; a lost entry only costs another failed attempt
 )
 
 // fallbackKey identifies an extension and a client. The EHLO name distinguishes the hosts behind one NAT address.
@@ -34,32 +35,8 @@ type fallbackKey struct {
 	helo      string
 }
 
-// fallbackCache holds the extensions that are withheld from clients. The zero value is ready for use.
-type fallbackCache struct {
-	mu      sync.Mutex // guards expires
-	expires map[fallbackKey]time.Time
-}
-
-func (c *fallbackCache) add(k fallbackKey, now time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.expires == nil || len(c.expires) >= maxFallbacks { // a lost entry only costs another failed attempt
-		c.expires = map[fallbackKey]time.Time{}
-	}
-	c.expires[k] = now.Add(fallbackTTL)
-}
-
-func (c *fallbackCache) contains(k fallbackKey, now time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return now.Before(c.expires[k])
-}
-
-func (c *fallbackCache) remove(k fallbackKey) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.expires, k)
-}
+// fallbackCache holds the extensions that are withheld from clients.
+type fallbackCache = lru.Cache[fallbackKey, struct{}]
 
 // clientFallbacks is one session's view of a fallbackCache.
 type clientFallbacks struct {
@@ -75,12 +52,13 @@ type clientFallbacks struct {
 
 func (f *clientFallbacks) key(e extension) fallbackKey { return fallbackKey{e, f.client, f.helo} }
 
+func (f *clientFallbacks) isWithheld(e extension) bool { _, ok := f.cache.Get(f.key(e)); return ok }
+
 // hello looks up what to withhold from a client that has sent EHLO or HELO.
 func (f *clientFallbacks) hello(name string, secure bool) {
-	now := time.Now()
 	f.helo = name
-	f.noStartTLS = !secure && f.cache.contains(f.key(extStartTLS), now)
-	f.noScram = secure && f.cache.contains(f.key(extScram), now)
+	f.noStartTLS = !secure && f.isWithheld(extStartTLS)
+	f.noScram = secure && f.isWithheld(extScram)
 }
 
 // mechanisms returns the SASL mechanisms that are not withheld.
@@ -97,24 +75,24 @@ func (f *clientFallbacks) handshakeFailed(err error) bool {
 		return false
 	}
 	f.keepPlain = true
-	f.cache.add(f.key(extStartTLS), time.Now())
+	f.cache.PutFor(f.key(extStartTLS), struct{}{}, fallbackTTL)
 	return true
 }
 
 // handshakeDone offers STARTTLS to the client again.
-func (f *clientFallbacks) handshakeDone() { f.cache.remove(f.key(extStartTLS)) }
+func (f *clientFallbacks) handshakeDone() { f.cache.Delete(f.key(extStartTLS)) }
 
 // end records what to withhold from the client's next session. It reports whether that includes SCRAM.
 func (f *clientFallbacks) end() (noScram bool) {
 	if f.noStartTLS && !f.keepPlain { // the client sent no mail in plaintext, so it may require TLS
-		f.cache.remove(f.key(extStartTLS))
+		f.cache.Delete(f.key(extStartTLS))
 	}
 	if f.exchange != nil && f.exchange.TooExpensive() {
-		f.cache.add(f.key(extScram), time.Now())
+		f.cache.PutFor(f.key(extScram), struct{}{}, fallbackTTL)
 		return true
 	}
 	if f.noScram { // one login with the password is enough to replace the stored keys
-		f.cache.remove(f.key(extScram))
+		f.cache.Delete(f.key(extScram))
 	}
 	return false
 }

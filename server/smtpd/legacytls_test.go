@@ -7,14 +7,17 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"io"
 	"math/big"
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 )
 
 // Indexes of the listeners of withAllListeners.
@@ -157,19 +160,16 @@ func TestIncompatibleSenderFallsBackToPlaintext(t *testing.T) {
 	greet(atMX, "strict.example", true)
 }
 
-func TestFallbacksExpireAndAreBounded(t *testing.T) {
-	var c fallbackCache
-	now, k := time.Now(), fallbackKey{extension: extStartTLS}
-	c.add(k, now)
-	if !c.contains(k, now.Add(fallbackTTL-time.Second)) || c.contains(k, now.Add(fallbackTTL)) {
-		t.Error("the entry does not expire after fallbackTTL")
-	}
-	for k.client = netip.MustParseAddr("2001:db8::"); k.client.As16()[14] < 2*maxFallbacks>>8; k.client = k.client.Next() {
-		c.add(k, now)
-	}
-	if len(c.expires) > maxFallbacks {
-		t.Errorf("the cache has %d entries", len(c.expires))
-	}
+func TestFallbacksExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clientFallbacks{cache: lru.New[fallbackKey, struct{}](1)}
+		f.handshakeFailed(errors.New("tls: no cipher suite supported by both client and server"))
+		time.Sleep(fallbackTTL - time.Second)
+		before := f.isWithheld(extStartTLS)
+		if time.Sleep(time.Second); !before || f.isWithheld(extStartTLS) {
+			t.Error("the entry does not expire after fallbackTTL")
+		}
+	})
 }
 
 // expensiveScram offers SCRAM with a challenge that the client cannot answer.

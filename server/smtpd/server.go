@@ -25,6 +25,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
@@ -124,7 +125,7 @@ type Server struct {
 	limiter connLimiter
 	connLog connLogLimiter
 
-	fallbacks fallbackCache
+	fallbacks *fallbackCache
 
 	listeners    []*listener   // the first is the MX listener
 	rejectSlots  chan struct{} // semaphore for maxRejecting
@@ -145,7 +146,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	if deps.Forwarder == nil {
 		deps.Forwarder = noopForwarder{}
 	}
-	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}}
+	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}, fallbacks: lru.New[fallbackKey, struct{}](maxFallbacks)}
 	mx := mxHandler{newDomainCache(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Barrier, deps.Filter,
 		newNoForwardCache(deps.Forwarder, deps.DirectoryVersion), deps.Postmaster}
 	if err := s.addListener(&listener{name: "smtpd", handler: mx}, cfg); err != nil {
@@ -362,7 +363,7 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 		return false
 	}
 	sess := &session{srv: s, listener: l, cfg: cfg, shared: shared, client: client, clientName: clientName(client)}
-	sess.fallbacks = clientFallbacks{cache: &s.fallbacks, client: client}
+	sess.fallbacks = clientFallbacks{cache: s.fallbacks, client: client}
 	sess.fromUpstream = l.isMX() && s.deps.Filter.IsUpstreamMX(client)
 	if isInternal {
 		sess.authClient = &internal.client

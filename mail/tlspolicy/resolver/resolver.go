@@ -13,10 +13,16 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/lru"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy"
+)
+
+const (
+	fallbackTTL  = time.Hour // how long TLS is skipped after a failure
+	maxFallbacks = 5000      // per cache generation; a lost entry only costs another handshake
 )
 
 // Config holds the operator's settings for a Resolver.
@@ -39,12 +45,15 @@ type Deps struct {
 // Resolver provides TLS policies for outbound mail and sends TLS reports. Each node has one. Create it with New and
 // call Run for its background work.
 type Resolver struct {
-	deps      Deps
-	https     *httpsClient
-	metrics   *metrics
-	config    atomic.Pointer[Config]
-	fallbacks fallbackCache
-	reports   reportQueue
+	deps    Deps
+	https   *httpsClient
+	metrics *metrics
+	config  atomic.Pointer[Config]
+	// fallbacks holds the text of the TLS failure of servers with broken TLS, so that not every delivery repeats the
+	// failed handshakes. It is keyed by domain and server, so a failure for one domain does not affect another.
+	fallbacks *lru.Cache[[2]string, string]
+
+	reports reportQueue
 
 	ctx    context.Context // context of the policy fetches
 	cancel context.CancelFunc
@@ -58,7 +67,8 @@ var _ smtpclient.PolicyResolver = (*Resolver)(nil)
 
 // New returns a Resolver with the policies and statistics that were saved in d.Dir.
 func New(c Config, d Deps) *Resolver {
-	r := &Resolver{deps: d, https: newHTTPSClient(d.Host, d.Roots), metrics: newMetrics(d.Metrics), cache: map[string]*cacheEntry{}}
+	r := &Resolver{deps: d, https: newHTTPSClient(d.Host, d.Roots), metrics: newMetrics(d.Metrics), cache: map[string]*cacheEntry{},
+		fallbacks: lru.New[[2]string, string](maxFallbacks)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.SetConfig(c)
 	r.reports.rng = d.Host.Rand("reports about TLS")
@@ -117,7 +127,7 @@ func (r *Resolver) Resolve(ctx context.Context, s tlspolicy.MXHost) (tlspolicy.H
 	}
 	policy.MXValidated = policy.MXValidated || s.MXSigned
 	policy.AlwaysTLS = tlspolicy.InDomains(s.Host, r.config.Load().AlwaysTLS)
-	policy.CleartextReason = r.fallbacks.reason(s.Domain, s.Host, time.Now())
+	policy.CleartextReason, _ = r.fallbacks.Get([2]string{s.Domain, s.Host})
 	return policy, nil
 }
 
@@ -131,7 +141,7 @@ func (r *Resolver) RecordSession(s tlspolicy.SessionResult) {
 		return
 	}
 	if s.Cleartext && s.Policy.CleartextReason == "" && s.Failure.Result != tlspolicy.NoStartTLS {
-		r.fallbacks.add(s.Server.Domain, s.Server.Host, s.Failure.Text, time.Now())
+		r.fallbacks.PutFor([2]string{s.Server.Domain, s.Server.Host}, s.Failure.Text, fallbackTTL)
 		r.deps.Log.Warn("TLS with remote server failed; temporarily falling back to cleartext", "domain", s.Server.Domain, "server", s.Server.Host, "error", s.Failure.Text)
 	}
 }
