@@ -319,8 +319,6 @@ func (fx *fixture) ReleaseQuarantine(_ context.Context, c spool.ReleaseQuarantin
 	return out, fx.apply(func(txn *spool.Txn) error { out, err = c.Apply(txn); return err })
 }
 
-func (fx *fixture) SupportsQuarantineForward() bool { return !fx.hasOldNode }
-
 func (fx *fixture) ForwardQuarantined(_ context.Context, c spool.ForwardQuarantined, h history.Arrival) (out spool.EnqueueResult, err error) {
 	fx.forwarded = append(fx.forwarded, h.Forwards...)
 	return out, fx.apply(func(txn *spool.Txn) error {

@@ -291,9 +291,4 @@ func TestReleasedMailFollowsForwards(t *testing.T) {
 	if p := release(fx.quarantineSpam("jansen", "a prize", "info@jansen.example", "x@jansen.example", "sales@jansen.example")); p.Done != 1 || queued("account/jansen") != 2 || queued("account/piet") != 2 || queued("quarantine/jansen") != 0 {
 		t.Errorf("%+v; %d, %d and %d wait", p, queued("account/jansen"), queued("account/piet"), queued("quarantine/jansen"))
 	}
-	id := fx.quarantineSpam("jansen", "a prize", "info@jansen.example")
-	fx.hasOldNode = true
-	if p := release(id); p.Done != 1 || queued("account/jansen") != 3 {
-		t.Errorf("while a node is older: %+v", p)
-	}
 }

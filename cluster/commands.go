@@ -42,20 +42,13 @@ func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount)
 	return err
 }
 
-// RecordRefusals records rejected SMTP transactions in the history. It omits any that a member's protocol version
-// does not support.
+// RecordRefusals records rejected SMTP transactions in the history. It does nothing if a member's protocol version is
+// too old.
 func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals) error {
-	if len(c.Attempts) > 0 && n.allSupport(history.RecordTracedRefusals{}) {
-		_, err := propose[machine.None](ctx, n, c.Traced(), nil)
-		return err
-	}
-	if !n.allSupport(c) {
-		c = c.InboundOnly()
-	}
-	if len(c.Attempts) == 0 || !n.allSupport(c) {
+	if len(c.Attempts) == 0 || !n.allSupport(history.RecordTracedRefusals{}) {
 		return nil
 	}
-	_, err := propose[machine.None](ctx, n, c, nil)
+	_, err := propose[machine.None](ctx, n, c.Traced(), nil)
 	return err
 }
 
@@ -151,9 +144,6 @@ func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error
 
 // SendLoginLink queues a message with a portal login link.
 func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
-	if !n.allSupport(c) {
-		c.Start = c.Start.WithoutCredential()
-	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 

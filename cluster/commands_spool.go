@@ -14,7 +14,6 @@ import (
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
-	"bsmtpd/spool/history"
 )
 
 // Commands about queues and folders that need more than command.Propose.
@@ -175,17 +174,6 @@ func (n *proposer) actOnce(ctx context.Context, c spool.Act) (spool.ActResult, e
 		return propose[spool.ActResult](ctx, n, spool.Release(c), nil)
 	}
 	return propose[spool.ActResult](ctx, n, c, nil)
-}
-
-// ReleaseQuarantine releases messages from quarantines. The command has no marker for command.Propose, because callers
-// must go through the wrapper that adds rule holds and mirror copies.
-func (n *proposer) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
-	return propose[spool.ActResult](ctx, n, c, nil)
-}
-
-// ForwardQuarantined releases a recipient's quarantined message to the recipient's forwarding address.
-func (n *proposer) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
-	return propose[spool.EnqueueResult](ctx, n, machine.ForwardQuarantined{Release: c, History: h}, nil)
 }
 
 // HoldQueue holds or releases a whole queue.

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
@@ -240,13 +241,10 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	envelope := m.Envelope()
 	target := spool.Target{Queue: m.Queue, To: envelope.To}
 	envelope.To = nil
-	c := machine.Requeue{Hold: hold, Message: machine.EnqueueFiltered{
-		Message: spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
+	c := intake.Message{Source: intake.Recovered, Hold: hold,
+		Mail: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()},
+			Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
 		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
-	}}
-	legacy := hold == nil && !n.allSupport(machine.Screened[machine.Requeue]{}) // fallback for older protocol versions; the quota then applies
-	if err := n.checkSupport(machine.Screened[machine.Requeue]{}); err != nil && !legacy {
-		return err
 	}
 	source := old.Spool()
 	source.Remote = objcache.Uncached{Context: n.ctx, Store: n.opts.ObjectStore, State: source.Bodies()}
@@ -258,19 +256,14 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeaderBytes)))
 	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
 	header = bytes.Clone(header)
-	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
-		if c.Message.Message.Enqueue = e; legacy {
-			return propose[spool.EnqueueResult](n.ctx, n.proposer, c.Message, data...)
+	screen := func() (rulebook.Screening, error) {
+		if n.opts.Screen == nil {
+			return rulebook.Screening{}, nil
 		}
-		return proposeScreened[spool.EnqueueResult](n.ctx, n.proposer, c, data, func() (rulebook.Screening, error) {
-			if n.opts.Screen == nil {
-				return rulebook.Screening{}, nil
-			}
-			return n.opts.Screen(n.ctx, c.Message.Message, header)
-		})
-	})
-	if err == nil && out.ID == 0 {
-		err = mail.Fail(mail.OverQuota, "the account is over its quota")
+		return n.opts.Screen(n.ctx, c.Mail, header)
+	}
+	if c.Rules, err = screen(); err == nil {
+		_, err = n.StoreMessage(n.ctx, c, body, screen)
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -31,7 +32,7 @@ const (
 // member records. On every node, it keeps the node's own member record and certificate up to date.
 type membershipReconciler struct {
 	*proposer
-	protocolPublished bool          // the member record has shown this build's protocol version since startup
+	protocolPublished atomic.Bool   // the member record has shown this build's protocol version since startup
 	nextCert          *pki.Identity // latest result of signNextCert, or nil
 	recordedCert      *pki.Identity // latest certificate that recordReplacedCert has recorded
 }
@@ -79,7 +80,7 @@ func (n *membershipReconciler) reconcile() error {
 			return fmt.Errorf("update the voters: %w", err)
 		}
 	}
-	if err := n.publishSelf(); err != nil {
+	if err := n.publishSelf(n.ctx); err != nil {
 		return fmt.Errorf("publish this node's address and version: %w", err)
 	}
 	if err := n.renewCert(); err != nil {
@@ -126,21 +127,24 @@ func (n *members) selfMember() membership.Member {
 
 // publishSelf updates this node's member record. It does nothing while the view comes from a peer list, which lacks
 // some of the fields; the records catch up shortly.
-func (n *membershipReconciler) publishSelf() error {
+func (n *membershipReconciler) publishSelf(ctx context.Context) error {
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
 	self := n.selfMember()
+	if n.link == nil { // the record is from a time when the node had a cluster port
+		self.Address, self.Site, self.Learner = m.Address, m.Site, m.Learner
+	}
 	switch {
 	case !ok || view.fromPeerList:
 	case m.Protocol == self.Protocol:
-		n.protocolPublished = true
-	case n.protocolPublished: // the cluster has since been downgraded (downgrade.go)
+		n.protocolPublished.Store(true)
+	case n.protocolPublished.Load(): // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}
 	if !ok || view.fromPeerList || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
 		return nil
 	}
-	_, err := command.Propose(n.ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: self.Address, Site: self.Site, Learner: self.Learner, Version: self.Version, Protocol: self.Protocol})
+	_, err := command.Propose(ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: self.Address, Site: self.Site, Learner: self.Learner, Version: self.Version, Protocol: self.Protocol})
 	return err
 }
 

@@ -12,11 +12,9 @@ import (
 
 	"bsmtpd/cluster/consensus/pacing"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/move/records"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/folders"
 )
 
 // Limits on uncommitted proposals.
@@ -203,15 +201,13 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data ...[]byt
 	if err := n.Failed(); err != nil {
 		return zero, mail.Fail(mail.Unavailable, "the spool has failed: "+err.Error())
 	}
-	if err := n.checkSupport(payload); err != nil {
-		return zero, err
-	}
-	switch payload.(type) {
-	case spool.Enqueue, machine.EnqueueFiltered, machine.EnqueueRelayed, machine.EnqueuePickup, machine.EnqueueMirrored, machine.EnqueueWithRules, machine.Resend, folders.Append, folders.ImportMessage, spool.Stage, machine.RestoreMail, records.StageBodies,
-		machine.Screened[machine.EnqueueMirrored], machine.Screened[machine.EnqueueTraced], machine.Screened[machine.EnqueueWithCopies], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
-		if err := n.CheckLag(); err != nil {
+	if machine.IsNewMail(payload) {
+		if err := n.CheckIntake(); err != nil {
 			return zero, err
 		}
+	}
+	if err := n.checkSupport(payload); err != nil {
+		return zero, err
 	}
 	if sign := n.opts.SignNotice; sign != nil && len(data) == 1 && len(data[0]) > 0 { // only SMTP mail comes in pieces
 		var signed []byte
@@ -275,44 +271,6 @@ func (p *chunkPool) read(body io.Reader, n int) (data [][]byte, release func(), 
 		return nil, nil, fmt.Errorf("read the message: %w", err)
 	}
 	return data, release, nil
-}
-
-// Enqueue stores a message, reading exactly m.Size bytes from body. It returns after the message was committed and
-// applied. A large body is staged in chunks first.
-func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
-	return n.proposeMessage(ctx, m, body, func(m spool.Enqueue) any { return m })
-}
-
-// proposeMessage reads or stages a message's body, and then proposes the payload that command builds.
-func (n *proposer) proposeMessage(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
-	return n.withBody(ctx, m, body, func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error) {
-		return propose[spool.EnqueueResult](ctx, n, command(m), data...)
-	})
-}
-
-// withBody reads or stages a message's body, then calls store to propose the message. data is nil if the body is
-// staged.
-func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, data [][]byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
-	m.Staged = 0
-	if m.Size <= spool.ChunkBytes {
-		data, release, err := n.pool.read(body, int(m.Size))
-		if err != nil {
-			return spool.EnqueueResult{}, err
-		}
-		defer n.intakeCounts.begin(1)()
-		res, err := store(m, data)
-		if err == nil {
-			release()
-		}
-		return res, err
-	}
-	staged, err := n.stage(ctx, m.Size, body)
-	if err != nil {
-		return spool.EnqueueResult{}, err
-	}
-	m.Staged = staged
-	defer n.intakeCounts.begin(1)()
-	return store(m, nil)
 }
 
 // stage writes a body to the log, one chunk at a time. At most maxStaging bodies are staged concurrently, because

@@ -3,20 +3,22 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
-// A command is proposed only if all members support it; see machine.ProtocolVersion. Commands that mail flow
-// depends on fall back to a simpler command of an older protocol version.
+// A command is proposed only if all members support it; see machine.ProtocolVersion. New mail needs the previous
+// release on every member; see CheckIntake. Commands for membership, downgrade and delivery always work: they fall back
+// to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
 
 // CommonProtocol returns the highest protocol version that all members support.
 func (n *store) CommonProtocol() (int, error) {
@@ -108,6 +110,26 @@ func (n *store) checkSupport(payload any) error {
 	return machine.CheckProposal(payload, protocol, node)
 }
 
+// oldMembersWarning names the members because of which this node defers new mail, or returns "" if there are none.
+func (n *store) oldMembersWarning() string {
+	if protocol, _, _ := n.recordedProtocol(); protocol >= machine.PreviousProtocol {
+		return ""
+	}
+	members, _ := n.Membership().Members()
+	var names []string
+	advice := "upgrade each of them, or remove it if it is permanently down"
+	for _, m := range members {
+		if m.Protocol >= machine.PreviousProtocol {
+			continue
+		}
+		names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
+		if m.Node == n.opts.Node { // its build is newer than its record
+			advice = `after "bsmtpd cluster downgrade", start the older build on each node, or cancel by restarting every node with the current build`
+		}
+	}
+	return fmt.Sprintf(wire.OldMembers+"%d: %s; %s", machine.PreviousProtocol, strings.Join(names, ", "), advice)
+}
+
 // leaderlessStopProtocol is the first protocol version whose builds stop delivering when they lose contact with the
 // leader.
 const leaderlessStopProtocol = 2
@@ -146,19 +168,3 @@ func (n *store) CheckMirrorSupport() error { return n.checkSupport(catalog.Confi
 // CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
 // and to move their queued mail.
 func (n *store) CheckDomainRetention() error { return n.checkSupport(directory.PurgeDomain{}) }
-
-// SupportsQuarantineForward reports whether all members support ForwardQuarantined.
-func (n *store) SupportsQuarantineForward() bool { return n.allSupport(machine.ForwardQuarantined{}) }
-
-// SupportsTracing reports whether all members support machine.EnqueueTraced.
-func (n *store) SupportsTracing() bool {
-	return n.allSupport(machine.Screened[machine.EnqueueTraced]{})
-}
-
-// SupportsAttachedCopies reports whether all members support machine.EnqueueWithCopies.
-func (n *store) SupportsAttachedCopies() bool {
-	return n.allSupport(machine.Screened[machine.EnqueueWithCopies]{})
-}
-
-// SupportsScreening reports whether all members support the screened commands.
-func (n *store) SupportsScreening() bool { return n.allSupport(machine.Screened[spool.Act]{}) }

@@ -2,11 +2,20 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/members/pki"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
 )
 
 // After a crash the member records may exist only in the log. Members at an older protocol version would stop at an
@@ -28,5 +37,107 @@ func TestANodeWithoutMemberRecordsAssumesOlderPeers(t *testing.T) {
 	active, err := machine.ActiveProtocol(n.db)
 	if protocol, _ := n.CommonProtocol(); err != nil || protocol != 1 || n.entryProtocol() > max(active, 1) {
 		t.Errorf("commands of version %d are proposed in entries of version %d; active: %d, %v", protocol, n.entryProtocol(), active, err)
+	}
+}
+
+// addMemberRecord makes n believe in a member n9 with the given protocol version.
+func addMemberRecord(t *testing.T, n *Node, protocol int) {
+	t.Helper()
+	member := membership.Member{Node: "n9", Address: "127.0.0.1:1", Protocol: protocol, Key: make([]byte, 32), Serial: "9", NotAfter: n.Now().Add(pki.NodeCertLifetime)}
+	if err := n.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(member)) }); err != nil {
+		t.Fatal(err)
+	}
+	n.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
+}
+
+const receivedHeader = "Received: by x; date\r\n"
+
+// storeOutbound stores a message of the given size, which starts with receivedHeader.
+func storeOutbound(t *testing.T, n *Node, source intake.Source, size int) (spool.EnqueueResult, error) {
+	m := intake.Message{Source: source, Mail: spool.EnqueueFiltered{Received: spool.Received{Header: receivedHeader, IDOffset: strings.IndexByte(receivedHeader, ';')},
+		Enqueue: spool.Enqueue{Size: int64(size), Targets: []spool.Target{{Queue: "out/x.example", To: []mail.Recipient{{Address: "a@x.example"}}}}}}}
+	return n.StoreMessage(t.Context(), m, strings.NewReader(receivedHeader+strings.Repeat("x", size)), nil)
+}
+
+func TestMailFlowsWhileAMemberRunsThePreviousRelease(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	l := tc.leader()
+	tc.waitInitialized(l)
+	addMemberRecord(t, l.Node, machine.PreviousProtocol)
+	out, err := storeOutbound(t, l.Node, intake.Client, 100)
+	if err != nil || len(l.Warnings()) > 0 {
+		t.Fatal(err, l.Warnings())
+	}
+	if stored, ok, err := l.Spool().Message("out/x.example", out.ID); !ok || !strings.Contains(stored.PrependHeaders, out.ID.String()) {
+		t.Errorf("stored %+v, %v", stored, err)
+	}
+}
+
+func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
+	tc := newTestCluster(t, 1, nil)
+	l, ctx := tc.leader(), t.Context()
+	tc.waitInitialized(l)
+	for _, protocol := range []int{1, 13, machine.PreviousProtocol - 1} {
+		addMemberRecord(t, l.Node, machine.ProtocolVersion)
+		queued, err := storeOutbound(t, l.Node, intake.Client, 100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		addMemberRecord(t, l.Node, protocol)
+
+		for _, source := range []intake.Source{intake.Client, intake.Notice, intake.Report, intake.Rerouted, intake.Recovered} {
+			for _, size := range []int{100, spool.ChunkBytes + 1} {
+				if _, err := storeOutbound(t, l.Node, source, size); mail.KindOf(err) != mail.Unavailable {
+					t.Errorf("version %d, source %d, %d bytes: %v", protocol, source, size, err)
+				}
+			}
+		}
+		if got, want := strings.Join(l.Warnings(), "\n"), fmt.Sprintf("n9 (version %d); upgrade", protocol); !strings.Contains(got, want) {
+			t.Errorf("the warnings lack %q: %s", want, got)
+		}
+
+		claim, err := l.Claim(ctx, spool.Claim{Queue: "out/x.example", Node: l.name, TTL: time.Minute, Cause: spool.CauseOperator})
+		if err != nil || claim.Denial != spool.Granted {
+			t.Fatalf("version %d: %+v, %v", protocol, claim, err)
+		}
+		sent := []spool.Result{{ID: queued.ID, To: []spool.RecipientResult{{Address: "a@x.example", Status: spool.Sent}}}}
+		if _, err := l.Finish(ctx, spool.Finish{Queue: "out/x.example", Session: claim.Session, Results: sent, PrevAttempt: 1}); err != nil {
+			t.Fatalf("version %d: %v", protocol, err)
+		}
+		if q, _, err := l.Spool().Queue("out/x.example"); err != nil || q.Messages != 0 {
+			t.Errorf("version %d: %d messages are queued: %v", protocol, q.Messages, err)
+		}
+	}
+	addMemberRecord(t, l.Node, 12)
+	_, err := command.Propose(ctx, l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
+	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+		t.Error(err)
+	}
+}
+
+// The record of a sole member has the version of the build that ran before. The node must update it before it is ready,
+// even if it no longer has a cluster port.
+func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
+	for _, withPort := range []bool{true, false} {
+		tc := newTestCluster(t, 1, nil)
+		l := tc.leader()
+		tc.waitInitialized(l)
+		if _, err := l.Downgrade(t.Context(), "op"); err != nil {
+			t.Fatal(err)
+		}
+		if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "cluster downgrade") {
+			t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
+		}
+		tc.kill(l)
+		if !withPort {
+			l.address = ""
+		}
+		n := tc.boot(l)
+		if err := n.WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := storeOutbound(t, n.Node, intake.Client, 100); err != nil {
+			t.Errorf("cluster port: %v: %v", withPort, err)
+		}
 	}
 }

@@ -137,6 +137,11 @@ func (n *Node) WaitReady(ctx context.Context) error {
 			return err
 		}
 	}
+	if !n.opts.standalone { // the version in its record decides whether the node accepts mail
+		if err := n.publishSelf(ctx); err != nil {
+			n.log.Warn("cannot publish this node's address and version", "error", err)
+		}
+	}
 	if !n.IsLeader() {
 		return nil
 	}

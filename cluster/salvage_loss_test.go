@@ -163,7 +163,10 @@ func TestSalvageKeepsOrListsAMessageThatWasStagedAtTheLastFlush(t *testing.T) {
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
 	text := randomText(1, spool.ChunkBytes+1000)
 	m := spool.Enqueue{Size: int64(len(text)), Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-	sent, err := fx.node.proposeMessage(t.Context(), m, strings.NewReader(text), func(e spool.Enqueue) any { fx.must(fx.node.db.Flush()); return e })
+	var err error
+	m.Staged, err = fx.node.StageBody(t.Context(), m.Size, strings.NewReader(text))
+	fx.must(errors.Join(err, fx.node.db.Flush()))
+	sent, err := propose[spool.EnqueueResult](t.Context(), &fx.node.proposer, intake.Message{Source: intake.Notice, Mail: spool.EnqueueFiltered{Enqueue: m}})
 	fx.must(err)
 	fx.crash(1)
 

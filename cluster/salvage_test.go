@@ -18,6 +18,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/test/tier"
@@ -70,9 +71,7 @@ func newSalvageFixture(t *testing.T, wholeLog bool) *salvageFixture {
 			}
 			m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 				Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-			out, err := fx.node.proposeMessage(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
-				return machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: e, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}
-			})
+			out, err := fx.node.StoreMessage(t.Context(), intake.Message{Mail: spool.EnqueueFiltered{Enqueue: m, Copies: []spool.Copy{{Expires: 1 << 60, QuarantineLimit: 1 << 30}}}}, strings.NewReader(body), nil)
 			must(nil, err)
 			s.bodies[body] = spool.Item{Queue: queue, ID: out.ID}
 			switch {

@@ -173,7 +173,7 @@ func (n *Node) SelfStatus() SelfStatus {
 // Warnings returns the problems that need an operator's attention but have not stopped the node.
 func (n *Node) Warnings() (out []string) {
 	rollback, _ := n.RollbackWarning()
-	for _, w := range []string{rollback, n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning(), n.comparer.warning(), n.divergedPeersWarning(), n.logAgeWarning()} {
+	for _, w := range []string{rollback, n.oldMembersWarning(), n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning(), n.comparer.warning(), n.divergedPeersWarning(), n.logAgeWarning()} {
 		if w != "" {
 			out = append(out, w)
 		}

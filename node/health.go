@@ -24,7 +24,7 @@ func (n *Node) admit() error {
 	if n.cluster.CatchUpProgress() != nil {
 		return mail.Fail(mail.Unavailable, "this node is behind the others and accepts no mail until it has caught up")
 	}
-	if err := n.cluster.CheckLag(); err != nil {
+	if err := n.cluster.CheckIntake(); err != nil {
 		return err
 	}
 	return n.diskSpace.Admit()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster"
-	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/notice"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
@@ -38,15 +37,12 @@ func (q reportQueue) queueFor(to mail.Address) (spool.QueueName, error) {
 
 // enqueue signs and queues a report. No bounce is sent if its delivery fails.
 func (q reportQueue) enqueue(ctx context.Context, queue spool.QueueName, from, to mail.Address, body []byte, c spool.Copy) (mail.ID, error) {
-	if version, err := q.cluster.CommonProtocol(); err != nil || version < machine.RequiredProtocol(machine.EnqueueRelayed{}) {
-		return 0, mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support reports")
-	}
 	signature, err := q.signer.Signature(ctx, from.Domain(), body) // RFC 8460 section 3, RFC 7489 section 7.2.1.1
 	if err != nil {
 		return 0, err
 	}
 	body = append([]byte(signature), body...)
-	out, err := q.cluster.StoreMessage(ctx, intake.Message{Mail: spool.EnqueueFiltered{
+	out, err := q.cluster.StoreMessage(ctx, intake.Message{Source: intake.Report, Mail: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(body)),
 			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{c},

@@ -9,14 +9,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Enqueue is like EnqueueFiltered for a message that has not been filtered. No target may be a quarantine.
+// Enqueue is like EnqueueUntracked for a message whose copies do not differ.
 func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
-	for _, t := range c.Targets {
+	return txn.EnqueueUntracked(EnqueueFiltered{Enqueue: c}, body)
+}
+
+// EnqueueUntracked is like EnqueueFiltered for a message that has no history. No target may be a quarantine.
+func (txn *Txn) EnqueueUntracked(ef EnqueueFiltered, body []byte) (EnqueueResult, error) {
+	for _, t := range ef.Enqueue.Targets {
 		if err := t.Queue.checkDeliverable(); err != nil {
 			return EnqueueResult{}, err
 		}
 	}
-	return txn.EnqueueFiltered(EnqueueFiltered{Enqueue: c}, body)
+	return txn.EnqueueFiltered(ef, body)
 }
 
 // EnqueueNotice queues a generated message. It does nothing if the message has no targets, so that a command can

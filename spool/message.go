@@ -88,8 +88,8 @@ func (m *Message) Envelope() mail.Envelope {
 	return e
 }
 
-// Enqueue is the command that stores one message. The body either accompanies the command or has been staged
-// beforehand.
+// Enqueue is the envelope and the target queues of a new message. The body either accompanies the command or has been
+// staged beforehand.
 type Enqueue struct {
 	Envelope   mail.Envelope `cbor:"1,keyasint"` // Envelope.To is empty; the recipients are in Targets
 	Targets    []Target      `cbor:"2,keyasint"`
@@ -112,11 +112,10 @@ type EnqueueFiltered struct {
 	Copies  []Copy  `cbor:"2,keyasint,omitempty"` // parallel to Enqueue.Targets, or empty
 	Tracked bool    `cbor:"3,keyasint,omitempty"` // as in Message
 
-	// AllOrNone defers the whole message if any target is refused, instead of bouncing that target's recipients. Commands
-	// from before protocol version 17 do not carry it.
-	AllOrNone bool `cbor:"-"`
+	// AllOrNone defers the whole message if any target is refused, instead of bouncing that target's recipients.
+	AllOrNone bool `cbor:"4,keyasint,omitempty"`
 
-	Received Received `cbor:"-"` // the header that gets the queue ID, if any; logged by machine.EnqueueTraced
+	Received Received `cbor:"5,keyasint,omitzero"` // the header that gets the queue ID, if any
 }
 
 // Copy holds the attributes that differ between the targets of a message, which all share one body.

@@ -64,7 +64,6 @@ type mirroredCluster struct {
 	Cluster
 	kv.Reader
 	record []byte // of every mirror
-	older  bool   // a node does not support attached copies
 	staged spool.BodyID
 }
 
@@ -75,17 +74,16 @@ func (c *mirroredCluster) Get(key []byte) ([]byte, error) {
 	return nil, nil
 }
 
-func (c *mirroredCluster) HasMirrors() bool             { return true }
-func (c *mirroredCluster) CheckMirrorSupport() error    { return nil }
-func (c *mirroredCluster) SupportsAttachedCopies() bool { return !c.older }
-func (c *mirroredCluster) Now() mail.Time               { return catalog.Hour(100).Start() }
-func (c *mirroredCluster) Mirrors() catalog.Reader      { return catalog.Reader{R: c} }
-func (c *mirroredCluster) Directory() directory.Reader  { return directory.Reader{R: c} }
+func (c *mirroredCluster) HasMirrors() bool            { return true }
+func (c *mirroredCluster) CheckMirrorSupport() error   { return nil }
+func (c *mirroredCluster) Now() mail.Time              { return catalog.Hour(100).Start() }
+func (c *mirroredCluster) Mirrors() catalog.Reader     { return catalog.Reader{R: c} }
+func (c *mirroredCluster) Directory() directory.Reader { return directory.Reader{R: c} }
 
 func (c *mirroredCluster) StageMirrorCopy(_ context.Context, r io.Reader, _ int64) (spool.BodyID, error) {
 	b, err := io.ReadAll(r)
 	if err == nil && !bytes.HasPrefix(b, []byte("age-encryption.org/v1\n")) {
-		err = errors.New("an older node cannot read this copy")
+		err = errors.New("a staged copy is not in the age format")
 	}
 	c.staged++
 	return c.staged, err
@@ -106,20 +104,19 @@ func newCopier(t testing.TB, c *mirroredCluster, size int64, domains int) func(a
 	return func(attach bool) []catalog.StagedCopy { return s.StageCopies(context.Background(), cmd, data, attach) }
 }
 
-func TestCopiesAreAttachedIfTheyFitAndAllNodesCanReadThem(t *testing.T) {
+func TestCopiesAreAttachedIfTheyFit(t *testing.T) {
 	for name, c := range map[string]struct {
 		size              int64
 		domains, attached int
-		older, forwarded  bool
+		forwarded         bool
 	}{
 		"small":        {size: 4096, domains: 1, attached: 1},
-		"older node":   {size: 4096, domains: 1, older: true},
 		"forwarded":    {size: 4096, domains: 1, forwarded: true},
 		"many domains": {size: 100, domains: catalog.MaxAttached + 2, attached: catalog.MaxAttached},
 		"medium":       {size: spool.ChunkBytes / 3, domains: 3, attached: 1},
 		"large":        {size: spool.ChunkBytes + 1, domains: 1},
 	} {
-		cluster := &mirroredCluster{older: c.older}
+		cluster := &mirroredCluster{}
 		copies, attached := newCopier(t, cluster, c.size, c.domains)(!c.forwarded), 0
 		for _, staged := range copies {
 			if staged.Data != nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -32,7 +31,7 @@ func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, da
 	defer cancel()
 	size := cmd.Enqueue.Size
 	var space attachSpace
-	if attach && s.Cluster.SupportsAttachedCopies() {
+	if attach {
 		space = attachSpace{copies: catalog.MaxAttached, bytes: spool.ChunkBytes - size}
 	}
 	return s.stageAll(ctx, cmd, &space, func() (io.ReadCloser, error) {
@@ -81,27 +80,6 @@ func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets 
 	return staged, stored.remoteErr()
 }
 
-// StageForLegacyRelease is like StageForRelease, for a cluster below protocol version 14, whose release commands
-// carry no copies. Call done after the release, with the message's new ID. It stores the copies if the message has
-// left the quarantine, and reports whether that command succeeded.
-func (s *Service) StageForLegacyRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) (done func(id mail.ID) bool) {
-	before, _, _ := s.Cluster.Spool().Message(item.Queue, item.ID)
-	staged, _ := s.StageForRelease(ctx, item, targets, headers) // such a cluster has no object store
-	return func(id mail.ID) bool {
-		if len(staged) == 0 {
-			return true
-		}
-		if after, found, _ := s.Cluster.Spool().Message(item.Queue, item.ID); found && len(after.To) == len(before.To) {
-			id = 0 // the release was rejected
-		}
-		err := command.Do(context.WithoutCancel(ctx), s.Cluster, catalog.StoreCopies{MessageID: id, Copies: staged})
-		if err != nil && id != 0 {
-			s.Log.Warn("message released without a mirror copy, along with the rest of its batch", "id", item.ID.String(), "error", err)
-		}
-		return err == nil
-	}
-}
-
 // withCopyTimeout returns the context for stageAll; see copyTimeout.
 func withCopyTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	timeout := copyTimeout
@@ -123,7 +101,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, space
 				s.copies.WithLabelValues("failed").Inc()
 				s.Log.Error("message accepted without a mirror copy", "domain", string(domains[n]), "error", err)
 			}
-			if m == nil || s.Cluster.CheckMirrorSupport() != nil {
+			if m == nil {
 				continue
 			}
 			meta := catalog.Metadata{Envelope: cmd.Enqueue.Envelope, Size: cmd.Enqueue.Size, Received: cmd.Received}

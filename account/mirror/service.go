@@ -37,8 +37,7 @@ import (
 type Cluster interface {
 	command.Proposer
 	Barrier(context.Context) error
-	CheckMirrorSupport() error    // fails unless all nodes support mirrors
-	SupportsAttachedCopies() bool // all nodes support attached copies, and can read their compact format
+	CheckMirrorSupport() error // fails unless all nodes support mirrors
 	StageMirrorCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.MarkResent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 

@@ -168,6 +168,11 @@ func (c *healthChecker) reportWarnings() {
 		if c.reportTLSWarning(w, nodes) {
 			continue
 		}
+		if strings.HasPrefix(w, wire.OldMembers) {
+			reason, advice, _ := strings.Cut(w, "; ")
+			c.report("protocol", wire.Bad, "member/"+nodes[0], "Mail is not accepted on "+strings.Join(nodes, ", "), reason, "To accept mail again: "+advice+".")
+			continue
+		}
 		finding := "Warning on " + strings.Join(nodes, ", ")
 		c.report("warning", wire.Warn, "member/"+nodes[0], finding, w, "")
 	}

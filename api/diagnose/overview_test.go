@@ -90,3 +90,12 @@ func (n emptyNode) Relay() relay.Reader { return relay.Reader{R: n.store} }
 func (emptyNode) Settings() (spool.Settings, directory.Limits) {
 	return spool.DefaultSettings(), directory.Limits{}
 }
+
+func TestAnOldMemberIsAProblemWithAdvice(t *testing.T) {
+	const warning = wire.OldMembers + "22: n3 (version 13); upgrade each of them"
+	checker := healthChecker{warnings: []string{warning}, nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
+	checker.reportWarnings()
+	if f := checker.findings[0]; f.Verdict != wire.Bad || !strings.Contains(f.Found, "n1, n2") || !strings.HasSuffix(f.Why, "n3 (version 13)") || !strings.Contains(f.Advice, "upgrade each") {
+		t.Errorf("%+v", f)
+	}
+}

@@ -23,7 +23,6 @@ type Node interface {
 	HoldQueue(context.Context, spool.HoldQueue) error
 	Suspend(context.Context, spool.Suspend) error
 	ReleaseQuarantine(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
-	SupportsQuarantineForward() bool // whether the cluster supports ForwardQuarantined
 	ForwardQuarantined(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
 	Policy() policy.Reader

@@ -148,7 +148,7 @@ type forwardPlan struct {
 // planForward returns the plan for one recipient, or nil if their mail is not forwarded. item supplies the headers
 // for the recipient's local copy.
 func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d directory.Destination, item *spool.ReleaseItem) (*forwardPlan, error) {
-	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
+	if d.Account == nil || d.Account.Login != msg.Queue.Login() {
 		return nil, nil
 	}
 	start, err := r.h.peekMessage(msg)

@@ -50,6 +50,9 @@ const ObjectStoreFailure = "cannot read the message from the object store"
 // Refusing is the prefix of the warning from a node that defers new mail because its disk is nearly full.
 const Refusing = "new mail is refused: "
 
+// OldMembers is the prefix of the warning from a node that defers new mail because other members are too old.
+const OldMembers = "new mail is deferred while a member is below protocol version "
+
 // NoSTARTTLS is the prefix of the warning from a node whose public MX listener has no certificate.
 const NoSTARTTLS = "STARTTLS is not offered"
 

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 
@@ -54,21 +55,18 @@ func BenchmarkApply(b *testing.B) {
 	const batchSize = 20
 	msg := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: 4096,
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-	withHistory := EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: msg}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net"}}
-	withUsage := EnqueueRelayed{Message: withHistory.Message, History: withHistory.History}
+	withHistory := intake.Message{Mail: spool.EnqueueFiltered{Enqueue: msg}, History: history.Arrival{Client: netip.MustParseAddr("192.0.2.7"), Helo: "mail.example.net",
+		Headers: history.Headers{MessageID: "<20261218120000.4711@mail.example.net>"}}}
+	withHistory.Mail.Received = spool.Received{Header: "Received: " + strings.Repeat("a", 140) + "\r\n", IDOffset: 70}
 	filtered := withHistory
-	filtered.Message.Copies = []spool.Copy{{PrependHeaders: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
+	filtered.Mail.Copies = []spool.Copy{{PrependHeaders: "X-Summary: " + strings.Repeat("a", 400) + "\r\n"}}
 	filtered.History.Decisions = []history.Decision{{Score: 120}}
-	screened := Screened[EnqueueMirrored]{Command: EnqueueMirrored{Relayed: withUsage}}
-	received := "Received: " + strings.Repeat("a", 140) + "\r\n"
-	traced := Screened[EnqueueTraced]{Command: EnqueueTraced{Message: screened.Command,
-		Headers: history.Headers{MessageID: "<20261218120000.4711@mail.example.net>"}, Received: spool.Received{Header: received, IDOffset: 70}}}
 	for _, c := range []struct {
 		name    string
 		payload any
 		setup   any
-	}{{"without history", msg, Compare{}}, {"with history", withHistory, Compare{}}, {"and usage", withUsage, Compare{}}, {"filtered", filtered, Compare{}},
-		{"screened", screened, Compare{}}, {"traced", traced, Compare{}},
+	}{{"without history", noticeMessage(msg), Compare{}}, {"with history", withHistory, Compare{}}, {"filtered", filtered, Compare{}},
+		{"for the previous release", MessageCommand(withHistory, PreviousProtocol), Compare{}},
 		{"with history and another's feed", withHistory, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", withHistory, events.SetEnabled{Login: "jansen", Enabled: true}}} {
 		apply(entry(c.setup, nil, 1))
 		batch := entry(c.payload, make([]byte, 4096), batchSize)

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/folders"
@@ -33,54 +34,49 @@ type Kind uint64
 
 // Kinds that the code refers to by name.
 const (
-	kindEnqueue         Kind = 1
-	kindDowngrade       Kind = 26
-	kindCompare         Kind = 27
-	kindRecallChunks    Kind = 377
-	kindEnqueueFiltered Kind = 50
-	kindEnqueueRelayed  Kind = 70
-
-	kindEnqueueForwarded Kind = 415
+	kindDowngrade    Kind = 26
+	kindCompare      Kind = 27
+	kindRecallChunks Kind = 377
 )
 
 // commands is the table of all commands, by kind. See CONTRIBUTING.md for how to add one. No command has ever been
-// removed, so any number missing here is free.
+// removed, so any number missing here and in legacy.go is free.
 //
 // The columns are:
 //   - the newest version of the payload that this build supports;
 //   - the protocol version that the command requires (see ProtocolVersion), which a versionedPayload may raise;
-//   - the cache that the command invalidates;
+//   - its properties;
 //   - the handler, built with an adapter (see adapters.go).
-var commands = map[Kind]commandSpec{
-	kindEnqueue: {1, 1, noCache, handleWithBody[spool.Enqueue]((*txn).Enqueue)},
-	2:           {1, 1, noCache, onSpoolWithBody(spool.Stage.Apply)},
-	3:           {3, 1, noCache, onSpool(spool.Claim.Apply)},
-	4:           {2, 1, noCache, onSpool(spool.Settle.Apply)},
-	5:           {4, 1, noCache, handle[spool.Finish](applyFinish)},
-	6:           {1, 1, noCache, handle[spool.Trigger](applyTrigger)},
-	7:           {1, 1, noCache, onSpool(spool.Sweep.Apply)},
-	8:           {2, 1, noCache, onSpool(spool.Expire.Apply)},
-	9:           {3, 1, noCache, handle[spool.Act](applyAct)},
-	10:          {2, 1, noCache, handleNoReply[spool.HoldQueue](holdQueue)},
-	11:          {2, 1, noCache, handleNoReply[spool.Suspend](applySuspend)},
-	12:          {1, 1, noCache, onSpoolNoReply(spool.DiscardDSN.Apply)},
-	14:          {2, 2, noCache, onSpool(spool.SettleWithTrash.Apply)},
-	15:          {1, 2, noCache, handle[spool.ActWithTrash](actWithTrash)},
-	16:          {1, 2, noCache, onSpoolNoReply(spool.SetProblem.Apply)},
-	17:          {1, 2, noCache, handleWithBody[spool.NotifyProblems](notifyProblems)},
-	18:          {1, 8, noCache, handle[spool.Release](applyRelease)},
-	19:          {1, 8, noCache, onSpool(spool.ExpireWithGrace.Apply)},
+var commands = withLegacyCommands(map[Kind]commandSpec{
+	2:  {1, 1, newMail, onSpoolWithBody(spool.Stage.Apply)},
+	3:  {3, 1, 0, onSpool(spool.Claim.Apply)},
+	4:  {2, 1, 0, onSpool(spool.Settle.Apply)},
+	5:  {4, 1, 0, handle[spool.Finish](applyFinish)},
+	6:  {1, 1, 0, handle[spool.Trigger](applyTrigger)},
+	7:  {1, 1, 0, onSpool(spool.Sweep.Apply)},
+	8:  {2, 1, changesFrozen, onSpool(spool.Expire.Apply)},
+	9:  {3, 1, auditsFrozen, handle[spool.Act](applyAct)},
+	10: {2, 1, 0, handleNoReply[spool.HoldQueue](holdQueue)},
+	11: {2, 1, 0, handleNoReply[spool.Suspend](applySuspend)},
+	12: {1, 1, 0, onSpoolNoReply(spool.DiscardDSN.Apply)},
+	13: {1, 23, newMail, handleWithBody[intake.Message](applyMessage)},
+	14: {2, 2, 0, onSpool(spool.SettleWithTrash.Apply)},
+	15: {1, 2, auditsFrozen, handle[spool.ActWithTrash](actWithTrash)},
+	16: {1, 2, 0, onSpoolNoReply(spool.SetProblem.Apply)},
+	17: {1, 2, 0, handleWithBody[spool.NotifyProblems](notifyProblems)},
+	18: {1, 8, auditsFrozen, handle[spool.Release](applyRelease)},
+	19: {1, 8, changesFrozen, onSpool(spool.ExpireWithGrace.Apply)},
 
-	20: {2, 1, noCache, handle[directory.Event](applyLogin)},
+	20: {2, 1, 0, handle[directory.Event](applyLogin)},
 	21: {2, 1, accountCache, handle[directory.PutAccounts](putAccounts)},
 	22: {2, 1, accountCache, handle[directory.PutDomains](putDomains)},
 	23: {2, 1, accountCache, handleNoReply[directory.RemoveAccount](removeAccount)},
 	24: {1, 1, accountCache, handleNoReply[directory.RemoveDomain](removeDomain)},
-	25: {1, 2, noCache, handle[directory.TimedEvent](applyTimedLogin)},
+	25: {1, 2, 0, handle[directory.TimedEvent](applyTimedLogin)},
 
 	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
-	kindCompare:   {1, 2, noCache, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
-	30:            {2, 1, noCache, handleNoReply[Settings](putSettings)},
+	kindCompare:   {1, 2, 0, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
+	30:            {2, 1, 0, handleNoReply[Settings](putSettings)},
 
 	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
 	41: {1, 1, memberCache, handleNoReply[membership.PutToken](putToken)},
@@ -90,238 +86,245 @@ var commands = map[Kind]commandSpec{
 	45: {1, 1, memberCache, handle[membership.RemoveMember](removeMemberWithGrace)},
 	46: {1, 3, memberCache, handle[membership.RotateCA](rotateCA)},
 
-	kindEnqueueFiltered: {1, 4, noCache, handleWithBody[EnqueueFiltered]((*txn).applyEnqueueFiltered)},
-	51:                  {2, 4, noCache, handleNoReply[history.RecordRefusals](recordRefusals)},
-	52:                  {1, 4, noCache, handle[history.Expire](expireHistory)},
-	53:                  {1, 4, noCache, handleNoReply[learned.Learn](applyLearn)},
-	54:                  {1, 4, noCache, onState(learned.Expire.Apply)},
-	55:                  {1, 4, accountCache, handle[lists.Put](putLists)},
-	56:                  {2, 4, accountCache, handle[policy.Put](putPolicy)},
-	57:                  {1, 4, noCache, handle[spool.ReleaseQuarantine](releaseQuarantine)},
-	58:                  {1, 4, accountCache, onState(policy.PutKey.Apply)},
-	59:                  {1, 4, accountCache, onState(lists.Expire.Apply)},
-	60:                  {1, 4, noCache, handle[learned.ChangeRecipients](changeRecipients)},
-	350:                 {1, 20, noCache, handleNoReply[learned.LearnSenders](learnSenders)},
-	61:                  {1, 4, noCache, handleNotice[SendQuotaWarning]()},
-	62:                  {1, 4, noCache, handleWithBody[spool.Digest](applyDigest)},
+	51:  {2, 4, 0, handleNoReply[history.RecordRefusals](recordRefusals)},
+	52:  {1, 4, 0, handle[history.Expire](expireHistory)},
+	53:  {1, 4, 0, handleNoReply[learned.Learn](applyLearn)},
+	54:  {1, 4, 0, onState(learned.Expire.Apply)},
+	55:  {1, 4, accountCache, handle[lists.Put](putLists)},
+	56:  {2, 4, accountCache, handle[policy.Put](putPolicy)},
+	58:  {1, 4, accountCache, onState(policy.PutKey.Apply)},
+	59:  {1, 4, accountCache, onState(lists.Expire.Apply)},
+	60:  {1, 4, 0, handle[learned.ChangeRecipients](changeRecipients)},
+	350: {1, 20, 0, handleNoReply[learned.LearnSenders](learnSenders)},
+	61:  {1, 4, 0, handleNotice[SendQuotaWarning]()},
+	62:  {1, 4, 0, handleWithBody[spool.Digest](applyDigest)},
 
-	kindEnqueueRelayed: {1, 6, noCache, handleWithBody[EnqueueRelayed]((*txn).enqueueRelayed)},
-	71:                 {1, 6, accountCache, handleNoReply[relay.PutServer](putServer)},
-	72:                 {1, 6, accountCache, handleNoReply[relay.RemoveServer](removeServer)},
-	73:                 {1, 6, noCache, handle[credentials.Put](putSecrets)},
-	74:                 {1, 6, noCache, handleNoReply[credentials.Remove](removeSecret)},
-	75:                 {1, 6, noCache, onStateUntimed(credentials.Renew.Apply)},
-	76:                 {1, 6, noCache, handle[relay.RecordAbuse](recordAbuse)},
-	77:                 {1, 6, noCache, handleNoReply[relay.SetStatus](setServerStatus)},
-	78:                 {1, 6, noCache, handleNotice[SendAbuseNotice]()},
-	300:                {1, 19, noCache, handle[relay.RecordFailures](recordFailures)},
-	301:                {1, 19, noCache, handleNotice[SendBurstAlarm]()},
-	360:                {1, 20, noCache, handle[relay.RecordComplaint](recordComplaint)},
-	81:                 {2, 6, noCache, handle[relay.PutDKIM](putDKIM)},
-	82:                 {1, 6, noCache, handleNoReply[relay.ChangeDKIM](changeDKIM)},
-	83:                 {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},
-	84:                 {1, 6, accountCache, handleNoReply[relay.RemoveForward](removeForward)},
-	85:                 {1, 6, accountCache, onState(relay.PutSRSKey.Apply)},
-	86:                 {1, 6, noCache, handleNotice[RecordListings]()},
-	90:                 {1, 6, noCache, onSpool(spool.RequestDelivery.Apply)},
-	91:                 {1, 6, noCache, onSpool(spool.TakeOver.Apply)},
-	92:                 {1, 7, noCache, onSpool(spool.WarnDelayed.Apply)},
-	93:                 {1, 7, noCache, onState(relay.Expire.Apply)},
-	94:                 {1, 6, noCache, handleWithBody[EnqueuePickup]((*txn).enqueuePickup)},
-	95:                 {1, 7, noCache, handleNotice[RecordSPFStatus]()},
+	71:  {1, 6, accountCache, handleNoReply[relay.PutServer](putServer)},
+	72:  {1, 6, accountCache, handleNoReply[relay.RemoveServer](removeServer)},
+	73:  {1, 6, 0, handle[credentials.Put](putSecrets)},
+	74:  {1, 6, 0, handleNoReply[credentials.Remove](removeSecret)},
+	75:  {1, 6, 0, onStateUntimed(credentials.Renew.Apply)},
+	76:  {1, 6, auditsFrozen | keepsFrozenMail, handle[relay.RecordAbuse](recordAbuse)},
+	77:  {1, 6, auditsFrozen | keepsFrozenMail, handleNoReply[relay.SetStatus](setServerStatus)},
+	78:  {1, 6, 0, handleNotice[SendAbuseNotice]()},
+	300: {1, 19, auditsFrozen | keepsFrozenMail, handle[relay.RecordFailures](recordFailures)},
+	301: {1, 19, 0, handleNotice[SendBurstAlarm]()},
+	360: {1, 20, auditsFrozen | keepsFrozenMail, handle[relay.RecordComplaint](recordComplaint)},
+	81:  {2, 6, 0, handle[relay.PutDKIM](putDKIM)},
+	82:  {1, 6, 0, handleNoReply[relay.ChangeDKIM](changeDKIM)},
+	83:  {1, 6, accountCache, handleNoReply[relay.PutForward](putForward)},
+	84:  {1, 6, accountCache, handleNoReply[relay.RemoveForward](removeForward)},
+	85:  {1, 6, accountCache, onState(relay.PutSRSKey.Apply)},
+	86:  {1, 6, 0, handleNotice[RecordListings]()},
+	90:  {1, 6, 0, onSpool(spool.RequestDelivery.Apply)},
+	91:  {1, 6, 0, onSpool(spool.TakeOver.Apply)},
+	92:  {1, 7, 0, onSpool(spool.WarnDelayed.Apply)},
+	93:  {1, 7, 0, onState(relay.Expire.Apply)},
+	95:  {1, 7, 0, handleNotice[RecordSPFStatus]()},
 
-	96:  {1, 8, noCache, handleNoReply[users.Put](putUser)},
-	97:  {1, 8, noCache, handleNoReply[users.Remove](removeUser)},
-	98:  {2, 8, noCache, handleNoReply[users.StartSession](startSession)},
-	99:  {1, 8, noCache, handle[users.EndSessions](endSessions)},
-	100: {1, 8, noCache, handleNoReply[users.ViewAccount](viewAccount)},
-	101: {1, 8, noCache, onStateNoReply(users.CountTOTPAttempt.Apply)},
-	102: {1, 8, noCache, handleNoReply[users.PutTOTP](putTOTP)},
-	103: {1, 8, noCache, handleNoReply[users.AssignPartner](assignPartner)},
-	104: {1, 8, noCache, handle[users.Expire](expireSessions)},
-	105: {2, 8, noCache, handleNotice[SendLoginLink]()},
-	110: {1, 8, noCache, handleNoReply[users.ViewMessage](viewMessage)},
+	96:  {1, 8, 0, handleNoReply[users.Put](putUser)},
+	97:  {1, 8, 0, handleNoReply[users.Remove](removeUser)},
+	98:  {2, 8, 0, handleNoReply[users.StartSession](startSession)},
+	99:  {1, 8, auditsFrozen | keepsFrozenMail, handle[users.EndSessions](endSessions)},
+	100: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewAccount](viewAccount)},
+	101: {1, 8, 0, onStateNoReply(users.CountTOTPAttempt.Apply)},
+	102: {1, 8, 0, handleNoReply[users.PutTOTP](putTOTP)},
+	103: {1, 8, 0, handleNoReply[users.AssignPartner](assignPartner)},
+	104: {1, 8, 0, handle[users.Expire](expireSessions)},
+	105: {2, 8, 0, handleNotice[SendLoginLink]()},
+	110: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewMessage](viewMessage)},
 
-	115: {1, 8, noCache, handleNoReply[membership.RecordBackup](recordBackup)},
+	115: {1, 8, 0, handleNoReply[membership.RecordBackup](recordBackup)},
 	118: {1, 8, accountCache, handleNotice[PlaceOrder]()},
-	119: {1, 8, noCache, handleNoReply[users.PutPasskey](putPasskey)},
-	120: {1, 8, noCache, handleNoReply[users.RemovePasskey](removePasskey)},
+	119: {1, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
+	120: {1, 8, 0, handleNoReply[users.RemovePasskey](removePasskey)},
 
-	122: {1, 8, noCache, onStateNoReply(directory.Announce.Apply)},
-	123: {1, 8, noCache, handleWithBody[SendAnnouncement](sendAnnouncement)},
-	124: {1, 8, noCache, onStateNoReply(directory.WithdrawAnnouncement.Apply)},
-	125: {1, 8, noCache, onState(directory.ExpireAnnouncements.Apply)},
+	122: {1, 8, 0, onStateNoReply(directory.Announce.Apply)},
+	123: {1, 8, 0, handleWithBody[SendAnnouncement](sendAnnouncement)},
+	124: {1, 8, 0, onStateNoReply(directory.WithdrawAnnouncement.Apply)},
+	125: {1, 8, 0, onState(directory.ExpireAnnouncements.Apply)},
 
-	126: {1, 9, noCache, handle[ForwardQuarantined]((*txn).forwardQuarantined)},
-
-	130: {1, 11, noCache, handle[folders.Index](indexFolders)},
-	131: {1, 11, noCache, onSpoolNoReply(folders.SetCluster.Apply)},
-	132: {1, 11, noCache, onSpoolNoReply(folders.Manage.Apply)},
-	133: {2, 11, noCache, onSpoolNoReply(folders.StoreFlags.Apply)},
-	134: {2, 11, noCache, onSpool(folders.Delete.Apply)},
-	135: {2, 11, noCache, handle[folders.Transfer](applyTransfer)},
-	136: {1, 11, noCache, onSpoolWithBody(folders.Append.Apply)},
-	137: {1, 11, noCache, handle[folders.AcquireLease](acquireLease)},
-	138: {1, 11, noCache, onSpool(folders.RenewLease.Apply)},
-	139: {2, 11, noCache, onSpool(folders.ReleaseLease.Apply)},
+	130: {1, 11, keepsFrozenMail, handle[folders.Index](indexFolders)},
+	131: {1, 11, keepsFrozenMail, onSpoolNoReply(folders.SetCluster.Apply)},
+	132: {1, 11, keepsFrozenMail, onSpoolNoReply(folders.Manage.Apply)},
+	133: {2, 11, keepsFrozenMail, onSpoolNoReply(folders.StoreFlags.Apply)},
+	134: {2, 11, keepsFrozenMail, onSpool(folders.Delete.Apply)},
+	135: {2, 11, copiesMail | keepsFrozenMail, handle[folders.Transfer](applyTransfer)},
+	136: {1, 11, newMail | keepsFrozenMail, onSpoolWithBody(folders.Append.Apply)},
+	137: {1, 11, keepsFrozenMail, handle[folders.AcquireLease](acquireLease)},
+	138: {1, 11, keepsFrozenMail, onSpool(folders.RenewLease.Apply)},
+	139: {2, 11, keepsFrozenMail, onSpool(folders.ReleaseLease.Apply)},
 
 	140: {1, 12, accountCache, handleNoReply[catalog.Configure](configureMirror)},
-	141: {1, 12, noCache, handleWithBody[EnqueueMirrored]((*txn).enqueueMirrored)},
-	142: {1, 12, noCache, onSpoolNoReply(catalog.StoreCopies.Apply)},
-	143: {1, 12, noCache, onStateNoReply(catalog.CountPasswordAttempt.Apply)},
-	144: {1, 12, noCache, handleNoReply[catalog.ReportResend](reportResend)},
-	145: {1, 12, noCache, handleWithBody[Resend]((*txn).resend)},
-	146: {1, 12, noCache, onStateUntimed(catalog.ConfirmDestroyed.Apply)},
-	147: {1, 12, noCache, handle[catalog.Expire](expireMirrorCopies)},
-	425: {1, 22, noCache, handleScreened((*txn).screenedEnqueueWithCopies)},
+	143: {1, 12, 0, onStateNoReply(catalog.CountPasswordAttempt.Apply)},
+	144: {1, 12, 0, handleNoReply[catalog.ReportResend](reportResend)},
+	146: {1, 12, 0, onStateUntimed(catalog.ConfirmDestroyed.Apply)},
+	147: {1, 12, 0, handle[catalog.Expire](expireMirrorCopies)},
 
-	150: {1, 12, noCache, handlePort25[port25.RequestException]()},
-	151: {1, 12, noCache, handlePort25[port25.DecideException]()},
-	152: {1, 12, noCache, handlePort25[port25.SetHomeOffice]()},
-	153: {1, 12, noCache, handlePort25[port25.AddComplaint]()},
-	154: {1, 12, noCache, handlePort25[port25.AddComment]()},
-	155: {1, 12, noCache, handlePort25[port25.CloseCase]()},
-	156: {1, 12, noCache, handlePort25[port25.RequestTest]()},
-	157: {1, 12, noCache, handlePort25[port25.StartTest]()},
-	158: {1, 12, noCache, handlePort25[port25.ReportTest]()},
-	159: {1, 12, noCache, handlePort25[port25.ConfirmRelay]()},
-	160: {1, 12, noCache, handlePort25[port25.ProcessDeadlines]()},
-	161: {1, 12, noCache, handlePort25[port25.RecordCoA]()},
-	162: {1, 12, noCache, handlePort25[port25.AuditDisconnect]()},
-	163: {1, 12, noCache, handlePort25[port25.SetBaseline]()},
-	164: {1, 12, noCache, handleNotice[SendPort25Notice]()},
+	150: {1, 12, 0, handlePort25[port25.RequestException]()},
+	151: {1, 12, 0, handlePort25[port25.DecideException]()},
+	152: {1, 12, 0, handlePort25[port25.SetHomeOffice]()},
+	153: {1, 12, 0, handlePort25[port25.AddComplaint]()},
+	154: {1, 12, 0, handlePort25[port25.AddComment]()},
+	155: {1, 12, 0, handlePort25[port25.CloseCase]()},
+	156: {1, 12, 0, handlePort25[port25.RequestTest]()},
+	157: {1, 12, 0, handlePort25[port25.StartTest]()},
+	158: {1, 12, 0, handlePort25[port25.ReportTest]()},
+	159: {1, 12, 0, handlePort25[port25.ConfirmRelay]()},
+	160: {1, 12, 0, handlePort25[port25.ProcessDeadlines]()},
+	161: {1, 12, 0, handlePort25[port25.RecordCoA]()},
+	162: {1, 12, 0, handlePort25[port25.AuditDisconnect]()},
+	163: {1, 12, 0, handlePort25[port25.SetBaseline]()},
+	164: {1, 12, 0, handleNotice[SendPort25Notice]()},
 
-	170: {1, 12, noCache, handleNotice[RecordDNSCheck]()},
+	170: {1, 12, 0, handleNotice[RecordDNSCheck]()},
 	171: {1, 12, accountCache, handleNoReply[RemoveWatchedDomain](removeWatchedDomain)},
-	172: {1, 12, noCache, onStateUntimed(findings.AdvanceScan.Apply)},
-	173: {1, 12, noCache, handleNoReply[findings.Decide](decideDNS)},
+	172: {1, 12, 0, onStateUntimed(findings.AdvanceScan.Apply)},
+	173: {1, 12, 0, handleNoReply[findings.Decide](decideDNS)},
 
-	180: {1, 13, accountCache, handle[rulebook.Add](addRule)},
-	181: {1, 13, accountCache, handle[rulebook.Extend](extendRule)},
-	182: {1, 13, accountCache, handle[rulebook.Remove](removeRule)},
-	183: {1, 13, accountCache, handleNoReply[rulebook.Advance](advanceRule)},
-	184: {1, 13, noCache, handleWithBody[EnqueueWithRules]((*txn).enqueueWithRules)},
-	185: {1, 13, noCache, onSpool(rulebook.HoldQueued.Apply)},
-	186: {1, 13, noCache, onSpool(rulebook.ReleaseSuspended.Apply)},
-	187: {1, 13, noCache, onStateNoReply(rulebook.CountRejections.Apply)},
+	180: {1, 13, accountCache | changesFrozen, handle[rulebook.Add](addRule)},
+	181: {1, 13, accountCache | changesFrozen, handle[rulebook.Extend](extendRule)},
+	182: {1, 13, accountCache | changesFrozen, handle[rulebook.Remove](removeRule)},
+	183: {1, 13, accountCache | changesFrozen, handleNoReply[rulebook.Advance](advanceRule)},
+	185: {1, 13, changesFrozen, onSpool(rulebook.HoldQueued.Apply)},
+	186: {1, 13, changesFrozen, onSpool(rulebook.ReleaseSuspended.Apply)},
+	187: {1, 13, 0, onStateNoReply(rulebook.CountRejections.Apply)},
 
 	190: {1, 13, feedCache, handleEvents[events.SetEnabled]()},
 	191: {1, 13, feedCache, handleEvents[events.AddHook]()},
-	192: {1, 13, noCache, handleEvents[events.RemoveHook]()},
-	193: {1, 13, noCache, handleEvents[events.RotateSecret]()},
-	194: {1, 13, noCache, handleEvents[events.ResumeHook]()},
-	195: {1, 13, noCache, handleEvents[events.RecordProgress]()},
-	196: {1, 13, noCache, handleEvents[events.RecordManualAttempt]()},
-	197: {1, 13, noCache, handleEvents[events.Expire]()},
-	198: {1, 13, noCache, handleNotice[SendWebhookNotice]()},
+	192: {1, 13, 0, handleEvents[events.RemoveHook]()},
+	193: {1, 13, 0, handleEvents[events.RotateSecret]()},
+	194: {1, 13, 0, handleEvents[events.ResumeHook]()},
+	195: {1, 13, 0, handleEvents[events.RecordProgress]()},
+	196: {1, 13, 0, handleEvents[events.RecordManualAttempt]()},
+	197: {1, 13, 0, handleEvents[events.Expire]()},
+	198: {1, 13, 0, handleNotice[SendWebhookNotice]()},
 	199: {1, 13, feedCache, handleEvents[events.Pause]()},
 
-	200: {1, 13, noCache, handleNoReply[spool.SetLifetimes](setLifetimes)},
-	201: {1, 13, noCache, handle[spool.EnforceLifetimes](enforceLifetimes)},
-	202: {1, 13, noCache, handleNoReply[AuditTrace](auditTrace)},
+	200: {1, 13, 0, handleNoReply[spool.SetLifetimes](setLifetimes)},
+	201: {1, 13, 0, handle[spool.EnforceLifetimes](enforceLifetimes)},
+	202: {1, 13, auditsFrozen | keepsFrozenMail, handleNoReply[AuditTrace](auditTrace)},
 
-	210: {1, 14, noCache, handleScreened((*txn).screenedEnqueueMirrored)},
-	211: {1, 14, noCache, handleScreened((*txn).screenedRequeue)},
-	212: {1, 14, noCache, handleScreened((*txn).screenedRelease)},
-	213: {1, 14, noCache, handleScreened((*txn).screenedForward)},
-	214: {1, 14, noCache, handleScreened((*txn).screenedResend)},
-	215: {1, 14, noCache, handleScreened((*txn).screenedEnqueue)},
+	211: {1, 14, 0, handleScreened((*txn).screenedRequeue)},
+	212: {1, 14, 0, handleScreened((*txn).screenedRelease)},
+	213: {1, 14, 0, handleScreened((*txn).screenedForward)},
 
 	217: {1, 14, accountCache, handle[directory.ExpireDomains](expireDomains)},
 	218: {1, 14, accountCache, handleNoReply[directory.PurgeDomain](purgeDomain)},
-	219: {1, 14, noCache, handleScreened(screenedReassign)},
+	219: {1, 14, 0, handleScreened(screenedReassign)},
 
-	230: {1, 14, noCache, handleScreened(requeue)},
+	270: {1, 17, keepsFrozenMail, handle[folders.StartImport](startImport)},
+	271: {1, 17, keepsFrozenMail, onSpool(folders.ImportFolder.Apply)},
+	272: {1, 17, newMail | keepsFrozenMail, onSpoolWithBody(folders.ImportMessage.Apply)},
+	273: {1, 17, keepsFrozenMail, onSpoolNoReply(folders.UpdateImported.Apply)},
+	274: {1, 17, auditsFrozen | keepsFrozenMail, handleNoReply[folders.StartExport](startExport)},
 
-	270: {1, 17, noCache, handle[folders.StartImport](startImport)},
-	271: {1, 17, noCache, onSpool(folders.ImportFolder.Apply)},
-	272: {1, 17, noCache, onSpoolWithBody(folders.ImportMessage.Apply)},
-	273: {1, 17, noCache, onSpoolNoReply(folders.UpdateImported.Apply)},
-	274: {1, 17, noCache, handleNoReply[folders.StartExport](startExport)},
-
-	280: {1, 17, noCache, handleScreened((*txn).screenedEnqueueTraced)},
-	281: {1, 17, noCache, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
+	281: {1, 17, 0, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
 
 	290: {1, 18, accountCache, handle[StartRestore](startRestore)},
 	291: {2, 18, accountCache, handle[RestoreSettings](restoreSettings)},
-	292: {1, 18, noCache, handle[RestoreFolders](restoreFolders)},
-	293: {1, 18, noCache, handleWithBody[RestoreMail](restoreMail)},
-	294: {1, 18, noCache, handleNoReply[AuditBackup](auditBackup)},
+	292: {1, 18, 0, handle[RestoreFolders](restoreFolders)},
+	293: {1, 18, newMail, handleWithBody[RestoreMail](restoreMail)},
+	294: {1, 18, auditsFrozen | keepsFrozenMail, handleNoReply[AuditBackup](auditBackup)},
 
-	390: {1, 21, accountCache, onSpoolNoReply(move.Begin.Apply)},
-	391: {1, 21, accountCache, onSpool(move.Close.Apply)},
-	392: {1, 21, accountCache, onSpoolNoReply(move.Abort.Apply)},
-	393: {1, 21, accountCache, onSpoolNoReply(move.StartForwarding.Apply)},
-	394: {1, 21, accountCache, onSpoolNoReply(move.End.Apply)},
-	395: {1, 21, accountCache, onSpool(move.Reserve.Apply)},
-	396: {1, 21, accountCache, onSpool(move.Open.Apply)},
-	397: {1, 21, accountCache, onSpool(move.Cancel.Apply)},
-	398: {1, 21, noCache, onSpoolNoReply(move.Revoke.Apply)},
-	410: {1, 21, accountCache, onSpoolNoReply(move.StartJob.Apply)},
-	411: {1, 21, noCache, onSpoolNoReply(move.RequestCancel.Apply)},
-	412: {1, 21, noCache, onSpoolNoReply(move.ReportProgress.Apply)},
+	390: {1, 21, accountCache | moveStep, onSpoolNoReply(move.Begin.Apply)},
+	391: {1, 21, accountCache | moveStep, onSpool(move.Close.Apply)},
+	392: {1, 21, accountCache | moveStep, onSpoolNoReply(move.Abort.Apply)},
+	393: {1, 21, accountCache | moveStep, onSpoolNoReply(move.StartForwarding.Apply)},
+	394: {1, 21, accountCache | moveStep, onSpoolNoReply(move.End.Apply)},
+	395: {1, 21, accountCache | moveStep, onSpool(move.Reserve.Apply)},
+	396: {1, 21, accountCache | moveStep, onSpool(move.Open.Apply)},
+	397: {1, 21, accountCache | moveStep, onSpool(move.Cancel.Apply)},
+	398: {1, 21, moveStep, onSpoolNoReply(move.Revoke.Apply)},
+	410: {1, 21, accountCache | moveStep, onSpoolNoReply(move.StartJob.Apply)},
+	411: {1, 21, moveStep, onSpoolNoReply(move.RequestCancel.Apply)},
+	412: {1, 21, moveStep, onSpoolNoReply(move.ReportProgress.Apply)},
 
-	400: {1, 21, noCache, handleWithBody[records.StageBodies](stageMovedBodies)},
-	401: {1, 21, accountCache, onImport(records.Begin.Apply)},
-	402: {1, 21, accountCache, onImport(records.Store.Apply)},
-	403: {1, 21, feedCache, handleNoReply[records.Seal](sealImport)},
-	404: {1, 21, accountCache, onImport(records.Finish.Apply)},
+	400: {1, 21, moveStep | newMail, handleWithBody[records.StageBodies](stageMovedBodies)},
+	401: {1, 21, accountCache | moveStep, onImport(records.Begin.Apply)},
+	402: {1, 21, accountCache | moveStep | storesMail, onImport(records.Store.Apply)},
+	403: {1, 21, feedCache | moveStep, handleNoReply[records.Seal](sealImport)},
+	404: {1, 21, accountCache | moveStep, onImport(records.Finish.Apply)},
 
-	kindEnqueueForwarded: {1, 21, noCache, handleScreened((*txn).screenedEnqueueForwarded)},
-	416:                  {1, 21, noCache, onSpoolNoReply(move.Report.Apply)},
-	417:                  {1, 21, noCache, onSpoolNoReply(move.DeleteCopy.Apply)},
-	418:                  {1, 21, accountCache, handleNoReply[move.Finish](finishMove)},
+	416: {1, 21, moveStep, onSpoolNoReply(move.Report.Apply)},
+	417: {1, 21, moveStep, onSpoolNoReply(move.DeleteCopy.Apply)},
+	418: {1, 21, accountCache | moveStep, handleNoReply[move.Finish](finishMove)},
 
 	305: {1, 19, accountCache, handleNotice[AddServer]()},
 	306: {1, 19, accountCache, handleNotice[VerifyServer]()},
 	307: {1, 19, accountCache, handleNotice[DecideServer]()},
-	308: {1, 19, noCache, onStateNoReply(registration.Withdraw.Apply)},
+	308: {1, 19, 0, onStateNoReply(registration.Withdraw.Apply)},
 	309: {1, 19, accountCache, handleNoReply[registration.Remove](removeOwnServer)},
 
-	320: {1, 19, noCache, handlePort25[port25.AskQuestion]()},
-	321: {1, 19, noCache, handlePort25[port25.AnswerQuestion]()},
-	322: {1, 19, noCache, handlePort25[port25.SetReplyAddress]()},
-	323: {1, 19, noCache, handlePort25[port25.AddMailReply]()},
-	324: {1, 19, noCache, handlePort25[port25.RecordListings]()},
-	325: {1, 19, noCache, handlePort25[port25.CloseLine]()},
-	326: {1, 19, noCache, handlePort25[port25.CloseOverdueLine]()},
-	327: {1, 19, noCache, handlePort25[port25.ReopenLine]()},
+	320: {1, 19, 0, handlePort25[port25.AskQuestion]()},
+	321: {1, 19, 0, handlePort25[port25.AnswerQuestion]()},
+	322: {1, 19, 0, handlePort25[port25.SetReplyAddress]()},
+	323: {1, 19, 0, handlePort25[port25.AddMailReply]()},
+	324: {1, 19, 0, handlePort25[port25.RecordListings]()},
+	325: {1, 19, 0, handlePort25[port25.CloseLine]()},
+	326: {1, 19, 0, handlePort25[port25.CloseOverdueLine]()},
+	327: {1, 19, 0, handlePort25[port25.ReopenLine]()},
 
-	355: {1, 20, noCache, onStateNoReply(sources.Configure.Apply)},
-	356: {1, 20, noCache, onStateNoReply(sources.Remove.Apply)},
-	357: {1, 20, noCache, onState(sources.Begin.Apply)},
-	358: {1, 20, noCache, onState(sources.Finish.Apply)},
+	355: {1, 20, 0, onStateNoReply(sources.Configure.Apply)},
+	356: {1, 20, 0, onStateNoReply(sources.Remove.Apply)},
+	357: {1, 20, 0, onState(sources.Begin.Apply)},
+	358: {1, 20, 0, onState(sources.Finish.Apply)},
 
-	370: {1, 21, noCache, onBodiesNoReply(body.SetObjectStore.Apply)},
-	371: {1, 21, noCache, onBodies(body.BeginPack.Apply)},
-	372: {1, 21, noCache, onBodiesNoReply(body.PutSummaries.Apply)},
-	373: {1, 21, noCache, onBodies(body.CommitPack.Apply)},
-	374: {1, 21, noCache, onBodiesNoReply(body.AbortPack.Apply)},
-	375: {1, 21, noCache, onBodiesNoReply(body.ForgetPacks.Apply)},
-	376: {1, 21, noCache, onBodiesNoReply(body.MarkPackDamaged.Apply)},
+	370: {1, 21, 0, onBodiesNoReply(body.SetObjectStore.Apply)},
+	371: {1, 21, 0, onBodies(body.BeginPack.Apply)},
+	372: {1, 21, 0, onBodiesNoReply(body.PutSummaries.Apply)},
+	373: {1, 21, 0, onBodies(body.CommitPack.Apply)},
+	374: {1, 21, 0, onBodiesNoReply(body.AbortPack.Apply)},
+	375: {1, 21, 0, onBodiesNoReply(body.ForgetPacks.Apply)},
+	376: {1, 21, 0, onBodiesNoReply(body.MarkPackDamaged.Apply)},
 
-	kindRecallChunks: {1, 21, noCache, onBodies(body.RecallChunks.Apply)},
-}
+	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
+})
 
 // commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that
 // satisfies isCommandError is returned to the proposer and leaves the state unchanged. Any other error stops the
 // node.
 type commandSpec struct {
-	version     uint64
-	protocol    int
-	invalidates cacheKind
+	version  uint64
+	protocol int
+	props    properties
 	handler
 }
 
-// cacheKind identifies the in-memory cache of the state that a command may invalidate.
-type cacheKind uint8
+// properties is a set of facts about a kind of command. Code that treats several kinds alike tests a property instead
+// of listing them.
+type properties uint16
 
 const (
-	noCache      cacheKind = iota // no cache is affected
-	accountCache                  // accounts, domains, filter settings, lists, rules and signing keys
-	memberCache                   // members, join tokens and revocations
-	feedCache                     // whether events are published
+	// The in-memory cache of the state that the command may invalidate.
+	accountCache properties = 1 << iota // accounts, domains, filter settings, lists, rules and signing keys
+	memberCache                         // members, join tokens and revocations
+	feedCache                           // whether events are published
+
+	newMail    // brings in a message or a part of one, and is deferred while the node accepts no mail
+	storesMail // stores messages; implied by newMail and by the reply spool.EnqueueResult
+	copiesMail // may allocate IDs for copies of stored messages
+
+	// What the command may do to an account that a move has frozen. By default it may only add or change the mail that
+	// is to be forwarded.
+	moveStep        // anything, because it carries out the move and checks the phase itself
+	changesFrozen   // anything, because it covers many accounts
+	auditsFrozen    // also add to the audit log
+	keepsFrozenMail // not even change that mail
 )
+
+// IsNewMail reports whether a payload brings in a message or a part of one.
+func IsNewMail(payload any) bool { return commands[KindOf(payload)].props&newMail != 0 }
+
+func (c *Command) has(p properties) bool { return commands[c.kind].props&p != 0 }
+
+// queuesMessage reports whether a command queues one message, which may be a notice.
+func (c *Command) queuesMessage() bool {
+	return commands[c.kind].replyType == reflect.TypeFor[spool.EnqueueResult]()
+}
+
+// storesMail reports whether a command stores a message or a part of one.
+func (c *Command) storesMail() bool { return c.has(newMail|storesMail) || c.queuesMessage() }
 
 // handler holds the types of a command's payload and reply, and the functions that apply the command and check that
 // its payload decodes.

@@ -166,8 +166,8 @@ func (h Header) AppendTo(b []byte) []byte {
 func SetEntryTime(entry []byte, at mail.Time) { binary.BigEndian.PutUint64(entry[1:], uint64(at)) }
 
 // ValidateEntry checks an entry forwarded by another node, and rejects it if it would stop all nodes once it is in
-// the log. leader is the name of this node, for error messages. messages is the number of spool.Enqueue and
-// EnqueueFiltered commands in the entry.
+// the log. leader is the name of this node, for error messages. messages is the number of new messages
+// in the entry.
 func ValidateEntry(entry []byte, leader string) (h Header, messages int64, err error) {
 	h, cmds, err := decodeEntry(entry)
 	switch {
@@ -185,7 +185,7 @@ func ValidateEntry(entry []byte, leader string) (h Header, messages int64, err e
 		if err := c.check(commands[c.kind].checkPayload); err != nil {
 			return h, 0, err
 		}
-		if c.kind == kindEnqueue || c.kind == kindEnqueueFiltered {
+		if c.has(newMail) && c.queuesMessage() {
 			messages++
 		}
 	}

@@ -35,19 +35,19 @@ var samples = func() map[Kind]any {
 }()
 
 // fillDistinct sets every field to a distinct value, so that adding, removing or renumbering a field changes the
-// encoding.
-func fillDistinct(v reflect.Value, n *int) {
+// encoding. It skips the fields that without names as TYPE.FIELD.
+func fillDistinct(v reflect.Value, n *int, without ...string) {
 	*n++
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fillDistinct(v.Elem(), n)
+		fillDistinct(v.Elem(), n, without...)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fillDistinct(v.Index(0), n)
+		fillDistinct(v.Index(0), n, without...)
 	case reflect.Array:
 		for i := range v.Len() {
-			fillDistinct(v.Index(i), n)
+			fillDistinct(v.Index(i), n, without...)
 		}
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[netip.Addr]() {
@@ -61,8 +61,8 @@ func fillDistinct(v reflect.Value, n *int) {
 		for i := range v.NumField() {
 			field := v.Type().Field(i)
 			ignored := v.Type() == reflect.TypeFor[directory.Account]() && field.Name == "MovedIn" // by all commands
-			if field.Tag.Get("cbor") != "-" && !ignored {
-				fillDistinct(v.Field(i), n)
+			if field.Tag.Get("cbor") != "-" && !ignored && !slices.Contains(without, v.Type().String()+"."+field.Name) {
+				fillDistinct(v.Field(i), n, without...)
 			}
 		}
 	case reflect.String:
@@ -73,8 +73,8 @@ func fillDistinct(v reflect.Value, n *int) {
 		v.SetInt(int64(*n))
 	case reflect.Map:
 		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fillDistinct(key, n)
-		fillDistinct(value, n)
+		fillDistinct(key, n, without...)
+		fillDistinct(value, n, without...)
 		v.Set(reflect.MakeMap(v.Type()))
 		v.SetMapIndex(key, value)
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
@@ -93,7 +93,11 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
-		fillDistinct(reflect.ValueOf(sample).Elem(), &n)
+		if commands[kind].protocol < messageProtocol {
+			fillDistinct(reflect.ValueOf(sample).Elem(), &n, messageOnlyFields...)
+		} else {
+			fillDistinct(reflect.ValueOf(sample).Elem(), &n)
+		}
 		c := Command{kind: kind, version: payloadVersion(kind, sample), payload: kv.Encode(sample), data: []byte("beside")}
 		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4, 0}.AppendTo(nil)))
 	}

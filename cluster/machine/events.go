@@ -39,7 +39,7 @@ func loadFeedState(r kv.Reader) (*events.GlobalState, error) {
 
 // reloadFeedState refreshes the cached feed state after a command that affects feeds or members. If a membership
 // change has resumed publishing, it records the interruption.
-func (m *Machine) reloadFeedState(tx *kv.Overlay, changed cacheKind) (err error) {
+func (m *Machine) reloadFeedState(tx *kv.Overlay, changed properties) (err error) {
 	paused := m.feeds == nil && changed == memberCache
 	if m.feeds, err = loadFeedState(tx); err != nil || m.feeds == nil || !paused {
 		return err

@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool/history"
 )
 
@@ -55,15 +56,15 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 
 // recordForwardOnly records a message in the history of the accounts that forward it to other customers and receive
 // no copy themselves.
-func (tx *txn) recordForwardOnly(c *EnqueueFiltered, id mail.ID) error {
+func (tx *txn) recordForwardOnly(c *intake.Message, id mail.ID) error {
 	for i, fwd := range c.History.Forwards {
-		if c.hasEarlierTarget(len(c.Message.Enqueue.Targets), fwd.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login }) {
+		if hasEarlierTarget(c, len(c.Mail.Enqueue.Targets), fwd.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login }) {
 			continue
 		}
 		if exists, err := tx.ownerExists(fwd.Login, "out/"); err != nil || !exists {
 			return err
 		}
-		a := history.Attempt{Login: fwd.Login, From: c.Message.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Message.Enqueue.Size,
+		a := history.Attempt{Login: fwd.Login, From: c.Mail.Enqueue.Envelope.From, Client: c.History.Client, Helo: c.History.Helo, Size: c.Mail.Enqueue.Size,
 			Headers: c.History.Headers}
 		events := addForwards(&a, c.History.Forwards, true)
 		if err := tx.history.RecordArrival(id, &a); err != nil {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -22,7 +23,7 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 	if c.History.Headers, err = tx.inheritedHeaders(c.Release.Item.Queue.Login(), c.Release.Item.ID); err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	out, err := tx.enqueueRelayed(EnqueueRelayed{Message: msg, History: c.History}, nil)
+	out, err := tx.storeMessage(&intake.Message{Mail: msg, History: c.History}, recordHistory|countUsage, nil)
 	if err != nil {
 		return out, err
 	}

@@ -6,6 +6,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -13,10 +14,10 @@ import (
 // This file records the arrival of each message in the history, in the same transaction that stores it, and later
 // its disposition.
 
-// applyEnqueueFiltered queues a message and records it in the history of each account involved.
-func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.EnqueueResult, error) {
-	c.Message.Tracked = true
-	out, err := tx.EnqueueFiltered(c.Message, body)
+// enqueueTracked queues a message and records it in the history of each account involved.
+func (tx *txn) enqueueTracked(c *intake.Message, body []byte) (spool.EnqueueResult, error) {
+	c.Mail.Tracked = true
+	out, err := tx.EnqueueFiltered(c.Mail, body)
 	if err != nil {
 		return out, err
 	}
@@ -25,22 +26,22 @@ func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.Enque
 		tx.Flow.Rejected++
 		id = tx.NewID()
 	}
-	for i := range c.Message.Enqueue.Targets {
-		login := c.targetOwner(i)
-		if login == "" || out.Targets[i].Refusal == spool.NoAccount || c.hasEarlierTarget(i, login) {
+	for i := range c.Mail.Enqueue.Targets {
+		login := targetOwner(c, i)
+		if login == "" || out.Targets[i].Refusal == spool.NoAccount || hasEarlierTarget(c, i, login) {
 			continue
 		}
-		if exists, err := tx.ownerExists(login, c.Message.Enqueue.Targets[i].Queue); err != nil || !exists {
+		if exists, err := tx.ownerExists(login, c.Mail.Enqueue.Targets[i].Queue); err != nil || !exists {
 			if err != nil {
 				return out, err
 			}
 			continue
 		}
-		if err := tx.recordArrival(&c, &out, i, id); err != nil {
+		if err := tx.recordArrival(c, &out, i, id); err != nil {
 			return out, err
 		}
 	}
-	return out, tx.recordForwardOnly(&c, id)
+	return out, tx.recordForwardOnly(c, id)
 }
 
 // ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
@@ -58,18 +59,18 @@ func (tx *txn) ownerExists(login mail.Login, q spool.QueueName) (bool, error) {
 
 // targetOwner returns the account in whose history target i is recorded: the owner of the queue, or else the
 // sending account. It returns "" if there is neither.
-func (c *EnqueueFiltered) targetOwner(i int) mail.Login {
-	login := c.Message.Enqueue.Targets[i].Queue.Login()
-	if login == "" && i < len(c.Message.Copies) && c.Message.Copies[i].Sender != nil {
-		return c.Message.Copies[i].Sender.Login
+func targetOwner(c *intake.Message, i int) mail.Login {
+	login := c.Mail.Enqueue.Targets[i].Queue.Login()
+	if login == "" && i < len(c.Mail.Copies) && c.Mail.Copies[i].Sender != nil {
+		return c.Mail.Copies[i].Sender.Login
 	}
 	return login
 }
 
 // hasEarlierTarget reports whether the account owns a target with an index below i.
-func (c *EnqueueFiltered) hasEarlierTarget(i int, login mail.Login) bool {
+func hasEarlierTarget(c *intake.Message, i int, login mail.Login) bool {
 	for i--; i >= 0; i-- {
-		if c.targetOwner(i) == login {
+		if targetOwner(c, i) == login {
 			return true
 		}
 	}
@@ -79,12 +80,12 @@ func (c *EnqueueFiltered) hasEarlierTarget(i int, login mail.Login) bool {
 // recordArrival records a received or sent message in the history of the account that owns the target at index
 // first. One record covers that target and the account's later ones, whether in its queue, mailbox or quarantine.
 // Recipients that are bounced or quarantined while others are accepted get an additional event.
-func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first int, id mail.ID) error {
-	e, targets := &c.Message.Enqueue, c.Message.Enqueue.Targets
-	login := c.targetOwner(first)
+func (tx *txn) recordArrival(c *intake.Message, out *spool.EnqueueResult, first int, id mail.ID) error {
+	e, targets := &c.Mail.Enqueue, c.Mail.Enqueue.Targets
+	login := targetOwner(c, first)
 	primary := first // the verdict comes from the first target outside the quarantine, if any
 	for i := first; i < len(targets); i++ {
-		if c.targetOwner(i) == login && !targets[i].Queue.IsQuarantine() {
+		if targetOwner(c, i) == login && !targets[i].Queue.IsQuarantine() {
 			primary = i
 			break
 		}
@@ -98,18 +99,18 @@ func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first
 	extraEvents := addForwards(&a, c.History.Forwards, out.ID != 0)
 	for i := first; i < len(targets); i++ {
 		t, res := &targets[i], out.Targets[i]
-		if c.targetOwner(i) != login {
+		if targetOwner(c, i) != login {
 			continue
 		}
-		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Message.Copies[i].Sender.Forwarded
+		a.Outbound = a.Outbound || t.Queue.IsOutbound() && !c.Mail.Copies[i].Sender.Forwarded
 		from := len(a.To)
 		for _, r := range t.To {
 			a.To = append(a.To, r.Address)
 		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
-		case res.Refusal == spool.OverQuota && c.Message.AllOrNone:
+		case res.Refusal == spool.OverQuota && c.Mail.AllOrNone:
 			a.Verdict, a.Reason = history.Defer, tx.overQuotaText(res)
-		case res.Refusal == spool.OtherTargetRefused && c.Message.AllOrNone:
+		case res.Refusal == spool.OtherTargetRefused && c.Mail.AllOrNone:
 			if a.Verdict != history.Defer {
 				a.Verdict, a.Reason = history.Defer, "deferred because another recipient is over quota"
 			}

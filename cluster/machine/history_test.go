@@ -249,30 +249,6 @@ func TestReusedLoginStartsWithEmptyHistory(t *testing.T) {
 	f.wantHistory(0, "bb accept waiting")
 }
 
-// While some member does not support the quarantine, a message is queued as if there were no filter. The caller
-// still gets a result for each original target.
-func TestUnfilteredMergesQuarantineTargets(t *testing.T) {
-	to := func(a ...mail.Address) (out []mail.Recipient) {
-		for _, addr := range a {
-			out = append(out, mail.Recipient{Address: addr})
-		}
-		return out
-	}
-	c := EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: spool.Enqueue{Size: 4, Targets: []spool.Target{
-		{Queue: "account/anna", To: to("one")}, {Queue: "quarantine/anna", To: to("other")}, {Queue: "quarantine/berta", To: to("third")}}}}}
-	m, mapResult := c.Unfiltered()
-	if got := fmt.Sprint(m.Targets); got != fmt.Sprint([]spool.Target{{Queue: "account/anna", To: to("one", "other")}, {Queue: "account/berta", To: to("third")}}) {
-		t.Errorf("it goes to %s", got)
-	}
-	if len(c.Message.Enqueue.Targets[0].To) != 1 {
-		t.Error("the message itself was changed")
-	}
-	full := spool.TargetResult{Refusal: spool.OverQuota}
-	if got := mapResult(spool.EnqueueResult{ID: 7, Targets: []spool.TargetResult{{}, full}}); got.ID != 7 || fmt.Sprint(got.Targets) != fmt.Sprint([]spool.TargetResult{{}, {}, full}) {
-		t.Errorf("the answer is %+v", got)
-	}
-}
-
 // Outbound mail bounces if it is undeliverable for five days. The history must show the bounce instead of listing
 // the message as waiting forever.
 func TestHistoryRecordsOutboundBounce(t *testing.T) {

@@ -1,28 +1,90 @@
 package machine
 
 import (
-	"slices"
+	"fmt"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
-// storeMessage stores new mail. If a limit defers the message or no target accepts it, the result has no ID and the
-// mirror copies are dropped. c.Rules is used only if applyRules is set.
-func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out spool.EnqueueResult, err error) {
-	if err := tx.checkSenderOpen(&c); err != nil {
+// storeSteps is a set of the optional steps of storeMessage.
+type storeSteps uint8
+
+const (
+	checkRules    storeSteps = 1 << iota // fail if a rule has been added since the message was matched
+	holdOnly                             // the message was accepted before, so rules may hold but not defer it
+	ignoreQuota                          // store the message even if an account is over quota
+	recordHistory                        // record the arrival, and later the disposition
+	countUsage                           // count the message in the usage of its recipients' domains
+	countVerdicts                        // count the filter's verdicts in the statistics
+	countMissed                          // count each mirror that gets no copy
+)
+
+// stepsBySource has the steps for each source of mail.
+var stepsBySource = [...]storeSteps{
+	intake.Client:    checkRules | recordHistory | countUsage | countVerdicts | countMissed,
+	intake.Notice:    0,
+	intake.Report:    recordHistory | countUsage,
+	intake.Rerouted:  checkRules | holdOnly,
+	intake.Mirror:    checkRules | holdOnly | recordHistory,
+	intake.Recovered: checkRules | holdOnly | recordHistory | ignoreQuota,
+}
+
+func applyMessage(tx *txn, c intake.Message, data []byte) (spool.EnqueueResult, error) {
+	if int(c.Source) >= len(stepsBySource) || (c.Source == intake.Mirror) != (c.Resent != nil) {
+		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("the message's source %d is unknown or does not match its fields", c.Source))
+	}
+	return tx.storeMessage(&c, stepsBySource[c.Source], data)
+}
+
+// storeMessage stores a new message. data is its body, unless that is staged or shared, followed by any attached
+// mirror copies. If a limit defers the message or no target accepts it, the result has no ID and the mirror copies are
+// dropped.
+func (tx *txn) storeMessage(c *intake.Message, steps storeSteps, data []byte) (out spool.EnqueueResult, err error) {
+	if steps&checkRules != 0 {
+		if err := c.Rules.Check(tx.Tx); err != nil {
+			return out, err
+		}
+	}
+	body, err := tx.detachCopies(c, data)
+	if err != nil {
+		return out, err
+	}
+	if steps&countMissed != 0 {
+		c.MirrorCopies = catalog.WithMissing(c.MirrorCopies, c.Mail.Enqueue.Targets)
+	}
+	if steps&ignoreQuota != 0 {
+		tx.allowOverQuota()
+	}
+	tx.history.CountVerdicts = steps&countVerdicts != 0
+	switch {
+	case c.Forwarded != nil:
+		out, err = tx.queueForwarded(c, steps, body)
+	case c.Source == intake.Mirror:
+		out, err = tx.queueResent(c, steps, body)
+	case c.Source == intake.Recovered:
+		out, err = tx.queueRecovered(c, steps, body)
+	default:
+		out, err = tx.queueMessage(c, steps, body)
+	}
+	if err != nil || steps&holdOnly == 0 {
+		return out, err
+	}
+	return out, c.Rules.ApplyHolds(&tx.Txn, acceptedItems(c.Mail.Enqueue.Targets, &out))
+}
+
+// queueMessage performs the steps of storeMessage that all sources share.
+func (tx *txn) queueMessage(c *intake.Message, steps storeSteps, body []byte) (out spool.EnqueueResult, err error) {
+	if err := tx.checkSenderOpen(c); err != nil {
 		return out, err
 	}
 
 	// 1. Apply the operator rules, which may hold or defer the message.
 	var decision rulebook.Decision
-	if applyRules {
+	if len(c.Rules.Matches) > 0 && steps&holdOnly == 0 {
 		if decision, err = tx.evaluateRules(c.Rules.Matches, &c.Mail); err != nil {
 			return out, err
 		}
@@ -50,19 +112,22 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	}
 
 	// 4. Queue the message and write its history.
-	if deferral != nil {
+	switch {
+	case deferral != nil:
 		out, err = tx.DeferEnqueue(c.Mail, *deferral)
-	} else {
-		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Mail, History: c.History}, body)
+	case steps&recordHistory != 0:
+		out, err = tx.enqueueTracked(c, body)
+	default:
+		out, err = tx.EnqueueUntracked(c.Mail, body)
 	}
 	if err != nil {
 		return out, err
 	}
 
 	// 5. Record the traffic. If nothing was queued, allow the maildrop file to be retried instead.
-	if out.ID != 0 {
+	if out.ID != 0 && steps&countUsage != 0 {
 		err = tx.recordTraffic(&c.Mail, &out)
-	} else if c.Pickup != nil {
+	} else if out.ID == 0 && c.Pickup != nil {
 		err = c.Pickup.Undo(tx.Tx)
 	}
 	if err != nil {
@@ -78,171 +143,17 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	return out, decision.RecordMatches(tx.Tx, tx.Now)
 }
 
-// evaluateRules adds the holds of the matching rules to msg, and checks their rate limits.
-func (tx *txn) evaluateRules(matches []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
-	decision, err := rulebook.Evaluate(&tx.Txn, matches, msg)
-	for err == nil && decision.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
-		matches = slices.DeleteFunc(matches, func(match rulebook.Match) bool { return match.ID == decision.ExceededLimit.ID })
-		decision, err = rulebook.Evaluate(&tx.Txn, matches, msg)
+// queueRecovered queues a message from a diverged node under a new queue ID. It never bounces: if the account does not
+// exist, it returns mail.NotFound.
+func (tx *txn) queueRecovered(c *intake.Message, steps storeSteps, body []byte) (spool.EnqueueResult, error) {
+	e := &c.Mail.Enqueue
+	if len(e.Targets) != 1 || len(c.Mail.Copies) != 1 || e.SettlesDSN != nil {
+		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, "a requeued message has one queue, and is not a pending DSN")
 	}
-	return decision, err
-}
-
-// chargeSender charges a message to its sender's limits, and holds its outbound copies if the sender is unsafe.
-// If a limit is exceeded, it returns the reply that defers the message.
-func (tx *txn) chargeSender(sub *relay.Submission, msg *spool.EnqueueFiltered) (deferral *mail.Reply, err error) {
-	charge := sub.Charge
-	if !tx.Since(relay.ReputationVersion) {
-		charge = sub.ChargeLegacy
+	c.Mail.Copies[0].Hold = c.Hold
+	out, err := tx.queueMessage(c, steps, body)
+	if err == nil && out.ID == 0 {
+		err = mail.Fail(mail.NotFound, "queue "+string(e.Targets[0].Queue)+" does not accept the message")
 	}
-	charged, err := charge(tx.Tx, tx.Now, msg.Enqueue.Size)
-	if err != nil {
-		return nil, err
-	}
-	if charged.Rejection != nil && !tx.replay.waiveLimit() {
-		return charged.Rejection, nil
-	}
-	if charged.HoldReason != "" {
-		msg.Copies = tx.holdOutboundCopies(msg, charged.HoldReason)
-	}
-	if charged.BurstAlarm {
-		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectBurstAlarm})
-	}
-	if charged.BecameSuspect {
-		err = tx.recordReputationChange(sub.Client, relay.Suspect, relay.Actor, relay.Burst.String())
-	}
-	return nil, err
-}
-
-// recordTraffic records the original senders of a queued message's forwarded copies, and counts the message in the
-// usage of its recipient domains.
-func (tx *txn) recordTraffic(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
-	for _, cp := range msg.Copies {
-		if cp.OriginalFrom != "" {
-			if err := relay.PutSRSSender(tx.Tx, tx.Now, cp.From, cp.OriginalFrom); err != nil {
-				return err
-			}
-		}
-	}
-	return tx.countInbound(msg, out)
-}
-
-// holdOutboundCopies returns the copies of msg with a hold on each outbound copy. An existing hold is kept, unless
-// it is a suspension.
-func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []spool.Copy {
-	copies := make([]spool.Copy, len(msg.Enqueue.Targets))
-	copy(copies, msg.Copies)
-	for i, t := range msg.Enqueue.Targets {
-		if t.Queue.IsOutbound() && rulebook.IsUnheldOrSuspended(copies[i].Hold) {
-			copies[i].Hold = &spool.Hold{By: relay.Actor, Reason: reason, At: tx.Now}
-		}
-	}
-	return copies
-}
-
-// countInbound counts a message in the usage of each customer domain that accepted it. Quarantined copies are not
-// counted.
-func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
-	for i, t := range msg.Enqueue.Targets {
-		login := t.Queue.Login()
-		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
-			continue
-		}
-		var counted []mail.Domain
-		for _, r := range t.To {
-			domain, err := tx.usageDomain(t.Queue, r.Address.Domain())
-			if err != nil {
-				return err
-			}
-			if slices.Contains(counted, domain) {
-				continue
-			}
-			counted = append(counted, domain)
-			if err := relay.CountInbound(tx.Tx, tx.Now, login, domain, msg.Enqueue.Size); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// usageDomain returns the domain under which mail for a recipient's domain is counted. All subdomains share their
-// parent's record, because senders can invent any number of them.
-func (tx *txn) usageDomain(q spool.QueueName, name mail.Domain) (mail.Domain, error) {
-	if !tx.Since(17) {
-		return name, nil
-	}
-	d, err := directory.Reader{R: tx.Tx}.DomainFor(name)
-	if d != nil && d.Login == q.Login() {
-		return d.Name, nil
-	}
-	return name, ignoreUndecodable(err)
-}
-
-// The commands below are the log formats of an intake.Message. They are nested because each protocol version
-// wrapped the format of an earlier one. The current format is Screened[EnqueueTraced], or
-// Screened[EnqueueWithCopies] with small mirror copies. The two oldest, spool.Enqueue and EnqueueFiltered, consist of
-// step 4 of storeMessage alone.
-
-// EnqueueRelayed is like EnqueueFiltered, but also counts the message toward sending limits and usage.
-type EnqueueRelayed struct {
-	Message    spool.EnqueueFiltered `cbor:"1,keyasint"`
-	History    history.Arrival       `cbor:"2,keyasint"`
-	Submission *relay.Submission     `cbor:"3,keyasint,omitempty"` // nil unless a customer sends outbound mail
-}
-
-// EnqueuePickup is like EnqueueRelayed, for a message that a local program has written to the maildrop.
-type EnqueuePickup struct {
-	Relayed EnqueueRelayed `cbor:"1,keyasint"`
-	Pickup  relay.Pickup   `cbor:"2,keyasint"`
-}
-
-// EnqueueMirrored is like EnqueueRelayed, with encrypted mirror copies. The copies are stored only if the message
-// is.
-type EnqueueMirrored struct {
-	Relayed EnqueueRelayed       `cbor:"1,keyasint"`
-	Pickup  *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in EnqueuePickup; nil for other mail
-	Copies  []catalog.StagedCopy `cbor:"3,keyasint"`
-}
-
-// EnqueueWithRules is like EnqueueMirrored, with the operator rules that match the message.
-type EnqueueWithRules struct {
-	Message EnqueueMirrored  `cbor:"1,keyasint"`
-	Matches []rulebook.Match `cbor:"2,keyasint"`
-}
-
-func (c *EnqueueRelayed) message() intake.Message {
-	return intake.Message{Mail: c.Message, History: c.History, Submission: c.Submission}
-}
-
-func (c *EnqueueMirrored) message() intake.Message {
-	msg := c.Relayed.message()
-	msg.Pickup, msg.MirrorCopies = c.Pickup, c.Copies
-	return msg
-}
-
-func (tx *txn) enqueueRelayed(c EnqueueRelayed, body []byte) (spool.EnqueueResult, error) {
-	return tx.storeMessage(c.message(), false, body)
-}
-
-func (tx *txn) enqueuePickup(c EnqueuePickup, body []byte) (spool.EnqueueResult, error) {
-	msg := c.Relayed.message()
-	msg.Pickup = &c.Pickup
-	return tx.storeMessage(msg, false, body)
-}
-
-func (tx *txn) enqueueMirrored(c EnqueueMirrored, body []byte) (spool.EnqueueResult, error) {
-	return tx.storeMessage(c.message(), false, body)
-}
-
-func (tx *txn) enqueueWithRules(c EnqueueWithRules, body []byte) (spool.EnqueueResult, error) {
-	msg := c.Message.message()
-	msg.Rules.Matches = c.Matches
-	return tx.storeMessage(msg, true, body)
-}
-
-func (tx *txn) screenedEnqueueMirrored(c EnqueueMirrored, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
-	msg := c.message()
-	msg.Rules, msg.MirrorCopies = *rules, catalog.WithMissing(c.Copies, msg.Mail.Enqueue.Targets)
-	return tx.storeMessage(msg, len(rules.Matches) > 0, body)
+	return out, err
 }

@@ -236,7 +236,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 			return body.NewLogPos(index, uint32(c.dataOffset), chunk)
 		}
 	}
-	if m.hasMoves && !c.kind.isMove() {
+	if m.hasMoves && spec.props&moveStep == 0 {
 		mtx.watchMoves()
 	}
 	apply := spec.apply
@@ -248,7 +248,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 		err = directory.CopyAudit(tx)
 	}
 	if err == nil {
-		err = mtx.guardMoves(tx, c.kind)
+		err = mtx.guardMoves(tx, spec.props)
 	}
 	if err != nil {
 		tx.Discard()
@@ -263,20 +263,20 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 		return Reply{}, nil, err
 	}
 	m.settings = *mtx.settings
-	switch spec.invalidates {
-	case accountCache:
+	if spec.props&accountCache != 0 {
 		m.directoryVersion++
-	case memberCache:
+	}
+	if spec.props&memberCache != 0 {
 		m.membersVersion++
 	}
 	if c.kind == kindDowngrade {
 		m.protocol = 0
 		m.directoryVersion++ // a downgrade deletes settings that are cached with accounts
 	}
-	if spec.invalidates == memberCache || spec.invalidates == feedCache {
-		err = m.reloadFeedState(tx, spec.invalidates)
+	if changed := spec.props & (memberCache | feedCache); changed != 0 {
+		err = m.reloadFeedState(tx, changed)
 	}
-	if err == nil && c.kind.isMove() {
+	if err == nil && spec.props&moveStep != 0 {
 		m.hasMoves, err = directory.Reader{R: tx}.HasMoveStates()
 	}
 	return Reply{Value: value}, mtx, err

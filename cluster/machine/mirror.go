@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
@@ -61,45 +63,29 @@ func deleteMirror(tx *txn, d *directory.Domain) error {
 	return err
 }
 
-// EnqueueWithCopies is like EnqueueTraced, but small mirror copies follow the message's body in the command's data.
-// This saves the commit that would stage them.
-type EnqueueWithCopies struct {
-	Message EnqueueTraced `cbor:"1,keyasint"`
-	Sizes   []int         `cbor:"2,keyasint"` // bytes of data for each of the message's copies; 0 if it is not attached
-}
-
-// AttachCopies returns the command and the pieces of its data, for a message whose copies may have Data.
-func AttachCopies(message EnqueueTraced, body ...[]byte) (EnqueueWithCopies, [][]byte) {
-	c, parts := EnqueueWithCopies{Message: message}, slices.Clip(body)
-	for _, staged := range message.Message.Copies {
-		c.Sizes, parts = append(c.Sizes, len(staged.Data)), append(parts, staged.Data)
-	}
-	return c, parts
-}
-
-// screenedEnqueueWithCopies stores a message and its attached mirror copies. It first writes the bodies of all attached
-// copies, even those that are then dropped. The number of IDs that they take thus does not depend on the state, which
+// detachCopies writes the bodies of a message's attached mirror copies, and returns the rest of the command's data. It
+// writes even those that are then dropped. The number of IDs that they take thus does not depend on the state, which
 // may be incomplete when a salvage replays the command.
-func (tx *txn) screenedEnqueueWithCopies(c EnqueueWithCopies, rules *rulebook.Screening, data []byte) (spool.EnqueueResult, error) {
-	copies, end, attached := c.Message.Message.Copies, len(data), 0
-	if len(c.Sizes) != len(copies) {
-		return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("%d sizes for %d mirror copies", len(c.Sizes), len(copies)))
+func (tx *txn) detachCopies(c *intake.Message, data []byte) (body []byte, err error) {
+	copies, end, attached := c.MirrorCopies, len(data), 0
+	if len(c.AttachedSizes) != 0 && len(c.AttachedSizes) != len(copies) {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%d sizes for %d mirror copies", len(c.AttachedSizes), len(copies)))
 	}
-	for i, size := range slices.Backward(c.Sizes) {
+	for i, size := range slices.Backward(c.AttachedSizes) {
 		if size == 0 {
 			continue
 		}
 		if attached++; size < 0 || size > min(end, spool.ChunkBytes) || copies[i].Body != 0 || attached > catalog.MaxAttached {
-			return spool.EnqueueResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("mirror copy %d cannot be attached with %d bytes", i, size))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mirror copy %d cannot be attached with %d bytes", i, size))
 		}
 		end -= size
 		copies[i].Body, copies[i].Data = tx.NewID(), data[end:end+size]
 		tx.replay.noteAttachedCopy(copies[i].Body)
 		if err := tx.bodiesAt(end).Put(copies[i].Body, copies[i].Data, 1); err != nil {
-			return spool.EnqueueResult{}, err
+			return nil, err
 		}
 	}
-	return tx.screenedEnqueueTraced(c.Message, rules, data[:end])
+	return data[:end], nil
 }
 
 // bodiesAt returns the writer for a chunk that begins at an offset in the command's data.
@@ -138,35 +124,64 @@ func reportResend(tx *txn, c catalog.ReportResend) error {
 	return tx.audit(c.By, "mirror send", "domain/"+string(c.Domain), auditJSON(period), "")
 }
 
-// Resend is the command that queues the message from a mirror copy for the copy's account. If Message has no
-// targets, it only records that the copy does not need to be resent.
-type Resend struct {
-	Mark    catalog.MarkResent    `cbor:"1,keyasint"`
-	Message spool.EnqueueFiltered `cbor:"2,keyasint"`
-}
-
-// resend queues the message and marks the copy as resent, atomically. The message does not count toward the
-// account's inbound usage.
-func (tx *txn) resend(c Resend, body []byte) (out spool.EnqueueResult, err error) {
-	e := &c.Message.Enqueue
-	if len(e.Targets) > 1 || e.SettlesDSN != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Mark.Ref.Login || !e.Targets[0].Queue.IsFetchable()) {
+// queueResent queues the message from a mirror copy for the copy's account, and marks the copy as resent. The message
+// inherits the hold of the original, whose rule may have ended.
+func (tx *txn) queueResent(c *intake.Message, steps storeSteps, body []byte) (out spool.EnqueueResult, err error) {
+	e := &c.Mail.Enqueue
+	if len(e.Targets) > 1 || e.SettlesDSN != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Resent.Ref.Login || !e.Targets[0].Queue.IsFetchable()) {
 		return out, mail.Fail(mail.Invalid, "a mirrored copy must be sent to its own account, and cannot settle a pending DSN")
 	}
-	err = c.Mark.Apply(tx.Tx, tx.Now, func() (mail.ID, error) {
+	err = c.Resent.Apply(tx.Tx, tx.Now, func() (_ mail.ID, err error) {
 		if len(e.Targets) == 0 {
 			return 0, nil
 		}
-		arrival, err := tx.resendArrival(&c.Mark)
-		if err != nil {
+		if c.History, err = tx.resendArrival(c.Resent); err != nil {
 			return 0, err
 		}
-		out, err = tx.applyEnqueueFiltered(EnqueueFiltered{Message: c.Message, History: arrival}, body)
-		if err == nil && out.ID == 0 {
+		if out, err = tx.queueMessage(c, steps, body); err == nil && out.ID == 0 {
 			err = mail.Fail(mail.OverQuota, tx.overQuotaText(out.Targets[0]))
 		}
 		return out.ID, err
 	})
-	return out, err
+	if err != nil || out.ID == 0 || steps&holdOnly == 0 {
+		return out, err
+	}
+	hold, err := tx.originalHold(c.Resent)
+	if err != nil || hold == nil {
+		return out, err
+	}
+	msg, _, err := spool.Reader{R: tx.Tx}.Message(e.Targets[0].Queue, out.ID)
+	if err != nil {
+		return out, err
+	}
+	return out, errors.Join(tx.HoldEnqueued(&msg, hold), rulebook.Reopen(&tx.Txn, hold))
+}
+
+// originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.
+func (tx *txn) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error) {
+	id, err := catalog.Reader{R: tx.Tx}.OriginalID(c.Ref, c.Copy)
+	if err != nil {
+		return nil, err
+	}
+	removed, err := spool.Reader{R: tx.Tx}.TrashByID(id)
+	if err != nil {
+		return nil, err
+	}
+	for _, q := range []spool.QueueName{spool.AccountQueue(c.Ref.Login), spool.MailboxQueue(c.Ref.Login)} {
+		msg, err := tx.queuedMessage(spool.Item{Queue: q, ID: id})
+		if err != nil {
+			return nil, err
+		}
+		for i := range removed {
+			if removed[i].Message.Queue == q && msg.Hold == nil {
+				msg.Hold = removed[i].Message.Hold
+			}
+		}
+		if msg.Hold != nil && rulebook.IsUnheldOrSuspended(hold) {
+			hold = msg.Hold
+		}
+	}
+	return hold, nil
 }
 
 // resendArrival returns what the history records about a resent mirror copy.

@@ -7,7 +7,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
@@ -20,29 +19,18 @@ import (
 //   - Txn.Charge defers new mail for a closed account.
 //   - Txn.LeasedUntil and Txn.IsClosed make delivery and expiry pass over such accounts.
 
-// The range of the commands that carry out moves. They check the phase themselves.
-const (
-	firstMoveKind Kind = 390
-	lastMoveKind  Kind = 419
-)
-
-func (k Kind) isMove() bool {
-	return firstMoveKind <= k && k <= lastMoveKind && k != kindEnqueueForwarded // that one is ordinary mail
-}
-
 // guardExemption returns the kinds of change that a command may make to a frozen account.
-func (k Kind) guardExemption() move.Exemption {
-	switch {
-	case slices.Contains([]Kind{8, 19, 180, 181, 182, 183, 185, 186}, k): // expiry and operator rules, which cover many accounts
+func (p properties) guardExemption() (allowed move.Exemption) {
+	if p&changesFrozen != 0 {
 		return move.AnyChange
-	case slices.Contains([]Kind{9, 15, 18}, k): // actions on mail that is to be forwarded
-		return move.AuditOnly | move.NewMail
-	case slices.Contains([]Kind{76, 77, 99, 100, 110, 202, 274, 294, 300, 360}, k): // views, and abuse by mail that is still being sent
-		return move.AuditOnly
-	case 130 <= k && k <= 139, 270 <= k && k <= 273: // folders
-		return 0
 	}
-	return move.NewMail
+	if p&auditsFrozen != 0 {
+		allowed |= move.AuditOnly
+	}
+	if p&keepsFrozenMail == 0 {
+		allowed |= move.NewMail
+	}
+	return allowed
 }
 
 // keyRecorder is a kv.Tx that lists the keys that are set or deleted through it.
@@ -69,13 +57,13 @@ func (tx *txn) watchMoves() {
 
 // guardMoves returns an error if a command has changed an account that is not open in this cluster. pending holds its
 // writes, including the copies of its audit records.
-func (tx *txn) guardMoves(pending *kv.Overlay, kind Kind) error {
+func (tx *txn) guardMoves(pending *kv.Overlay, props properties) error {
 	if tx.changes == nil {
 		return nil
 	}
 	keys := append(tx.changes.keys, pending.WrittenKeys("")...)
 	slices.Sort(keys)
-	toForward, err := move.Guard(pending, slices.Compact(keys), kind.guardExemption())
+	toForward, err := move.Guard(pending, slices.Compact(keys), props.guardExemption())
 	for _, login := range toForward {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectForward, Login: login})
 	}
@@ -127,26 +115,21 @@ func (tx *txn) checkSenderOpen(c *intake.Message) error {
 	return nil
 }
 
-// EnqueueForwarded is the command that stores a message that the source of a move has forwarded. It ignores the
-// quota. Unless the message is stored, the command fails.
-type EnqueueForwarded struct {
-	Receipt move.Receipt  `cbor:"1,keyasint"`
-	Message EnqueueTraced `cbor:"2,keyasint"`
-}
-
-func (tx *txn) screenedEnqueueForwarded(c EnqueueForwarded, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
-	if err := c.Receipt.Apply(tx.Tx); err != nil {
+// queueForwarded queues a message that the source of a move has forwarded. It ignores the quota, and fails unless the
+// message is stored.
+func (tx *txn) queueForwarded(c *intake.Message, steps storeSteps, body []byte) (spool.EnqueueResult, error) {
+	if err := c.Forwarded.Apply(tx.Tx); err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	tx.allowOverQuota()
-	out, err := tx.screenedEnqueueTraced(c.Message, rules, body)
+	out, err := tx.queueMessage(c, steps, body)
 	switch {
 	case err != nil || out.ID != 0:
 		return out, err
 	case out.Deferral != nil:
 		return out, mail.Fail(mail.Limit, "the destination has deferred the message: "+out.Deferral.String())
 	}
-	return out, mail.Fail(mail.NotFound, fmt.Sprintf("the destination has no account %s", c.Receipt.Login))
+	return out, mail.Fail(mail.NotFound, fmt.Sprintf("the destination has no account %s", c.Forwarded.Login))
 }
 
 // finishDomainBatch is the number of domains that one move.Finish removes.

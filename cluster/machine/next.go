@@ -14,7 +14,7 @@ type Next struct {
 }
 
 func init() {
-	spec := commandSpec{1, ProtocolVersion, noCache, handleWithBody(func(tx *txn, c Next, _ []byte) (None, error) {
+	spec := commandSpec{1, ProtocolVersion, 0, handleWithBody(func(tx *txn, c Next, _ []byte) (None, error) {
 		return None{}, tx.writeAudit(directory.AuditRecord{By: "next", Action: "next", Object: "next/" + c.Text})
 	})}
 	commands[900], kindByType[spec.payloadType] = spec, 900

@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
 
@@ -50,11 +51,10 @@ func newNotice(message spool.Enqueue, description string) (notice, error) {
 
 // enqueue queues the notice, even for accounts that are over quota.
 func (n notice) enqueue(tx *txn, body []byte) (spool.EnqueueResult, error) {
-	tx.allowOverQuota()
-	if n.required {
-		return tx.Enqueue(n.message, body)
+	if len(n.message.Targets) == 0 && !n.required {
+		return spool.EnqueueResult{}, nil
 	}
-	return tx.EnqueueNotice(n.message, body)
+	return tx.storeMessage(&intake.Message{Mail: spool.EnqueueFiltered{Enqueue: n.message}}, stepsBySource[intake.Notice]|ignoreQuota, body)
 }
 
 // PrependToNotice returns a command and its body with the result of headers prepended to the command's notice, which

@@ -11,8 +11,9 @@ import (
 // ProtocolVersion is the newest protocol version that this build supports. A node never proposes a command that
 // requires a higher version than some member supports, because that member would have to stop.
 //
-// Increment it for the first command kind or payload field that the last release does not support. Further
-// additions before the next release share the new version. Describe each version in the list below.
+// It rises by one per release: all changes since the last release share the new version, and data written by a commit
+// between two releases needs no migration. The releases have versions 1 (6bf927dd), 13 (b6beae44) and 22 (d16fd1eb).
+// Describe each version in the list below.
 //
 // The commands that add and remove nodes stay at version 1, so that every member supports them and an outdated node
 // can always be removed.
@@ -57,7 +58,11 @@ import (
 //	    an unreadable body extends a message's queue lifetime;
 //	    accounts move between clusters (account/move)
 //	22  small mirror copies are attached to their message (EnqueueWithCopies) in a compact format (account/mirror)
-const ProtocolVersion = 22 + newer
+//	23  one command stores every new message (intake.Message)
+const ProtocolVersion = 23 + newer
+
+// PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
+const PreviousProtocol = 22
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.

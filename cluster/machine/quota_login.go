@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -12,47 +11,10 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // This file holds logic that spans several state packages, which are independent of each other. It charges messages
 // to the quota of their account, and turns a login event into a trigger for the account's queue.
-
-// EnqueueFiltered is the command that queues a message accepted by the filter and records it in the history.
-type EnqueueFiltered struct {
-	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
-	History history.Arrival       `cbor:"2,keyasint"`
-}
-
-// Unfiltered converts c to a plain spool.Enqueue for nodes at a protocol version without the filter. Quarantined
-// recipients go to the account's queue instead. mapResult converts the result of plain into a result for the
-// targets of c.
-func (c *EnqueueFiltered) Unfiltered() (plain spool.Enqueue, mapResult func(spool.EnqueueResult) spool.EnqueueResult) {
-	plain = c.Message.Enqueue
-	plain.Targets = nil
-	targetIndex := make([]int, len(c.Message.Enqueue.Targets)) // index in plain.Targets for each target of c
-	for i, t := range c.Message.Enqueue.Targets {
-		if t.Queue.IsQuarantine() {
-			t.Queue = spool.AccountQueue(t.Queue.Login())
-		}
-		if targetIndex[i] = slices.IndexFunc(plain.Targets, func(o spool.Target) bool { return o.Queue == t.Queue }); targetIndex[i] >= 0 {
-			plain.Targets[targetIndex[i]].To = append(slices.Clip(plain.Targets[targetIndex[i]].To), t.To...)
-		} else {
-			targetIndex[i] = len(plain.Targets)
-			plain.Targets = append(plain.Targets, t)
-		}
-	}
-	return plain, func(out spool.EnqueueResult) spool.EnqueueResult {
-		results := make([]spool.TargetResult, len(targetIndex))
-		for i := range results {
-			if targetIndex[i] < len(out.Targets) {
-				results[i] = out.Targets[targetIndex[i]]
-			}
-		}
-		out.Targets = results
-		return out
-	}
-}
 
 // charge charges a message to the quota of the account that owns q. It is the spool's Charge callback. The limit is
 // the account's quota as of the current log position. Quarantined mail does not count toward the quota.

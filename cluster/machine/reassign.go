@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -106,7 +107,7 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 	if err != nil || out.ID == 0 {
 		return 0, err
 	}
-	arrival := EnqueueFiltered{Message: a, History: history.Arrival{Decisions: []history.Decision{{Reason: "moved with the domain from another account"}}}}
+	arrival := intake.Message{Mail: a, History: history.Arrival{Decisions: []history.Decision{{Reason: "moved with the domain from another account"}}}}
 	if arrival.History.Headers, err = tx.inheritedHeaders(c.From.Login(), msg.ID); err != nil {
 		return 0, err
 	}

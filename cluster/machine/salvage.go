@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 
 	"bsmtpd/account/auth/credentials"
@@ -139,13 +138,6 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 		return err
 	}
 	return s.holdRenumbered(renumbered)
-}
-
-// storesMail reports whether a command stores a message or a part of one.
-func (c *Command) storesMail() bool {
-	reply := commands[c.kind].replyType
-	return reply == reflect.TypeFor[spool.EnqueueResult]() || reply == reflect.TypeFor[spool.StageResult]() || c.kind == KindOf(folders.Append{}) ||
-		c.kind == KindOf(folders.ImportMessage{}) || c.kind == KindOf(RestoreMail{}) || c.kind == KindOf(records.StageBodies{}) || c.kind == KindOf(records.Store{})
 }
 
 // Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.

@@ -173,7 +173,7 @@ func (s *Salvage) planBodies(index uint64, cmds []Command, replies []Reply, rule
 	shifted = rules.waived
 	for i, reply := range replies {
 		out, enqueued := reply.Value.(spool.EnqueueResult)
-		takesIDs := cmds[i].storesMail() || cmds[i].kind == KindOf(folders.Transfer{})
+		takesIDs := cmds[i].storesMail() || cmds[i].has(copiesMail)
 		shifted = shifted || reply.Err != nil && takesIDs || enqueued && out.ID == 0 && len(out.Targets) > 0
 		if staged, ok := reply.Value.(spool.StageResult); ok && LogIndexOf(staged.Body) == index {
 			started = append(started, seqOf(staged.Body))

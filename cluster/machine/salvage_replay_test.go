@@ -14,6 +14,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 
@@ -119,12 +120,10 @@ func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 
 // The first message is now rejected, so the attached copy is next in line for the staged body's original ID.
 func TestSalvageDoesNotGiveAnAttachedCopyTheIDOfAStagedBody(t *testing.T) {
-	var traced EnqueueTraced
-	traced.Message.Relayed.Message.Enqueue = enqueueFor(outQueue, 1, 0)
-	traced.Message.Copies = []catalog.StagedCopy{{Data: []byte("copy")}}
-	withCopies, data := AttachCopies(traced, []byte("a"))
+	withCopies := intake.Message{Mail: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, MirrorCopies: []catalog.StagedCopy{{Data: []byte("copy")}}}
+	data := withCopies.AttachCopies([]byte("a"))
 	r := salvageLog(t,
-		[]loggedCommand{smallMessage("account/lost", "x"), {spool.Stage{}, "d"}, {Screened[EnqueueWithCopies]{Command: withCopies}, string(slices.Concat(data...))}},
+		[]loggedCommand{smallMessage("account/lost", "x"), {spool.Stage{}, "d"}, {withCopies, string(slices.Concat(data...))}},
 		[]loggedCommand{{enqueueFor(outQueue, 1, mail.NewID(2, 1)), ""}})
 	checkQueue(t, r, outQueue, "a held", "d")
 }

@@ -9,9 +9,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Screened is a command that puts mail into queues, together with the rules that match this mail. It is rejected with
-// rulebook.ErrStale if a rule has been added since. Otherwise the mail, its holds and its mirror copies are stored in
-// one transaction. See doc/design/queue.md.
+// Screened is a command that puts stored mail into other queues, together with the rules that match this mail. It is
+// rejected with rulebook.ErrStale if a rule has been added since. Otherwise the mail, its holds and its mirror copies are
+// stored in one transaction. See doc/design/queue.md.
 type Screened[C any] struct {
 	Command C                  `cbor:"1,keyasint"`
 	Rules   rulebook.Screening `cbor:"2,keyasint,omitzero"`
@@ -40,15 +40,6 @@ type MirroredForward struct {
 	Copies  []catalog.StagedCopy `cbor:"2,keyasint,omitempty"`
 }
 
-// screenedEnqueue stores outbound mail whose domain has become a mailbox domain here.
-func (tx *txn) screenedEnqueue(c spool.Enqueue, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
-	out, err := tx.Enqueue(c, body)
-	if err != nil {
-		return out, err
-	}
-	return out, rules.ApplyHolds(&tx.Txn, acceptedItems(c.Targets, &out))
-}
-
 func (tx *txn) screenedForward(c MirroredForward, rules *rulebook.Screening, _ []byte) (spool.EnqueueResult, error) {
 	out, err := tx.forwardQuarantined(c.Forward)
 	if err != nil {
@@ -56,56 +47,6 @@ func (tx *txn) screenedForward(c MirroredForward, rules *rulebook.Screening, _ [
 	}
 	targets := c.Forward.Release.Targets
 	return out, errors.Join(rules.ApplyHolds(&tx.Txn, acceptedItems(targets, &out)), tx.storeMirrorCopies(catalog.WithMissing(c.Copies, targets), &out))
-}
-
-// screenedResend queues a mirror copy. It inherits the hold of the original message, whose rule may have ended.
-func (tx *txn) screenedResend(c Resend, rules *rulebook.Screening, body []byte) (spool.EnqueueResult, error) {
-	out, err := tx.resend(c, body)
-	if err != nil || out.ID == 0 {
-		return out, err
-	}
-	queued := acceptedItems(c.Message.Enqueue.Targets, &out)
-	hold, err := tx.originalHold(&c.Mark)
-	if err != nil {
-		return out, err
-	}
-	if hold != nil {
-		msg, _, err := spool.Reader{R: tx.Tx}.Message(queued[0].Queue, queued[0].ID)
-		if err != nil {
-			return out, err
-		}
-		if err := errors.Join(tx.HoldEnqueued(&msg, hold), rulebook.Reopen(&tx.Txn, hold)); err != nil {
-			return out, err
-		}
-	}
-	return out, rules.ApplyHolds(&tx.Txn, queued)
-}
-
-// originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.
-func (tx *txn) originalHold(c *catalog.MarkResent) (hold *spool.Hold, err error) {
-	id, err := catalog.Reader{R: tx.Tx}.OriginalID(c.Ref, c.Copy)
-	if err != nil {
-		return nil, err
-	}
-	removed, err := spool.Reader{R: tx.Tx}.TrashByID(id)
-	if err != nil {
-		return nil, err
-	}
-	for _, q := range []spool.QueueName{spool.AccountQueue(c.Ref.Login), spool.MailboxQueue(c.Ref.Login)} {
-		msg, err := tx.queuedMessage(spool.Item{Queue: q, ID: id})
-		if err != nil {
-			return nil, err
-		}
-		for i := range removed {
-			if removed[i].Message.Queue == q && msg.Hold == nil {
-				msg.Hold = removed[i].Message.Hold
-			}
-		}
-		if msg.Hold != nil && rulebook.IsUnheldOrSuspended(hold) {
-			hold = msg.Hold
-		}
-	}
-	return hold, nil
 }
 
 func (tx *txn) screenedRequeue(c spool.Act, rules *rulebook.Screening, _ []byte) (spool.ActResult, error) {

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -22,11 +23,11 @@ const (
 func (f *fixture) enqueueTraced(q spool.QueueName, c spool.Copy, received spool.Received) mail.ID {
 	f.t.Helper()
 	c.Expires, c.QuarantineLimit = f.at.Add(time.Hour), 1<<20
-	traced := EnqueueTraced{Headers: history.Headers{MessageID: "<1@x>"}, Received: received}
-	traced.Message.Relayed.Message = spool.EnqueueFiltered{Copies: []spool.Copy{c}, Enqueue: spool.Enqueue{
+	traced := intake.Message{History: history.Arrival{Headers: history.Headers{MessageID: "<1@x>"}}}
+	traced.Mail = spool.EnqueueFiltered{Received: received, Copies: []spool.Copy{c}, Enqueue: spool.Enqueue{
 		Envelope: mail.Envelope{From: "s@world.example"}, Size: int64(len(tracedBody)),
 		Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: recipientFor(q)}}}}}}
-	command := cmd(Screened[EnqueueTraced]{Command: traced})
+	command := cmd(traced)
 	command.data = []byte(tracedBody)
 	return f.do(command).(spool.EnqueueResult).ID
 }
@@ -56,17 +57,15 @@ func TestAttachedCopiesMustMatchTheData(t *testing.T) {
 		copies []catalog.StagedCopy
 		sizes  []int
 	}{
-		"no size":       {make([]catalog.StagedCopy, 1), nil},
+		"too few sizes": {make([]catalog.StagedCopy, 2), []int{9}},
 		"negative size": {make([]catalog.StagedCopy, 1), []int{-1}},
 		"missing data":  {make([]catalog.StagedCopy, 2), []int{6, 6}},
 		"short body":    {make([]catalog.StagedCopy, 1), []int{10}},
 		"also staged":   {[]catalog.StagedCopy{{Body: 7}}, []int{9}},
 		"too many":      {make([]catalog.StagedCopy, 9), slices.Repeat([]int{1}, 9)},
 	} {
-		f, payload := newFixture(t), EnqueueWithCopies{Sizes: c.sizes}
-		payload.Message.Message = EnqueueMirrored{Copies: c.copies}
-		payload.Message.Message.Relayed.Message.Enqueue = enqueueFor(outQueue, 1, 0)
-		command := cmd(Screened[EnqueueWithCopies]{Command: payload})
+		f := newFixture(t)
+		command := cmd(intake.Message{Mail: spool.EnqueueFiltered{Enqueue: enqueueFor(outQueue, 1, 0)}, MirrorCopies: c.copies, AttachedSizes: c.sizes})
 		command.data = make([]byte, 10)
 		if replies, _ := f.apply(f.next, entryOf(f.at, command)); mail.KindOf(replies[0][0].Err) != mail.Invalid {
 			t.Errorf("%s: %+v", name, replies[0][0])

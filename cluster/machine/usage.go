@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/spool"
 )
 
 // AddsAccountOrMail reports whether a log entry has a command that can create an account or carries message data.
@@ -12,6 +11,6 @@ import (
 func AddsAccountOrMail(entry []byte) bool {
 	_, cmds, err := decodeEntry(entry)
 	return err != nil || slices.ContainsFunc(cmds, func(c Command) bool {
-		return len(c.data) > 0 || c.kind == KindOf(directory.PutAccounts{}) || c.kind == KindOf(spool.Enqueue{})
+		return len(c.data) > 0 || c.kind == KindOf(directory.PutAccounts{}) || c.has(newMail)
 	})
 }

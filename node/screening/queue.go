@@ -34,10 +34,7 @@ func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Read
 	if m.Rules, err = q.rules.CheckMessage(ctx, m.Mail, m.History, body); err != nil {
 		return result, err
 	}
-	if !q.cluster.SupportsTracing() { // an older build could not decode a mirror copy that has this field
-		m.Mail.Received = spool.Received{}
-	}
-	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body, m.Forwarded == nil) // machine.EnqueueForwarded has no attached copies
+	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body, m.Forwarded == nil) // the previous release attaches none to forwarded mail
 	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 {             // copying does not count against the timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), deadline.Sub(start))

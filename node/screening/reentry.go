@@ -10,19 +10,19 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
 )
 
 // The paths by which accepted mail enters a deliverable queue again. Each is matched against the rules, and proposed as
-// one machine.Screened command. Below protocol version 14 each uses the older command, to which rules do not apply.
+// one command.
 
 // Act implements api.Node.
 func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
-	if c.Action != spool.ActRequeue || !q.cluster.SupportsScreening() {
+	if c.Action != spool.ActRequeue {
 		return q.cluster.Act(ctx, c)
 	}
 	return q.cluster.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
@@ -50,9 +50,6 @@ const (
 
 // ReleaseQuarantine implements api.Node.
 func (q *Queue) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
-	if !q.cluster.SupportsScreening() {
-		return q.releaseLegacy(ctx, c)
-	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
 		c.Items = nextReleaseBatch(rest)
 		var result spool.ActResult
@@ -119,28 +116,8 @@ func releasedCopies(item *spool.ReleaseItem) []spool.Copy {
 	return slices.Repeat([]spool.Copy{{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}}, len(item.Targets))
 }
 
-func (q *Queue) releaseLegacy(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
-	commitCopies := make([]func(mail.ID) bool, len(c.Items))
-	for i, item := range c.Items {
-		commitCopies[i] = q.mirror().StageForLegacyRelease(ctx, item.Item, item.Targets, releasedCopies(&item))
-	}
-	result, err := q.cluster.ReleaseQuarantine(ctx, c)
-	for i, item := range c.Items {
-		if !commitCopies[i](item.Item.ID) { // without a leader each would wait for one
-			break
-		}
-	}
-	return result, err
-}
-
 // ForwardQuarantined implements api.Node.
 func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
-	if !q.cluster.SupportsScreening() {
-		commitCopies := q.mirror().StageForLegacyRelease(ctx, c.Item, c.Targets, c.Copies)
-		result, err := q.cluster.ForwardQuarantined(ctx, c, h)
-		commitCopies(result.ID)
-		return result, err
-	}
 	msg, err := q.quarantinedMessage(c.Item)
 	if err != nil {
 		return spool.EnqueueResult{}, err
@@ -167,13 +144,6 @@ func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantin
 
 // Resend implements mirror.Cluster.
 func (q *Queue) Resend(ctx context.Context, mark catalog.MarkResent, enqueue spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
-	if !q.cluster.SupportsScreening() {
-		return q.cluster.Resend(ctx, mark, enqueue, body)
-	}
-	header, body, err := peekHeader(body)
-	if err != nil {
-		return spool.EnqueueResult{}, err
-	}
 	original, err := q.cluster.Mirrors().OriginalID(mark.Ref, mark.Copy)
 	if err != nil {
 		return spool.EnqueueResult{}, err
@@ -182,21 +152,25 @@ func (q *Queue) Resend(ctx context.Context, mark catalog.MarkResent, enqueue spo
 	if attempts, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, mark.Ref.Login); len(attempts) > 0 { // else the client is no longer known
 		arrival.Client, arrival.Helo = attempts[0].Client, attempts[0].Helo
 	}
-	return q.cluster.ScreenedResend(ctx, machine.Resend{Mark: mark, Message: enqueue}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(enqueue, arrival, header) })
+	return q.storeAccepted(ctx, intake.Message{Source: intake.Mirror, Mail: enqueue, Resent: &mark}, arrival, body)
 }
 
 // Enqueue implements session.Mailboxes.
 func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
-	if !q.cluster.SupportsScreening() {
-		return q.cluster.Enqueue(ctx, c, body)
-	}
+	return q.storeAccepted(ctx, intake.Message{Source: intake.Rerouted, Mail: spool.EnqueueFiltered{Enqueue: c}}, history.Arrival{}, body)
+}
+
+// storeAccepted stores mail that was accepted before as a new message. arrival describes its original client.
+func (q *Queue) storeAccepted(ctx context.Context, m intake.Message, arrival history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 	header, body, err := peekHeader(body)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	return q.cluster.ScreenedEnqueue(ctx, c, body, func() (rulebook.Screening, error) {
-		return q.rules.ScreenAccepted(spool.EnqueueFiltered{Enqueue: c}, history.Arrival{}, header)
-	})
+	screen := func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(m.Mail, arrival, header) }
+	if m.Rules, err = screen(); err != nil {
+		return spool.EnqueueResult{}, err
+	}
+	return q.cluster.StoreMessage(ctx, m, body, screen)
 }
 
 // peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 )
 
 // proposal is a command to append to the log, with any message data that accompanies it.
@@ -36,4 +37,18 @@ func encodeEntry(at mail.Time, commands ...proposal) []byte {
 		}
 	}
 	return b
+}
+
+// messageProposal returns the command for a new message, sometimes in the format of the previous release.
+func (e *environment) messageProposal(m intake.Message, data []byte) proposal {
+	return proposal{machine.MessageCommand(m, pick(e.rng, machine.ProtocolVersion, machine.ProtocolVersion, machine.PreviousProtocol)), data}
+}
+
+// modeled returns the proposal as the model takes it. The model predicts both formats of a new message with the code
+// for that of the previous release, which also checks that they have the same effect.
+func (p proposal) modeled() proposal {
+	if m, ok := p.payload.(intake.Message); ok {
+		p.payload = machine.MessageCommand(m, machine.PreviousProtocol)
+	}
+	return p
 }

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
 
@@ -114,7 +115,7 @@ func (g *ruleGenerator) mirrorCommand() proposal {
 		id := pick(g.rng, copies...)
 		a, body := g.mirroredMessage()
 		c := machine.Resend{Message: a, Mark: catalog.MarkResent{Ref: state.ref, Domain: domain, JobID: state.jobID, Copy: catalog.CopyID{At: mirrors.copies[id].at, Body: id}, ResendCount: mirrors.copies[id].resendCount}}
-		return proposal{pick[any](g.rng, c, machine.Screened[machine.Resend]{Command: c, Rules: g.screening()}), body}
+		return pick(g.rng, proposal{c, body}, g.messageProposal(intake.Message{Source: intake.Mirror, Mail: a, Resent: &c.Mark, Rules: g.screening()}, body))
 	case len(g.spool.staged) == 0 && n < 19:
 		return proposal{spool.Stage{}, []byte("nobody can read this")}
 	}

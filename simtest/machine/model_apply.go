@@ -31,6 +31,7 @@ import (
 func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	m.spool.grace.update(m.spool)
 	defer m.mailbox.syncEntries()
+	p = p.modeled()
 	switch c := p.payload.(type) {
 	case spool.Enqueue:
 		m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c}, p.body, r)

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/move/transfer"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
 
@@ -101,9 +102,10 @@ func runMoves() []*moveSide {
 
 	message := movedMessage("mailbox/anna")
 	item := spool.Item{Queue: "mailbox/anna", ID: src.submit(message, []byte(movedText)).(spool.EnqueueResult).ID}
-	forwarded := machine.EnqueueForwarded{Receipt: move.Receipt{Ref: ref, Key: move.MessageKey{Queue: item.Queue, ID: item.ID}}}
-	forwarded.Message.Message.Relayed.Message.Enqueue = message
-	dst.submit(machine.Screened[machine.EnqueueForwarded]{Command: forwarded}, []byte(movedText))
+	forwarded := intake.Message{Mail: spool.EnqueueFiltered{Enqueue: message}, Forwarded: &move.Receipt{Ref: ref, Key: move.MessageKey{Queue: item.Queue, ID: item.ID}}}
+	dst.submit(machine.MessageCommand(forwarded, machine.PreviousProtocol), []byte(movedText))
+	forwarded.Forwarded.Key.ID++
+	dst.submit(forwarded, []byte(movedText))
 	src.do(move.Report{Ref: ref, Forwarded: &item}, move.End{Ref: ref, By: "op"}, move.DeleteCopy{Ref: ref}, move.Finish{Ref: ref})
 	dst.do(move.Revoke{Ref: ref})
 

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
 
@@ -38,7 +39,7 @@ func (g *relayGenerator) enqueueCommand(a spool.EnqueueFiltered, body []byte) pr
 	if g.rng.IntN(4) == 0 {
 		return g.pickupCommand(c, body)
 	}
-	return proposal{c, body}
+	return g.messageProposal(intake.Message{Source: intake.Report, Mail: a, Submission: c.Submission}, body)
 }
 
 // miscCommand generates a command from one of the smaller generators, most of which concern outbound mail.

@@ -3,6 +3,7 @@ package machine
 import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 )
 
@@ -10,8 +11,7 @@ import (
 func (g *ruleGenerator) requeue() proposal {
 	c, body := g.spoolGen.newEnqueue()
 	c.Targets, c.SettlesDSN = c.Targets[:1], nil
-	command := machine.Requeue{Message: machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}}}
-	return proposal{machine.Screened[machine.Requeue]{Command: command, Rules: g.screening()}, body}
+	return g.messageProposal(intake.Message{Source: intake.Recovered, Mail: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}, Rules: g.screening()}, body)
 }
 
 // requeueRecovered stores the message regardless of the quota, if its account exists.

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -46,25 +47,26 @@ func (g *ruleGenerator) screenedCommand() proposal {
 	case 0:
 		a, body := g.mirroredMessage()
 		a.Enqueue.Targets[0].To[0].Address = "info@anna.example"
-		c := machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}
-		if g.rng.IntN(2) == 0 {
-			traced := machine.EnqueueTraced{Message: c, Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}
-			if traced.AllOrNone = g.rng.IntN(2) == 0; traced.AllOrNone {
-				e := &traced.Message.Relayed.Message.Enqueue
-				e.Targets = append(e.Targets, spool.Target{Queue: spool.AccountQueue(pick(g.rng, logins[1:]...)), To: []mail.Recipient{{Address: "info@example.com"}}})
-			}
-			if len(copies) > 0 && g.rng.IntN(3) > 0 {
-				copies[0].Body, copies[0].Data = 0, bytes.Repeat([]byte("nobody can read this"), 20)
-				withCopies, data := machine.AttachCopies(traced, body)
-				return proposal{machine.Screened[machine.EnqueueWithCopies]{Command: withCopies, Rules: g.screening()}, slices.Concat(data...)}
-			}
-			return proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}, body}
+		if g.rng.IntN(4) == 0 {
+			c := machine.EnqueueMirrored{Relayed: machine.EnqueueRelayed{Message: a}, Copies: copies}
+			traced := machine.EnqueueTraced{Message: c, Headers: history.Headers{MessageID: tracedMessageID}}
+			return proposal{pick[any](g.rng, machine.Screened[machine.EnqueueMirrored]{Command: c, Rules: g.screening()},
+				machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: g.screening()}), body}
 		}
-		return proposal{machine.Screened[machine.EnqueueMirrored]{Command: c, Rules: g.screening()}, body}
+		m := intake.Message{Mail: a, History: history.Arrival{Headers: history.Headers{MessageID: tracedMessageID, Subject: "Offer"}}, Rules: g.screening(), MirrorCopies: copies}
+		if m.Mail.AllOrNone = g.rng.IntN(2) == 0; m.Mail.AllOrNone {
+			e := &m.Mail.Enqueue
+			e.Targets = append(e.Targets, spool.Target{Queue: spool.AccountQueue(pick(g.rng, logins[1:]...)), To: []mail.Recipient{{Address: "info@example.com"}}})
+		}
+		if len(copies) > 0 && g.rng.IntN(3) > 0 {
+			copies[0].Body, copies[0].Data = 0, bytes.Repeat([]byte("nobody can read this"), 20)
+		}
+		data := slices.Concat(m.AttachCopies(body)...)
+		return g.messageProposal(m, data)
 	case 1:
 		a, body := g.mirroredMessage()
 		a.Enqueue.Targets[0].Queue = spool.MailboxQueue("anna")
-		return proposal{machine.Screened[spool.Enqueue]{Command: a.Enqueue, Rules: g.screening()}, body}
+		return g.messageProposal(intake.Message{Source: intake.Rerouted, Mail: spool.EnqueueFiltered{Enqueue: a.Enqueue}, Rules: g.screening()}, body)
 	case 2:
 		c := machine.MirroredRelease{Release: g.spoolGen.releaseQuarantine().payload.(spool.ReleaseQuarantine), Copies: copies}
 		return proposal{payload: machine.Screened[machine.MirroredRelease]{Command: c, Rules: g.screening()}}
@@ -94,9 +96,12 @@ func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply
 	switch c := p.payload.(type) {
 	case machine.Screened[machine.EnqueueWithCopies]:
 		traced := c.Command.Message
-		traced.Message.Copies = slices.Clone(traced.Message.Copies)
-		traced.Message.Copies[0].Body = stored.ID - 1 // the copy takes its ID first
-		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: c.Rules}, p.body[:len(p.body)-c.Command.Sizes[0]]}, r)
+		if sizes := c.Command.Sizes; len(sizes) > 0 && sizes[0] > 0 {
+			traced.Message.Copies = slices.Clone(traced.Message.Copies)
+			traced.Message.Copies[0].Body = stored.ID - 1 // the copy takes its ID first
+			p.body = p.body[:len(p.body)-sizes[0]]
+		}
+		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueTraced]{Command: traced, Rules: c.Rules}, p.body}, r)
 	case machine.Screened[machine.EnqueueTraced]:
 		c.Command.Message.Relayed.Message.AllOrNone = c.Command.AllOrNone
 		return m.applyScreened(index, proposal{machine.Screened[machine.EnqueueMirrored]{Command: c.Command.Message, Rules: c.Rules}, p.body}, r)

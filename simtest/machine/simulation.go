@@ -184,14 +184,15 @@ func (sim *simulation) appendEntry(e []byte, commands []proposal) {
 // acknowledge records the copies whose acceptance has been confirmed to their senders.
 func (sim *simulation) acknowledge(commands []proposal, replies []machine.Reply) {
 	for i, r := range replies {
-		c, ok := commands[i].payload.(spool.Enqueue)
-		if a, isFiltered := commands[i].payload.(machine.EnqueueFiltered); isFiltered {
+		payload := commands[i].modeled().payload
+		c, ok := payload.(spool.Enqueue)
+		if a, isFiltered := payload.(machine.EnqueueFiltered); isFiltered {
 			c, ok = a.Message.Enqueue, true
 		}
-		if a, isRelayed := commands[i].payload.(machine.EnqueueRelayed); isRelayed {
+		if a, isRelayed := payload.(machine.EnqueueRelayed); isRelayed {
 			c, ok = a.Message.Enqueue, true
 		}
-		if a, isPickup := commands[i].payload.(machine.EnqueuePickup); isPickup {
+		if a, isPickup := payload.(machine.EnqueuePickup); isPickup {
 			c, ok = a.Relayed.Message.Enqueue, true
 		}
 		out, isResult := r.Value.(spool.EnqueueResult)

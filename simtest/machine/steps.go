@@ -13,6 +13,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -244,7 +245,7 @@ func (g *spoolGenerator) plainMessage() proposal {
 	if g.isUpgraded() && c.SettlesDSN == nil {
 		return g.relayGen.enqueueCommand(spool.EnqueueFiltered{Enqueue: c}, body)
 	}
-	return proposal{c, body}
+	return g.messageProposal(intake.Message{Source: intake.Notice, Mail: spool.EnqueueFiltered{Enqueue: c}}, body)
 }
 
 // newEnqueue generates an Enqueue and its body: ordinary mail, the notification for a pending DSN, or an invalid

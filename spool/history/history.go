@@ -153,7 +153,7 @@ type Arrival struct {
 
 	Submitter mail.Login `cbor:"-"` // the sending customer, for the operator rules on the receiving node
 
-	Headers Headers `cbor:"-"` // logged by machine.EnqueueTraced
+	Headers Headers `cbor:"5,keyasint,omitzero"`
 }
 
 // Forward records that an account forwarded the mail for the recipient From.

@@ -120,16 +120,6 @@ func (c RecordRefusals) MinProtocol() int {
 	return 4
 }
 
-// InboundOnly returns a copy of c without its outbound attempts.
-func (c RecordRefusals) InboundOnly() (out RecordRefusals) {
-	for _, a := range c.Attempts {
-		if !a.Outbound {
-			out.Attempts = append(out.Attempts, a)
-		}
-	}
-	return out
-}
-
 // Check returns an error if c exceeds a limit or contains an invalid attempt.
 func (c *RecordRefusals) Check() error {
 	if len(c.Attempts) > MaxAttempts {

@@ -77,7 +77,7 @@ type StagedCopy struct {
 	MaxBytes  int64         `cbor:"8,keyasint"` // limit on the total size of the mirror's copies
 
 	// Data is the encrypted body of an attached copy. It is not encoded with this struct, but follows the message in
-	// the data of machine.EnqueueWithCopies. That command writes it to a new Body before it calls Apply.
+	// the data of intake.Message. That command writes it to a new Body before it calls Apply.
 	Data []byte `cbor:"-"`
 }
 
@@ -100,8 +100,8 @@ func WithMissing(copies []StagedCopy, targets []spool.Target) []StagedCopy {
 	return copies
 }
 
-// StoreCopies is the command that stores the copies of an already queued message. It is proposed only below
-// protocol version 14.
+// StoreCopies is the command that stores the copies of an already queued message. It is kept for the replay of
+// logs from before protocol version 14.
 type StoreCopies struct {
 	MessageID mail.ID      `cbor:"1,keyasint"`
 	Copies    []StagedCopy `cbor:"2,keyasint"`

@@ -24,6 +24,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -107,7 +108,7 @@ func (c *cluster) receive(q spool.QueueName, body string) spool.Item {
 	c.t.Helper()
 	m := spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: "X-Verdict: 1\r\n", Expires: now().Add(30 * 24 * time.Hour), QuarantineLimit: 1 << 20}},
 		Enqueue: spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}}
-	return spool.Item{Queue: q, ID: c.do(machine.EnqueueFiltered{Message: m}, []byte(body)...).(spool.EnqueueResult).ID}
+	return spool.Item{Queue: q, ID: c.do(intake.Message{Mail: m}, []byte(body)...).(spool.EnqueueResult).ID}
 }
 
 // wantMail waits for a retry, and checks the bodies and queues of the account's mail in order of arrival.
@@ -189,8 +190,7 @@ func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader,
 			if f.refusing.Load() {
 				return spool.EnqueueResult{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
 			}
-			c := machine.Screened[machine.EnqueueForwarded]{Command: machine.EnqueueForwarded{Receipt: *r}}
-			c.Command.Message.Message.Relayed = machine.EnqueueRelayed{Message: m, History: a}
+			c := intake.Message{Mail: m, History: a, Forwarded: r}
 			data, _ := io.ReadAll(body)
 			reply, err := dst.apply(c, data)
 			out, _ := reply.(spool.EnqueueResult)

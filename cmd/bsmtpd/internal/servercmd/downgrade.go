@@ -18,7 +18,8 @@ func clusterDowngrade(a *cli.App) *cobra.Command {
 		Use:   "downgrade",
 		Short: "Prepare the cluster for a downgrade to protocol version 1",
 		Long: `Prepare all nodes for a downgrade to the release that predates the spam filter (protocol
-version 1). Mail flow continues. Disable all mirrors first (see "bsmtpd mirror").
+version 1). Delivery continues, but each node defers new mail until it runs the older
+build. Disable all mirrors first (see "bsmtpd mirror").
 
 The cluster stops using newer features and converts its data to the older format. Bounced
 and quarantined messages move to the trash, where they can be restored until they expire
@@ -46,7 +47,7 @@ restored.`,
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(d, `the cluster is ready to downgrade; on each node in turn, stop the server, run "bsmtpd spool downgrade", install the older build and start it`)
+			return a.PrintResult(d, `the cluster is ready to downgrade, and defers new mail meanwhile; on each node in turn, stop the server, run "bsmtpd spool downgrade", install the older build and start it`)
 		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
