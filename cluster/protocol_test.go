@@ -118,26 +118,28 @@ func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
 // The record of a sole member has the version of the build that ran before. The node must update it before it is ready,
 // even if it no longer has a cluster port.
 func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
-	for _, withPort := range []bool{true, false} {
-		tc := newTestCluster(t, 1, nil)
-		l := tc.leader()
-		tc.waitInitialized(l)
-		if _, err := l.Downgrade(t.Context(), "op"); err != nil {
-			t.Fatal(err)
-		}
-		if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "cluster downgrade") {
-			t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
-		}
-		tc.kill(l)
-		if !withPort {
-			l.address = ""
-		}
-		n := tc.boot(l)
-		if err := n.WaitReady(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := storeOutbound(t, n.Node, intake.Client, 100); err != nil {
-			t.Errorf("cluster port: %v: %v", withPort, err)
-		}
+	for name, withPort := range map[string]bool{"with a cluster port": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			tc := newTestCluster(t, 1, nil)
+			l := tc.leader()
+			tc.waitInitialized(l)
+			if _, err := l.Downgrade(t.Context(), "op"); err != nil {
+				t.Fatal(err)
+			}
+			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "cluster downgrade") {
+				t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
+			}
+			tc.kill(l)
+			if !withPort {
+				l.address = ""
+			}
+			n := tc.boot(l)
+			if err := n.WaitReady(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := storeOutbound(t, n.Node, intake.Client, 100); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }
