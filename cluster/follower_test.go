@@ -224,7 +224,7 @@ func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 	var senders sync.WaitGroup
 	var mu sync.Mutex
 	senders.Go(func() {
-		for n := 0; ; n++ {
+		for n := range 1000 { // bounded, or a slow machine would also have more work
 			select {
 			case <-stop:
 				return

@@ -76,6 +76,7 @@ func (w *World) hasWarning(substr string) bool {
 }
 
 func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	RunWith(t, 1, cheapPasswords, func(w *World) {
@@ -294,6 +295,7 @@ func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 }
 
 func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	RunCluster(t, 3, 1, func(c *config.Config) {

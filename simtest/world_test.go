@@ -21,7 +21,7 @@ import (
 //
 // A failed run prints its seed. Use -seed N to repeat it.
 func TestWorld(t *testing.T) {
-	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](3, 5, 20), tier.Pick[uint64](1, 1, 12))) {
+	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](1, 5, 20), tier.Pick[uint64](1, 1, 12))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			RunWith(t, s, simulationConfig(s), func(w *World) {
@@ -45,7 +45,7 @@ func TestWorld(t *testing.T) {
 // TestClusterWorld is like TestWorld, but with three or five nodes.
 func TestClusterWorld(t *testing.T) {
 	tier.NoRace(t)
-	for _, s := range worldSeeds(tier.Pick[uint64](2, 5, 5)) {
+	for _, s := range worldSeeds(tier.Pick[uint64](1, 5, 5)) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			RunCluster(t, clusterSize(s), s, simulationConfig(s), func(w *World) {

@@ -93,7 +93,7 @@ prepare() (
 		unset CGO_ENABLED
 	fi
 	section "building the program"
-	GOGC=$gc make -s build BIN="$BSMTPD_TEST_PROGRAM" && return
+	GOGC=$gc make -s build BIN="$BSMTPD_TEST_PROGRAM" BUILD_FLAGS=-ldflags=-w && return
 	echo "failed building the program" >>"$steps"
 	return 1
 )
