@@ -144,6 +144,9 @@ func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error
 
 // SendLoginLink queues a message with a portal login link.
 func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
+	if !n.allSupport(c) {
+		c.Start = c.Start.WithoutCredential()
+	}
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 

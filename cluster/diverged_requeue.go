@@ -134,7 +134,7 @@ func (n *recovery) run() {
 		dirs = slices.Clone(dirs)
 		for i, s := range dirs {
 			due := s.lastPass.IsZero() || s.directoryVersion != n.DirectoryVersion() || time.Since(s.lastPass) >= recoveryRetry
-			if s.isComplete() || !due || n.Leader() == "" || n.Barrier(n.ctx) != nil {
+			if s.isComplete() || !due || n.Leader() == "" || n.CheckIntake() != nil || n.Barrier(n.ctx) != nil {
 				continue
 			}
 			next := &divergedState{dir: s.dir, reason: s.reason, manual: s.manual, directoryVersion: n.DirectoryVersion()}

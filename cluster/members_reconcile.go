@@ -32,6 +32,7 @@ const (
 // member records. On every node, it keeps the node's own member record and certificate up to date.
 type membershipReconciler struct {
 	*proposer
+	caughtUp          atomic.Bool   // set by WaitReady
 	protocolPublished atomic.Bool   // the member record has shown this build's protocol version since startup
 	nextCert          *pki.Identity // latest result of signNextCert, or nil
 	recordedCert      *pki.Identity // latest certificate that recordReplacedCert has recorded
@@ -137,7 +138,7 @@ func (n *membershipReconciler) publishSelf(ctx context.Context) error {
 	switch {
 	case !ok || view.fromPeerList:
 	case m.Protocol == self.Protocol:
-		n.protocolPublished.Store(true)
+		n.protocolPublished.Store(n.caughtUp.Load()) // an outdated record may precede a downgrade that this start cancels
 	case n.protocolPublished.Load(): // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}

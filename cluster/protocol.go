@@ -112,12 +112,15 @@ func (n *store) checkSupport(payload any) error {
 
 // oldMembersWarning names the members because of which this node defers new mail, or returns "" if there are none.
 func (n *store) oldMembersWarning() string {
-	if protocol, _, _ := n.recordedProtocol(); protocol >= machine.PreviousProtocol {
+	if protocol, _ := n.CommonProtocol(); protocol >= machine.PreviousProtocol {
 		return ""
 	}
 	members, _ := n.Membership().Members()
+	if len(members) == 0 {
+		return fmt.Sprintf(wire.OldMembers+"%d or unknown; wait until this node has caught up, or replace it if its member records are damaged", machine.PreviousProtocol)
+	}
 	var names []string
-	advice := "upgrade each of them, or remove it if it is permanently down"
+	advice := "upgrade and restart each of them, or remove it if it is permanently down"
 	for _, m := range members {
 		if m.Protocol >= machine.PreviousProtocol {
 			continue

@@ -92,7 +92,7 @@ func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
 				}
 			}
 		}
-		if got, want := strings.Join(l.Warnings(), "\n"), fmt.Sprintf("n9 (version %d); upgrade", protocol); !strings.Contains(got, want) {
+		if got, want := strings.Join(l.Warnings(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
 			t.Errorf("the warnings lack %q: %s", want, got)
 		}
 
@@ -142,4 +142,34 @@ func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A node that missed a downgrade sees its own version in its outdated record. Its start must still cancel the downgrade.
+func TestAStartCancelsADowngradeThatTheNodeHasNotAppliedYet(t *testing.T) {
+	tc := newTestCluster(t, 3, nil)
+	tc.waitConverged()
+	l, late := tc.leader(), tc.followers()[0]
+	tc.eventually("the records are flushed", func() error {
+		if m, ok := late.view.Load().byName[late.name]; !ok || m.Protocol != machine.ProtocolVersion {
+			return errors.New("no record yet")
+		}
+		return late.db.Flush()
+	})
+	tc.kill(late)
+	n := tc.boot(late)
+	if err := n.publishSelf(t.Context()); err != nil { // as reconcileLoop does before the node is ready
+		t.Fatal(err)
+	}
+	if _, err := propose[machine.DowngradeResult](t.Context(), &l.proposer, machine.Downgrade{Limit: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	tc.eventually("the node has published its version", func() error {
+		if m := n.view.Load().byName[n.name]; m.Protocol != machine.ProtocolVersion {
+			return fmt.Errorf("its record has version %d", m.Protocol)
+		}
+		return nil
+	})
 }

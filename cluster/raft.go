@@ -137,9 +137,10 @@ func (n *Node) WaitReady(ctx context.Context) error {
 			return err
 		}
 	}
+	n.caughtUp.Store(true)
 	if !n.opts.standalone { // the version in its record decides whether the node accepts mail
-		if err := n.publishSelf(ctx); err != nil {
-			n.log.Warn("cannot publish this node's address and version", "error", err)
+		if err := n.publishSelf(ctx); err != nil && n.link == nil { // otherwise reconcileLoop retries
+			return fmt.Errorf("record this node's protocol version: %w", err)
 		}
 	}
 	if !n.IsLeader() {

@@ -213,7 +213,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
-		LoginRetired: cl.Directory().LoginRetired,
+		LoginRetired: cl.Directory().LoginRetired, Admit: cl.CheckIntake,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})

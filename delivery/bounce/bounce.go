@@ -122,6 +122,9 @@ type Deps struct {
 	Advice    func(host string, reply mail.Reply) string
 	Clustered bool // if set, no DSN is sent before SetLeader(true)
 
+	// Admit returns an error while Queue defers all mail. Pending DSNs are then left alone. It may be nil.
+	Admit func() error
+
 	RemoteBodies RemoteBodies // nil if all bodies are local
 
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
@@ -212,6 +215,12 @@ func (s *Service) Wake() {
 func (s *Service) Run(ctx context.Context) error {
 	backoff := minRetryDelay
 	for ctx.Err() == nil {
+		if s.deps.Admit != nil && s.deps.Admit() != nil { // a scan would apply the rate limit without sending anything
+			if host.Sleep(ctx, minRetryDelay) != nil {
+				return nil
+			}
+			continue
+		}
 		wait := pollInterval
 		unsent, coalescing := s.scan(ctx)
 		switch {

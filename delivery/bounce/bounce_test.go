@@ -60,8 +60,15 @@ func newFixture(t *testing.T) *fixture {
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
 	f.server = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:  host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
-		Spool: f, Queue: f, Resolver: f, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
+		Spool: f, Queue: f, Resolver: f, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
 	return f
+}
+
+// admit fails while enqueueErr has an error for "*", which stands for all mail.
+func (f *fixture) admit() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.enqueueErr["*"]
 }
 
 // AddPending adds a pending DSN for a sender and wakes the server.

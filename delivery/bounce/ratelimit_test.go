@@ -166,6 +166,33 @@ func TestFailedSendDoesNotCountTowardLimit(t *testing.T) {
 	})
 }
 
+func TestNoDSNIsDiscardedWhileMailIsDeferred(t *testing.T) {
+	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
+		synctest.Wait()
+		f.mu.Lock()
+		f.enqueueErr["*"] = mail.Fail(mail.Unavailable, "system maintenance in progress")
+		f.enqueueErr["els@example.org"] = f.enqueueErr["*"]
+		f.mu.Unlock()
+		for id := range 3 {
+			f.addFailure(id+1, "els@example.org", "jansen")
+			f.mu.Lock()
+			f.pending[id].To[0].Action = spool.NotifyDelayed
+			f.mu.Unlock()
+		}
+		time.Sleep(time.Hour)
+		if n := f.NumPending(); n != 3 {
+			t.Errorf("%d of 3 DSNs are pending", n)
+		}
+		f.mu.Lock()
+		clear(f.enqueueErr)
+		f.mu.Unlock()
+		time.Sleep(time.Minute)
+		if len(f.sentTo("els@example.org")) == 0 {
+			t.Error("no DSN was sent afterward")
+		}
+	})
+}
+
 func TestOperatorReasonIsRedacted(t *testing.T) {
 	dsn := pendingDSN(func(dsn *spool.PendingDSN) {
 		dsn.To = dsn.To[:1]

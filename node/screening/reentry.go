@@ -50,6 +50,9 @@ const (
 
 // ReleaseQuarantine implements api.Node.
 func (q *Queue) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
+	if err := q.cluster.CheckIntake(); err != nil { // its mirror copies could not be staged
+		return total, err
+	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
 		c.Items = nextReleaseBatch(rest)
 		var result spool.ActResult
@@ -118,6 +121,9 @@ func releasedCopies(item *spool.ReleaseItem) []spool.Copy {
 
 // ForwardQuarantined implements api.Node.
 func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
+	if err := q.cluster.CheckIntake(); err != nil {
+		return spool.EnqueueResult{}, err
+	}
 	msg, err := q.quarantinedMessage(c.Item)
 	if err != nil {
 		return spool.EnqueueResult{}, err
