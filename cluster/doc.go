@@ -6,6 +6,7 @@
 // Code that needs no Node is in a sub-package:
 //
 //	machine          the state machine: applies commands identically on every replica
+//	schema           the list of record kinds that the state packages declare
 //	traffic          per-minute message counts for the last day
 //
 //	consensus/       the Raft log, its transport and snapshots

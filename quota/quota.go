@@ -18,8 +18,6 @@ type Usage struct {
 	Messages int64 `cbor:"2,keyasint,omitempty"`
 }
 
-const usagePrefix = "u/"
-
 func usageKey(login mail.Login) []byte { return append([]byte(usagePrefix), login...) }
 
 // Get returns an account's usage. An empty account has no record, and zero usage.

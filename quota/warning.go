@@ -38,14 +38,10 @@ func hasReached(used, limit, percent int64) bool {
 
 // Warning records an account's current threshold, and when it last changed because of a warning or because space
 // was freed.
-//
-//	uw/<login>  Warning
 type Warning struct {
 	Threshold int       `cbor:"1,keyasint"`
 	At        mail.Time `cbor:"2,keyasint"`
 }
-
-const warningPrefix = "uw/"
 
 func warningKey(login mail.Login) []byte { return append([]byte(warningPrefix), login...) }
 

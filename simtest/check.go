@@ -42,6 +42,7 @@ func (ck *checker) Check() {
 		ck.cluster.WaitConverged(5 * time.Minute)
 		ck.cluster.checkReplicas()
 	}
+	ck.cluster.checkDeclared()
 	ck.checkBodies()
 	ck.checkStoreBouncesNothing()
 	s := ck.takeInventory()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/kv"
 )
 
 // This file checks invariant 7: nodes that have applied the same Raft log entries have identical state.
@@ -54,6 +55,19 @@ func (ns *nodeSet) checkReplicas() {
 				ns.reportViolation(7, "%s and %s have both applied %d entries, and %s", a.node.name, b.node.name, a.applied, diff)
 				return
 			}
+		}
+	}
+}
+
+// checkDeclared checks that the declaration of a record kind covers every key on the running nodes.
+func (ns *nodeSet) checkDeclared() {
+	ns.t.Helper()
+	for _, n := range ns.nodes {
+		if n.isDown() || n.proc.node.Cluster().Failed() != nil {
+			continue
+		}
+		if err := machine.RecordKinds.CheckKeys(n.proc.node.Cluster().StateStore()); err != nil && !kv.IsDamage(err) {
+			ns.Errorf("%s: %v", n.name, err)
 		}
 	}
 }

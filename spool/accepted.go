@@ -3,11 +3,11 @@ package spool
 import (
 	"errors"
 	"hash/fnv"
-	"math"
 	"slices"
 	"strings"
 	"time"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -19,8 +19,6 @@ import (
 // recipient. Both only delay a bounce.
 
 const (
-	acceptedPrefix = "qa/"
-
 	// AcceptedTTL is how long a recipient counts as accepted after the last delivery.
 	AcceptedTTL = 90 * 24 * time.Hour
 	// acceptedRefresh is the least time between two updates of a recipient's record.
@@ -106,8 +104,7 @@ func (txn *Txn) deleteAccepted(q QueueName) error {
 	if !txn.Since(acceptedProtocol) {
 		return nil
 	}
-	_, err := deletePrefix(txn.Tx, string(acceptedKeyPrefix(q)), math.MaxInt)
-	return err
+	return kv.DeletePrefix(txn.Tx, acceptedKeyPrefix(q))
 }
 
 // hasGracePeriod reports whether any recipient has an UnknownSince, which older builds cannot decode.

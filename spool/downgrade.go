@@ -42,12 +42,6 @@ func DowngradeTrash(txn *Txn, limit int) (moved int, err error) {
 	return len(all), nil
 }
 
-// DeleteAllProblems deletes at most limit DeliveryProblem records, for a downgrade, and returns how many it
-// deleted. A problem that persists will be detected again.
-func DeleteAllProblems(tx kv.Tx, limit int) (deleted int, err error) {
-	return deletePrefix(tx, problemPrefix, limit)
-}
-
 func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 	it := r.item()
 	if it.Queue.IsDeleted() { // an older build would push it, or show it to a later account
@@ -162,31 +156,6 @@ func downgradeMessage(txn *Txn, msg *Message) error {
 	}
 	r := TrashEntry{Message: *msg, At: txn.Now, By: "cluster downgrade", Reason: "it was in quarantine", Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	return downgradeTrashEntry(txn, trashKey(msg.Queue, msg.ID), r)
-}
-
-// DeleteAllAccepted deletes at most limit records of accepted recipients, for a downgrade, and returns how many it
-// deleted.
-func DeleteAllAccepted(tx kv.Tx, limit int) (deleted int, err error) {
-	return deletePrefix(tx, acceptedPrefix, limit)
-}
-
-// DeleteAllLifetimes deletes at most limit DomainLifetimes records, for a downgrade, and returns how many it
-// deleted.
-func DeleteAllLifetimes(tx kv.Tx, limit int) (deleted int, err error) {
-	return deletePrefix(tx, lifetimesPrefix, limit)
-}
-
-// DeleteAllDigestPositions deletes at most limit DigestPosition records, for a downgrade, and returns how many it
-// deleted. Builds at an older protocol version would leave them behind when removing an account. They are also
-// useless once the downgrade has moved quarantined mail to the trash.
-func DeleteAllDigestPositions(tx kv.Tx, limit int) (deleted int, err error) {
-	return deletePrefix(tx, digestPrefix, limit)
-}
-
-// DeleteAllHoldEnds deletes at most limit records of when holds ended, and returns how many it deleted. Builds at
-// an older protocol version do not maintain them.
-func DeleteAllHoldEnds(tx kv.Tx, limit int) (deleted int, err error) {
-	return deletePrefix(tx, holdEndPrefix, limit)
 }
 
 // DeleteAllDelayDSNs deletes at most limit pending delay warnings and returns how many it deleted. Builds at an

@@ -11,57 +11,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys and values of the spool's records. Numbers are big-endian, so that keys sort numerically.
-//
-//	q/<queue>                 Queue
-//	s/<time><queue>           Cause: the schedule, with one record for each queue that awaits an attempt
-//	m/<queue>\0<id>           Message
-//	i/<id><queue>             empty: index of messages by ID
-//	B/, b/, g/, O, own/s/     bodies: see spool/body
-//	e/<time><id><queue>       empty: index of messages by expiry
-//	o/<id><seq><queue>        PendingDSN
-//	tq/<queue>\0<id>          TrashEntry
-//	ti/<id><queue>            empty: index of the trash by ID
-//	tr/<id><queue>            TrashEntry, in the legacy layout of builds without tq/
-//	te/<time><id><queue>      empty: index of the trash by expiry
-//	to/<queue>\0<time><id>    size: index of an account's deleted mail by expiry
-//	tu/<queue>                the sum of these sizes
-//	x/<scope>                 Hold of a suspension
-//	xe/<scope>                when the last suspension or queue hold of outbound mail ended
-//	ag/<queue>\0<domain>      DomainLifetimes
-//	qt/<queue>                DeliveryProblem
-//	qa/<queue>\0<kind><hash>  recipients that the queue's server has accepted: see accepted.go
-//	qd/<queue>                DigestPosition
-//	br/<key>                  DamagedRecord: an undecodable record of any package, under its original key
-//	w/sweep                   when the last sweep began
-//	w/owed                    the last DSNKey.Seq assigned
-//
-// Records under own/ are local to this replica (local.go, cluster/disk/datadir/local.go). All others are identical on
-// every replica, except for the representation of b/ (see Reader.Canonical).
-const (
-	queuePrefix       = "q/"
-	schedPrefix       = "s/"
-	messagePrefix     = "m/"
-	idIndexPrefix     = "i/"
-	expiryPrefix      = "e/"
-	dsnPrefix         = "o/"
-	trashPrefix       = "tq/"
-	trashIndexPrefix  = "ti/"
-	legacyTrashPrefix = "tr/"
-	trashExpiryPrefix = "te/"
-	suspendPrefix     = "x/"
-	holdEndPrefix     = "xe/"
-	lifetimesPrefix   = "ag/"
-	problemPrefix     = "qt/"
-	digestPrefix      = "qd/"
-	damagedPrefix     = kv.CorruptPrefix
-	sweepKey          = "w/sweep"
-	dsnSeqKey         = "w/owed"
-
-	deletedIndexPrefix = "to/"
-	deletedBytesPrefix = "tu/"
-)
-
 func appendU64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
 func queueKey(q QueueName) []byte { return append([]byte(queuePrefix), q...) }
@@ -159,11 +108,6 @@ func truncateText(s string) string {
 	return s
 }
 
-// deletePrefix deletes at most limit records under prefix.
-func deletePrefix(tx kv.Tx, prefix string, limit int) (deleted int, err error) {
-	return deletePrefixFunc(tx, prefix, limit, func([]byte) bool { return true })
-}
-
 // deletePrefixFunc deletes at most limit records under prefix whose value satisfies match.
 func deletePrefixFunc(tx kv.Tx, prefix string, limit int, match func(value []byte) bool) (deleted int, err error) {
 	var keys [][]byte
@@ -180,19 +124,4 @@ func deletePrefixFunc(tx kv.Tx, prefix string, limit int, match func(value []byt
 		err = errors.Join(err, tx.Delete(k))
 	}
 	return len(keys), err
-}
-
-// ParseContentKey returns the message of a key in a queue or its trash. For the key of a queue's digest position, it
-// returns only the queue. ok is false for all other keys.
-func ParseContentKey(key string) (it Item, ok bool) {
-	n := strings.IndexByte(key, '/') + 1
-	switch key[:n] {
-	case digestPrefix:
-		return Item{Queue: QueueName(key[n:])}, true
-	case messagePrefix, trashPrefix:
-		name, rest, _ := strings.Cut(key[n:], "\x00")
-		id, _, err := cutU64([]byte(rest))
-		return Item{Queue: QueueName(name), ID: mail.ID(id)}, err == nil
-	}
-	return Item{}, false
 }

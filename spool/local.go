@@ -11,6 +11,10 @@ import (
 // its Raft log. All other records are the same on every replica.
 const LocalPrefix = "own/"
 
+// TrafficPrefix is the key prefix of the records of package cluster/traffic. The older build after a downgrade does
+// not use them.
+const TrafficPrefix = LocalPrefix + "flow"
+
 // IsLocalKey reports whether key belongs to a replica-local record, which is of no use to other replicas.
 func IsLocalKey(key []byte) bool { return bytes.HasPrefix(key, []byte(LocalPrefix)) }
 

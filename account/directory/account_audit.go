@@ -12,17 +12,6 @@ import (
 
 // Each account has its own copy of the audit records that concern it. The owner of a record is decided
 // when it is written, so later changes and other accounts' records cannot hide or displace it.
-//
-//	za/<login>\0<^seq>  AuditRecord, reduced to the account's part; the newest sorts first
-//	zc/<login>          the number of these records, 8 bytes
-//	zm/<login>\0<^n>    AuditRecord that came with the account from another cluster; see moved.go
-//	zr                  copiedRange
-const (
-	accountAuditPrefix = "za/"
-	auditCountPrefix   = "zc/"
-	movedAuditPrefix   = "zm/"
-	copiedRangeKey     = "zr"
-)
 
 // MaxAccountAudit is the number of audit records kept for each account. The oldest is dropped first.
 const MaxAccountAudit = 100_000

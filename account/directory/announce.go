@@ -61,8 +61,6 @@ const (
 	maxSkippedPerStep     = 1000      // accounts skipped by one AdvanceAnnouncement
 )
 
-const announcementPrefix = "An/"
-
 func announcementKey(at mail.Time) []byte {
 	return binary.BigEndian.AppendUint64([]byte(announcementPrefix), uint64(at))
 }
@@ -270,21 +268,16 @@ func (a *Announcement) IsExpired(now mail.Time) bool { return now.Sub(a.From) > 
 // ExpireAnnouncements is the command that deletes expired announcements.
 type ExpireAnnouncements struct{}
 
-// Apply deletes the expired announcements and returns their number.
+// Apply deletes the announcements that have expired or cannot be decoded, and returns their number.
 func (ExpireAnnouncements) Apply(tx kv.Tx, now mail.Time) (int, error) {
-	return deleteAnnouncements(tx, maxAnnouncements, func(a *Announcement) bool { return a.IsExpired(now) })
-}
-
-// deleteAnnouncements deletes up to limit announcements that match or cannot be decoded, and returns their number.
-func deleteAnnouncements(tx kv.Tx, limit int, match func(*Announcement) bool) (int, error) {
 	var keys [][]byte
 	var err error
 	for k, v := range tx.Scan([]byte(announcementPrefix), kv.PrefixEnd([]byte(announcementPrefix)), &err) {
 		a := Announcement{}
-		if kv.Decode(v, &a) != nil || match(&a) {
+		if kv.Decode(v, &a) != nil || a.IsExpired(now) {
 			keys = append(keys, bytes.Clone(k))
 		}
-		if len(keys) == limit {
+		if len(keys) == maxAnnouncements {
 			break
 		}
 	}

@@ -48,11 +48,6 @@ func (p *Presence) downgrade() (changed bool) {
 	return changed
 }
 
-// DeleteAnnouncements deletes up to limit announcements, expired or not, and returns their number.
-func DeleteAnnouncements(tx kv.Tx, limit int) (int, error) {
-	return deleteAnnouncements(tx, limit, func(*Announcement) bool { return true })
-}
-
 // ClearRouteSetters clears CustomerRoute and PartnerRoute in up to limit records, because older builds cannot
 // decode them.
 func ClearRouteSetters(tx kv.Tx, limit int) (changed int, err error) {

@@ -9,30 +9,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout. Further keys are described with presence (presence.go), announcements (announce.go), removed domains
-// (removed_domains.go), retired logins (retired_logins.go), restores (restore.go), moves (moving.go) and the
-// accounts' audit logs (account_audit.go).
-//
-//	A/<login>           Account
-//	D/<domain>          Domain
-//	d/<login>           number of the account's domains; absent if 0
-//	d/<login>/<domain>  empty: index of an account's domains
-//	a/<address>         login that owns the fixed IP address
-//	an/<network>        login that owns the relay network (relay_networks.go)
-//	l/<local>           login that owns the local part at the provider's domains;
-//	                    covers logins and aliases, so that they cannot collide (local_parts.go)
-//	z/<seq, 8 bytes>    AuditRecord
-const (
-	accountPrefix     = "A/"
-	domainPrefix      = "D/"
-	domainIndexPrefix = "d/"
-	addressPrefix     = "a/"
-	localPartPrefix   = "l/"
-	auditPrefix       = "z/"
-
-	relayNetworkPrefix = "an/"
-)
-
 func accountKey(login mail.Login) []byte { return joinKey(accountPrefix, string(login)) }
 func domainKey(name mail.Domain) []byte  { return joinKey(domainPrefix, string(name)) }
 func localPartKey(local string) []byte   { return joinKey(localPartPrefix, local) }

@@ -11,15 +11,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Records of accounts that move between clusters. Package account/move maintains them.
-//
-//	Am/<login>      one byte: the MoveState; absent for NotMoving
-//	Av/<index key>  login for which a domain (D/), local part (l/), fixed address (a/) or relay network (an/) is reserved
-const (
-	moveStatePrefix = "Am/"
-	reservedPrefix  = "Av/"
-)
-
 // MoveState says how a move between clusters restricts an account in this cluster.
 type MoveState uint8
 

@@ -29,11 +29,6 @@ const ReconnectGrace = 5 * time.Minute
 // counts as a retransmission. It must be short, because many access servers send the same ID at every restart.
 const RestartRetransmitWindow = 2 * time.Minute
 
-const (
-	presencePrefix = "P/" // P/<login>: a Presence
-	serverPrefix   = "p/" // p/<nas>: an accessServer
-)
-
 // Presence is an account's online status, derived from login events.
 type Presence struct {
 	Login               mail.Login `cbor:"8,keyasint"`

@@ -12,19 +12,10 @@ import (
 )
 
 // When a domain leaves an account, its data is retained under keys that mail processing never reads.
-// See doc/design/queue.md.
-//
-//	Dr/<login>\0<domain>            RemovedDomain
-//	Ds/<login>\0<domain>\0k<key>    the value of a retained record
-//	Ds/<login>\0<domain>\0r<chunk>  a part of the recipient list, one local part per line
-//	Dx/<time><login>\0<domain>      empty: the index by expiry time
+// See doc/design/queue.md. These are the tags in the keys under retainedPrefix.
 const (
-	removedPrefix  = "Dr/"
-	retainedPrefix = "Ds/"
-	expiryPrefix   = "Dx/"
-
-	recordTag     = 'k'
-	recipientsTag = 'r'
+	recordTag     = 'k' // followed by the key of a retained record, whose value it holds
+	recipientsTag = 'r' // followed by a chunk number: a part of the recipient list, one local part per line
 )
 
 // recipientsPerChunk limits the size of one stored part of a recipient list.

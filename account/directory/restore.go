@@ -5,12 +5,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// restorePrefix is the key prefix of the records of accounts that have been restored from a backup. They are deleted
-// with their account, and older builds ignore them.
-//
-//	Ao/<login>  RestoreState
-const restorePrefix = "Ao/"
-
 // RestoreState identifies the customer of an account across restores, and the account's newest restore.
 //
 // An account that a restore recreates gets a new creation time, like any new account. It therefore inherits no
@@ -35,11 +29,6 @@ func (r Reader) RestoreState(a *Account) (RestoreState, error) {
 // PutRestoreState stores the state of an account.
 func PutRestoreState(tx kv.Tx, login mail.Login, s RestoreState) error {
 	return tx.Set(joinKey(restorePrefix, string(login)), kv.Encode(s))
-}
-
-// DeleteRestoreState deletes the state of an account that is being removed.
-func DeleteRestoreState(tx kv.Tx, login mail.Login) error {
-	return tx.Delete(joinKey(restorePrefix, string(login)))
 }
 
 // LocalPartOwner returns the account whose login or alias is local, or "" if there is none.

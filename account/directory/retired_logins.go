@@ -7,14 +7,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// retiredPrefix is the key prefix of retired logins. A login can be given to a new customer after its account was
-// removed. Records that outlive an account name only its login, so their time shows which account they belong to.
-// See doc/design/api.md.
-//
-//	Ar/<login>  empty: an account with this login was removed
-const retiredPrefix = "Ar/"
-
-// RetireLogin records that an account with this login was removed.
+// RetireLogin records that an account with this login was removed. A login can be given to a new customer after
+// that. Records that outlive an account name only its login, so their time shows which account they belong to. See
+// doc/design/api.md.
 func RetireLogin(tx kv.Tx, login mail.Login) error {
 	return tx.Set(joinKey(retiredPrefix, string(login)), nil)
 }

@@ -9,21 +9,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout. Numbers take eight bytes.
-//
-//	evtA/                          GlobalState; present once any feed has been enabled
-//	evtF/<login>                   Feed
-//	evtE/<login>\0<number>         Event
-//	evtH/<login>\0<hook>           Hook
-//	evtC/<login>\0<hook><slot>     Attempt; the slots form a ring buffer
-const (
-	globalKey     = "evtA/"
-	feedPrefix    = "evtF/"
-	eventPrefix   = "evtE/"
-	hookPrefix    = "evtH/"
-	attemptPrefix = "evtC/"
-)
-
 func feedKey(login mail.Login) []byte { return append([]byte(feedPrefix), login...) }
 
 func key(prefix string, login mail.Login, numbers ...uint64) []byte {

@@ -1,11 +1,13 @@
 package move
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -20,29 +22,33 @@ const (
 	AnyChange
 )
 
-// guardedPrefixes lists the records that do not change while an account is frozen, with the exemption that allows a
-// change. In each key, the login follows the prefix. Every change that a user requests is audited, so the audit log
-// stands for all settings that are not listed.
-//
-// The rest may change: the history, statistics, what the filter learns, the online status, and the schedule and lease.
-var guardedPrefixes = map[string]Exemption{
-	"za/": AuditOnly,
+// Guard protects the records of frozen accounts. It is a table of the frozen record kinds, by their key prefix.
+type Guard map[string]guardedKind
 
-	"A/": 0, "d/": 0, "Ao/": 0, // the account, its domains and restores
-	"Ps/": 0, "Pt/": 0, "f/": 0, "Rk/": 0, "Rf/": 0, "Rs/": 0, "Rq/": 0, // credentials, filter settings, keys, forwards and servers
-	"uw/": 0, "Rr/": 0, "dns/": NewMail, // the state of notices; the DNS findings of a moved account are cleared
-
-	"Cb/": NewMail, "Cf/": NewMail, "Ce/": NewMail, "Cs/": NewMail, "Cm/": 0, "Cr/": 0, // folders
+type guardedKind struct {
+	needs   Exemption // the exemption that allows a change
+	byQueue bool      // a queue follows the prefix, not a login
 }
 
-// Guard returns the account's directory.MoveState.Err if the keys that a command has set or deleted belong to a frozen
+// NewGuard returns the guard for those of the kinds that are frozen; see record.Move.
+func NewGuard(kinds record.Kinds) Guard {
+	g, exemptions := Guard{}, map[record.Move]Exemption{record.FrozenExceptMail: NewMail, record.FrozenExceptAudit: AuditOnly}
+	for _, k := range kinds {
+		if field, _ := k.OwnerField(); k.Move.IsFrozen() {
+			g[k.Prefix] = guardedKind{needs: exemptions[k.Move], byQueue: field == record.Queue}
+		}
+	}
+	return g
+}
+
+// Check returns the account's directory.MoveState.Err if the keys that a command has set or deleted belong to a frozen
 // account. Otherwise it returns the moved accounts whose mail to forward has changed. keys must be sorted.
-func Guard(pending kv.Reader, keys []string, allowed Exemption) (toForward []mail.Login, err error) {
+func (g Guard) Check(pending kv.Reader, keys []string, allowed Exemption) (toForward []mail.Login, err error) {
 	if allowed&AnyChange != 0 {
 		return nil, nil
 	}
 	for _, key := range keys {
-		login, id, needs, guarded := parseGuardedKey(key)
+		login, id, needs, guarded := g.parseKey(key)
 		if !guarded || needs&allowed&AuditOnly != 0 {
 			continue
 		}
@@ -67,20 +73,27 @@ func Guard(pending kv.Reader, keys []string, allowed Exemption) (toForward []mai
 	return toForward, nil
 }
 
-// parseGuardedKey returns the owner of a guarded record, the message that it describes, if any, and the exemption
-// that a change needs.
-func parseGuardedKey(key string) (login mail.Login, id mail.ID, needs Exemption, guarded bool) {
-	if it, ok := spool.ParseContentKey(key); ok {
-		if it.ID != 0 {
-			needs = NewMail
-		}
-		return it.Queue.Login(), it.ID, needs, it.Queue.Login() != ""
-	}
+// parseKey returns the owner of a guarded record, the message that it describes, if any, and the exemption that a
+// change needs.
+func (g Guard) parseKey(key string) (login mail.Login, id mail.ID, needs Exemption, guarded bool) {
 	n := strings.IndexByte(key, '/') + 1
-	needs, guarded = guardedPrefixes[key[:n]]
-	name := key[n:]
-	if end := strings.IndexAny(name, "/\x00"); end >= 0 {
-		name = name[:end]
+	kind, guarded := g[key[:n]]
+	if !guarded {
+		return "", 0, 0, false
 	}
-	return mail.Login(name), 0, needs, guarded
+	name, rest, _ := strings.Cut(key[n:], "\x00")
+	if !kind.byQueue {
+		name, _, _ = strings.Cut(name, "/")
+		return mail.Login(name), 0, kind.needs, true
+	}
+	if kind.needs == NewMail {
+		if len(rest) < 8 {
+			return "", 0, 0, false
+		}
+		if id = mail.ID(binary.BigEndian.Uint64([]byte(rest[:8]))); id == 0 {
+			kind.needs = 0
+		}
+	}
+	login = spool.QueueName(name).Login()
+	return login, id, kind.needs, login != ""
 }

@@ -10,8 +10,6 @@ import (
 
 // This file holds what the source's leader needs, besides Outgoing, to perform a move, and what it reports.
 
-const jobPrefix = "Mj/"
-
 // JobInstructed is the Text of a spool.EffectForward that announces a new Job.Revision.
 const JobInstructed = "job"
 

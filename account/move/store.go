@@ -10,20 +10,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout.
-//
-//	Mo/<login>       Outgoing
-//	Mj/<login>       Job
-//	Ma/<login>       empty: index of the active outgoing moves
-//	Mi/<login>/<id>  Incoming
-//	Ms/<login>       ID of the incoming move that holds the login's names
-const (
-	outgoingPrefix = "Mo/"
-	activePrefix   = "Ma/"
-	incomingPrefix = "Mi/"
-	stagingPrefix  = "Ms/"
-)
-
 var (
 	outgoingTable = kv.Table[Outgoing]{Prefix: outgoingPrefix, DecodeError: damagedRecord}
 	incomingTable = kv.Table[Incoming]{Prefix: incomingPrefix, DecodeError: damagedRecord}

@@ -12,27 +12,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout:
-//
-//	accD/<login>                    Record
-//	accN/<login>\0<case><number>    Note of a case; both numbers take four bytes
-//	accT/<login>\0<address>         transcript of the latest RelayTest
-//	accB/<login>                    1: index of the records with pending work
-//	accK/<token>                    login: index of RelayTest tokens
-//	accR/<address>                  login: index of the reply addresses of cases, in lower case
-//	accC/<login>                    1: index of the closed lines
-//	accX/                           baseline: expected length of the export; advisory
-const (
-	recordPrefix     = "accD/"
-	notePrefix       = "accN/"
-	transcriptPrefix = "accT/"
-	activePrefix     = "accB/"
-	tokenPrefix      = "accK/"
-	replyPrefix      = "accR/"
-	closedPrefix     = "accC/"
-	baselineKey      = "accX/"
-)
-
 func key[S ~string](prefix string, rest S) []byte { return append([]byte(prefix), rest...) }
 
 func accountPrefix(prefix string, login mail.Login) []byte { return append(key(prefix, login), 0) }

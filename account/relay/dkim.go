@@ -13,13 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// dkimPrefix is the key prefix of the DKIM keys that sign customers' mail (RFC 6376).
-//
-//	Rk/<login>\0<domain>  DKIM
-//
-// An account signs only with the keys of its own domains, so that one customer cannot impersonate another. The
-// provider's keys have an empty login.
-const dkimPrefix = "Rk/"
+// An account signs only with the keys of its own domains (RFC 6376), so that one customer cannot impersonate another.
 
 // DKIM holds a domain's signing keys, at most two, newest first. The old key keeps signing until the new key's DNS
 // record is published. The old DNS record must then remain until the mail signed with it has been delivered.
@@ -261,9 +255,4 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) 
 // DeleteDomain deletes the DKIM keys, SPF status and forwards of a domain that no longer belongs to the account.
 func DeleteDomain(tx kv.Tx, login mail.Login, domain mail.Domain) error {
 	return errors.Join(tx.Delete(dkimKey(login, domain)), tx.Delete(spfProblemKey(login, domain)), deleteForwards(tx, login, domain))
-}
-
-// deleteDKIM deletes all DKIM keys of an account.
-func deleteDKIM(tx kv.Tx, login mail.Login) error {
-	return kv.DeletePrefix(tx, accountKey(dkimPrefix, login))
 }

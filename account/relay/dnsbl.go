@@ -12,14 +12,10 @@ import (
 )
 
 // Listing is the DNSBL status of a customer's server that is or was listed.
-//
-//	Rp/<login>\0<server>  Listing
 type Listing struct {
 	Lists      []string  `cbor:"1,keyasint,omitempty"` // empty if the server was delisted
 	NotifiedAt mail.Time `cbor:"2,keyasint"`           // when the customer was notified of the listing
 }
-
-const listingPrefix = "Rp/"
 
 // Limits on listings and their notices.
 const (

@@ -11,14 +11,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// Keys of forward records. A mailbox has many addresses but only one forward, which is stored under
-// mailboxForwardName. That name cannot collide with an address.
-//
-//	Rf/<login>\0<address>  Forward; the local part is in lower case, or empty for a whole domain
-const (
-	forwardPrefix      = "Rf/"
-	mailboxForwardName = "mailbox"
-)
+// mailboxForwardName replaces the address in the key of a mailbox's forward, because a mailbox has many addresses but
+// only one forward. It cannot collide with an address.
+const mailboxForwardName = "mailbox"
 
 // Limits on forwards.
 const (
@@ -272,12 +267,12 @@ func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 	return old, tx.Delete(forwardKey(c.Login, from))
 }
 
-// deleteForwards deletes an account's forwards in one domain, or all of them if domain is empty.
+// deleteForwards deletes an account's forwards in one domain.
 func deleteForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) {
 	prefix := accountKey(forwardPrefix, login)
 	var keys [][]byte
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		if domain == "" || mail.Address(k[len(prefix):]).Domain() == domain {
+		if mail.Address(k[len(prefix):]).Domain() == domain {
 			keys = append(keys, slices.Clone(k))
 		}
 	}

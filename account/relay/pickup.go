@@ -8,13 +8,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// pickupPrefix is the key prefix of the markers for files that local programs submitted on a node and whose
-// messages are already stored. A marker is deleted only after its file. Otherwise a crash between storing the
-// message and removing the file would enqueue the message twice.
-//
-//	Rd/<node>\0<name>  marker
-const pickupPrefix = "Rd/"
-
 // Limits of a Pickup.
 const (
 	maxPickupNameBytes = 100

@@ -12,39 +12,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key prefixes of this package. An account's keys start with its login, so that its records can be moved together.
-//
-//	Rs/<login>\0<server>  Server
-//	Ra/<address>          login that registered the IP address; an index of Rs/
-//
-//	Rlb/<login>\0<server>               BurstAlarm, until its notice is queued
-//	Rlc/<login>\0                       rateCounters: the account's messages within RateWindow
-//	Rld/<login>\0<server>               dailyRecipients
-//	Rlf/<login>\0<server>               []complaint: recent feedback loop complaints
-//	Rlh/<login>\0<server>               sendProfile: the server's sending rate and status
-//	Rlk/<login>\0<server>\0<number>     one bucket of the server's correspondents, before ReputationVersion
-//	Rln/<login>\0<server>               unknownRecipients of today and yesterday
-//	Rlr/<login>\0                       []Rejection: recent rejections
-//	Rls/<login>\0<server>               Reputation
-//	Rlw/<login>\0<server>\0<number>     one bucket of the server's correspondents
-//	Ru/<login>\0<month><domain>         Usage
-const (
-	serverPrefix  = "Rs/"
-	addressPrefix = "Ra/"
-
-	burstAlarmPrefix          = "Rlb/"
-	rateCounterPrefix         = "Rlc/"
-	dailyRecipientsPrefix     = "Rld/"
-	complaintPrefix           = "Rlf/"
-	profilePrefix             = "Rlh/"
-	legacyCorrespondentPrefix = "Rlk/"
-	unknownRecipientsPrefix   = "Rln/"
-	rejectionPrefix           = "Rlr/"
-	reputationPrefix          = "Rls/"
-	correspondentPrefix       = "Rlw/"
-	usagePrefix               = "Ru/"
-)
-
 // MaxServers is the maximum number of servers per account. A plan may allow fewer.
 const MaxServers = 100
 
@@ -325,7 +292,7 @@ func PurgeAccount(tx kv.Tx, login mail.Login) error {
 
 // DeleteAccount deletes an account's relay records except its usage, which may not have been billed yet.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
-	return errors.Join(deleteServers(tx, login), deleteDKIM(tx, login), deleteForwards(tx, login, ""))
+	return errors.Join(deleteServers(tx, login), RecordKinds.DeleteAccount(tx, login))
 }
 
 func deleteServers(tx kv.Tx, login mail.Login) error {
@@ -338,12 +305,6 @@ func deleteServers(tx kv.Tx, login mail.Login) error {
 	for _, name := range names {
 		if err == nil {
 			err = deleteServer(tx, &Server{Login: login, Name: name})
-		}
-	}
-	for _, table := range [...]string{burstAlarmPrefix, rateCounterPrefix, dailyRecipientsPrefix, profilePrefix, legacyCorrespondentPrefix, unknownRecipientsPrefix,
-		complaintPrefix, correspondentPrefix, rejectionPrefix, reputationPrefix, spfProblemPrefix} {
-		if err == nil {
-			err = kv.DeletePrefix(tx, accountKey(table, login))
 		}
 	}
 	return err

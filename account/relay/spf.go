@@ -9,14 +9,10 @@ import (
 
 // SPFProblem records that the SPF record of a customer's domain does not authorize this server, or previously did
 // not.
-//
-//	Rr/<login>\0<domain>  SPFProblem
 type SPFProblem struct {
 	NotifiedAt mail.Time `cbor:"1,keyasint"`           // when the customer was notified
 	Resolved   bool      `cbor:"2,keyasint,omitempty"` // the SPF record is correct now
 }
-
-const spfProblemPrefix = "Rr/"
 
 func spfProblemKey(login mail.Login, d mail.Domain) []byte {
 	return append(accountKey(spfProblemPrefix, login), d...)

@@ -10,12 +10,6 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// srsSenderPrefix is the key prefix of the original senders for SRS addresses that contain only a token. Tokens are
-// needed because some senders, such as newsletters, already use addresses of the maximum length.
-//
-//	Rn/<day><token>  original address; the day is big-endian
-const srsSenderPrefix = "Rn/"
-
 // maxPrunedPerPut is the maximum number of expired SRS senders deleted each time one is stored.
 const maxPrunedPerPut = 4
 

@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 
-	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
@@ -15,11 +14,13 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
+	"bsmtpd/cluster/schema"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -93,9 +94,7 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(tx.Tx, tx.Now), tx.history.DeleteAccount(c.Login), folders.DeleteAccount(tx.Tx, c.Login), tx.PurgeDeleted(c.Login)); err != nil {
 		return err
 	}
-	featureErr := tx.ifAllSupport(12, func() error {
-		return errors.Join(findings.DeleteAccount(tx.Tx, c.Login), port25.DeleteAccount(tx.Tx, c.Login))
-	})
+	featureErr := tx.ifAllSupport(12, func() error { return port25.DeleteAccount(tx.Tx, c.Login) })
 	if tx.feeds != nil {
 		featureErr = errors.Join(featureErr, events.DeleteAccount(tx.Tx, c.Login))
 	}
@@ -115,11 +114,6 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 			return err
 		}
 	}
-	if tx.Since(18) {
-		if err := directory.DeleteRestoreState(tx.Tx, c.Login); err != nil {
-			return err
-		}
-	}
 	if tx.Since(19) {
 		if err := registration.DeleteAccount(tx.Tx, c.Login); err != nil {
 			return err
@@ -134,7 +128,31 @@ func deleteAccount(tx *txn, c directory.RemoveAccount) error {
 	if c.KeepUsage {
 		deleteRelay = relay.DeleteAccount
 	}
-	return errors.Join(quota.SetWarning(tx.Tx, c.Login, quota.Warning{}), policy.DeleteSettings(tx.Tx, policy.Scope{Login: c.Login}), lists.DeleteAccount(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), credentials.DeleteAccount(tx.Tx, c.Login))
+	return errors.Join(policy.DeleteSettings(tx.Tx, policy.Scope{Login: c.Login}), lists.DeleteAccount(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), deleteDeclared(tx, c.Login))
+}
+
+// deleteDeclared deletes an account's records of the kinds that are declared record.Deleted. It skips a kind while a
+// member may not know it, because that member would keep the records.
+func deleteDeclared(tx *txn, login mail.Login) (err error) {
+	const firstGated = 12 // removals have always deleted the older kinds, whatever the members support
+	for _, k := range schema.Kinds {
+		if k.Removal != record.Deleted {
+			continue
+		}
+		remove := func() (err error) {
+			for _, keys := range schema.AccountKeys(k, login) {
+				err = errors.Join(err, kv.DeleteAll(tx.Tx, keys))
+			}
+			return err
+		}
+		switch {
+		case k.Since >= firstGated && k.Since < FirstStampedProtocol:
+			err = errors.Join(err, tx.ifAllSupport(k.Since, remove))
+		case k.Since < firstGated || tx.Since(k.Since):
+			err = errors.Join(err, remove())
+		}
+	}
+	return err
 }
 
 // putAccounts creates or updates accounts. For each new account, it purges the records left by earlier accounts

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -30,8 +31,8 @@ import (
 // This file implements the downgrade of the replicated state. The target build supports only the commands of
 // protocol version DowngradeProtocol and the records that they write. The cluster therefore applies the Downgrade
 // command first. From that log entry on, no member advertises a higher version, and the records written by newer
-// commands are converted to the older format. When you add a record type or a field, add its conversion to
-// downgradeState. The tests in test/upgrade run the downgrade against the older build.
+// commands are converted to the older format. Data that is newer than record.LastDowngradable is not converted:
+// CheckDowngrade refuses it. The tests in test/upgrade run the downgrade against the older build.
 //
 // A node running this build advertises its protocol version again when it starts. Once all nodes have done so, the
 // downgrade is undone. As long as one member is at the older version, no newer command is proposed.
@@ -66,11 +67,17 @@ type DowngradeResult struct {
 	More        bool       // another step is needed
 }
 
+// CheckDowngrade returns a mail.Conflict error if the state has data that is newer than record.LastDowngradable.
+func CheckDowngrade(r kv.Reader) error { return RecordKinds.CheckDowngrade(r) }
+
 func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 	if c.Limit < 1 {
 		return DowngradeResult{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
 	if c.AfterLogin == "" && c.AfterMessage == (spool.Item{}) {
+		if err := CheckDowngrade(tx.Tx); err != nil {
+			return DowngradeResult{}, err
+		}
 		if err := (directory.Reader{R: tx.Tx}).CheckDowngrade(); err != nil {
 			return DowngradeResult{}, err
 		}
@@ -109,10 +116,10 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 	return downgradeState(&tx.Txn, c)
 }
 
-// downgradeState converts one batch of records to the format of DowngradeProtocol.
+// downgradeState converts one batch of records to the format of DowngradeProtocol. The steps, their order and their
+// limits decide what a log entry changes, so they must stay as they are.
 //
-// It keeps the settings and keys of filter/policy, as well as folders, feeds, webhooks and the records of packages
-// port25 and registration. The older build ignores them, and customers get them back after the next upgrade.
+// Customers get the records that are record.Kept back after the next upgrade.
 func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error) {
 	run := func(limit int, step func(int) (int, error)) {
 		if err == nil {
@@ -128,19 +135,20 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	spoolStep := func(step func(*spool.Txn, int) (int, error)) func(int) (int, error) {
 		return func(limit int) (int, error) { return step(tx, limit) }
 	}
-	run(c.Limit, stateStep(folders.Downgrade))
+	drop := func(limit int, kinds ...*record.Kind) { run(limit, stateStep(record.Kinds(kinds).Drop)) }
+	drop(c.Limit, folders.DowngradeKinds...)
 	run(c.Limit, func(limit int) (int, error) { return purgeRemovedDomains(tx, "", limit) })
 	run(c.Limit, spoolStep(catalog.Downgrade))
 	run(c.Limit, spoolStep(spool.DowngradeTrash))
-	run(c.Limit, stateStep(spool.DeleteAllProblems))
-	run(c.Limit*deleteBatchFactor, stateStep(spool.DeleteAllAccepted))
-	run(c.Limit, stateStep(quota.DeleteWarnings))
-	run(c.Limit*deleteBatchFactor, stateStep(learned.DeleteAll))
-	run(c.Limit, stateStep(lists.DeleteAll))
-	run(c.Limit, stateStep(policy.ClearEnforced))
-	run(c.Limit, stateStep(findings.DeleteAll))
-	run(c.Limit, stateStep(rulebook.DeleteAll))
-	run(c.Limit, (&history.Writer{Tx: tx.Tx}).Downgrade)
+	drop(c.Limit, spool.ProblemRecords)
+	drop(c.Limit*deleteBatchFactor, spool.AcceptedRecords)
+	drop(c.Limit, quota.RecordKinds...)
+	drop(c.Limit*deleteBatchFactor, learned.RecordKinds...)
+	drop(c.Limit, lists.RecordKinds...)
+	drop(c.Limit, policy.RecordKinds...)
+	drop(c.Limit, findings.RecordKinds...)
+	drop(c.Limit, rulebook.RecordKinds...)
+	drop(c.Limit, history.RecordKinds...)
 	if err != nil {
 		return res, err
 	}
@@ -155,12 +163,12 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 		changed, res.LastMessage, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
 		res.Changed += changed
 	}
-	run(c.Limit, stateStep(spool.DeleteAllDigestPositions))
+	drop(c.Limit, spool.DigestRecords)
 	run(c.Limit, spoolStep(spool.DeleteAllDelayDSNs))
-	run(c.Limit, stateStep(spool.DeleteAllHoldEnds))
-	run(c.Limit, stateStep(spool.DeleteAllLifetimes))
-	run(c.Limit, stateStep(users.DeletePasskeys))
-	run(c.Limit, stateStep(directory.DeleteAnnouncements))
+	drop(c.Limit, spool.HoldEndRecords)
+	drop(c.Limit, spool.LifetimeRecords)
+	drop(c.Limit, users.RecordKinds...)
+	drop(c.Limit, directory.RecordKinds...)
 	res.More = res.More || res.LastLogin != "" || res.LastMessage != (spool.Item{})
 	if !res.More { // run these last, because they scan all domains
 		run(c.Limit, stateStep(directory.ClearRouteSetters))

@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"slices"
 
-	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/history"
 )
 
 // Expendable is a kind of record that mail does not depend on. A node drops such records when
@@ -21,11 +22,11 @@ type Expendable struct {
 }
 
 // HistoryKeys returns the key range of all records of package history.
-func HistoryKeys() kv.Range { return kv.Prefix("H") }
+func HistoryKeys() kv.Range { return kv.Prefix(history.Prefix) }
 
 // removedAccountKeys returns the key range of the markers that hide the history of a removed account from later
 // accounts with the same login.
-func removedAccountKeys() kv.Range { return kv.Prefix("Hg/") }
+func removedAccountKeys() kv.Range { return kv.Prefix(history.TombstoneRecords.Prefix) }
 
 // SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
 // of the records, out of the blocks that mail depends on. They also give the body chunks their own files, which a
@@ -35,30 +36,30 @@ func SplitKeys() [][]byte {
 	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo}
 }
 
-// expendableKinds lists the kinds that a key may belong to. Key prefixes never change.
+// expendableKinds lists the expendable ranges that a key may belong to, in key order. Where kinds differ only in a tag
+// after the login, as the filter's caches and the recipient lists do, it has the ranges of the key's login.
 func expendableKinds(key []byte) []Expendable {
-	kinds := []Expendable{
-		{"history", HistoryKeys(), true},
-		{"traffic statistics", kv.Prefix("own/flow"), true},
-		{"events", kv.Range{From: []byte("evtC/"), To: kv.Prefix("evtE/").To}, false},
-		{"online status", kv.Prefix("P/"), false},
-		{"sending counters", kv.Prefix("Rlc/"), false},
-		{"sending counters", kv.Prefix("Rlr/"), false},
-		{"usage statistics", kv.Prefix("Ru/"), false},
-		{"rule counters", kv.Prefix("rule/t"), false},
-		{"audit log", kv.Range{From: []byte("z/"), To: kv.Prefix("zr").To}, false},
+	var all []Expendable // the name is empty if the kind is not expendable
+	for _, k := range RecordKinds {
+		keys := kv.Prefix(k.Prefix)
+		if field, _ := k.OwnerField(); field != "" && len(k.Infix()) > 1 {
+			owner, _, _ := bytes.Cut(bytes.TrimPrefix(key, keys.From), []byte(k.Infix()[:1]))
+			keys = k.KeysOf(string(owner))
+		} else if HistoryKeys().Covers(keys) {
+			keys = HistoryKeys()
+		}
+		all = append(all, Expendable{k.Damage.DroppedAs, keys, k.Damage.Action == record.DropOnAnyNode})
 	}
-	// The filter's caches lie between the recipient lists of the accounts, which are not expendable.
-	if end := bytes.IndexByte(key, 0); end > 0 && bytes.HasPrefix(key, []byte(learned.Prefix)) {
-		account := string(key[:end+1])
-		kinds = append(kinds,
-			Expendable{"recipient cache", kv.Prefix(account + "a"), false},
-			Expendable{"greylist", kv.Range{From: []byte(account + "g"), To: kv.Prefix(account + "h").To}, false},
-			Expendable{"correspondents", kv.Prefix(account + "k"), false},
-			Expendable{"sender reputation", kv.Prefix(account + "p"), false},
-			Expendable{"classifier tokens", kv.Prefix(account + "w"), false})
+	slices.SortStableFunc(all, func(a, b Expendable) int { return bytes.Compare(a.Keys.From, b.Keys.From) })
+	var merged []Expendable
+	for _, e := range all {
+		if n := len(merged) - 1; n >= 0 && merged[n].Name == e.Name && merged[n].Isolated == e.Isolated {
+			merged[n].Keys.To = e.Keys.To
+		} else {
+			merged = append(merged, e)
+		}
 	}
-	return kinds
+	return slices.DeleteFunc(merged, func(e Expendable) bool { return e.Name == "" })
 }
 
 // ExpendableIn returns what to drop for damage in a key range. It returns false if the range

@@ -24,12 +24,6 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Keys of the state machine's own records.
-const (
-	appliedKey  = "0/applied"  // 16 bytes: the last applied index (without its term) and the machine time
-	settingsKey = "0/settings" // Settings
-)
-
 // Machine applies log entries to the state store. It is not safe for concurrent use. Other goroutines read the
 // state through a kv.Reader.
 type Machine struct {

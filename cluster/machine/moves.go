@@ -63,7 +63,7 @@ func (tx *txn) guardMoves(pending *kv.Overlay, props properties) error {
 	}
 	keys := append(tx.changes.keys, pending.WrittenKeys("")...)
 	slices.Sort(keys)
-	toForward, err := move.Guard(pending, slices.Compact(keys), props.guardExemption())
+	toForward, err := moveGuard.Check(pending, slices.Compact(keys), props.guardExemption())
 	for _, login := range toForward {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectForward, Login: login})
 	}

@@ -21,9 +21,6 @@ import (
 // rules of the version before it.
 const FirstStampedProtocol = 14
 
-// protocolKey holds the active protocol version as 8 bytes. It is absent before FirstStampedProtocol.
-const protocolKey = "0/protocol"
-
 // ActiveProtocol returns the protocol version that the state requires of a build, or 0 if it is below FirstStampedProtocol.
 func ActiveProtocol(r kv.Reader) (int, error) {
 	v, err := r.Get([]byte(protocolKey))

@@ -179,7 +179,7 @@ func (s *Salvage) lockFailedRemovals() error {
 		s.uncertainRoutes[login] = true
 		s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login),
 			Text: "the account was to be removed, but has mail; its passwords are deleted. If the login has a new owner, remove the former owner's mail first"})
-		if err := credentials.DeleteAccount(s.Tx, login); err != nil {
+		if err := credentials.RecordKinds.DeleteAccount(s.Tx, login); err != nil {
 			return err
 		}
 	}

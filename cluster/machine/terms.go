@@ -12,10 +12,7 @@ import (
 // The state records which log entries it was built from, with one record for each Raft term. The
 // records outlive log compaction and travel in snapshots, so two states can be checked for a common
 // history without their logs.
-const (
-	termPrefix = "0/term/" // followed by the term number, big-endian; the value is a Term
-	maxTerms   = 1000      // limit on term records; the oldest is deleted first
-)
+const maxTerms = 1000 // limit on term records; the oldest is deleted first
 
 // TermRecordsProtocol is the first protocol version that writes term records.
 const TermRecordsProtocol = 14

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 
-	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -50,7 +49,7 @@ func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 	c.buckets, c.dirty = [windowMinutes]bucket{}, nil
 	c.since, c.sinceDirty = int64(now/minute), true
 	var err error
-	for k, v := range r.Scan([]byte(datadir.TrafficPrefix), kv.PrefixEnd([]byte(datadir.TrafficPrefix)), &err) {
+	for k, v := range r.Scan([]byte(spool.TrafficPrefix), kv.PrefixEnd([]byte(spool.TrafficPrefix)), &err) {
 		var n [5]int64
 		for i := range n {
 			x, size := binary.Varint(v)
@@ -59,7 +58,7 @@ func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 			}
 			n[i], v = x, v[size:]
 		}
-		if len(k) == len(datadir.TrafficPrefix) {
+		if len(k) == len(spool.TrafficPrefix) {
 			c.since, c.sinceDirty = n[0], false
 			continue
 		}
@@ -104,7 +103,7 @@ func (c *Counter) Write(tx kv.Tx) error {
 	}
 	if c.sinceDirty {
 		c.sinceDirty = false
-		if err := tx.Set([]byte(datadir.TrafficPrefix), binary.AppendVarint(nil, c.since)); err != nil {
+		if err := tx.Set([]byte(spool.TrafficPrefix), binary.AppendVarint(nil, c.since)); err != nil {
 			return err
 		}
 	}
@@ -114,7 +113,7 @@ func (c *Counter) Write(tx kv.Tx) error {
 		for _, n := range [...]int64{b.minute, b.In, b.Out, b.Quarantined, b.Rejected} {
 			v = binary.AppendVarint(v, n)
 		}
-		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(datadir.TrafficPrefix), uint16(slot)), v); err != nil {
+		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(spool.TrafficPrefix), uint16(slot)), v); err != nil {
 			return err
 		}
 	}

@@ -44,14 +44,14 @@ const (
 // statePackages must be deterministic. Most of them run on every replica, and their results must
 // be identical to the byte. They may import only each other, stateLeaves and their importLimits.
 const statePackages = `
-	internal/keyring quota spool spool/body spool/folders spool/history
+	internal/keyring internal/record quota spool spool/body spool/folders spool/history
 	mail/mimeparse mail/replyclass mail/replyclass/providers mail/srs mail/tlspolicy mail/tnef
 	account/auth/credentials account/auth/pwhash account/auth/users account/auth/webauthn
 	account/directory account/dnswatch/findings account/events account/mirror/catalog
 	account/move account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
-	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records`
+	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records cluster/schema`
 
 const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"
 

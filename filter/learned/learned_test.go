@@ -87,7 +87,7 @@ func TestDowngradeDeletesEverything(t *testing.T) {
 	var steps []int
 	for fx.countRecords() > 0 {
 		fx.must(fx.update(func(tx kv.Tx) error {
-			n, err := DeleteAll(tx, 20)
+			n, err := RecordKinds.Drop(tx, 20)
 			steps = append(steps, n)
 			return err
 		}))

@@ -15,41 +15,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Prefix is the key prefix of this package's records. An account's keys start with its login and are deleted with
-// the account. Shared records have an empty login.
-//
-//	F/<login>\0g<sender>              GreylistEntry; shared: a domain that passed for any account
-//	F/<login>\0h<domain>              HarvestCounter; shared: h<network>
-//	F/<login>\0d<domain>              Domain: how its server answers callouts, and the size of its recipient list
-//	F/<login>\0a<domain>\0<local>     Verification
-//	F/<login>\0r<domain>\0<local>     a block of the recipient list, starting at this local part
-//	F/<login>\0w<feature, 8 bytes>    a token: spam count, ham count and day last trained, as uvarints
-//	F/<login>\0v                      Vocabulary: token count and sequence number of the last change
-//	F/<login>\0c<seq % changeLogSize> the tokens of that change, with their new counts
-//	F/<login>\0k<bucket, 2 bytes>     correspondents: an 8-byte CorrespondentID and a 2-byte day for each
-//	F/\0p<domain>                     Reputation
-//	F/\0n                             Sizes: number of records of each kind
-//	F/\0x<login>                      empty: tombstone of a deleted account that still has records
-const Prefix = "F/"
-
-// recordKind is the key byte that identifies a record's type.
-type recordKind byte
-
-const (
-	kindGreylist       recordKind = 'g'
-	kindHarvest        recordKind = 'h'
-	kindDomain         recordKind = 'd'
-	kindVerification   recordKind = 'a'
-	kindList           recordKind = 'r'
-	kindToken          recordKind = 'w'
-	kindVocabulary     recordKind = 'v'
-	kindTokenChange    recordKind = 'c'
-	kindCorrespondents recordKind = 'k'
-	kindReputation     recordKind = 'p'
-	kindSizes          recordKind = 'n'
-	kindTombstone      recordKind = 'x'
-)
-
 // sharedLogin is the login of records that belong to no account.
 const sharedLogin mail.Login = ""
 

@@ -12,19 +12,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys of this package. The provider's login is empty. Logins are ASCII, so the global records sort after all
-// lists.
-//
-//	L/<login>                         Meta of an account's list; absent if the list is empty
-//	L/<login> 0 <domain> 0 <pattern>  Entry
-//	L/ 0xfe                           Meta of all lists together
-//	L/ 0xff <until, 8 bytes> <rest>   empty: expiry index for the entry L/<rest>
-const (
-	keyPrefix    = "L/"
-	totalKey     = keyPrefix + "\xfe"
-	expiryPrefix = keyPrefix + "\xff"
-)
-
 // Meta holds a list's entry count and a version that changes with every modification.
 type Meta struct {
 	Version uint64 `cbor:"1,keyasint"` // increases and is never reused

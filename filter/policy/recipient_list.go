@@ -8,13 +8,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// enforcedPrefix is the key prefix of the activation records for recipients=listed. That setting applies without
-// the spam filter only if it was set at protocol version 15 or later. An older setting is dormant, because its list
-// had no effect and may be stale. See doc/howto/upgrade.md.
-//
-//	fl/<login>[/<domain>]  empty: the recipients=listed of this account or domain applies without the filter
-const enforcedPrefix = "fl/"
-
 // KeyRecipients is the key of the recipient verification setting.
 const KeyRecipients = "recipients"
 

@@ -9,19 +9,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys of this package.
-//
-//	f/<login>           Settings of an account
-//	f/<login>/<domain>  Settings of one of its domains
-//	fk/<number>         Key for the summary header (key.go)
-//	fk/since            when mailboxes began to sign all mail, as 8 bytes (signer.go)
-//	fl/…                see recipient_list.go
-const (
-	settingsPrefix    = "f/"
-	signingKeyPrefix  = "fk/"
-	mailboxSigningKey = signingKeyPrefix + "since"
-)
-
 func (s Scope) key() []byte {
 	key := append([]byte(settingsPrefix), s.Login...)
 	if s.Domain == "" {

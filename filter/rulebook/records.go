@@ -11,18 +11,6 @@ import (
 	"bsmtpd/spool"
 )
 
-// Key layout:
-//
-//	rule/r<id>  Rule
-//	rule/t<id>  Stats; an undecodable record restarts from zero
-//	rules       the last ID assigned
-const (
-	keyPrefix   = "rule/"
-	rulePrefix  = "rule/r"
-	statsPrefix = "rule/t"
-	lastIDKey   = "rules"
-)
-
 func recordKey(prefix string, id ID) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), uint64(id))
 }

@@ -257,6 +257,7 @@ func (sim *simulation) checkBodies() {
 // 7).
 func (sim *simulation) checkReplicasEqual() {
 	sim.node.checkShared()
+	sim.node.checkDeclared()
 	if a, b := sim.node.hash(), sim.follower.hash(); a != b || sim.node.m.Applied() != sim.follower.m.Applied() {
 		fail(7, "after entry %d the rows of the replicas differ: %s and %s", sim.node.m.Applied(), a, b)
 	}

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-var record = flag.Bool("record", false, "write the recording of this build's protocol version")
+var recordLogs = flag.Bool("record", false, "write the recording of this build's protocol version")
 
 const (
 	oldestRecording = 13 // protocol version
@@ -34,7 +34,7 @@ func recordingFile(version int) string { return fmt.Sprintf("recordings/%d.cbor.
 // change on a new protocol version; never record a released version again.
 func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 	tier.NoRace(t)
-	if *record {
+	if *recordLogs {
 		writeRecording(t)
 	}
 	for version := oldestRecording; version <= machine.ProtocolVersion; version++ {
@@ -62,6 +62,7 @@ func replayHashes(entries [][]byte) (hashes []string) {
 			hashes = append(hashes, r.hash())
 		}
 	}
+	r.checkDeclared()
 	return hashes
 }
 

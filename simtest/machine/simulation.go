@@ -237,6 +237,9 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 			sim.stats.refused[kind]++
 		}
 		sim.model.apply(index, c, replies[i])
+		if i == len(commands)-1 {
+			sim.node.checkRemoval(c, replies[i])
+		}
 	}
 	if e != nil {
 		sim.model.mailbox.syncFolders(sim.node)

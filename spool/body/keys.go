@@ -8,22 +8,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys and values of the body records. Numbers are big-endian, so that keys sort numerically.
-//
-//	B/<body>                  refCount; omitted for a body with one chunk and one reference
-//	b/<body><n>               chunk n of a body, or its LogPos (chunk.go)
-//	g/<time><body>            empty: index of staged bodies by expiry
-//	own/s/<entry><body><n>    empty: index of chunks other than the first by Raft log entry
-//
-// The records under own/s/ are replica-local (spool.IsLocalKey), because a chunk's location differs between
-// replicas.
-const (
-	refCountPrefix = "B/"
-	chunkPrefix    = "b/"
-	stagedPrefix   = "g/"
-	logIndexPrefix = "own/s/"
-)
-
 func appendUint64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
 func refCountKey(id ID) []byte { return appendUint64([]byte(refCountPrefix), uint64(id)) }

@@ -13,27 +13,6 @@ import (
 // With an object store, a chunk is either local, with a record under chunkPrefix, or remote, with a RemoteChunk
 // record that gives its place in a pack. One command changes both records, so a chunk is never neither. See
 // doc/design/object-storage.md.
-//
-// The records are identical on all replicas. Numbers are big-endian.
-//
-//	Os                 ObjectStore
-//	Ot                 RemoteTotals
-//	Op/<pack>          Pack
-//	Or/<pack>          the chunks that a pending pack has reserved
-//	Oc/<body><n>       RemoteChunk, or only the number of the pending pack that has reserved the chunk
-//	Oi/<pack><offset>  RemoteChunk: index of remote chunks by location
-//	Oh/<body>          summary of a body whose first chunk is remote or reserved
-//	Oa/<key>           copy of Os, or of Op/<pack> when its state last changed; only for a salvage
-const (
-	objectStoreKey    = "Os"
-	remoteTotalsKey   = "Ot"
-	packPrefix        = "Op/"
-	reservedPrefix    = "Or/"
-	remoteChunkPrefix = "Oc/"
-	packIndexPrefix   = "Oi/"
-	summaryPrefix     = "Oh/"
-	copyPrefix        = "Oa/"
-)
 
 // RemoteKeys returns the range of all records of the object store. They include the keys of the packs.
 func RemoteKeys() kv.Range { return kv.Prefix("O") }

@@ -12,7 +12,7 @@ import (
 // downgrade stops the indexing of all accounts, as a downgrade does.
 func (f *fixture) downgrade() {
 	f.t.Helper()
-	mustApply(f, func(tx *spool.Txn) (int, error) { return folders.Downgrade(tx.Tx, 100) })
+	mustApply(f, func(tx *spool.Txn) (int, error) { return folders.DowngradeKinds.Drop(tx.Tx, 100) })
 }
 
 func TestUnopenedAccountHasNoFolders(t *testing.T) {

@@ -10,7 +10,6 @@
 package folders
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,36 +17,6 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-)
-
-// The keys and values of this package's records. Numbers are big-endian, so that keys sort numerically.
-//
-//	Cb/<login>\0               Mailbox
-//	Cf/<login>\0<folder>       Folder
-//	Ce/<login>\0<folder><uid>  Entry
-//	Cp/<login>\0<queue><id>    []entryRef: the entries of a message. queue is one byte; see refKey
-//	Cs/<login>\0               indexProgress: present if the folders track the spool
-//	Cl/<login>\0               Lease
-//	Cm/<login>\0               []ImportSource
-//	Cr/<login>\0<folder>       importedFolder
-//	Ci/<login>\0<sha256><copy> Imported
-//	C/                         uidEpoch
-//
-// Commands that also exist at older protocol versions write these records only for accounts that have a Cs/ record,
-// and otherwise depend only on Cl/. Neither kind exists while a node at such a version is a member (see Downgrade).
-// The same holds for the import records Cm/, Cr/ and Ci/, which need protocol version 17.
-const (
-	mailboxPrefix  = "Cb/"
-	folderPrefix   = "Cf/"
-	entryPrefix    = "Ce/"
-	refPrefix      = "Cp/"
-	progressPrefix = "Cs/"
-	leasePrefix    = "Cl/"
-	epochKey       = "C/"
-
-	sourcePrefix         = "Cm/"
-	importedFolderPrefix = "Cr/"
-	importedPrefix       = "Ci/"
 )
 
 func accountKey(prefix string, login mail.Login) []byte {
@@ -94,20 +63,6 @@ func decode(k, value []byte, v any) error {
 // isCorrupt reports whether err means that a record was read but cannot be decoded, as opposed to disk corruption.
 func isCorrupt(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// deletePrefix deletes at most limit records under prefix, or all of them if limit is 0.
-func deletePrefix(tx kv.Tx, prefix []byte, limit int) (n int, err error) {
-	var keys [][]byte
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
-			break
-		}
-	}
-	for _, k := range keys {
-		err = errors.Join(err, tx.Delete(k))
-	}
-	return len(keys), err
-}
-
 // DeleteAccount deletes the folders and lease of an empty account that is being removed. Folders that do not track
 // the spool are kept, as they would be on a node at an older protocol version. Index ensures that a later account
 // with the same login does not inherit them.
@@ -121,7 +76,7 @@ func DeleteAccount(tx kv.Tx, login mail.Login) error {
 
 func deleteFolders(tx kv.Tx, login mail.Login) error {
 	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, refPrefix, progressPrefix, sourcePrefix, importedFolderPrefix, importedPrefix} {
-		if _, err := deletePrefix(tx, accountKey(prefix, login), 0); err != nil {
+		if err := kv.DeletePrefix(tx, accountKey(prefix, login)); err != nil {
 			return err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// accountKey returns a key in the on-disk format that records.go documents.
+// accountKey returns a key in the on-disk format that record_kinds.go declares.
 func accountKey(prefix string) []byte { return []byte(prefix + string(login) + "\x00") }
 
 func folderKey(id folders.FolderID) []byte {

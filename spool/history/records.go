@@ -11,34 +11,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys and values of this package's records. IDs are bitwise inverted, so that the newest sort first.
-//
-//	Hi/<^id><login>\0          an accepted message: Attempt, as written by encodeAttempt
-//	Hi/<^id><login>\0<n, 2>    a refused attempt, with its 2-byte AttemptID.Seq
-//	He/<^id><login>\0<step>    an Event of that message; step has 10 bytes and sorts by time
-//	H/<login>\0<^id><n>        empty: index of attempts by account
-//	Hm/<hash><^id><login>\0<n> empty: index of attempts by the 8-byte hash of their Message-ID
-//	Hd/<day><login>            the Counts of an account for a 4-byte Day; without a login, their total
-//	Hg/<login>                 tombstone: the inverted ID at which the account was removed. Records up to
-//	                           that ID are hidden from a new account with that login, until Expire deletes them
-//	Hs/<^id>                   a summary: the searchable fields of about a thousand attempts, the oldest
-//	                           of which has that ID
-//	Hv/                        the inverted ID of the newest attempt that came from another cluster; see moved.go
-//
-// Records from the same period are adjacent. New records are therefore written next to recent ones, a search is a
-// single scan, and expiry deletes a contiguous range. Events are stored separately, because a search that does not
-// filter by state needs only the events of its results.
-const (
-	accountPrefix   = "H/"
-	attemptPrefix   = "Hi/"
-	eventPrefix     = "He/" // must have the same length as attemptPrefix
-	countsPrefix    = "Hd/"
-	messageIDPrefix = "Hm/"
-	tombstonePrefix = "Hg/"
-	summaryPrefix   = "Hs/" // must sort after the other prefixes
-	newestMovedKey  = "Hv/"
-)
-
 const (
 	idBytes          = 8
 	seqBytes         = 2

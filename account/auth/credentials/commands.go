@@ -166,11 +166,3 @@ func (c Renew) Apply(tx kv.Tx) error {
 
 // DeleteSendingAccount deletes the secret of a sending account.
 func DeleteSendingAccount(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretPrefix, c)) }
-
-// DeleteAccount deletes all secrets of an account and its sending accounts.
-func DeleteAccount(tx kv.Tx, login mail.Login) error {
-	if err := kv.DeletePrefix(tx, key(secretPrefix, relay.Client{Login: login})); err != nil {
-		return err
-	}
-	return tx.Delete(key(atrnPrefix, relay.Client{Login: login}))
-}

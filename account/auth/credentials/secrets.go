@@ -16,15 +16,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout. The records are deleted with their account.
-//
-//	Ps/<login>\0<server>  Secret
-//	Pt/<login>\0          ATRNSecret
-const (
-	secretPrefix = "Ps/"
-	atrnPrefix   = "Pt/"
-)
-
 // Secret is the stored password hash of an account or sending account.
 type Secret struct {
 	Client relay.Client `cbor:"-"`

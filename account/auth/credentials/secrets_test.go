@@ -68,7 +68,7 @@ func TestSecretsAreSetOneByOneAndLeaveWithTheirAccount(t *testing.T) {
 	if got := list("jansen"); !strings.HasPrefix(got, "jansen $argon2id$$1$one 7,") {
 		t.Errorf("renewed to %s", got)
 	}
-	if err := DeleteAccount(tx, "jansen"); err != nil || list("jansen") != "" || list("jansen2") != "jansen2 $1$three 7" {
+	if err := RecordKinds.DeleteAccount(tx, "jansen"); err != nil || list("jansen") != "" || list("jansen2") != "jansen2 $1$three 7" {
 		t.Errorf("after jansen has left: %v, %q, %q", err, list("jansen"), list("jansen2"))
 	}
 	if s, err := r.ATRNSecret("jansen"); s != nil || err != nil {

@@ -1,31 +1,6 @@
 package users
 
-import (
-	"bytes"
-
-	"bsmtpd/internal/kv"
-)
-
-// DeletePasskeys deletes up to limit passkey and index records, for a downgrade to a version without passkeys, and
-// returns their number.
-func DeletePasskeys(tx kv.Tx, limit int) (n int, err error) {
-	var keys [][]byte
-	for _, prefix := range []string{passkeyPrefix, passkeyIndexPrefix} {
-		for k := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
-			if len(keys) == limit {
-				break
-			}
-			keys = append(keys, bytes.Clone(k))
-		}
-	}
-	for _, k := range keys {
-		if err := tx.Delete(k); err != nil {
-			return n, err
-		}
-		n++
-	}
-	return n, err
-}
+import "bsmtpd/internal/kv"
 
 // EndNewerSessions ends up to limit sessions that older builds cannot decode, for a downgrade, and returns their number.
 func EndNewerSessions(tx kv.Tx, limit int) (n int, err error) {

@@ -19,30 +19,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout:
-//
-//	Pp/<name>                 User
-//	Px/<digest>               Session, by the SHA-256 of its token
-//	Py/<principal>\0<digest>  empty: index of a principal's sessions
-//	Pf/<principal>            TOTP
-//	Pk/<digest>               Passkey, by the SHA-256 of its ID
-//	Pd/<principal>\0<digest>  empty: index of a principal's passkeys
-//	Pb/<login>                Referral: the account's partner
-//	Pc/<partner>\0<login>     empty: index of a partner's accounts
-//
-// An account's records include its creation time, so a later account with the same login does not inherit them.
-// Expire deletes the stale records.
-const (
-	userPrefix         = "Pp/"
-	sessionPrefix      = "Px/"
-	sessionIndexPrefix = "Py/"
-	totpPrefix         = "Pf/"
-	passkeyPrefix      = "Pk/"
-	passkeyIndexPrefix = "Pd/"
-	referralPrefix     = "Pb/"
-	partnerIndexPrefix = "Pc/"
-)
-
 // Limits.
 const (
 	MaxName       = 64

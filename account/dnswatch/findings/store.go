@@ -1,10 +1,6 @@
 // Package findings stores the DNS problems of customer domains and decides which notices are due. A [Finding] is
 // the result of checking one record, a [DomainStatus] is the state of one domain, and a [Summary] applies the
-// [Throttle] to all domains. [Reader] reads the records:
-//
-//	dns/<login>\0<domain>  DomainStatus: belongs to the account
-//	dnsg                   Throttle: advisory
-//	dnsr                   ScanProgress: advisory
+// [Throttle] to all domains. [Reader] reads the records.
 //
 // An undecodable record is treated as absent, and the next check recreates it.
 package findings
@@ -16,13 +12,6 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-)
-
-const (
-	rootPrefix   = "dns"
-	statusPrefix = "dns/"
-	throttleKey  = "dnsg"
-	scanKey      = "dnsr"
 )
 
 // maxRecordBytes limits an encoded DomainStatus. Package dnswatch truncates its findings, so real records are much
@@ -125,12 +114,6 @@ func MarkRemoved(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) e
 
 // DeleteDomain deletes the status of a domain.
 func DeleteDomain(tx kv.Tx, k Key) error { return tx.Delete(k.bytes()) }
-
-// DeleteAccount deletes an account's records. The account has no domains by then, so these are pending removal
-// notices.
-func DeleteAccount(tx kv.Tx, login mail.Login) error {
-	return kv.DeletePrefix(tx, Key{Login: login}.bytes())
-}
 
 // ScanProgress is the position of the scan of all domains. A new leader resumes from it.
 type ScanProgress struct {

@@ -103,20 +103,20 @@ func TestCorruptRecordIsIgnoredAndReplaced(t *testing.T) {
 func TestDeleteAccountKeepsOtherAccounts(t *testing.T) {
 	f := newFixture(t)
 	keys := f.addRecords()
-	f.must(f.update(func(tx kv.Tx) error { return findings.DeleteAccount(tx, "al") }))
+	f.must(f.update(func(tx kv.Tx) error { return findings.RecordKinds.DeleteAccount(tx, "al") }))
 	if got := f.keys("", findings.Key{}); !slices.Equal(got, keys[1:]) {
 		t.Errorf("remaining records = %v, want %v", got, keys[1:])
 	}
 }
 
-func TestDeleteAllWorksInBatches(t *testing.T) {
+func TestDowngradeWorksInBatches(t *testing.T) {
 	f := newFixture(t)
 	f.addRecords()
 	f.must(f.decide(findings.ActionSend))
 	f.must(f.update(findings.AdvanceScan{To: findings.ScanProgress{Started: f.now}}.Apply))
 	for _, want := range []int{4, 2, 0} { // four domains, the throttle and the scan position
 		var got int
-		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.DeleteAll(tx, 4); return err }))
+		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.RecordKinds.Drop(tx, 4); return err }))
 		if got != want {
 			t.Errorf("Wipe deleted %d records, want %d", got, want)
 		}

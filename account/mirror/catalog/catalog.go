@@ -16,24 +16,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout. Numbers are big-endian, so that keys sort numerically.
-//
-//	mirm/<login>\0<domain>            Mirror
-//	mirr/<login>\0<domain>            Mirror of a removed domain; see retained.go
-//	mirs/<login>\0<key>               State
-//	mirc/<login>\0<key><time><body>   Copy; package spool/body stores the ciphertext
-//	mird/<login>\0<key>               RevokedKey; kept after the account is removed
-//	miru/<login>\0<month><domain>     Usage; kept after the account is removed
-//	mirx/<time><record key>           empty: index of copies and usage by expiry time
-const (
-	mirrorPrefix  = "mirm/"
-	statePrefix   = "mirs/"
-	copyPrefix    = "mirc/"
-	revokedPrefix = "mird/"
-	usagePrefix   = "miru/"
-	expiryPrefix  = "mirx/"
-)
-
 // Mirror limits.
 const (
 	FreeRetention = 2 * time.Hour // retention that is free of charge

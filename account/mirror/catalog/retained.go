@@ -9,11 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// retainedPrefix holds the mirrors of removed domains. A retained mirror makes no copies and cannot be
+// retainedKey returns the key of the mirror of a removed domain. A retained mirror makes no copies and cannot be
 // opened. Nodes keep its key, and its copies still expire at their usual time.
-// The prefix is as long as mirrorPrefix, so decodeMirror reads both.
-const retainedPrefix = "mirr/"
-
 func retainedKey(login mail.Login, domain mail.Domain) []byte {
 	return append(accountPrefix(retainedPrefix, login), domain...)
 }

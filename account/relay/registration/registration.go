@@ -22,15 +22,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// Key layout. The records are deleted with their account.
-//
-//	Rq/<login>             record
-//	Rv/<address>\0<login>  marker of a pending request; an index of Rq/
-const (
-	recordPrefix  = "Rq/"
-	pendingPrefix = "Rv/"
-)
-
 // Limits for each account.
 const (
 	MaxPending = 5  // requests that await a decision or a code
@@ -84,8 +75,8 @@ func (q *Request) CodeRecipient() mail.Address {
 	return mail.Address(q.Code + "@" + string(CodeDomain))
 }
 
-// record holds an account's requests, oldest first, and counts its changes.
-type record struct {
+// accountRequests holds an account's requests, oldest first, and counts its changes.
+type accountRequests struct {
 	AccountCreated mail.Time `cbor:"1,keyasint"` // detects a record left behind when an older build removed the account
 	Requests       []Request `cbor:"2,keyasint,omitempty"`
 	CountedSince   mail.Time `cbor:"3,keyasint,omitempty"`
@@ -93,7 +84,7 @@ type record struct {
 }
 
 // recordTable treats a damaged record as absent. The customer can repeat the requests.
-var recordTable = kv.Table[record]{Prefix: recordPrefix}
+var recordTable = kv.Table[accountRequests]{Prefix: recordPrefix}
 
 func recordKey(login mail.Login) []byte { return []byte(recordPrefix + string(login)) }
 
@@ -106,17 +97,17 @@ type Reader struct{ R kv.Reader }
 
 // read returns an account and its record, without expired refusals. It fails with mail.NotFound if there is no such
 // account.
-func (r Reader) read(login mail.Login, now mail.Time) (*directory.Account, record, error) {
+func (r Reader) read(login mail.Login, now mail.Time) (*directory.Account, accountRequests, error) {
 	account, err := directory.Reader{R: r.R}.Account(login)
 	if err != nil {
-		return nil, record{}, err
+		return nil, accountRequests{}, err
 	}
 	if account == nil {
-		return nil, record{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+		return nil, accountRequests{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
 	}
 	rec, err := recordTable.GetOrZero(r.R, recordKey(login))
 	if rec.AccountCreated != account.Created {
-		rec = record{AccountCreated: account.Created}
+		rec = accountRequests{AccountCreated: account.Created}
 	}
 	rec.Requests = slices.DeleteFunc(rec.Requests, func(q Request) bool { return !q.IsPending() && now.Sub(q.Refused) >= RefusalTTL })
 	for i := range rec.Requests {
@@ -126,7 +117,7 @@ func (r Reader) read(login mail.Login, now mail.Time) (*directory.Account, recor
 }
 
 // find returns the request for an address, or nil if there is none.
-func (rec *record) find(a netip.Addr) *Request {
+func (rec *accountRequests) find(a netip.Addr) *Request {
 	if i := slices.IndexFunc(rec.Requests, func(q Request) bool { return q.Address == a }); i >= 0 {
 		return &rec.Requests[i]
 	}
@@ -172,7 +163,7 @@ func (r Reader) scanPending(prefix string, now mail.Time, errp *error) iter.Seq[
 
 // editor holds an account's record while a command modifies it.
 type editor struct {
-	record
+	accountRequests
 	account *directory.Account
 	tx      kv.Tx
 	now     mail.Time
@@ -181,7 +172,7 @@ type editor struct {
 // update reads an account's record, calls fn to modify it, and stores it with its markers.
 func update(tx kv.Tx, now mail.Time, login mail.Login, fn func(*editor) error) (err error) {
 	e := &editor{tx: tx, now: now}
-	if e.account, e.record, err = (Reader{tx}).read(login, now); err != nil {
+	if e.account, e.accountRequests, err = (Reader{tx}).read(login, now); err != nil {
 		return err
 	}
 	if err := fn(e); err != nil {
@@ -198,7 +189,7 @@ func update(tx kv.Tx, now mail.Time, login mail.Login, fn func(*editor) error) (
 			return err
 		}
 	}
-	return recordTable.Put(tx, recordKey(login), e.record)
+	return recordTable.Put(tx, recordKey(login), e.accountRequests)
 }
 
 // drop deletes the request for an address, if there is one. It invalidates pointers into e.Requests.

@@ -9,21 +9,13 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/backup/repository"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/schema"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
-)
-
-// Key prefixes never change. The state packages describe the records.
-const (
-	// accountPrefixes are followed by the login: the account, its restore state, folders, lists, partner, 2FA, secrets,
-	// forwards, DKIM keys, reputations, servers, queue lifetimes, domain index, filter settings and LDAP sources.
-	accountPrefixes = "A/ Ao/ Cb/ Ce/ Cf/ Cp/ L/ Pb/ Pf/account/ Ps/ Pt/ Rf/ Rk/ Rls/ Rs/ ag/account/ d/ f/ fl/ ldap/c/ ldap/m/"
-
-	appliedKey    = "0/applied"
-	domainPrefix  = "D/"
-	aliasPrefix   = "l/"
-	messagePrefix = "m/" // sorts after all of the above
 )
 
 // selection is the part of an account that a request is for.
@@ -58,7 +50,7 @@ func readExtract(ctx context.Context, b *repository.Reader, s selection, details
 	}
 	isSelected := func(c *mailCopy) bool { return details && (e.selectedFolders[c.folder] || wantedIDs[c.msg.ID]) }
 	err := b.Records(ctx, func(key, value []byte) error {
-		if string(key) < messagePrefix {
+		if string(key) < spool.MessageRecords.Prefix { // all other restored kinds sort before the messages
 			if !isWanted(key, value) {
 				return nil
 			}
@@ -79,24 +71,27 @@ func readExtract(ctx context.Context, b *repository.Reader, s selection, details
 	return e, e.checkFound()
 }
 
-// recordFilter returns a function that reports whether a record other than a message is needed for an account.
+// recordFilter returns a function that reports whether a record other than a message is needed for an account. A
+// restored kind without an owner field must name the login in its value, and its reader must check the owner.
 func recordFilter(login mail.Login) func(key, value []byte) bool {
-	name, recipientLists := []byte(login), []byte("F/"+login+"\x00r")
-	var prefixes [][]byte
-	for p := range strings.FieldsSeq(accountPrefixes) {
-		prefixes = append(prefixes, []byte(p+string(login)))
-	}
-	return func(key, value []byte) bool {
-		switch {
-		case bytes.HasPrefix(key, []byte(domainPrefix)), bytes.HasPrefix(key, []byte(aliasPrefix)):
-			return bytes.Contains(value, name) // their readers check the owner
-		case string(key) == appliedKey, bytes.HasPrefix(key, recipientLists):
-			return true
+	var byKey []kv.Range
+	var byValue record.Kinds
+	for _, k := range schema.Kinds {
+		if k.Restore != record.Restored {
+			continue
 		}
-		return bytes.Contains(key, name) && slices.ContainsFunc(prefixes, func(p []byte) bool {
-			rest, ok := bytes.CutPrefix(key, p)
-			return ok && (len(rest) == 0 || rest[0] == 0 || rest[0] == '/')
-		})
+		keys := schema.AccountKeys(k, login)
+		if byKey = append(byKey, keys...); keys == nil {
+			byValue = append(byValue, k)
+		}
+	}
+	name := []byte(login)
+	return func(key, value []byte) bool {
+		if byValue.Find(key) != nil {
+			return bytes.Contains(value, name)
+		}
+		return machine.AppliedRecord.Matches(key) ||
+			bytes.Contains(key, name) && slices.ContainsFunc(byKey, func(r kv.Range) bool { return r.Contains(key) })
 	}
 }
 
@@ -147,7 +142,7 @@ func isWithin(name, parent string, equal func(a, b string) bool) bool {
 
 // addMessage adds the message in a record, if it is the account's.
 func (e *extract) addMessage(key, value []byte, isSelected func(*mailCopy) bool) error {
-	if !bytes.HasPrefix(key, []byte(messagePrefix)) {
+	if !bytes.HasPrefix(key, []byte(spool.MessageRecords.Prefix)) {
 		return errEndOfMessages
 	}
 	if name := []byte(e.login); !bytes.Contains(key, name) && !bytes.Contains(value, name) { // avoids decoding most records

@@ -7,10 +7,10 @@ import (
 )
 
 // records is a kv.Reader for records in memory. They must be added in key order.
-type records []record
+type records []keyValue
 
-// record holds a key and its value in one allocation.
-type record struct {
+// keyValue holds a key and its value in one allocation.
+type keyValue struct {
 	data   []byte
 	keyLen int
 }
@@ -18,15 +18,15 @@ type record struct {
 // recordOverhead is the memory that a record needs in addition to its key and value.
 const recordOverhead = 48
 
-func (r record) key() []byte   { return r.data[:r.keyLen] }
-func (r record) value() []byte { return r.data[r.keyLen:] }
+func (r keyValue) key() []byte   { return r.data[:r.keyLen] }
+func (r keyValue) value() []byte { return r.data[r.keyLen:] }
 
 func (s *records) add(key, value []byte) {
-	*s = append(*s, record{slices.Concat(key, value), len(key)})
+	*s = append(*s, keyValue{slices.Concat(key, value), len(key)})
 }
 
 func (s records) search(key []byte) (int, bool) {
-	return slices.BinarySearchFunc(s, key, func(r record, key []byte) int { return bytes.Compare(r.key(), key) })
+	return slices.BinarySearchFunc(s, key, func(r keyValue, key []byte) int { return bytes.Compare(r.key(), key) })
 }
 
 func (s records) between(lower, upper []byte) records {

@@ -8,24 +8,19 @@ import (
 )
 
 // Node-local records, which are not replicated, have the key prefix own/. In addition to those of the spool
-// (spool/local.go), they are:
+// (spool.RecordKinds and body.RecordKinds), they are:
 //
 //	own/form           LocalFormat, once the records of an older directory are migrated
 //	own/prefetch       a prefetch.Marker, while the store may hold chunks of entries that are not applied yet
 //	own/repair         pending repairs of message bodies; see package bodyrepair
 //	own/shelf/<entry>  a retained segment, by its first index
 //	own/stream         the Origin: the snapshot from which the state was installed
-//	own/flow<minute>   message counts for one minute of the last day; see TrafficPrefix
 
 // LocalFormatKey holds LocalFormat once the node-local records have been migrated; see package migrate.
 const (
 	LocalFormatKey = spool.LocalPrefix + "form"
 	LocalFormat    = "1"
 )
-
-// TrafficPrefix is the key prefix of the records of package traffic. The older build after a downgrade does not use
-// them.
-const TrafficPrefix = spool.LocalPrefix + "flow"
 
 // LocalRecords returns the initial node-local records for a state that is installed from a snapshot or backup.
 func LocalRecords(o Origin) iter.Seq2[[]byte, []byte] {

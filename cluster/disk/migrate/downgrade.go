@@ -47,6 +47,9 @@ func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err err
 // checkDowngradable returns an error if the directory has records or unapplied log entries that a build at
 // machine.DowngradeProtocol cannot read. The directory must not be encrypted.
 func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
+	if err := machine.CheckDowngrade(db); err != nil {
+		return err
+	}
 	refuse := func(object string) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, because the older build cannot read %s; "+
 			"start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes are up, then stop it again", object))
@@ -111,7 +114,7 @@ func downgradeLocalBatch(db *kv.Store) (n int, err error) {
 			continue
 		}
 		var werr error
-		if !bytes.HasPrefix(k, []byte(datadir.TrafficPrefix)) {
+		if !bytes.HasPrefix(k, []byte(spool.TrafficPrefix)) {
 			werr = tx.Set(spool.LegacyLocalKey(k), bytes.Clone(v))
 		}
 		if werr = errors.Join(werr, tx.Delete(bytes.Clone(k))); werr != nil {

@@ -15,25 +15,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys and value types of this package's records:
-//
-//	n/a           authority
-//	n/b           Backup
-//	n/m/<node>    Member
-//	n/r/<serial>  revocation
-//	n/t/<id>      pki.TokenRecord
-const (
-	// Prefix is the key prefix of all records of this package. They are specific to one cluster, so they are
-	// omitted when a backup is restored into another.
-	Prefix = "n/"
-
-	authorityKey  = "n/a"
-	backupKey     = "n/b"
-	memberPrefix  = "n/m/"
-	revokedPrefix = "n/r/"
-	tokenPrefix   = "n/t/"
-)
-
 // Limits on the stored records.
 const (
 	MaxMembers      = pki.MaxMembers

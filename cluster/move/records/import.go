@@ -13,6 +13,7 @@ import (
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // maxExportBytes limits the ID of an export.
@@ -296,7 +297,7 @@ func (tx *Txn) purge(login mail.Login, withHistory bool) (done bool, err error) 
 	table, budget := kinds(), purgeBatch
 	for i := len(table) - 1; i >= 0; i-- {
 		k := &table[i]
-		if k.pattern == historyPattern && !withHistory {
+		if k.declared == history.AccountIndexRecords && !withHistory {
 			continue
 		}
 		page, more, err := w.page(k, nil, budget)

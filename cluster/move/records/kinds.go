@@ -2,16 +2,34 @@ package records
 
 import (
 	"bytes"
+	"cmp"
+	"slices"
 	"strings"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
+	"bsmtpd/account/relay/registration"
+	"bsmtpd/cluster/schema"
+	"bsmtpd/filter/learned"
+	"bsmtpd/filter/lists"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
-// kind describes one kind of record that belongs to an account. Without any of the functions, its records are
-// copied and deleted as they are.
+// kind describes how a move handles one kind of record that belongs to an account. Without any of the functions, its
+// records are copied and deleted as they are.
 type kind struct {
+	declared *record.Kind
+
 	// pattern is the start of the keys, with * for the login. If it ends in NUL or a slash, the rest of a key is the
 	// record's name. Otherwise it is the whole key, and the name is empty.
 	pattern   string
@@ -39,87 +57,92 @@ type kind struct {
 	drop func(w *writer, k *kind, rec *Record) error
 }
 
-const historyPattern = "H/*\x00"
-
 // idMap returns the replacement of a message ID. It maps 0 to 0.
 type idMap func(mail.ID) mail.ID
 
-// kinds returns the table of all kinds. Records are imported in this order, and deleted in reverse. A change needs a
-// new protocol version. See notMoved in kinds_test.go for the keys that do not belong to an account.
-func kinds() []kind {
-	table := []kind{
-		{pattern: "A/*", put: putAccount, drop: dropAccount},
-		{pattern: "d/*/", export: exportDomain, put: putDomain, drop: dropDomain},
-		{pattern: "Ao/*"},
-		{pattern: "zm/*\x00", nameBytes: 8},
-		{pattern: "za/*\x00", nameBytes: 8, export: exportAudit, put: putAudit},
-		{pattern: "zc/*", stays: true},
-		{pattern: "Dr/*\x00", stays: true, drop: dropRemovedDomain},
-		{pattern: "mirm/*\x00", stays: true, drop: dropMirror},
-		{pattern: "dns/*\x00"},
+// hooks returns the functions of the declared kinds that need any. For those of queues, see queue.hooks.
+func hooks() map[*record.Kind]kind {
+	return map[*record.Kind]kind{
+		directory.AccountRecords:       {put: putAccount, drop: dropAccount},
+		directory.DomainIndexRecords:   {export: exportDomain, put: putDomain, drop: dropDomain},
+		directory.AccountAuditRecords:  {export: exportAudit, put: putAudit},
+		directory.RemovedDomainRecords: {drop: dropRemovedDomain},
+		catalog.MirrorRecords:          {drop: dropMirror},
 
-		// Credentials.
-		{pattern: "Ps/*\x00"},
-		{pattern: "Pt/*\x00"},
-		{pattern: "Pf/", byAddress: true, list: listTOTP, put: putTOTP, drop: dropTOTP},
-		{pattern: "Pk/", byAddress: true, list: listPasskeys, put: putPasskey, drop: dropPasskey},
-		{pattern: "Px/", byAddress: true, stays: true, list: listSessions, drop: dropSession},
-		{pattern: "Pb/*", export: exportReferral, put: putReferral, drop: dropReferral},
+		users.TOTPRecords:     {byAddress: true, list: listTOTP, put: putTOTP, drop: dropTOTP},
+		users.PasskeyRecords:  {byAddress: true, list: listPasskeys, put: putPasskey, drop: dropPasskey},
+		users.SessionRecords:  {byAddress: true, list: listSessions, drop: dropSession},
+		users.ReferralRecords: {export: exportReferral, put: putReferral, drop: dropReferral},
 
-		// Filter.
-		{pattern: "f/*"},
-		{pattern: "f/*/"},
-		{pattern: "fl/*"},
-		{pattern: "fl/*/"},
-		{pattern: "F/*\x00", put: putLearned, drop: dropLearned},
-		{pattern: "L/*\x00", put: putListEntry, drop: dropListEntry},
-		{pattern: "rule/r", nameBytes: 8, list: listRules, put: putRule, drop: dropRule},
-		{pattern: "ldap/c/*\x00"},
-		{pattern: "ldap/d/*\x00"},
-		{pattern: "ldap/m/*\x00"},
+		learned.RecipientListRecords: {put: putLearned, drop: dropLearned}, // for all kinds of that package
+		lists.EntryRecords:           {put: putListEntry, drop: dropListEntry},
+		rulebook.RuleRecords:         {list: listRules, put: putRule, drop: dropRule},
 
-		// Port 25.
-		{pattern: "accD/*", export: exportPort25, put: putPort25, drop: dropPort25},
-		{pattern: "accN/*\x00", nameBytes: 8},
-		{pattern: "accT/*\x00"},
-		{pattern: "accB/*"},
-		{pattern: "accC/*"},
+		port25.AccountRecords:       {export: exportPort25, put: putPort25, drop: dropPort25},
+		events.FeedRecords:          {export: exportFeed},
+		relay.ServerRecords:         {put: putServer, drop: dropServer},
+		registration.RequestRecords: {put: putRequests, drop: dropRequests},
 
-		// Events. Outbound mail can add events during the export, so a position is read before what it points to.
-		{pattern: "evtH/*\x00", nameBytes: 8},
-		{pattern: "evtC/*\x00", nameBytes: 16},
-		{pattern: "evtF/*", export: exportFeed},
-		{pattern: "evtE/*\x00", nameBytes: 8},
+		folders.FolderRecords:   {export: exportFolder, put: putFolder},
+		folders.EntryRecords:    {mapIDs: mapEntry},
+		folders.RefRecords:      {mapIDs: mapEntryRefs},
+		folders.ProgressRecords: {mapIDs: mapIndexProgress},
+		folders.ImportedRecords: {mapIDs: mapImported},
 
-		// Sending.
-		{pattern: "Rs/*\x00", put: putServer, drop: dropServer},
-		{pattern: "Rq/*", put: putRequests, drop: dropRequests},
+		history.AccountIndexRecords: {export: exportAttempt, mapIDs: mapAttempt, put: putAttempt, drop: dropAttempt},
+		history.CountsRecords:       {nameBytes: 4, list: listCounts, put: putCounts, drop: dropCounts},
 	}
-	for _, prefix := range strings.Fields("Rf Rk Rlb Rlc Rld Rlf Rlh Rlk Rln Rlr Rls Rlw Rp Rr Ru") {
-		table = append(table, kind{pattern: prefix + "/*\x00"})
+}
+
+// kinds returns the table of all kinds that are copied or purged. Records are imported in this order, and deleted in
+// reverse. The patterns and the positions are stored and sent, so those of a released version must not change.
+func kinds() []kind { return newTable(schema.Kinds) }
+
+// lastMixedVersion is the last protocol version whose kinds are in the table in their declared order, regardless of
+// version. The kinds of each later version follow them.
+const lastMixedVersion = 22
+
+func newTable(all record.Kinds) (table []kind) {
+	declared := slices.DeleteFunc(slices.Clone(all), func(d *record.Kind) bool { return !d.Move.IsCopied() && d.Move != record.Purged })
+	version := func(d *record.Kind) int { return max(d.Since, lastMixedVersion) }
+	slices.SortStableFunc(declared, func(a, b *record.Kind) int { return version(a) - version(b) })
+	add := func(d *record.Kind, k kind, owner string) {
+		k.describe(d, owner)
+		if !slices.ContainsFunc(table, func(o kind) bool { return o.pattern == k.pattern }) { // kinds that differ only in a tag move as one
+			table = append(table, k)
+		}
 	}
-	table = append(table, queueKinds("account/", spool.AccountQueue)...)
-	table = append(table, queueKinds("mailbox/", spool.MailboxQueue)...)
-	table = append(table, queueKinds("quarantine/", spool.QuarantineQueue)...)
-	return append(table, []kind{
-		trashKind("deleted/", spool.DeletedQueue),
-		{pattern: "uw/*"},
+	hooks := hooks()
+	for len(declared) > 0 {
+		n := 0
+		for n < len(declared) && strings.HasPrefix(declared[n].Layout, string(record.Queue)) && version(declared[n]) == version(declared[0]) {
+			n++
+		}
+		if n == 0 {
+			add(declared[0], hooks[declared[0]], "*")
+		}
+		// Consecutive kinds of queues are listed for one queue after another. Deleted mail is only in the trash.
+		for _, q := range []queue{spool.AccountQueue, spool.MailboxQueue, spool.QuarantineQueue, spool.DeletedQueue} {
+			for _, d := range declared[:n] {
+				if name := q("*"); !name.IsDeleted() || d == spool.TrashRecords {
+					add(d, q.hooks(d), string(name))
+				}
+			}
+		}
+		declared = declared[max(n, 1):]
+	}
+	return table
+}
 
-		// Folders.
-		{pattern: "Cb/*\x00"},
-		{pattern: "Cf/*\x00", nameBytes: 4, export: exportFolder, put: putFolder},
-		{pattern: "Ce/*\x00", nameBytes: 8, mapIDs: mapEntry},
-		{pattern: "Cp/*\x00", nameBytes: 9, mapIDs: mapEntryRefs},
-		{pattern: "Cs/*\x00", mapIDs: mapIndexProgress},
-		{pattern: "Cm/*\x00"},
-		{pattern: "Cr/*\x00", nameBytes: 4},
-		{pattern: "Ci/*\x00", nameBytes: 36, mapIDs: mapImported},
-		{pattern: "Cl/*\x00", stays: true},
-
-		// History.
-		{pattern: historyPattern, export: exportAttempt, mapIDs: mapAttempt, put: putAttempt, drop: dropAttempt},
-		{pattern: "Hd/", nameBytes: 4, list: listCounts, put: putCounts, drop: dropCounts},
-	}...)
+// describe sets the fields that follow from a declaration. owner replaces its owner field in the pattern.
+func (k *kind) describe(d *record.Kind, owner string) {
+	k.declared, k.pattern, k.stays = d, d.Prefix, d.Move == record.Purged
+	_, name := d.OwnerField()
+	if k.list == nil {
+		separator := name[:min(len(name), 1)]
+		k.pattern, name = d.Prefix+owner+separator, name[len(separator):]
+	}
+	k.nameBytes = cmp.Or(k.nameBytes, record.FixedBytes(name))
 }
 
 // key returns the key of a record of a kind without a list function.

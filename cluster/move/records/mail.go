@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
+	"bsmtpd/internal/record"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -19,22 +20,19 @@ import (
 // queue selects one of an account's queues.
 type queue func(mail.Login) spool.QueueName
 
-// queueKinds returns the kinds of the queue whose name starts with prefix.
-func queueKinds(prefix string, q queue) []kind {
-	return []kind{
-		{pattern: "q/" + prefix + "*", put: putQueue, drop: q.dropQueue},
-		{pattern: "qt/" + prefix + "*"},
-		{pattern: "qd/" + prefix + "*", mapIDs: mapDigestPosition},
-		{pattern: "qa/" + prefix + "*\x00"},
-		{pattern: "ag/" + prefix + "*\x00"},
-		{pattern: "x/" + prefix + "*"},
-		{pattern: "m/" + prefix + "*\x00", nameBytes: 8, export: q.exportMessage, mapIDs: mapName, body: messageBody, put: q.putMessage, drop: q.dropMessage},
-		trashKind(prefix, q),
+// hooks returns the functions for a declared kind of this queue's records.
+func (q queue) hooks(d *record.Kind) kind {
+	switch d {
+	case spool.QueueRecords:
+		return kind{put: putQueue, drop: q.dropQueue}
+	case spool.DigestRecords:
+		return kind{mapIDs: mapDigestPosition}
+	case spool.MessageRecords:
+		return kind{export: q.exportMessage, mapIDs: mapName, body: messageBody, put: q.putMessage, drop: q.dropMessage}
+	case spool.TrashRecords:
+		return kind{export: exportTrash, mapIDs: mapName, body: trashBody, put: q.putTrash, drop: q.dropTrash}
 	}
-}
-
-func trashKind(prefix string, q queue) kind {
-	return kind{pattern: "tq/" + prefix + "*\x00", nameBytes: 8, export: exportTrash, mapIDs: mapName, body: trashBody, put: q.putTrash, drop: q.dropTrash}
+	return kind{}
 }
 
 // putQueue stores a queue without its totals, schedule and claim. Storing its messages updates the first two.
@@ -251,22 +249,20 @@ func dropAttempt(w *writer, k *kind, rec *Record) error {
 	return cmp.Or(w.History.Drop(w.login, attemptID(rec)), w.delete(k, rec))
 }
 
-// countsPrefix is followed by a day of four bytes and a login.
-const countsPrefix = "Hd/"
-
 func countsKey(day []byte, login mail.Login) []byte {
-	return []byte(countsPrefix + string(day) + string(login))
+	return []byte(history.CountsRecords.Prefix + string(day) + string(login))
 }
 
 // listCounts returns the account's statistics, named by their day. It reads two records for each day.
 func listCounts(a *account) (days []Record, err error) {
-	keys := kv.Prefix(countsPrefix)
+	prefix := history.CountsRecords.Prefix
+	keys := kv.Prefix(prefix)
 	for {
 		first, err := kv.Keys(a.r, keys, 1)
-		if err != nil || len(first) == 0 || len(first[0]) < len(countsPrefix)+4 {
+		if err != nil || len(first) == 0 || len(first[0]) < len(prefix)+4 {
 			return days, err
 		}
-		day := first[0][len(countsPrefix):][:4]
+		day := first[0][len(prefix):][:4]
 		v, err := a.r.Get(countsKey(day, a.login))
 		if err != nil {
 			return nil, err

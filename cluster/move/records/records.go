@@ -1,7 +1,7 @@
 // Package records takes an account out of one cluster's state and puts it into another's. It is a deterministic
 // state package; package transfer drives it.
 //
-// The table in kinds.go lists every kind of record that belongs to an account. An [Exporter] walks it at the source.
+// kinds.go derives the table of an account's records from their declarations. An [Exporter] walks it at the source.
 // The destination applies [StageBodies] while the account is still in use. Once it is closed, [Begin], [Store] and
 // [Seal] import the records, and [Finish] cleans up after the move is opened or canceled.
 //
@@ -26,15 +26,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
-)
-
-// Key layout. The records exist only at the destination, until Finish.
-//
-//	Ti/<login>\0<move>\0        progress
-//	Tb/<login>\0<move>\0<body>  pin, by the body's ID at the source
-const (
-	progressPrefix = "Ti/"
-	pinPrefix      = "Tb/"
 )
 
 // Limits.

@@ -14,15 +14,6 @@ import (
 
 // This file holds the kinds for portal users: the customer, and the readers of single addresses.
 
-// The key prefixes of package users.
-const (
-	totpPrefix         = "Pf/"
-	passkeyPrefix      = "Pk/"
-	passkeyIndexPrefix = "Pd/"
-	sessionPrefix      = "Px/"
-	sessionIndexPrefix = "Py/"
-)
-
 // hasPrincipal reports whether a principal is the account's customer, or reads one of its addresses.
 func (a *account) hasPrincipal(p users.Principal) (bool, error) {
 	address, dir := p.Reader(), directory.Reader{R: a.r}
@@ -59,13 +50,13 @@ func (a *account) listByPrincipal(prefix string) (list []Record, err error) {
 	return list, nil
 }
 
-func listTOTP(a *account) ([]Record, error) { return a.listByPrincipal(totpPrefix) }
+func listTOTP(a *account) ([]Record, error) { return a.listByPrincipal(users.TOTPRecords.Prefix) }
 
 func putTOTP(im *importer, _ *kind, rec *Record) error {
 	if err := im.requirePrincipal(users.Principal(rec.Name)); err != nil {
 		return err
 	}
-	return im.Tx.Set([]byte(totpPrefix+string(rec.Name)), rec.Value)
+	return im.Tx.Set([]byte(users.TOTPRecords.Prefix+string(rec.Name)), rec.Value)
 }
 
 func (im *importer) requirePrincipal(p users.Principal) error {
@@ -77,7 +68,7 @@ func (im *importer) requirePrincipal(p users.Principal) error {
 }
 
 func dropTOTP(w *writer, _ *kind, rec *Record) error {
-	return w.Tx.Delete([]byte(totpPrefix + string(rec.Name)))
+	return w.Tx.Delete([]byte(users.TOTPRecords.Prefix + string(rec.Name)))
 }
 
 // digestOf returns the digest at the end of the name of an index record.
@@ -85,9 +76,9 @@ func digestOf(name []byte) string { return string(name[max(0, len(name)-len(user
 
 // listPasskeys returns the account's passkeys, named like their index records.
 func listPasskeys(a *account) ([]Record, error) {
-	list, err := a.listByPrincipal(passkeyIndexPrefix)
+	list, err := a.listByPrincipal(users.PasskeyIndexRecords.Prefix)
 	for i := 0; err == nil && i < len(list); i++ {
-		list[i].Value, err = a.r.Get([]byte(passkeyPrefix + digestOf(list[i].Name)))
+		list[i].Value, err = a.r.Get([]byte(users.PasskeyRecords.Prefix + digestOf(list[i].Name)))
 	}
 	return slices.DeleteFunc(list, func(rec Record) bool { return rec.Value == nil }), err
 }
@@ -101,22 +92,24 @@ func putPasskey(im *importer, _ *kind, rec *Record) error {
 	if string(rec.Name) != string(p.Principal)+"\x00"+string(digest[:]) {
 		return errorf(mail.Invalid, "a passkey of %.80q does not match its name", p.Principal)
 	}
-	key := []byte(passkeyPrefix + string(digest[:]))
+	key := []byte(users.PasskeyRecords.Prefix + string(digest[:]))
 	other, err := im.Tx.Get(key)
 	if err == nil && other != nil {
 		err = errorf(mail.Exists, "passkey %.80q of %.80s is registered to another user", p.Name, p.Principal)
 	}
-	return cmp.Or(err, im.requirePrincipal(p.Principal), im.Tx.Set(key, rec.Value), im.Tx.Set([]byte(passkeyIndexPrefix+string(rec.Name)), nil))
+	return cmp.Or(err, im.requirePrincipal(p.Principal), im.Tx.Set(key, rec.Value), im.Tx.Set([]byte(users.PasskeyIndexRecords.Prefix+string(rec.Name)), nil))
 }
 
 func dropPasskey(w *writer, _ *kind, rec *Record) error {
-	return cmp.Or(w.Tx.Delete([]byte(passkeyPrefix+digestOf(rec.Name))), w.Tx.Delete([]byte(passkeyIndexPrefix+string(rec.Name))))
+	return cmp.Or(w.Tx.Delete([]byte(users.PasskeyRecords.Prefix+digestOf(rec.Name))), w.Tx.Delete([]byte(users.PasskeyIndexRecords.Prefix+string(rec.Name))))
 }
 
-func listSessions(a *account) ([]Record, error) { return a.listByPrincipal(sessionIndexPrefix) }
+func listSessions(a *account) ([]Record, error) {
+	return a.listByPrincipal(users.SessionIndexRecords.Prefix)
+}
 
 func dropSession(w *writer, _ *kind, rec *Record) error {
-	return cmp.Or(w.Tx.Delete([]byte(sessionPrefix+digestOf(rec.Name))), w.Tx.Delete([]byte(sessionIndexPrefix+string(rec.Name))))
+	return cmp.Or(w.Tx.Delete([]byte(users.SessionRecords.Prefix+digestOf(rec.Name))), w.Tx.Delete([]byte(users.SessionIndexRecords.Prefix+string(rec.Name))))
 }
 
 // exportReferral replaces the record with the name of the account's partner.

@@ -23,13 +23,6 @@ import (
 // Version is the protocol version that introduced this package.
 const Version = 20
 
-// Key prefixes. Each is followed by <login>\0<domain>.
-const (
-	sourcePrefix = "ldap/c/" // Source
-	syncedPrefix = "ldap/d/" // the local parts in the directory, sorted, one per line
-	manualPrefix = "ldap/m/" // the manual entries, in the same form
-)
-
 var table = kv.Table[Source]{Prefix: sourcePrefix}
 
 // Key identifies the source of an account's domain.

@@ -1,0 +1,73 @@
+package directory
+
+import "bsmtpd/internal/record"
+
+const (
+	accountPrefix      = "A/" // Account
+	domainPrefix       = "D/" // Domain
+	domainIndexPrefix  = "d/"
+	restorePrefix      = "Ao/" // RestoreState
+	retiredPrefix      = "Ar/" // empty; see RetireLogin
+	addressPrefix      = "a/"
+	relayNetworkPrefix = "an/"
+	localPartPrefix    = "l/"
+	auditPrefix        = "z/"  // AuditRecord
+	copiedRangeKey     = "zr"  // copiedRange
+	movedAuditPrefix   = "zm/" // AuditRecord from another cluster
+	accountAuditPrefix = "za/" // AuditRecord
+	auditCountPrefix   = "zc/" // the number of copies, 8 bytes
+	removedPrefix      = "Dr/" // RemovedDomain
+	retainedPrefix     = "Ds/" // see recordTag
+	expiryPrefix       = "Dx/" // empty
+	moveStatePrefix    = "Am/" // one byte: the MoveState; absent for NotMoving
+	reservedPrefix     = "Av/" // login for which the name is reserved
+	presencePrefix     = "P/"  // Presence
+	serverPrefix       = "p/"  // accessServer
+	announcementPrefix = "An/" // Announcement
+)
+
+// RecordKinds declares the records of this package.
+var RecordKinds = record.Kinds{
+	AccountRecords,
+	record.OfAccount(domainPrefix, "<domain>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Reported, record.Converted),
+	DomainIndexRecords,
+	// number of the account's domains; absent if 0
+	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
+	record.OfAccount(restorePrefix, "<login>", "accounts", 18, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
+	record.OfAccount(retiredPrefix, "<login>", "accounts", 15, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
+
+	// These hold the login that owns a name. The local parts are those at the provider's domains. They cover logins
+	// and aliases, so that these cannot collide (local_parts.go).
+	record.OfAccount(addressPrefix, "<address>", "fixed IP addresses", 1, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Kept),
+	record.OfAccount(relayNetworkPrefix, "<network>", "relay networks", routingVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Converted),
+	record.OfAccount(localPartPrefix, "<local>", "aliases", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
+
+	// The provider's audit log, and each account's copy of its part (account_audit.go).
+	record.OfCluster(auditPrefix, "<seq:8>", "audit log", 1, record.Expendable("audit log"), record.Kept),
+	record.OfCluster(copiedRangeKey, "", "audit log", 15, record.Expendable("audit log"), record.Kept),
+	record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept),
+	AccountAuditRecords,
+	record.OfAccount(auditCountPrefix, "<login>", "audit log", 15, record.CleanedUp, record.Purged, record.NotRestored, record.Expendable("audit log"), record.Kept),
+
+	RemovedDomainRecords,
+	record.OfAccount(retainedPrefix, "<login>\x00<domain>\x00<tag><name>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
+	record.OfAccount(expiryPrefix, "<time><login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
+
+	// Package account/move maintains these. A reservation is for the key of a domain, local part, fixed address or relay network.
+	record.OfAccount(moveStatePrefix, "<login>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
+	record.OfAccount(reservedPrefix, "<key>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
+
+	record.OfAccount(presencePrefix, "<login>", "online status", 1, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Converted),
+	record.OfCluster(serverPrefix, "<nas>", "access servers", 1, record.Harmless, record.Kept),
+	record.OfCluster(announcementPrefix, "<time>", "announcements", 8, record.Reported, record.Dropped),
+}
+
+// The kinds that other code refers to.
+var (
+	AccountRecords = record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
+	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
+
+	// The data of a domain that has left an account (removed_domains.go).
+	RemovedDomainRecords = record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted)
+)
