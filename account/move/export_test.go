@@ -1,3 +1,0 @@
-package move
-
-var ParseKey = Guard.parseKey
