@@ -144,7 +144,7 @@ long_tests() {
 }
 
 # The slowest packages start first, so that no core is idle at the end.
-slowest=(./cluster ./simtest ./api ./delivery)
+slowest=(./cluster ./simtest ./cmd/bsmtpd ./delivery ./simtest/machine ./api)
 read -rd '' -a packages < <(
 	printf '%s\n' "${slowest[@]}"
 	"$go" list ./... | sed 's/^bsmtpd/./' | grep -v '^./test/' | grep -vxF -f <(printf '%s\n' "${slowest[@]}")
