@@ -1,10 +1,11 @@
 package host
 
 import (
-	"sync"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"bsmtpd/internal/lru"
 )
 
 // Limits of dnsCache.
@@ -20,32 +21,18 @@ const (
 // Negative answers are not cached, so a newly set up domain works immediately. Only MX, A and AAAA records are
 // cached, because a user who fixes any other record rechecks it right away.
 type dnsCache struct {
-	mu                sync.Mutex // guards the fields below; never held while blocking
-	current, previous map[cacheKey]cacheEntry
+	*lru.Cache[cacheKey, lookupResult]
 }
+
+func newDNSCache() dnsCache { return dnsCache{lru.New[cacheKey, lookupResult](maxCacheEntries)} }
 
 type cacheKey struct {
 	name  string
 	qtype uint16
 }
 
-type cacheEntry struct {
-	lookupResult
-	expires time.Time
-}
-
-func (c *dnsCache) get(key cacheKey, now time.Time) (lookupResult, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	entry, ok := c.current[key]
-	if !ok {
-		entry, ok = c.previous[key]
-	}
-	return entry.lookupResult, ok && now.Before(entry.expires)
-}
-
 // put caches an MX, A or AAAA answer for the smallest TTL of its records, up to maxCacheTTL.
-func (c *dnsCache) put(key cacheKey, res lookupResult, now time.Time) {
+func (c dnsCache) put(key cacheKey, res lookupResult) {
 	if key.qtype != dns.TypeMX && key.qtype != dns.TypeA && key.qtype != dns.TypeAAAA {
 		return
 	}
@@ -53,15 +40,9 @@ func (c *dnsCache) put(key cacheKey, res lookupResult, now time.Time) {
 	for _, rr := range res.records {
 		ttl = min(ttl, time.Duration(rr.Header().Ttl)*time.Second)
 	}
-	if ttl <= 0 || len(res.records) == 0 {
-		return
+	if ttl > 0 && len(res.records) > 0 {
+		c.PutFor(key, res, ttl)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.current == nil || len(c.current) >= maxCacheEntries {
-		c.current, c.previous = map[cacheKey]cacheEntry{}, c.current
-	}
-	c.current[key] = cacheEntry{res, now.Add(ttl)}
 }
 
 // newCacheKey returns the cache key of a query. Names are case-insensitive.

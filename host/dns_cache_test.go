@@ -2,9 +2,9 @@ package host
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
@@ -40,22 +40,17 @@ func TestRepeatedQueriesAreCached(t *testing.T) {
 	}
 }
 
-func TestDNSCacheEvictsAndExpires(t *testing.T) {
-	var cache dnsCache
-	now := time.Unix(1_800_000_000, 0)
-	q := func(i int) cacheKey { return newCacheKey(fmt.Sprintf("d%d.example.", i), dns.TypeMX) }
-	res := lookupResult{records: []dns.RR{parseRR(t, "d.example. 300 IN MX 10 mail.example.")}}
-	for i := range 5 * maxCacheEntries {
-		cache.put(q(i), res, now)
-	}
-	if n := len(cache.current) + len(cache.previous); n > 2*maxCacheEntries {
-		t.Errorf("%d answers are remembered", n)
-	}
-	last := q(5*maxCacheEntries - 1)
-	if _, ok := cache.get(last, now.Add(maxCacheTTL-1)); !ok {
-		t.Error("the last answer is forgotten at once")
-	}
-	if _, ok := cache.get(last, now.Add(maxCacheTTL)); ok {
-		t.Error("it is remembered for too long")
-	}
+func TestDNSCacheLimitsTheTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache, key := newDNSCache(), newCacheKey("d.example.", dns.TypeMX)
+		cache.put(key, lookupResult{records: []dns.RR{parseRR(t, "d.example. 300 IN MX 10 mail.example.")}})
+		time.Sleep(maxCacheTTL - 1)
+		if _, ok := cache.Get(key); !ok {
+			t.Error("the answer expires before maxCacheTTL")
+		}
+		time.Sleep(1)
+		if _, ok := cache.Get(key); ok {
+			t.Error("the answer is cached for longer than maxCacheTTL")
+		}
+	})
 }

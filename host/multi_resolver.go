@@ -27,7 +27,7 @@ func (r *resolver) Resolvers() (out []Resolver) {
 	for _, server := range r.serverAddrs(r.files.config()) {
 		daemon := strings.Replace(server, "[::1]:", "127.0.0.1:", 1)
 		if byDaemon[daemon] == nil {
-			byDaemon[daemon] = &resolver{}
+			byDaemon[daemon] = &resolver{cache: newDNSCache()}
 			out = append(out, Resolver{server, byDaemon[daemon]})
 		}
 		if single := byDaemon[daemon]; !slices.Contains(single.servers, server) {

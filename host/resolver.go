@@ -40,12 +40,12 @@ var (
 )
 
 func systemDNS() *resolver {
-	return &resolver{files: resolverFiles{confPath: resolvConf, hostsPath: hostsFile}, port: "53"}
+	return &resolver{files: resolverFiles{confPath: resolvConf, hostsPath: hostsFile}, port: "53", cache: newDNSCache()}
 }
 
 // NewDNS returns a DNS that queries the given name servers and ignores resolv.conf and the hosts file.
 func NewDNS(servers []netip.AddrPort) DNS {
-	r := &resolver{}
+	r := &resolver{cache: newDNSCache()}
 	for _, s := range servers {
 		r.servers = append(r.servers, s.String())
 	}
@@ -201,7 +201,7 @@ func (r *resolver) lookup(ctx context.Context, name string, qtype uint16) (looku
 		return lookupResult{}, NotFoundError(name, ErrNoName)
 	}
 	key := newCacheKey(fqdn, qtype)
-	if res, ok := r.cache.get(key, time.Now()); ok {
+	if res, ok := r.cache.Get(key); ok {
 		return res, nil
 	}
 	conf := r.files.config()
@@ -227,7 +227,7 @@ func (r *resolver) lookup(ctx context.Context, name string, qtype uint16) (looku
 			}
 			a, err := netip.ParseAddrPort(server)
 			res.signed = m.AuthenticatedData && err == nil && a.Addr().Unmap().IsLoopback()
-			r.cache.put(key, res, time.Now())
+			r.cache.put(key, res)
 			return res, nil
 		}
 	}

@@ -38,7 +38,7 @@ func startNameServer(t *testing.T, handler func(network string, q dns.Question, 
 	serve("udp", &dns.Server{PacketConn: udp})
 	serve("tcp", &dns.Server{Listener: tcp})
 	dir := t.TempDir()
-	r := &resolver{files: resolverFiles{confPath: filepath.Join(dir, "resolv.conf"), hostsPath: filepath.Join(dir, "hosts")}}
+	r := &resolver{files: resolverFiles{confPath: filepath.Join(dir, "resolv.conf"), hostsPath: filepath.Join(dir, "hosts")}, cache: newDNSCache()}
 	_, r.port, _ = net.SplitHostPort(udp.LocalAddr().String())
 	for path, text := range map[string]string{
 		r.files.confPath:  "nameserver 127.0.0.1\nsearch corp.example\noptions timeout:30 attempts:1 ndots:5\n",

@@ -34,7 +34,7 @@ var topFolders = []topFolder{
 type topFolder struct{ name, modules string }
 
 const (
-	sharedPackages = "mail api/wire"
+	sharedPackages = "mail api/wire internal/lru"
 	commonModules  = "github.com/prometheus golang.org/x github.com/cockroachdb/pebble/v2/vfs"
 
 	// testPackages may import anything. No other package may import them.
@@ -62,6 +62,9 @@ var importLimits = map[string]string{
 	"mail":       "",
 	"api/wire":   "mail",
 	"api/client": "mail host api/wire",
+
+	// Every folder may import this, including host.
+	"internal/lru": "",
 
 	// The portal reaches the server only through the API.
 	"portal":          "portal/customer portal/login portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
