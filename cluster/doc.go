@@ -9,54 +9,61 @@
 //	schema           the list of record kinds that the state packages declare
 //	traffic          per-minute message counts for the last day
 //
-//	consensus/       the Raft log, its transport and snapshots
-//	  barrier        shares one read barrier among many callers
-//	  clock          cluster time, which never goes backwards
-//	  dump           the whole state as a stream, for a follower or a backup
-//	  install        replaces a follower's state with a snapshot, keeping the bodies that it holds
-//	  leadership     transfers leadership on request, from any member
-//	  logadapter     passes the log output of Pebble and Raft to slog
-//	  pacing         when a node submits its next batch of commands
-//	  raftlog        the Raft log on disk
-//	  rafttransport  Raft's network transport, with early commit notification and pipelining
-//	  snapshots      local snapshots, and those received from another node
+// Folder consensus holds the Raft log, its transport and snapshots:
 //
-//	members/         who belongs to the cluster, and how members connect
-//	  bootstrap      creates or joins a cluster before the first start
-//	  link           TLS transport between nodes
-//	  membership     member records and join tokens
-//	  pki            built-in certificate authority
+//	consensus/barrier        shares one read barrier among many callers
+//	consensus/clock          cluster time, which never goes backwards
+//	consensus/dump           the whole state as a stream, for a follower or a backup
+//	consensus/install        replaces a follower's state with a snapshot, keeping the bodies that it holds
+//	consensus/leadership     transfers leadership on request, from any member
+//	consensus/logadapter     passes the log output of Pebble and Raft to slog
+//	consensus/pacing         when a node submits its next batch of commands
+//	consensus/raftlog        the Raft log on disk
+//	consensus/rafttransport  Raft's network transport, with early commit notification and pipelining
+//	consensus/snapshots      local snapshots, and those received from another node
 //
-//	disk/            a node's data directory
-//	  atrest         encryption at rest: keys, state files and backups
-//	  datadir        layout and consistency checks of the data directory
-//	  fulldisk       monitors free disk space, and waits for space or file descriptors
-//	  keysource      loads and monitors the key file or key command for encryption at rest
-//	  migrate        data directory upgrades and downgrades, and the index of all such code
+// Folder members holds the membership and the connections between members:
 //
-//	bodies/          message bodies on the members' disks
-//	  bodyrepair     replaces damaged or missing message bodies with copies from other members
-//	  bodystore      reads message bodies from the log and from retained segments
-//	  bodysync       transfers message bodies between members, for catch-up and repair
-//	  lostmail       names the messages whose bodies are unreadable
-//	  prefetch       bodies that a follower stores ahead of a snapshot
-//	  reclaim        decides when an idle node frees the space of deleted mail
+//	members/bootstrap        creates or joins a cluster before the first start
+//	members/link             TLS transport between nodes
+//	members/membership       member records and join tokens
+//	members/pki              built-in certificate authority
 //
-//	objects/         message bodies in an object store
-//	  objcache       reads message bodies from the object store, with a cache and prefetching
-//	  objimport      writes the bodies of a backup to a new object store during a restore
-//	  objrepair      records missing and corrupt objects, and restores their mail from backups
-//	  objscan        reads remote bodies in bulk, for backups and verification
-//	  offload        moves message bodies to an object store and back
-//	  pack           many chunks in one immutable object, compressed, encrypted and readable by range
+// Folder disk manages a node's data directory:
 //
-//	backup/          incremental backups and partial restores
-//	  partial        restores one account, folder or message from a backup into the running cluster
-//	  repository     incremental backups in a directory or an object store
+//	disk/atrest              encryption at rest: keys, state files and backups
+//	disk/datadir             layout and consistency checks of the data directory
+//	disk/fulldisk            monitors free disk space, and waits for space or file descriptors
+//	disk/keysource           loads and monitors the key file or key command for encryption at rest
+//	disk/migrate             data directory upgrades and downgrades, and the index of all such code
 //
-//	move/            account moves between clusters
-//	  records        exports and imports an account's records
-//	  transfer       copies an account to another cluster
+// Folder bodies manages message bodies on the members' disks:
+//
+//	bodies/bodyrepair        replaces damaged or missing message bodies with copies from other members
+//	bodies/bodystore         reads message bodies from the log and from retained segments
+//	bodies/bodysync          transfers message bodies between members, for catch-up and repair
+//	bodies/lostmail          names the messages whose bodies are unreadable
+//	bodies/prefetch          bodies that a follower stores ahead of a snapshot
+//	bodies/reclaim           decides when an idle node frees the space of deleted mail
+//
+// Folder objects manages message bodies in an object store:
+//
+//	objects/objcache         reads message bodies from the object store, with a cache and prefetching
+//	objects/objimport        writes the bodies of a backup to a new object store during a restore
+//	objects/objrepair        records missing and corrupt objects, and restores their mail from backups
+//	objects/objscan          reads remote bodies in bulk, for backups and verification
+//	objects/offload          moves message bodies to an object store and back
+//	objects/pack             many chunks in one immutable object, compressed, encrypted and readable by range
+//
+// Folder backup holds incremental backups and partial restores:
+//
+//	backup/partial           restores one account, folder or message from a backup into the running cluster
+//	backup/repository        incremental backups in a directory or an object store
+//
+// Folder move moves accounts between clusters:
+//
+//	move/records             exports and imports an account's records
+//	move/transfer            copies an account to another cluster
 //
 // A Node consists of components. Each embeds the component to its left, and can access only that chain:
 //
