@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,42 +13,41 @@ import (
 // server is a harness.Server as a cluster node whose addresses stay the same while its build changes.
 type server struct {
 	*harness.Server
-	ip string
+	ip    string
+	smtp  string // the address of the MX listener
+	build build
 }
 
 func newServer(t testing.TB, number int) *server {
 	name, ip := fmt.Sprint("n", number), fmt.Sprint("127.0.1.", number)
+	smtp := harness.FreeAddr(t, ip)
 	s := &server{harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
-		"smtpd.listen": []string{harness.FreeAddr(t, ip)}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
+		"smtpd.listen": []string{smtp}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
 		"delivery.connect_timeout": "2s", "spool.retry": "1s",
 		"node.raft.apply_timeout": nil, // the default, so that a stalled commit becomes a visible 451
-	})), ip}
+	})), ip, smtp, buildCurrent}
 	s.Ready, s.ExpectFaults = s.Readyz, true
 	s.useBuild(buildCurrent)
 	return s
 }
 
 // useBuild selects the build for the following starts and commands. The server must not be running.
-func (s *server) useBuild(build string) {
+func (s *server) useBuild(build build) {
 	s.T.Helper()
-	s.Program = binaryFor(s.T, build)
+	s.build, s.Program = build, build.binary(s.T)
 	var resolver any = []string{"127.0.0.1:1"} // no DNS queries about senders
-	if build == buildPreFilter {
+	if build == buildProtocol1 {
 		resolver = nil // this build has no filter settings
 	}
 	s.Set(harness.Settings{"filter.ask.resolver": resolver})
 }
 
-// skewClock sets the server's clock offset, effective at the next start. Only buildNext supports it.
-func (s *server) skewClock(skew string) { s.Env = []string{"NEXT_CLOCK=" + skew} }
-
 // expectStartFailure starts the server, checks that it exits with an error, and returns its last error message.
 func (s *server) expectStartFailure(args ...string) string {
 	s.T.Helper()
-	s.Launch(args...)
-	if s.Wait() == 0 {
-		s.T.Fatalf("%s ended as if all were well:\n%s", s.Name(), s.Log())
+	if s.TryStart(args...) || s.Wait() == 0 {
+		s.T.Fatalf("%s became ready, or exited without an error:\n%s", s.Name(), s.Log())
 	}
 	return lastErrorLine(s.Log().String())
 }
@@ -65,19 +65,21 @@ func lastErrorLine(output string) (message string) {
 // testCluster is the list of a cluster's nodes.
 type testCluster []*server
 
-func newTestCluster(t testing.TB, count int, build string) testCluster {
+func newTestCluster(t testing.TB, count int, build build) testCluster {
 	t.Helper()
 	return newTestClusterWith(t, count, build, nil)
 }
 
-// newTestClusterWith is like newTestCluster, with additional settings for every node.
-func newTestClusterWith(t testing.TB, count int, build string, settings harness.Settings) testCluster {
+// newTestClusterWith is like newTestCluster, and calls configure for every node before its first start.
+func newTestClusterWith(t testing.TB, count int, build build, configure func(*server)) testCluster {
 	t.Helper()
 	var tc testCluster
 	for i := range count {
 		s := newServer(t, i+1)
-		s.Set(settings)
 		s.useBuild(build)
+		if configure != nil {
+			configure(s)
+		}
 		if i == 0 {
 			s.InitCluster()
 			s.Start()
@@ -139,4 +141,82 @@ func (tc testCluster) anyRunning() *server {
 		}
 	}
 	return tc[0]
+}
+
+// upgrade restarts a node with another build and waits until the cluster is healthy.
+func (tc testCluster) upgrade(t *testing.T, s *server, build build) {
+	t.Helper()
+	s.Stop()
+	s.useBuild(build)
+	s.Start()
+	tc.waitHealthy(t)
+}
+
+func (tc testCluster) transferLeadership(t *testing.T, to *server) {
+	t.Helper()
+	harness.Retry(t, to.Name()+" leads", func() error {
+		_, err := to.API.Transfer(t.Context(), to.Name())
+		return err
+	})
+	tc.waitHealthy(t)
+}
+
+// rollOut restarts the nodes one at a time with the given build, the leader last.
+func (tc testCluster) rollOut(t *testing.T, build build, whileStopped func(*server)) {
+	t.Helper()
+	last := tc.leader(t)
+	order := append(slices.DeleteFunc(slices.Clone(tc), func(s *server) bool { return s == last }), last)
+	for _, s := range order {
+		s.Stop()
+		s.useBuild(build)
+		whileStopped(s)
+		s.Start()
+		tc.waitHealthy(t)
+	}
+}
+
+// waitProtocol waits until every node reports that the cluster uses a protocol version.
+func (tc testCluster) waitProtocol(t *testing.T, version int) {
+	t.Helper()
+	for _, s := range tc {
+		harness.Retry(t, fmt.Sprint(s.Name(), " uses protocol version ", version), func() error {
+			c, err := s.Cluster()
+			if err == nil && c.Speaks != version {
+				err = fmt.Errorf("it uses %d", c.Speaks)
+			}
+			return err
+		})
+	}
+}
+
+// addCustomer adds the account jansen, which all tests use.
+func (tc testCluster) addCustomer(t testing.TB, route string) {
+	t.Helper()
+	tc[0].AddAccount(wire.Account{Login: "jansen", Route: route, Quota: 1 << 40})
+	for _, s := range tc { // a read waits until that node has applied the change
+		if _, err := s.API.Domain(t.Context(), "jansen.example"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// waitApplied waits until every node has applied the log entries that the first node has applied.
+func (tc testCluster) waitApplied(t testing.TB) {
+	t.Helper()
+	var index uint64
+	harness.Retry(t, "all nodes have applied the log", func() error {
+		c, err := tc[0].Cluster()
+		if err != nil {
+			return err
+		}
+		for _, m := range c.Members {
+			if index == 0 && m.Node == c.Node {
+				index = m.Applied
+			}
+		}
+		if slices.ContainsFunc(c.Members, func(m wire.ClusterMember) bool { return m.Applied < index }) {
+			return fmt.Errorf("%+v", c.Members)
+		}
+		return nil
+	})
 }

@@ -1,3 +1,4 @@
 // Package upgrade tests operator procedures on clusters of the built program, on loopback addresses. It covers
-// rolling restarts under load, mixed builds, and mistakes such as using the wrong token, data directory or backup.
+// upgrades from every release, the downgrade, rolling restarts under load, and mistakes such as using the wrong token,
+// data directory or backup. The releases are built from the Git history.
 package upgrade

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"regexp"
@@ -14,20 +13,21 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
-// mailboxNode is a node with its POP3 and IMAP addresses and jansen's password.
+// mailboxNode is a node with its POP3 and IMAP addresses.
 type mailboxNode struct {
 	*server
-	pop3, imap, password string
+	pop3, imap string
 }
 
 // enableMailbox enables the POP3 and IMAP listeners, effective at the next start. That start must use the current
 // build.
-func (s *server) enableMailbox(password string) mailboxNode {
-	node := mailboxNode{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip), password}
+func (s *server) enableMailbox() mailboxNode {
+	node := mailboxNode{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip)}
 	s.Args = []string{"--set", "mailbox.pop3.listen=" + node.pop3, "--set", "mailbox.imap.listen=" + node.imap}
 	return node
 }
@@ -36,7 +36,7 @@ func (s *server) enableMailbox(password string) mailboxNode {
 func (node mailboxNode) loginPOP3() (pop *harness.POP3Client) {
 	node.T.Helper()
 	harness.Retry(node.T, "jansen collects at "+node.Name(), func() error {
-		if pop = harness.DialPOP3(node.pop3, "jansen", node.password, harness.Timeout); pop.Err != nil {
+		if pop = harness.DialPOP3(node.pop3, "jansen", password, harness.Timeout); pop.Err != nil {
 			pop.Close()
 		}
 		return pop.Err
@@ -64,7 +64,7 @@ func (node mailboxNode) imapUIDs() (numbers []int) {
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(harness.Timeout))
-	fmt.Fprintf(conn, "a LOGIN jansen %s\r\nb EXAMINE Waiting\r\nc UID FETCH 1:* (UID)\r\nd LOGOUT\r\n", node.password)
+	fmt.Fprintf(conn, "a LOGIN jansen %s\r\nb EXAMINE Waiting\r\nc UID FETCH 1:* (UID)\r\nd LOGOUT\r\n", password)
 	output, _ := io.ReadAll(conn)
 	for _, m := range regexp.MustCompile(`(?:UIDVALIDITY|\(UID) (\d+)`).FindAllSubmatch(output, -1) {
 		n, _ := strconv.Atoi(string(m[1]))
@@ -76,40 +76,26 @@ func (node mailboxNode) imapUIDs() (numbers []int) {
 	return numbers
 }
 
-func (s *server) sendMail(count int) {
-	s.T.Helper()
-	snd := &sender{ledger: newLedger(), nodes: testCluster{s}, rnd: rand.New(rand.NewPCG(1, 2))}
-	defer snd.quit()
-	for range count {
-		snd.send()
-	}
-}
+func (s *server) sendMail(count int) { newLedger().newSender(testCluster{s}).sendN(count) }
 
-// Mail accepted by an older build can be fetched once all nodes are upgraded. Its UIDs are the same on every node,
-// after a node dies during QUIT, and in a cluster restored from a backup.
+// Mail accepted by a release without mailboxes can be fetched once all nodes are upgraded. Its UIDs are the same
+// on every node, after a node dies during QUIT, and in a cluster restored from a backup.
 func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	binaryFor(t, buildPrePortal)
-	tc := newTestCluster(t, 3, buildPrePortal)
+	tc := newTestCluster(t, 3, buildProtocol1)
 	tc.addCustomer(t, "127.0.0.1:1")
-	secret, err := tc[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tc[0].API.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "he collects"}); err != nil {
+	if err := tc[0].API.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "fetched with POP3"}); err != nil {
 		t.Fatal(err)
 	}
 	tc[0].sendMail(6)
 	var nodes []mailboxNode
-	for i, s := range tc {
-		nodes = append(nodes, s.enableMailbox(secret.Secret))
-		if tc.upgrade(t, s, buildCurrent); i == 0 {
-			pop := harness.DialPOP3(nodes[0].pop3, "jansen", secret.Secret, harness.Timeout)
-			pop.Close()
-			expectContains(t, fmt.Sprint(pop.Err), "[SYS/TEMP]")
-		}
+	for _, s := range tc {
+		nodes = append(nodes, s.enableMailbox())
+		tc.upgrade(t, s, buildCurrent)
 	}
+	tc.waitProtocol(t, machine.ProtocolVersion)
+	tc[0].setPassword(t, "jansen")
 	uids, numbers := nodes[0].pop3UIDs(), nodes[0].imapUIDs()
 	if got := nodes[1].imapUIDs(); !slices.Equal(got, numbers) || len(got) != 7 {
 		t.Errorf("one node has the numbers %v, another %v", numbers, got)
@@ -124,7 +110,7 @@ func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	}
 	pop = nodes[1].loginPOP3()
 	pop.Command("DELE 1")
-	second := harness.DialPOP3(nodes[2].pop3, "jansen", secret.Secret, harness.Timeout)
+	second := harness.DialPOP3(nodes[2].pop3, "jansen", password, harness.Timeout)
 	second.Close()
 	expectContains(t, fmt.Sprint(second.Err), "[IN-USE]")
 	pop.Close()
@@ -146,10 +132,9 @@ func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	tc[0].Kill()
 	tc[2].Kill()
 
-	restored := newServer(t, 4).enableMailbox(secret.Secret)
+	restored := newServer(t, 4).enableMailbox()
 	restored.CLI("cluster", "restore", backup, "--config", restored.Config)
-	restored.Start()
-	restored.sendMail(1)
+	restored.startAndSend(newLedger())
 	got, gotNumbers := restored.pop3UIDs(), restored.imapUIDs()
 	if n := len(remaining); len(got) != n+1 || !slices.Equal(got[:n], remaining) || strings.Contains(fmt.Sprint(lost), got[n]) {
 		t.Errorf("the backup had %v, then there were %v, and now %v", remaining, lost, got)

@@ -2,7 +2,11 @@ package upgrade
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -11,38 +15,33 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m.Run) }
 
-// noDebugInfo is a build flag that makes linking faster.
-const noDebugInfo = "-ldflags=-w"
-
-// builds has a function that compiles each build other than the current one. buildNext simulates a future release
-// with one more command type (cluster/next.go). The others are five earlier releases.
-var builds = map[string]func() (string, error){
-	buildNext: sync.OnceValues(func() (string, error) {
-		return harness.Build("", filepath.Join(harness.Scratch(), buildNext), "-tags", "bsmtpd_next", noDebugInfo)
-	}),
-	buildPreFilter:  sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPreFilter, commitPreFilter) }),
-	buildPreRelay:   sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPreRelay, commitPreRelay) }),
-	buildFirstRelay: sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildFirstRelay, commitFirstRelay) }),
-	buildPrePortal:  sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPrePortal, commitPrePortal) }),
-	buildProtocol13: sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildProtocol13, commitProtocol13) }),
-}
+// build is a version of the program: the working tree, or the Git commit of a release.
+type build string
 
 const (
-	buildCurrent    = "bsmtpd"
-	buildNext       = "bsmtpd-next"
-	buildPreFilter  = "bsmtpd-older"
-	buildPreRelay   = "bsmtpd-last"
-	buildFirstRelay = "bsmtpd-relay"
-	buildPrePortal  = "bsmtpd-pageless"
-	buildProtocol13 = "bsmtpd-13"
+	buildCurrent    build = "current"
+	buildProtocol22 build = "d16fd1eb" // the previous release, from which a rolling upgrade defers no mail
+	buildProtocol13 build = "b6beae44" // formats 5 and 6; log entries carry no protocol version
+	buildProtocol1  build = "6bf927dd" // the target of "downgrade"
 )
 
-func binaryFor(t testing.TB, name string) string {
+// releases has a function for each release that compiles it on first use.
+var releases = map[build]func() (string, error){
+	buildProtocol22: sync.OnceValues(buildProtocol22.compile),
+	buildProtocol13: sync.OnceValues(buildProtocol13.compile),
+	buildProtocol1:  sync.OnceValues(buildProtocol1.compile),
+}
+
+// errNoHistory means that this checkout lacks the Git history needed to build earlier releases.
+var errNoHistory = errors.New("the sources of older releases are not here")
+
+// binary returns the path of the program. It skips the test if the sources of a release are missing.
+func (b build) binary(t testing.TB) string {
 	t.Helper()
-	if name == buildCurrent {
+	if b == buildCurrent {
 		return harness.Program(t)
 	}
-	bin, err := builds[name]()
+	bin, err := releases[b]()
 	if errors.Is(err, errNoHistory) {
 		t.Skip(err)
 	}
@@ -50,4 +49,26 @@ func binaryFor(t testing.TB, name string) string {
 		t.Fatal(err)
 	}
 	return bin
+}
+
+// compile builds a release and returns the path of the binary.
+func (b build) compile() (string, error) {
+	bin := filepath.Join(harness.Scratch(), "bsmtpd-"+string(b))
+	archive, sources := bin+".tar", bin+"-sources"
+	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
+	if err != nil {
+		return "", errNoHistory
+	}
+	cmd := exec.Command("git", "archive", "--output", archive, string(b))
+	cmd.Dir = strings.TrimSuffix(string(root), "\n")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%w: %s", errNoHistory, out)
+	}
+	if err := os.Mkdir(sources, 0o700); err != nil {
+		return "", err
+	}
+	if out, err := exec.Command("tar", "-xf", archive, "-C", sources).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("tar: %w: %s", err, out)
+	}
+	return harness.Build(sources, bin, "-ldflags=-w") // linking is faster without debug information
 }

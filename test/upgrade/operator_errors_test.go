@@ -3,13 +3,13 @@ package upgrade
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
@@ -21,7 +21,7 @@ func TestOperatorErrorsAreRejectedClearly(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, 3, buildCurrent)
 	tc.addCustomer(t, "127.0.0.1:1") // unreachable, so the mail stays queued
-	snd := &sender{ledger: newLedger(), nodes: tc, rnd: rand.New(rand.NewPCG(1, 2))}
+	snd := newLedger().newSender(tc)
 	for range 20 {
 		snd.send()
 	}
@@ -39,6 +39,7 @@ func TestOperatorErrorsAreRejectedClearly(t *testing.T) {
 	t.Run("a directory in use", tc.testDirectoryInUse)
 	t.Run("a copied directory", tc.testCopiedDirectory)
 	t.Run("a directory under another name", tc.testWrongNodeName)
+	t.Run("a directory of a newer build", tc.testNewerDirectory)
 	t.Run("a new disk", tc.testEmptyDisk)
 	t.Run("another address", tc.testChangedAddress)
 
@@ -274,6 +275,21 @@ func (tc testCluster) testWrongNodeName(t *testing.T) {
 	expectContains(t, s.expectStartFailure(), `belongs to node "n3", but this is node "n6"; check node.name and node.data_dir`)
 	tc[2].Start()
 	tc.waitHealthy(t)
+}
+
+func (tc testCluster) testNewerDirectory(t *testing.T) {
+	const version = machine.ProtocolVersion
+	identity, err := os.ReadFile(filepath.Join(tc[2].Data, "identity.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := newServer(t, 6)
+	s.Set(harness.Settings{"node.name": "n3", "node.data_dir": t.TempDir()})
+	identity = bytes.Replace(identity, fmt.Append(nil, `"protocol": `, version), fmt.Append(nil, `"protocol": `, version+1), 1)
+	if err := os.WriteFile(filepath.Join(s.Data, "identity.json"), identity, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	expectContains(t, s.expectStartFailure(), fmt.Sprintf("protocol version %d is in use, and this build supports version %d: this build is older", version+1, version))
 }
 
 func (tc testCluster) testRemovedNode(t *testing.T) {

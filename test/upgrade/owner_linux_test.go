@@ -26,7 +26,7 @@ func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 	dir := publicTempDir(t)
 	backup, data, bin := filepath.Join(dir, "backup"), filepath.Join(dir, "data"), filepath.Join(dir, "bsmtpd")
 	tc[0].CLI("cluster", "backup", backup)
-	harness.MustRun(t, "cp", binaryFor(t, buildCurrent), bin)
+	harness.MustRun(t, "cp", buildCurrent.binary(t), bin)
 	if err := os.Mkdir(data, 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -18,9 +18,8 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, 3, buildCurrent)
 	l := newLedger()
-	tc.addCustomer(t, l.startCustomer(t))
-	stop := make(chan struct{})
-	wg := l.startSenders(tc, 8, stop)
+	tc.addCustomer(t, l.startSink(t))
+	stop := l.startSenders(t, tc, 8, false)
 	remaining := slices.Clone(tc)
 	for len(remaining) > 0 {
 		time.Sleep(time.Second) // let the load reach every node
@@ -34,9 +33,8 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 		s.Start()
 		tc.waitHealthy(t)
 	}
-	close(stop)
-	wg.Wait()
-	l.audit(t)
+	stop()
+	l.audit(t, tc)
 }
 
 // stopGracefully sends SIGTERM and checks the order of the shutdown. The node must report that it is not ready, and

@@ -6,11 +6,22 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
+
+// password is the password of every account and mirror.
+const password = "ferry-thermos-wellingtons-1953"
+
+func (s *server) setPassword(t *testing.T, login mail.Login) {
+	t.Helper()
+	if _, err := s.API.SetPassword(t.Context(), login, "", wire.SetPassword{Password: password}); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // apiClient returns an HTTP API client for the node. An empty token means that the user has not logged in.
 func (s *server) apiClient(token string) *client.Client {
@@ -28,19 +39,14 @@ func (s *server) apiClient(token string) *client.Client {
 func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	binaryFor(t, buildPrePortal)
-	tc := newTestCluster(t, 3, buildPrePortal)
+	tc := newTestCluster(t, 3, buildProtocol1)
 	if _, err := tc[0].API.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
 		t.Fatal(err)
 	}
-	secret, err := tc[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	jansen := wire.LogIn{Name: "jansen", Password: secret.Secret}
+	jansen := wire.LogIn{Name: "jansen", Password: password}
 
 	tc.upgrade(t, tc[0], buildCurrent)
-	_, err = tc[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	_, err := tc[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
 	if err == nil {
 		t.Fatal("a user was added before all nodes were upgraded")
 	}
@@ -52,11 +58,12 @@ func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 
 	tc.upgrade(t, tc[1], buildCurrent)
 	tc.upgrade(t, tc[2], buildCurrent)
-	var marloes wire.NewPassword
-	harness.Retry(t, "marloes may log in", func() (err error) {
-		marloes, err = tc[2].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
-		return err
-	})
+	tc.waitProtocol(t, machine.ProtocolVersion)
+	tc[1].setPassword(t, "jansen")
+	marloes, err := tc[2].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	if err != nil {
+		t.Fatal(err)
+	}
 	sessions := map[string]wire.LoggedIn{}
 	for name, creds := range map[string]wire.LogIn{"marloes": {Name: "marloes", Password: marloes.Secret}, "jansen": jansen} {
 		if sessions[name], err = tc[0].apiClient("").LogIn(t.Context(), creds); err != nil {
