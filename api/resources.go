@@ -291,7 +291,6 @@ func (s *Server) registerAll(a huma.API) {
 	r.users.Register(a)
 	r.sessions.RegisterSessions(a)
 	r.sessions.RegisterPasskeys(a)
-	s.registerNext(a)
 }
 
 // Topology returns the lookup for the provider's own addresses.

@@ -187,7 +187,7 @@ func (o Options) withDefaults() Options {
 		o.SegmentBytes = raftlog.SegmentBytes(o.LogBytes, o.SnapshotBytes)
 	}
 	if o.Wall == nil {
-		o.Wall = clock.Wall
+		o.Wall = time.Now
 	}
 	return o
 }

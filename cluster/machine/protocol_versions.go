@@ -59,7 +59,7 @@ import (
 //	    accounts move between clusters (account/move)
 //	22  small mirror copies are attached to their message (EnqueueWithCopies) in a compact format (account/mirror)
 //	23  one command stores every new message (intake.Message)
-const ProtocolVersion = 23 + newer
+const ProtocolVersion = 23
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
 const PreviousProtocol = 22

@@ -11,7 +11,6 @@ import (
 	"path"
 	"time"
 
-	"bsmtpd/cluster/consensus/clock"
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/link"
@@ -80,7 +79,7 @@ type JoinResult struct {
 // errors too; it holds only the identity and the key.
 func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	if o.Wall == nil {
-		o.Wall = clock.Wall
+		o.Wall = time.Now
 	}
 	t, err := o.check()
 	if err != nil {
