@@ -25,6 +25,23 @@ func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any
 	return propose[any](ctx, n, req.Command(), nil)
 }
 
+// proposeOptional is like propose, but does nothing if a member's protocol version is too old.
+func proposeOptional[R any](ctx context.Context, n *proposer, payload any) (zero R, err error) {
+	if !n.allSupport(payload) {
+		return zero, nil
+	}
+	return propose[R](ctx, n, payload)
+}
+
+// proposeOptionalNotice proposes a command with a notice. It returns mail.NotFound, as for a notice that is no longer
+// due, if a member's protocol version is too old.
+func (n *proposer) proposeOptionalNotice(ctx context.Context, payload any, body []byte) (spool.EnqueueResult, error) {
+	if !n.allSupport(payload) {
+		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support this notice")
+	}
+	return propose[spool.EnqueueResult](ctx, n, payload, body)
+}
+
 // Login applies a login event. It falls back to the untimed event if a member's protocol version is too old.
 func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
 	if timed := e.Timed(); n.allSupport(timed) {
@@ -55,10 +72,7 @@ func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals)
 // ExpireRelay deletes expired records about customers' outbound mail. It does nothing if a member's protocol
 // version is too old.
 func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error) {
-	if !n.allSupport(c) {
-		return 0, nil
-	}
-	return propose[int](ctx, n, c, nil)
+	return proposeOptional[int](ctx, n, c)
 }
 
 // SendAbuseNotice queues a notice about a customer's server whose reputation has dropped.
@@ -89,22 +103,14 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 // RecordListings records which DNSBLs list a customer's server, and notifies the customer the first time. It
 // returns mail.NotFound if the listings are already recorded or a member's protocol version is too old.
 func (n *proposer) RecordListings(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	cmd := machine.RecordListings{Update: c, Notice: notice}
-	if !n.allSupport(cmd) {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
-	}
-	return propose[spool.EnqueueResult](ctx, n, cmd, body)
+	return n.proposeOptionalNotice(ctx, machine.RecordListings{Update: c, Notice: notice}, body)
 }
 
 // RecordSPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer the first
 // time that it does not. It returns mail.NotFound if the status is already recorded or a member's protocol version
 // is too old.
 func (n *proposer) RecordSPFStatus(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	cmd := machine.RecordSPFStatus{Update: c, Notice: notice}
-	if !n.allSupport(cmd) {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
-	}
-	return propose[spool.EnqueueResult](ctx, n, cmd, body)
+	return n.proposeOptionalNotice(ctx, machine.RecordSPFStatus{Update: c, Notice: notice}, body)
 }
 
 // ChangePort25 proposes a port 25 command.
@@ -176,10 +182,7 @@ func (n *proposer) PlaceOrder(ctx context.Context, c machine.PlaceOrder, body []
 // ExpireSessions deletes expired portal sessions. It does nothing if a member's protocol version is too old for
 // sessions.
 func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, error) {
-	if !n.allSupport(c) {
-		return 0, nil
-	}
-	return propose[int](ctx, n, c, nil)
+	return proposeOptional[int](ctx, n, c)
 }
 
 // Commands that announce new source IP addresses to customers.
@@ -187,21 +190,13 @@ func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, err
 // SendAnnouncement queues an announcement for the next customer. It returns mail.NotFound if that customer was
 // already notified or no longer needs to be, or if a member's protocol version is too old.
 func (n *proposer) SendAnnouncement(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
-	cmd := machine.SendAnnouncement{Advance: c, Notice: notice}
-	if !n.allSupport(cmd) {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
-	}
-	return propose[spool.EnqueueResult](ctx, n, cmd, body)
+	return n.proposeOptionalNotice(ctx, machine.SendAnnouncement{Advance: c, Notice: notice}, body)
 }
 
 // ExpireAnnouncements deletes announcements whose date is long past. It does nothing if a member's protocol version
 // is too old.
 func (n *proposer) ExpireAnnouncements(ctx context.Context) (int, error) {
-	c := directory.ExpireAnnouncements{}
-	if !n.allSupport(c) {
-		return 0, nil
-	}
-	return propose[int](ctx, n, c, nil)
+	return proposeOptional[int](ctx, n, directory.ExpireAnnouncements{})
 }
 
 // Commands for the DNS checks of customers' domains.

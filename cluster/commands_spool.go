@@ -74,10 +74,7 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 // SetProblem records the problem that a delivery session found with a queue's server. It does nothing if a member's
 // protocol version is too old.
 func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
-	if !n.allSupport(c) {
-		return nil
-	}
-	_, err := propose[machine.None](ctx, n, c, nil)
+	_, err := proposeOptional[machine.None](ctx, n, c)
 	return err
 }
 
@@ -89,19 +86,13 @@ func (n *proposer) NotifyProblems(ctx context.Context, c spool.NotifyProblems, b
 // WarnDelayed schedules delay warnings for senders. It does nothing if a member's protocol version is too old;
 // senders are then notified only of failures.
 func (n *proposer) WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned int, err error) {
-	if !n.allSupport(c) {
-		return 0, nil
-	}
-	return propose[int](ctx, n, c, nil)
+	return proposeOptional[int](ctx, n, c)
 }
 
 // Digest queues a quarantine digest for an account. It returns mail.NotFound if a member's protocol version is too
 // old.
 func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
-	if !n.allSupport(c) {
-		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
-	}
-	return propose[spool.EnqueueResult](ctx, n, c, body)
+	return n.proposeOptionalNotice(ctx, c, body)
 }
 
 // SendQuotaWarning warns a customer that their quota is filling up. If a member's protocol version is too old, it
@@ -193,10 +184,7 @@ func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
 // EnforceLifetimes schedules delay warnings for customers' queued mail and bounces mail that has exceeded its queue
 // lifetime. It does nothing if a member's protocol version is too old.
 func (n *proposer) EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
-	if !n.allSupport(c) {
-		return spool.EnforceResult{}, nil
-	}
-	return propose[spool.EnforceResult](ctx, n, c, nil)
+	return proposeOptional[spool.EnforceResult](ctx, n, c)
 }
 
 // Mailbox commands for POP3 and IMAP. They are rejected if a member's protocol version is too old.
