@@ -129,6 +129,7 @@ func (n *members) selfMember() membership.Member {
 // publishSelf updates this node's member record. It does nothing while the view comes from a peer list, which lacks
 // some of the fields; the records catch up shortly.
 func (n *membershipReconciler) publishSelf(ctx context.Context) error {
+	caughtUp := n.caughtUp.Load() // before that, the record may precede a downgrade that this start cancels
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
 	self := n.selfMember()
@@ -138,7 +139,7 @@ func (n *membershipReconciler) publishSelf(ctx context.Context) error {
 	switch {
 	case !ok || view.fromPeerList:
 	case m.Protocol == self.Protocol:
-		n.protocolPublished.Store(n.caughtUp.Load()) // an outdated record may precede a downgrade that this start cancels
+		n.protocolPublished.CompareAndSwap(false, caughtUp)
 	case n.protocolPublished.Load(): // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}
