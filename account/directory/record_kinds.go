@@ -45,7 +45,7 @@ var RecordKinds = record.Kinds{
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
 	record.OfCluster(auditPrefix, "<seq:8>", "audit log", 1, record.Expendable("audit log"), record.Kept),
 	record.OfCluster(copiedRangeKey, "", "audit log", 15, record.Expendable("audit log"), record.Kept),
-	record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept),
+	MovedAuditRecords,
 	AccountAuditRecords,
 	record.OfAccount(auditCountPrefix, "<login>", "audit log", 15, record.CleanedUp, record.Purged, record.NotRestored, record.Expendable("audit log"), record.Kept),
 
@@ -64,7 +64,8 @@ var RecordKinds = record.Kinds{
 
 // The kinds that other code refers to.
 var (
-	AccountRecords = record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept)
+	AccountRecords      = record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
 	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
 

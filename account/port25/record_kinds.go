@@ -22,10 +22,14 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(transcriptPrefix, "<login>\x00<address>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(activePrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(closedPrefix, "<login>", kindName, 19, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted),
-	record.OfAccount(tokenPrefix, "<token>", kindName, 12, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(replyPrefix, "<address>", kindName, 19, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept),
+	TokenIndexRecords,
+	ReplyIndexRecords,
 	record.OfCluster(baselineKey, "", kindName, 12, record.Reported, record.Kept),
 }
 
-// AccountRecords is the kind that other packages refer to.
-var AccountRecords = record.OfAccount(recordPrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted)
+// The kinds that other code refers to.
+var (
+	ReplyIndexRecords = record.OfAccount(replyPrefix, "<address>", kindName, 19, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
+	TokenIndexRecords = record.OfAccount(tokenPrefix, "<token>", kindName, 12, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
+	AccountRecords    = record.OfAccount(recordPrefix, "<login>", kindName, 12, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Converted)
+)

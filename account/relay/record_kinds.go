@@ -29,7 +29,7 @@ const (
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
 	ServerRecords,
-	record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept),
+	AddressIndexRecords,
 
 	record.OfAccount(forwardPrefix, "<login>\x00<address>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
 	record.OfAccount(dkimPrefix, "<login>\x00<domain>", kindName, 6, record.Deleted, record.Frozen, record.Restored, record.Reported, record.Kept),
@@ -57,5 +57,8 @@ var RecordKinds = record.Kinds{
 	record.OfCluster(srsKeyring.Prefix, "<number>", kindName, 6, record.Reported, record.Kept),
 }
 
-// ServerRecords is the kind that other packages refer to.
-var ServerRecords = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+// The kinds that other code refers to.
+var (
+	AddressIndexRecords = record.OfAccount(addressPrefix, "<address>", kindName, 6, record.CleanedUp, record.Reindexed, record.NotRestored, record.Reported, record.Kept)
+	ServerRecords       = record.OfAccount(serverPrefix, "<login>\x00<server>", kindName, 6, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
+)

@@ -79,7 +79,7 @@ func dropMirror(w *writer, _ *kind, rec *Record) error {
 
 // movedAuditKey returns the key of an audit record that came from another cluster. name is its inverted number.
 func movedAuditKey(login mail.Login, name []byte) []byte {
-	return append([]byte("zm/"+login+"\x00"), name...)
+	return append([]byte(directory.MovedAuditRecords.Prefix+string(login)+"\x00"), name...)
 }
 
 // lastMovedAudit returns the highest number of the audit records that an account has brought along, or 0.
@@ -195,7 +195,7 @@ func serverAddressKey(rec *Record) []byte {
 	if err != nil {
 		return nil
 	}
-	return a.Unmap().AppendTo([]byte("Ra/"))
+	return a.Unmap().AppendTo([]byte(relay.AddressIndexRecords.Prefix))
 }
 
 func putServer(im *importer, k *kind, rec *Record) (err error) {
@@ -224,12 +224,12 @@ func dropRequests(w *writer, _ *kind, _ *Record) error {
 func eachPort25Secret(r *port25.Record, visit func(key []byte, erase func()) error) (err error) {
 	for i := range r.Tests {
 		if t := &r.Tests[i]; t.Token != "" {
-			err = cmp.Or(err, visit([]byte("accK/"+t.Token), func() { t.Token = "" }))
+			err = cmp.Or(err, visit([]byte(port25.TokenIndexRecords.Prefix+t.Token), func() { t.Token = "" }))
 		}
 	}
 	for i := range r.Cases {
 		if c := &r.Cases[i]; c.ReplyAddress != "" {
-			err = cmp.Or(err, visit([]byte("accR/"+strings.ToLower(string(c.ReplyAddress))), func() { c.ReplyAddress = "" }))
+			err = cmp.Or(err, visit([]byte(port25.ReplyIndexRecords.Prefix+strings.ToLower(string(c.ReplyAddress))), func() { c.ReplyAddress = "" }))
 		}
 	}
 	return err
