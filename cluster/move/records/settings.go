@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
