@@ -96,5 +96,4 @@
 //	replica comparison           compare
 //	snapshots and backups        snapshot backup backup_source snapshot_install catchup
 //	rescue and downgrade         rescue downgrade
-//	mixed-version tests          next
 package cluster

@@ -20,7 +20,7 @@ func (w *World) quarantine(login mail.Login, subject string) {
 	w.t.Helper()
 	data := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
 	until := mail.At(time.Now().Add(30 * 24 * time.Hour))
-	got, err := w.cluster.Instance().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.EnqueueFiltered{
+	got, err := w.cluster.Instance().Cluster().StoreMessage(context.Background(), intake.Message{Source: intake.Report, Mail: spool.EnqueueFiltered{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: int64(len(data)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(login), To: []mail.Recipient{{Address: "info@" + mail.Address(login) + ".example", Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{{Expires: until, QuarantineLimit: 1 << 20}}}}, strings.NewReader(data), nil)
