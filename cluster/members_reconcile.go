@@ -32,10 +32,11 @@ const (
 // member records. On every node, it keeps the node's own member record and certificate up to date.
 type membershipReconciler struct {
 	*proposer
-	caughtUp          atomic.Bool   // set by WaitReady
-	protocolPublished atomic.Bool   // the member record has shown this build's protocol version since startup
-	nextCert          *pki.Identity // latest result of signNextCert, or nil
-	recordedCert      *pki.Identity // latest certificate that recordReplacedCert has recorded
+	caughtUp           atomic.Bool   // set by WaitReady
+	protocolPublished  atomic.Bool   // the member record has shown this build's protocol version since startup
+	reportedOldMembers string        // see reportOldMembers
+	nextCert           *pki.Identity // latest result of signNextCert, or nil
+	recordedCert       *pki.Identity // latest certificate that recordReplacedCert has recorded
 }
 
 func (n *membershipReconciler) reconcileLoop() {
@@ -83,6 +84,9 @@ func (n *membershipReconciler) reconcile() error {
 	}
 	if err := n.publishSelf(n.ctx); err != nil {
 		return fmt.Errorf("publish this node's address and version: %w", err)
+	}
+	if n.caughtUp.Load() {
+		n.reportOldMembers()
 	}
 	if err := n.renewCert(); err != nil {
 		return fmt.Errorf("renew this node's certificate: %w", err)

@@ -16,9 +16,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// A command is proposed only if all members support it; see machine.ProtocolVersion. New mail needs the previous
-// release on every member; see CheckIntake. Commands for membership, downgrade and delivery always work: they fall back
-// to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
+// A command is proposed only if all members support it; see machine.ProtocolVersion. New mail is accepted only if
+// every member runs at least the previous release; see CheckIntake. Commands for membership, downgrade and delivery always
+// work: they fall back to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
 
 // CommonProtocol returns the highest protocol version that all members support.
 func (n *store) CommonProtocol() (int, error) {
@@ -110,7 +110,7 @@ func (n *store) checkSupport(payload any) error {
 	return machine.CheckProposal(payload, protocol, node)
 }
 
-// oldMembersWarning names the members because of which this node defers new mail, or returns "" if there are none.
+// oldMembersWarning returns a warning that names the members older than the previous release, or "" if there are none.
 func (n *store) oldMembersWarning() string {
 	if protocol, _ := n.CommonProtocol(); protocol >= machine.PreviousProtocol {
 		return ""
@@ -120,17 +120,32 @@ func (n *store) oldMembersWarning() string {
 		return fmt.Sprintf(wire.OldMembers+"%d or unknown; wait until this node has caught up, or replace it if its member records are damaged", machine.PreviousProtocol)
 	}
 	var names []string
-	advice := "upgrade and restart each of them, or remove it if it is permanently down"
+	advice := "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade.md)"
 	for _, m := range members {
 		if m.Protocol >= machine.PreviousProtocol {
 			continue
 		}
 		names = append(names, fmt.Sprintf("%s (version %d)", m.Node, max(m.Protocol, 1)))
 		if m.Node == n.opts.Node { // its build is newer than its record
-			advice = `after "bsmtpd cluster downgrade", start the older build on each node, or cancel by restarting every node with the current build`
+			advice = `to finish the downgrade, stop each node in turn, run "bsmtpd spool downgrade" and start the older build; to cancel it, restart every node with the current build`
 		}
 	}
 	return fmt.Sprintf(wire.OldMembers+"%d: %s; %s", machine.PreviousProtocol, strings.Join(names, ", "), advice)
+}
+
+// reportOldMembers updates the metric for oldMembersWarning, and logs each change of it.
+func (n *membershipReconciler) reportOldMembers() {
+	warning := n.oldMembersWarning()
+	switch {
+	case warning == n.reportedOldMembers:
+	case warning != "":
+		n.metrics.membersTooOld.Set(1)
+		n.log.Warn(warning)
+	default:
+		n.metrics.membersTooOld.Set(0)
+		n.log.Info("no member is older than the previous release; accepting new mail")
+	}
+	n.reportedOldMembers = warning
 }
 
 // leaderlessStopProtocol is the first protocol version whose builds stop delivering when they lose contact with the

@@ -126,9 +126,18 @@ func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
 			if _, err := l.Downgrade(t.Context(), "op"); err != nil {
 				t.Fatal(err)
 			}
-			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "cluster downgrade") {
+			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "spool downgrade") {
 				t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
 			}
+			tc.eventually("the metric shows the deferral", func() error {
+				families, err := l.opts.Registry.Gatherer().Gather()
+				for _, f := range families {
+					if f.GetName() == "bsmtpd_cluster_members_too_old" && f.GetMetric()[0].GetGauge().GetValue() == 1 {
+						return nil
+					}
+				}
+				return fmt.Errorf("it is not set: %v", err)
+			})
 			tc.kill(l)
 			if !withPort {
 				l.address = ""

@@ -301,19 +301,19 @@ const (
 	memberCache                         // members, join tokens and revocations
 	feedCache                           // whether events are published
 
-	newMail    // brings in a message or a part of one, and is deferred while the node accepts no mail
+	newMail    // submits a new message or a chunk of one, and is deferred while the node accepts no mail
 	storesMail // stores messages; implied by newMail and by the reply spool.EnqueueResult
 	copiesMail // may allocate IDs for copies of stored messages
 
 	// What the command may do to an account that a move has frozen. By default it may only add or change the mail that
 	// is to be forwarded.
-	moveStep        // anything, because it carries out the move and checks the phase itself
-	changesFrozen   // anything, because it covers many accounts
-	auditsFrozen    // also add to the audit log
-	keepsFrozenMail // not even change that mail
+	moveStep        // may change anything: it performs the move and checks the phase itself
+	changesFrozen   // may change anything: it covers many accounts
+	auditsFrozen    // may also append to the audit log
+	keepsFrozenMail // must not change the mail that is to be forwarded
 )
 
-// IsNewMail reports whether a payload brings in a message or a part of one.
+// IsNewMail reports whether a payload submits a new message or a chunk of one.
 func IsNewMail(payload any) bool { return commands[KindOf(payload)].props&newMail != 0 }
 
 func (c *Command) has(p properties) bool { return commands[c.kind].props&p != 0 }

@@ -68,7 +68,7 @@ func MessageCommand(m intake.Message, protocol int) any {
 		return m
 	}
 	traced := EnqueueTraced{Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}
-	m.History.Headers, m.Mail.Received, m.Mail.AllOrNone = history.Headers{}, spool.Received{}, false // unknown there
+	m.History.Headers, m.Mail.Received, m.Mail.AllOrNone = history.Headers{}, spool.Received{}, false // the previous release cannot decode these
 	relayed := EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Submission}
 	traced.Message = EnqueueMirrored{Relayed: relayed, Pickup: m.Pickup, Copies: m.MirrorCopies}
 	switch {

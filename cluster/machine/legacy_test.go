@@ -52,7 +52,7 @@ func previousRoundTrip(t *testing.T, m intake.Message) intake.Message {
 }
 
 // If this test fails after you added a field to intake.Message, decide what happens to such mail while a member runs
-// the previous release: clear the field here if the message can do without it, or else defer the message.
+// the previous release: clear the field here if the message can do without it, or else map it in MessageCommand.
 func TestThePreviousReleaseGetsEveryFieldOfAMessage(t *testing.T) {
 	var full, old intake.Message
 	fillDistinct(reflect.ValueOf(&full).Elem(), new(int))
@@ -62,6 +62,7 @@ func TestThePreviousReleaseGetsEveryFieldOfAMessage(t *testing.T) {
 	forwarded := client
 	forwarded.Forwarded, forwarded.AttachedSizes = full.Forwarded, nil
 	plain := spool.EnqueueFiltered{Enqueue: full.Mail.Enqueue}
+	covered := map[intake.Source]bool{}
 	for name, m := range map[string]intake.Message{
 		"client":    client,
 		"forwarded": forwarded,
@@ -71,12 +72,16 @@ func TestThePreviousReleaseGetsEveryFieldOfAMessage(t *testing.T) {
 		"mirror":    {Source: intake.Mirror, Mail: old.Mail, Rules: full.Rules, Resent: full.Resent},
 		"recovered": {Source: intake.Recovered, Mail: old.Mail, Rules: full.Rules, History: old.History, Hold: full.Hold},
 	} {
+		covered[m.Source] = true
 		if got := previousRoundTrip(t, m); !reflect.DeepEqual(got, m) {
 			t.Errorf("%s:\n got %+v\nwant %+v", name, got, m)
 		}
 		if got := MessageCommand(m, ProtocolVersion); !reflect.DeepEqual(got, m) {
 			t.Errorf("%s: an upgraded cluster gets a %T", name, got)
 		}
+	}
+	if len(covered) != len(stepsBySource) {
+		t.Errorf("the table covers %d of %d sources", len(covered), len(stepsBySource))
 	}
 }
 

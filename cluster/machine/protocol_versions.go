@@ -92,7 +92,7 @@ func payloadVersion(kind Kind, payload any) uint64 {
 func CheckProposal(payload any, protocol int, node string) error {
 	if required := RequiredProtocol(payload); required > protocol {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
-			"has %d): upgrade it first, or remove it if it is permanently down",
+			"has %d): upgrade it first, or remove it if it is permanently down; after \"bsmtpd cluster downgrade\", finish or cancel the downgrade instead",
 			node, KindOf(payload), required, protocol))
 	}
 	return nil

@@ -105,6 +105,14 @@ groups:
           summary: "The clock on {{ $labels.instance }} differs from the cluster by {{ $value }} s"
           action: "Check NTP on that node, and compare clocks with 'bsmtpd cluster status'. Cluster certificates tolerate two hours of skew."
 
+      - alert: BsmtpdMembersTooOld
+        expr: bsmtpd_cluster_members_too_old > 0
+        for: 30m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} defers new mail because an upgrade or downgrade is unfinished"
+          action: "Run 'bsmtpd status', which names the old members."
+
       - alert: BsmtpdAcceptSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(bsmtpd_smtpd_accept_seconds_bucket[10m]))) > 5
         for: 10m

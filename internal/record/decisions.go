@@ -32,8 +32,8 @@ type Move uint8
 // The decisions for a move.
 const (
 	Copied            Move = iota + 1 // copied; cluster/move/records needs code only to convert, index or find them
-	Frozen                            // see above
-	FrozenExceptMail                  // may change with mail that is to be forwarded; a queue is followed by the message ID
+	Frozen                            // copied, and read-only while the account is closed
+	FrozenExceptMail                  // may change for mail that is to be forwarded; the message ID must follow a <queue>
 	FrozenExceptAudit                 // may change in commands that only write to the audit log
 	Purged                            // not copied; the destination deletes those of a former account with the login
 	Reindexed                         // the destination rebuilds them from the records that are copied

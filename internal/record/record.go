@@ -1,8 +1,8 @@
 // Package record declares the kinds of records in the state store. Each state package lists its kinds in
 // record_kinds.go. Account removal, moves, restores, damage handling and downgrades are derived from these lists.
 //
-// The constructors [OfAccount], [OfCluster] and [OfNode] take every decision that applies to their owner, so a
-// declaration cannot omit one.
+// The constructors [OfAccount], [OfCluster] and [OfNode] have a parameter for each decision that applies to their
+// owner, so a declaration cannot omit one.
 package record
 
 import (

@@ -59,7 +59,7 @@ const (
 	Report    Source = 2 // a TLS or DMARC report from this server
 	Rerouted  Source = 3 // outbound mail whose domain has become a mailbox domain here
 	Mirror    Source = 4 // a mirror copy that is sent again
-	Recovered Source = 5 // the state of a diverged node; the message has exactly one target and one copy
+	Recovered Source = 5 // mail recovered from a diverged node; the message has exactly one target and one copy
 )
 
 // AttachCopies returns the pieces of the command's data: the body, followed by the mirror copies that have Data.

@@ -1,6 +1,6 @@
 // Package resolver fetches and caches the TLS policies of remote domains. A Resolver looks up DANE records
-// (dane.go) and MTA-STS policies (mtasts.go, https.go, diskcache.go), remembers servers with broken TLS
-// (fallback.go), and sends TLS reports (reports.go). Package tlspolicy interprets the policies.
+// (dane.go) and MTA-STS policies (mtasts.go, https.go, diskcache.go), remembers servers with broken TLS,
+// and sends TLS reports (reports.go). Package tlspolicy interprets the policies.
 package resolver
 
 import (
