@@ -48,7 +48,7 @@ func TestDNSCacheLimitsTheTTL(t *testing.T) {
 		if _, ok := cache.Get(key); !ok {
 			t.Error("the answer expires before maxCacheTTL")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if _, ok := cache.Get(key); ok {
 			t.Error("the answer is cached for longer than maxCacheTTL")
 		}

@@ -74,7 +74,7 @@ func TestUseDoesNotPostponeExpiry(t *testing.T) {
 		if v, ok := c.Get("a"); v != 1 || !ok {
 			t.Errorf("before expiry: got %d, %t", v, ok)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if v, ok := c.Get("a"); v != 0 || ok {
 			t.Errorf("after expiry: got %d, %t", v, ok)
 		}
