@@ -114,7 +114,7 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 			if r.Failure != ProtocolError {
 				t.Errorf("%s, %s: %+v", kind, name, r)
 			}
-			if used := afterScan.TotalAlloc - before.TotalAlloc; used > 24<<20 {
+			if used := afterScan.TotalAlloc - before.TotalAlloc; used > 16*maxRspamdReply { // counts each buffer that a reply outgrows, twice under the race detector
 				t.Errorf("%s, %s: %d bytes of memory", kind, name, used)
 			}
 		}
