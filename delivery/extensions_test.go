@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -246,7 +247,7 @@ func TestTLSPolicies(t *testing.T) {
 		return "", false
 	}
 	for name, tc := range map[string]struct {
-		policy    directory.TLSPolicy
+		policy    nexthop.TLSPolicy
 		offersTLS bool
 		trusted   bool
 		script    func(*mxConn, string) (string, bool)
@@ -280,7 +281,7 @@ func TestTLSPolicies(t *testing.T) {
 					f.scheduler.Self.Roots = pool
 				}
 				f.addCustomer(m)
-				f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "192.0.2.10", Port: 25, TLS: tc.policy}})
+				f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "192.0.2.10", Port: 25, TLS: tc.policy}})
 				f.enqueueFor("jansen", "hello\r\n")
 				f.advance(time.Second)
 				if m.connections() != tc.conns {

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
 // addFallback creates the account jansen with a route to customerAddr, where nothing listens yet, and starts m as
 // its fallback server.
-func (f *fixture) addFallback(m *fakeMX, tls directory.TLSPolicy) *fakeMX {
-	f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "192.0.2.10", TLS: tls}, FallbackRoute: directory.Route{Host: "192.0.2.20", Port: 2525}})
+func (f *fixture) addFallback(m *fakeMX, tls nexthop.TLSPolicy) *fakeMX {
+	f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "192.0.2.10", TLS: tls}, FallbackRoute: nexthop.Route{Host: "192.0.2.20", Port: 2525}})
 	return f.serve("192.0.2.20:2525", m)
 }
 
@@ -61,7 +62,7 @@ func TestFallbackBouncesNothing(t *testing.T) {
 
 func TestFallbackNeedsTheTLSOfTheRoute(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		fallback := f.addFallback(&fakeMX{extensions: allExtensions}, directory.TLSRequire)
+		fallback := f.addFallback(&fakeMX{extensions: allExtensions}, nexthop.TLSRequire)
 		if f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "fallback route: 192.0.2.20: the server does not offer STARTTLS"); len(fallback.received()) > 0 {
 			t.Error("mail was sent without TLS")
 		}

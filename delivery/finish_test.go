@@ -12,6 +12,7 @@ import (
 	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -45,7 +46,7 @@ func TestMailThatTheStoppedSessionHadSeenIsDueAtOnce(t *testing.T) {
 	})
 	withFixture(t, func(t *testing.T, f *fixture) { // the session stops before its second route
 		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
-		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "192.0.2.20"})
+		f.dir.putDomain("branch.example", "jansen", nexthop.Route{Host: "192.0.2.20"})
 		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", "2\r\n", "a@branch.example")

@@ -27,6 +27,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -470,7 +471,7 @@ func (d *memDirectory) putAccount(login mail.Login, a directory.Account) {
 	d.accounts[login] = a
 }
 
-func (d *memDirectory) putDomain(name mail.Domain, login mail.Login, r directory.Route) {
+func (d *memDirectory) putDomain(name mail.Domain, login mail.Login, r nexthop.Route) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.domains[name] = directory.Domain{Name: name, Login: login, Route: r, Changed: distantPast}

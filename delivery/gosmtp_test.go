@@ -17,6 +17,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -131,7 +132,7 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 		MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New()})
 	f.done = make(chan struct{})
 	f.start()
-	f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: addr.Addr().String(), Port: addr.Port()}})
+	f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: addr.Addr().String(), Port: addr.Port()}})
 	f.scheduler.Pause(true)
 	var want []string
 	for i := range 120 {

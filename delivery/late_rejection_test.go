@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/test/tier"
 )
 
@@ -192,7 +193,7 @@ func TestValidRecipientsNeverBounceWithUnknownOnes(t *testing.T) {
 			}
 			f.addCustomer(m)
 			if c.domainRoute {
-				f.dir.putDomain("jansen.example", "jansen", directory.Route{Host: "192.0.2.10"})
+				f.dir.putDomain("jansen.example", "jansen", nexthop.Route{Host: "192.0.2.10"})
 			} else {
 				f.enqueueFor("jansen", "hello\r\n")
 				f.advance(time.Minute)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/test/tier"
 )
 
@@ -67,8 +68,8 @@ func TestNewServerOfOneDomainBouncesNothing(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		f.addCustomer(m)
 		f.serve("192.0.2.11:25", &fakeMX{script: acceptOnly("postmaster")})
-		f.dir.putDomain("jansen.example", "jansen", directory.Route{})
-		f.dir.putDomain("shop.example", "jansen", directory.Route{Host: "192.0.2.11", Port: 25})
+		f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
+		f.dir.putDomain("shop.example", "jansen", nexthop.Route{Host: "192.0.2.11", Port: 25})
 		d := f.dir.domains["shop.example"]
 		d.Changed = f.now()
 		f.dir.domains["shop.example"] = d
@@ -180,8 +181,8 @@ func TestADomainThatAServerLacksKeepsNoOtherWaiting(t *testing.T) {
 			return "454 4.7.1 Relay access denied", strings.HasPrefix(line, "RCPT") && strings.Contains(line, "@shop.example")
 		}
 		f.addCustomer(m)
-		f.dir.putDomain("jansen.example", "jansen", directory.Route{})
-		f.dir.putDomain("shop.example", "jansen", directory.Route{})
+		f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
+		f.dir.putDomain("shop.example", "jansen", nexthop.Route{})
 		f.markRouteChanged()
 		f.enqueueFor("jansen", "shop\r\n", "info@shop.example")
 		f.advance(10 * time.Second)

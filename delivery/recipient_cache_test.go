@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // fakeRecipientCache records the calls to RecordPush.
@@ -81,7 +82,7 @@ func TestMissingAccountDoesNotUpdateRecipientCache(t *testing.T) {
 		cache := &fakeRecipientCache{}
 		f.scheduler.RecipientCache = cache
 		f.serve(customerAddr, &fakeMX{})
-		f.dir.putDomain("jansen.example", "jansen", directory.Route{Host: "192.0.2.10", Port: 25})
+		f.dir.putDomain("jansen.example", "jansen", nexthop.Route{Host: "192.0.2.10", Port: 25})
 		f.enqueueFor("jansen", "hello\r\n")
 		f.advance(time.Minute)
 		if left := f.wantQueued("account/jansen", 0); len(left) != 0 || len(cache.recorded) != 0 {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
 func TestACustomersRouteToAnInternalAddressDefersMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "mail.jansen.example"}, CustomerRoute: true})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "mail.jansen.example"}, CustomerRoute: true})
 		f.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("10.0.0.5")}
 		f.serve("10.0.0.5:25", &fakeMX{extensions: allExtensions})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "10.0.0.5:25: a route set by a customer cannot point to an internal address")
@@ -23,7 +24,7 @@ func TestACustomersRouteToAnInternalAddressDefersMail(t *testing.T) {
 
 func TestACustomersRouteDoesNotShareAnOperatorsConnection(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		route := directory.Route{Host: "mail.jansen.example"}
+		route := nexthop.Route{Host: "mail.jansen.example"}
 		f.dir.putAccount("jansen", directory.Account{Route: route, CustomerRoute: true})
 		f.dir.putDomain("branch.example", "jansen", route)
 		f.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("10.0.0.5", "192.0.2.20")}

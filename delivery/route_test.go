@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -27,8 +28,8 @@ func TestDomainsWithTheirOwnRoute(t *testing.T) {
 		main := f.addCustomer(&fakeMX{extensions: allExtensions})
 		branch := f.serve("192.0.2.20:2525", &fakeMX{extensions: allExtensions})
 		f.dns.addrs = map[string][]netip.Addr{"mx.branch.example": addrs("192.0.2.20")}
-		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "mx.branch.example", Port: 2525})
-		f.dir.putDomain("away.example", "jansen", directory.Route{Host: "192.0.2.30"}) // refuses connections
+		f.dir.putDomain("branch.example", "jansen", nexthop.Route{Host: "mx.branch.example", Port: 2525})
+		f.dir.putDomain("away.example", "jansen", nexthop.Route{Host: "192.0.2.30"}) // refuses connections
 		f.scheduler.Pause(true)
 		f.enqueueFor("jansen", "1\r\n", "a@jansen.example", "b@branch.example")
 		f.enqueueFor("jansen", "2\r\n", "b@branch.example")
@@ -48,7 +49,7 @@ func TestDomainsWithTheirOwnRoute(t *testing.T) {
 
 func TestAddressesOfAHostAreTriedInOrder(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "mail.jansen.example"}})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "mail.jansen.example"}})
 		f.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("192.0.2.9", "2001:db8::10", "192.0.2.10")}
 		m := f.serve("[2001:db8::10]:25", &fakeMX{extensions: allExtensions})
 		f.enqueueFor("jansen", "x\r\n")
@@ -69,14 +70,14 @@ func TestAccountWithoutARouteSaysSo(t *testing.T) {
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "account jansen has no route and no fixed address")
 	})
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "nowhere.example"}})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "nowhere.example"}})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "nowhere.example")
 	})
 }
 
 func TestRouteBackToThisServerIsRefused(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) { // detected by its IP address
-		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "198.51.100.1"}})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "198.51.100.1"}})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "route loops back to this server")
 		if len(f.net.dialled()) != 0 {
 			t.Fatal(f.net.dialled())
@@ -109,7 +110,7 @@ func TestSourceAddressesRotate(t *testing.T) {
 		if got := f.net.dialled(); !slices.Equal(got, want) {
 			t.Fatal(got)
 		}
-		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "2001:db8::10"}})
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "2001:db8::10"}})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "no source address")
 		if got := fmt.Sprint(f.scheduler.Sources()); got != "[203.0.113.1 203.0.113.2]" {
 			t.Fatal(got)
@@ -255,7 +256,7 @@ func TestQueuedMailForNewCustomerDomainIsPushed(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.dns.mx = map[string][]*net.MX{"world.example": {{Host: "bsmtp.example.net.", Pref: 5}}}
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
-		f.dir.putDomain("world.example", "jansen", directory.Route{})
+		f.dir.putDomain("world.example", "jansen", nexthop.Route{})
 		f.sendOutbound("world.example", "")
 		if f.wantQueued("out/world.example", 0); len(m.received()) != 1 {
 			t.Fatal(f.net.dialled())

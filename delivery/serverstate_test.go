@@ -11,6 +11,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -164,8 +165,8 @@ func TestTypoBouncesOnceServerHasAcceptedMail(t *testing.T) {
 func (f *fixture) addTwoRoutes(main, shop *fakeMX) {
 	f.addCustomer(main)
 	f.serve("192.0.2.11:25", shop)
-	f.dir.putDomain("jansen.example", "jansen", directory.Route{})
-	f.dir.putDomain("shop.example", "jansen", directory.Route{Host: "192.0.2.11", Port: 25})
+	f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
+	f.dir.putDomain("shop.example", "jansen", nexthop.Route{Host: "192.0.2.11", Port: 25})
 	d := f.dir.domains["shop.example"]
 	d.Changed = f.now()
 	f.dir.domains["shop.example"] = d

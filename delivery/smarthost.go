@@ -6,7 +6,7 @@ import (
 	"unicode"
 
 	"bsmtpd/delivery/session"
-	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/nexthop"
 )
 
 // checkSmarthost validates the smarthost settings.
@@ -36,12 +36,12 @@ func (c *Config) checkSmarthost(addErr func(format string, args ...any)) {
 
 // smarthostTLS returns the TLS policy for the smarthost. A password needs verified TLS unless the operator has
 // chosen another policy.
-func (c *Config) smarthostTLS() smtpclient.TLSPolicy {
+func (c *Config) smarthostTLS() nexthop.TLSPolicy {
 	switch {
 	case c.SmarthostTLS == "" && c.SmarthostUser != "":
-		return smtpclient.TLSVerify
+		return nexthop.TLSVerify
 	case c.SmarthostTLS == "opportunistic":
-		return smtpclient.TLSOpportunistic
+		return nexthop.TLSDefault
 	}
-	return smtpclient.TLSPolicy(c.SmarthostTLS)
+	return nexthop.TLSPolicy(c.SmarthostTLS)
 }

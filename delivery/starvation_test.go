@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -55,7 +56,7 @@ func TestManyRoutesOfOneAccountAreAllTried(t *testing.T) {
 		for i := 1; i <= dead+alive; i++ {
 			name := mail.Domain(fmt.Sprintf("d%d.example", i))
 			addr := fmt.Sprintf("192.0.2.%d", i)
-			f.dir.putDomain(name, "jansen", directory.Route{Host: addr})
+			f.dir.putDomain(name, "jansen", nexthop.Route{Host: addr})
 			if i > dead {
 				servers[i] = f.serve(addr+":25", &fakeMX{extensions: allExtensions})
 			} else {

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/delivery/session"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -219,7 +219,7 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				m := f.addCustomer(&fakeMX{extensions: allExtensions, script: errorLimitScript(afterThree)})
-				f.dir.putDomain("jansen.example", "jansen", directory.Route{})
+				f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
 				f.markRouteChanged()
 				f.enqueueBatch("junk", junkRecipients(session.MaxPendingRefusals+20)...)
 				f.advance(25 * time.Minute)
@@ -276,7 +276,7 @@ func TestDeferredMailOnASecondRouteIsNotSkipped(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		u := f.withUsers(&fakeMX{extensions: allExtensions})
 		second := f.serve("192.0.2.11:25", &fakeMX{extensions: allExtensions, script: u.script})
-		f.dir.putDomain("shop.example", "jansen", directory.Route{Host: "192.0.2.11"})
+		f.dir.putDomain("shop.example", "jansen", nexthop.Route{Host: "192.0.2.11"})
 		f.enqueueBatch("old", "anna@jansen.example", "bob@shop.example")
 		f.advance(time.Minute)
 		u.set("anna@jansen.example", "bob@shop.example")

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/node/config"
 )
 
@@ -111,7 +112,7 @@ func TestWhatTheOldServerDidNotKnowIsAskedOfTheNewOne(t *testing.T) {
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server")
 		time.Sleep(time.Minute)
 		fx.apply(func(tx kv.Tx) error {
-			a := directory.Account{Login: "jansen", Filtered: true, Route: directory.Route{Host: "192.0.2.11"}}
+			a := directory.Account{Login: "jansen", Filtered: true, Route: nexthop.Route{Host: "192.0.2.11"}}
 			_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}}.Apply(tx, fx.now())
 			return err
 		})

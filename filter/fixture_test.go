@@ -35,6 +35,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/node/config"
 	"bsmtpd/quota"
@@ -289,7 +290,7 @@ func (fx *fixture) takeOne() storedCopy {
 func (fx *fixture) addCustomer(login mail.Login, filtered bool, settings ...string) {
 	fx.t.Helper()
 	fx.apply(func(tx kv.Tx) error {
-		a := directory.Account{Login: login, Filtered: filtered, Route: directory.Route{Host: "192.0.2.10"}}
+		a := directory.Account{Login: login, Filtered: filtered, Route: nexthop.Route{Host: "192.0.2.10"}}
 		results, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}}.Apply(tx, fx.now())
 		if err != nil || results[0].Err() != nil {
 			return errors.Join(err, results[0].Err())

@@ -1,12 +1,12 @@
 // Package mail defines the types that all other packages share: Address, Domain, Login, Envelope, Reply, the queue
 // ID, Time, Size and Error. Any package may import it, and it imports only the standard library.
-//
 // Its sub-packages implement mail protocols and formats that do not depend on accounts or on the queue.
 //
 //	dmarcreport           DMARC aggregate reports
 //	idn                   internationalized domain names
 //	mimeparse             MIME parser
 //	msgauth               SPF, DKIM, DMARC and ARC verification
+//	nexthop               routes to configured servers, and their syntax
 //	replyclass            classification of permanent SMTP replies
 //	replyclass/providers  the replies of large mailbox providers
 //	reportmail            the message format of TLS and DMARC reports

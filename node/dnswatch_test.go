@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Each case removes LOGIN.example from the account LOGIN. In some cases the account still has LOGIN.test.
@@ -33,7 +34,7 @@ func TestRecipientsOfADomainRemovalNotice(t *testing.T) {
 	} {
 		add(directory.Account{Login: login, Contact: c.contact})
 		k := findings.Key{Login: login, Domain: mail.Domain(login) + ".example"}
-		put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: k.Domain, Login: login, Route: directory.Route{Host: c.route}}}}}
+		put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: k.Domain, Login: login, Route: nexthop.Route{Host: c.route}}}}}
 		if c.remaining != nil {
 			d := *c.remaining
 			d.Name, d.Login = mail.Domain(login)+".test", login

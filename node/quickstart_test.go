@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
@@ -36,7 +37,7 @@ func TestRunIsolatedLeavesQueuedMailAlone(t *testing.T) {
 	}
 	queue := spool.AccountQueue("jansen")
 	withCluster(func(n *cluster.Node) {
-		route, _ := directory.ParseRoute("mail.jansen.example")
+		route, _ := nexthop.Parse("mail.jansen.example")
 		_, err := command.Propose(t.Context(), n, directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Route: route}}}})
 		if err == nil {
 			_, err = n.Enqueue(t.Context(), spool.Enqueue{Envelope: mail.Envelope{From: "anna@a.example"}, Size: 3,

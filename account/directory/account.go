@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Plan is an account's subscription plan.
@@ -40,62 +41,43 @@ const (
 	LocaleNL Locale = "nl"
 )
 
-// TLSPolicy controls the use of TLS when pushing mail to a route.
-type TLSPolicy string
-
-// The TLS policies. The zero value is TLSOpportunistic.
-const (
-	TLSOpportunistic TLSPolicy = ""        // STARTTLS when offered, any certificate
-	TLSNone          TLSPolicy = "none"    // never STARTTLS
-	TLSRequire       TLSPolicy = "require" // STARTTLS or defer, any certificate
-	TLSVerify        TLSPolicy = "verify"  // STARTTLS with a valid certificate for the route's host, or defer
-)
-
-// DefaultPort is the port of a route that does not specify one.
-const DefaultPort = 25
-
-// Route is the host and port to which mail is pushed. The zero Route means that none is set; see RouteOf.
-type Route struct {
-	Host string    `cbor:"1,keyasint,omitempty"` // host name, or IP address without brackets
-	Port uint16    `cbor:"2,keyasint,omitempty"` // 0 means DefaultPort
-	TLS  TLSPolicy `cbor:"3,keyasint,omitempty"`
-}
-
 // Account is one customer subscription. Its JSON form is used in the audit log and in JSON Lines files
 // (import_export.go).
 type Account struct {
-	Login     mail.Login   `cbor:"1,keyasint" json:"login"`
-	Addresses []netip.Addr `cbor:"2,keyasint,omitempty" json:"addresses,omitempty"` // fixed IP addresses, unique across accounts
-	Plan      Plan         `cbor:"3,keyasint,omitempty" json:"plan,omitempty"`
-	Quota     int64        `cbor:"4,keyasint,omitempty" json:"quota,omitempty"` // bytes; 0 for the default in Limits
-	Contact   mail.Address `cbor:"5,keyasint,omitempty" json:"contact,omitempty"`
-	Locale    Locale       `cbor:"6,keyasint,omitempty" json:"locale,omitempty"`
-	Inactive  string       `cbor:"7,keyasint,omitempty" json:"inactive,omitempty"` // why the account is disabled; empty if active
-	Access    Access       `cbor:"8,keyasint,omitempty" json:"access,omitempty"`
-	Route     Route        `cbor:"9,keyasint,omitempty" json:"route,omitzero"`      // if zero, the first fixed address on port 25
-	Aliases   []string     `cbor:"10,keyasint,omitempty" json:"aliases,omitempty"`  // additional local parts at the provider's domains
-	Filtered  bool         `cbor:"11,keyasint,omitempty" json:"filtered,omitempty"` // the spam filter is on
-	Created   mail.Time    `cbor:"12,keyasint,omitempty" json:"-"`
-	Changed   mail.Time    `cbor:"13,keyasint,omitempty" json:"-"`
-	Version   uint64       `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // starts at 1 and increases with every change
+	Login     mail.Login    `cbor:"1,keyasint" json:"login"`
+	Addresses []netip.Addr  `cbor:"2,keyasint,omitempty" json:"addresses,omitempty"` // fixed IP addresses, unique across accounts
+	Plan      Plan          `cbor:"3,keyasint,omitempty" json:"plan,omitempty"`
+	Quota     int64         `cbor:"4,keyasint,omitempty" json:"quota,omitempty"` // bytes; 0 for the default in Limits
+	Contact   mail.Address  `cbor:"5,keyasint,omitempty" json:"contact,omitempty"`
+	Locale    Locale        `cbor:"6,keyasint,omitempty" json:"locale,omitempty"`
+	Inactive  string        `cbor:"7,keyasint,omitempty" json:"inactive,omitempty"` // why the account is disabled; empty if active
+	Access    Access        `cbor:"8,keyasint,omitempty" json:"access,omitempty"`
+	Route     nexthop.Route `cbor:"9,keyasint,omitempty" json:"route,omitzero"`      // if zero, the first fixed address on port 25
+	Aliases   []string      `cbor:"10,keyasint,omitempty" json:"aliases,omitempty"`  // additional local parts at the provider's domains
+	Filtered  bool          `cbor:"11,keyasint,omitempty" json:"filtered,omitempty"` // the spam filter is on
+	Created   mail.Time     `cbor:"12,keyasint,omitempty" json:"-"`
+	Changed   mail.Time     `cbor:"13,keyasint,omitempty" json:"-"`
+	Version   uint64        `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // starts at 1 and increases with every change
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // a customer or partner set Route; see RouteSetter
 	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // a partner set Route; implies CustomerRoute
 
-	FallbackRoute Route          `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"`   // see FallbackOf
+	FallbackRoute nexthop.Route  `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"`   // see FallbackOf
 	RelayNetworks []netip.Prefix `cbor:"23,keyasint,omitempty" json:"relay_networks,omitempty"` // clients that may relay without AUTH
 
 	MovedIn mail.Time `cbor:"24,keyasint,omitempty" json:"-"` // see LocalSince; 0 if the account was created in this cluster
+
+	RADIUSNames []string `cbor:"25,keyasint,omitempty" json:"radius_names,omitempty"` // user names in login events, besides Login
 }
 
 // Domain is a mail domain that belongs to one account.
 type Domain struct {
-	Name    mail.Domain `cbor:"1,keyasint" json:"domain"`
-	Login   mail.Login  `cbor:"2,keyasint" json:"account"`
-	Route   Route       `cbor:"3,keyasint,omitempty" json:"route,omitzero"` // if zero, the account's route
-	Created mail.Time   `cbor:"4,keyasint,omitempty" json:"-"`
-	Changed mail.Time   `cbor:"5,keyasint,omitempty" json:"-"`
-	Version uint64      `cbor:"6,keyasint,omitempty" json:"version,omitempty"`
+	Name    mail.Domain   `cbor:"1,keyasint" json:"domain"`
+	Login   mail.Login    `cbor:"2,keyasint" json:"account"`
+	Route   nexthop.Route `cbor:"3,keyasint,omitempty" json:"route,omitzero"` // if zero, the account's route
+	Created mail.Time     `cbor:"4,keyasint,omitempty" json:"-"`
+	Changed mail.Time     `cbor:"5,keyasint,omitempty" json:"-"`
+	Version uint64        `cbor:"6,keyasint,omitempty" json:"version,omitempty"`
 
 	Kind      DomainKind `cbor:"7,keyasint,omitempty" json:"kind,omitempty"`
 	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a KindMailbox domain accepts
@@ -103,8 +85,10 @@ type Domain struct {
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // as in Account
 	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // as in Account
 
-	FallbackRoute Route `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"` // see FallbackOf
-	Subdomains    bool  `cbor:"23,keyasint,omitempty" json:"subdomains,omitempty"`   // see Reader.DomainFor
+	FallbackRoute nexthop.Route `cbor:"22,keyasint,omitzero" json:"fallback_route,omitzero"` // see FallbackOf
+	Subdomains    bool          `cbor:"23,keyasint,omitempty" json:"subdomains,omitempty"`   // see Reader.DomainFor
+
+	BackupMX bool `cbor:"24,keyasint,omitempty" json:"backup_mx,omitempty"` // MX records may prefer the customer's own server
 }
 
 // Limits holds the replicated settings that apply to accounts.

@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // appendAudit appends an audit record without copying it to any account.
@@ -138,7 +139,7 @@ func TestViewsAndQuotaChangesAreNotRouteChanges(t *testing.T) {
 	fx := newFixture(t)
 	set := func(change func(*Account)) mail.Time {
 		fx.now = fx.now.Add(time.Minute)
-		a := Account{Login: "jansen", Route: Route{Host: "mail.jansen.example"}}
+		a := Account{Login: "jansen", Route: nexthop.Route{Host: "mail.jansen.example"}}
 		change(&a)
 		if p := fx.putAccounts(PutAccount{a, AnyVersion})[0]; p.Err() != nil {
 			t.Fatal(p)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 func TestOnlyMailboxDomainsRestrictAddresses(t *testing.T) {
@@ -52,7 +53,7 @@ func TestMailboxDomainValidation(t *testing.T) {
 
 func TestKindsSurviveAnExport(t *testing.T) {
 	rec := Record{Account: Account{Login: "jansen", Plan: PlanFree, Locale: LocaleEN}, Domains: []Domain{
-		{Name: "a.example", Login: "jansen", Kind: KindMailbox, Addresses: []string{"a=b", "info"}, Route: Route{Host: "2001:db8::1", Port: 26}},
+		{Name: "a.example", Login: "jansen", Kind: KindMailbox, Addresses: []string{"a=b", "info"}, Route: nexthop.Route{Host: "2001:db8::1", Port: 26}},
 		{Name: "b.example", Login: "jansen", Kind: KindCatchAll}, {Name: "c.example", Login: "jansen", Kind: KindMailbox}, {Name: "d.example", Login: "jansen"}}}
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {
 		var file strings.Builder

@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // maxScannedPerChange limits the records that DowngradePresence scans, as a multiple of its limit on changes.
@@ -88,8 +89,10 @@ func DowngradeDomains(tx kv.Tx, now mail.Time, limit int) (changed int, err erro
 // routingVersion is the first protocol version with subdomains, fallback routes and relay networks.
 const routingVersion = 17
 
-func (a *Account) usesRouting() bool { return a.FallbackRoute != Route{} || len(a.RelayNetworks) > 0 }
-func (d *Domain) usesRouting() bool  { return d.FallbackRoute != Route{} || d.Subdomains }
+func (a *Account) usesRouting() bool {
+	return a.FallbackRoute != nexthop.Route{} || len(a.RelayNetworks) > 0
+}
+func (d *Domain) usesRouting() bool { return d.FallbackRoute != nexthop.Route{} || d.Subdomains }
 
 // CheckDowngrade returns a mail.Conflict error if subdomains, a fallback route or a relay network are in use. An
 // older build cannot decode these records, and dropping the settings would make it reject mail.

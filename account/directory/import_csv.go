@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // column describes one column of the account CSV format. List items are separated by spaces. A domain with its own
@@ -104,7 +105,7 @@ func setQuota(r *Record, s string) error {
 }
 
 func setRoute(r *Record, s string) (err error) {
-	r.Account.Route, err = ParseRoute(s)
+	r.Account.Route, err = nexthop.Parse(s)
 	return err
 }
 
@@ -124,10 +125,10 @@ func getDomains(r *Record) string {
 		if d.Subdomains {
 			s += subdomainsMark
 		}
-		if d.Route != (Route{}) {
+		if d.Route != (nexthop.Route{}) {
 			s += "=" + d.Route.String()
 		}
-		if d.FallbackRoute != (Route{}) {
+		if d.FallbackRoute != (nexthop.Route{}) {
 			s += "|" + d.FallbackRoute.String()
 		}
 		if !d.IsPushed() {

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/nexthop"
 )
 
 // DomainRecord is one domain read from an import file.
@@ -181,7 +182,7 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 			return rec, fmt.Errorf("column account: %w", err)
 		}
 	}
-	if rec.Domain.Route, err = ParseRoute(row[2]); err != nil {
+	if rec.Domain.Route, err = nexthop.Parse(row[2]); err != nil {
 		return rec, fmt.Errorf("column route: %w", err)
 	}
 	if rec.Domain.Kind, err = ParseKind(row[3]); err != nil {
@@ -191,7 +192,7 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 	if rec.Domain.Subdomains, known = textfile.ParseBool(row[7]); !known {
 		return rec, fmt.Errorf("column subdomains: %q is neither yes nor no", row[7])
 	}
-	if rec.Domain.FallbackRoute, err = ParseRoute(row[8]); err != nil {
+	if rec.Domain.FallbackRoute, err = nexthop.Parse(row[8]); err != nil {
 		return rec, fmt.Errorf("column fallback_route: %w", err)
 	}
 	if row[4] != "" {

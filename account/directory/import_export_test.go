@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // readAll parses text and returns one line per record or error.
@@ -89,10 +90,10 @@ func TestARecordHasAGreatestLength(t *testing.T) {
 
 func TestWhatIsExportedCanBeImported(t *testing.T) {
 	full := Account{Login: "jansen", Plan: PlanPaid, Quota: 1 << 30, Contact: `"a b"@example.nl`, Locale: LocaleNL, Inactive: `not "paid", twice`,
-		Access: AccessADSL, Route: Route{Host: "2001:db8::1", Port: 26, TLS: TLSVerify}, Aliases: []string{"info", "jörg"}, Filtered: true}
+		Access: AccessADSL, Route: nexthop.Route{Host: "2001:db8::1", Port: 26, TLS: nexthop.TLSVerify}, Aliases: []string{"info", "jörg"}, Filtered: true}
 	withAddresses("192.0.2.1", "2001:db8::2")(&full)
 	recs := []Record{
-		{Account: full, Domains: []Domain{{Name: "a.example", Login: "jansen"}, {Name: "b.example", Login: "jansen", Route: Route{Host: "b", Port: 1}}}},
+		{Account: full, Domains: []Domain{{Name: "a.example", Login: "jansen"}, {Name: "b.example", Login: "jansen", Route: nexthop.Route{Host: "b", Port: 1}}}},
 		{Account: Account{Login: "piet", Plan: PlanFree, Locale: LocaleEN, Contact: "xn--caf-dma@xn--caf-dma.example"}, Domains: []Domain{{Name: "mail_1.xn--caf-dma.example", Login: "piet"}}},
 	}
 	for _, format := range []Format{FormatCSV, FormatJSONLines} {

@@ -15,27 +15,28 @@ import (
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/nexthop"
 )
 
 // recordJSON is the JSON form of a Record. Empty account fields are written too, because an import leaves omitted
 // fields unchanged.
 type recordJSON struct {
-	Login     mail.Login   `json:"login"`
-	Addresses []netip.Addr `json:"addresses"`
-	Plan      Plan         `json:"plan"`
-	Quota     quotaJSON    `json:"quota"`
-	Contact   mail.Address `json:"contact"`
-	Locale    Locale       `json:"locale"`
-	Access    Access       `json:"access"`
-	Inactive  boolOrString `json:"inactive"`
-	Route     Route        `json:"route"`
-	Aliases   []string     `json:"aliases"`
-	Filtered  boolOrString `json:"filtered"`
-	Domains   []domainJSON `json:"domains"`
+	Login     mail.Login    `json:"login"`
+	Addresses []netip.Addr  `json:"addresses"`
+	Plan      Plan          `json:"plan"`
+	Quota     quotaJSON     `json:"quota"`
+	Contact   mail.Address  `json:"contact"`
+	Locale    Locale        `json:"locale"`
+	Access    Access        `json:"access"`
+	Inactive  boolOrString  `json:"inactive"`
+	Route     nexthop.Route `json:"route"`
+	Aliases   []string      `json:"aliases"`
+	Filtered  boolOrString  `json:"filtered"`
+	Domains   []domainJSON  `json:"domains"`
 
 	// These fields are omitted if unset, so that older builds can read the record.
-	FallbackRoute *Route   `json:"fallback_route,omitempty"`
-	RelayNetworks []string `json:"relay_networks,omitempty"`
+	FallbackRoute *nexthop.Route `json:"fallback_route,omitempty"`
+	RelayNetworks []string       `json:"relay_networks,omitempty"`
 
 	// If the object has all other fields, as in an export, Filter is also treated as complete.
 	Filter map[string]string `json:"filter"`
@@ -55,15 +56,15 @@ func (j *recordJSON) isListOutput() bool { return j.Created != nil && j.Changed 
 
 // domainJSON is the JSON form of a domain, inside a recordJSON or in a domain file.
 type domainJSON struct {
-	Name  mail.Domain `json:"domain"`
-	Route *Route      `json:"route"` // nil if not specified
+	Name  mail.Domain    `json:"domain"`
+	Route *nexthop.Route `json:"route"` // nil if not specified
 
 	// Kind and Addresses are omitted for a pushed domain, so that older builds can read it.
-	Kind          *DomainKind `json:"kind,omitempty"`
-	Addresses     []string    `json:"addresses,omitempty"`
-	RawLifetimes              // omitted if unset, for the same reason
-	Subdomains    *bool       `json:"subdomains,omitempty"`
-	FallbackRoute *Route      `json:"fallback_route,omitempty"`
+	Kind          *DomainKind    `json:"kind,omitempty"`
+	Addresses     []string       `json:"addresses,omitempty"`
+	RawLifetimes                 // omitted if unset, for the same reason
+	Subdomains    *bool          `json:"subdomains,omitempty"`
+	FallbackRoute *nexthop.Route `json:"fallback_route,omitempty"`
 
 	Filter map[string]string `json:"filter"`
 
@@ -351,7 +352,7 @@ func toRecordJSON(rec Record) recordJSON {
 	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
 		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
 	j.RelayNetworks = FormatRelayNetworks(a.RelayNetworks)
-	if a.FallbackRoute != (Route{}) {
+	if a.FallbackRoute != (nexthop.Route{}) {
 		j.FallbackRoute = &a.FallbackRoute
 	}
 	if a.Filtered {
@@ -374,7 +375,7 @@ func toRecordJSON(rec Record) recordJSON {
 		if d.Subdomains {
 			dj.Subdomains = &d.Subdomains
 		}
-		if d.FallbackRoute != (Route{}) {
+		if d.FallbackRoute != (nexthop.Route{}) {
 			dj.FallbackRoute = &d.FallbackRoute
 		}
 		if dj.Filter == nil {

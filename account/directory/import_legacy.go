@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // The legacy export format, written by the first release, omits empty fields. Importing such a file must restore
@@ -21,8 +22,8 @@ type legacyRecord struct {
 }
 
 type legacyDomain struct {
-	Name  mail.Domain `json:"domain"`
-	Route Route       `json:"route,omitzero"`
+	Name  mail.Domain   `json:"domain"`
+	Route nexthop.Route `json:"route,omitzero"`
 }
 
 // isLegacyExport reports whether a file is a legacy export: every line up to the first account with domains must

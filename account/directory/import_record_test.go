@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // mergeIntoJansen returns the account jansen after importing text, which must hold exactly one valid record.
 func mergeIntoJansen(t *testing.T, text string, f Format) Account {
 	t.Helper()
 	jansen := Account{Login: "jansen", Plan: PlanPaid, Quota: 1 << 30, Contact: "beheer@jansen.example", Locale: LocaleNL, Access: AccessADSL,
-		Route: Route{Host: "mail.jansen.example", Port: 26}, Aliases: []string{"info"}, Filtered: true, Inactive: "bill not paid"}
+		Route: nexthop.Route{Host: "mail.jansen.example", Port: 26}, Aliases: []string{"info"}, Filtered: true, Inactive: "bill not paid"}
 	withAddresses("192.0.2.10")(&jansen)
 	n := 0
 	for rec, err := range ReadRecords(strings.NewReader(text), "f", f, ExtraColumns{}) {
@@ -96,7 +97,7 @@ func TestJSONIsReadAsJqWritesIt(t *testing.T) {
 }
 
 func TestDomainsAreReadFromAFile(t *testing.T) {
-	old := Domain{Name: "a.example", Login: "jansen", Route: Route{Host: "mail.a.example", Port: 26}}
+	old := Domain{Name: "a.example", Login: "jansen", Route: nexthop.Route{Host: "mail.a.example", Port: 26}}
 	for text, want := range map[string]string{
 		"domain;account\na.example;piet\n":   "piet mail.a.example:26",
 		"domain,route\nA.example.,b:27\n":    "jansen b:27",
@@ -128,7 +129,7 @@ func TestDomainsAreReadFromAFile(t *testing.T) {
 }
 
 func TestDomainListOutputOverridesRoute(t *testing.T) {
-	old := Domain{Name: "a.example", Login: "jansen", Route: Route{Host: "new.example"}}
+	old := Domain{Name: "a.example", Login: "jansen", Route: nexthop.Route{Host: "new.example"}}
 	for text, want := range map[string]string{
 		`{"domain":"a.example","account":"jansen"}`: "new.example",
 		`{"domain":"a.example","account":"jansen","created":"2026-12-01T10:00:00Z","changed":"2026-12-01T10:00:00Z","version":1}`: "",
@@ -176,7 +177,7 @@ func TestLegacyExportRestoresAccounts(t *testing.T) {
 		jansen = `{"login":"jansen","plan":"free","locale":"en"}`
 		piet   = `{"login":"piet","addresses":["192.0.2.1"],"plan":"paid","locale":"nl","inactive":"no","quota":5,"domains":[{"domain":"piet.example"}]}`
 	)
-	current := Account{Plan: PlanPaid, Locale: LocaleNL, Route: Route{Host: "new.example"}, Aliases: []string{"new"}, Inactive: "moved", Quota: 9}
+	current := Account{Plan: PlanPaid, Locale: LocaleNL, Route: nexthop.Route{Host: "new.example"}, Aliases: []string{"new"}, Inactive: "moved", Quota: 9}
 	// after merges each record into current and returns the resulting login, route and inactive reason.
 	after := func(text string) (out []string) {
 		for rec, err := range ReadRecords(strings.NewReader(text), "f", FormatJSONLines, ExtraColumns{}) {

@@ -3,6 +3,8 @@ package directory
 import (
 	"fmt"
 	"strings"
+
+	"bsmtpd/mail/nexthop"
 )
 
 // An import changes subdomains, fallback routes and relay networks only if the file names them. Files from older
@@ -13,7 +15,7 @@ import (
 func routingColumns() []column {
 	return []column{
 		{"fallback_route", func(r *Record) string { return r.Account.FallbackRoute.String() },
-			func(r *Record, s string) (err error) { r.Account.FallbackRoute, err = ParseRoute(s); return err },
+			func(r *Record, s string) (err error) { r.Account.FallbackRoute, err = nexthop.Parse(s); return err },
 			func(dst, old *Account) { dst.FallbackRoute = old.FallbackRoute }},
 		{"relay_networks", func(r *Record) string { return strings.Join(FormatRelayNetworks(r.Account.RelayNetworks), " ") },
 			func(r *Record, s string) (err error) {
@@ -39,8 +41,8 @@ func cutDomainRouting(item string) (name string, d Domain, present Fields, err e
 	item, fallback, hasFallback := strings.Cut(item, "|")
 	name, route, hasRoute := strings.Cut(item, "=")
 	name, d.Subdomains = strings.CutSuffix(strings.ToLower(name), subdomainsMark)
-	if d.Route, err = ParseRoute(route); err == nil {
-		d.FallbackRoute, err = ParseRoute(fallback)
+	if d.Route, err = nexthop.Parse(route); err == nil {
+		d.FallbackRoute, err = nexthop.Parse(fallback)
 	}
 	if err != nil {
 		err = fmt.Errorf("domain %s: %w", name, err)

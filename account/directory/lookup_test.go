@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 func TestLookupFindsAddressOwner(t *testing.T) {
@@ -96,11 +97,11 @@ func TestADomainWithoutItsAccountIsADamagedDirectory(t *testing.T) {
 }
 
 func TestTheRouteOfADomain(t *testing.T) {
-	acct := Account{Route: Route{Host: "mail.example"}}
+	acct := Account{Route: nexthop.Route{Host: "mail.example"}}
 	fixed := Account{}
 	withAddresses("192.0.2.1", "192.0.2.2")(&fixed)
-	dom := Domain{Route: Route{Host: "other.example", Port: 26}}
-	for want, got := range map[string]Route{
+	dom := Domain{Route: nexthop.Route{Host: "other.example", Port: 26}}
+	for want, got := range map[string]nexthop.Route{
 		"other.example:26": RouteOf(&acct, &dom),
 		"mail.example:25":  RouteOf(&acct, &Domain{}),
 		"192.0.2.1:25":     RouteOf(&fixed, nil),
@@ -132,7 +133,7 @@ func TestRoutesAreReadAndWritten(t *testing.T) {
 		"a b":                   "error",
 		"fe80::1%eth0":          "error",
 	} {
-		r, err := ParseRoute(in)
+		r, err := nexthop.Parse(in)
 		got := r.String()
 		if err != nil {
 			got = "error"

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // fixture is a directory on an in-memory state store, with helpers for operator commands.
@@ -146,7 +147,7 @@ func TestAnAccountIsWrittenAndReadBack(t *testing.T) {
 	fx := newFixture(t)
 	p := fx.putAccounts(PutAccount{Account: Account{
 		Login: "Jansen", Addresses: []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.10")},
-		Contact: "Jan@Example.NL", Route: Route{Host: "Mail.Jansen.Example", Port: 2525}, Aliases: []string{"Info"},
+		Contact: "Jan@Example.NL", Route: nexthop.Route{Host: "Mail.Jansen.Example", Port: 2525}, Aliases: []string{"Info"},
 	}})[0]
 	if p != (PutResult{Version: 1, Created: true}) {
 		t.Fatalf("put: %+v", p)
@@ -225,10 +226,10 @@ func TestAccountValidation(t *testing.T) {
 		"contact":                  {Login: "j", Contact: "nobody"},
 		"quota":                    {Login: "j", Quota: -1},
 		"one line":                 {Login: "j", Inactive: "not\r\n250 paid"},
-		"specify the host":         {Login: "j", Route: Route{Port: 25}},
-		"TLS policy":               {Login: "j", Route: Route{Host: "h", TLS: "maybe"}},
-		"neither an IP address":    {Login: "j", Route: Route{Host: "192.0.2"}},
-		"not a valid delivery":     {Login: "j", Route: Route{Host: "0.0.0.0"}},
+		"specify the host":         {Login: "j", Route: nexthop.Route{Port: 25}},
+		"TLS policy":               {Login: "j", Route: nexthop.Route{Host: "h", TLS: "maybe"}},
+		"neither an IP address":    {Login: "j", Route: nexthop.Route{Host: "192.0.2"}},
+		"not a valid delivery":     {Login: "j", Route: nexthop.Route{Host: "0.0.0.0"}},
 	}
 	fx := newFixture(t)
 	for wantText, a := range cases {
@@ -301,7 +302,7 @@ func TestTooLargeACommandIsRefusedWhole(t *testing.T) {
 func TestEveryChangeIsAuditedWithBeforeAndAfter(t *testing.T) {
 	fx := newFixture(t)
 	fx.mustPutAccount("jansen")
-	fx.mustPutAccount("jansen", func(a *Account) { a.Route = Route{Host: "mail.jansen.example"} })
+	fx.mustPutAccount("jansen", func(a *Account) { a.Route = nexthop.Route{Host: "mail.jansen.example"} })
 	fx.mustPutDomain("jansen.example", "jansen")
 	if err := fx.removeDomain("jansen.example"); err != nil {
 		t.Fatal(err)

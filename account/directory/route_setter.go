@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // RouteSettersVersion is the first protocol version that records who set a route.
@@ -27,18 +28,18 @@ const (
 
 // customerFlag returns the value of CustomerRoute for a record with route r. wasSet indicates that r is unchanged
 // and already had the flag.
-func (by RouteSetter) customerFlag(r Route, wasSet bool) bool {
-	return r != Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && wasSet)
+func (by RouteSetter) customerFlag(r nexthop.Route, wasSet bool) bool {
+	return r != nexthop.Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && wasSet)
 }
 
 // partnerFlag is like customerFlag, for PartnerRoute.
-func (by RouteSetter) partnerFlag(r Route, wasSet bool) bool {
+func (by RouteSetter) partnerFlag(r nexthop.Route, wasSet bool) bool {
 	return by != RouteByCustomer && by.customerFlag(r, wasSet)
 }
 
 // IsPartnerRoute reports whether a partner chose the route that RouteOf returns. a and d may be nil.
 func IsPartnerRoute(a *Account, d *Domain) bool {
-	if d != nil && d.Route != (Route{}) {
+	if d != nil && d.Route != (nexthop.Route{}) {
 		return d.PartnerRoute
 	}
 	return a != nil && a.PartnerRoute
@@ -46,7 +47,7 @@ func IsPartnerRoute(a *Account, d *Domain) bool {
 
 // IsCustomerRoute reports whether a customer or partner chose the route that RouteOf returns. a and d may be nil.
 func IsCustomerRoute(a *Account, d *Domain) bool {
-	if d != nil && d.Route != (Route{}) {
+	if d != nil && d.Route != (nexthop.Route{}) {
 		return d.CustomerRoute
 	}
 	return a != nil && a.CustomerRoute
@@ -65,16 +66,16 @@ func (c PutAccounts) MinProtocol() int {
 
 // auditedRoute is the part of an Account or Domain in the audit log that concerns its route.
 type auditedRoute struct {
-	Owner         mail.Login `json:"account"` // set only for a domain
-	Route         Route      `json:"route"`
-	CustomerRoute bool       `json:"customer_route"`
+	Owner         mail.Login    `json:"account"` // set only for a domain
+	Route         nexthop.Route `json:"route"`
+	CustomerRoute bool          `json:"customer_route"`
 }
 
 // UnmarkedRoutes returns the accounts and domains that lack CustomerRoute although the audit log shows that a
 // customer set their route, before RouteSettersVersion. isCustomer reports whether the By of an audit record is a
 // customer or a partner.
 func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
-	routes := map[string]Route{} // by AuditRecord.Object
+	routes := map[string]nexthop.Route{} // by AuditRecord.Object
 	for rec := range r.Audit(0, &err) {
 		kind, verb, _ := strings.Cut(rec.Action, " ")
 		if kind != "account" && kind != "domain" || verb != "set" && verb != "remove" {
@@ -90,7 +91,7 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 		case json.Unmarshal([]byte(rec.Before), &before) != nil, json.Unmarshal([]byte(rec.After), &after) != nil, before.CustomerRoute, after.CustomerRoute:
 			delete(routes, rec.Object) // the object was removed, or its setter has been recorded since
 		case before == after:
-		case byCustomer && after.Route != (Route{}):
+		case byCustomer && after.Route != (nexthop.Route{}):
 			routes[rec.Object] = after.Route
 		default:
 			delete(routes, rec.Object)

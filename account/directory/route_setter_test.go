@@ -5,14 +5,15 @@ import (
 	"testing"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail/nexthop"
 )
 
 // setRoutes writes one route and quota to account jansen and to its domain.
 func (fx *fixture) setRoutes(by string, setter RouteSetter, host string, quota int64) {
 	fx.t.Helper()
 	err := fx.update(func(tx kv.Tx) error {
-		a := PutAccount{Account{Login: "jansen", Route: Route{Host: host}, Quota: quota, CustomerRoute: true}, AnyVersion}
-		d := PutDomain{Domain{Name: "jansen.example", Login: "jansen", Route: Route{Host: host}, CustomerRoute: true}, AnyVersion}
+		a := PutAccount{Account{Login: "jansen", Route: nexthop.Route{Host: host}, Quota: quota, CustomerRoute: true}, AnyVersion}
+		d := PutDomain{Domain{Name: "jansen.example", Login: "jansen", Route: nexthop.Route{Host: host}, CustomerRoute: true}, AnyVersion}
 		if _, err := (PutAccounts{Items: []PutAccount{a}, By: by, RouteBy: setter}).Apply(tx, fx.now); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 func TestTheMostSpecificDomainReceivesASubdomainsMail(t *testing.T) {
@@ -46,7 +47,7 @@ func TestTheMostSpecificDomainReceivesASubdomainsMail(t *testing.T) {
 }
 
 func TestFallbackOf(t *testing.T) {
-	route := func(s string) Route { r, _ := ParseRoute(s); return r }
+	route := func(s string) nexthop.Route { r, _ := nexthop.Parse(s); return r }
 	for _, c := range []struct{ account, accountFallback, domain, domainFallback, want string }{
 		{"a", "b", "", "", "b:25"},
 		{"a", "b", "", "d", "d:25"},
@@ -148,7 +149,7 @@ func TestImportChangesRoutingOnlyIfTheFileNamesIt(t *testing.T) {
 		}
 		return b.String()
 	}
-	stored := read("login,Fallback Route,relay_networks,domains\njansen,b.example,10.0.0.0/8 ::1,A.example+subdomains=c.example|d.example:26/require\n", FormatCSV)
+	stored := read("login,Fallback nexthop.Route,relay_networks,domains\njansen,b.example,10.0.0.0/8 ::1,A.example+subdomains=c.example|d.example:26/require\n", FormatCSV)
 	describe := func(a Account, d Domain) string {
 		return fmt.Sprint(a.FallbackRoute, a.RelayNetworks, d.Subdomains, d.FallbackRoute)
 	}

@@ -33,10 +33,10 @@ func CheckAccount(a Account) (Account, error) {
 	if a.Aliases, err = checkAliases(a.Login, a.Aliases); err != nil {
 		return a, err
 	}
-	if a.Route, err = checkRoute(a.Route); err != nil {
+	if a.Route, err = a.Route.Canonical(); err != nil {
 		return a, err
 	}
-	if a.FallbackRoute, err = checkRoute(a.FallbackRoute); err != nil {
+	if a.FallbackRoute, err = a.FallbackRoute.Canonical(); err != nil {
 		return a, fmt.Errorf("fallback: %w", err)
 	}
 	if a.RelayNetworks, err = CheckRelayNetworks(a.RelayNetworks); err != nil {
@@ -149,10 +149,10 @@ func CheckDomain(d Domain) (Domain, error) {
 	if d.Login, err = mail.ParseLogin(string(d.Login)); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}
-	if d.Route, err = checkRoute(d.Route); err != nil {
+	if d.Route, err = d.Route.Canonical(); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}
-	if d.FallbackRoute, err = checkRoute(d.FallbackRoute); err != nil {
+	if d.FallbackRoute, err = d.FallbackRoute.Canonical(); err != nil {
 		return d, fmt.Errorf("domain %s: fallback: %w", name, err)
 	}
 	if d.Kind, err = ParseKind(string(d.Kind)); err != nil {

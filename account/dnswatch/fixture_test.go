@@ -27,6 +27,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -235,7 +236,7 @@ func (fx *fixture) addCustomers(logins ...string) {
 	for batch := range slices.Chunk(logins, directory.MaxBatch) {
 		accounts, domains := directory.PutAccounts{By: "op"}, directory.PutDomains{By: "op"}
 		for _, login := range batch {
-			accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login(login), Route: directory.Route{Host: "192.0.2.10"}}})
+			accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login(login), Route: nexthop.Route{Host: "192.0.2.10"}}})
 			domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: mail.Domain(login + ".example"), Login: mail.Login(login)}})
 		}
 		fx.mustApply(func(tx kv.Tx) error {

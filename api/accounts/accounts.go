@@ -25,6 +25,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -253,7 +254,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 		a.Filtered = *p.Filtered
 	}
 	if p.Route != nil {
-		route, err := directory.ParseRoute(*p.Route)
+		route, err := nexthop.Parse(*p.Route)
 		if err != nil {
 			return err
 		}

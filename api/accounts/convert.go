@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/nexthop"
 )
 
 func accountToWire(a *directory.Account) wire.Account {
@@ -34,7 +35,7 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {
 		return a, endpoint.Invalid(err)
 	}
-	if a.Route, err = directory.ParseRoute(w.Route); err != nil {
+	if a.Route, err = nexthop.Parse(w.Route); err != nil {
 		return a, endpoint.Invalid(err)
 	}
 	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks}); err != nil {
@@ -76,7 +77,7 @@ func domainToWire(d *directory.Domain) wire.Domain {
 func domainFromWire(w *wire.Domain) (directory.Domain, error) {
 	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
 	var err error
-	if d.Route, err = directory.ParseRoute(w.Route); err != nil {
+	if d.Route, err = nexthop.Parse(w.Route); err != nil {
 		return d, endpoint.Invalid(err)
 	}
 	d.Subdomains = w.Subdomains != nil && *w.Subdomains

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // DomainHandler serves customer domains, including removed domains that can still be restored.
@@ -220,7 +221,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 			d.Login = *in.Body.Login
 		}
 		if in.Body.Route != nil {
-			if d.Route, err = directory.ParseRoute(*in.Body.Route); err != nil {
+			if d.Route, err = nexthop.Parse(*in.Body.Route); err != nil {
 				return nil, endpoint.Invalid(err)
 			}
 		}

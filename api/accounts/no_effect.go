@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -173,7 +174,7 @@ func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, req
 
 // routeNoEffect returns a note if a domain has a route that has no effect, and "" otherwise.
 func routeNoEffect(d *directory.Domain) string {
-	if d.IsPushed() || d.Route == (directory.Route{}) && d.FallbackRoute == (directory.Route{}) {
+	if d.IsPushed() || d.Route == (nexthop.Route{}) && d.FallbackRoute == (nexthop.Route{}) {
 		return ""
 	}
 	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))

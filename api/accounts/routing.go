@@ -8,24 +8,25 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/nexthop"
 )
 
 // This file handles the settings that only operators may change: subdomains, fallback routes and relay networks.
 
 // fallbackToWire returns a fallback route as text, or nil if none is set.
-func fallbackToWire(r directory.Route) *string {
-	if r == (directory.Route{}) {
+func fallbackToWire(r nexthop.Route) *string {
+	if r == (nexthop.Route{}) {
 		return nil
 	}
 	return new(r.String())
 }
 
 // setFallback parses text into route, unless text is nil.
-func setFallback(route *directory.Route, text *string) (err error) {
+func setFallback(route *nexthop.Route, text *string) (err error) {
 	if text == nil {
 		return nil
 	}
-	if *route, err = directory.ParseRoute(*text); err != nil {
+	if *route, err = nexthop.Parse(*text); err != nil {
 		return fmt.Errorf("fallback: %w", err)
 	}
 	return nil
@@ -60,7 +61,7 @@ func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 	login, _ := mail.ParseLogin(string(w.Login))
 	old, _ := h.Node.Directory().Account(login) // the write reports an invalid login, and replaces a damaged record
 	version = directory.AnyVersion
-	if old != nil && w.FallbackRoute == nil && old.FallbackRoute != (directory.Route{}) {
+	if old != nil && w.FallbackRoute == nil && old.FallbackRoute != (nexthop.Route{}) {
 		w.FallbackRoute, version = fallbackToWire(old.FallbackRoute), old.Version
 	}
 	if old != nil && w.RelayNetworks == nil && len(old.RelayNetworks) > 0 {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/mail/nexthop"
 )
 
 // undeliverableWarning returns a warning if a domain's mail has nowhere to go. It returns "" otherwise, or if the
@@ -15,7 +16,7 @@ func undeliverableWarning(dir directory.Reader, d *directory.Domain) string {
 		return ""
 	case a.Inactive != "":
 		return fmt.Sprintf("mail for %s is rejected, because account %s is disabled; to enable it: bsmtpd account set %[2]s --active", d.Name, d.Login)
-	case d.IsPushed() && directory.RouteOf(a, d) == directory.Route{}:
+	case d.IsPushed() && directory.RouteOf(a, d) == nexthop.Route{}:
 		return fmt.Sprintf("mail for %s has nowhere to go, because account %s has no route or IP address; it stays queued unless the customer fetches it. "+
 			"To deliver it: bsmtpd domain set %[1]s --route HOST. To keep it in a mailbox: bsmtpd domain set %[1]s --kind catch-all", d.Name, d.Login)
 	}

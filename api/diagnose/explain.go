@@ -21,6 +21,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
@@ -60,7 +61,7 @@ type inboundExplainer struct {
 	h              *ExplainHandler
 	now            time.Time
 	acct           *directory.Account
-	route          directory.Route
+	route          nexthop.Route
 	queue          spool.Queue
 	queueExists    bool // the queue has a record
 	suspension     *spool.Suspension
@@ -192,7 +193,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 		e.route = directory.RouteOf(e.acct, first)
 	}
 	var wg sync.WaitGroup
-	if useProbe && !e.serverless && e.route != (directory.Route{}) {
+	if useProbe && !e.serverless && e.route != (nexthop.Route{}) {
 		wg.Go(func() {
 			p := e.h.ProbeRoute(ctx, e.acct, first)
 			e.probe = &p

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/domaindns"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -100,7 +100,7 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 			}
 		}
 	}
-	if e.route == (directory.Route{}) {
+	if e.route == (nexthop.Route{}) {
 		return endpoint.NewCheck("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
 	}
 	if e.failedRoute != nil {

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
@@ -156,9 +157,9 @@ func (t *translator) formerRoute() string {
 }
 
 // displayRoute formats a route for customers, without its TLS mode or the default port.
-func displayRoute(r directory.Route) string {
+func displayRoute(r nexthop.Route) string {
 	r.TLS = ""
-	if r.Port == directory.DefaultPort {
+	if r.Port == nexthop.PortSMTP {
 		r.Port = 0
 	}
 	return r.String()
@@ -244,7 +245,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 			return p
 		}
 	case "route":
-		if c.Verdict == wire.Bad && (d == nil && t.route == (directory.Route{}) || d != nil && d.Route == "") {
+		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "") {
 			return phrase{key: "route-none"}
 		}
 		if t.untriedRoute != nil && c.Verdict == wire.Warn && d == nil {

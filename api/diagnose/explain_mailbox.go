@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -23,7 +24,7 @@ func needsNoServer(dir directory.Reader, acct *directory.Account, domains []dire
 	if len(domains) > 0 {
 		return len(pushedDomains(domains)) == 0
 	}
-	return accounts.ProviderAddress(dir, acct.Login) != "" && directory.RouteOf(acct, nil) == directory.Route{}
+	return accounts.ProviderAddress(dir, acct.Login) != "" && directory.RouteOf(acct, nil) == nexthop.Route{}
 }
 
 // loadMailbox reads the size of the mailbox, and whether a POP3 lease is blocking delivery.

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // routeChange is a route change since which no mail has been delivered. Reporting it keeps an operator from
@@ -16,9 +17,9 @@ import (
 type routeChange struct {
 	at            mail.Time // time of the latest change
 	by            string
-	oldRoute      directory.Route // the route before the changes
-	lastSuccess   mail.Time       // last delivery over oldRoute; 0 if unknown
-	revertCommand string          // command line that restores oldRoute
+	oldRoute      nexthop.Route // the route before the changes
+	lastSuccess   mail.Time     // last delivery over oldRoute; 0 if unknown
+	revertCommand string        // command line that restores oldRoute
 }
 
 // maxRouteAuditRecords limits how much of an account's audit log findRouteChange reads.
@@ -27,7 +28,7 @@ const maxRouteAuditRecords = 200
 // findRouteChange searches the audit log for route changes since the last successful delivery, and sets
 // e.failedRoute or e.untriedRoute. It skips intermediate routes, so oldRoute is the route that last worked.
 func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
-	hasDomainRoute := len(domains) > 0 && domains[0].Route != (directory.Route{})
+	hasDomainRoute := len(domains) > 0 && domains[0].Route != (nexthop.Route{})
 	page, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxRouteAuditRecords)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
@@ -37,7 +38,7 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 		if r.At < e.queue.LastSuccess || r.Before == "" || r.After == "" {
 			continue
 		}
-		var before, after directory.Route
+		var before, after nexthop.Route
 		var revert string
 		switch {
 		case r.Object == "account/"+string(e.acct.Login) && !hasDomainRoute:
@@ -53,7 +54,7 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 			}
 			before, after, revert = directory.RouteOf(e.acct, &a), directory.RouteOf(e.acct, &b), fmt.Sprintf("bsmtpd domain route %s %s", domains[0].Name, routeArg(a.Route))
 		}
-		if before == after || before == (directory.Route{}) || after != current {
+		if before == after || before == (nexthop.Route{}) || after != current {
 			continue
 		}
 		if e.failedRoute == nil {
@@ -98,8 +99,8 @@ func (e *inboundExplainer) accountRevertCommand(old *directory.Account) string {
 }
 
 // routeArg formats a route as a command-line argument.
-func routeArg(r directory.Route) string {
-	if r == (directory.Route{}) {
+func routeArg(r nexthop.Route) string {
+	if r == (nexthop.Route{}) {
 		return `""`
 	}
 	return r.String()

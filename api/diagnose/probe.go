@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/topology"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -46,7 +47,7 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 }
 
 // connectAdvice returns the advice for a failed connection to a route.
-func connectAdvice(err error, route directory.Route) string {
+func connectAdvice(err error, route nexthop.Route) string {
 	port := strconv.Itoa(int(route.Port))
 	var timeout net.Error
 	switch {

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -54,7 +55,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	}
 	login := acct.Login
 	acct.CustomerRoute = false // the route under test is the caller's
-	if acct.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
+	if acct.Route, err = nexthop.Parse(in.Body.Route); err != nil {
 		return nil, endpoint.Invalid(err)
 	}
 	domains, err := h.Node.Directory().DomainsOf(login)
@@ -63,7 +64,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	}
 	var affected []mail.Domain
 	for _, d := range domains {
-		if d.Route == (directory.Route{}) && d.IsPushed() {
+		if d.Route == (nexthop.Route{}) && d.IsPushed() {
 			affected = append(affected, d.Name)
 		}
 	}
@@ -89,7 +90,7 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 		return nil, err
 	}
 	d.CustomerRoute = false // the route under test is the caller's
-	if d.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
+	if d.Route, err = nexthop.Parse(in.Body.Route); err != nil {
 		return nil, endpoint.Invalid(err)
 	}
 	return h.testAndSave(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {

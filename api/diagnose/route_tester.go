@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"
 )
@@ -37,7 +38,7 @@ const (
 type routeTester struct {
 	h       *RouteHandler
 	acct    *directory.Account
-	route   directory.Route
+	route   nexthop.Route
 	guard   *smtpclient.RouteGuard // nil for a route set by an operator
 	release func()
 	catalog i18n.Catalog
@@ -165,7 +166,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	}
 	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.PushSourceIPs()),
 		ConnectTimeout: routeConnectTimeout, GreetingTimeout: routeReplyTimeout, ConnContext: ctx}
-	conn, failure := c.Connect(ctx, smtpclient.Target{Name: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
+	conn, failure := c.Connect(ctx, smtpclient.RouteTarget(t.route))
 	if failure == nil {
 		t.addCheck(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
 		return conn

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/mail/nexthop"
 )
 
 // CheckHandler checks a domain's MX records, SPF record and route on request.
@@ -130,9 +131,9 @@ func countUpToPref(records []*net.MX, pref uint16) (n int) {
 }
 
 // checkRoute checks that a route is set and, if useDNS is true, that its host resolves.
-func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, useDNS bool) wire.Check {
+func (h *CheckHandler) checkRoute(ctx context.Context, route nexthop.Route, useDNS bool) wire.Check {
 	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
-	if route == (directory.Route{}) {
+	if route == (nexthop.Route{}) {
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
 			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/auth/pwhash"
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/api/endpoint"
@@ -21,6 +20,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Registrar proposes the commands of package registration that may send a notice. Errors are *mail.Error.
@@ -148,7 +148,7 @@ func (h *RequestHandler) isProviderAddress(ctx context.Context, a netip.Addr, re
 	if err != nil {
 		return false, nil // the relay has no public address
 	}
-	public, _ := topology.Resolve(ctx, h.Addresses.Host.DNS, directory.Route{Host: name}) // as for the nodes, a name that does not resolve is skipped
+	public, _ := topology.Resolve(ctx, h.Addresses.Host.DNS, nexthop.Route{Host: name}) // as for the nodes, a name that does not resolve is skipped
 	return slices.ContainsFunc(public, func(p netip.Addr) bool { return p.Unmap() == a }), nil
 }
 

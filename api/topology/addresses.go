@@ -8,11 +8,11 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/wire"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
+	"bsmtpd/mail/nexthop"
 )
 
 // Addresses looks up the provider's MX hosts and the IP addresses of all nodes.
@@ -42,7 +42,7 @@ func (t *Addresses) MXHosts() []string {
 }
 
 // Resolve returns the IP addresses of a route's host. On success there is at least one.
-func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.Addr, error) {
+func Resolve(ctx context.Context, dns host.DNS, route nexthop.Route) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(route.Host); err == nil {
 		return []netip.Addr{a}, nil
 	}

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -112,7 +113,7 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err err
 	}
 	for _, name := range names {
 		// Names that do not resolve are skipped.
-		if addrs, err := Resolve(ctx, t.Host.DNS, directory.Route{Host: name}); err == nil {
+		if addrs, err := Resolve(ctx, t.Host.DNS, nexthop.Route{Host: name}); err == nil {
 			own = append(own, addrs...)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -55,7 +56,7 @@ func removeWatchedDomain(tx *txn, c RemoveWatchedDomain) error {
 	if err := removeDomain(tx, c.Remove); err != nil || old == nil {
 		return err
 	}
-	return findings.MarkRemoved(tx.Tx, tx.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.IsPushed() && old.Route == directory.Route{})
+	return findings.MarkRemoved(tx.Tx, tx.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.IsPushed() && old.Route == nexthop.Route{})
 }
 
 func decideDNS(tx *txn, c findings.Decide) error {

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -125,11 +126,11 @@ func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
 }
 
 // dropTakenRoutes clears the routes to former addresses of the account that now belong to another one.
-func (r *settingsRestore) dropTakenRoutes(of string, former []netip.Addr, routes ...*directory.Route) {
+func (r *settingsRestore) dropTakenRoutes(of string, former []netip.Addr, routes ...*nexthop.Route) {
 	for _, route := range routes {
 		ip, _ := netip.ParseAddr(route.Host)
 		if slices.Contains(former, ip) && !r.try("route of "+of, func(tx kv.Tx) error { return r.checkAddress(tx, ip) }) {
-			*route = directory.Route{}
+			*route = nexthop.Route{}
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -35,7 +35,7 @@ func (a *ATRN) Includes(dir Directory, d mail.Domain) bool {
 
 // atrnRoute is the placeholder route for the domains that were requested with ATRN. Other domains have no route in
 // an ATRN session.
-var atrnRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
+var atrnRoute = accountRoute{Route: nexthop.Route{Host: "the customer's ATRN connection"}}
 
 // connect starts an SMTP session on the customer's ATRN connection. There is only one connection, so connect halts
 // the session if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
@@ -24,7 +25,7 @@ import (
 // Config holds the settings of a session. The fields are documented in delivery.Config.
 type Config struct {
 	Smarthost             string
-	SmarthostTLS          smtpclient.TLSPolicy
+	SmarthostTLS          nexthop.TLSPolicy
 	SmarthostLogin        smtpclient.Credentials // zero if the client does not log in
 	OutboundPort          int
 	ConnectionsPerAccount int

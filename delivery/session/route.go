@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -31,8 +32,8 @@ var _ Directory = directory.Reader{}
 
 // accountRoute is a route with its fallback, and who set it. Mail shares a connection only if all are equal.
 type accountRoute struct {
-	directory.Route
-	fallback   directory.Route
+	nexthop.Route
+	fallback   nexthop.Route
 	byCustomer bool
 }
 
@@ -163,12 +164,13 @@ func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclie
 	if r.Host == "" {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
 	}
-	t := smtpclient.Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}
+	t := smtpclient.RouteTarget(r.Route)
 	if r.byCustomer {
 		t.ChosenBy = login
 	}
 	if f := r.fallback; f.Host != "" {
-		t.Fallback = &smtpclient.Target{Name: f.String(), Hosts: []string{f.Host}, Port: f.Port, TLS: smtpclient.TLSPolicy(f.TLS), ChosenBy: t.ChosenBy}
+		t.Fallback = new(smtpclient.RouteTarget(f))
+		t.Fallback.ChosenBy = t.ChosenBy
 	}
 	return t, nil
 }

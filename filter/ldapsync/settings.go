@@ -18,8 +18,8 @@ import (
 
 	"github.com/go-ldap/ldap/v3"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/filter/ldapsync/sources"
+	"bsmtpd/mail/nexthop"
 )
 
 // Limits and defaults of the settings.
@@ -142,7 +142,7 @@ func parseURL(text string) (serverURL, error) {
 	if address == "" || strings.ContainsAny(address, "/@?") || found && scheme != "ldap" && scheme != "ldaps" {
 		return serverURL{}, errors.New("url: use ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS; give the user, password and base DN separately")
 	}
-	route, err := directory.ParseRoute(address)
+	route, err := nexthop.Parse(address)
 	if err != nil {
 		return serverURL{}, errors.New("url: the host or port is not valid; an example is ldaps://dc1.corp.example:636")
 	}

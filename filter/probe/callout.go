@@ -14,6 +14,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -106,7 +107,7 @@ type Verifier struct {
 // serverKey identifies a server. A route that a customer set shares neither its connection nor its
 // cached answers with the same route of an operator or of another customer.
 type serverKey struct {
-	directory.Route
+	nexthop.Route
 	chosenBy mail.Login // as in smtpclient.Target
 }
 
@@ -270,7 +271,7 @@ func (v *Verifier) serverFor(route serverKey) *server {
 			}
 		}
 	}
-	s = &server{target: smtpclient.Target{Name: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, domains: map[mail.Domain]*domainState{}, wake: make(chan struct{}, 1)}
+	s = &server{target: smtpclient.Target{Name: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: nexthop.TLSPolicy(route.TLS)}, domains: map[mail.Domain]*domainState{}, wake: make(chan struct{}, 1)}
 	v.servers[route] = s
 	return s
 }

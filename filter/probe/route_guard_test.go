@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -15,7 +16,7 @@ import (
 type customerRoutes struct{ Directory }
 
 func (customerRoutes) Account(login mail.Login) (*directory.Account, error) {
-	return &directory.Account{Login: login, Route: directory.Route{Host: "192.0.2.10"}, CustomerRoute: true}, nil
+	return &directory.Account{Login: login, Route: nexthop.Route{Host: "192.0.2.10"}, CustomerRoute: true}, nil
 }
 
 func TestCustomerRouteIsGuardedDespiteOpenConnection(t *testing.T) {

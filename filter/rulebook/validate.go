@@ -10,9 +10,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -195,7 +195,7 @@ func parseRoute(s string) (string, error) {
 	case hasWildcard(s):
 		return parseDomain(s)
 	}
-	r, err := directory.ParseRoute(s)
+	r, err := nexthop.Parse(s)
 	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // a name without dots is more likely a login
 		return "", errInvalid
 	}

@@ -17,6 +17,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy"
 )
@@ -59,7 +60,7 @@ type Target struct {
 	Name       string   // display name; the domain if Outbound is set
 	Hosts      []string // names or addresses in the order in which they are tried
 	Port       uint16
-	TLS        TLSPolicy
+	TLS        nexthop.TLSPolicy
 	Outbound   bool // resolved from a recipient domain, not a configured route
 	FromMX     bool // Hosts come from MX records
 	MXSigned   bool // the MX records are DNSSEC-validated, or there are none
@@ -77,6 +78,16 @@ type Target struct {
 	Fallback *Target // for the caller to try if Connect fails; may be nil
 
 	Exclude []netip.AddrPort // servers to skip because they were already tried
+}
+
+// RouteTarget returns the Target for a route.
+func RouteTarget(r nexthop.Route) Target {
+	r = r.WithPort()
+	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS}
+	if r.User != "" {
+		t.Credentials = &Credentials{User: r.User, Password: r.Password}
+	}
+	return t
 }
 
 // String returns the target's name and port, for logs.

@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtptrace"
 )
 
@@ -34,7 +35,7 @@ func (c *Client) ConnectODMR(ctx context.Context, nc net.Conn) (*Conn, *ConnectE
 		conn.resetBuffers()
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	cerr := conn.handshake(ctx, c.Self, tlsAttempt{routePolicy: TLSNone})
+	cerr := conn.handshake(ctx, c.Self, tlsAttempt{routePolicy: nexthop.TLSNone})
 	if !stop() && cerr == nil {
 		cerr = conn.connectError(mail.Reply{}, errCanceled)
 	}

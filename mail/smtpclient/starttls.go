@@ -10,23 +10,13 @@ import (
 
 	"bsmtpd/internal/legacytls"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/tlspolicy"
-)
-
-// TLSPolicy is the TLS mode of a connection. Its values are the names used in routes.
-type TLSPolicy string
-
-// The policies. The zero value is TLSOpportunistic.
-const (
-	TLSOpportunistic TLSPolicy = ""        // STARTTLS when offered, any certificate
-	TLSNone          TLSPolicy = "none"    // never STARTTLS
-	TLSRequire       TLSPolicy = "require" // STARTTLS or no mail, any certificate
-	TLSVerify        TLSPolicy = "verify"  // STARTTLS with a valid certificate for the host, or no mail
 )
 
 // tlsAttempt holds the TLS requirements and the fallback state for connecting to one address.
 type tlsAttempt struct {
-	routePolicy  TLSPolicy
+	routePolicy  nexthop.TLSPolicy
 	domainPolicy *tlspolicy.HostPolicy // the remote domain's policy; nil if only routePolicy applies
 	host         string                // the name that the certificate must match under TLSVerify
 	implicit     bool                  // see Target.ImplicitTLS
@@ -34,7 +24,7 @@ type tlsAttempt struct {
 	fallbackErr  error                 // if set, the reason for falling back to cleartext
 }
 
-func newTLSAttempt(policy TLSPolicy, h server) tlsAttempt {
+func newTLSAttempt(policy nexthop.TLSPolicy, h server) tlsAttempt {
 	t := tlsAttempt{routePolicy: policy, domainPolicy: h.policy, host: h.name}
 	if p := h.policy; p != nil {
 		t.host = p.ServerName
@@ -50,7 +40,7 @@ func (t *tlsAttempt) requiredBy() string {
 	switch {
 	case t.domainPolicy != nil && t.domainPolicy.RequiresTLS():
 		return t.domainPolicy.RequiredBy()
-	case t.routePolicy == TLSRequire, t.routePolicy == TLSVerify:
+	case t.routePolicy == nexthop.TLSRequire, t.routePolicy == nexthop.TLSVerify:
 		return fmt.Sprintf("the route's TLS policy is %q", t.routePolicy)
 	}
 	return ""
@@ -60,7 +50,7 @@ func (t *tlsAttempt) requiredBy() string {
 // protocol versions, because weak encryption is better than none.
 func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *ConnectError {
 	switch {
-	case t.routePolicy == TLSNone:
+	case t.routePolicy == nexthop.TLSNone:
 		return c.useCleartext("TLS is disabled")
 	case t.fallbackErr != nil:
 		errors.As(t.fallbackErr, &c.TLSFailure)
@@ -175,7 +165,7 @@ func (c *Conn) tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 func tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 	c := &tls.Config{ServerName: t.host, InsecureSkipVerify: true, MinVersion: tls.VersionTLS10}
 	switch {
-	case t.routePolicy == TLSVerify:
+	case t.routePolicy == nexthop.TLSVerify:
 		c.MinVersion = tls.VersionTLS12
 		c.VerifyConnection = func(st tls.ConnectionState) error {
 			return verifyRouteCertificate(st.PeerCertificates, t.host, self.Roots)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/tlspolicy"
 )
 
@@ -95,7 +96,7 @@ func TestUnusualCertificatesAreAccepted(t *testing.T) {
 	largeKey.Certificate = append(largeKey.Certificate, der)
 
 	for name, cert := range map[string]tls.Certificate{"negative serial number": negative, "16,384-bit key in the chain": largeKey} {
-		if err := handshakeWith(t, cert, tlsConfig(&Identity{}, tlsAttempt{host: "mx.example", routePolicy: TLSRequire})); err != nil {
+		if err := handshakeWith(t, cert, tlsConfig(&Identity{}, tlsAttempt{host: "mx.example", routePolicy: nexthop.TLSRequire})); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -104,7 +105,7 @@ func TestUnusualCertificatesAreAccepted(t *testing.T) {
 func TestUnreadableCertificateIsExplained(t *testing.T) {
 	cert := selfSigned(t, "mx.example")
 	cert.Certificate[0] = bytes.ReplaceAll(cert.Certificate[0], []byte("mx.example"), []byte("mx_example")) // invalid in a PrintableString
-	err := handshakeWith(t, cert, tlsConfig(&Identity{}, tlsAttempt{host: "mx.example", routePolicy: TLSRequire}))
+	err := handshakeWith(t, cert, tlsConfig(&Identity{}, tlsAttempt{host: "mx.example", routePolicy: nexthop.TLSRequire}))
 	if err == nil || certificateAdvice(err) == "" {
 		t.Errorf("no advice for %v", err)
 	}
@@ -124,7 +125,7 @@ func TestVerifiedRouteChecksIssuerAndName(t *testing.T) {
 		{"", roots, "without a host name"},
 		{"mx.example", x509.NewCertPool(), "unknown authority"},
 	} {
-		err := handshakeWith(t, cert, tlsConfig(&Identity{Roots: c.roots}, tlsAttempt{host: c.host, routePolicy: TLSVerify}))
+		err := handshakeWith(t, cert, tlsConfig(&Identity{Roots: c.roots}, tlsAttempt{host: c.host, routePolicy: nexthop.TLSVerify}))
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q: got %v, want %q", c.host, err, c.want)
 		}

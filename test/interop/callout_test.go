@@ -13,6 +13,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
@@ -22,7 +23,7 @@ import (
 type fixedRouteDirectory string
 
 func (d fixedRouteDirectory) Account(login mail.Login) (*directory.Account, error) {
-	route, err := directory.ParseRoute(string(d))
+	route, err := nexthop.Parse(string(d))
 	return &directory.Account{Login: login, Route: route}, err
 }
 

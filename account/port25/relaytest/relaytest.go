@@ -18,6 +18,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -99,7 +100,7 @@ func (t *Test) Run(ctx context.Context) port25.ReportTest {
 	t.report = port25.ReportTest{Token: t.Token}
 	c := smtpclient.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx, Sources: t.Sources}
 	var failure *smtpclient.ConnectError
-	if t.conn, failure = c.Connect(ctx, smtpclient.Target{Name: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpclient.TLSNone}); failure != nil {
+	if t.conn, failure = c.Connect(ctx, smtpclient.Target{Name: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: nexthop.TLSNone}); failure != nil {
 		t.recordLine(port25.TranscriptLine{Text: failure.Error()})
 		t.report.Inconclusive = port25.Unreachable
 		return t.report

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/srs"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -22,8 +23,8 @@ import (
 // The contact address receives login links, and a route receives the mail.
 func TestFormerContactAndRoutesDoNotReturn(t *testing.T) {
 	f := newFixture(t)
-	before, after, same := directory.Route{Host: "old.example.net"}, directory.Route{Host: "new.example.net"}, directory.Route{Host: "same.example.net"}
-	set := func(contact mail.Address, r directory.Route) {
+	before, after, same := nexthop.Route{Host: "old.example.net"}, nexthop.Route{Host: "new.example.net"}, nexthop.Route{Host: "same.example.net"}
+	set := func(contact mail.Address, r nexthop.Route) {
 		f.putAccount(directory.Account{Login: login, Contact: contact, Route: r, FallbackRoute: same})
 		f.putDomain(directory.Domain{Name: "route.example", Login: login, Route: r})
 		f.putDomain(directory.Domain{Name: "fallback.example", Login: login, Route: same, FallbackRoute: r})

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -140,10 +141,10 @@ func (s *settingsReader) withholdFromAccount(a *directory.Account) {
 }
 
 // withholdRoutes clears the routes to hosts that the customer has stopped using, which may now be someone else's.
-func (s *settingsReader) withholdRoutes(of string, wasDropped func(host string) bool, routes ...*directory.Route) {
+func (s *settingsReader) withholdRoutes(of string, wasDropped func(host string) bool, routes ...*nexthop.Route) {
 	for _, route := range routes {
 		if route.Host != "" && s.withholdIf(wasDropped(route.Host), "route "+route.String()+" of "+of) {
-			*route = directory.Route{}
+			*route = nexthop.Route{}
 		}
 	}
 }

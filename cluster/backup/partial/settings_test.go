@@ -21,6 +21,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -28,7 +29,7 @@ var fixedAddress = netip.MustParseAddr("192.0.2.7")
 
 func configuredAccount() directory.Account {
 	return directory.Account{Login: login, Quota: 1 << 20, Aliases: []string{"jan", "piet"}, Contact: "admin@second.example", Addresses: []netip.Addr{fixedAddress},
-		Route: directory.Route{Host: fixedAddress.String()}, RelayNetworks: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}
+		Route: nexthop.Route{Host: fixedAddress.String()}, RelayNetworks: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}
 }
 
 func (f *fixture) setPassword(server, hash string) {
@@ -44,7 +45,7 @@ func (f *fixture) forward(from, to mail.Address) {
 // configure gives the account one setting of each kind.
 func (f *fixture) configure() {
 	f.putAccount(configuredAccount())
-	f.putDomain(directory.Domain{Name: "jansen.example", Login: login, Route: directory.Route{Host: "mail.jansen.example"}})
+	f.putDomain(directory.Domain{Name: "jansen.example", Login: login, Route: nexthop.Route{Host: "mail.jansen.example"}})
 	f.putDomain(directory.Domain{Name: "second.example", Login: login})
 	f.putDomain(directory.Domain{Name: "shop.parent.example", Login: login})
 	for _, name := range []string{"exchange", "printer", "203.0.113.9"} {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/migrate"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // MigrateCommand returns "bsmtpd migrate".
@@ -69,7 +70,7 @@ handed the mail over.`,
 }
 
 func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
-	takeover, err := directory.ParseRoute(f.printTransport)
+	takeover, err := nexthop.Parse(f.printTransport)
 	if err != nil || takeover.TLS != "" || f.printTransport != "" && f.printMailboxes {
 		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT, and omit --print-mailboxes", f.printTransport)
 	}

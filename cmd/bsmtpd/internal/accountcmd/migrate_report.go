@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strings"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/migrate"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail/nexthop"
 )
 
 // The types of reportLine in addition to the values of migrate.Action.
@@ -116,7 +116,7 @@ func printMailboxes(a *cli.App, plan *migrate.Plan) error {
 }
 
 // printTransport prints a transport(5) table that routes the migrated domains to bsmtpd.
-func printTransport(a *cli.App, plan *migrate.Plan, to directory.Route) {
+func printTransport(a *cli.App, plan *migrate.Plan, to nexthop.Route) {
 	nexthop := "[" + to.Host + "]"
 	if to.Port != 0 {
 		nexthop += fmt.Sprintf(":%d", to.Port)

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 func accountRoute(a *cli.App) *cobra.Command {
@@ -115,7 +115,7 @@ route, or the account's first fixed IP address.`,
 
 // checkRoute validates --route locally, and returns a usage error if it is invalid.
 func checkRoute(s string) error {
-	if _, err := directory.ParseRoute(s); err != nil {
+	if _, err := nexthop.Parse(s); err != nil {
 		return cli.Usagef("--route: %v", err)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/mail/nexthop"
 )
 
 // routingFlags holds the flags for subdomains, fallback routes and relay networks.
@@ -32,7 +33,7 @@ func (f *routingFlags) addToDomain(c *cobra.Command) {
 
 // check validates the flags before the server does, so that a typo is reported as a usage error.
 func (f *routingFlags) check() error {
-	if _, err := directory.ParseRoute(f.fallback); err != nil {
+	if _, err := nexthop.Parse(f.fallback); err != nil {
 		return cli.Usagef("--fallback-route: %v", err)
 	}
 	for _, list := range [][]string{f.networks, f.addNetworks, f.removeNetworks} {

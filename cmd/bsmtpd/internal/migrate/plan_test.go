@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // memFS is a host.FS in memory, for the methods that a migration uses.
@@ -353,7 +354,7 @@ func FuzzPlan(f *testing.F) {
 			}
 		}
 		for _, d := range plan.Domains {
-			route, err := directory.ParseRoute(d.Route)
+			route, err := nexthop.Parse(d.Route)
 			if err == nil && d.Login != "" {
 				_, err = directory.CheckDomain(directory.Domain{Name: mail.Domain(d.Name), Login: d.Login, Kind: d.Kind, Addresses: d.Addresses, Route: route})
 			}

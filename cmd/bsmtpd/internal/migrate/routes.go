@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/host"
+	"bsmtpd/mail/nexthop"
 )
 
 // mxTimeout limits one MX lookup. After maxDNSFailures in a row, no more lookups are made.
@@ -163,14 +163,14 @@ func (r *router) hosts(ctx context.Context, domain string, t transport) ([]strin
 }
 
 // parseNexthop parses "[host]:port" or "domain:port". usesMX is set if Postfix looks up the name's MX records.
-func parseNexthop(nexthop string) (route directory.Route, usesMX bool, err error) {
-	s := strings.Replace(strings.ToLower(nexthop), "[ipv6:", "[", 1)
+func parseNexthop(spec string) (route nexthop.Route, usesMX bool, err error) {
+	s := strings.Replace(strings.ToLower(spec), "[ipv6:", "[", 1)
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		if port := map[string]string{"smtp": "25", "submission": "587", "smtps": "465", "submissions": "465"}[s[i+1:]]; port != "" {
 			s = s[:i+1] + port
 		}
 	}
-	if route, err = directory.ParseRoute(s); err != nil {
+	if route, err = nexthop.Parse(s); err != nil {
 		return route, false, fmt.Errorf("its next hop is invalid: %w", err)
 	}
 	_, notIP := netip.ParseAddr(route.Host)
@@ -178,13 +178,13 @@ func parseNexthop(nexthop string) (route directory.Route, usesMX bool, err error
 }
 
 // resolve returns the routes for one next hop of a domain. A bsmtpd route is a host, so MX records are resolved now.
-func (r *router) resolve(ctx context.Context, domain, nexthop string, at postfix.Position) ([]string, error) {
-	route, usesMX, err := parseNexthop(nexthop)
+func (r *router) resolve(ctx context.Context, domain, spec string, at postfix.Position) ([]string, error) {
+	route, usesMX, err := parseNexthop(spec)
 	if err != nil {
 		return nil, err
 	}
 	self := postfix.Normalize(r.cfg.Value("myhostname"))
-	if route.Host == self && cmp.Or(route.Port, directory.DefaultPort) == directory.DefaultPort {
+	if route.Host == self && cmp.Or(route.Port, nexthop.PortSMTP) == nexthop.PortSMTP {
 		return nil, errors.New("its next hop is the old server itself")
 	}
 	if ip, _ := netip.ParseAddr(route.Host); ip.IsLoopback() || route.Host == "localhost" {
@@ -213,7 +213,7 @@ func (r *router) resolve(ctx context.Context, domain, nexthop string, at postfix
 	var routes []string
 	for _, mx := range records {
 		if route.Host = postfix.Normalize(mx.Host); route.Host == "" {
-			return nil, fmt.Errorf("%s has a null MX", nexthop)
+			return nil, fmt.Errorf("%s has a null MX", spec)
 		}
 		routes = append(routes, route.String())
 	}
