@@ -143,6 +143,8 @@ func TestRejectedRecipientsAreReported(t *testing.T) {
 		unknown, spam, evidence int64
 	}{
 		{"unknown recipients", jansen, "550 5.1.1 no such user", "", 3, 0, 0},
+		{"unknown recipients at Microsoft 365", jansen, microsoftUnknownUser, "", 3, 0, 0},
+		{"an access rule of Postfix", jansen, "554 5.7.1 Recipient address rejected: Access denied", "", 0, 0, 0},
 		{"unknown recipients of forwarded mail", &spool.Sender{Login: "jansen", Forwarded: true}, "550 5.1.1 no such user", "", 0, 0, 0},
 		{"full mailboxes", jansen, "552 5.2.2 mailbox full", "", 0, 0, 0},
 		{"a deferral", jansen, "450 4.1.1 user unknown", "", 0, 0, 0},

@@ -161,6 +161,23 @@ func TestAnEmptyServerGetsFiveDays(t *testing.T) {
 	})
 }
 
+const microsoftUnknownUser = "550 5.4.1 Recipient address rejected: Access denied. AS(201806281)"
+
+// Microsoft 365 has one reply for an unknown user and for a domain that the tenant lacks.
+func TestMicrosoftsUnknownUserBouncesOnlyIfOthersAreAccepted(t *testing.T) {
+	for known, bounces := range map[string]int{"anna@jansen.example": 1, "nobody": 0} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			f.addCustomer(&fakeMX{extensions: allExtensions, script: func(_ *mxConn, line string) (string, bool) {
+				return microsoftUnknownUser, strings.HasPrefix(line, "RCPT") && extractAddress(line) != known
+			}})
+			f.enqueueBatch("mail", "typo@jansen.example", "anna@jansen.example")
+			f.advance(3 * time.Hour)
+			f.wantBounces(bounces)
+			f.wantQueued(customerQueue, 2-2*bounces)
+		})
+	}
+}
+
 // Users are added one by one. Anna's existence proves a typing error, but not that Bob has left.
 func TestAFormerlyAcceptedUserGetsADay(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -411,3 +411,13 @@ func checkHeaders(t *testing.T, h textproto.MIMEHeader, allowed, required []stri
 		}
 	}
 }
+
+func TestUnknownUserGetsAdviceOnTheAddress(t *testing.T) {
+	for status, want := range map[mail.Status]string{{5, 4, 1}: "address", {5, 7, 1}: "policy"} {
+		r := pendingDSN().To[0]
+		r.Reply = mail.Reply{Code: 550, Status: status, Text: "Recipient address rejected: Access denied"}
+		if got := adviceName(r); got != want {
+			t.Errorf("%s gets the advice %q, want %q", r.Reply, got, want)
+		}
+	}
+}

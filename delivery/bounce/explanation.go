@@ -6,6 +6,7 @@ import (
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
 
@@ -124,7 +125,7 @@ func causeName(r spool.DSNRecipient) string {
 }
 
 // adviceName returns the suffix of the catalog key that advises the sender. For a rejection by a remote server, it
-// chooses specific advice by the enhanced status code (RFC 3463).
+// chooses specific advice by the enhanced status code (RFC 3463), or by a text that means "no such user".
 func adviceName(r spool.DSNRecipient) string {
 	cause := causeName(r)
 	if cause == "unknown" {
@@ -136,7 +137,7 @@ func adviceName(r spool.DSNRecipient) string {
 	switch s := r.Reply.Status; {
 	case s[1] == 6 && s[2] == 7 || s[1] == 6 && s[2] == 9: // RFC 6531 section 3.5
 		return "utf8"
-	case s[1] == 1 && s[2] <= 6:
+	case s[1] == 1 && s[2] <= 6, replyclass.IsUnknownUser(r.Reply) && replyclass.IsPerRecipient(r.Reply):
 		return "address"
 	case s[1] == 2 && s[2] == 2:
 		return "full"

@@ -13,10 +13,13 @@ var unknownUserPhrases = []string{"user unknown", "unknown user", "unknown recip
 	"no such user", "no such recipient", "no such mailbox", "no such address", "no such person", "no such account", "no mailbox here by that name",
 	"user not found", "recipient not found", "recipientnotfound", "mailbox not found", "address not found", "user doesn t exist", "user does not exist",
 	"mailbox does not exist", "mailbox doesn t exist", "recipient does not exist", "address does not exist", "account does not exist", "account that you tried to reach does not exist",
-	"not listed in domino directory", "not in my validrcptto list", "unrouteable address", "unroutable address", "user unbekannt", "onbekende gebruiker", "gebruiker onbekend"}
+	"not listed in domino directory", "not in my validrcptto list", "unrouteable address", "unroutable address", "user unbekannt", "onbekende gebruiker", "gebruiker onbekend",
+	// Microsoft 365 (directory-based edge blocking). Postfix sends the same words with 5.7.1 for any access rule.
+	"5.4.1 recipient address rejected access denied"}
 
 // IsUnknownUser reports whether a reply to RCPT unambiguously means "no such user". It is false if the mailbox is
-// full or accepts only certain senders.
+// full or accepts only certain senders. A server that lacks the domain or its users sends such a reply for everybody,
+// so it justifies rejecting or bouncing a customer's mail only if the server accepts another recipient.
 func IsUnknownUser(r mail.Reply) bool {
 	if !r.Permanent() || IsMailboxError(r) {
 		return false
