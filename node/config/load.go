@@ -327,7 +327,10 @@ func (l *loader) parseString(k *key, source, text string) *setting {
 // validate calls Check on each top-level section and then on the whole configuration. A key that failed to parse
 // still has its default, and is not reported again.
 func (l *loader) validate(root reflect.Value) {
-	reported := map[string]bool{}
+	reported, withPassword := map[string]bool{}, map[string]string{}
+	for _, k := range l.schema.keysInOrder() {
+		l.findURLPasswords(k.path, k, root.FieldByIndex(k.index), withPassword)
+	}
 	for _, p := range l.problems {
 		key := listIndexPattern.ReplaceAllString(p.Key, "")
 		reported[key], reported[strings.TrimSuffix(key, "_file")] = true, true // an unreadable file leaves its secret empty
@@ -335,7 +338,14 @@ func (l *loader) validate(root reflect.Value) {
 	report := func(section string, err error) {
 		for _, e := range flattenErrors(err) {
 			path, text := splitCheckError(section, e)
-			if !reported[listIndexPattern.ReplaceAllString(path, "")] {
+			key := listIndexPattern.ReplaceAllString(path, "")
+			if withPassword[key] != "" { // the error may quote any part of the value
+				text = urlPasswordMessage
+			}
+			for _, value := range withPassword {
+				text = strings.ReplaceAll(text, value, redacted)
+			}
+			if !reported[key] {
 				l.addProblem(l.sourceOf(path), path, text)
 			}
 		}

@@ -86,7 +86,7 @@ func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
 	if k.element != nil || strings.HasPrefix(text, "[") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
-			report(nil, "", fmt.Sprintf("%q is not a list; use YAML syntax: [{key: value}, …]", text))
+			report(nil, "", "the value is not a list; use YAML syntax: [{key: value}, …]") // not quoted, because it may hold a secret
 			return
 		}
 		n = doc.Content[0]
@@ -101,7 +101,7 @@ func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
 // decodeScalar parses text as a single value of dst's type.
 func decodeScalar(dst reflect.Value, text string) error {
 	t := dst.Type()
-	invalid := func() error { return fmt.Errorf("invalid value %q; %s", text, syntaxHint(t)) }
+	invalid := func() error { return fmt.Errorf("invalid value %q; %s", hidePassword(text), syntaxHint(t)) }
 	switch {
 	case t == durationType:
 		d, err := mail.ParseDuration(text)
@@ -213,5 +213,5 @@ func describeNode(n *yaml.Node) string {
 	case yaml.SequenceNode:
 		return "a list"
 	}
-	return strconv.Quote(n.Value)
+	return strconv.Quote(hidePassword(n.Value))
 }
