@@ -21,6 +21,15 @@ type PutAccounts struct {
 // Result implements command.WithResult.
 func (PutAccounts) Result() (_ []PutResult) { return }
 
+// MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
+func (c PutAccounts) MinProtocol() int {
+	protocol := c.RouteBy.requiredProtocol()
+	for i := range c.Items {
+		protocol = max(protocol, c.Items[i].Account.RequiredProtocol())
+	}
+	return protocol
+}
+
 // PutAccount is one account to write. The stored account must have version IfVersion, where 0 means that it must
 // not exist and AnyVersion disables the check.
 type PutAccount struct {
@@ -41,6 +50,15 @@ type PutDomains struct {
 
 // Result implements command.WithResult.
 func (PutDomains) Result() (_ []PutResult) { return }
+
+// MinProtocol returns the protocol version that the command needs.
+func (c PutDomains) MinProtocol() int {
+	protocol := c.RouteBy.requiredProtocol()
+	for i := range c.Items {
+		protocol = max(protocol, c.Items[i].Domain.RequiredProtocol())
+	}
+	return protocol
+}
 
 // PutDomain is one domain to write.
 type PutDomain struct {

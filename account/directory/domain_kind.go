@@ -54,10 +54,11 @@ func (d *Domain) SetKind(k DomainKind) {
 	}
 }
 
-// HasSameSettings reports whether d and o have the same owner, routes, kind, addresses and subdomain setting.
+// HasSameSettings reports whether d and o have the same owner, routes, kind, addresses, and subdomain and backup MX
+// settings.
 func (d *Domain) HasSameSettings(o *Domain) bool {
 	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses) &&
-		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains
+		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains && d.BackupMX == o.BackupMX
 }
 
 // checkMailboxAddresses validates a domain's address list and returns it in stored form: lowercase local parts,
@@ -103,18 +104,4 @@ func (d Destination) Accepts(addr mail.Address) bool {
 		}
 	}
 	return false
-}
-
-// MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
-func (c PutDomains) MinProtocol() int {
-	if slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.usesRouting() }) {
-		return routingVersion
-	}
-	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.CustomerRoute }) {
-		return RouteSettersVersion
-	}
-	if slices.ContainsFunc(c.Items, func(item PutDomain) bool { return !item.Domain.IsPushed() || len(item.Domain.Addresses) > 0 }) {
-		return domainKindsVersion
-	}
-	return 1
 }

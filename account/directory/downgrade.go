@@ -94,6 +94,42 @@ func (a *Account) usesRouting() bool {
 }
 func (d *Domain) usesRouting() bool { return d.FallbackRoute != nexthop.Route{} || d.Subdomains }
 
+// NextHopVersion is the first protocol version with extended routes, RADIUS names and backup MX domains.
+const NextHopVersion = 23
+
+func (a *Account) hasExtendedRoute() bool {
+	return a.Route.IsExtended() || a.FallbackRoute.IsExtended()
+}
+func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.FallbackRoute.IsExtended() }
+
+// RequiredProtocol returns the protocol version that can decode the account.
+func (a *Account) RequiredProtocol() int {
+	switch {
+	case a.hasExtendedRoute() || len(a.RADIUSNames) > 0:
+		return NextHopVersion
+	case a.usesRouting():
+		return routingVersion
+	case a.CustomerRoute:
+		return RouteSettersVersion
+	}
+	return 1
+}
+
+// RequiredProtocol returns the protocol version that can decode the domain.
+func (d *Domain) RequiredProtocol() int {
+	switch {
+	case d.hasExtendedRoute() || d.BackupMX:
+		return NextHopVersion
+	case d.usesRouting():
+		return routingVersion
+	case d.CustomerRoute:
+		return RouteSettersVersion
+	case !d.IsPushed() || len(d.Addresses) > 0:
+		return domainKindsVersion
+	}
+	return 1
+}
+
 // CheckDowngrade returns a mail.Conflict error if subdomains, a fallback route or a relay network are in use. An
 // older build cannot decode these records, and dropping the settings would make it reject mail.
 func (r Reader) CheckDowngrade() error {

@@ -33,7 +33,7 @@ func FallbackOf(a *Account, d *Domain) nexthop.Route {
 
 // DropFormerFallback is like DropFormerRoute, for the fallback route.
 func (d *Domain) DropFormerFallback(old *Domain) bool {
-	if old == nil || old.Login == d.Login || d.FallbackRoute == (nexthop.Route{}) || d.FallbackRoute != old.FallbackRoute {
+	if old == nil || old.Login == d.Login || d.FallbackRoute == (nexthop.Route{}) || d.FallbackRoute.KeepPassword(old.FallbackRoute) != old.FallbackRoute {
 		return false
 	}
 	d.FallbackRoute = nexthop.Route{}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"iter"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,9 +63,9 @@ func namesOf(columns []column) []string {
 
 // splitList splits s at commas, semicolons and white space, including the no-break spaces in text copied from a web
 // page.
-func splitList(s string) []string {
-	return strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == ',' || r == ';' })
-}
+func splitList(s string) []string { return strings.FieldsFunc(s, isListSeparator) }
+
+func isListSeparator(r rune) bool { return unicode.IsSpace(r) || r == ',' || r == ';' }
 
 // setLogin sets the login, but rejects the label of a spreadsheet's totals row. Lowercase labels are accepted,
 // because exported logins are in lower case.
@@ -125,6 +126,9 @@ func getDomains(r *Record) string {
 		if d.Subdomains {
 			s += subdomainsMark
 		}
+		if d.BackupMX {
+			s += backupMXMark
+		}
 		if d.Route != (nexthop.Route{}) {
 			s += "=" + d.Route.String()
 		}
@@ -139,12 +143,28 @@ func getDomains(r *Record) string {
 	return strings.Join(list, " ")
 }
 
+// embeddedPassword matches a list of domains in which a route may contain a password.
+var embeddedPassword = regexp.MustCompile(`:([^/]|/[^/]).*@`)
+
+// setDomains parses the domains column. A separator can cut a password in a route into pieces that look harmless, so
+// the error quotes nothing if there may be one.
 func setDomains(r *Record, s string) error {
+	err := parseDomains(r, s)
+	if err != nil && embeddedPassword.MatchString(s) {
+		return fmt.Errorf("item %d is invalid; write DOMAIN=ROUTE as in an export, and set a route's password with a domain import", len(r.Domains)+1)
+	}
+	return err
+}
+
+func parseDomains(r *Record, s string) error {
 	for _, item := range splitList(s) {
 		item, kindSpec, hasKind := strings.Cut(item, "(")
 		name, d, present, err := cutDomainRouting(item)
 		if err != nil {
 			return err
+		}
+		if strings.Contains(name, "@") {
+			return fmt.Errorf("%q is an address, not a domain", name)
 		}
 		kindSpec, closed := strings.CutSuffix(kindSpec, ")")
 		if hasKind && !closed {
@@ -235,7 +255,7 @@ func toLineError(name string, err error) *LineError {
 
 // accountSchema returns the schema of an account table. extra names the columns that go into Record.Filter.
 func accountSchema(extra []string) textfile.Schema {
-	return textfile.Schema{Names: slices.Concat(columnNames(), namesOf(routingColumns()), extra), Similar: map[string]string{
+	return textfile.Schema{Names: slices.Concat(columnNames(), namesOf(routingColumns()), namesOf(passwordColumns()), extra), Similar: map[string]string{
 		"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
 		"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
 	}}
@@ -243,8 +263,8 @@ func accountSchema(extra []string) textfile.Schema {
 
 // accountParser reads rows with the columns of accountSchema.
 func accountParser(indexes []int, fields Fields, extra []string) func([]string) (Record, error) {
-	known := append(columns(), routingColumns()...)
-	routingFields := fields >> len(columns()) & (routingFallback | routingNetworks)
+	known := slices.Concat(columns(), routingColumns(), passwordColumns())
+	routingFields := fields >> len(columns()) & (routingFallback | routingNetworks | routingRADIUSNames)
 	return func(cells []string) (Record, error) {
 		rec := Record{Fields: fields & AllFields(), routingFields: routingFields}
 		for i, c := range indexes {

@@ -21,6 +21,7 @@ type DomainRecord struct {
 	Position
 	Extra     map[string]string // values of the ExtraColumns, or of the JSON object "filter"
 	Lifetimes RawLifetimes
+	Passwords RoutePasswords
 	fields    Fields // the domainColumns present in the file
 }
 
@@ -53,7 +54,8 @@ func (e *ExtraColumns) check(values map[string]string) error {
 
 // domainColumns returns the names of the CSV columns and JSON fields of a domain file.
 func domainColumns() []string {
-	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age", "subdomains", "fallback_route"}
+	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age", "subdomains", "fallback_route",
+		"backup_mx", "route_password", "fallback_route_password"}
 }
 
 // The Fields bits that correspond to domainColumns.
@@ -66,6 +68,7 @@ const (
 	fieldMaxAge
 	fieldSubdomains
 	fieldFallback
+	fieldBackupMX
 )
 
 func (f Fields) when(cond bool) Fields {
@@ -75,8 +78,9 @@ func (f Fields) when(cond bool) Fields {
 	return 0
 }
 
-// mergeDomain returns d with the fields that are not in present copied from old. old is nil for a new domain.
-func mergeDomain(d Domain, present Fields, old *Domain) Domain {
+// mergeDomain returns d with the fields that are not in present copied from old, and with the passwords. old
+// is nil for a new domain.
+func mergeDomain(d Domain, present Fields, passwords RoutePasswords, old *Domain) Domain {
 	if old == nil {
 		old = &Domain{Login: d.Login, Route: d.Route}
 	}
@@ -92,12 +96,16 @@ func mergeDomain(d Domain, present Fields, old *Domain) Domain {
 	if present&fieldSubdomains == 0 {
 		d.Subdomains = old.Subdomains
 	}
+	if present&fieldBackupMX == 0 {
+		d.BackupMX = old.BackupMX
+	}
 	if present&fieldKind == 0 {
 		d.Kind = old.Kind
 	}
 	if present&fieldAddresses == 0 && d.Kind == KindMailbox {
 		d.Addresses = old.Addresses
 	}
+	passwords.Apply(&d.Route, &d.FallbackRoute)
 	return d
 }
 
@@ -122,7 +130,7 @@ func ReadDomains(r io.Reader, name string, format Format, extra ExtraColumns) it
 // Merge returns the domain that results from importing r. Fields that the file lacks keep their values from old. If
 // old is nil, the domain is new and the file must name its account.
 func (r *DomainRecord) Merge(old *Domain) (Domain, error) {
-	d := mergeDomain(r.Domain, r.fields, old)
+	d := mergeDomain(r.Domain, r.fields, r.Passwords, old)
 	if d.Login == "" {
 		return d, fmt.Errorf("domain %s is new; specify its owner in the account column", d.Name)
 	}
@@ -155,7 +163,8 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 	}
 	d, present := j.domain()
 	row := domainCells{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " "),
-		7: strconv.FormatBool(d.Subdomains), 8: d.FallbackRoute.String()}
+		7: strconv.FormatBool(d.Subdomains), 8: d.FallbackRoute.String(), 9: strconv.FormatBool(d.BackupMX),
+		10: j.RoutePasswords.Route, 11: j.RoutePasswords.Fallback}
 	fields := presentFields(line, domainColumns())&(fieldAccount|fieldRoute) | present
 	if j.Created != nil && j.Changed != nil { // output of "bsmtpd domain list -o json"; see recordJSON.isListOutput
 		fields |= fieldAccount | fieldRoute
@@ -167,10 +176,10 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 }
 
 // domainCells holds one value for each of domainColumns.
-type domainCells [9]string
+type domainCells [12]string
 
 func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err error) {
-	rec = DomainRecord{Domain: Domain{Name: mail.Domain(row[0])}, fields: fields}
+	rec = DomainRecord{Domain: Domain{Name: mail.Domain(row[0])}, Passwords: RoutePasswords{row[10], row[11]}, fields: fields}
 	if rec.Domain.Name, err = mail.ParseDomain(idn.ToASCII(row[0])); err != nil {
 		return rec, err
 	}
@@ -194,6 +203,9 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 	}
 	if rec.Domain.FallbackRoute, err = nexthop.Parse(row[8]); err != nil {
 		return rec, fmt.Errorf("column fallback_route: %w", err)
+	}
+	if rec.Domain.BackupMX, known = textfile.ParseBool(row[9]); !known {
+		return rec, fmt.Errorf("column backup_mx: %q is neither yes nor no", row[9])
 	}
 	if row[4] != "" {
 		rec.Domain.Addresses = splitList(row[4])

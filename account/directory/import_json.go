@@ -35,8 +35,10 @@ type recordJSON struct {
 	Domains   []domainJSON  `json:"domains"`
 
 	// These fields are omitted if unset, so that older builds can read the record.
-	FallbackRoute *nexthop.Route `json:"fallback_route,omitempty"`
-	RelayNetworks []string       `json:"relay_networks,omitempty"`
+	FallbackRoute  *nexthop.Route `json:"fallback_route,omitempty"`
+	RelayNetworks  []string       `json:"relay_networks,omitempty"`
+	RADIUSNames    []string       `json:"radius_names,omitempty"`
+	RoutePasswords                // never exported
 
 	// If the object has all other fields, as in an export, Filter is also treated as complete.
 	Filter map[string]string `json:"filter"`
@@ -60,11 +62,13 @@ type domainJSON struct {
 	Route *nexthop.Route `json:"route"` // nil if not specified
 
 	// Kind and Addresses are omitted for a pushed domain, so that older builds can read it.
-	Kind          *DomainKind    `json:"kind,omitempty"`
-	Addresses     []string       `json:"addresses,omitempty"`
-	RawLifetimes                 // omitted if unset, for the same reason
-	Subdomains    *bool          `json:"subdomains,omitempty"`
-	FallbackRoute *nexthop.Route `json:"fallback_route,omitempty"`
+	Kind           *DomainKind    `json:"kind,omitempty"`
+	Addresses      []string       `json:"addresses,omitempty"`
+	RawLifetimes                  // omitted if unset, for the same reason
+	Subdomains     *bool          `json:"subdomains,omitempty"`
+	FallbackRoute  *nexthop.Route `json:"fallback_route,omitempty"`
+	BackupMX       *bool          `json:"backup_mx,omitempty"`
+	RoutePasswords                // never exported
 
 	Filter map[string]string `json:"filter"`
 
@@ -84,14 +88,14 @@ func (j *domainJSON) domain() (Domain, Fields) {
 	if j.FallbackRoute != nil {
 		d.FallbackRoute = *j.FallbackRoute
 	}
-	d.Subdomains = j.Subdomains != nil && *j.Subdomains
+	d.Subdomains, d.BackupMX = j.Subdomains != nil && *j.Subdomains, j.BackupMX != nil && *j.BackupMX
 	if j.Kind != nil {
 		d.Kind = *j.Kind
 	} else if len(j.Addresses) > 0 {
 		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
 	}
 	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil) |
-		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil)
+		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil) | fieldBackupMX.when(j.BackupMX != nil)
 }
 
 // quotaJSON is a quota that decodes from a number of bytes or a string such as "20MiB".
@@ -267,7 +271,8 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 		return Record{}, err
 	}
 	rec := Record{Account: Account{Login: trimSpace(j.Login), Addresses: j.Addresses, Plan: normalizeEnum(j.Plan), Quota: int64(j.Quota), Contact: trimSpace(j.Contact),
-		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases}, Filter: j.Filter}
+		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases, RADIUSNames: j.RADIUSNames},
+		Filter: j.Filter, Passwords: j.RoutePasswords}
 	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // JSON is machine-generated, so take it literally
 		rec.Account.Inactive = reason
 	} else if err := setInactive(&rec, reason); err != nil {
@@ -284,7 +289,7 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 		return Record{}, err
 	}
 	rec.Fields = presentFields(line, columnNames())
-	rec.routingFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil)
+	rec.routingFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil) | routingRADIUSNames.when(j.RADIUSNames != nil)
 	for _, d := range j.Domains {
 		rec.addDomain(d.domain())
 		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // a complete record, as in an export
@@ -292,16 +297,13 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 		}
 		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonicalize reports an invalid name
 		if d.RawLifetimes != (RawLifetimes{}) {
-			if rec.Lifetimes == nil {
-				rec.Lifetimes = map[mail.Domain]RawLifetimes{}
-			}
-			rec.Lifetimes[name] = d.RawLifetimes
+			setForDomain(&rec.Lifetimes, name, d.RawLifetimes)
 		}
 		if d.Filter != nil {
-			if rec.DomainFilters == nil {
-				rec.DomainFilters = map[mail.Domain]map[string]string{}
-			}
-			rec.DomainFilters[name] = d.Filter
+			setForDomain(&rec.DomainFilters, name, d.Filter)
+		}
+		if d.RoutePasswords != (RoutePasswords{}) {
+			setForDomain(&rec.DomainPasswords, name, d.RoutePasswords)
 		}
 	}
 	if rec.Fields == AllFields() {
@@ -314,6 +316,14 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 		rec.Fields = AllFields()
 	}
 	return canonicalize(rec)
+}
+
+// setForDomain sets an entry of a map that may still be nil.
+func setForDomain[T any](m *map[mail.Domain]T, name mail.Domain, value T) {
+	if *m == nil {
+		*m = map[mail.Domain]T{}
+	}
+	(*m)[name] = value
 }
 
 // fillMissingColumns sets each of names that values lacks to "". It leaves a nil map unchanged, because that means
@@ -351,7 +361,7 @@ func toRecordJSON(rec Record) recordJSON {
 	a := rec.Account
 	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
 		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
-	j.RelayNetworks = FormatRelayNetworks(a.RelayNetworks)
+	j.RelayNetworks, j.RADIUSNames = FormatRelayNetworks(a.RelayNetworks), a.RADIUSNames
 	if a.FallbackRoute != (nexthop.Route{}) {
 		j.FallbackRoute = &a.FallbackRoute
 	}
@@ -374,6 +384,9 @@ func toRecordJSON(rec Record) recordJSON {
 		}
 		if d.Subdomains {
 			dj.Subdomains = &d.Subdomains
+		}
+		if d.BackupMX {
+			dj.BackupMX = &d.BackupMX
 		}
 		if d.FallbackRoute != (nexthop.Route{}) {
 			dj.FallbackRoute = &d.FallbackRoute

@@ -26,6 +26,10 @@ type Record struct {
 	DomainFilters map[mail.Domain]map[string]string
 	Lifetimes     map[mail.Domain]RawLifetimes
 
+	// Merge and MergeDomain apply these, because the routes may be the stored ones.
+	Passwords       RoutePasswords
+	DomainPasswords map[mail.Domain]RoutePasswords
+
 	routingFields    Fields   // the routingColumns present in the file
 	domainFields     []Fields // for each of Domains, the domainColumns present in the file
 	inactiveNoReason bool     // the file marks the account inactive without giving a reason
@@ -66,23 +70,27 @@ func (r *Record) addDomain(d Domain, present Fields) {
 // which is nil for a new account.
 func (r *Record) Merge(old *Account) Account {
 	a := r.Account
-	if old == nil {
-		return a
+	if old != nil {
+		r.inherit(&a, old)
 	}
+	r.Passwords.Apply(&a.Route, &a.FallbackRoute)
+	return a
+}
+
+func (r *Record) inherit(a, old *Account) {
 	for i, c := range columns() {
 		if r.Fields&(1<<i) == 0 {
-			c.inherit(&a, old)
+			c.inherit(a, old)
 		}
 	}
 	for i, c := range routingColumns() {
 		if r.routingFields&(1<<i) == 0 {
-			c.inherit(&a, old)
+			c.inherit(a, old)
 		}
 	}
 	if r.inactiveNoReason && old.Inactive != "" {
 		a.Inactive = old.Inactive
 	}
-	return a
 }
 
 // MergeDomain is like Merge for r.Domains[i]. In a file with all columns, an omitted route clears the route. An
@@ -96,7 +104,7 @@ func (r *Record) MergeDomain(i int, old *Domain) Domain {
 	if r.Fields == AllFields() {
 		present |= fieldRoute
 	}
-	return mergeDomain(d, present, old)
+	return mergeDomain(d, present, r.DomainPasswords[d.Name], old)
 }
 
 // Difference is a column whose value differs between two accounts.

@@ -104,6 +104,7 @@ type Names struct {
 	Domains       []mail.Domain  `cbor:"3,keyasint,omitempty" json:"domains,omitempty"`
 	Addresses     []netip.Addr   `cbor:"4,keyasint,omitempty" json:"addresses,omitempty"`
 	RelayNetworks []netip.Prefix `cbor:"5,keyasint,omitempty" json:"relay_networks,omitempty"`
+	RADIUSNames   []string       `cbor:"6,keyasint,omitempty" json:"radius_names,omitempty"`
 }
 
 // Names returns the names of an account, or a mail.NotFound error.
@@ -121,12 +122,12 @@ func (r Reader) Names(login mail.Login) (Names, error) {
 }
 
 func accountNames(a *Account) Names {
-	return Names{Login: a.Login, Aliases: a.Aliases, Addresses: a.Addresses, RelayNetworks: a.RelayNetworks}
+	return Names{Login: a.Login, Aliases: a.Aliases, Addresses: a.Addresses, RelayNetworks: a.RelayNetworks, RADIUSNames: a.RADIUSNames}
 }
 
 // Check returns a mail.Invalid error unless all names are valid and within the limits of an account.
 func (n *Names) Check() error {
-	a, err := CheckAccount(Account{Login: n.Login, Aliases: n.Aliases, Addresses: n.Addresses, RelayNetworks: n.RelayNetworks})
+	a, err := CheckAccount(Account{Login: n.Login, Aliases: n.Aliases, Addresses: n.Addresses, RelayNetworks: n.RelayNetworks, RADIUSNames: n.RADIUSNames})
 	if err == nil && a.Login != n.Login {
 		err = fmt.Errorf("the login must be written as %s", a.Login)
 	}
@@ -148,7 +149,7 @@ type indexedName struct {
 	key        []byte
 }
 
-// indexed lists all names but the relay networks, which can overlap without being equal.
+// indexed lists all names but the relay networks and RADIUS names, which can conflict without being equal.
 func (n *Names) indexed() []indexedName {
 	names := []indexedName{{"login", string(n.Login), localPartKey(string(n.Login))}}
 	for _, alias := range n.Aliases {
@@ -171,6 +172,9 @@ func (n *Names) reservedKeys() (keys [][]byte) {
 	}
 	for _, network := range n.RelayNetworks {
 		keys = append(keys, reservedKey(relayNetworkKey(network)))
+	}
+	for _, name := range n.RADIUSNames {
+		keys = append(keys, reservedKey(radiusNameKey(name)))
 	}
 	return keys
 }
@@ -209,8 +213,12 @@ func (r Reader) TakenNames(n *Names) (taken []string, err error) {
 			taken = append(taken, strings.TrimPrefix(res.Reason, "account "+string(n.Login)+": "))
 		}
 	}
+	userNames, err := r.takenUserNames(n)
+	if err != nil {
+		return nil, err
+	}
 	reserved, err := r.reservedForOthers(n)
-	return append(taken, reserved...), err
+	return slices.Concat(taken, userNames, reserved), err
 }
 
 func (r Reader) ownerOf(name indexedName) (mail.Login, error) {

@@ -1,8 +1,8 @@
 package directory
 
 import (
+	"cmp"
 	"fmt"
-	"net/netip"
 	"reflect"
 	"slices"
 
@@ -53,14 +53,15 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item Put
 	if p, err := checkUnique(tx, &a); err != nil || p.Reason != "" {
 		return p, err
 	}
+	if err := a.CompleteRoutes(old, c.RouteBy); err != nil {
+		return putFailure(mail.Denied, "account %s: %v", a.Login, err), nil
+	}
 	if readErr != nil {
 		if current, err = discardDamagedAccount(tx, now, a.Login); err != nil {
 			return PutResult{}, err
 		}
 	}
 	a.Created, a.MovedIn, a.Changed, a.Version = now, 0, now, current+1
-	a.CustomerRoute = c.RouteBy.customerFlag(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
-	a.PartnerRoute = c.RouteBy.partnerFlag(a.Route, old != nil && old.PartnerRoute && old.Route == a.Route)
 	if old != nil {
 		a.Created, a.MovedIn = old.Created, old.MovedIn
 		if sameAccount(a, *old) {
@@ -73,7 +74,11 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item Put
 	if err := tx.Set(accountKey(a.Login), kv.Encode(a)); err != nil {
 		return PutResult{}, err
 	}
-	return PutResult{Version: a.Version, Created: old == nil}, log.recordChange("account", string(a.Login), old, &a)
+	after := struct {
+		*Account
+		passwordChanges
+	}{&a, a.routing().passwordChanges(cmp.Or(old, &Account{}).routing())}
+	return PutResult{Version: a.Version, Created: old == nil}, log.recordChange("account", string(a.Login), old, after)
 }
 
 // sameAccount reports whether a and b are equal apart from Changed and Version.
@@ -82,7 +87,7 @@ func sameAccount(a, b Account) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// checkUnique rejects a login, alias, fixed address or relay network that belongs to another account.
+// checkUnique rejects a login, alias, RADIUS name, fixed address or relay network that belongs to another account.
 func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
@@ -112,28 +117,32 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 	if p, err := checkNotReserved(tx, accountNames(a)); err != nil || p.Reason != "" {
 		return p, err
 	}
+	taken, err := Reader{R: tx}.takenUserNames(new(accountNames(a)))
+	if err != nil {
+		return PutResult{}, err
+	}
+	if len(taken) > 0 {
+		return putFailure(mail.Exists, "account %s: %s", a.Login, taken[0]), nil
+	}
 	return checkNetworksUnique(tx, a)
 }
 
-// indexAccount updates the local part, address and network indexes for a change from old to a. Either may be nil.
+// indexAccount updates the indexes of an account's names for a change from old to a. Either may be nil.
 func indexAccount(tx kv.Tx, old, a *Account) error {
-	var login mail.Login
+	login := cmp.Or(a, old, &Account{}).Login
 	var before, after []string
-	var ipBefore, ipAfter []netip.Addr
-	var netBefore, netAfter []netip.Prefix
 	if old != nil {
-		login, before, ipBefore, netBefore = old.Login, localParts(old), old.Addresses, old.RelayNetworks
+		before = localParts(old)
 	}
 	if a != nil {
-		login, after, ipAfter, netAfter = a.Login, localParts(a), a.Addresses, a.RelayNetworks
+		after = localParts(a)
 	}
-	if err := updateIndex(tx, login, before, after, localPartKey); err != nil {
-		return err
-	}
-	if err := updateIndex(tx, login, netBefore, netAfter, relayNetworkKey); err != nil {
-		return err
-	}
-	return updateIndex(tx, login, ipBefore, ipAfter, addressKey)
+	old, a = cmp.Or(old, &Account{}), cmp.Or(a, &Account{})
+	return cmp.Or(
+		updateIndex(tx, login, before, after, localPartKey),
+		updateIndex(tx, login, old.RelayNetworks, a.RelayNetworks, relayNetworkKey),
+		updateIndex(tx, login, old.Addresses, a.Addresses, addressKey),
+		updateIndex(tx, login, old.RADIUSNames, a.RADIUSNames, radiusNameKey))
 }
 
 func localParts(a *Account) []string { return append([]string{string(a.Login)}, a.Aliases...) }
@@ -196,8 +205,9 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 		return p, err
 	}
 	d.Created, d.Changed, d.Version = now, now, current+1
-	d.CustomerRoute = c.RouteBy.customerFlag(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)
-	d.PartnerRoute = c.RouteBy.partnerFlag(d.Route, old != nil && old.PartnerRoute && old.Route == d.Route)
+	if err := d.CompleteRoutes(old, c.RouteBy); err != nil {
+		return putFailure(mail.Denied, "domain %s: %v", d.Name, err), nil
+	}
 	if old != nil {
 		d.Created = old.Created
 		if d.HasSameSettings(old) && d.CustomerRoute == old.CustomerRoute && d.PartnerRoute == old.PartnerRoute {
@@ -210,7 +220,11 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	if err := tx.Set(domainKey(d.Name), kv.Encode(d)); err != nil {
 		return PutResult{}, err
 	}
-	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), old, &d)
+	after := struct {
+		*Domain
+		passwordChanges
+	}{&d, d.routing().passwordChanges(cmp.Or(old, &Domain{}).routing())}
+	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), old, after)
 }
 
 // indexDomain updates the domain index and counts for a change from old to d. Either may be nil.

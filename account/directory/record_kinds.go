@@ -10,6 +10,7 @@ const (
 	retiredPrefix      = "Ar/" // empty; see RetireLogin
 	addressPrefix      = "a/"
 	relayNetworkPrefix = "an/"
+	radiusNamePrefix   = "ar/"
 	localPartPrefix    = "l/"
 	auditPrefix        = "z/"  // AuditRecord
 	copiedRangeKey     = "zr"  // copiedRange
@@ -26,10 +27,15 @@ const (
 	announcementPrefix = "An/" // Announcement
 )
 
+const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate or /session"
+
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
 	AccountRecords,
-	record.OfAccount(domainPrefix, "<domain>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Reported, record.Converted),
+	record.WithField(record.WithField(
+		record.OfAccount(domainPrefix, "<domain>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Reported, record.Converted),
+		extendedRoutes+" (bsmtpd domain set --route or --fallback-route)", NextHopVersion, (*Domain).hasExtendedRoute),
+		"backup MX domains (bsmtpd domain set --backup-mx=false)", NextHopVersion, func(d *Domain) bool { return d.BackupMX }),
 	DomainIndexRecords,
 	// number of the account's domains; absent if 0
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
@@ -40,6 +46,7 @@ var RecordKinds = record.Kinds{
 	// and aliases, so that these cannot collide (local_parts.go).
 	record.OfAccount(addressPrefix, "<address>", "fixed IP addresses", 1, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Kept),
 	record.OfAccount(relayNetworkPrefix, "<network>", "relay networks", routingVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Converted),
+	record.OfAccount(radiusNamePrefix, "<name>", `RADIUS names (bsmtpd account set --radius-name "")`, NextHopVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(localPartPrefix, "<local>", "aliases", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
@@ -53,7 +60,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(retainedPrefix, "<login>\x00<domain>\x00<tag><name>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 	record.OfAccount(expiryPrefix, "<time><login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 
-	// Package account/move maintains these. A reservation is for the key of a domain, local part, fixed address or relay network.
+	// Package account/move maintains these. A reservation is for the key of a domain, local part, fixed address, relay network or RADIUS name.
 	record.OfAccount(moveStatePrefix, "<login>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(reservedPrefix, "<key>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 
@@ -65,9 +72,12 @@ var RecordKinds = record.Kinds{
 // The kinds that other code refers to.
 var (
 	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept)
-	AccountRecords      = record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted)
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
 	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
+
+	AccountRecords = record.WithField(
+		record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted),
+		extendedRoutes+" (bsmtpd account set --route or --fallback-route)", NextHopVersion, (*Account).hasExtendedRoute)
 
 	// The data of a domain that has left an account (removed_domains.go).
 	RemovedDomainRecords = record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted)

@@ -92,14 +92,14 @@ func wrapAccountError(login mail.Login, err error) error {
 // account can be rewritten. It returns a version to assume for the lost record, higher than any that a writer has
 // seen.
 //
-// Only the lost record listed its index entries, so both indexes are scanned in full. That takes about a second for
+// Only the lost record listed its index entries, so the indexes are scanned in full. That takes about a second for
 // a million accounts.
 func discardDamagedAccount(tx kv.Tx, now mail.Time, login mail.Login) (version uint64, err error) {
 	if err := kv.SetAside(tx, accountKey(login), int64(now)); err != nil {
 		return 0, err
 	}
 	var stale [][]byte
-	for _, prefix := range []string{addressPrefix, localPartPrefix, relayNetworkPrefix} {
+	for _, prefix := range []string{addressPrefix, localPartPrefix, relayNetworkPrefix, radiusNamePrefix} {
 		for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
 			if mail.Login(v) == login {
 				stale = append(stale, bytes.Clone(k))

@@ -24,7 +24,7 @@ func RouteOf(a *Account, d *Domain) nexthop.Route {
 // DropFormerRoute clears d's route if d moves to another account and still has the route it had in old,
 // because that route leads to the former owner's server. It reports whether it did. old may be nil.
 func (d *Domain) DropFormerRoute(old *Domain) bool {
-	if old == nil || old.Login == d.Login || d.Route == (nexthop.Route{}) || d.Route != old.Route {
+	if old == nil || old.Login == d.Login || d.Route == (nexthop.Route{}) || d.Route.KeepPassword(old.Route) != old.Route {
 		return false
 	}
 	d.Route = nexthop.Route{}

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -37,6 +38,79 @@ func (by RouteSetter) partnerFlag(r nexthop.Route, wasSet bool) bool {
 	return by != RouteByCustomer && by.customerFlag(r, wasSet)
 }
 
+func (by RouteSetter) requiredProtocol() int {
+	if by == RouteUnstated {
+		return 1
+	}
+	return RouteSettersVersion
+}
+
+// routing points to the fields that accounts and domains have in common.
+type routing struct {
+	route, fallback   *nexthop.Route
+	customer, partner *bool
+}
+
+func (a *Account) routing() routing {
+	return routing{&a.Route, &a.FallbackRoute, &a.CustomerRoute, &a.PartnerRoute}
+}
+
+func (d *Domain) routing() routing {
+	return routing{&d.Route, &d.FallbackRoute, &d.CustomerRoute, &d.PartnerRoute}
+}
+
+// CompleteRoutes prepares a to replace old, which may be nil. It records who set the route, and keeps the passwords
+// that a omits. It returns mail.Denied if the setter may not use the route.
+func (a *Account) CompleteRoutes(old *Account, by RouteSetter) error {
+	return a.routing().complete(cmp.Or(old, &Account{}).routing(), by, true)
+}
+
+// CompleteRoutes is like Account.CompleteRoutes. A domain that changes owner keeps no password.
+func (d *Domain) CompleteRoutes(old *Domain, by RouteSetter) error {
+	old = cmp.Or(old, &Domain{})
+	return d.routing().complete(old.routing(), by, old.Login == d.Login)
+}
+
+func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
+	unchanged := r.route.WithoutPassword() == old.route.WithoutPassword()
+	*r.customer, *r.partner = by.customerFlag(*r.route, unchanged && *old.customer), by.partnerFlag(*r.route, unchanged && *old.partner)
+	if *r.customer && (r.route.LMTP || r.route.ClientCert != "") {
+		return mail.Fail(mail.Denied, "only the provider can set a route with LMTP or a client certificate; contact your provider")
+	}
+	if !sameOwner {
+		return nil
+	}
+	*r.fallback = r.fallback.KeepPassword(*old.fallback)
+	// A customer or partner could reveal someone else's password by changing the route's port or TLS options.
+	if !*r.customer || *old.customer && *old.partner == *r.partner {
+		*r.route = r.route.KeepPassword(*old.route)
+	}
+	return nil
+}
+
+// passwordChanges describes for the audit log how the passwords of routes have changed, without revealing them.
+type passwordChanges struct {
+	Route    string `json:"route_password,omitempty"`
+	Fallback string `json:"fallback_route_password,omitempty"`
+}
+
+func (r routing) passwordChanges(old routing) passwordChanges {
+	return passwordChanges{PasswordChange(*old.route, *r.route), PasswordChange(*old.fallback, *r.fallback)}
+}
+
+// PasswordChange returns "set", "changed" or "removed" if the passwords of two routes differ, and "" otherwise.
+func PasswordChange(old, current nexthop.Route) string {
+	switch {
+	case old.Password == current.Password:
+		return ""
+	case old.Password == "":
+		return "set"
+	case current.Password == "":
+		return "removed"
+	}
+	return "changed"
+}
+
 // IsPartnerRoute reports whether a partner chose the route that RouteOf returns. a and d may be nil.
 func IsPartnerRoute(a *Account, d *Domain) bool {
 	if d != nil && d.Route != (nexthop.Route{}) {
@@ -51,17 +125,6 @@ func IsCustomerRoute(a *Account, d *Domain) bool {
 		return d.CustomerRoute
 	}
 	return a != nil && a.CustomerRoute
-}
-
-// MinProtocol returns the protocol version that the command needs.
-func (c PutAccounts) MinProtocol() int {
-	if slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.usesRouting() }) {
-		return routingVersion
-	}
-	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutAccount) bool { return item.Account.CustomerRoute }) {
-		return RouteSettersVersion
-	}
-	return 1
 }
 
 // auditedRoute is the part of an Account or Domain in the audit log that concerns its route.

@@ -149,7 +149,7 @@ func TestImportChangesRoutingOnlyIfTheFileNamesIt(t *testing.T) {
 		}
 		return b.String()
 	}
-	stored := read("login,Fallback nexthop.Route,relay_networks,domains\njansen,b.example,10.0.0.0/8 ::1,A.example+subdomains=c.example|d.example:26/require\n", FormatCSV)
+	stored := read("login,Fallback Route,relay_networks,domains\njansen,b.example,10.0.0.0/8 ::1,A.example+subdomains=c.example|d.example:26/require\n", FormatCSV)
 	describe := func(a Account, d Domain) string {
 		return fmt.Sprint(a.FallbackRoute, a.RelayNetworks, d.Subdomains, d.FallbackRoute)
 	}

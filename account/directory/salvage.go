@@ -151,7 +151,7 @@ func (s Salvage) reindex() error {
 		return errors.Join(err, s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
 	}))
 	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix)),
-		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix))); err != nil {
+		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(radiusNamePrefix))); err != nil {
 		return err
 	}
 	if _, err := RepairLocalParts(s.Tx, s.Tx, "", -1); err != nil {
@@ -167,6 +167,9 @@ func (s Salvage) reindex() error {
 		}
 		for _, n := range a.RelayNetworks {
 			err = errors.Join(err, s.Tx.Set(relayNetworkKey(n), []byte(a.Login)))
+		}
+		for _, name := range a.RADIUSNames {
+			err = errors.Join(err, s.Tx.Set(radiusNameKey(name), []byte(a.Login)))
 		}
 		return err
 	})

@@ -3,6 +3,7 @@ package directory
 import (
 	"bytes"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"bsmtpd/internal/kv"
@@ -13,8 +14,8 @@ import (
 const maxIndexMatches = 10_000
 
 // Search returns up to limit accounts after the given login, in login order, that contain query in their login,
-// contact, aliases, route host, inactive reason, domain names or fixed addresses. It filters on the raw bytes
-// before decoding, so searching 100,000 accounts takes tens of milliseconds.
+// contact, aliases, RADIUS names, route host, inactive reason, domain names or fixed addresses. It filters on the raw
+// bytes before decoding, so searching 100,000 accounts takes tens of milliseconds.
 func (r Reader) Search(query string, after mail.Login, limit int) (out []Account, err error) {
 	query = strings.ToLower(strings.TrimSpace(query))
 	indexMatches, err := r.searchIndexes(query)
@@ -62,7 +63,7 @@ func appendLower(dst, src []byte) []byte {
 }
 
 func (a *Account) containsText(query string) bool {
-	for _, s := range append([]string{string(a.Login), string(a.Contact), a.Route.Host, a.Inactive}, a.Aliases...) {
+	for _, s := range slices.Concat([]string{string(a.Login), string(a.Contact), a.Route.Host, a.Inactive}, a.Aliases, a.RADIUSNames) {
 		if strings.Contains(strings.ToLower(s), query) {
 			return true
 		}

@@ -18,8 +18,8 @@ const (
 )
 
 // CheckAccount validates an account and returns the canonical form in which it is stored and compared. In that form
-// the login, the contact's domain, the aliases and the route are in lower case, addresses are unmapped, and the
-// plan and locale are filled in. An error names the invalid field. Conflicts with other accounts are checked when
+// the login, the contact's domain, the aliases, the RADIUS names and the route are in lower case, addresses are
+// unmapped, and the plan and locale are filled in. An error names the invalid field. Conflicts with other accounts are checked when
 // the command is applied.
 func CheckAccount(a Account) (Account, error) {
 	login, err := mail.ParseLogin(string(a.Login))
@@ -31,6 +31,9 @@ func CheckAccount(a Account) (Account, error) {
 		return a, err
 	}
 	if a.Aliases, err = checkAliases(a.Login, a.Aliases); err != nil {
+		return a, err
+	}
+	if a.RADIUSNames, err = checkRADIUSNames(a.RADIUSNames); err != nil {
 		return a, err
 	}
 	if a.Route, err = a.Route.Canonical(); err != nil {

@@ -135,7 +135,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	110: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewMessage](viewMessage)},
 
 	115: {1, 8, 0, handleNoReply[membership.RecordBackup](recordBackup)},
-	118: {1, 8, accountCache, handleNotice[PlaceOrder]()},
+	118: {2, 8, accountCache, handleNotice[PlaceOrder]()},
 	119: {1, 8, 0, handleNoReply[users.PutPasskey](putPasskey)},
 	120: {1, 8, 0, handleNoReply[users.RemovePasskey](removePasskey)},
 
@@ -221,7 +221,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 
 	281: {1, 17, 0, handleNoReply[history.RecordTracedRefusals](recordTracedRefusals)},
 
-	290: {1, 18, accountCache, handle[StartRestore](startRestore)},
+	290: {2, 18, accountCache, handle[StartRestore](startRestore)},
 	291: {2, 18, accountCache, handle[RestoreSettings](restoreSettings)},
 	292: {1, 18, 0, handle[RestoreFolders](restoreFolders)},
 	293: {1, 18, newMail, handleWithBody[RestoreMail](restoreMail)},
@@ -232,7 +232,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	392: {1, 21, accountCache | moveStep, onSpoolNoReply(move.Abort.Apply)},
 	393: {1, 21, accountCache | moveStep, onSpoolNoReply(move.StartForwarding.Apply)},
 	394: {1, 21, accountCache | moveStep, onSpoolNoReply(move.End.Apply)},
-	395: {1, 21, accountCache | moveStep, onSpool(move.Reserve.Apply)},
+	395: {2, 21, accountCache | moveStep, onSpool(move.Reserve.Apply)},
 	396: {1, 21, accountCache | moveStep, onSpool(move.Open.Apply)},
 	397: {1, 21, accountCache | moveStep, onSpool(move.Cancel.Apply)},
 	398: {1, 21, moveStep, onSpoolNoReply(move.Revoke.Apply)},

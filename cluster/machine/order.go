@@ -15,6 +15,15 @@ type PlaceOrder struct {
 	Notice spool.Enqueue         `cbor:"4,keyasint"` // has no Targets if no notice is sent
 }
 
+// MinProtocol returns the protocol version that the command needs. Orders with the account fields of earlier versions
+// keep their released payload version.
+func (c PlaceOrder) MinProtocol() int {
+	if protocol := c.Put.MinProtocol(); protocol >= directory.NextHopVersion {
+		return protocol
+	}
+	return 0
+}
+
 func (c PlaceOrder) notice() (notice, error) {
 	if len(c.Put.Items) != 1 || c.Offer == "" || c.Notice.SettlesDSN != nil {
 		return notice{}, mail.Fail(mail.Invalid, "an order needs one offer and one account, and cannot settle a pending DSN")

@@ -34,6 +34,14 @@ type StartRestore struct {
 // Result implements command.WithResult.
 func (StartRestore) Result() (_ StartRestoreResult) { return }
 
+// MinProtocol returns the protocol version that the command needs.
+func (c StartRestore) MinProtocol() int {
+	if c.Account == nil {
+		return 0
+	}
+	return c.Account.Account.RequiredProtocol()
+}
+
 // StartRestoreResult is the result of StartRestore.
 type StartRestoreResult struct {
 	Token      RestoreToken `cbor:"1,keyasint"`

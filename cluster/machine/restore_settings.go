@@ -71,10 +71,13 @@ func (RestoreSettings) Result() (_ RestoreSettingsResult) { return }
 
 // MinProtocol returns the protocol version that the command needs.
 func (c RestoreSettings) MinProtocol() int {
-	if c.Domain != nil && c.Domain.LDAP != nil {
-		return sources.Version
+	switch {
+	case c.Domain == nil:
+		return 0
+	case c.Domain.LDAP != nil:
+		return max(sources.Version, c.Domain.Domain.RequiredProtocol())
 	}
-	return 0
+	return c.Domain.Domain.RequiredProtocol()
 }
 
 // RestoreSettingsResult is the result of RestoreSettings.
@@ -135,7 +138,7 @@ func (r *settingsRestore) dropTakenRoutes(of string, former []netip.Addr, routes
 	}
 }
 
-// withoutTaken returns a without the aliases, addresses and networks that now belong to other accounts.
+// withoutTaken returns a without the aliases, RADIUS names, addresses and networks that now belong to other accounts.
 func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
 	taken := func(part string, only directory.Account) bool {
 		only.Login = r.login
@@ -143,6 +146,9 @@ func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
 	}
 	r.dropTakenRoutes("the account", a.Addresses, &a.Route, &a.FallbackRoute)
 	a.Aliases = slices.DeleteFunc(a.Aliases, func(alias string) bool { return taken("alias "+alias, directory.Account{Aliases: []string{alias}}) })
+	a.RADIUSNames = slices.DeleteFunc(a.RADIUSNames, func(name string) bool {
+		return taken("RADIUS name "+name, directory.Account{RADIUSNames: []string{name}})
+	})
 	a.RelayNetworks = slices.DeleteFunc(a.RelayNetworks, func(n netip.Prefix) bool {
 		return taken("relay network "+n.String(), directory.Account{RelayNetworks: []netip.Prefix{n}})
 	})

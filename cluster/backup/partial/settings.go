@@ -129,6 +129,9 @@ func (s *settingsReader) withholdFromAccount(a *directory.Account) {
 	a.RelayNetworks = slices.DeleteFunc(slices.Clone(a.RelayNetworks), func(n netip.Prefix) bool {
 		return withholdUnless("relay network "+n.String(), func(last directory.Account) bool { return slices.Contains(last.RelayNetworks, n) })
 	})
+	a.RADIUSNames = slices.DeleteFunc(slices.Clone(a.RADIUSNames), func(name string) bool {
+		return withholdUnless("RADIUS name "+name, func(last directory.Account) bool { return slices.Contains(last.RADIUSNames, name) })
+	})
 	s.withholdRoutes("the account", func(host string) bool {
 		return s.changes.wasDropped(func(last directory.Account) bool { return last.Route.Host == host || last.FallbackRoute.Host == host })
 	}, &a.Route, &a.FallbackRoute)

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/move"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/move/records"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/rulebook"
@@ -167,6 +168,14 @@ func (s Source) describeSettings(p *Plan) error {
 func (d Destination) Check(p Plan) (f Findings, err error) {
 	if p.Protocol != machine.ProtocolVersion {
 		f.problemf("the source has protocol version %d and the destination %d; upgrade the older cluster first", p.Protocol, machine.ProtocolVersion)
+		return f, nil
+	}
+	common, node, err := membership.Reader{R: d.Cluster.Spool().R}.CommonProtocol(p.Protocol)
+	if err != nil {
+		return f, err
+	}
+	if common < p.Protocol { // that node could not decode the records
+		f.problemf("node %s of the destination has protocol version %d and the source %d; upgrade it first", node, common, p.Protocol)
 		return f, nil
 	}
 	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account); err != nil {
