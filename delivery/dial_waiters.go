@@ -10,10 +10,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// slotReleaseDelay is how long an outbound session keeps its slot while it is resolving or connecting.
+// slotReleaseDelay is how long a session keeps its slot while it is resolving or connecting.
 const slotReleaseDelay = 250 * time.Millisecond
 
-// dialWaiters tracks outbound sessions that are slow to connect. Many remote servers may be unreachable at any
+// dialWaiters tracks sessions that are slow to connect (see session.Slots). Many servers may be unreachable at any
 // time, and a connect timeout takes longer than most deliveries, so a waiting session releases its slot. Sockets
 // are cheap but not free, so the number of released slots is limited. Beyond the limit, the connect timeouts of the
 // oldest waiters are shortened.

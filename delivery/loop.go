@@ -116,7 +116,7 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 		}
 		switch {
 		case !isLeaderTerm(sch.term):
-		case w.cause == spool.CauseBackoff:
+		case w.cause == spool.CauseFastRetry, w.cause == spool.CauseBackoff:
 			sch.scheduleBackoff(now, w.queue)
 		default:
 			sch.schedule(now, planItem{Queue: w.queue, Cause: w.cause, At: now})
@@ -136,8 +136,8 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 	}
 }
 
-// scheduleBackoff schedules a queue whose next attempt was advanced by new mail, or arranges a scan for the time at
-// which it is due. That may be before the next regular scan.
+// scheduleBackoff schedules a queue whose next attempt was advanced by new mail or a debounced login, or arranges a
+// scan for the time at which it is due. That may be before the next regular scan.
 func (sch *Scheduler) scheduleBackoff(now mail.Time, name spool.QueueName) {
 	q, _, err := sch.State.Queue(name)
 	switch {

@@ -143,13 +143,15 @@ func rankDelay(c spool.Cause) time.Duration {
 		return 0
 	case c < spool.CauseTimer, c == spool.CauseBackoff:
 		return 30 * time.Second
+	case c == spool.CauseFastRetry:
+		return 2 * time.Minute // longer than the logins of a storm take to arrive
 	case c < spool.CauseSweep:
 		return 5 * time.Minute
 	}
 	return 20 * time.Minute
 }
 
-// classOf returns the priority class of a cause. CauseBackoff is in the background, like the other retries.
+// classOf returns the priority class of a cause. All retries are in the background.
 func classOf(c spool.Cause) int {
 	if c >= spool.CauseTimer {
 		return background

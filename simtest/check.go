@@ -319,14 +319,15 @@ func (ck *checker) checkOrder() {
 // logins must be a window apart.
 func (ck *checker) checkLoginAttempts() {
 	ck.t.Helper()
-	attempts := ck.journal.allAttempts()
-	slices.SortStableFunc(attempts, func(a, b attempt) int { return a.start.Compare(b.start) })
+	attempts := map[string][]attempt{} // by queue
+	for _, a := range ck.journal.allAttempts() {
+		if a.cause == spool.CauseLogin.String() {
+			attempts[a.queue] = append(attempts[a.queue], a)
+		}
+	}
 	for login, c := range ck.peers.customers {
 		logins, last := c.loginTimes, time.Time{}
-		for _, a := range attempts {
-			if a.queue != string(spool.AccountQueue(login)) || a.cause != spool.CauseLogin.String() {
-				continue
-			}
+		for _, a := range slices.SortedStableFunc(slices.Values(attempts[string(spool.AccountQueue(login))]), func(a, b attempt) int { return a.start.Compare(b.start) }) {
 			for len(logins) > 0 && logins[0].Before(last) && !ck.cluster.hadClockJump(last.Add(-ck.config.Spool.LoginWindow), logins[0]) {
 				logins = logins[1:]
 			}

@@ -64,7 +64,8 @@ func (w *World) AddAccount(name string) *Server {
 // AddAccountWith is like AddAccount, but applies modify to the account before creating it.
 func (w *World) AddAccountWith(name string, modify func(*wire.Account)) *Server {
 	w.t.Helper()
-	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.peers.customers))})
+	n := 113<<8 + 10 + len(w.peers.customers)
+	addr := netip.AddrFrom4([4]byte{203, 0, byte(n >> 8), byte(n)})
 	domain := name + ".example"
 	s := w.newServer(name, domain, addr)
 	a := wire.Account{Login: mail.Login(name), Addresses: []string{addr.String()}}

@@ -11,6 +11,7 @@ type Behavior struct {
 	NoPipelining bool // ESMTP without PIPELINING and CHUNKING
 	PIX          bool // behind a PIX firewall with "fixup"
 	MaxPerConn   int  // messages per connection before a 421 reply; 0 for unlimited
+	MaxPerMinute int  // messages per minute before a 421 reply; 0 for unlimited
 	Delay        time.Duration
 	Greylist     time.Duration // greylisting: how long a new sender and recipient get a 451 reply
 

@@ -314,6 +314,12 @@ func (sess *serverSession) mail(arg string) error {
 		sess.writeReply("421 4.7.0 enough for today")
 		return disconnectError{io.EOF}
 	}
+	if limit := sess.server.currentBehavior().MaxPerMinute; limit > 0 {
+		if d := sess.server.Deliveries(); len(d) >= limit && time.Since(d[len(d)-limit].At) < time.Minute {
+			sess.writeReply("421 4.4.2 rate limit exceeded")
+			return disconnectError{io.EOF}
+		}
+	}
 	sess.reset()
 	from := parsePath(arg)
 	if n := numberFromSender(from); n > 0 {

@@ -206,7 +206,7 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 		// timer. Nor must a message that an operator released or requeued after the session had passed it.
 		return txn.schedule(q, txn.Now, q.PendingCause)
 	case failed:
-		return txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer)
+		return c.scheduleRetry(txn, q)
 	case hasNew:
 		return txn.schedule(q, txn.Now, CauseNew)
 	case c.EarliestRetry != 0:
@@ -217,6 +217,17 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 		return txn.schedule(q, at, CauseTimer)
 	}
 	return txn.schedule(q, NextAccountRetry(txn.Settings, c.Began, txn.Now), CauseTimer)
+}
+
+// scheduleRetry schedules the attempt that follows a failed one.
+func (c *Finish) scheduleRetry(txn *Txn, q *Queue) error {
+	if err := txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer); err != nil {
+		return err
+	}
+	if fast, err := txn.wantsFastRetry(q, c.Sent > 0); err != nil || !fast {
+		return err
+	}
+	return txn.scheduleFastRetry(q, c.EarliestRetry)
 }
 
 // hasMessageAfter reports whether a queue has a message with an ID greater than id. It returns false if id is 0.

@@ -17,7 +17,7 @@ type EffectKind uint8
 
 // The kinds of effect.
 const (
-	EffectDue        EffectKind = iota // Queue is due now (with CauseBackoff, at Queue.Next), or its session has new mail
+	EffectDue        EffectKind = iota // Queue is due now (with CauseFastRetry and CauseBackoff, at Queue.Next), or its session has new mail
 	EffectPendingDSN                   // a DSN or a delivery problem notice is pending
 	EffectStop                         // Queue's running session must stop after its current message
 	EffectResumed                      // a suspension was lifted, so postponed queues can be tried

@@ -28,6 +28,7 @@ func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
 	s.WantNext(jansen, 0, CauseETRN)
 
 	s.StartSession(jansen, CauseETRN)
+	s.offlineSince = s.now // no fast retries
 	s.EndSession(jansen, OutcomeFailed, func(f *Finish) { f.Cause = CauseETRN })
 	s.WantNext(jansen, 20*time.Minute, CauseTimer)
 	s.Advance(20 * time.Second) // the customer's server is now up

@@ -26,14 +26,14 @@ type usage struct{ bytes, messages int64 }
 // completely or leaves no trace.
 type fixture struct {
 	tb
-	db       *kv.Store
-	settings Settings
-	now      mail.Time
-	index    uint64 // index of the current Raft log entry, from which IDs are derived
-	limits   map[mail.Login]int64
-	used     map[mail.Login]usage
-	offline  bool     // all customers are known to be offline
-	effects  []Effect // effects of the last command
+	db           *kv.Store
+	settings     Settings
+	now          mail.Time
+	index        uint64 // index of the current Raft log entry, from which IDs are derived
+	limits       map[mail.Login]int64
+	used         map[mail.Login]usage
+	offlineSince mail.Time // when all customers went offline; 0 if none is known to be
+	effects      []Effect  // effects of the last command
 }
 
 func newFixture(t tb) *fixture {
@@ -70,8 +70,8 @@ func (fx *fixture) apply(fn func(*Txn) error) error {
 	overlay := kv.NewOverlay(batch)
 	before := maps.Clone(fx.used)
 	txn := &Txn{Tx: overlay, Now: fx.now, Settings: fx.settings, Charge: fx.charge, Refund: fx.refund,
-		IsOffline: func(mail.Login) (bool, error) { return fx.offline, nil },
-		NewID:     func() mail.ID { seq++; return mail.NewID(fx.index, seq-1) }}
+		OfflineSince: func(mail.Login) (mail.Time, error) { return fx.offlineSince, nil },
+		NewID:        func() mail.ID { seq++; return mail.NewID(fx.index, seq-1) }}
 	if err := fn(txn); err != nil {
 		fx.used = before
 		if derr := batch.Discard(); derr != nil {

@@ -66,13 +66,6 @@ func TestNewMailRetriesAFailingQueueWithBackoff(t *testing.T) {
 	s.AttemptOffline("jansen")
 	s.Enqueue("jansen")
 	s.WantNext(jansen, 20*time.Minute, CauseTimer)
-
-	s.AttemptOnline("jansen") // a success resets the backoff
-	s.Enqueue("jansen")
-	s.AttemptOffline("jansen")
-	s.Advance(5 * time.Minute)
-	s.Enqueue("jansen")
-	s.WantNext(jansen, 0, CauseBackoff)
 }
 
 func TestMailThatArrivesDuringAFailedAttemptWaitsOnlyForTheBackoff(t *testing.T) {
@@ -89,7 +82,7 @@ func TestMailThatArrivesDuringAFailedAttemptWaitsOnlyForTheBackoff(t *testing.T)
 // The queue of an offline customer is retried every 20 minutes, even if new mail arrives in between (guarantee B3).
 func TestAnAttemptRunsEveryTwentyMinutesWhileThereIsMail(t *testing.T) {
 	s := newScenario(t)
-	s.offline = true
+	s.offlineSince = s.now
 	s.Enqueue("jansen")
 	for range 10 {
 		s.AttemptOffline("jansen")
@@ -254,7 +247,7 @@ func TestLoginsAreDebounced(t *testing.T) {
 	}
 }
 
-func TestADebouncedLoginIsRecordedAndTheTimerStillApplies(t *testing.T) {
+func TestADebouncedLoginIsRecordedAndKeepsTheSchedule(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
 	s.AttemptOffline("jansen")
@@ -262,10 +255,10 @@ func TestADebouncedLoginIsRecordedAndTheTimerStillApplies(t *testing.T) {
 	s.Login("jansen")
 	s.WantNext(jansen, 0, CauseLogin)
 	s.AttemptOffline("jansen")
-	s.Advance(time.Minute)
+	s.Advance(time.Second)
 	s.Login("jansen")
-	s.WantNext(jansen, 19*time.Minute, CauseTimer)
-	if q := s.queue(jansen); q.Debounced != 1 || q.LastLogin != s.now || q.LastLoginTrigger != s.now-mail.Time(time.Minute/time.Microsecond) {
+	s.WantNext(jansen, 4*time.Second, CauseFastRetry)
+	if q := s.queue(jansen); q.Debounced != 1 || q.LastLogin != s.now || q.LastLoginTrigger != s.now.Add(-time.Second) {
 		t.Errorf("the debounced login is not on record: %+v", q)
 	}
 }

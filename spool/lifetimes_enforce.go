@@ -102,7 +102,8 @@ func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
 // isExpired reports whether msg must now bounce for r.
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[lc.hosted.of(r.Address)]
-	return domain != nil && !lc.isDraining() && max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace)) <= lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
+	return domain != nil && !lc.isDraining() &&
+		max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(domain.Lifetimes.MaxAge)) <= lc.q.lastRegularAttempt() && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
 }
 
 // needsCheck reports whether msg has reached the last day of its lifetime for r, and a periodic check of r's domain

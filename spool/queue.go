@@ -136,19 +136,25 @@ const (
 	CauseTimer    Cause = 30
 	CauseSweep    Cause = 40
 
+	// CauseFastRetry follows a failed attempt soon after a login or a delivery. It never bounces mail, is not counted
+	// in Message.Attempts, and skips the messages that the server deferred or rejected.
+	CauseFastRetry Cause = 45
+
 	// CauseBackoff is new mail for a failing account queue; see NewMailBackoff. It yields to every other cause, and
 	// has the same name as CauseNew.
 	CauseBackoff Cause = 50
 )
 
 var causeNames = map[Cause]string{CauseNone: "", CauseLogin: "login", CauseOperator: "operator", CauseWakeup: "wakeup",
-	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep", CauseBackoff: "new"}
+	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep", CauseFastRetry: "retry", CauseBackoff: "new"}
 
 // String returns the cause's name, as used in logs and JSON.
 func (c Cause) String() string { return causeNames[c] }
 
 // IsUrgent reports whether an attempt with this cause tries every message, even if its RetryAt is in the future.
-func (c Cause) IsUrgent() bool { return c != CauseNone && c != CauseNew && c != CauseBackoff }
+func (c Cause) IsUrgent() bool {
+	return c != CauseNone && c != CauseNew && c != CauseFastRetry && c != CauseBackoff
+}
 
 // Queue is the record of one queue: its totals, schedule, claim and last delivery attempt.
 type Queue struct {
@@ -161,7 +167,7 @@ type Queue struct {
 
 	Claim    *ActiveClaim `cbor:"5,keyasint,omitempty"` // the current session's claim, possibly expired; nil if there is none
 	Failing  bool         `cbor:"6,keyasint,omitempty"` // an attempt has failed since the last success or login
-	Failures int          `cbor:"7,keyasint,omitempty"` // consecutive failed attempts
+	Failures int          `cbor:"7,keyasint,omitempty"` // failed attempts since then; see fast_retry.go
 
 	LastAttempt mail.Time `cbor:"8,keyasint,omitempty"` // when the last attempt began
 	LastCause   Cause     `cbor:"9,keyasint,omitempty"`

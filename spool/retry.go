@@ -24,6 +24,7 @@ func NewMailBackoff(s Settings, n int) time.Duration { return backoff(minNewMail
 
 // retryForNewMail advances the next attempt of a failing account queue that has new mail to the end of its backoff,
 // unless the customer is known to be offline (guarantee B30). During a session it leaves the decision to Finish.
+// Fast retries come sooner, so this matters only for a server without a login or a delivery on record.
 func (txn *Txn) retryForNewMail(q *Queue) error {
 	switch {
 	case !q.Name.IsAccount() || !txn.Since(backoffProtocol):
@@ -38,13 +39,18 @@ func (txn *Txn) retryForNewMail(q *Queue) error {
 	if at >= q.Next {
 		return nil
 	}
-	if txn.IsOffline != nil {
-		if offline, err := txn.IsOffline(q.Name.Login()); offline || err != nil {
-			return err
-		}
+	if offline, err := txn.offlineSince(q); offline != 0 || err != nil {
+		return err
 	}
 	txn.addEffect(EffectDue, q.Name, CauseBackoff)
 	return txn.schedule(q, at, CauseBackoff)
+}
+
+func (txn *Txn) offlineSince(q *Queue) (mail.Time, error) {
+	if txn.OfflineSince == nil {
+		return 0, nil
+	}
+	return txn.OfflineSince(q.Name.Login())
 }
 
 // OutboundBackoff returns the delay after the nth consecutive failed attempt on an outbound queue. It doubles from

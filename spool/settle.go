@@ -103,12 +103,17 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	}
 	if slices.ContainsFunc(settled, func(r RecipientResult) bool { return r.Status == Sent }) {
 		txn.Flow.Out++
+		if !stale && txn.hasFastRetries(q) {
+			q.Failures = 0
+		}
 	}
 	if err := reportSettled(txn, &msg, settled, res.Remote, lastFailure); err != nil {
 		return false, 0, err
 	}
 	if deferred {
-		msg.Attempts++
+		if q.Claim.Cause != CauseFastRetry {
+			msg.Attempts++
+		}
 		msg.RetryAt = res.RetryAt
 	}
 	if unreadable {

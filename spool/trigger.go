@@ -10,13 +10,16 @@ func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 	if err != nil || denial == NotPushed || denial == Empty {
 		return TriggerResult{Messages: q.Messages, Denial: denial}, err
 	}
+	if c.Cause == CauseETRN {
+		txn.restartFastRetries(q)
+	}
 	return TriggerResult{Messages: q.Messages, Denial: denial}, txn.putQueue(q)
 }
 
 // LoginTrigger records that a customer came online and makes their queue due. At most one login per
 // Settings.LoginWindow starts an attempt (guarantee B6). The window opens only with a login that finds mail to
 // push; held mail does not count. Any login that is not debounced marks the server as reachable again, so that new
-// mail is tried immediately.
+// mail is tried immediately. A debounced login only resumes the fast retries.
 func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, err error) {
 	q, err := txn.loadQueue(name)
 	if err != nil {
@@ -25,6 +28,9 @@ func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 	q.LastLogin = txn.Now
 	if q.LastLoginTrigger != 0 && txn.Now < q.LastLoginTrigger.Add(txn.Settings.LoginWindow) {
 		q.Debounced++
+		if err := txn.resumeFastRetries(q); err != nil {
+			return false, 0, err
+		}
 		return true, q.Messages, txn.putQueue(q)
 	}
 	q.Failing, q.Failures = false, 0

@@ -56,8 +56,8 @@ type Txn struct {
 	// function or a past time means that there is no lease.
 	LeasedUntil func(QueueName) (mail.Time, error)
 
-	// IsOffline reports whether a customer is known to be offline. If it is nil, no customer is.
-	IsOffline func(mail.Login) (bool, error)
+	// OfflineSince returns when a customer who is known to be offline went offline, and otherwise 0. It may be nil.
+	OfflineSince func(mail.Login) (mail.Time, error)
 
 	// IsClosed reports whether an account is closed for a move, so that its mail must not expire. It may be nil.
 	IsClosed func(mail.Login) (bool, error)

@@ -161,15 +161,16 @@ var outcomeTexts = map[spool.Outcome]string{
 
 // causeTexts describes each cause of a delivery attempt.
 var causeTexts = map[spool.Cause]string{
-	spool.CauseLogin:    "customer came online",
-	spool.CauseOperator: "operator request",
-	spool.CauseWakeup:   "wake-up message from a customer",
-	spool.CauseETRN:     "ETRN",
-	spool.CauseATRN:     "ATRN",
-	spool.CauseNew:      "new mail",
-	spool.CauseBackoff:  "new mail",
-	spool.CauseTimer:    "retry timer",
-	spool.CauseSweep:    "queue sweep",
+	spool.CauseLogin:     "customer came online",
+	spool.CauseOperator:  "operator request",
+	spool.CauseWakeup:    "wake-up message from a customer",
+	spool.CauseETRN:      "ETRN",
+	spool.CauseATRN:      "ATRN",
+	spool.CauseNew:       "new mail",
+	spool.CauseBackoff:   "new mail",
+	spool.CauseFastRetry: "fast retry after a login or a delivery",
+	spool.CauseTimer:     "retry timer",
+	spool.CauseSweep:     "queue sweep",
 }
 
 // lastAttemptFailed reports whether the last delivery attempt failed, lost its connection or expired.
@@ -201,6 +202,8 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	switch {
 	case failed && e.isOffline():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
+	case failed && q.Cause == spool.CauseFastRetry:
+		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate; the delay between attempts doubles up to %s", formatAge(e.settings.Retry)), "%s", text)
 	case failed:
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
 	case q.LastReason != "" && (q.LastReason[0] == '4' || q.LastReason[0] == '5'):
@@ -325,7 +328,7 @@ func (e *inboundExplainer) checkDebounce() wire.Check {
 	}
 	finding := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
 		endpoint.Plural(int(q.Debounced), "login"), e.formatAgo(q.LastLoginTrigger), formatAge(until.Sub(now)))
-	if q.Messages == 0 {
+	if q.Messages == 0 || q.Cause == spool.CauseFastRetry {
 		return endpoint.NewCheck("debounce", wire.OK, "", "%s", finding)
 	}
 	return endpoint.NewCheck("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),

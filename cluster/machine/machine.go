@@ -284,6 +284,6 @@ func (m *Machine) begin(tx kv.Tx, protocol int, hist history.Writer, newID func(
 		mtx.history.Observer = historyObserver{mtx}
 	}
 	mtx.Txn = spool.Txn{Tx: tx, Now: m.now, Settings: settings.Spool, Protocol: max(protocol, FirstStampedProtocol-1), NewID: newID, Charge: mtx.charge, Refund: mtx.refund, OnDisposition: mtx.recordDisposition,
-		OnChange: mtx.onMessageChange, Folders: folderIndex{mtx}, LeasedUntil: mtx.leasedUntil, IsOffline: mtx.isOffline, OnResume: extendGrace}
+		OnChange: mtx.onMessageChange, Folders: folderIndex{mtx}, LeasedUntil: mtx.leasedUntil, OfflineSince: mtx.offlineSince, OnResume: extendGrace}
 	return mtx
 }

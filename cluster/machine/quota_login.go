@@ -142,7 +142,7 @@ func applyTimedLogin(tx *txn, c directory.TimedEvent) (directory.EventResult, er
 }
 
 // recordLogin applies a login event first to the directory, which updates the account's presence, and then to the
-// spool, which triggers or debounces a push.
+// spool, which triggers or debounces a push, or pauses its fast retries.
 func recordLogin(tx *txn, c interface {
 	Apply(kv.Tx, mail.Time, time.Duration) (directory.EventResult, error)
 }, event directory.Event) (directory.EventResult, error) {
@@ -156,22 +156,27 @@ func recordLogin(tx *txn, c interface {
 	if res.Repairs != "" {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectDamaged, Login: res.Login, Text: res.Repairs})
 	}
-	if !res.TriggersPush {
-		return res, nil
+	switch queue := spool.AccountQueue(res.Login); {
+	case res.TriggersPush:
+		res.Debounced, res.Queued, err = tx.LoginTrigger(queue)
+	case event.Kind == directory.EventStop && !res.Online && !res.Unknown && !res.Duplicate:
+		err = tx.PauseFastRetries(queue)
 	}
-	res.Debounced, res.Queued, err = tx.LoginTrigger(spool.AccountQueue(res.Login))
 	return res, err
 }
 
-// isOffline reports whether the access network has reported a customer as offline. A session that merely timed out
-// does not count, because an always-on line may produce no events for months. Nor does an undecodable record.
-func (tx *txn) isOffline(login mail.Login) (bool, error) {
+// offlineSince returns when the access network reported a customer as offline, or 0 if it has not. A session that
+// merely timed out does not count, because an always-on line may produce no events for months. Nor does an
+// undecodable record.
+func (tx *txn) offlineSince(login mail.Login) (mail.Time, error) {
 	p, err := directory.Reader{R: tx.Tx}.Presence(login, tx.Now, tx.settings.Limits.SessionLifetime)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
-		return false, err
+		return 0, err
 	}
-	_, timedOut := p.TimedOutSession()
-	return p.LastEvent != 0 && !p.Online && !timedOut, nil
+	if _, timedOut := p.TimedOutSession(); p.LastEvent == 0 || p.Online || timedOut {
+		return 0, nil
+	}
+	return max(p.Since, p.LastEvent), nil
 }
 
 // applyDigest queues a quarantine digest. The digest is charged to the quota without enforcing the limit, because a

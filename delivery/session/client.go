@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool"
 )
 
 // client opens the SMTP connections of one session.
@@ -111,11 +112,11 @@ func SplitHost(s string, port int) (string, uint16, error) {
 	return string(d), uint16(n), nil
 }
 
-// trackDial calls dial, which performs a lookup or connection attempt. For an outbound queue, the scheduler may
-// reuse the session's slot meanwhile or shorten the timeout. A session for a customer's server keeps its slot and
-// its full timeout, because such servers are few and some are behind dial-on-demand routers.
+// trackDial calls dial, which performs a lookup or connection attempt. The scheduler may reuse the session's slot
+// meanwhile or shorten the timeout, if the queue is outbound or a fast retry follows a failure. Other sessions for a
+// customer's server keep their slot and their full timeout, because some are behind dial-on-demand routers.
 func (s *Session) trackDial(dial func()) {
-	if !s.queue.IsOutbound() {
+	if !s.queue.IsOutbound() && s.cause != spool.CauseLogin && s.cause != spool.CauseFastRetry {
 		dial()
 		return
 	}

@@ -148,7 +148,7 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	f.s.status.update(func(n *progress) { n.lastSeen = max(n.lastSeen, m.ID) })
 	switch {
 	case f.skipsStopped(m):
-	case m.RetryAt > now && !f.retriesEarly(m):
+	case f.skipsDeferred(m, now):
 		f.s.status.recordRetryAt(m.RetryAt)
 	case allUnknown(m), // servers slow down or disconnect after a few unknown users, so other mail goes first
 		m.Attempts >= postponeAfterAttempts && (wasInterrupted(m) || f.s.policy.serverState.lastSessionLost && wasRejected(m)) && len(f.postponed) < MaxPostponed:
@@ -177,14 +177,21 @@ func (f *feeder) skipsStopped(m *spool.Message) bool {
 	return false
 }
 
-// retriesEarly reports whether the session tries m before its RetryAt. A rejected message may bounce after MaxTries
-// attempts, and any customer's mail can be a wake-up message, so a wake-up does not use up those attempts. It does
-// retry the mail of a server that rejects everything, because the customer may have repaired that server.
-func (f *feeder) retriesEarly(m *spool.Message) bool {
-	if f.s.cause == spool.CauseWakeup && wasRejected(m) {
-		return f.s.policy.serverState.problem != nil
+// skipsDeferred reports whether the session leaves m for a later attempt because of its previous result.
+//
+// A rejected message may bounce after MaxTries attempts, and any customer's mail can be a wake-up message, so a
+// wake-up does not use up those attempts. It does retry the mail of a server that rejects everything, because the
+// customer may have repaired that server.
+func (f *feeder) skipsDeferred(m *spool.Message, now mail.Time) bool {
+	switch {
+	case f.s.cause == spool.CauseFastRetry:
+		return awaitsRegularAttempt(m)
+	case m.RetryAt <= now:
+		return false
+	case f.s.cause == spool.CauseWakeup && wasRejected(m):
+		return f.s.policy.serverState.problem == nil
 	}
-	return f.s.cause.IsUrgent()
+	return !f.s.cause.IsUrgent()
 }
 
 // wasInterrupted reports whether the last attempt for m ended with a lost connection, which is stored as reply text

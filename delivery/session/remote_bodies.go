@@ -210,7 +210,7 @@ func (l *remoteLoader) prefetchQueue(id mail.ID) {
 		if count < prefetchMessages/2 && size < prefetchBytes/2 {
 			l.refillAt = m.ID + 1
 		}
-		if m.ID > l.prefetchedTo && m.Hold == nil && (m.RetryAt <= now || l.f.retriesEarly(&m)) {
+		if m.ID > l.prefetchedTo && m.Hold == nil && !l.f.skipsDeferred(&m, now) {
 			bodies, l.prefetchedTo = append(bodies, m.Body), m.ID
 		}
 		if count, size = count+1, size+m.Size; count == prefetchMessages || size >= prefetchBytes {

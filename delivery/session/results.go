@@ -27,6 +27,8 @@ type resultRecorder struct {
 	status   *status
 	control  *control
 	reporter *resultReporter // set when the claim is granted
+
+	isFastRetry bool // set when the claim is granted
 }
 
 func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
@@ -41,6 +43,9 @@ func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) 
 // record logs, counts and reports the results for some recipients of j. remote is the server that replied, or ""
 // for local results.
 func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remote string) {
+	if rec.isFastRetry {
+		deferRejections(results)
+	}
 	now := rec.now()
 	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote}
 	sent, reason, isError := 0, "", false

@@ -146,7 +146,7 @@ func (s *Session) run(reportCtx context.Context) Result {
 		cause: s.cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
 		metrics: s.deps.Metrics, in: make(chan *spool.Result, reportBacklog), done: make(chan struct{}),
 		abort: func(err error) { s.control.cancel(err) }}
-	s.results.reporter = s.reporter
+	s.results.reporter, s.results.isFastRetry = s.reporter, s.cause == spool.CauseFastRetry
 	s.reporter.setGrant(s.start, res.Until)
 	go s.reporter.run()
 	s.deliver()

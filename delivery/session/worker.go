@@ -345,7 +345,11 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	}
 	answered, completed := w.answered.Load(), w.completed.Load()
 	if j := w.tracker.first(jobInFlight); j != nil && (answered == 0 || closeErr == nil && j.mail.Code != 0) {
-		results, recipients := j.uniformResults(spool.Deferred, mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason}), j.to
+		reply := mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason}
+		if j.sent && j.mail.Positive() && closeErr == nil {
+			reply.Text = smtpclient.Printable(reason, spool.MaxReplyTextBytes-len(possibleDuplicate)) + possibleDuplicate
+		}
+		results, recipients := j.uniformResults(spool.Deferred, reply), j.to
 		j.clearDeferrals(results)
 		if j.to = nil; completed == 0 && w.canFailOver(c) {
 			j.holdDeferrals(recipients, results, c.Host)

@@ -12,7 +12,7 @@ var labels = map[string]map[string]string{
 		"factor set": "factor set (2FA)", "factor remove": "factor remove (2FA)",
 	},
 	"dns":     {"right": "correct", "wrong": "incorrect", "doubted": "unconfirmed", "unwatched": "not monitored", "absent": "missing"},
-	"cause":   {"timer": "the retry schedule", "new": "new mail", "login": "customer login", "operator": "an operator", "wakeup": "mail from the customer's own IP address", "etrn": "ETRN", "atrn": "ATRN", "sweep": "the queue sweep"},
+	"cause":   {"timer": "the retry schedule", "retry": "a fast retry", "new": "new mail", "login": "customer login", "operator": "an operator", "wakeup": "mail from the customer's own IP address", "etrn": "ETRN", "atrn": "ATRN", "sweep": "the queue sweep"},
 	"check":   {"votes": "quorum", "settings of all nodes": "configuration", "next attempts": "retry schedule", "customers' servers": "customer servers", "sweeps": "queue sweep", "senders": "outbound spam", "access servers": "RADIUS accounting"},
 	"kind":    {"box": "mailbox"},
 	"outcome": {"done": "completed", "lost": "interrupted", "nothing": "nothing to deliver"},

@@ -77,7 +77,7 @@ func formatLoginResult(r *wire.LoginResult) string {
 	case r.Duplicate:
 		text += "; duplicate event"
 	case r.Debounced:
-		text += "; debounced because a login triggered delivery recently; the retry timer still applies"
+		text += "; debounced because a login triggered delivery recently; its retries continue"
 	case r.Held:
 		text += "; no delivery because the queue is on hold or suspended"
 	case r.Busy != "":

@@ -1,0 +1,108 @@
+package simtest
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"bsmtpd/spool"
+)
+
+// A server that is ready T seconds after the login has its mail within 2T + 10 seconds (guarantee B31), whether it
+// refuses connections until then or its packets are dropped.
+func TestALateServerGetsItsMailSoon(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		login := time.Now().Add(time.Minute)
+		ready, sent := map[string]time.Duration{}, map[string][]*Message{}
+		for i, seconds := range []int{1, 6, 11, 16, 21, 36, 76, 156, 316, 600} {
+			for _, drops := range []bool{false, true} {
+				name := fmt.Sprintf("late%d%t", i, drops)
+				s := w.AddAccount(name)
+				w.Net.SetRefusing(s.addr, !drops)
+				w.Net.SetBlackhole(s.addr, drops)
+				ready[name], sent[name] = time.Duration(seconds)*time.Second, w.SendMail(1, name)
+				w.Go(func() {
+					if w.SleepUnlessDone(time.Until(login.Add(ready[name]))) {
+						w.Net.SetRefusing(s.addr, false)
+						w.Net.SetBlackhole(s.addr, false)
+					}
+				})
+				w.Sleep(0)
+			}
+		}
+		w.Sleep(time.Until(login))
+		for name := range sent {
+			w.nas.Login(name)
+		}
+		w.Sleep(21 * time.Minute)
+		for name, messages := range sent {
+			w.WantDelivered(name, messages...)
+			if took := w.Server(name).Deliveries()[0].At.Sub(login); took > 2*ready[name]+10*time.Second {
+				t.Errorf("%s was ready after %s and got its mail after %s", name, ready[name], took)
+			}
+		}
+	})
+}
+
+func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen").SetBehavior(Behavior{MaxPerMinute: 5})
+		w.SetOffline("jansen")
+		messages := w.SendMail(55)
+		w.Sleep(time.Minute)
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(13 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+func TestAFlappingLineGetsOneSeriesOfFastRetries(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetRefusing("jansen", true)
+		w.SendMail(1)
+		for range 110 {
+			w.Sleep(3 * time.Second)
+			w.nas.Login("jansen")
+			w.Sleep(7 * time.Second)
+			w.nas.Logout("jansen")
+		}
+		if n := len(w.journal.allAttempts()); n != 9 {
+			t.Errorf("%d attempts; want one for the new mail, one for the first login and seven fast retries", n)
+		}
+	})
+}
+
+// Fast retries neither bounce a message nor offer it again once the server has answered it or may have received it.
+func TestFastRetriesLeaveAnsweredMailToTheRegularSchedule(t *testing.T) {
+	t.Parallel()
+	for name, behavior := range map[string]Behavior{
+		"rejected":    {Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}},
+		"deferred":    {Replies: map[string]string{stageRcpt: "451 4.7.1 greylisted"}},
+		"unconfirmed": {DropAt: stageEndOfData},
+	} {
+		t.Run(name, func(t *testing.T) {
+			Run(t, func(w *World) {
+				s := w.AddAccount("jansen")
+				s.SetBehavior(behavior)
+				w.SetRefusing("jansen", true)
+				w.SendMail(1)
+				w.nas.Login("jansen")
+				w.Sleep(10 * time.Second)
+				w.SetRefusing("jansen", false)
+				w.Sleep(19 * time.Minute)
+				if queued, conns := w.QueueLen("account/jansen"), len(s.Connections()); queued != 1 || conns != 1 {
+					t.Fatalf("%d messages are queued after %d connections; want 1 after 1", queued, conns)
+				}
+				w.Sleep(2 * time.Minute)
+				if q := w.Queue("jansen"); len(s.Connections()) < 2 || (q.Messages == 0) != (name == "rejected") || q.LastSuccess != 0 || name != "unconfirmed" && q.LastCause != spool.CauseTimer {
+					t.Errorf("after the retry interval, there were %d connections and the queue is %+v", len(s.Connections()), q)
+				}
+			})
+		})
+	}
+}
