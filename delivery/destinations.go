@@ -16,12 +16,15 @@ import (
 // Destination identifies the servers of a queue. Sessions with the same Destination share a concurrency limit.
 type Destination struct {
 	Network netip.Prefix // the network of a customer's server, if its route is an IP address
-	MXSet   string       // the name of a set of remote MX hosts; see lookupMXSet
+	MXSet   string       // the name of a set of remote MX hosts, or of a smarthost; see outboundDestination
 }
 
 // providerPrefix starts an MXSet that names a large provider. A provider has many sets of MX hosts, so one
 // unreachable set does not mark the whole destination as down.
 const providerPrefix = "@"
+
+// smarthostPrefix starts an MXSet that names a smarthost.
+const smarthostPrefix = "smtp://"
 
 // Parameters of destLimiter.
 const (

@@ -1,24 +1,53 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
+	"sync"
 
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 )
 
-// Inspect connects to the servers for outbound mail to d, as a session would, and reports on each of them.
+// Inspect connects to the servers of each next hop for outbound mail to d, as a session would, and reports on them.
 func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	cfg := sch.conf.Load()
+	rules := cfg.session.Smarthosts.Resolve(ctx, sch.Host.DNS, d)
+	results, errs := make([][]smtpclient.InspectResult, len(rules)), make([]error, len(rules))
+	var wg sync.WaitGroup
+	for i := range rules {
+		wg.Go(func() { results[i], errs[i] = sch.inspectHop(ctx, cfg, rules[i].NextHop, d) })
+	}
+	wg.Wait()
+	if len(rules) == 1 && errs[0] != nil || len(cfg.session.Smarthosts) == 0 {
+		return results[0], errs[0]
+	}
+	for i, rule := range rules {
+		if errs[i] != nil {
+			results[i] = []smtpclient.InspectResult{{Host: string(d), Problem: errs[i].Error()}}
+		}
+		for k := range results[i] {
+			results[i][k].Rule = describeRule(&rule)
+			if rule.Err == nil {
+				results[i][k].NextHop = cmp.Or(rule.Route.String(), directRoute)
+			}
+		}
+	}
+	return slices.Concat(results...), nil
+}
+
+func (sch *Scheduler) inspectHop(ctx context.Context, cfg *parsedConfig, hop session.NextHop, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	c := sch.smtpClient(cfg)
 	c.ConnContext = ctx
-	if sch.SourceIPs != nil && cfg.Smarthost == "" {
+	if sch.SourceIPs != nil && hop.IsDirect() {
 		if sourceIP := sch.SourceIPs(d); sourceIP != nil {
 			c.Sources = sourceIP(nil).Sources()
 		}
 	}
-	t, connErr := session.OutboundTarget(ctx, &c, &cfg.session, d)
+	t, connErr := hop.Target(ctx, &c, &cfg.session, d)
 	if connErr != nil {
 		return nil, connErr
 	}
@@ -29,4 +58,19 @@ func (sch *Scheduler) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.
 		}
 	}
 	return out, nil
+}
+
+// describeRule names the setting of a rule and the senders to which it applies.
+func describeRule(r *session.SmarthostRule) string {
+	if r.Key == "" {
+		return "no smarthost rule matches"
+	}
+	senders := slices.Clone(r.Senders)
+	for _, login := range r.Accounts {
+		senders = append(senders, "account "+string(login))
+	}
+	if len(senders) == 0 {
+		return "delivery." + r.Key
+	}
+	return "delivery." + r.Key + ", for mail from " + strings.Join(senders, ", ")
 }

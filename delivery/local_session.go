@@ -42,7 +42,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 	smtp := sch.smtpClient(cfg)
 	smtp.RouteGuards = sch.RouteGuards
 	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason}
-	if sch.SourceIPs != nil && cfg.Smarthost == "" && it.Queue.IsOutbound() {
+	if sch.SourceIPs != nil && !cfg.RelaysAll() && it.Queue.IsOutbound() {
 		req.SourceIP = sch.SourceIPs(it.Queue.Domain())
 	}
 	if atrn != nil {

@@ -3,6 +3,7 @@ package delivery
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -39,28 +40,50 @@ type mxCache struct {
 
 // mxResult is the result of one MX lookup.
 type mxResult struct {
-	queue spool.QueueName
-	mxSet string // empty if the lookup failed or timed out
-	at    time.Time
-	term  uint64
+	queue   spool.QueueName
+	mxSet   string   // empty if the lookup failed or timed out
+	primary []string // see session.PrimaryMX
+	at      time.Time
+	term    uint64
 }
 
 func newMXCache() mxCache {
 	return mxCache{entries: lru.New[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]planItem{}}
 }
 
-// destination returns the destination of q. known is false if an MX lookup is needed. Mail to a smarthost has the
-// zero Destination, which has no connection limit.
+// destination returns the destination of q. known is false if an MX lookup is needed.
 func (sch *Scheduler) destination(q spool.QueueName) (dest Destination, known bool) {
 	if !q.IsOutbound() {
 		return Destination{Network: routeNetwork(sch.Directory, q)}, true
 	}
-	if sch.conf.Load().Smarthost != "" {
-		return Destination{}, true
-	}
 	entry, ok := sch.mxCache.entries.Get(q.Domain())
-	return Destination{MXSet: entry.mxSet}, ok && time.Since(entry.at) < mxCacheTTL
+	dest, usesMX := sch.outboundDestination(q.Domain(), entry)
+	return dest, !usesMX || ok && time.Since(entry.at) < mxCacheTTL
 }
+
+// outboundDestination returns the destination for mail to d, and whether it depends on the lookup result mx.
+//
+// If any of the mail can go directly, that is the MX set. A smarthost that a rule chooses for the whole domain is a
+// destination of its own. Other smarthosts have the zero Destination, which has no connection limit.
+func (sch *Scheduler) outboundDestination(d mail.Domain, mx mxResult) (dest Destination, usesMX bool) {
+	rules := sch.conf.Load().session.Smarthosts.ForDomain(d, func() ([]string, error) {
+		usesMX = true
+		if mx.primary == nil {
+			return nil, errMXUnknown
+		}
+		return mx.primary, nil
+	})
+	switch last := &rules[len(rules)-1]; {
+	case rules.HasDirect(), last.Err != nil:
+		return Destination{MXSet: mx.mxSet}, true
+	case rules.IsSplit(), last.MatchesAllDomains():
+		return Destination{}, usesMX
+	default:
+		return Destination{MXSet: smarthostPrefix + last.Server()}, usesMX
+	}
+}
+
+var errMXUnknown = errors.New("the MX hosts are unknown")
 
 // queueMXLookup requests an MX lookup, after which the queue is added to the plan. It returns false if too many
 // queues are waiting.
@@ -87,7 +110,8 @@ func (sch *Scheduler) startMXLookups() {
 		q, term, ctx := c.queued[0], sch.term, sch.termCtx
 		c.inFlight++
 		sch.wg.Go(func() {
-			res := mxResult{queue: q, mxSet: sch.lookupMXSet(ctx, q.Domain()), at: time.Now(), term: term}
+			mxSet, primary := sch.lookupMXSet(ctx, q.Domain())
+			res := mxResult{queue: q, mxSet: mxSet, primary: primary, at: time.Now(), term: term}
 			select {
 			case sch.mxResults <- res:
 			case <-ctx.Done():
@@ -96,26 +120,26 @@ func (sch *Scheduler) startMXLookups() {
 	}
 }
 
-// lookupMXSet returns a name for the set of MX hosts of d, or "" if the lookup fails. All domains of a known
-// provider get the same name.
-func (sch *Scheduler) lookupMXSet(ctx context.Context, d mail.Domain) string {
+// lookupMXSet returns a name for the set of MX hosts of d and the most preferred hosts, or "" if the lookup fails.
+// All domains of a known provider get the same name.
+func (sch *Scheduler) lookupMXSet(ctx context.Context, d mail.Domain) (name string, primary []string) {
 	ctx, cancel := context.WithTimeout(ctx, mxLookupTimeout)
 	defer cancel()
 	if strings.HasPrefix(string(d), "[") {
-		return string(d)
+		return string(d), session.PrimaryMX(d, nil)
 	}
 	mxs, _, err := sch.Host.DNS.MX(ctx, string(d))
 	switch {
 	case len(mxs) > 0:
-		best := slices.MinFunc(mxs, func(a, b *net.MX) int { return cmp.Compare(a.Pref, b.Pref) })
-		if r := sch.conf.Load().replyRules.Receiver(best.Host); r != "" {
-			return providerPrefix + r
+		primary = session.PrimaryMX(d, mxs)
+		if r := sch.conf.Load().replyRules.Receiver(primary[0]); r != "" {
+			return providerPrefix + r, primary
 		}
-		return mxSetName(mxs)
+		return mxSetName(mxs), primary
 	case ctx.Err() != nil || err != nil && !host.IsNotFound(err):
-		return ""
+		return "", nil
 	}
-	return string(d)
+	return string(d), session.PrimaryMX(d, nil)
 }
 
 // mxSetName returns a name for a set of MX records that is independent of their order.
@@ -144,7 +168,8 @@ func (sch *Scheduler) handleMXResult(res mxResult) {
 		c.entries.Put(res.queue.Domain(), res)
 	}
 	if ok {
-		it.Dest.MXSet = cmp.Or(res.mxSet, string(res.queue.Domain()))
+		res.mxSet = cmp.Or(res.mxSet, string(res.queue.Domain()))
+		it.Dest, _ = sch.outboundDestination(res.queue.Domain(), res)
 		sch.addToPlan(sch.Now(), it)
 	}
 	sch.startMXLookups()

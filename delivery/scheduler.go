@@ -190,8 +190,8 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 // Sources returns the configured source IPs. If there are none, the system chooses the source address.
 func (sch *Scheduler) Sources() []netip.Addr { return sch.conf.Load().sources.All() }
 
-// HasSmarthost reports whether all outbound mail is sent to a smarthost.
-func (sch *Scheduler) HasSmarthost() bool { return sch.conf.Load().Smarthost != "" }
+// RelaysAll reports whether all outbound mail is sent through smarthosts.
+func (sch *Scheduler) RelaysAll() bool { return sch.conf.Load().RelaysAll() }
 
 // Wake notifies the scheduler that a queue is due or has new mail. It never blocks.
 func (sch *Scheduler) Wake(queue spool.QueueName, cause spool.Cause) { sch.wakeups.add(queue, cause) }

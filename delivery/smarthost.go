@@ -1,47 +1,183 @@
 package delivery
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode"
 
 	"bsmtpd/delivery/session"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/mail/nexthop"
 )
 
-// checkSmarthost validates the smarthost settings.
-func (c *Config) checkSmarthost(addErr func(format string, args ...any)) {
-	if c.Smarthost != "" {
-		_, port, err := session.SplitHost(c.Smarthost, c.OutboundPort)
-		if err != nil {
-			addErr("smarthost: %w", err)
-		} else if port == session.ImplicitTLSPort && c.SmarthostTLS == "none" {
-			addErr("smarthost_tls: none is not possible on port %d, which uses implicit TLS", port)
-		}
+// SmarthostRule is an entry of Config.SmarthostRules.
+type SmarthostRule struct {
+	Route        string   `key:"route" default:"" doc:"The smarthost, in the syntax of delivery.smarthost, or direct for delivery to the MX hosts."`
+	Password     string   `key:"password" default:"" secret:"yes" doc:"Password for the user in route."`
+	PasswordFile string   `key:"password_file" path:"read" default:"" doc:"File that contains the password, as an alternative to password."`
+	Domains      []string `key:"domains" default:"" doc:"Recipient domains, with their subdomains."`
+	MX           []string `key:"mx" default:"" doc:"Names of the recipient domain's most preferred MX hosts, with their subdomains."`
+	Senders      []string `key:"senders" default:"" doc:"Envelope senders after any rewriting (SRS): addresses, domains with their subdomains, or <> for bounces."`
+	Accounts     []string `key:"accounts" default:"" doc:"Accounts that submitted or forwarded the message."`
+}
+
+// directRoute is the route of a rule that uses no smarthost.
+const directRoute = "direct"
+
+// maxSmarthostRules limits the rules, which are searched in order for each outbound queue.
+const maxSmarthostRules = 1000
+
+// RelaysAll reports whether all outbound mail is sent through smarthosts.
+func (c *Config) RelaysAll() bool {
+	return c.Smarthost != "" && !slices.ContainsFunc(c.SmarthostRules, func(r SmarthostRule) bool { return strings.EqualFold(r.Route, directRoute) })
+}
+
+// smarthosts returns the configured rules, followed by one for Config.Smarthost if that is set.
+func (c *Config) smarthosts() (rules session.SmarthostRules, err error) {
+	var errs []error
+	if len(c.SmarthostRules) > maxSmarthostRules {
+		errs = append(errs, fmt.Errorf("smarthost_rules: %d rules are too many; use at most %d", len(c.SmarthostRules), maxSmarthostRules))
 	}
-	if !slices.Contains([]string{"", "verify", "require", "opportunistic", "none"}, c.SmarthostTLS) {
-		addErr("smarthost_tls: %q is unknown; use verify, require, opportunistic or none", c.SmarthostTLS)
+	for i, entry := range c.SmarthostRules {
+		rule, err := entry.parse(fmt.Sprintf("smarthost_rules[%d]", i), c.OutboundPort)
+		rules, errs = append(rules, rule), append(errs, err)
+	}
+	route, err := c.defaultSmarthost()
+	if c.Smarthost != "" {
+		rules = append(rules, session.SmarthostRule{Key: "smarthost", NextHop: session.NextHop{Route: route, Err: err}})
+	}
+	return rules, errors.Join(append(errs, err)...)
+}
+
+// defaultSmarthost combines Smarthost with the settings for its login and TLS policy.
+func (c *Config) defaultSmarthost() (r nexthop.Route, err error) {
+	if r, err = parseSmarthost(c.Smarthost, c.OutboundPort); err != nil {
+		return r, fmt.Errorf("smarthost: %w", err)
+	}
+	policy := nexthop.TLSPolicy(c.SmarthostTLS)
+	switch {
+	case !slices.Contains([]string{"", "verify", "require", "opportunistic", "none"}, c.SmarthostTLS):
+		return r, fmt.Errorf("smarthost_tls: %q is unknown; use verify, require, opportunistic or none", c.SmarthostTLS)
+	case policy != "" && r.TLS != "" && policy != r.TLS:
+		return r, fmt.Errorf("smarthost_tls: smarthost already has the TLS policy %s; remove one", r.TLS)
+	case policy == nexthop.TLSNone && r.ImplicitTLS:
+		return r, fmt.Errorf("smarthost_tls: none is not possible on port %d, which uses implicit TLS", r.Port)
+	case policy == nexthop.TLSOpportunistic && r.ImplicitTLS:
+		policy = nexthop.TLSRequire
 	}
 	switch {
 	case c.SmarthostUser != "" && c.Smarthost == "":
-		addErr("smarthost_user: there is no smarthost to log in to; set smarthost too")
-	case c.SmarthostUser == "" && c.SmarthostPassword != "":
-		addErr("smarthost_user: a password is set without a user name")
-	case c.SmarthostUser != "" && c.SmarthostPassword == "":
-		addErr("smarthost_password: smarthost_user needs a password; set smarthost_password or smarthost_password_file")
-	case strings.ContainsFunc(c.SmarthostUser+c.SmarthostPassword, unicode.IsControl):
-		addErr("smarthost_password: the user name and password must each be one line without control characters")
+		return r, errors.New("smarthost_user: there is no smarthost to log in to; set smarthost too")
+	case c.SmarthostUser != "" && r.User != "" && c.SmarthostUser != r.User:
+		return r, errors.New("smarthost_user: smarthost already has another user name; remove one")
+	case c.SmarthostUser == "" && r.User == "" && c.SmarthostPassword != "":
+		return r, errors.New("smarthost_user: a password is set without a user name")
+	case c.Smarthost == "":
+		return r, nil
 	}
+	r.User, r.TLS = cmp.Or(r.User, c.SmarthostUser), cmp.Or(r.TLS, policy)
+	return withPassword(r, c.SmarthostPassword, "smarthost", "smarthost_password")
 }
 
-// smarthostTLS returns the TLS policy for the smarthost. A password needs verified TLS unless the operator has
-// chosen another policy.
-func (c *Config) smarthostTLS() nexthop.TLSPolicy {
+// parseSmarthost parses the route of a smarthost. Without a scheme, port 465 means implicit TLS.
+func parseSmarthost(text string, defaultPort int) (nexthop.Route, error) {
+	r, err := nexthop.Parse(text)
 	switch {
-	case c.SmarthostTLS == "" && c.SmarthostUser != "":
-		return nexthop.TLSVerify
-	case c.SmarthostTLS == "opportunistic":
-		return nexthop.TLSDefault
+	case err != nil || text == "":
+		return r, err
+	case r.LMTP:
+		return r, errors.New("a smarthost cannot use LMTP, which is for final delivery; use smtp:// or smtps://")
+	case r.Session:
+		return r, errors.New("the option session is only for routes to customers; remove it")
+	case r.Port == 0 && !r.ImplicitTLS:
+		r.Port = uint16(defaultPort)
 	}
-	return nexthop.TLSPolicy(c.SmarthostTLS)
+	r.ImplicitTLS = r.ImplicitTLS || r.Port == nexthop.PortImplicitTLS && !strings.Contains(text, "://")
+	if strings.Contains(text+"/", "/opportunistic/") { // Parse drops it without a user, who may be set separately
+		r.TLS = nexthop.TLSOpportunistic
+	}
+	return r.WithPort(), nil
+}
+
+// withPassword adds a password to r and validates the result. An error starts with routeKey or passwordKey.
+func withPassword(r nexthop.Route, password, routeKey, passwordKey string) (nexthop.Route, error) {
+	name := passwordKey[strings.LastIndexByte(passwordKey, '.')+1:]
+	switch {
+	case r.User != "" && password == "":
+		return r, fmt.Errorf("%s: the user name needs a password; set %s or %[2]s_file", passwordKey, name)
+	case strings.ContainsFunc(r.User+password, unicode.IsControl):
+		return r, fmt.Errorf("%s: the user name and password must each be one line without control characters", passwordKey)
+	}
+	r.Password = password
+	canonical, err := r.Canonical()
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", routeKey, err)
+	}
+	return canonical, nil
+}
+
+// parse validates the entry whose setting is key. An invalid rule has the error as its next hop.
+func (e *SmarthostRule) parse(key string, defaultPort int) (session.SmarthostRule, error) {
+	rule := session.SmarthostRule{Key: key}
+	var errs []error
+	rule.Domains = parseList(key+".domains", e.Domains, parseDomainPattern, &errs)
+	rule.MX = parseList(key+".mx", e.MX, parseDomainPattern, &errs)
+	rule.Senders = parseList(key+".senders", e.Senders, parseSenderPattern, &errs)
+	rule.Accounts = parseList(key+".accounts", e.Accounts, mail.ParseLogin, &errs)
+	if rule.MatchesAllDomains() && rule.MatchesAllSenders() {
+		errs = append(errs, fmt.Errorf("%s: the rule has no domains, mx, senders or accounts; for all other mail, set delivery.smarthost", key))
+	}
+	var err error
+	switch isDirect := strings.EqualFold(e.Route, directRoute); {
+	case e.Route == "":
+		err = fmt.Errorf("%s.route: is missing; specify a smarthost, or %s", key, directRoute)
+	case isDirect && e.Password != "":
+		err = fmt.Errorf("%s.password: direct delivery uses no password; remove it", key)
+	case !isDirect:
+		if rule.Route, err = parseSmarthost(e.Route, defaultPort); err != nil {
+			err = fmt.Errorf("%s.route: %w", key, err)
+		} else {
+			rule.Route, err = withPassword(rule.Route, e.Password, key+".route", key+".password")
+		}
+	}
+	rule.Err = errors.Join(append(errs, err)...)
+	return rule, rule.Err
+}
+
+// parseList parses the items of the setting key, and appends their errors to errs.
+func parseList[T any](key string, items []string, parse func(string) (T, error), errs *[]error) (out []T) {
+	for _, item := range items {
+		v, err := parse(item)
+		if err != nil {
+			*errs = append(*errs, fmt.Errorf("%s: %w", key, err))
+		}
+		out = append(out, v)
+	}
+	return out
+}
+
+// parseDomainPattern parses a domain that includes its subdomains. It ignores the prefixes that other mail servers
+// use for that.
+func parseDomainPattern(s string) (mail.Domain, error) {
+	for _, prefix := range []string{"*.", ".", "*@", "@"} {
+		s = strings.TrimPrefix(s, prefix)
+	}
+	return mail.ParseDomain(idn.ToASCII(strings.TrimSuffix(s, ".")))
+}
+
+// parseSenderPattern parses an entry of session.SmarthostRule.Senders.
+func parseSenderPattern(s string) (string, error) {
+	if s == session.NullSender {
+		return s, nil
+	}
+	if at := strings.LastIndexByte(s, '@'); at > 0 && s[:at] != "*" {
+		a, err := mail.ParseAddress(s[:at+1] + idn.ToASCII(s[at+1:]))
+		return string(a), err
+	}
+	d, err := parseDomainPattern(s)
+	return string(d), err
 }

@@ -16,7 +16,7 @@ func tlsPolicyConfig(c *config.Config) resolver.Config {
 // hasSmarthost reports whether all outbound mail is sent through a smarthost.
 func (n *Node) hasSmarthost() bool {
 	if p := n.scheduler.Load(); p != nil {
-		return p.HasSmarthost()
+		return p.RelaysAll()
 	}
-	return n.opts.Config.Delivery.Smarthost != ""
+	return n.opts.Config.Delivery.RelaysAll()
 }

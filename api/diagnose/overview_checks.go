@@ -239,7 +239,7 @@ func (c *healthChecker) checkQueues() {
 		c.reportOK("customers' servers")
 	}
 	if stats.smarthostRefused != "" {
-		c.report("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "The smarthost is refusing all mail", "Outbound mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
+		c.report("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
 	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
 		c.report("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), joinLogins(deferringAll)),

@@ -3,6 +3,8 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"bsmtpd/api/endpoint"
@@ -39,13 +41,15 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	if err != nil {
 		out.Problem = err.Error()
 	}
+	usable := map[string]bool{} // by rule
 	for _, r := range results {
-		server := wire.TravelServer{Host: r.Host, Policy: r.Policy, Owner: r.PolicyDomain, Text: r.PolicyText, Must: r.Enforced, TLS: r.TLS, Names: r.DNSNames, Issuer: r.Issuer, Until: r.NotAfter, Problem: r.Problem, Remark: r.Warning}
+		server := wire.TravelServer{Host: r.Host, NextHop: r.NextHop, Rule: r.Rule, Policy: r.Policy, Owner: r.PolicyDomain, Text: r.PolicyText, Must: r.Enforced, TLS: r.TLS, Names: r.DNSNames, Issuer: r.Issuer, Until: r.NotAfter, Problem: r.Problem, Remark: r.Warning}
 		if r.Remote.IsValid() {
 			server.Remote = r.Remote.String()
 		}
-		out.Arrives = out.Arrives || r.Problem == ""
+		usable[r.Rule] = usable[r.Rule] || r.Problem == ""
 		out.Servers = append(out.Servers, server)
 	}
+	out.Arrives = len(usable) > 0 && !slices.Contains(slices.Collect(maps.Values(usable)), false)
 	return &endpoint.Response[wire.Travel]{Body: out}, nil
 }

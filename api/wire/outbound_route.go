@@ -9,7 +9,7 @@ import (
 // Travel is the result of checking the mail servers and TLS policy of a remote domain.
 type Travel struct {
 	Domain  mail.Domain    `json:"domain"`
-	Arrives bool           `json:"arrives" doc:"mail can be delivered to at least one of the domain's servers"`
+	Arrives bool           `json:"arrives" doc:"mail can be delivered to at least one server of each next hop"`
 	Problem string         `json:"problem,omitempty" doc:"why no server could be tried"`
 	Servers []TravelServer `json:"servers" doc:"the domain's mail servers, in delivery order"`
 }
@@ -18,7 +18,9 @@ type Travel struct {
 type TravelServer struct {
 	Host    string    `json:"host"`
 	Remote  string    `json:"remote,omitempty" doc:"remote address; absent if the server did not respond"`
-	Policy  string    `json:"policy,omitempty" doc:"TLS policy type: tlsa (DANE), sts (MTA-STS), no-policy-found, or smarthost if all outbound mail uses a smarthost"`
+	NextHop string    `json:"next_hop,omitempty" doc:"the smarthost's route, or direct; absent if no smarthost is configured"`
+	Rule    string    `json:"rule,omitempty" doc:"the setting that selects this next hop, and for which senders"`
+	Policy  string    `json:"policy,omitempty" doc:"TLS policy type: tlsa (DANE), sts (MTA-STS), no-policy-found, or smarthost if the server is one"`
 	Owner   string    `json:"owner,omitempty" doc:"the domain that publishes the policy"`
 	Text    []string  `json:"text,omitempty" doc:"the published policy"`
 	Must    bool      `json:"must,omitempty" doc:"the policy is enforced, so mail is deferred if it cannot be met"`

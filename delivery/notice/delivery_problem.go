@@ -74,7 +74,7 @@ func (n *ProblemNotifier) Run(ctx context.Context) error {
 
 func (n *ProblemNotifier) poll(ctx context.Context) {
 	var err error
-	var outbound []spool.QueueName // these queues share the smarthost, so they get one notice
+	var outbound []spool.QueueName // queues that share a smarthost get one notice; other smarthosts wait for the next poll
 	var first spool.DeliveryProblem
 	cutoff := n.deps.Now().Add(-problemNoticeDelay)
 	for p := range n.deps.Spool.Problems(&err) {
@@ -86,7 +86,7 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 			if q, _, err := n.deps.Spool.Queue(p.Queue); err != nil || q.Messages > 0 { // no notice until mail is waiting
 				n.send(ctx, p, p.Queue)
 			}
-		case len(outbound) < spool.MaxNotifyQueues:
+		case len(outbound) == 0, len(outbound) < spool.MaxNotifyQueues && p.Rejection.Remote == first.Rejection.Remote:
 			if len(outbound) == 0 {
 				first = p
 			}

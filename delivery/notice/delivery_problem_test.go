@@ -138,13 +138,24 @@ func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
 	}
 }
 
-// All outbound queues wait for the same smarthost, so the operator gets one notice instead of one per domain.
+// Many outbound queues wait for the same smarthost, so the operator gets one notice instead of one per domain.
 func TestSmarthostProblemCausesOneNotice(t *testing.T) {
 	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
 		f.addProblem("out/a.example", replyclass.AuthRequired)
 		f.addProblem("out/b.example", replyclass.AuthRequired)
 		f.advance(3 * time.Hour)
 		if len(f.notices) != 1 || len(f.noticeQueues[0]) != 2 || strings.Contains(f.notices[0], "Cc:") {
+			t.Fatal(f.noticeQueues, f.notices)
+		}
+	})
+}
+
+func TestEachSmarthostGetsItsOwnNotice(t *testing.T) {
+	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
+		f.addProblem("out/a.example", replyclass.AuthRequired)
+		f.addProblem("out/b.example", replyclass.AuthRequired)
+		f.problems["out/b.example"].Rejection.Remote = "relay.example:587"
+		if f.advance(3 * time.Hour); len(f.notices) != 2 {
 			t.Fatal(f.noticeQueues, f.notices)
 		}
 	})

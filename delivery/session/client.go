@@ -3,14 +3,11 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"net/netip"
 	"strconv"
 
 	"golang.org/x/time/rate"
 
-	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -34,27 +31,6 @@ func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtp
 func (c *client) newConn(nc *smtpclient.Conn) *conn {
 	return &conn{Conn: nc, cfg: c.cfg, limiter: c.limiter, hostPort: net.JoinHostPort(nc.Host, strconv.Itoa(int(nc.Remote.Port())))}
 }
-
-// OutboundTarget returns the servers for outbound mail to d: the smarthost if one is configured, otherwise the
-// domain's MX hosts.
-func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
-	d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
-	if cfg.Smarthost == "" {
-		return c.ResolveMX(ctx, d, uint16(cfg.OutboundPort))
-	}
-	name, port, err := SplitHost(cfg.Smarthost, cfg.OutboundPort)
-	if err != nil {
-		return smtpclient.Target{}, &smtpclient.ConnectError{Err: err}
-	}
-	t := smtpclient.Target{Name: cfg.Smarthost, Hosts: []string{name}, Port: port, TLS: cfg.SmarthostTLS, ImplicitTLS: port == ImplicitTLSPort}
-	if cfg.SmarthostLogin.User != "" {
-		t.Credentials = &cfg.SmarthostLogin
-	}
-	return t, nil
-}
-
-// ImplicitTLSPort is the port on which a smarthost expects TLS before its banner (RFC 8314 section 3.3).
-const ImplicitTLSPort = 465
 
 // conn is a connection over which a session sends mail.
 type conn struct {
@@ -87,29 +63,6 @@ func (s *Session) checkClaim() error {
 		return errClaimExpired
 	}
 	return nil
-}
-
-// SplitHost parses "host", "host:port", an IP address or "[address]:port". port is the default port.
-func SplitHost(s string, port int) (string, uint16, error) {
-	if a, err := netip.ParseAddr(s); err == nil {
-		return a.String(), uint16(port), nil
-	}
-	host, portText, err := net.SplitHostPort(s)
-	if err != nil {
-		host, portText = s, strconv.Itoa(port)
-	}
-	n, err := strconv.ParseUint(portText, 10, 16)
-	if err != nil || n == 0 {
-		return "", 0, fmt.Errorf("%q: the port must be a number from 1 to 65535", s)
-	}
-	if _, err := netip.ParseAddr(host); err == nil {
-		return host, uint16(n), nil
-	}
-	d, err := mail.ParseDomain(host)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q is not a host name or IP address: %w", s, err)
-	}
-	return string(d), uint16(n), nil
 }
 
 // trackDial calls dial, which performs a lookup or connection attempt. The scheduler may reuse the session's slot

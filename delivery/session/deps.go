@@ -15,18 +15,14 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass/providers"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
 )
 
 // Config holds the settings of a session. The fields are documented in delivery.Config.
 type Config struct {
-	Smarthost             string
-	SmarthostTLS          nexthop.TLSPolicy
-	SmarthostLogin        smtpclient.Credentials // zero if the client does not log in
+	Smarthosts            SmarthostRules
 	OutboundPort          int
 	ConnectionsPerAccount int
 	WindowMessages        int

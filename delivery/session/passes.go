@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// passPlan divides a queue into passes, one for each route or source address, and tracks which are pending.
+// passPlan divides a queue into passes, one for each route, next hop or source address, and tracks which are pending.
 type passPlan struct {
 	atrn     *ATRN                                   // nil if the session opens its own connections
 	routes   *routeCache                             // nil for an outbound queue
@@ -18,12 +18,18 @@ type passPlan struct {
 	passes   []*pass
 	head     *headPage
 	feeder   *feeder // the feeder of the current pass
+
+	// For an outbound queue; see next_hops.go.
+	hops    SmarthostRules // the rules for the queue's domain
+	isSplit bool           // the rules have several next hops
+	hop     NextHop        // the next hop of the current pass
 }
 
-// pass is a scan of the queue that delivers the mail for one route or source IP.
+// pass is a scan of the queue that delivers the mail for one route, next hop or source IP.
 type pass struct {
 	route       accountRoute        // set for an account queue
-	sourceIP    smtpclient.SourceIP // set for an outbound queue if passPlan.sourceIP is not nil
+	hop         NextHop             // set for an outbound queue
+	sourceIP    smtpclient.SourceIP // set for direct outbound mail if passPlan.sourceIP is not nil
 	after       mail.ID             // all messages up to this ID have been processed by the feeder
 	pending     bool
 	failed      bool
@@ -34,7 +40,7 @@ type pass struct {
 
 // sameRoute reports whether two passes carry the same messages.
 func (p *pass) sameRoute(o *pass) bool {
-	return p.route == o.route && p.sourceIP == o.sourceIP && p.requireTLS == o.requireTLS
+	return p.route == o.route && p.hop == o.hop && p.sourceIP == o.sourceIP && p.requireTLS == o.requireTLS
 }
 
 // headPage is the first page of a queue. It is read during planning and reused by the first pass.
@@ -90,8 +96,8 @@ func (pp *passPlan) nextPending() *pass {
 // outboundPass returns the pass that carries an outbound message. REQUIRETLS messages have passes
 // of their own, because they may need another MX host than the rest of the queue.
 func (pp *passPlan) outboundPass(m *spool.Message) pass {
-	p := pass{requireTLS: m.TLS == mail.TLSRequired}
-	if pp.sourceIP != nil {
+	p := pass{hop: pp.hops.nextHop(m), requireTLS: m.TLS == mail.TLSRequired}
+	if pp.sourceIP != nil && p.hop.IsDirect() {
 		p.sourceIP = pp.sourceIP(m.Sender)
 	}
 	return p

@@ -28,7 +28,7 @@ const blocklistRetryPeriod = 24 * time.Hour
 // remoteFeedback derives throttling, blocked source addresses and spam complaints from the replies of remote servers.
 type remoteFeedback struct {
 	queue         spool.QueueName
-	cfg           *Config
+	plan          *passPlan
 	settings      *spool.Settings
 	dir           Directory
 	now           func() mail.Time
@@ -48,7 +48,7 @@ type remoteFeedback struct {
 // throttle the destination, report spam or turn rr into a deferral. It returns the minimum retry delay for the
 // recipient.
 func (fb *remoteFeedback) applyReplyRules(j *job, rr *spool.RecipientResult, host string) (minDelay time.Duration) {
-	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || fb.cfg.Smarthost != "" {
+	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || !fb.plan.hop.IsDirect() {
 		return 0
 	}
 	m, action := &j.msg, fb.replyRules.Match(host, rr.Reply)
@@ -115,8 +115,11 @@ func (fb *remoteFeedback) reportFailure(sender relay.Client, kind relay.AbuseKin
 }
 
 // applyThrottling applies the parts of action that affect other mail: it reports a blocked source IP, and pauses or
-// throttles the destination.
+// throttles the destination. The rules do not apply to a smarthost.
 func (fb *remoteFeedback) applyThrottling(action providers.Action, host string, source netip.Addr, reply mail.Reply) {
+	if !fb.plan.hop.IsDirect() {
+		return
+	}
 	reason := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
 	if action.SourceBlocked && fb.onSourceBlock != nil {
 		name := fb.replyRules.Receiver(host)

@@ -21,7 +21,6 @@ const recentSuccessWindow = 24 * time.Hour
 // refusalPolicy decides whether a permanent refusal from a customer's server or a smarthost bounces or defers mail.
 type refusalPolicy struct {
 	queue          spool.QueueName
-	cfg            *Config
 	settings       *spool.Settings
 	state          State
 	now            func() mail.Time
@@ -33,7 +32,7 @@ type refusalPolicy struct {
 
 // isEnabled reports whether permanent rejections may be turned into deferrals, which is the case for customers'
 // servers and the smarthost. For direct outbound delivery, a 5xx reply is final (RFC 5321 section 4.2.1).
-func (rp *refusalPolicy) isEnabled() bool { return rp.queue.IsAccount() || rp.cfg.Smarthost != "" }
+func (rp *refusalPolicy) isEnabled() bool { return rp.queue.IsAccount() || !rp.plan.hop.IsDirect() }
 
 // server returns the connection's server as "host:port", the format of a route.
 func (c *conn) server() string { return c.hostPort }
@@ -213,7 +212,10 @@ func (rp *refusalPolicy) isSuccessInconclusive() bool {
 // reportProblem stores or clears the queue's delivery problem if the server has started or stopped rejecting all
 // mail. It commits the delivery results first, because they must not be delayed.
 func (s *Session) reportProblem(ctx context.Context) {
-	rejection, ok := s.policy.serverState.problemUpdate(s.plan.routeChangedAt())
+	rejection, ok := s.problemUpdate()
+	if s.hops.changesProblem {
+		rejection, ok = s.hops.rejection, true
+	}
 	if !ok || !s.reporter.flush() || s.req.ATRN != nil { // an ATRN session proves nothing about the route's server
 		return
 	}

@@ -47,6 +47,7 @@ type Session struct {
 	feedback      remoteFeedback
 	results       resultRecorder
 	watchdog      watchdog
+	hops          hopReports
 }
 
 // Request describes the delivery attempt that a session makes.
@@ -71,9 +72,9 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 	s.plan = passPlan{atrn: req.ATRN, sourceIP: req.SourceIP}
 
 	settings := &s.deps.Settings
-	s.policy = refusalPolicy{queue: s.queue, cfg: cfg, settings: settings, state: d.State, now: d.Now,
+	s.policy = refusalPolicy{queue: s.queue, settings: settings, state: d.State, now: d.Now,
 		recipientCache: d.RecipientCache, plan: &s.plan}
-	s.feedback = remoteFeedback{queue: s.queue, cfg: cfg, settings: settings, dir: d.Directory, now: d.Now,
+	s.feedback = remoteFeedback{queue: s.queue, plan: &s.plan, settings: settings, dir: d.Directory, now: d.Now,
 		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure, onSourceBlock: d.OnSourceBlock,
 		status: &s.status, control: &s.control}
 	s.feedback.peer.Store(&netip.Addr{})
@@ -176,7 +177,8 @@ func (s *Session) deliver() {
 	defer deadline.Stop()
 	s.startWatchdog()
 	defer s.watchdog.timer.Stop()
-	if s.req.SkipReason != "" && s.mailboxLogin() == "" {
+	s.planNextHops()
+	if s.req.SkipReason != "" && !s.plan.isSplit && s.mailboxLogin() == "" {
 		s.status.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
 		return
 	}
@@ -206,9 +208,9 @@ func (s *Session) recordReadError(err error) {
 // are read, because an account may have thousands of domains of which few have mail.
 func (s *Session) planFirstPass() error {
 	switch {
-	case s.plan.sourceIP != nil:
+	case s.plan.isSplit, s.plan.sourceIP != nil:
 	case s.queue.IsOutbound():
-		s.plan.passes = []*pass{{pending: true}}
+		s.plan.passes = []*pass{{hop: s.plan.hops[0].NextHop, pending: true}}
 		return nil
 	default:
 		r, err := newRouteCache(s.deps.Directory, s.queue.Login())
@@ -228,7 +230,7 @@ func (s *Session) planFirstPass() error {
 		return err
 	}
 	s.plan.head = &headPage{head, more}
-	if s.plan.sourceIP != nil {
+	if s.queue.IsOutbound() {
 		s.plan.schedule(s.plan.outboundPass(&head[0]), head[0].ID)
 		return nil
 	}
@@ -242,9 +244,7 @@ func (s *Session) planFirstPass() error {
 
 // runPass delivers the messages of one pass.
 func (s *Session) runPass(p *pass) {
-	if s.plan.sourceIP != nil {
-		s.client.Sources = p.sourceIP.Sources()
-	}
+	defer s.beginHop(p)()
 	f := newFeeder(s, p)
 	s.plan.feeder = f
 	defer f.cancel()
@@ -255,6 +255,7 @@ func (s *Session) runPass(p *pass) {
 		f.run()
 	})
 	s.runWorkers(f)
+	s.deferRemaining(f)
 	f.cancel()
 	wg.Wait()
 	s.resolvePending(true)
@@ -293,7 +294,7 @@ func (s *Session) finish(result *Result) {
 	}
 	result.AwaitsStore = n.awaitsStore
 	result.Idle = outcome == spool.OutcomeNothingSent
-	result.Feedback = s.feedback.summary(&n)
+	result.Feedback = s.destFeedback(&n)
 	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.attemptTime, Reason: n.reason, Remote: n.remote,
 		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(n.lastSeen, 1), Cause: s.cause}
 	if f.Sent > 0 && s.policy.isSuccessInconclusive() {

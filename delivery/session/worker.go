@@ -100,7 +100,7 @@ func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.ConnectError) 
 		if t, connErr, ours := s.hostedTarget(); ours {
 			return t, connErr
 		}
-		return OutboundTarget(s.control.dialCtx, &s.client.Client, s.cfg, s.queue.Domain())
+		return s.outboundTarget(p)
 	}
 	return routeTarget(s.queue.Login(), p.route)
 }
@@ -119,12 +119,15 @@ func (w *worker) runExtra() {
 }
 
 // releaseJobs empties the tracker when the worker ends. It reports held deferrals, and leaves unanswered recipients
-// in the queue unchanged.
+// in the queue unchanged, except after a hopFailure.
 func (w *worker) releaseJobs() {
 	for len(w.tracker.jobs) > 0 {
 		j := w.tracker.jobs[0]
 		w.tracker.remove(j)
 		if w.reportDeferrals(j) {
+			w.feeder.jobDone()
+		} else if reply, ok := w.s.hopFailure(w.feeder.pass); ok && len(j.to) > 0 {
+			w.s.results.recordAll(j, reply)
 			w.feeder.jobDone()
 		} else {
 			w.feeder.abandonJob(j)

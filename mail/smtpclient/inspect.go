@@ -14,6 +14,10 @@ type InspectResult struct {
 	Host   string
 	Remote netip.AddrPort // invalid if no server answered
 
+	// The caller sets these if smarthosts are configured.
+	NextHop string // the smarthost's route, or "direct"
+	Rule    string // the setting that selects NextHop
+
 	Policy       string   // policy type: tlsa, sts or no-policy-found; "smarthost" if no policy applies
 	PolicyDomain string   // the domain that published the policy
 	PolicyText   []string // the policy as published

@@ -30,6 +30,8 @@ func TestMisplacedPasswordsAreNotShown(t *testing.T) {
 		"delivery: {smarthost: 'smtps://user:123/s3cret@host.example'}",
 		"delivery: {source_addresses: 'smtp://user:s3cret@host.example'}",
 		"delivery: {sessions: 'smtp://user:s3cret@host.example'}",
+		"delivery: {smarthost_rules: [{route: 'smtp://user:s3cret@host.example', domains: [a.example]}]}",
+		"delivery: {smarthost_rules: ['smtp://user:s3cret@host.example']}",
 		"delivery: 'smtp://user:s3cret@host.example'",
 		"backup: {repo: 's3://KEY:s3cret/s3cret@bucket/prefix'}",
 		"login: {radius: {clients: [{network: 'radius://user:s3cret@192.0.2.1', secret: x}]}}",

@@ -14,7 +14,7 @@ import (
 
 // PoolConfig holds the IP pool settings, in the relay section of the configuration.
 type PoolConfig struct {
-	Pool []Address `key:"pool" reload:"yes" doc:"IP pool: this node's source IPs for outbound mail. Each combination of customer and domain consistently uses the same address. The pool is not used for deliveries to customers or with delivery.smarthost. If empty, delivery.source_addresses applies."`
+	Pool []Address `key:"pool" reload:"yes" doc:"IP pool: this node's source IPs for outbound mail. Each combination of customer and domain consistently uses the same address. The pool is not used for deliveries to customers or smarthosts. If empty, delivery.source_addresses applies."`
 }
 
 // Address holds the settings of one source IP.

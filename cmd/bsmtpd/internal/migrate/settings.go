@@ -69,7 +69,7 @@ func (p *planner) planSmarthost(hosts []string, set func(param, key, value strin
 
 // reportUnreadParameters lists the rest of main.cf by name. Values may be secret.
 func (p *planner) reportUnreadParameters() {
-	const lookup = "bsmtpd chooses the route by the recipient's domain only"
+	const lookup = "list the senders in delivery.smarthost_rules"
 	misdirecting := map[string]string{
 		"always_bcc": `use "bsmtpd mirror"`, "recipient_bcc_maps": "add forwards with --keep", "sender_bcc_maps": "bsmtpd does not copy outbound mail",
 		"luser_relay": "add a forward for @DOMAIN", "sender_dependent_relayhost_maps": lookup, "sender_dependent_default_transport_maps": lookup,

@@ -20,8 +20,8 @@ func deliveryCheck(a *cli.App) *cobra.Command {
 		Use:   "check DOMAIN",
 		Short: "Check outbound delivery and TLS policy for a remote domain",
 		Long: `Check each of a remote domain's mail servers as a delivery attempt would: its address, the
-published TLS policy (DANE or MTA-STS) and its certificate. No mail is sent. The exit code
-is 3 if mail would be deferred.`,
+published TLS policy (DANE or MTA-STS) and its certificate. With smarthosts, it checks each
+next hop and shows the rule that selects it. No mail is sent. The exit code is 3 if mail would be deferred.`,
 		Example: "  bsmtpd delivery check example.com",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, d mail.Domain) error {
@@ -62,6 +62,8 @@ func showDeliveryCheck(a *cli.App, result *wire.Travel) {
 		}
 		printField("reason", s.Problem)
 		printField("note", s.Remark)
+		printField("next hop", s.NextHop)
+		printField("rule", s.Rule)
 		printField("address", s.Remote)
 		printField("policy", formatTLSPolicy(&s))
 		for _, l := range s.Text {
@@ -79,7 +81,7 @@ func formatTLSPolicy(s *wire.TravelServer) string {
 	prefix := map[string]string{"tlsa": "DANE: the TLSA records of ", "sts": "the MTA-STS policy of "}[s.Policy]
 	switch {
 	case s.Policy == "smarthost":
-		return "not looked up: all outbound mail is sent through delivery.smarthost"
+		return "not looked up: the smarthost delivers the mail"
 	case prefix != "" && s.Must:
 		return prefix + s.Owner
 	case prefix != "":
