@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,9 @@ func (n *fakeNetwork) Dial(ctx context.Context, network string, local netip.Addr
 		if banner != "" {
 			io.WriteString(serverConn, banner+"\r\n")
 		}
-		io.Copy(io.Discard, serverConn)
+		for lines := bufio.NewScanner(serverConn); lines.Scan(); {
+			io.WriteString(serverConn, "250 ok\r\n")
+		}
 	}()
 	return clientConn, nil
 }

@@ -90,7 +90,7 @@ func (s *Server) connectResources() {
 		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
 	}
 	r.addresses = topology.Addresses{
-		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, SourceIPPool: d.SourceIPPool,
+		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, SourceIPPool: d.SourceIPPool, ClientCert: d.ClientCert,
 		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
@@ -199,7 +199,7 @@ func (s *Server) connectResources() {
 	r.mailcopy = mailcopy.Handler{Node: d.Node, Mailbox: d.Mailbox, Streams: &r.streams}
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
-		Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Admit: d.Admit, ProbeTimeout: s.probeTimeout,
+		Admit: d.Admit, ProbeTimeout: s.probeTimeout,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 	}
 	r.advice = diagnose.AdviceHandler{
@@ -225,7 +225,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, Addresses: &r.addresses,
 	}
 	r.routes = diagnose.RouteHandler{
-		Node: d.Node, Host: d.Host, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, InspectRemote: d.InspectRemote,
+		Node: d.Node, Host: d.Host, Hostname: d.Hostname, InspectRemote: d.InspectRemote,
 		Accounts: &r.accounts, Addresses: &r.addresses, Domains: &r.domains,
 	}
 	r.overview.Init()

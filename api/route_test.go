@@ -76,7 +76,7 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad The server does not accept mail"},
 		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
 		{wire.RouteOrder{Route: "198.51.100.9"}, true, wire.Warn, "domain warn The server returned a temporary error for jansen.example: 450 4.2.0 Greylisted → Many"},
-		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn The server handles jansen.example but"},
+		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn The server has no postmaster address in jansen.example"},
 		{wire.RouteOrder{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refused the connection: nothing is listening on port 26 → Start"},
 		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS lookup for nowhere.example failed: the name or record does not exist"},
 	} {

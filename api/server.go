@@ -145,6 +145,8 @@ type Deps struct {
 	// InspectRemote probes a remote domain's mail servers as a delivery would. It is nil if there is no outbound
 	// delivery.
 	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
+	// ClientCert provides the client certificates for route tests. It may be nil.
+	ClientCert smtpclient.ClientCertFunc
 	// DryRunRule reports what an operator rule would match, without applying it.
 	DryRunRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
 	// WouldHold returns the rule that would hold a message if it were not quarantined. It may be nil.

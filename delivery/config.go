@@ -49,6 +49,8 @@ type Config struct {
 	ReportInterval            time.Duration   `key:"report_every" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
 	StopTimeout               time.Duration   `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
 	PixPause                  time.Duration   `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
+
+	ClientCerts []ClientCertConfig `key:"client_certificates" reload:"yes" doc:"TLS client certificates that routes and smarthosts select with /cert=NAME. Use the same names on all nodes. The name server always selects the MX listener's certificate."`
 }
 
 // Check validates the settings and returns all errors found.
@@ -115,6 +117,7 @@ func (c Config) Check() error {
 			addErr("always_tls: %w", err)
 		}
 	}
+	c.checkClientCerts(addErr)
 	if c.TLSReports != "" {
 		if _, err := mail.ParseAddress(c.TLSReports); err != nil {
 			addErr("tls_reports: %w; use an address such as tls-reports@provider.example", err)

@@ -58,11 +58,14 @@ type buildState struct {
 
 // build creates the node's components and gives each only the dependencies that it needs.
 func (n *Node) build() error {
-	b := &buildState{cfg: n.opts.fitToFileLimit(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Identity{Hostname: n.hostname, ListenAddrs: n.smtpAddrs}}
+	b := &buildState{cfg: n.opts.fitToFileLimit(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Identity{Hostname: n.hostname, ListenAddrs: n.smtpAddrs, ClientCert: n.clientCerts.Get}}
 	if b.cfg.Node.Cluster.Listen != "" {
 		b.readBarrier = barrier.New(n.cluster.Barrier).Wait
 	}
 	if err := n.acme.Open(); err != nil {
+		return err
+	}
+	if err := n.loadClientCerts(b.cfg); err != nil {
 		return err
 	}
 	if err := n.buildServices(b); err != nil {
@@ -98,7 +101,7 @@ func (n *Node) build() error {
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
-			return float64(len(n.smtpd.CertWarnings()) + len(n.mailboxCertWarnings()) + len(n.api.CertificateWarnings()))
+			return float64(len(n.smtpd.CertWarnings()) + len(n.mailboxCertWarnings()) + len(n.api.CertificateWarnings()) + len(n.clientCerts.Warnings()))
 		})
 	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
 		func() float64 { return float64(len(n.keySource.Warnings())) })
@@ -300,7 +303,7 @@ func (n *Node) buildAPI(b *buildState) {
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
 		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
 		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Setup: n.describeSetup, Backups: n.backups,
-		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect,
+		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect, ClientCert: n.clientCerts.Get,
 		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
 	})
 	n.buildPortal(c)

@@ -123,6 +123,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.sandboxWarnings()...)
 	out = append(out, n.smtpd.CertWarnings()...)
 	out = append(out, n.mailboxCertWarnings()...)
+	out = append(out, n.clientCerts.Warnings()...)
 	out = append(out, n.acme.Warnings()...)
 	out = append(out, n.api.CertificateWarnings()...)
 	out = append(out, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)

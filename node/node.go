@@ -147,6 +147,7 @@ type Node struct {
 	sharedSettings   advertisedSettings
 	leadership       leaderNotifier
 	keySource        *keysource.Watcher
+	clientCerts      delivery.ClientCerts
 	dispatcher       *dispatch.Dispatcher // nil on a standalone node
 	scheduler        schedulerRef         // refers to delivery, for calls that arrive while the node is being built
 

@@ -39,6 +39,9 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.abuseNotifier.SetOperator(c.SMTPD.Postmaster)
 	n.configureDigests(c)
+	if err := n.clientCerts.Load(n.opts.Host.FS, n.log, c.Delivery.ClientCerts); err != nil {
+		n.log.Error("cannot load a client certificate", "error", err)
+	}
 	n.delivery.SetConfig(c.Delivery)
 	n.tlsPolicies.SetConfig(tlsPolicyConfig(c))
 	n.dmarcReports.SetSender(c.Filter.DMARCReportSender())

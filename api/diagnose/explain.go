@@ -3,7 +3,6 @@ package diagnose
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -32,17 +31,15 @@ const maxCheckedDomains = 20
 
 // ExplainHandler explains the state of an account's inbound and outbound mail.
 type ExplainHandler struct {
-	Node          Node
-	Relay         Relay
-	Enforcer      Enforcer
-	Mirror        Mirror
-	DNS           domaindns.Monitor // may be nil
-	Rules         RuleStore         // may be nil
-	Host          host.Host
-	Hostname      string
-	PushSourceIPs func() []netip.Addr
-	Admit         func() error
-	ProbeTimeout  func() time.Duration
+	Node         Node
+	Relay        Relay
+	Enforcer     Enforcer
+	Mirror       Mirror
+	DNS          domaindns.Monitor // may be nil
+	Rules        RuleStore         // may be nil
+	Host         host.Host
+	Admit        func() error
+	ProbeTimeout func() time.Duration
 
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
@@ -62,6 +59,7 @@ type inboundExplainer struct {
 	now            time.Time
 	acct           *directory.Account
 	route          nexthop.Route
+	routeDomain    *directory.Domain // the domain whose effective route is route; may be nil
 	queue          spool.Queue
 	queueExists    bool // the queue has a record
 	suspension     *spool.Suspension
@@ -187,15 +185,14 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	if len(pushed) == 0 {
 		pushed = domains // mail that is still queued uses their routes
 	}
-	var first *directory.Domain
 	if len(pushed) > 0 {
-		first = &pushed[0]
-		e.route = directory.RouteOf(e.acct, first)
+		e.routeDomain = &pushed[0]
+		e.route = directory.RouteOf(e.acct, e.routeDomain)
 	}
 	var wg sync.WaitGroup
 	if useProbe && !e.serverless && e.route != (nexthop.Route{}) {
 		wg.Go(func() {
-			p := e.h.ProbeRoute(ctx, e.acct, first)
+			p := e.h.ProbeRoute(ctx, e.acct, e.routeDomain)
 			e.probe = &p
 		})
 	}
@@ -291,6 +288,9 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 		bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
 	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
+	}
+	if cause, _ := e.connectionFault(); cause != "" {
+		checks = prioritizeCheck(checks, "port25")
 	}
 	if e.isOffline() { // an offline customer's server cannot be checked, and may be fine
 		checks = prioritizeCheck(checks, "presence")

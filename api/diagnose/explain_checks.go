@@ -119,20 +119,24 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 
 func (e *inboundExplainer) checkPort25() wire.Check {
 	name := "port25"
+	if e.probe != nil && e.probe.banner != "" {
+		e.out.Banner = e.probe.banner
+	}
+	if c, found := e.checkConnectionFault(); found {
+		return c
+	}
 	switch {
 	case e.probe == nil:
 		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed")
+	case e.probe.refused:
+		return endpoint.NewCheck(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %v", e.probe.remote, e.probe.Err)
 	case e.probe.Err != nil && e.isOffline():
 		return endpoint.NewCheck(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil && e.failedRoute != nil:
 		return endpoint.NewCheck(name, wire.Bad, "the route was changed and may be wrong; see the route check", "%s is unreachable: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil:
 		return endpoint.NewCheck(name, wire.Bad, connectAdvice(e.probe.Err, e.route), "%s is unreachable: %v", e.route, e.probe.Err)
-	case !strings.HasPrefix(e.probe.banner, "2"):
-		e.out.Banner = e.probe.banner
-		return endpoint.NewCheck(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %s", e.probe.remote, e.probe.banner)
 	}
-	e.out.Banner = e.probe.banner
 	return endpoint.NewCheck(name, wire.OK, "", "%s is reachable: %s", e.probe.remote, e.probe.banner)
 }
 

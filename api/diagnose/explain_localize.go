@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -239,7 +240,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 			if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
 				p.key = "server-foreign"
 			}
-			if t.failedRoute != nil {
+			if cause := smtpclient.CauseOf(p.quote); cause != "" {
+				p.adviceKey = "port25-" + string(cause)
+			} else if t.failedRoute != nil {
 				p.adviceKey = "port25-moved"
 			}
 			return p
@@ -250,6 +253,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		}
 		if t.untriedRoute != nil && c.Verdict == wire.Warn && d == nil {
 			return phrase{key: "route-untried", age: t.elapsed(t.untriedRoute.at)}
+		}
+		if cause, _ := t.connectionFault(); cause != "" && t.failedRoute != nil && isProblem {
+			return phrase{key: "route-unusable", age: t.elapsed(t.failedRoute.at)}
 		}
 		if t.failedRoute != nil && isProblem {
 			p := phrase{key: "route-moved", age: t.elapsed(t.failedRoute.at), domain: string(t.relayDeniedDomain())}
@@ -360,13 +366,15 @@ func holdReason(h *spool.Hold, locale string) string {
 
 func (t *translator) probePhrase(c *wire.Check) phrase {
 	var timeout net.Error
-	switch {
+	switch cause, text := t.connectionFault(); {
+	case cause != "":
+		return phrase{key: "port25-" + string(cause), quote: text}
 	case c.Verdict != wire.Bad || t.probe == nil:
 		return phrase{}
 	case t.failedRoute != nil:
 		return phrase{key: "port25-moved"}
-	case t.probe.Err == nil:
-		return phrase{key: "port25-refused", quote: t.probe.banner}
+	case t.probe.refused:
+		return phrase{key: "port25-refused", quote: t.probe.Err.Error()}
 	case t.presence.LastEvent != 0 && !t.presence.Online: // the customer is offline, so any refusal came from another host
 	case !(errors.As(t.probe.Err, &timeout) && timeout.Timeout()) && strings.Contains(t.probe.Err.Error(), "refused"):
 		return phrase{key: "port25-closed"}
@@ -383,6 +391,7 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 	if isProblem {
 		p.quote = reason
 	}
+	cause, _ := t.connectionFault()
 	switch {
 	case t.isDelivering() && isProblem:
 		if p.key = "last-attempt-again"; !gotReply {
@@ -390,6 +399,8 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 		}
 	case t.isDelivering():
 		p.key = "last-attempt-busy"
+	case t.lastAttemptFailed() && cause != "":
+		p.key = "last-attempt-route"
 	case t.lastAttemptFailed() && gotReply:
 		p.key = "last-attempt-refused"
 	case t.lastAttemptFailed() && t.isOffline():

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"encoding/json"
 	"fmt"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
@@ -113,7 +112,7 @@ func (e *inboundExplainer) isRouteFailing() bool {
 	case e.problem != nil && e.problem.Since >= e.failedRoute.at:
 		return true
 	case p != nil:
-		return p.Err != nil || !strings.HasPrefix(p.banner, "2")
+		return p.Err != nil
 	}
 	return e.queue.LastAttempt > e.failedRoute.at && e.queue.Failures > 0
 }

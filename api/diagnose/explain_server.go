@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -40,7 +41,10 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if problem == nil {
 		return endpoint.NewCheck("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
-	advice := e.remedy(replyclass.Class(problem.Rejection.Category), problem.Rejection.Reply)
+	advice := e.remedy(replyclass.Class(problem.Rejection.Category), problem.Rejection.Reply) + "; the mail stays queued in the meantime"
+	if cause := smtpclient.CauseOf(problem.Rejection.Reply.String()); cause != "" {
+		advice = e.causeRemedy(cause)
+	}
 	if problem.Since < e.acct.Changed {
 		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
 			"the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
@@ -52,7 +56,7 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if e.replies.unknownUser.Address != "" {
 		finding += "; " + e.describeUnknownUser()
 	}
-	return endpoint.NewCheck("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", finding)
+	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
 }
 
 // describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply

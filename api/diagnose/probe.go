@@ -1,7 +1,9 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -10,40 +12,54 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/api/topology"
+	"bsmtpd/host"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
 
 // probeResult is the result of a test connection to a route.
 type probeResult struct {
-	remote string // address:port
-	banner string // first line of the greeting, as received
-	Err    error
+	remote  string            // address:port
+	banner  string            // first line of the greeting, as received
+	cert    *x509.Certificate // the certificate of a server that could not be used; may be nil
+	refused bool              // Err is the server's reply
+	Err     error
 }
 
-// ProbeRoute connects to the route of an account or its domain as a push would, reads the banner and disconnects. d
-// may be nil.
+// ProbeRoute connects to the route of an account or its domain as a push would, including TLS and the login, and
+// disconnects. d may be nil.
 func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probeResult {
-	route := directory.RouteOf(acct, d)
 	timeout := h.ProbeTimeout()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	addrs, err := topology.Resolve(ctx, h.Host.DNS, route)
-	if err != nil {
-		return probeResult{Err: err}
-	}
-	t := smtpclient.Target{Name: route.String(), Port: route.Port}
+	t := smtpclient.RouteTarget(directory.RouteOf(acct, d))
 	if directory.IsCustomerRoute(acct, d) {
 		t.ChosenBy = acct.Login
 	}
-	for _, a := range addrs {
-		t.Hosts = append(t.Hosts, a.String())
+	conn, failure := h.Addresses.PushClient(ctx, 2*timeout, 2*timeout).Connect(ctx, t) // ctx expires before these timeouts
+	if failure == nil {
+		conn.Quit()
+		return probeResult{remote: conn.Remote.String(), banner: conn.Greeting}
 	}
-	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.PushSourceIPs()),
-		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * timeout, GreetingTimeout: 2 * timeout, ConnContext: ctx} // ctx expires before these timeouts
-	remote, banner, err := c.FetchBanner(ctx, t)
-	return probeResult{remote.String(), banner, err}
+	p := probeResult{remote: failure.Remote, banner: failure.Greeting, cert: leafOf(failure.Certificates), refused: failure.Reply.Code != 0, Err: failure}
+	switch {
+	case failure.Unreachable:
+		p.Err = cmp.Or(errors.Unwrap(failure.Err), failure.Err) // without the address
+	case failure.Host == "" || p.refused || failure.Cause() != "":
+	case p.banner == "":
+		p.Err = fmt.Errorf("connected, but received no banner: %w", cmp.Or(host.SimplifyError(ctx.Err()), failure.Err))
+	default:
+		p.Err = fmt.Errorf("received the banner, but could not set up the session: %w", cmp.Or(host.SimplifyError(ctx.Err()), failure.Err))
+	}
+	return p
+}
+
+// leafOf returns the first certificate of a chain, or nil.
+func leafOf(chain []*x509.Certificate) *x509.Certificate {
+	if len(chain) == 0 {
+		return nil
+	}
+	return chain[0]
 }
 
 // connectAdvice returns the advice for a failed connection to a route.

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -28,7 +27,6 @@ type RouteHandler struct {
 	Node          Node
 	Host          host.Host
 	Hostname      string
-	PushSourceIPs func() []netip.Addr
 	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error) // may be nil
 
 	Accounts  *accounts.Handler

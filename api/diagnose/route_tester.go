@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"context"
+	"crypto/x509"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -94,10 +95,8 @@ func (t *routeTester) run(ctx context.Context, domains []mail.Domain) {
 		return
 	}
 	if c := t.connect(ctx); c != nil {
-		defer c.Close()
+		defer c.Quit()
 		t.checkDomains(c, domains)
-		c.W.WriteString("QUIT\r\n")
-		c.W.Flush()
 	}
 }
 
@@ -160,15 +159,10 @@ func causeText(err error) string {
 // connect opens an SMTP session and adds a check with the result. It returns nil on failure.
 func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
-	h := t.h.Host
-	if t.guard != nil {
-		h.Net = t.guard.Wrap(h.Net)
-	}
-	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: t.h.Hostname}, Sources: smtpclient.NewSources(t.h.PushSourceIPs()),
-		ConnectTimeout: routeConnectTimeout, GreetingTimeout: routeReplyTimeout, ConnContext: ctx}
-	conn, failure := c.Connect(ctx, smtpclient.RouteTarget(t.route))
+	conn, failure := t.dial(ctx, t.route)
 	if failure == nil {
 		t.addCheck(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
+		t.suggestPin(leafOf(conn.Certificates))
 		return conn
 	}
 	remote, reason := failure.Remote, failure.Error()
@@ -176,20 +170,67 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		remote = t.route.String()
 	}
 	reason = strings.TrimPrefix(reason, "connect to "+failure.Remote+": ")
-	fail := func(key string) { t.addCheck(name, wire.Bad, key, key, "remote", remote, "words", reason) }
+	cause, cert := failure.Cause(), leafOf(failure.Certificates)
+	if cause == "" && failure.Host != "" && failure.Greeting == "" && t.hasImplicitTLS(ctx) {
+		cause = smtpclient.CauseTLSPort
+	}
+	fixed := correctRoute(t.route, cause, cert)
+	fail := func(key string) {
+		t.addCheck(name, wire.Bad, key, key, "remote", remote, "words", reason, "fixed", fixed.String())
+	}
 	switch {
+	case cause != "":
+		fail(string(cause))
 	case failure.Loop:
 		fail("loop")
 	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
 		t.addCheck(name, wire.Bad, "inside", "inside", "address", remote)
 	case failure.Unreachable && strings.Contains(reason, "refused"):
 		fail("closed")
+	case failure.Reply.Code == 500 && strings.HasPrefix(failure.Greeting, "2"): // neither EHLO nor HELO is a command
+		fixed.LMTP = true
+		fail("not-smtp")
 	case failure.Reply.Code != 0:
 		fail("unwilling")
 	default:
 		fail("silent")
 	}
+	if cause != smtpclient.CauseUnverified {
+		t.suggestPin(cert)
+	}
 	return nil
+}
+
+// dial connects to the route under test, or to a variant of it.
+func (t *routeTester) dial(ctx context.Context, r nexthop.Route) (*smtpclient.Conn, *smtpclient.ConnectError) {
+	c := t.h.Addresses.PushClient(ctx, routeConnectTimeout, routeReplyTimeout)
+	if t.guard != nil {
+		c.Host.Net = t.guard.Wrap(c.Host.Net)
+	}
+	return c.Connect(ctx, smtpclient.RouteTarget(r))
+}
+
+// hasImplicitTLS reports whether a server that sent no banner is waiting for a TLS handshake. It does not log in.
+func (t *routeTester) hasImplicitTLS(ctx context.Context) bool {
+	r := t.route
+	if r.ImplicitTLS {
+		return false
+	}
+	r.ImplicitTLS, r.User, r.Password = true, "", ""
+	conn, failure := t.dial(ctx, r)
+	if failure != nil {
+		return len(failure.Certificates) > 0
+	}
+	conn.Quit()
+	return true
+}
+
+// suggestPin adds a check that shows the route with a pin for the server's certificate, unless it has pins. cert may
+// be nil.
+func (t *routeTester) suggestPin(cert *x509.Certificate) {
+	if cert != nil && t.route.Pins == "" {
+		t.addCheck("certificate", wire.OK, "pin", "", "fixed", correctRoute(t.route, smtpclient.CausePinMismatch, cert).String())
+	}
 }
 
 // checkDomains tests whether the server accepts mail for each domain. It uses one transaction per domain, because
@@ -230,6 +271,8 @@ func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.
 		key, adviceKey = "stranger", replyclass.RelayDenied.String()
 	case r.Temporary():
 		v, key, adviceKey = wire.Warn, "later", "later"
+	case replyclass.IsUnknownUser(r) && t.route.LMTP:
+		v, key, adviceKey = wire.Warn, "lmtp-postmaster", "lmtp-postmaster"
 	case replyclass.IsUnknownUser(r):
 		v, key, adviceKey = wire.Warn, "postmaster", "postmaster"
 	case class == replyclass.RelayDenied, class == replyclass.AuthRequired, class == replyclass.TLSRequired:

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Addresses looks up the provider's MX hosts and the IP addresses of all nodes.
@@ -22,6 +23,7 @@ type Addresses struct {
 	NodeName      string // this node's name
 	Hostname      string
 	PushSourceIPs func() []netip.Addr
+	ClientCert    smtpclient.ClientCertFunc // may be nil
 	SourceIPPool  func() []ippool.Status
 	Cluster       Cluster
 	ConfiguredMX  func() []string // api.mx_hosts

@@ -31,6 +31,12 @@ type cachedAddresses struct {
 	expires time.Time
 }
 
+// PushClient returns a client that connects to routes as a push would. Its connections end with ctx.
+func (t *Addresses) PushClient(ctx context.Context, connectTimeout, replyTimeout time.Duration) *smtpclient.Client {
+	return &smtpclient.Client{Host: t.Host, Self: &smtpclient.Identity{Hostname: t.Hostname, ClientCert: t.ClientCert}, Sources: smtpclient.NewSources(t.PushSourceIPs()),
+		RouteGuards: t.RouteGuard, ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx}
+}
+
 // RouteGuard implements smtpclient.RouteGuardFunc for pushes and callouts.
 func (t *Addresses) RouteGuard(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
 	acct, err := t.Node.Directory().Account(login)

@@ -26,7 +26,7 @@ func (s *Session) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*
 	smtptrace.FromContext(ctx).Note(connErr.Error() + "; trying the fallback route " + t.Fallback.Name)
 	c, fallbackErr := s.client.connect(ctx, *t.Fallback)
 	if fallbackErr != nil {
-		connErr.Err = fmt.Errorf("%w; fallback route: %s", connErr.Err, fallbackErr)
+		connErr.Err = fmt.Errorf("%w%s%s", connErr.Err, smtpclient.FallbackSeparator, fallbackErr)
 		return nil, connErr
 	}
 	s.deps.Log.Info("the route is unreachable; using the fallback route", "queue", s.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())

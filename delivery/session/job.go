@@ -39,13 +39,22 @@ type job struct {
 	state             jobState
 	mail, data, final mail.Reply
 	rcpt              []mail.Reply
-	sent              bool // the last chunk of the body is being written or has been written
+	finals            []mail.Reply // with LMTP, each recipient's reply to the message data, which replaces final; else nil
+	sent              bool         // the last chunk of the body is being written or has been written
 }
 
 // reset clears the job's replies for another transaction.
 func (j *job) reset() {
 	j.mail, j.data, j.final, j.sent = mail.Reply{}, mail.Reply{}, mail.Reply{}, false
-	j.rcpt = make([]mail.Reply, len(j.to))
+	j.rcpt, j.finals = make([]mail.Reply, len(j.to)), nil
+}
+
+// finalReply returns the reply to the message data that applies to recipient i, or the zero Reply if there is none.
+func (j *job) finalReply(i int) mail.Reply {
+	if j.finals != nil {
+		return j.finals[i]
+	}
+	return j.final
 }
 
 // size returns the size of the message in bytes, after any conversion.
@@ -193,6 +202,9 @@ func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	for i, r := range j.to {
 		if j.isDecided(i) {
 			part.to, part.rcpt = append(part.to, r), append(part.rcpt, j.rcpt[i])
+			if j.finals != nil {
+				part.finals = append(part.finals, j.finals[i])
+			}
 		} else {
 			rest = append(rest, r)
 		}
@@ -205,8 +217,10 @@ func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 func (j *job) isDecided(i int) bool {
 	isNegative := func(r mail.Reply) bool { return r.Code >= 400 }
 	switch {
+	case j.finals != nil && j.rcpt[i].Positive():
+		return j.finals[i].Code != 0
 	case j.state == jobAnswered: // all replies have been received
-		return !j.final.Positive() || !j.hitRecipientLimit(i)
+		return !j.final.Positive() && j.finals == nil || !j.hitRecipientLimit(i)
 	case isNegative(j.mail):
 		return j.mail.Code != 503
 	}
@@ -235,8 +249,8 @@ func (j *job) results(dsn bool) []spool.RecipientResult {
 		case !j.mail.Positive():
 			reply = j.mail
 		case !reply.Positive():
-		case j.final.Code != 0:
-			reply = j.final
+		case j.finalReply(i).Code != 0:
+			reply = j.finalReply(i)
 		default:
 			reply = j.data
 		}

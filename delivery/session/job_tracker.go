@@ -15,7 +15,7 @@ const (
 	expectMail  expectKind = iota
 	expectRcpt             // for the recipient at expectedReply.rcptIndex
 	expectData             // 354, another 3xx, or a rejection
-	expectFinal            // the reply to the end of data or to BDAT LAST
+	expectFinal            // the reply to the end of data or to BDAT LAST; with LMTP, for the recipient at rcptIndex
 	expectRset
 	expectQuit
 )
@@ -152,6 +152,21 @@ func (t *jobTracker) expectEnvelope(j *job) {
 	}
 }
 
+// expectFinal registers the expected replies to the message data of j. An LMTP server sends one for each accepted
+// recipient (RFC 2033 sections 4.2 and 4.3), so with LMTP the envelope must have been answered.
+func (t *jobTracker) expectFinal(j *job, lmtp bool) {
+	if !lmtp {
+		t.expect(expectFinal, j, 0)
+		return
+	}
+	j.finals = make([]mail.Reply, len(j.to))
+	for i, r := range j.rcpt {
+		if r.Positive() {
+			t.expect(expectFinal, j, i)
+		}
+	}
+}
+
 // handleReply matches a reply to the oldest unanswered command. It returns the job that the reply completes, or
 // nil. After an error the connection must be closed, because later replies cannot be trusted.
 func (t *jobTracker) handleReply(r mail.Reply) (done *job, err error) {
@@ -177,7 +192,7 @@ func (t *jobTracker) handleReply(r mail.Reply) (done *job, err error) {
 	case expectData:
 		return t.handleDataReply(e.job, r)
 	case expectFinal:
-		return t.handleFinalReply(e.job, r)
+		return t.handleFinalReply(e.job, e.rcptIndex, r)
 	case expectRset:
 		if !r.Positive() {
 			return nil, unexpectedReply(r)
@@ -208,18 +223,23 @@ func (t *jobTracker) handleDataReply(j *job, r mail.Reply) (*job, error) {
 	return t.complete(j), nil
 }
 
-func (t *jobTracker) handleFinalReply(j *job, r mail.Reply) (*job, error) {
-	j.final = r
+func (t *jobTracker) handleFinalReply(j *job, rcptIndex int, r mail.Reply) (*job, error) {
+	isFirst := !slices.ContainsFunc(j.finals, func(r mail.Reply) bool { return r.Code != 0 })
 	switch {
 	case r.Positive() && (!j.sent || !j.mail.Positive()):
 		// The server accepted a message that was not fully sent or whose sender it had rejected.
 		return nil, unexpectedReply(r)
-	case j.data.Code == 0 && j.mail.Positive() && j.numAccepted() > 0 && (r.Code == 500 || r.Code == 502 || r.Code == 504):
+	case isFirst && j.data.Code == 0 && j.mail.Positive() && j.numAccepted() > 0 && (r.Code == 500 || r.Code == 502 || r.Code == 504):
 		return nil, &bdatRejectedError{r}
 	case j.mail.Positive() && (r.Positive() || j.numAccepted() > 0) || isIntermediate(j.data):
 		if t.last == j {
 			t.needReset = false // the end of data ends the transaction, even if it is rejected
 		}
+	}
+	if j.finals == nil {
+		j.final = r
+	} else if j.finals[rcptIndex] = r; slices.ContainsFunc(j.rcpt[rcptIndex+1:], mail.Reply.Positive) {
+		return nil, nil
 	}
 	return t.complete(j), nil
 }

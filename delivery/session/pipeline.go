@@ -29,6 +29,8 @@ const missingBodyRetryDelay = 5 * time.Minute
 //   - With CHUNKING and PIPELINING, whole messages are sent back to back, limited by a window.
 //   - With PIPELINING alone, the end of one message is sent with the envelope of the next (RFC 2920 section 3.1),
 //     which takes one round trip per message.
+//   - With LMTP and PIPELINING, only the envelope is pipelined. If a server sent too few replies to the data, the
+//     250 for the next message's MAIL would otherwise count as a delivery.
 //   - Otherwise each command waits for its reply.
 //
 // One goroutine writes (push). Another reads the replies and matches them in the jobTracker (readLoop). The reader

@@ -74,7 +74,7 @@ func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult)
 		rp.cacheRecipient(rr)
 	}
 	for i, rr := range results {
-		ref := refusal{job: &job{msg: j.msg, batches: j.batches}, stage: j.stage(i), multiRecipient: j.numAccepted() > 1, result: rr, server: c.server(), host: c.Host}
+		ref := refusal{job: &job{msg: j.msg, batches: j.batches}, stage: j.stage(i), multiRecipient: j.numAccepted() > 1 && !c.LMTP, lmtp: c.LMTP, result: rr, server: c.server(), host: c.Host}
 		if rr.Status == spool.Deferred && replyclass.IsRelayDenied(rr.Reply) {
 			st.recordFault(&ref, replyclass.RelayDenied, rp.plan.routeChangedAt())
 		}
@@ -153,6 +153,9 @@ func (rp *refusalPolicy) isRetryExpired(m *spool.Message) bool {
 
 // handleProbeReply records the reply to a probe and reports the refusals that waited for it.
 func (s *Session) handleProbeReply(c *conn, to mail.Address, r mail.Reply) {
+	if c.LMTP && to.IsOffice() && replyclass.IsUnknownUser(r) {
+		r = mail.Reply{} // a mailbox server need not have a postmaster, so this proves nothing
+	}
 	st := &s.policy.serverState
 	st.mu.Lock()
 	st.recordProbe(probe{c.server(), to}, r)
@@ -190,16 +193,24 @@ func (s *Session) resolvePending(final bool) {
 	}
 }
 
-// recordConnectError records a permanent rejection of the connection as a confirmed server fault.
+// recordConnectError records a permanent rejection of the connection, or a login that cannot succeed, as a confirmed
+// server fault.
 func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
-	if !rp.isEnabled() || !connErr.Reply.Permanent() || connErr.AppliesToAll {
+	reply, isLogin := connErr.Reply, connErr.Cause().IsLogin()
+	if isLogin && reply.Code == 0 {
+		reply = mail.Reply{Code: 530, Status: mail.Status{5, 7, 0}, Text: smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)}
+	}
+	if !rp.isEnabled() || !reply.Permanent() || connErr.AppliesToAll {
 		return
 	}
 	st := &rp.serverState
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.faultClass, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: connErr.Reply}.Classify()
-	st.fault, st.faultConfirmed = &refusal{result: spool.RecipientResult{Reply: connErr.Reply}, server: connErr.Remote}, true
+	st.faultClass, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: reply}.Classify()
+	if isLogin {
+		st.faultClass = replyclass.AuthRequired
+	}
+	st.fault, st.faultConfirmed = &refusal{result: spool.RecipientResult{Reply: reply}, server: connErr.Remote}, true
 }
 
 // isSuccessInconclusive reports whether this session's deliveries fail to prove that the next session's server
@@ -237,7 +248,7 @@ func (j *job) stage(i int) replyclass.Stage {
 		return replyclass.Mail
 	case !j.rcpt[i].Positive():
 		return replyclass.Rcpt
-	case j.final.Code != 0:
+	case j.finalReply(i).Code != 0:
 		return replyclass.EndOfData
 	}
 	return replyclass.Data

@@ -25,7 +25,7 @@ func (p *pipeline) send(j *job) error {
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.sendLockstep(j, r)
-	case p.isUnproven():
+	case p.isUnproven(), p.c.LMTP:
 		return p.sendEnvelopeFirst(j, r)
 	case e.Chunking:
 		return p.sendChunked(j, r)
@@ -111,7 +111,7 @@ func (p *pipeline) sendPipelined(j *job, r bodyReader) error {
 // sendData sends the body and the end-of-data marker after a 354 reply.
 func (p *pipeline) sendData(j *job, r bodyReader) error {
 	p.mu.Lock()
-	p.tracker.expect(expectFinal, j, 0)
+	p.tracker.expectFinal(j, p.c.LMTP)
 	p.tracker.endTransaction()
 	p.updateTimeout()
 	noRecipients := j.numAccepted() == 0
@@ -207,7 +207,7 @@ func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 	}
 	if e := &p.c.Ext; e.Chunking && e.Pipelining {
 		p.mu.Lock()
-		p.tracker.expect(expectFinal, j, 0)
+		p.tracker.expectFinal(j, p.c.LMTP)
 		p.mu.Unlock()
 		if err := p.sendBDAT(j, r); err != nil {
 			return err

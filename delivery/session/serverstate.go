@@ -38,7 +38,7 @@ type serverState struct {
 	// From this session.
 	acceptingServer    string                        // the last server that accepted mail; see conn.server
 	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
-	probes             map[probe]mail.Reply          // the reply is zero if the connection was lost before it arrived
+	probes             map[probe]mail.Reply          // the reply is zero if it never arrived or proves nothing
 	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
 	pending            []refusal                     // refusals that are waiting for a probe
 	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
@@ -74,7 +74,8 @@ func postmasterOf(d mail.Domain) mail.Address { return mail.Address("postmaster@
 type refusal struct {
 	job            *job
 	stage          replyclass.Stage
-	multiRecipient bool // the transaction had other accepted recipients
+	multiRecipient bool // a reply to the message data covers other recipients too
+	lmtp           bool // the server speaks LMTP
 	result         spool.RecipientResult
 	server         string
 	host           string
@@ -169,10 +170,16 @@ func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool
 	case decision == replyclass.Undecided:
 		class, decision = st.decideUnexplained(r, class, st.isProven(since), expired)
 	}
-	if decision == replyclass.Defer && class != replyclass.Unknown {
+	if decision == replyclass.Defer && class != replyclass.Unknown && !r.isAboutMailbox(class) {
 		st.recordFault(r, class, changed)
 	}
 	return decision
+}
+
+// isAboutMailbox reports whether an LMTP server refused the message for one mailbox, because of its quota or its
+// owner's filter. That is no fault of the server, whatever text the filter gives.
+func (r *refusal) isAboutMailbox(class replyclass.Class) bool {
+	return r.lmtp && class != replyclass.System && replyclass.IsMailboxError(r.result.Reply)
 }
 
 // countMessageRefusal counts a message that was refused for its sender or content, and reports whether

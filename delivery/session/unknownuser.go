@@ -123,6 +123,8 @@ func (rp *refusalPolicy) checkUsers(r *refusal, idle bool) {
 	st, p := &rp.serverState, r.probe()
 	rejection := spool.Rejection{Reply: r.result.Reply, Remote: r.server}
 	switch {
+	case r.lmtp && p.to.IsOffice() && idle && st.lastSuccess <= rp.plan.routeChangedAt(): // it has never accepted a user
+		rejection.Category = uint8(replyclass.AllMail)
 	case !st.probes[p].Permanent():
 		return
 	case p.to.IsOffice() && st.lastSuccess <= rp.plan.routeChangedAt(): // the route probably leads to the wrong host

@@ -271,7 +271,8 @@ func (v *Verifier) serverFor(route serverKey) *server {
 			}
 		}
 	}
-	s = &server{target: smtpclient.Target{Name: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: nexthop.TLSPolicy(route.TLS)}, domains: map[mail.Domain]*domainState{}, wake: make(chan struct{}, 1)}
+	s = &server{target: smtpclient.RouteTarget(route.Route), domains: map[mail.Domain]*domainState{}, wake: make(chan struct{}, 1)}
+	s.target.ChosenBy = route.chosenBy
 	v.servers[route] = s
 	return s
 }

@@ -132,9 +132,7 @@ func (sess *session) quit() {
 	if sess.conn == nil {
 		return
 	}
-	sess.conn.W.WriteString("QUIT\r\n")
-	sess.conn.W.Flush()
-	sess.conn.Close()
+	sess.conn.Quit()
 	sess.conn = nil
 }
 

@@ -65,11 +65,19 @@ func (r Route) checkTLS() error {
 			return fmt.Errorf("pin %q is not a SHA-256 fingerprint of %d hexadecimal digits; a route test with --dry-run shows what to pin", pin, pinDigits)
 		}
 	}
-	if len(r.ClientCert) > MaxCertNameBytes || strings.Trim(r.ClientCert, "abcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
-		return fmt.Errorf("client certificate name %q is invalid; use up to %d lowercase letters, digits, dots, hyphens and underscores", r.ClientCert, MaxCertNameBytes)
+	if err := CheckCertName(r.ClientCert); err != nil {
+		return err
 	}
 	if r.Session && !r.AuthenticatesServer() {
 		return errors.New("a route to the session address needs /pin=SHA256 or /verify, because addresses are reassigned; test it with /verify and --dry-run to see what to pin")
+	}
+	return nil
+}
+
+// CheckCertName returns an error if a route cannot name a client certificate so. The empty name is allowed.
+func CheckCertName(name string) error {
+	if len(name) > MaxCertNameBytes || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
+		return fmt.Errorf("client certificate name %q is invalid; use up to %d lowercase letters, digits, dots, hyphens and underscores", name, MaxCertNameBytes)
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ var patterns = []pattern{
 		"listed by", "poor reputation", "bad reputation", "reverse dns", "reverse lookup", "rdns", "ptr", "no reverse", "dynamic ip", "dialup", "dial up", "not allowed to connect",
 		"connection rejected", "connection refused", "connection from", "connections from", "connection denied", "traffic not accepted", "restrictdomainstoipaddresses", "tenantinboundattribution",
 		"spam source", "weren t sent", "5.7.25", "5.7.51", "banned sending", "ipcheck", "5.7.507", "5.7.508", "5.7.510", "5.7.511", "permanently deferred"}},
-	{class: System, codes: []int{521, 556}, phrases: []string{"insufficient system", "insufficient disk", "out of disk", "disk full", "no space left", "system full", "system storage",
+	{class: System, codes: []int{521, 556}, phrases: []string{"insufficient system", "insufficient disk", "not enough disk", "out of disk", "disk full", "no space left", "system full", "system storage",
 		"out of memory", "configuration error", "config error", "misconfigur", "loops back", "out of service", "out of order", "not accepting network messages", "not accepting messages",
 		"not accepting mail", "not accept mail", "no mail accepted", "service not available", "service unavailable", "service is unavailable", "service disabled", "temporarily",
 		"try again", "try later", "internal error", "internal server error", "license", "licence", "5.3.1", "5.3.2", "5.3.3", "5.3.5"}},

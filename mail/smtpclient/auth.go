@@ -2,7 +2,6 @@ package smtpclient
 
 import (
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,9 +18,14 @@ const maxCommandBytes = 510
 
 // authenticate logs in with PLAIN (RFC 4616) or, if the server lacks it, with LOGIN.
 func (c *Conn) authenticate(cred *Credentials) *ConnectError {
+	if cred.Password == "" {
+		return c.connectError(mail.Reply{}, fmt.Errorf("cannot log in to %s: %s", c.Host, textNoPassword))
+	}
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
+	plain := encode("\x00" + cred.User + "\x00" + cred.Password)
+	c.redactor = newRedactor(cred.Password, strings.TrimRight(encode(cred.Password), "="), strings.TrimRight(plain, "="))
 	var lines []string
-	switch offered, plain := strings.Fields(c.Ext.Auth), encode("\x00"+cred.User+"\x00"+cred.Password); {
+	switch offered := strings.Fields(c.Ext.Auth); {
 	case slices.Contains(offered, "PLAIN") && len("AUTH PLAIN ")+len(plain) <= maxCommandBytes:
 		lines = []string{"AUTH PLAIN " + plain}
 	case slices.Contains(offered, "PLAIN"): // too long for an initial response (RFC 4954 section 4)
@@ -29,7 +33,7 @@ func (c *Conn) authenticate(cred *Credentials) *ConnectError {
 	case slices.Contains(offered, "LOGIN"):
 		lines = []string{"AUTH LOGIN", encode(cred.User), encode(cred.Password)}
 	default:
-		return c.connectError(mail.Reply{}, fmt.Errorf("cannot log in to %s: the server offers neither AUTH PLAIN nor AUTH LOGIN", c.Host))
+		return c.connectError(mail.Reply{}, fmt.Errorf("cannot log in to %s: %s", c.Host, textNoAuth))
 	}
 	for i, line := range lines {
 		resp, err := c.secretCommand(line, i > 0)
@@ -37,9 +41,10 @@ func (c *Conn) authenticate(cred *Credentials) *ConnectError {
 		case err != nil:
 			return c.connectError(mail.Reply{}, err)
 		case resp.Code == 235:
+			c.redactor.loggedIn = true
 			return nil
 		case resp.Code >= 400:
-			return c.connectError(resp.Reply, errors.New("AUTH was refused"))
+			return c.refusalError(resp.Reply, textLoginRefused)
 		case resp.Code != 334:
 			return c.connectError(mail.Reply{}, &ProtocolError{fmt.Sprintf("the server replied to AUTH with code %d", resp.Code)})
 		}

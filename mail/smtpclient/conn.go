@@ -79,6 +79,8 @@ type Conn struct {
 	Remote     netip.AddrPort
 	Local      netip.Addr // source IP
 	Banner     string
+	Greeting   string // the reply code and first line of the banner
+	LMTP       bool   // the server speaks LMTP (RFC 2033)
 	ServerName string // the name in the server's EHLO or HELO reply
 	Ext        Extensions
 	PIX        bool // a firewall masks the banner; see IsPIX
@@ -93,6 +95,7 @@ type Conn struct {
 	TLSFailure   *tlspolicy.Failure  // the server's TLS problem, which need not prevent delivery
 
 	legacyTLS  bool // the TLS version or cipher suite is outdated
+	redactor   redactor
 	policy     *tlspolicy.HostPolicy
 	raw        net.Conn // the underlying connection; closing it ends all I/O
 	net        net.Conn // raw, or a TLS connection over it
@@ -108,10 +111,12 @@ type ConnectError struct {
 	Remote       string
 	Local        netip.Addr // source IP of the connection; invalid if there was none
 	Banner       string
-	Reply        mail.Reply // the server's reply; if Code is 0, any Text is local
-	Loop         bool       // the destination is this server
-	AppliesToAll bool       // Reply was generated locally and applies to all mail for the target
-	PolicyFailed bool       // the server does not meet the domain's TLS policy
+	Greeting     string              // as in Conn
+	Certificates []*x509.Certificate // as in Conn, even if the chain was rejected
+	Reply        mail.Reply          // the server's reply; if Code is 0, any Text is local
+	Loop         bool                // the destination is this server
+	AppliesToAll bool                // Reply was generated locally and applies to all mail for the target
+	PolicyFailed bool                // the server does not meet the domain's TLS policy
 	Err          error
 
 	Unreachable bool // none of the target's servers answered
@@ -165,6 +170,13 @@ func (c *Conn) Close() {
 	c.raw.Close()
 }
 
+// Quit sends QUIT and closes the connection without waiting for the reply.
+func (c *Conn) Quit() {
+	c.WriteCommand("QUIT")
+	c.W.Flush() // an error does not matter: the connection is closed next
+	c.Close()
+}
+
 // Abort resets the connection, which interrupts pending reads and writes and discards unsent data. Close must still
 // be called.
 func (c *Conn) Abort() { host.Abort(c.raw) }
@@ -204,7 +216,7 @@ func (c *Conn) ReadResponse() (Response, error) { return c.read(false) }
 func (c *Conn) readBanner() (Response, error) { return c.read(true) }
 
 func (c *Conn) read(banner bool) (Response, error) {
-	resp, err := readResponse(c.r, banner, c.Trace)
+	resp, err := readResponse(c.r, banner, &c.redactor, c.Trace)
 	if err != nil {
 		return resp, c.DescribeError(err)
 	}

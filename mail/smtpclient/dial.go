@@ -1,7 +1,7 @@
-// Package smtpclient implements the client side of SMTP for deliveries, probes and callouts. A Client finds a
-// server for a Target (mx.go, dial.go) and performs the greeting and STARTTLS (handshake.go, starttls.go). The
-// resulting Conn exchanges commands and replies, and its Watchdog aborts it if it stalls (conn.go, reply.go,
-// watchdog.go). Mail transactions are left to the caller.
+// Package smtpclient implements the client side of SMTP and LMTP for deliveries, probes and callouts. A Client
+// finds a server for a Target (mx.go, dial.go), and performs the greeting, TLS and the login (handshake.go,
+// starttls.go, auth.go). The resulting Conn exchanges commands and replies, and its Watchdog aborts it if it stalls
+// (conn.go, reply.go, watchdog.go). Mail transactions are left to the caller.
 package smtpclient
 
 import (
@@ -72,6 +72,9 @@ type Target struct {
 
 	ImplicitTLS bool         // start TLS before the banner (RFC 8314 section 3.3)
 	Credentials *Credentials // nil if the client does not log in
+	LMTP        bool         // speak LMTP (RFC 2033)
+	Pins        []string     // see nexthop.Route.PinList; TLS must be require or verify
+	ClientCert  string       // the name of a certificate of Identity.ClientCert; TLS must be require or verify
 
 	ChosenBy mail.Login // the account whose RouteGuard applies; empty unless a customer or partner chose the target
 
@@ -83,7 +86,7 @@ type Target struct {
 // RouteTarget returns the Target for a route.
 func RouteTarget(r nexthop.Route) Target {
 	r = r.WithPort()
-	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS}
+	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS, LMTP: r.LMTP, Pins: r.PinList(), ClientCert: r.ClientCert}
 	if r.User != "" {
 		t.Credentials = &Credentials{User: r.User, Password: r.Password}
 	}
@@ -187,10 +190,10 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 
 var errExcluded = errors.New("the server was already tried, and no other is available")
 
-// moreSevere chooses which of two failures to report. A TLS policy failure takes precedence, because it needs
-// attention and a server that is down does not. Otherwise it returns next.
+// moreSevere chooses which of two failures to report. A TLS policy failure or a failure with a Cause takes
+// precedence, because it needs attention and a server that is down does not. Otherwise it returns next.
 func moreSevere(prev, next *ConnectError) *ConnectError {
-	if prev != nil && prev.PolicyFailed && !next.PolicyFailed {
+	if prev != nil && !next.PolicyFailed && (prev.PolicyFailed || prev.Cause() != "" && next.Cause() == "") {
 		return prev
 	}
 	return next
@@ -248,14 +251,18 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 // legacy TLS settings and then without TLS.
 func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip.AddrPort) (*Conn, *ConnectError) {
 	attempt, trace := newTLSAttempt(t.TLS, h), smtptrace.FromContext(ctx)
-	attempt.implicit = t.ImplicitTLS
+	cert, err := c.Self.clientCert(t.ClientCert)
+	if err != nil {
+		return nil, &ConnectError{Remote: dest.String(), Err: err}
+	}
+	attempt.implicit, attempt.pins, attempt.clientCert = t.ImplicitTLS, t.Pins, cert
 	for {
 		trace.RecordDial(dest)
 		conn, cerr := c.dial(ctx, h.name, dest)
 		if cerr != nil {
 			return nil, cerr
 		}
-		conn.policy, conn.SkipPolicy, conn.Trace = h.policy, t.SkipPolicy, trace
+		conn.policy, conn.SkipPolicy, conn.Trace, conn.LMTP = h.policy, t.SkipPolicy, trace, t.LMTP
 		trace.SetState("greeting")
 		stop := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		cerr = conn.handshake(ctx, c.Self, attempt)

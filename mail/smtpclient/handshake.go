@@ -1,11 +1,15 @@
 package smtpclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
+	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // handshake reads the banner and performs EHLO and STARTTLS, leaving the connection ready for MAIL.
@@ -17,21 +21,27 @@ func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt
 	}
 	resp, err := c.readBanner()
 	if err != nil {
+		if !attempt.implicit && c.Remote.Port() == nexthop.PortImplicitTLS && !errors.As(err, new(*ProtocolError)) {
+			err = fmt.Errorf("no banner, and %s: %w", textTLSPort, cmp.Or(host.SimplifyError(ctx.Err()), err))
+		}
 		return c.connectError(mail.Reply{}, err)
 	}
-	c.Banner = resp.Text
+	c.Banner, c.Greeting = resp.Text, strings.TrimSpace(fmt.Sprint(resp.Code, " ", Printable(resp.lines[0], MaxReplyText)))
 	if !resp.Positive() { // only the first digit matters, here and below; codes other than 220 occur (RFC 5321 section 4.2.1)
 		return c.connectError(resp.Reply, errors.New("the server rejected the session in its banner"))
 	}
-	c.PIX = IsPIX(strings.Join(resp.lines, "\n"))
+	c.PIX = !c.LMTP && IsPIX(strings.Join(resp.lines, "\n"))
 	if cerr := c.hello(self, c.firstWord(resp)); cerr != nil || attempt.implicit {
 		return cerr
 	}
 	return c.startTLS(ctx, self, attempt)
 }
 
-// hello sends EHLO, or HELO if the server does not support EHLO.
+// hello sends EHLO, or HELO if the server does not support EHLO. With LMTP it sends LHLO.
 func (c *Conn) hello(self *Identity, bannerName string) *ConnectError {
+	if c.LMTP {
+		return c.helloLMTP()
+	}
 	if self.isOwnName(bannerName) {
 		return c.loopError()
 	}
@@ -63,13 +73,34 @@ func (c *Conn) hello(self *Identity, bannerName string) *ConnectError {
 	return nil
 }
 
+// helloLMTP sends LHLO (RFC 2033 section 4.1). A server with this server's name is no loop, because LMTP servers
+// often run on the same machine and this server does not speak LMTP.
+func (c *Conn) helloLMTP() *ConnectError {
+	resp, err := c.Command("LHLO " + c.heloName)
+	switch {
+	case err != nil:
+		return c.connectError(mail.Reply{}, err)
+	case !resp.Positive():
+		return c.refusalError(resp.Reply, textNotLMTP)
+	}
+	c.Ext, c.ServerName = parseExtensions(resp.lines), c.firstWord(resp)
+	return nil
+}
+
 func (c *Conn) firstWord(resp Response) string {
 	word, _, _ := strings.Cut(strings.TrimSpace(resp.lines[0]), " ")
 	return Printable(word, 255)
 }
 
 func (c *Conn) connectError(reply mail.Reply, err error) *ConnectError {
-	return &ConnectError{Host: c.Host, Remote: c.Remote.String(), Local: c.Local, Banner: c.Banner, Reply: reply, Err: err}
+	return &ConnectError{Host: c.Host, Remote: c.Remote.String(), Local: c.Local, Banner: c.Banner, Greeting: c.Greeting, Certificates: c.Certificates, Reply: reply, Err: err}
+}
+
+// refusalError returns the error for a refused command. It puts what was refused before the reply's text, because
+// only the reply is recorded.
+func (c *Conn) refusalError(reply mail.Reply, what string) *ConnectError {
+	reply.Text = Printable(what+": "+reply.Text, MaxReplyText)
+	return c.connectError(reply, errors.New(what))
 }
 
 func (c *Conn) loopError() *ConnectError {

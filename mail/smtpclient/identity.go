@@ -1,7 +1,9 @@
 package smtpclient
 
 import (
+	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"net"
 	"net/netip"
 	"strings"
@@ -16,6 +18,26 @@ type Identity struct {
 
 	// Roots are the CAs for certificate verification, as with TLSVerify. If it is nil, the system roots are used.
 	Roots *x509.CertPool
+
+	// ClientCert provides the client certificates that routes name. It may be nil.
+	ClientCert ClientCertFunc
+}
+
+// ClientCertFunc returns the client certificate with the given name, or nil if there is none.
+type ClientCertFunc func(name string) *tls.Certificate
+
+// clientCert returns the named client certificate, or nil if name is empty.
+func (id *Identity) clientCert(name string) (cert *tls.Certificate, err error) {
+	if name == "" {
+		return nil, nil
+	}
+	if id.ClientCert != nil {
+		cert = id.ClientCert(name)
+	}
+	if cert == nil {
+		return nil, fmt.Errorf("%s %q: it is not in delivery.client_certificates on %s", textCertUnknown, name, id.Hostname)
+	}
+	return cert, nil
 }
 
 // isOwnName reports whether name is this server's host name. It is always false if that name is empty or

@@ -70,14 +70,12 @@ func (c *Client) inspect(ctx context.Context, t Target) InspectResult {
 		res.Remote, _ = netip.ParseAddrPort(cerr.Remote)
 		return res
 	}
-	defer conn.Close()
+	defer conn.Quit()
 	res.Remote, res.TLS = conn.Remote, conn.TLS
 	if len(conn.Certificates) > 0 {
 		leaf := conn.Certificates[0]
 		res.DNSNames, res.Issuer, res.NotAfter = leaf.DNSNames, Printable(leaf.Issuer.String(), 200), leaf.NotAfter
 	}
-	conn.W.WriteString("QUIT\r\n")
-	conn.W.Flush()
 	return res
 }
 

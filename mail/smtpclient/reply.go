@@ -37,7 +37,7 @@ type Response struct {
 // readResponse reads a reply of one or more lines (RFC 5321 section 4.2). It bounds memory use; the connection's
 // watchdog bounds the time. If isBanner is set, the code may change from 2xx to an error: some servers start with
 // 220 to detect early talkers, and reject the client in the last line.
-func readResponse(r *bufio.Reader, isBanner bool, trace *smtptrace.Session) (Response, error) {
+func readResponse(r *bufio.Reader, isBanner bool, secrets *redactor, trace *smtptrace.Session) (Response, error) {
 	var resp Response
 	for len(resp.lines) < maxReplyLines {
 		line, err := r.ReadSlice('\n')
@@ -47,6 +47,7 @@ func readResponse(r *bufio.Reader, isBanner bool, trace *smtptrace.Session) (Res
 		if err != nil {
 			return resp, err
 		}
+		line = secrets.apply(line)
 		trace.ReplyReceived(line)
 		code, more, text, ok := cutReplyLine(line)
 		if ok && isBanner && resp.Code/100 == 2 && code/100 > 3 {

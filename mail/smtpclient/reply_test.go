@@ -11,7 +11,7 @@ import (
 )
 
 func parse(s string) (Response, error) {
-	return readResponse(bufio.NewReaderSize(strings.NewReader(s), maxReplyLine), false, nil)
+	return readResponse(bufio.NewReaderSize(strings.NewReader(s), maxReplyLine), false, new(redactor), nil)
 }
 
 func TestRepliesAreRead(t *testing.T) {
@@ -50,12 +50,12 @@ func TestLastBannerLineDecides(t *testing.T) {
 		"220-mx ESMTP\r\n421-4.3.2 too many\r\n421 4.3.2 of you\r\n": {Code: 421, Status: mail.Status{4, 3, 2}, Text: "too many\nof you"},
 		"220-mx ESMTP\r\n220 mx ESMTP\r\n":                           {Code: 220, Text: "mx ESMTP\nmx ESMTP"},
 	} {
-		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, nil); err != nil || a.Reply != want {
+		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, new(redactor), nil); err != nil || a.Reply != want {
 			t.Errorf("%q: %+v, %v", in, a.Reply, err)
 		}
 	}
 	for _, in := range []string{"554-no\r\n220 yes\r\n", "220-a\r\n521-b\r\n220 c\r\n", "220-a\r\n354 b\r\n"} {
-		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, nil); err == nil {
+		if a, err := readResponse(bufio.NewReader(strings.NewReader(in)), true, new(redactor), nil); err == nil {
 			t.Errorf("%q is read as %+v", in, a.Reply)
 		}
 	}

@@ -57,9 +57,7 @@ func (c *Client) connectRequireTLS(ctx context.Context, t Target) (*Conn, *Conne
 				return conn, nil
 			}
 			conn.Trace.Note(cerr.Error())
-			conn.WriteCommand("QUIT")
-			conn.W.Flush() // an error does not matter: the connection is closed next
-			conn.Close()
+			conn.Quit()
 			failures.addNoncompliant(cerr)
 			continue
 		}

@@ -20,6 +20,8 @@ type tlsAttempt struct {
 	domainPolicy *tlspolicy.HostPolicy // the remote domain's policy; nil if only routePolicy applies
 	host         string                // the name that the certificate must match under TLSVerify
 	implicit     bool                  // see Target.ImplicitTLS
+	pins         []string              // see Target.Pins
+	clientCert   *tls.Certificate      // nil if none is presented
 	legacy       bool                  // an earlier handshake failed, so offer what servers from 2008 support
 	fallbackErr  error                 // if set, the reason for falling back to cleartext
 }
@@ -85,6 +87,9 @@ func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *Conn
 func (c *Conn) handshakeTLS(ctx context.Context, self *Identity, t tlsAttempt) error {
 	tc := tls.Client(c.raw, c.tlsConfig(self, t))
 	if err := tc.HandshakeContext(ctx); err != nil {
+		if t.implicit && errors.As(err, new(tls.RecordHeaderError)) {
+			return fmt.Errorf("TLS: %s: the server answered in plaintext", textPlainPort)
+		}
 		return fmt.Errorf("TLS: %w%s", c.DescribeError(err), certificateAdvice(err))
 	}
 	c.net, c.Secure = tc, true
@@ -144,20 +149,26 @@ func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
 }
 
 // tlsConfig returns the TLS configuration for an attempt. If there is a domain policy, the certificate is checked
-// against it even when it is not enforced, so that failures appear in TLS reports.
+// against it even when it is not enforced, so that failures appear in TLS reports. There is no session cache, so
+// every handshake presents a certificate.
 func (c *Conn) tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 	conf := tlsConfig(self, t)
-	if t.domainPolicy != nil {
-		verifyRoute := conf.VerifyConnection
-		conf.VerifyConnection = func(st tls.ConnectionState) error {
-			if verifyRoute != nil {
-				if err := verifyRoute(st); err != nil {
-					return err
-				}
-			}
-			c.Certificates = st.PeerCertificates
-			return c.verifyCertificates(self, t.domainPolicy)
+	verifyRoute := conf.VerifyConnection
+	conf.VerifyConnection = func(st tls.ConnectionState) (err error) {
+		c.Certificates = st.PeerCertificates // crypto/tls rejects an empty chain
+		if len(t.pins) > 0 {
+			err = verifyPins(c.Certificates[0], t.pins)
 		}
+		if err == nil && verifyRoute != nil {
+			err = verifyRoute(st)
+		}
+		if err == nil && t.domainPolicy != nil {
+			err = c.verifyCertificates(self, t.domainPolicy)
+		}
+		return err
+	}
+	if t.clientCert != nil { // Config.Certificates would withhold it from a server that lists other CAs
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.clientCert, nil }
 	}
 	return conf
 }

@@ -186,10 +186,15 @@ func checkFiles(a *cli.App, c *config.Config) (warnings []string, err error) {
 // checkCertificates loads the configured TLS certificates, because a server would not start with a mismatched key.
 // It returns a warning for each certificate that is about to expire.
 func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err error) {
-	for _, pair := range []struct{ section, cert, key string }{
+	type keyPair struct{ section, cert, key string }
+	pairs := []keyPair{
 		{"smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey}, {"relay", c.Relay.TLSCert, c.Relay.TLSKey}, {"api", c.API.TLSCert, c.API.TLSKey},
 		{"mailbox", c.Mailbox.TLSCert, c.Mailbox.TLSKey},
-	} {
+	}
+	for i, entry := range c.Delivery.ClientCerts {
+		pairs = append(pairs, keyPair{fmt.Sprintf("delivery.client_certificates[%d]", i), entry.TLSCert, entry.TLSKey})
+	}
+	for _, pair := range pairs {
 		certs, loadErr := host.LoadCerts(a.Host.FS, slog.New(slog.DiscardHandler), pair.cert, pair.key)
 		if loadErr != nil {
 			err = errors.Join(err, fmt.Errorf("%s.%w", pair.section, loadErr))

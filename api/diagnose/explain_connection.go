@@ -1,0 +1,102 @@
+package diagnose
+
+import (
+	"crypto/x509"
+	"strings"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/smtpclient"
+)
+
+// causeRemedies holds the advice for each cause of a failed connection. {set} is the command that sets the route,
+// and {fixed} is the result of correctRoute.
+var causeRemedies = map[smtpclient.Cause]string{
+	smtpclient.CausePinMismatch:  "another machine may have the server's address; if the customer confirms that the certificate was replaced: {set} {fixed}",
+	smtpclient.CauseUnverified:   "the customer must install a valid certificate for the route's host name; or, if they confirm this one, pin it: {set} {fixed}",
+	smtpclient.CauseNoStartTLS:   "the customer must enable STARTTLS on the server; then test it: {set} {route} --dry-run",
+	smtpclient.CausePlainPort:    "use STARTTLS on this port: {set} {fixed}",
+	smtpclient.CauseTLSPort:      "use implicit TLS on this port: {set} {fixed}",
+	smtpclient.CauseCertUnknown:  "add the certificate to delivery.client_certificates on every node, or correct the name in the route; then test it: {set} {route} --dry-run",
+	smtpclient.CauseCertRefused:  "the server must trust the client certificate that the route selects with /cert=NAME; after correcting either, test it: {set} {route} --dry-run",
+	smtpclient.CauseNoPassword:   "set the password: {set} {route} --password-stdin",
+	smtpclient.CauseNoAuth:       "the customer must enable AUTH PLAIN or LOGIN; or remove the login: {set} {fixed}",
+	smtpclient.CauseLoginRefused: "check the user name with the customer, and set the current password: {set} {route} --password-stdin",
+	smtpclient.CauseNotLMTP:      "correct the port; or, if the server speaks SMTP: {set} {fixed}",
+}
+
+// correctRoute returns the route that avoids a cause, or r if no change of the route does. cert is the server's
+// certificate, and may be nil.
+func correctRoute(r nexthop.Route, cause smtpclient.Cause, cert *x509.Certificate) nexthop.Route {
+	switch cause {
+	case smtpclient.CausePinMismatch, smtpclient.CauseUnverified:
+		if cert == nil {
+			break
+		}
+		if cause == smtpclient.CauseUnverified || r.TLS != nexthop.TLSVerify {
+			r.TLS = nexthop.TLSDefault
+		}
+		r.Pins = smtpclient.PinOf(cert)
+	case smtpclient.CausePlainPort:
+		if r.ImplicitTLS = false; r.Policy() == nexthop.TLSOpportunistic {
+			r.TLS = nexthop.TLSRequire
+		}
+	case smtpclient.CauseTLSPort:
+		if r.ImplicitTLS = true; r.TLS == nexthop.TLSNone || r.TLS == nexthop.TLSOpportunistic {
+			r.TLS = nexthop.TLSRequire
+		}
+	case smtpclient.CauseNoAuth:
+		if r.Policy() == nexthop.TLSVerify {
+			r.TLS = nexthop.TLSVerify
+		}
+		r.User, r.Password = "", ""
+	case smtpclient.CauseNotLMTP:
+		r.LMTP = false
+	}
+	return r
+}
+
+// connectionFault returns why the route cannot be used as it is configured, and the error text. The evidence is the
+// probe or, if there was none, the last attempt. The cause is empty if there is no such fault.
+func (e *inboundExplainer) connectionFault() (cause smtpclient.Cause, text string) {
+	changed := e.acct.Changed
+	if e.routeDomain != nil {
+		changed = max(changed, e.routeDomain.Changed)
+	}
+	switch {
+	case e.probe != nil && e.probe.Err != nil:
+		text = e.probe.Err.Error()
+	case e.probe == nil && e.lastAttemptFailed() && e.queue.LastAttempt >= changed:
+		text = e.queue.LastReason
+	}
+	cause = smtpclient.CauseOf(text)
+	if e.isOffline() && !cause.IsLogin() && cause != smtpclient.CauseCertUnknown { // another machine may have answered
+		return "", ""
+	}
+	return cause, text
+}
+
+// checkConnectionFault reports the result of connectionFault, if there is one.
+func (e *inboundExplainer) checkConnectionFault() (_ wire.Check, found bool) {
+	cause, text := e.connectionFault()
+	if cause == "" {
+		return wire.Check{}, false
+	}
+	if e.probe == nil { // the attempt may have used another domain's route
+		return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "the last attempt could not use its route, so the mail stays queued: %s", text), true
+	}
+	return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "%s cannot be used, so the mail stays queued: %s", e.route, text), true
+}
+
+// causeRemedy returns the operator's advice for a cause. Without a probe that confirms the cause, it advises a test.
+func (e *inboundExplainer) causeRemedy(cause smtpclient.Cause) string {
+	set := "bsmtpd account route " + string(e.acct.Login)
+	if d := e.routeDomain; d != nil && d.Route != (nexthop.Route{}) {
+		set = "bsmtpd domain route " + string(d.Name)
+	}
+	if e.probe == nil || e.probe.Err == nil || smtpclient.CauseOf(e.probe.Err.Error()) != cause {
+		return "a route test shows what to correct: " + set + " " + routeArg(e.route) + " --dry-run"
+	}
+	return strings.NewReplacer("{set}", set, "{route}", routeArg(e.route), "{fixed}", routeArg(correctRoute(e.route, cause, e.probe.cert))).Replace(causeRemedies[cause])
+}
