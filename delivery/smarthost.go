@@ -50,6 +50,12 @@ func (c *Config) smarthosts() (rules session.SmarthostRules, err error) {
 	if c.Smarthost != "" {
 		rules = append(rules, session.SmarthostRule{Key: "smarthost", NextHop: session.NextHop{Route: route, Err: err}})
 	}
+	for _, r := range rules {
+		name := r.Route.ClientCert
+		if name != "" && name != ServerCertName && !slices.ContainsFunc(c.ClientCerts, func(cert ClientCertConfig) bool { return cert.Name == name }) {
+			errs = append(errs, fmt.Errorf("%s: client certificate %q is unknown; add it to client_certificates, or use cert=%s", r.Key, name, ServerCertName))
+		}
+	}
 	return rules, errors.Join(append(errs, err)...)
 }
 

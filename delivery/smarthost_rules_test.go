@@ -232,16 +232,17 @@ func TestInspectShowsEachNextHop(t *testing.T) {
 func TestSmarthostRulesAreChecked(t *testing.T) {
 	domains := []string{"a.example"}
 	for want, rule := range map[string]SmarthostRule{
-		"[0].route: is missing":                   {Domains: domains},
-		"[0]: the rule has no domains":            {Route: "relay.example"},
-		"[0].route: a smarthost cannot use LMTP":  {Route: "lmtp://relay.example", Domains: domains},
-		"[0].route: the option session":           {Route: "relay.example/session/verify", Domains: domains},
-		"[0].route: the route has a password but": {Route: "relay.example", Password: "secret", Domains: domains},
-		"[0].password: the user name needs":       {Route: "user@relay.example", Domains: domains},
-		"[0].password: direct delivery":           {Route: "direct", Password: "secret", Domains: domains},
-		"[0].mx: ":                                {Route: "direct", MX: []string{"mx*.example"}},
-		"[0].senders: ":                           {Route: "direct", Senders: []string{""}},
-		"[0].accounts: ":                          {Route: "direct", Accounts: []string{"two words"}},
+		"[0].route: is missing":                     {Domains: domains},
+		"[0]: the rule has no domains":              {Route: "relay.example"},
+		"[0].route: a smarthost cannot use LMTP":    {Route: "lmtp://relay.example", Domains: domains},
+		"[0].route: the option session":             {Route: "relay.example/session/verify", Domains: domains},
+		"[0].route: the route has a password but":   {Route: "relay.example", Password: "secret", Domains: domains},
+		"[0].password: the user name needs":         {Route: "user@relay.example", Domains: domains},
+		"[0].password: direct delivery":             {Route: "direct", Password: "secret", Domains: domains},
+		`[0]: client certificate "m365" is unknown`: {Route: "relay.example/cert=m365", Domains: domains},
+		"[0].mx: ":       {Route: "direct", MX: []string{"mx*.example"}},
+		"[0].senders: ":  {Route: "direct", Senders: []string{""}},
+		"[0].accounts: ": {Route: "direct", Accounts: []string{"two words"}},
 	} {
 		c := testConfig()
 		if withRules(rule)(&c); c.Check() == nil || !strings.Contains(c.Check().Error(), "smarthost_rules"+want) {

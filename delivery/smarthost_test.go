@@ -1,8 +1,10 @@
 package delivery
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"encoding/base64"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -85,6 +87,26 @@ func TestSmarthostOnPort465UsesImplicitTLS(t *testing.T) {
 			t.Error(m.transcript())
 		}
 	}, withSmarthostLogin("smart.example:465", ""))
+}
+
+func TestPinnedSmarthostGetsThePassword(t *testing.T) {
+	for _, matches := range []bool{true, false} {
+		withFixture(t, func(t *testing.T, f *fixture) {
+			m := &fakeMX{extensions: []string{"AUTH PLAIN"}, script: requireLogin()}
+			m.tls, _ = selfSignedCert(t, "other.example")
+			pin := sha256.Sum256(m.tls.Certificates[0].Certificate[0])
+			if !matches {
+				pin[0]++
+			}
+			f.scheduler.SetConfig(f.config(withSmarthostLogin(fmt.Sprintf("smart.example:587/pin=%x", pin), "")))
+			f.serve("192.0.2.10:587", m)
+			f.enqueueOutboundTo("a@world.example")
+			f.advance(time.Minute)
+			if f.wantBounces(0); strings.Contains(m.transcript(), "AUTH") != matches || (m.bodies() == "mail") != matches {
+				t.Errorf("the pin matches: %t; transcript:\n%s", matches, m.transcript())
+			}
+		})
+	}
 }
 
 func TestSmarthostAuthenticationFailuresDefer(t *testing.T) {

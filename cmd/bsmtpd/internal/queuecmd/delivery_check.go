@@ -3,6 +3,7 @@ package queuecmd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,6 +36,9 @@ next hop and shows the rule that selects it. No mail is sent. The exit code is 3
 				showDeliveryCheck(a, &result)
 			}
 			if err == nil && !result.Arrives {
+				if slices.ContainsFunc(result.Servers, func(s wire.TravelServer) bool { return s.Problem == "" }) {
+					return a.NoMatch("some senders' mail for %s would be deferred", result.Domain)
+				}
 				return a.NoMatch("mail for %s would be deferred", result.Domain)
 			}
 			return err
