@@ -107,7 +107,7 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 				panic(err)
 			}
 		}}, "presence", wire.Warn, "its record is damaged", "does not prevent delivery"},
-		{"a second session", []func(*fixture){startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.10", "s2")}, "double-login", wire.Warn, "duplicate login", "used on two connections"},
+		{"a second session", []func(*fixture){startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.11", "s2")}, "double-login", wire.Warn, "duplicate login", "used on two connections"},
 		{"a wrong address", []func(*fixture){startLoginSession("198.51.100.1", "s1")}, "double-login", wire.Warn, "duplicate login", "not the account's"},
 		{"the last attempt failed", []func(*fixture){enqueueAged(time.Hour), func(fx *fixture) { fx.failAttempt("account/jansen", "no route to host", 30*time.Minute) }}, "last-attempt", wire.Bad, "no route to host", "see the server and port 25 checks"},
 		{"three attempts failed", []func(*fixture){enqueueAged(time.Hour), failAttempts(3)}, "last-attempt", wire.Bad, "failed (3 consecutive failures): no route", "see the server and port 25 checks"},

@@ -238,7 +238,7 @@ func (fx *fixture) ChangeRecipients(_ context.Context, c learned.ChangeRecipient
 
 func (fx *fixture) Login(_ context.Context, e directory.Event) (out directory.EventResult, err error) {
 	return out, fx.apply(func(txn *spool.Txn) error {
-		if out, err = e.Apply(txn.Tx, txn.Now, 0); err != nil || !out.TriggersPush {
+		if out, err = e.Timed().Apply(txn.Tx, txn.Now, 0); err != nil || !out.TriggersPush {
 			return err
 		}
 		out.Debounced, out.Queued, err = txn.LoginTrigger(spool.AccountQueue(out.Login))

@@ -199,7 +199,7 @@ func (s *Server) connectResources() {
 	r.mailcopy = mailcopy.Handler{Node: d.Node, Mailbox: d.Mailbox, Streams: &r.streams}
 	r.explain = diagnose.ExplainHandler{
 		Node: d.Node, Relay: d.Relay, Enforcer: d.Port25, Mirror: d.Mirror, DNS: d.DNSWatch, Rules: d.Rules, Host: d.Host,
-		Admit: d.Admit, ProbeTimeout: s.probeTimeout,
+		Admit: d.Admit, ProbeTimeout: s.probeTimeout, UnmatchedLogins: d.UnmatchedLogins,
 		Addresses: &r.addresses, DNSChecks: &r.dnsChecks, Settings: &r.settings, Summarizer: &r.summarizer,
 	}
 	r.advice = diagnose.AdviceHandler{
@@ -209,13 +209,13 @@ func (s *Server) connectResources() {
 	}
 	r.overview = diagnose.OverviewHandler{
 		Node: d.Node, Metrics: d.Metrics, DataDir: d.DataDir, NodeName: d.Name, Version: d.Version,
-		NotReady: d.NotReady, Warnings: d.Warnings, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster,
+		NotReady: d.NotReady, Warnings: d.Warnings, Admit: d.Admit, Disk: d.Disk, Flow: d.Flow, Cluster: d.Cluster, UnmatchedLogins: d.UnmatchedLogins,
 		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer, Setup: d.Setup, DNS: d.Host.DNS, Addresses: &r.addresses,
 	}
 	r.status = diagnose.StatusHandler{
 		Node: d.Node, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
 		Sandbox: d.Sandbox, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
-		TokenWarnings: s.formerTokenWarnings, Rulebook: &r.rules, Settings: &r.settings,
+		TokenWarnings: s.formerTokenWarnings, UnmatchedLogins: d.UnmatchedLogins, Rulebook: &r.rules, Settings: &r.settings,
 	}
 	r.find = diagnose.FindHandler{
 		Node: d.Node, Accounts: &r.accounts, Addresses: &r.addresses, Explain: &r.explain, History: &r.history,

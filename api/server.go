@@ -170,6 +170,8 @@ type Deps struct {
 	Warnings func() []string
 	// Sandbox returns the restrictions that apply to the process. It may be nil.
 	Sandbox func() *wire.Confinement
+	// UnmatchedLogins returns the recent logins that matched no account, on all nodes. It may be nil.
+	UnmatchedLogins diagnose.UnmatchedLoginsFunc
 	// Admit returns an error if the node cannot accept any new mail now. If it is nil, mail is always admitted.
 	Admit func() error
 	// Encryption returns the status of encryption at rest, and RotateKey rotates its key. They are nil if there is

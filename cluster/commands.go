@@ -42,14 +42,6 @@ func (n *proposer) proposeOptionalNotice(ctx context.Context, payload any, body 
 	return propose[spool.EnqueueResult](ctx, n, payload, body)
 }
 
-// Login applies a login event. It falls back to the untimed event if a member's protocol version is too old.
-func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
-	if timed := e.Timed(); n.allSupport(timed) {
-		return propose[directory.EventResult](ctx, n, timed, nil)
-	}
-	return propose[directory.EventResult](ctx, n, e, nil)
-}
-
 // RemoveAccount removes an account that has no mail and no domains. Its usage records are kept, unless a member's
 // protocol version is too old.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {

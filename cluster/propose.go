@@ -50,6 +50,7 @@ type proposer struct {
 	inbox        inbox
 	pool         chunkPool // buffers for incoming bodies
 	intakeCounts intakeCounters
+	unmatched    unmatchedLogins
 	lagging      atomic.Bool   // see CheckLag
 	lagWake      chan struct{} // capacity 1; signaled when lagging is set
 }

@@ -65,6 +65,8 @@ type SelfStatus struct {
 	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUpProgress
 
 	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // nil from older builds
+
+	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty"` // newest first
 }
 
 // Status fetches the status of all members. It waits at most statusTimeout for their responses.
@@ -149,6 +151,7 @@ func (n *Node) SelfStatus() SelfStatus {
 		s.CAFingerprint = pki.FingerprintOf(id.CA).String()
 	}
 	s.Warnings, s.Encryption, s.CatchUp = n.Warnings(), n.Encryption(), n.CatchUpProgress()
+	s.UnmatchedLogins = n.unmatched.list()
 	if n.opts.Warnings != nil {
 		s.Warnings = append(s.Warnings, n.opts.Warnings()...)
 	}

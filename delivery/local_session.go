@@ -40,7 +40,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 		deps.Limiter = sch.limiter
 	}
 	smtp := sch.smtpClient(cfg)
-	smtp.RouteGuards = sch.RouteGuards
+	smtp.RouteGuards, smtp.Lines = sch.RouteGuards, sch.Lines
 	req := session.Request{Queue: it.Queue, Cause: it.Cause, MaxConns: it.MaxConns, SkipReason: it.SkipReason}
 	if sch.SourceIPs != nil && !cfg.RelaysAll() && it.Queue.IsOutbound() {
 		req.SourceIP = sch.SourceIPs(it.Queue.Domain())

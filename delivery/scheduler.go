@@ -83,6 +83,7 @@ type Deps struct {
 	IsSuspended func(*spool.Message) bool
 	SourceIPs   SourceIPFunc              // for outbound mail; nil to use Config.SourceAddresses
 	RouteGuards smtpclient.RouteGuardFunc // restrict the routes that customers set
+	Lines       smtpclient.Lines          // locates customers with dynamic addresses
 	TLSPolicies smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
 	Traces      *smtptrace.Registry       // nil disables SMTP tracing
 	Log         *slog.Logger

@@ -88,6 +88,7 @@ type Deps struct {
 	Self        *smtpclient.Identity
 	Sources     func() *smtpclient.Sources
 	RouteGuards smtpclient.RouteGuardFunc
+	Lines       smtpclient.Lines
 	Log         *slog.Logger
 	Metrics     *metric.Registry
 }
@@ -149,7 +150,7 @@ func New(c Config, d Deps) (*Filter, error) {
 		return nil, err
 	}
 	f.domainLists = probe.NewDomainLists(d.Host.DNS, d.Log, d.Metrics)
-	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Directory: d.Directory,
+	f.verifier = probe.NewVerifier(c.Probe.Callouts, probe.VerifierDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, RouteGuards: d.RouteGuards, Lines: d.Lines, Directory: d.Directory,
 		Recorder: calloutRecorder{f}, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
 }

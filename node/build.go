@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api"
 	"bsmtpd/api/diagnose"
+	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/barrier"
 	"bsmtpd/cluster/disk/fulldisk"
@@ -132,7 +133,7 @@ func (n *Node) buildServices(b *buildState) error {
 		RouteGuards: n.routeGuard, SourceIPs: n.scheduler.sourceIPs, Now: cl.Now, Clustered: cl.Client() != nil, Log: n.log, Metrics: n.reg})
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Learned: cl.Learned(), History: cl.History(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Log: n.log, Metrics: n.reg,
+		Learned: cl.Learned(), History: cl.History(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Lines: topology.Lines{Node: stateAdapter{cl}}, Log: n.log, Metrics: n.reg,
 		ReportDMARC: func(h msgauth.Handling) { n.dmarcReports.Record(h) },
 	})
 	if err != nil {
@@ -247,6 +248,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		OnSourceBlock:  func(b session.SourceBlock) { n.ipMonitor.RecordBlock(b.Source, b.Receiver+" said: "+b.Reason) },
 		TLSPolicies:    n.tlsPolicies,
 		RouteGuards:    n.routeGuard,
+		Lines:          topology.Lines{Node: stateAdapter{cl}},
 		LeaderContact: func(since time.Time) session.LeaderContact {
 			return electionTimeout.LeaderContact(cl.LongestLeaderless(since))
 		},
@@ -304,6 +306,9 @@ func (n *Node) buildAPI(b *buildState) {
 		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
 		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Setup: n.describeSetup, Backups: n.backups,
 		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect, ClientCert: n.clientCerts.Get,
+
+		UnmatchedLogins: clusteradmin.Admin{Node: cl}.UnmatchedLogins,
+
 		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
 	})
 	n.buildPortal(c)

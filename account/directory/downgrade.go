@@ -39,12 +39,13 @@ func DowngradePresence(tx kv.Tx, after mail.Login, limit int) (changed int, last
 	return len(updates), last, err
 }
 
-// downgrade clears the session fields that older builds cannot decode, and reports whether any was set.
+// downgrade clears the fields that older builds cannot decode, and reports whether any was set.
 func (p *Presence) downgrade() (changed bool) {
+	changed, p.PastAddresses = len(p.PastAddresses) > 0, nil
 	for i := range p.Sessions {
 		s := &p.Sessions[i]
-		changed = changed || s.At != 0 || s.MultiSessionID != "" || s.Reconnected
-		s.At, s.MultiSessionID, s.Reconnected = 0, "", false
+		changed = changed || s.At != 0 || s.MultiSessionID != "" || s.Reconnected || s.Line != "" || s.Parent != "" || s.SelfReported
+		s.At, s.MultiSessionID, s.Reconnected, s.Line, s.Parent, s.SelfReported = 0, "", false, "", "", false
 	}
 	return changed
 }

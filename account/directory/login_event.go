@@ -2,6 +2,7 @@ package directory
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"bsmtpd/mail"
@@ -36,7 +37,40 @@ type Event struct {
 	// Nodes at an older protocol version cannot decode these fields, so only TimedEvent encodes them.
 	At             mail.Time `cbor:"-"` // event time by the access server's clock; 0 if not reported
 	MultiSessionID string    `cbor:"-"` // Acct-Multi-Session-Id, shared by the channels of a multilink connection
+
+	Details EventDetails `cbor:"-"`
+
+	// UserName, if set, selects the account before the event is proposed; see Reader.MatchUser.
+	UserName UserName `cbor:"-"`
 }
+
+// UserName is the name under which the access network reported a customer. It need not be a valid login.
+type UserName struct {
+	Full string `json:"full"`
+	Bare string `json:"bare"` // without the realm, or the same as Full if realms are not stripped
+}
+
+// MatchUser returns the login for a user name: that of the account with the full name as a RADIUS name, or else
+// with the bare name, or else the bare name itself. The login need not exist, and is empty if it would be invalid.
+func (r Reader) MatchUser(name UserName) (mail.Login, error) {
+	for _, s := range slices.Compact([]string{name.Full, name.Bare}) {
+		if login, found, err := r.LoginForRADIUSName(s); err != nil || found {
+			return login, err
+		}
+	}
+	login, _ := mail.ParseLogin(name.Bare)
+	return login, nil
+}
+
+// EventDetails holds the fields of an Event that were added in protocol version 23.
+type EventDetails struct {
+	Line         string `cbor:"1,keyasint,omitempty"` // identifies the customer's device and its port at the access server
+	Parent       string `cbor:"2,keyasint,omitempty"` // for a service session, the Acct-Session-Id of the subscriber's session
+	SelfReported bool   `cbor:"3,keyasint,omitempty"` // the customer or a partner sent the event, so Address is unverified
+}
+
+// detailsVersion is the first protocol version with EventDetails.
+const detailsVersion = 23
 
 // TimedEvent is an Event that is applied with additional rules based on At and MultiSessionID. A cluster that has a
 // node at an older protocol version uses plain Event. The rules for Event must not change, because all replicas
@@ -45,11 +79,22 @@ type TimedEvent struct {
 	Event          Event     `cbor:"1,keyasint"`
 	At             mail.Time `cbor:"2,keyasint,omitempty"`
 	MultiSessionID string    `cbor:"3,keyasint,omitempty"`
+
+	// Details is nil if a member is older than detailsVersion. The rules of that version then do not apply.
+	Details *EventDetails `cbor:"4,keyasint,omitempty"`
+}
+
+// MinProtocol returns the protocol version that the command needs.
+func (e TimedEvent) MinProtocol() int {
+	if e.Details != nil {
+		return detailsVersion
+	}
+	return 1
 }
 
 // Timed converts e to a TimedEvent, which encodes all its fields.
 func (e Event) Timed() TimedEvent {
-	return TimedEvent{Event: e, At: e.At, MultiSessionID: e.MultiSessionID}
+	return TimedEvent{Event: e, At: e.At, MultiSessionID: e.MultiSessionID, Details: &e.Details}
 }
 
 // MaxDelay is the maximum time by which an event is backdated.
@@ -74,6 +119,7 @@ type EventResult struct {
 	DuplicateLogin DuplicateLogin `cbor:"5,keyasint,omitempty"`
 	TriggersPush   bool           `cbor:"6,keyasint,omitempty"`  // the event starts a push, unless it is debounced
 	Repairs        string         `cbor:"10,keyasint,omitempty"` // description of corrupt records that were reset
+	LineStaysUp    bool           `cbor:"-"`                     // a session ended, and its line is still online
 
 	// The state machine sets Debounced and Queued from the spool.
 	Debounced     bool  `cbor:"7,keyasint,omitempty"`

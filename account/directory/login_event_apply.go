@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -28,8 +29,8 @@ import (
 // Apply returns mail.Invalid, without changing anything, for a malformed event, and mail.Broken if the account
 // record cannot be decoded. Other errors come from the disk.
 func (e Event) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResult, error) {
-	e.At, e.MultiSessionID = 0, ""
-	return e.apply(tx, now, lifetime, false)
+	e.At, e.MultiSessionID, e.Details = 0, "", EventDetails{}
+	return e.apply(tx, now, lifetime, eventRules{})
 }
 
 // Apply is like Event.Apply, with these additional rules:
@@ -38,27 +39,44 @@ func (e Event) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResu
 //   - A restart ends only the sessions that started before it.
 //   - Neither the second channel of a multilink connection nor a reconnect before the old session's Stop is a
 //     duplicate login.
+//
+// If the event has Details, these rules also apply:
+//   - An Interim-Update triggers a push if it reports a new address or resumes a session that timed out.
+//   - The sessions of one line are no duplicate login, and a service session ends with its parent.
+//   - The session's address is recorded for Reader.IsReassigned.
 func (e TimedEvent) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResult, error) {
-	e.Event.At, e.Event.MultiSessionID = e.At, e.MultiSessionID
-	return e.Event.apply(tx, now, lifetime, true)
+	e.Event.At, e.Event.MultiSessionID, e.Event.Details = e.At, e.MultiSessionID, EventDetails{}
+	if e.Details != nil {
+		e.Event.Details = *e.Details
+	}
+	return e.Event.apply(tx, now, lifetime, eventRules{timed: true, detailed: e.Details != nil})
 }
 
-func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, timed bool) (EventResult, error) {
+// eventRules selects the rules that were added after protocol version 1.
+type eventRules struct {
+	timed    bool // those of TimedEvent
+	detailed bool // those of TimedEvent.Details
+}
+
+func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, rules eventRules) (EventResult, error) {
 	if err := e.validate(); err != nil {
 		return EventResult{}, err
 	}
 	e.Address = e.Address.Unmap()
+	if e.Details.Parent == e.Session {
+		e.Details.Parent = ""
+	}
 	r := &repairer{tx: tx, now: now}
 	var result EventResult
 	var err error
 	if e.Kind == EventOn || e.Kind == EventOff {
 		at := now
-		if timed {
+		if rules.timed {
 			at = e.occurredAt(now)
 		}
 		result, err = e.applyRestart(r, at)
 	} else {
-		result, err = e.applySession(r, lifetime, timed)
+		result, err = e.applySession(r, lifetime, rules)
 	}
 	if err != nil {
 		return EventResult{}, err
@@ -71,7 +89,7 @@ func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, timed bool
 func (e Event) occurredAt(now mail.Time) mail.Time { return now.Add(-min(max(e.Delay, 0), MaxDelay)) }
 
 // applySession updates an account's presence for a RADIUS accounting Start, Stop or Interim-Update.
-func (e Event) applySession(r *repairer, lifetime time.Duration, timed bool) (EventResult, error) {
+func (e Event) applySession(r *repairer, lifetime time.Duration, rules eventRules) (EventResult, error) {
 	result := EventResult{Login: e.Login}
 	account, err := Reader{R: r.tx}.Account(e.Login)
 	if err != nil {
@@ -94,15 +112,20 @@ func (e Event) applySession(r *repairer, lifetime time.Duration, timed bool) (Ev
 		return EventResult{}, err
 	}
 	at := e.occurredAt(r.now)
-	h := eventHandler{Event: e, timed: timed, presence: &p, account: account, boot: nas.BootCount, eventTime: at, result: &result}
+	h := eventHandler{Event: e, eventRules: rules, presence: &p, account: account, boot: nas.BootCount, eventTime: at, result: &result}
 	if e.Session == "" {
 		h.applyWithoutID()
-	} else {
+	} else if !h.applyToParent() {
 		h.applyWithID()
 	}
 	if result.Duplicate {
 		result.Online = p.Online
 		return result, nil
+	}
+	if rules.detailed && h.seen.IsValid() && !e.Details.SelfReported {
+		if err := p.recordAddress(r.tx, h.seen, at, h.isNewAddress); err != nil {
+			return EventResult{}, err
+		}
 	}
 	if err := p.write(r, before, at); err != nil {
 		return EventResult{}, err
@@ -133,17 +156,21 @@ func (e Event) applyRestart(r *repairer, eventTime mail.Time) (EventResult, erro
 // eventHandler applies one event to an account's Presence.
 type eventHandler struct {
 	Event
-	timed     bool // apply the rules of TimedEvent
+	eventRules
 	presence  *Presence
 	account   *Account
 	boot      uint64    // restart count of the event's access server
 	eventTime mail.Time // see Event.occurredAt
 	result    *EventResult
+
+	seen         netip.Addr // the address of the session to which the event was applied
+	isNewAddress bool       // the session got that address with this event
 }
 
 // applyWithID applies an event with an Acct-Session-Id.
 func (h *eventHandler) applyWithID() {
-	s := h.findSession()
+	h.dropServiceSessions()
+	s := h.findSession(h.Session)
 	if s != nil && s.TimedOut && h.Kind != EventStart {
 		h.resume(s)
 		return
@@ -190,6 +217,7 @@ func (h *eventHandler) applyWithoutID() {
 			if s := &h.presence.Sessions[i]; s.IsOnline() && !h.contradicts(s) {
 				s.LastSeen = max(s.LastSeen, h.eventTime)
 				s.Stopped = max(s.Started, h.eventTime)
+				h.confirmAddress(s)
 			}
 		}
 		return
@@ -211,10 +239,10 @@ func (h *eventHandler) applyWithoutID() {
 	h.startSession()
 }
 
-// findSession returns the session that the event identifies, or nil.
-func (h *eventHandler) findSession() *Session {
+// findSession returns the session with the given ID at the event's access server, or nil.
+func (h *eventHandler) findSession(id string) *Session {
 	for i := range h.presence.Sessions {
-		if s := &h.presence.Sessions[i]; s.NAS == h.NAS && s.ID == h.Session && s.BootCount == h.boot {
+		if s := &h.presence.Sessions[i]; s.NAS == h.NAS && s.ID == id && s.BootCount == h.boot {
 			return s
 		}
 	}
@@ -223,9 +251,10 @@ func (h *eventHandler) findSession() *Session {
 
 // resume applies a Stop or Interim-Update to a session that has timed out.
 func (h *eventHandler) resume(s *Session) {
-	other := slices.IndexFunc(h.presence.Sessions, Session.IsOnline)
+	other := slices.IndexFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && !(h.detailed && s.SharesLine(o)) })
 	s.TimedOut, s.Stopped = false, 0
 	h.refresh(s)
+	h.result.TriggersPush = h.detailed && s.IsOnline()
 	if other >= 0 && s.IsOnline() && h.result.DuplicateLogin == DuplicateLoginNone {
 		h.reportConcurrentSession(h.presence.Sessions[other])
 	}
@@ -238,6 +267,7 @@ func (h *eventHandler) adopt() *Session {
 		if s := &h.presence.Sessions[i]; s.IsOnline() && s.ID == "" && !h.contradicts(s) {
 			s.NAS, s.ID, s.BootCount, s.LastSeen = h.NAS, h.Session, h.boot, max(s.LastSeen, h.eventTime)
 			s.At, s.MultiSessionID = max(s.At, h.At), h.MultiSessionID
+			s.Line, s.Parent = h.Details.Line, h.Details.Parent
 			return s
 		}
 	}
@@ -251,20 +281,30 @@ func (h *eventHandler) contradicts(s *Session) bool {
 		h.Address.IsValid() && s.Address.IsValid() && h.Address != s.Address
 }
 
+// newSession returns the session that the event describes.
+func (h *eventHandler) newSession() Session {
+	return Session{NAS: h.NAS, ID: h.Session, Address: h.Address, Started: h.eventTime, LastSeen: h.eventTime,
+		StartReceived: h.Kind == EventStart, BootCount: h.boot, Source: h.Source, At: h.At, MultiSessionID: h.MultiSessionID,
+		Line: h.Details.Line, Parent: h.Details.Parent, SelfReported: h.Details.SelfReported}
+}
+
 // addSession appends a new session for the event and returns it.
 func (h *eventHandler) addSession() *Session {
-	h.presence.Sessions = append(h.presence.Sessions, Session{NAS: h.NAS, ID: h.Session, Address: h.Address,
-		Started: h.eventTime, LastSeen: h.eventTime, StartReceived: h.Kind == EventStart, BootCount: h.boot, Source: h.Source, At: h.At, MultiSessionID: h.MultiSessionID})
+	h.presence.Sessions = append(h.presence.Sessions, h.newSession())
+	h.seen, h.isNewAddress = h.Address, true
 	return &h.presence.Sessions[len(h.presence.Sessions)-1]
 }
 
 // startSession adds an online session and checks for a duplicate login.
 func (h *eventHandler) startSession() {
-	reconnected := false
+	reconnected, added := false, h.newSession()
 	i := slices.IndexFunc(h.presence.Sessions, func(s Session) bool {
 		sameNAS := h.timed && h.NAS != "" && s.NAS == h.NAS
 		switch {
 		case !s.IsOnline() || sameNAS && h.MultiSessionID != "" && s.MultiSessionID == h.MultiSessionID:
+			return false
+		case h.detailed && added.SharesLine(s):
+			reconnected = reconnected || added.replaces(s)
 			return false
 		case sameNAS && h.Address.IsValid() && s.Address == h.Address:
 			reconnected = true
@@ -284,12 +324,12 @@ func (h *eventHandler) startSession() {
 
 // checkReconnect handles an event for old, which a newer session appeared to replace. If the newer session started
 // more than ReconnectGrace earlier, it was not a reconnect: a second client logged in with the same name and got
-// the same fixed address. That is reported as a duplicate login.
+// the same fixed address, or used the same line. That is reported as a duplicate login.
 func (h *eventHandler) checkReconnect(old *Session) {
 	for i := range h.presence.Sessions {
 		s := &h.presence.Sessions[i]
-		if s.Reconnected && s.IsOnline() && s != old && s.NAS == old.NAS && s.Address == old.Address && s.Started >= old.Started &&
-			h.eventTime.Sub(s.Started) > ReconnectGrace {
+		if s.Reconnected && s.IsOnline() && s != old && s.NAS == old.NAS && s.Started >= old.Started &&
+			(s.Address == old.Address && !(h.detailed && s.SharesLine(*old)) || s.replaces(*old)) && h.eventTime.Sub(s.Started) > ReconnectGrace {
 			s.Reconnected = false
 			h.reportConcurrentSession(*s)
 			return
@@ -309,19 +349,35 @@ func (h *eventHandler) refresh(s *Session) {
 	if h.MultiSessionID != "" {
 		s.MultiSessionID = h.MultiSessionID
 	}
+	s.Line = cmp.Or(h.Details.Line, s.Line)
+	h.confirmAddress(s)
 	if h.timed {
 		h.checkReconnect(s)
 	}
 	switch h.Kind {
 	case EventStop:
 		s.Stopped = max(s.Started, h.eventTime)
+		h.result.LineStaysUp = h.detailed && slices.ContainsFunc(h.presence.Sessions, func(o Session) bool { return o.IsOnline() && s.SharesLine(o) })
 		return
 	case EventStart:
 		s.StartReceived = true
 	}
 	if h.Address.IsValid() && s.Address != h.Address {
-		s.Address = h.Address
+		s.Address, s.SelfReported = h.Address, h.Details.SelfReported
+		h.seen, h.isNewAddress = h.Address, true
+		h.result.TriggersPush = h.result.TriggersPush || h.detailed
 		h.checkAddress()
+	}
+}
+
+// confirmAddress notes that s still has its address. An address that the customer reported counts only once the
+// access network repeats it.
+func (h *eventHandler) confirmAddress(s *Session) {
+	if s.SelfReported && !h.Details.SelfReported && h.Address.IsValid() && s.Address == h.Address {
+		s.SelfReported, h.isNewAddress = false, true
+	}
+	if !s.SelfReported {
+		h.seen = s.Address
 	}
 }
 

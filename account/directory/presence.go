@@ -39,6 +39,8 @@ type Presence struct {
 	DuplicateLogins     int        `cbor:"5,keyasint,omitempty"` // violations of the one-session rule (guarantee B16)
 	LastDuplicate       mail.Time  `cbor:"6,keyasint,omitempty"`
 	LastDuplicateDetail string     `cbor:"7,keyasint,omitempty"` // human-readable description
+
+	PastAddresses []netip.Addr `cbor:"9,keyasint,omitempty"` // those with an addressUse, least recently used first
 }
 
 // Session is one connection of a customer to the access network.
@@ -60,8 +62,13 @@ type Session struct {
 
 	At             mail.Time `cbor:"11,keyasint,omitempty"` // the newest Event.At
 	MultiSessionID string    `cbor:"12,keyasint,omitempty"` // see Event.MultiSessionID
-	// began while another session had the same NAS and address; see eventHandler.checkReconnect
+	// began while another session had the same NAS, and the same address or line; see eventHandler.checkReconnect
 	Reconnected bool `cbor:"13,keyasint,omitempty"`
+
+	// See EventDetails.
+	Line         string `cbor:"14,keyasint,omitempty"`
+	Parent       string `cbor:"15,keyasint,omitempty"`
+	SelfReported bool   `cbor:"16,keyasint,omitempty"`
 }
 
 // IsOnline reports whether the session is online.
@@ -293,7 +300,7 @@ func deletePresence(tx kv.Tx, now mail.Time, login mail.Login) error {
 	if err := updateOnlineCounts(r, counted, nil); err != nil {
 		return err
 	}
-	return tx.Delete(presenceKey(login))
+	return errors.Join(p.forgetAddresses(tx, 0), tx.Delete(presenceKey(login)))
 }
 
 // validate returns mail.Invalid for a malformed event.
@@ -308,6 +315,8 @@ func (e Event) validate() error {
 		err = fmt.Errorf("the session ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case len(e.MultiSessionID) > MaxSessionID || !utf8.ValidString(e.MultiSessionID):
 		err = fmt.Errorf("the multi-session ID is longer than %d bytes or not UTF-8", MaxSessionID)
+	case len(e.Details.Line) > MaxSessionID || len(e.Details.Parent) > MaxSessionID || !utf8.ValidString(e.Details.Line) || !utf8.ValidString(e.Details.Parent):
+		err = fmt.Errorf("the line or the parent session ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case (e.Kind == EventOn || e.Kind == EventOff) && e.NAS == "":
 		err = errors.New("a restart event must name a NAS")
 	default:

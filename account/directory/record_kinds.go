@@ -23,6 +23,7 @@ const (
 	moveStatePrefix    = "Am/" // one byte: the MoveState; absent for NotMoving
 	reservedPrefix     = "Av/" // login for which the name is reserved
 	presencePrefix     = "P/"  // Presence
+	addressUsePrefix   = "Pa/" // addressUse
 	serverPrefix       = "p/"  // accessServer
 	announcementPrefix = "An/" // Announcement
 )
@@ -65,6 +66,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(reservedPrefix, "<key>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 
 	record.OfAccount(presencePrefix, "<login>", "online status", 1, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Converted),
+	record.OfAccount(addressUsePrefix, "<address>\x00<login>", "online status", detailsVersion, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("online status"), record.Dropped),
 	record.OfCluster(serverPrefix, "<nas>", "access servers", 1, record.Harmless, record.Kept),
 	record.OfCluster(announcementPrefix, "<time>", "announcements", 8, record.Reported, record.Dropped),
 }

@@ -163,12 +163,13 @@ func (env *environment) bypassCheck(prefix string, acct *directory.Account, d *d
 // customerServerAddrs returns the addresses of the customer's mail server. If the lookup fails, it returns the
 // account's fixed addresses along with the error.
 func customerServerAddrs(ctx context.Context, dns host.DNS, acct *directory.Account, d *directory.Domain) ([]netip.Addr, error) {
-	route := directory.RouteOf(acct, d).Host
-	if a, err := netip.ParseAddr(route); err == nil {
-		return append(slices.Clip(acct.Addresses), a.Unmap()), nil
-	} else if route == "" {
+	route := directory.RouteOf(acct, d)
+	if route.Host == "" || route.Session { // the host of a session route is only the name in a certificate
 		return acct.Addresses, nil
 	}
-	addrs, _, err := dns.Addrs(ctx, route)
+	if a, err := netip.ParseAddr(route.Host); err == nil {
+		return append(slices.Clip(acct.Addresses), a.Unmap()), nil
+	}
+	addrs, _, err := dns.Addrs(ctx, route.Host)
 	return slices.Concat(acct.Addresses, addrs), err
 }

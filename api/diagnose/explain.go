@@ -41,6 +41,8 @@ type ExplainHandler struct {
 	Admit        func() error
 	ProbeTimeout func() time.Duration
 
+	UnmatchedLogins UnmatchedLoginsFunc
+
 	Addresses  *topology.Addresses
 	DNSChecks  *domaindns.CheckHandler
 	Settings   *accounts.SettingsHandler
@@ -87,7 +89,8 @@ type inboundExplainer struct {
 	mailboxBytes int64
 	leasedSince  mail.Time // when a POP3 client leased the queue; 0 if there is no lease
 
-	presenceErr error // error from reading the online status
+	presenceErr error                 // error from reading the online status
+	unmatched   []wire.UnmatchedLogin // recent logins without an account; set for staff if the account has had none
 
 	bounced, quarantined int       // message counts
 	requeueDeadline      mail.Time // until when the most recently bounced message can be requeued
@@ -108,6 +111,9 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
 	if err := e.loadState(login); err != nil {
 		return nil, err
+	}
+	if e.presence.LastEvent == 0 && !e.forCustomer {
+		e.unmatched = h.UnmatchedLogins.get(ctx)
 	}
 	if err := e.loadRecipient(in.Address); err != nil {
 		return nil, err

@@ -96,7 +96,7 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {
 			if c.Name == "route" && c.Verdict != wire.OK {
-				return endpoint.NewCheck("route", c.Verdict, c.Advice, "%s: %s", d.Domain, c.Found)
+				return endpoint.NewCheck("route", e.routeVerdict(&c), c.Advice, "%s: %s", d.Domain, c.Found)
 			}
 		}
 	}
@@ -130,6 +130,8 @@ func (e *inboundExplainer) checkPort25() wire.Check {
 		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed")
 	case e.probe.refused:
 		return endpoint.NewCheck(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %v", e.probe.remote, e.probe.Err)
+	case e.probe.Err != nil && dynamicAddressKey(e.probe.Err.Error()) != "":
+		return endpoint.NewCheck(name, wire.Skipped, "", "the customer's server was not probed: %v", e.probe.Err)
 	case e.probe.Err != nil && e.isOffline():
 		return endpoint.NewCheck(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.Err)
 	case e.probe.Err != nil && e.failedRoute != nil:
@@ -281,9 +283,9 @@ func (e *inboundExplainer) checkPresence() wire.Check {
 		return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
 			"the customer's session timed out without an accounting Stop; its last update was %s", e.formatAgo(session.LastSeen))
 	case p.LastEvent == 0:
-		return endpoint.NewCheck("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
+		return endpoint.NewCheck("presence", wire.Skipped, e.noLoginAdvice(), "the customer's online status is unknown")
 	case p.Online:
-		return endpoint.NewCheck("presence", wire.OK, "", "the customer has been online for %s", e.formatElapsed(p.Since))
+		return endpoint.NewCheck("presence", wire.OK, "", "the customer has been online for %s%s", e.formatElapsed(p.Since), e.describeSessions())
 	}
 	return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice(), "the customer has been offline for %s, since %s", e.formatElapsed(p.Since), formatUTC(p.Since))
 }
@@ -313,7 +315,7 @@ func (e *inboundExplainer) checkDuplicateLogin() wire.Check {
 	advice := ""
 	if mail.At(e.now).Sub(p.LastDuplicate) < duplicateLoginWindow {
 		v, advice = wire.Warn, "the login was used on two connections, or from an IP address that is not the account's; "+
-			"mail is delivered only to the fixed address; the customer should change the password or disconnect the other connection"
+			"mail is delivered only to the route; the customer should change the password or disconnect the other connection"
 	}
 	return endpoint.NewCheck("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.formatAgo(p.LastDuplicate), p.LastDuplicateDetail, endpoint.Plural(p.DuplicateLogins, "time"))
 }

@@ -248,6 +248,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 			return p
 		}
 	case "route":
+		if key := dynamicAddressKey(c.Found); key != "" {
+			return phrase{key: "route-" + key}
+		}
 		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "") {
 			return phrase{key: "route-none"}
 		}
@@ -417,6 +420,8 @@ func (t *translator) queuePhrase(c *wire.Check) phrase {
 	switch {
 	case c.Name == "presence" && t.presenceErr != nil:
 		return phrase{key: "presence-unknown"}
+	case c.Name == "presence" && t.sessionsOnOneLine() > 1:
+		return phrase{key: "presence-sessions", count: t.sessionsOnOneLine()}
 	case c.Name == "presence":
 		since := t.presence.Since
 		if session, timedOut := t.presence.TimedOutSession(); timedOut {

@@ -39,6 +39,8 @@ type OverviewHandler struct {
 	Setup    func() Setup // nil disables the checks of the provider's own setup
 	DNS      host.DNS
 
+	UnmatchedLogins UnmatchedLoginsFunc
+
 	Addresses  *topology.Addresses
 	Rulebook   *filtering.RuleHandler
 	Search     *queues.Search
@@ -81,6 +83,7 @@ type systemStats struct {
 	gauges    gauges
 	disk      Disk // this node's disk
 	trash     wire.Waiting
+	unmatched []wire.UnmatchedLogin
 }
 
 // collectSystemStats gathers the systemStats. It queries all nodes, so it is slow if one does not respond.
@@ -110,7 +113,7 @@ func (h *OverviewHandler) collectSystemStats(stop <-chan struct{}) (out *systemS
 	if out.lastSweep, err = rd.LastSweep(); err != nil {
 		return nil, err
 	}
-	out.gauges = h.readGauges()
+	out.gauges, out.unmatched = h.readGauges(), h.UnmatchedLogins.get(ctx)
 	if h.Disk != nil {
 		if out.disk, err = h.Disk(); err != nil {
 			out.disk = Disk{}
@@ -139,6 +142,7 @@ func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.
 		return nil, err
 	}
 	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flowToWire()}
+	out.UnmatchedLogins = system.unmatched
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}

@@ -33,6 +33,7 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t := smtpclient.RouteTarget(directory.RouteOf(acct, d))
+	t.Account = acct.Login
 	if directory.IsCustomerRoute(acct, d) {
 		t.ChosenBy = acct.Login
 	}

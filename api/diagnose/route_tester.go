@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	_ "embed"
@@ -12,7 +13,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
@@ -114,9 +114,10 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 	}
 	dnsCtx, cancel := context.WithTimeout(ctx, routeConnectTimeout)
 	defer cancel()
-	addrs, err := topology.Resolve(dnsCtx, t.h.Host.DNS, t.route)
+	addrs, err := t.h.Addresses.ResolveRoute(dnsCtx, t.acct.Login, t.route)
 	if err != nil {
-		t.addCheck(name, wire.Bad, "no-name", "no-name", "words", causeText(err))
+		key := cmp.Or(dynamicAddressKey(err.Error()), "no-name")
+		t.addCheck(name, wire.Bad, key, key, "words", causeText(err))
 		return false
 	}
 	var texts []string
@@ -207,7 +208,9 @@ func (t *routeTester) dial(ctx context.Context, r nexthop.Route) (*smtpclient.Co
 	if t.guard != nil {
 		c.Host.Net = t.guard.Wrap(c.Host.Net)
 	}
-	return c.Connect(ctx, smtpclient.RouteTarget(r))
+	target := smtpclient.RouteTarget(r)
+	target.Account = t.acct.Login
+	return c.Connect(ctx, target)
 }
 
 // hasImplicitTLS reports whether a server that sent no banner is waiting for a TLS handshake. It does not log in.

@@ -28,6 +28,8 @@ type StatusHandler struct {
 	Started       time.Time
 	TokenWarnings func() []string
 
+	UnmatchedLogins UnmatchedLoginsFunc
+
 	Rulebook *filtering.RuleHandler
 	Settings *accounts.SettingsHandler
 }
@@ -41,6 +43,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
 	out.ProviderDomains = h.Node.Directory().ProviderDomains
+	out.UnmatchedLogins = h.UnmatchedLogins.get(ctx)
 	if h.Encryption != nil {
 		out.Encryption = h.Encryption()
 	}

@@ -2,6 +2,7 @@ package domaindns
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -14,7 +15,9 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/mail/smtpclient"
 )
 
 // CheckHandler checks a domain's MX records, SPF record and route on request.
@@ -50,7 +53,7 @@ func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
-		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, route, useDNS))
+		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, d.Login, route, useDNS))
 		out.FallbackRoute = directory.FallbackOf(acct, d).String()
 	} else {
 		out.Checks = append(out.Checks, checkMailbox(d))
@@ -131,17 +134,24 @@ func countUpToPref(records []*net.MX, pref uint16) (n int) {
 }
 
 // checkRoute checks that a route is set and, if useDNS is true, that its host resolves.
-func (h *CheckHandler) checkRoute(ctx context.Context, route nexthop.Route, useDNS bool) wire.Check {
+func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route nexthop.Route, useDNS bool) wire.Check {
 	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
 	if route == (nexthop.Route{}) {
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
 			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
 	}
-	if !useDNS {
+	if !useDNS && !route.Session {
 		return c
 	}
-	addrs, err := topology.Resolve(ctx, h.Host.DNS, route)
+	addrs, err := h.Addresses.ResolveRoute(ctx, login, route)
 	switch {
+	case errors.Is(err, smtpclient.ErrNoSession):
+		c.Verdict, c.Found, c.Advice = wire.Warn, err.Error(), "mail waits until a login event reports the customer's address; for the sessions: bsmtpd login list "+string(login)
+	case errors.Is(err, smtpclient.ErrReassigned):
+		c.Verdict, c.Found = wire.Bad, fmt.Sprintf("route %s: %v", route, err)
+		c.Advice = "mail waits until the customer's router updates the record; a route with /session needs no dynamic DNS; if the address is the customer's own, make it a fixed address"
+	case route.Session && err != nil:
+		c.Verdict, c.Found = wire.Warn, fmt.Sprintf("route %s: %v", route, err)
 	case host.IsNotFound(err):
 		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("route %s: host not found", route), "correct the route (bsmtpd account set or domain set --route) or the DNS record"
 	case err != nil:

@@ -55,7 +55,7 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	if endpoint.CallerOf(ctx).ViaSocket {
 		source = "cli"
 	}
-	ev, err := eventFromWire(&in.Body, source)
+	ev, err := h.eventFromWire(endpoint.CallerOf(ctx), &in.Body, source)
 	if c := endpoint.CallerOf(ctx); err == nil && !c.CanSee(ev.Login) {
 		return nil, c.NotFoundError()
 	}
@@ -70,16 +70,29 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	h.Log.Warn("login", "event", cmp.Or(in.Body.Event, "start"), "outcome", "refused", "name", in.Body.Login, "source", source,
 		"from", endpoint.CallerOf(ctx).Name, "nas", in.Body.NAS, "why", err)
 	if in.FreeRADIUS != "" {
+		if ev.Login == "" && len(in.Body.Login) <= directory.MaxRADIUSNameBytes {
+			h.Node.Login(ctx, ev) // only adds the name to the unmatched logins
+		}
 		return &endpoint.Response[wire.LoginResult]{Body: wire.LoginResult{Login: in.Body.Login, Unknown: true}}, nil
 	}
 	return nil, err
 }
 
-// eventFromWire parses and validates a login event. Errors are mail.Invalid.
-func eventFromWire(w *wire.LoginEvent, source string) (directory.Event, error) {
+// eventFromWire parses and validates a login event. Only callers that are not restricted to an account may use a
+// RADIUS name.
+func (h *LoginHandler) eventFromWire(c endpoint.Caller, w *wire.LoginEvent, source string) (directory.Event, error) {
 	ev := directory.Event{Kind: eventKinds[w.Event], NAS: w.NAS, Session: w.Session, Source: source}
+	ev.Details = directory.EventDetails{Line: w.Line, SelfReported: c.Account != "" || c.Partner != ""}
+	name := strings.TrimSpace(string(w.Login))
 	var err error
-	if ev.Login, err = endpoint.ParseLogin(strings.TrimSpace(string(w.Login))); err != nil {
+	if !ev.Details.SelfReported {
+		ev.UserName = directory.UserName{Full: cmp.Or(strings.TrimSpace(w.UserName), name), Bare: name}
+		ev.Login, err = h.Node.Directory().MatchUser(ev.UserName)
+	}
+	if err == nil && ev.Login == "" {
+		ev.Login, err = endpoint.ParseLogin(name)
+	}
+	if err != nil {
 		return ev, err
 	}
 	if w.Address != "" {

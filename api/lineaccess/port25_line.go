@@ -3,6 +3,7 @@ package lineaccess
 import (
 	"context"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
@@ -39,11 +40,16 @@ func (h *Handler) reopenLine(ctx context.Context, in *struct {
 // getPacketFilter returns the packet filter or the rejection for a connecting subscriber, if one applies. An invalid
 // or unknown login is not an error, because a subscriber need not have an account on this server.
 func (h *Handler) getPacketFilter(_ context.Context, in *struct {
-	Login string `query:"login" doc:"login without the realm"`
+	Login    string `query:"login" doc:"login without the realm"`
+	UserName string `query:"user_name" doc:"User-Name with its realm; an account that has it as a RADIUS name takes precedence over login"`
 }) (*endpoint.Response[wire.LineFilter], error) {
 	var out wire.LineFilter
 	var closed, filtered bool
-	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
+	login, err := h.Node.Directory().MatchUser(directory.UserName{Full: in.UserName, Bare: in.Login})
+	if err != nil {
+		return nil, err
+	}
+	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(login))
 	if err == nil {
 		closed, err = h.Enforcer.Reader().IsLineClosed(acct.Login)
 	}

@@ -34,7 +34,7 @@ type cachedAddresses struct {
 // PushClient returns a client that connects to routes as a push would. Its connections end with ctx.
 func (t *Addresses) PushClient(ctx context.Context, connectTimeout, replyTimeout time.Duration) *smtpclient.Client {
 	return &smtpclient.Client{Host: t.Host, Self: &smtpclient.Identity{Hostname: t.Hostname, ClientCert: t.ClientCert}, Sources: smtpclient.NewSources(t.PushSourceIPs()),
-		RouteGuards: t.RouteGuard, ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx}
+		RouteGuards: t.RouteGuard, Lines: t.Lines(), ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx}
 }
 
 // RouteGuard implements smtpclient.RouteGuardFunc for pushes and callouts.

@@ -37,6 +37,17 @@ type LoginEvent struct {
 	Event   string     `json:"event,omitempty" enum:"start,stop,interim" doc:"defaults to start"`
 	NAS     string     `json:"nas,omitempty" maxLength:"253" doc:"NAS (network access server)"`
 	Session string     `json:"session,omitempty" maxLength:"253" doc:"Acct-Session-Id; a repeated event for the same session is applied only once"`
+
+	UserName string `json:"user_name,omitempty" maxLength:"253" doc:"User-Name with its realm; an account that has it as a RADIUS name takes precedence over login"`
+	Line     string `json:"line,omitempty" maxLength:"253" doc:"identifies the access line, such as Calling-Station-Id; the sessions of one line at one NAS are no duplicate login"`
+}
+
+// UnmatchedLogin is the latest login event for a user name that matches no account.
+type UnmatchedLogin struct {
+	Name    string    `json:"name" doc:"user name as it was reported; untrusted text"`
+	Address string    `json:"address,omitempty"`
+	NAS     string    `json:"nas,omitempty"`
+	At      time.Time `json:"at"`
 }
 
 // LoginResult is the result of recording a LoginEvent.
@@ -129,4 +140,6 @@ type Status struct {
 	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`
 
 	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
+
+	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
 }

@@ -17,6 +17,8 @@ type Overview struct {
 	Flow    Flow            `json:"flow"`
 	Leader  string          `json:"leader,omitempty" doc:"current leader; empty if none is known, in which case no mail is accepted"`
 	Members []ClusterMember `json:"members" doc:"sorted by name"`
+
+	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
 }
 
 // Finding is the result of one health check in an Overview.

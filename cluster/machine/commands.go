@@ -72,7 +72,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	22: {2, 1, accountCache, handle[directory.PutDomains](putDomains)},
 	23: {2, 1, accountCache, handleNoReply[directory.RemoveAccount](removeAccount)},
 	24: {1, 1, accountCache, handleNoReply[directory.RemoveDomain](removeDomain)},
-	25: {1, 2, 0, handle[directory.TimedEvent](applyTimedLogin)},
+	25: {2, 2, 0, handle[directory.TimedEvent](applyTimedLogin)},
 
 	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
 	kindCompare:   {1, 2, 0, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare

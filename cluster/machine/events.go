@@ -114,7 +114,7 @@ func publishPresence(tx *txn, e directory.Event, res directory.EventResult) erro
 	if e.Kind == directory.EventStop {
 		kind = events.Logout
 	}
-	if tx.feeds == nil || res.Duplicate || res.Unknown || kind == events.Login && !res.TriggersPush {
+	if tx.feeds == nil || res.Duplicate || res.Unknown || res.LineStaysUp || kind == events.Login && !res.TriggersPush {
 		return nil
 	}
 	event := events.Event{Kind: kind, By: e.Source, DelayMicros: min(max(e.Delay, 0), directory.MaxDelay).Microseconds()}

@@ -165,12 +165,13 @@ func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclie
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
 	}
 	t := smtpclient.RouteTarget(r.Route)
+	t.Account = login
 	if r.byCustomer {
 		t.ChosenBy = login
 	}
 	if f := r.fallback; f.Host != "" {
 		t.Fallback = new(smtpclient.RouteTarget(f))
-		t.Fallback.ChosenBy = t.ChosenBy
+		t.Fallback.Account, t.Fallback.ChosenBy = login, t.ChosenBy
 	}
 	return t, nil
 }

@@ -80,6 +80,7 @@ type VerifierDeps struct {
 	Self        *smtpclient.Identity
 	Sources     func() *smtpclient.Sources // the source IPs of pushes, which customers' firewalls allow; nil lets the system choose
 	RouteGuards smtpclient.RouteGuardFunc  // restrict the routes that customers set
+	Lines       smtpclient.Lines           // locates customers with dynamic addresses
 	Directory   Directory
 	Recorder    Recorder
 	Log         *slog.Logger
@@ -109,6 +110,7 @@ type Verifier struct {
 type serverKey struct {
 	nexthop.Route
 	chosenBy mail.Login // as in smtpclient.Target
+	line     mail.Login // the account, if the route leads to its session
 }
 
 // server is the callout state of one customer server. At most one goroutine serves it at a time.
@@ -254,6 +256,9 @@ func (v *Verifier) route(login mail.Login, domain mail.Domain) (serverKey, mail.
 	key := serverKey{Route: directory.RouteOf(a, d)}
 	if directory.IsCustomerRoute(a, d) {
 		key.chosenBy = login
+	}
+	if key.Session {
+		key.line = login
 	}
 	return key, d.Name, nil
 }

@@ -2,6 +2,7 @@ package probe
 
 import (
 	"errors"
+	"net/netip"
 	"time"
 
 	"bsmtpd/mail"
@@ -19,6 +20,7 @@ func (v *Verifier) serve(s *server) {
 		c, exit := v.dequeue(s, idleExpired || sess.conn == nil || v.ctx.Err() != nil)
 		switch {
 		case c != nil:
+			sess.setAccount(c.login)
 			v.complete(s, c, sess.verify(c))
 			idleExpired = false
 			idle.Reset(idleTimeout)
@@ -122,6 +124,7 @@ func (v *Verifier) keepLateResult(c *callout) {
 
 // session is the SMTP connection used for one server's callouts.
 type session struct {
+	target    smtpclient.Target // the server's, for the account of the current callout
 	verifier  *Verifier
 	server    *server
 	conn      *smtpclient.Conn // nil if not connected
@@ -349,12 +352,24 @@ func (sess *session) tryRcpt(to mail.Address) (mail.Reply, error) {
 	return resp.Reply, nil
 }
 
+// setAccount prepares for a callout of an account. Accounts with the same route share the connection, unless its
+// address has been reassigned from this account.
+func (sess *session) setAccount(login mail.Login) {
+	sess.target = sess.server.target
+	if sess.target.Account = login; sess.conn == nil {
+		return
+	}
+	if _, err := sess.target.DropReassigned(sess.verifier.deps.Lines, []netip.Addr{sess.conn.Remote.Addr()}); err != nil {
+		sess.quit()
+	}
+}
+
 func (sess *session) connect() error {
-	client := smtpclient.Client{Host: sess.verifier.deps.Host, Self: sess.verifier.deps.Self, RouteGuards: sess.verifier.deps.RouteGuards, ConnectTimeout: calloutTimeout, GreetingTimeout: calloutTimeout, ConnContext: sess.verifier.ctx}
+	client := smtpclient.Client{Host: sess.verifier.deps.Host, Self: sess.verifier.deps.Self, RouteGuards: sess.verifier.deps.RouteGuards, Lines: sess.verifier.deps.Lines, ConnectTimeout: calloutTimeout, GreetingTimeout: calloutTimeout, ConnContext: sess.verifier.ctx}
 	if sess.verifier.deps.Sources != nil {
 		client.Sources = sess.verifier.deps.Sources()
 	}
-	conn, connErr := client.Connect(sess.verifier.ctx, sess.server.target)
+	conn, connErr := client.Connect(sess.verifier.ctx, sess.target)
 	if connErr != nil {
 		return connErr
 	}

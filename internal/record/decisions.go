@@ -99,5 +99,6 @@ const (
 	Refused                        // the downgrade is refused while one exists
 )
 
-// LastDowngradable is the last protocol version whose data a downgrade converts. All later kinds are Refused.
+// LastDowngradable is the last protocol version whose data a downgrade converts. All later kinds are Refused,
+// except that an Expendable one may be Dropped.
 const LastDowngradable = 22

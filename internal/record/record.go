@@ -162,6 +162,8 @@ func (k *Kind) Check() error {
 		problem = "is Deleted by key, so its layout must start with an owner field"
 	case k.Move.IsFrozen() && (field != Login && field != Queue || len(infix) > 1 || strings.IndexByte(k.Prefix, '/') != len(k.Prefix)-1):
 		problem = "is frozen, so its prefix must end at its first slash, and be followed by a login or queue without a tag"
+	case k.Downgrade == Dropped && k.Damage.Action == DropIfStandalone: // Expendable
+		return nil
 	case (k.Since > LastDowngradable) != (k.Downgrade == Refused):
 		problem = fmt.Sprintf("must be Refused in a downgrade if, and only if, it is newer than protocol version %d", LastDowngradable)
 	default:

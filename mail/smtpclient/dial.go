@@ -40,6 +40,10 @@ type Client struct {
 	// RouteGuards restricts the targets that customers chose. If it is nil, the zero RouteGuard applies.
 	RouteGuards RouteGuardFunc
 
+	// Lines locates the targets that depend on a dynamic address. It may be nil if no target has an Account.
+	Lines        Lines
+	sessionAddrs []netip.Addr // set by withRouteGuard for a target with Session
+
 	// Policies provides the TLS policies of remote domains. If it is nil, TLS is opportunistic.
 	Policies PolicyResolver
 
@@ -78,6 +82,10 @@ type Target struct {
 
 	ChosenBy mail.Login // the account whose RouteGuard applies; empty unless a customer or partner chose the target
 
+	Account   mail.Login // the customer whose server this is; empty for other targets
+	Session   bool       // connect to the addresses of Account's sessions; the host is only the name for TLS
+	TrustsDNS bool       // the host is a name, and no certificate shows that DNS leads to the right server
+
 	Fallback *Target // for the caller to try if Connect fails; may be nil
 
 	Exclude []netip.AddrPort // servers to skip because they were already tried
@@ -87,6 +95,8 @@ type Target struct {
 func RouteTarget(r nexthop.Route) Target {
 	r = r.WithPort()
 	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS, LMTP: r.LMTP, Pins: r.PinList(), ClientCert: r.ClientCert}
+	_, notIP := netip.ParseAddr(r.Host)
+	t.Session, t.TrustsDNS = r.Session, notIP != nil && !r.AuthenticatesServer()
 	if r.User != "" {
 		t.Credentials = &Credentials{User: r.User, Password: r.Password}
 	}
@@ -225,6 +235,9 @@ func (c *Client) resolveHost(ctx context.Context, t Target, name string) (server
 // lookupAddrs resolves name unless it is an IP address. signed reports whether the answer is DNSSEC-validated, as
 // in host.DNS.
 func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs []netip.Addr, signed bool, err error) {
+	if t.Session {
+		return c.sessionAddrs, false, nil
+	}
 	if a, err := netip.ParseAddr(name); err == nil {
 		addrs = []netip.Addr{a}
 		if t.Outbound && !c.inOwnNetworks(a) { // an MX record must have a name (RFC 5321 section 5.1)
@@ -243,6 +256,8 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 	}
 	if t.Outbound {
 		addrs, err = c.filterAllowed(addrs)
+	} else {
+		addrs, err = t.DropReassigned(c.Lines, addrs)
 	}
 	return addrs, signed, err
 }

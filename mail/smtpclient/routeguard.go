@@ -69,8 +69,18 @@ func (n guardedNet) Dial(ctx context.Context, network string, local netip.Addr, 
 type RouteGuardFunc func(context.Context, mail.Login) (*RouteGuard, error)
 
 // withRouteGuard returns the client to use for t: c itself or, if a customer chose t, a copy restricted by that
-// customer's RouteGuard.
+// customer's RouteGuard. It looks up session addresses here, because a customer who reported one has chosen it.
 func (c *Client) withRouteGuard(ctx context.Context, t Target) (*Client, error) {
+	if t.Session {
+		addrs, selfReported, err := t.SessionAddrs(c.Lines)
+		if err != nil {
+			return nil, err
+		}
+		c = new(*c)
+		if c.sessionAddrs = addrs; selfReported {
+			t.ChosenBy = t.Account
+		}
+	}
 	if t.ChosenBy == "" {
 		return c, nil
 	}

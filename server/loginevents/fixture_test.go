@@ -41,6 +41,9 @@ func (r *fakeRecorder) Login(ctx context.Context, e directory.Event) (directory.
 			return directory.EventResult{}, mail.Fail(mail.Unavailable, "not committed in time")
 		}
 	}
+	if e.Login == "" && e.Kind < directory.EventOn {
+		return directory.EventResult{Unknown: true}, nil
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.events = append(r.events, e)

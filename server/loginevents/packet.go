@@ -47,7 +47,7 @@ type accounting struct {
 }
 
 // readAccounting parses a request from the client at source. It does not convert the user name to a login; see
-// Normalize.
+// setUser.
 func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 	status, err := rfc2866.AcctStatusType_Lookup(p)
 	if err != nil {
@@ -63,6 +63,7 @@ func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 			Delay:          min(time.Duration(rfc2866.AcctDelayTime_Get(p))*time.Second, directory.MaxDelay),
 			At:             eventTime(p),
 			MultiSessionID: attributeText(rfc2866.AcctMultiSessionID_Get(p)),
+			Details:        directory.EventDetails{Line: lineID(p), Parent: parentSession(p)},
 		},
 		userName: attributeText(rfc2865.UserName_Get(p)),
 		nasID:    attributeText(rfc2865.NASIdentifier_Get(p)),
@@ -154,17 +155,15 @@ func attributeText(b []byte) string {
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// Normalize converts a user name from an event source to a lowercase login. If stripRealm is set, it removes an
-// "@realm" suffix and a "DOMAIN\" prefix.
-func Normalize(name string, stripRealm bool) (mail.Login, error) {
+// setUser sets the user name of an event, and the login to which it converts. If stripRealm is set, the login has no
+// "@realm" suffix or "DOMAIN\" prefix. The error says why the name is not a login; it may still be a RADIUS name.
+func setUser(e *directory.Event, name string, stripRealm bool) (err error) {
 	name = strings.TrimSpace(name)
-	if stripRealm {
-		if i := strings.LastIndexByte(name, '\\'); i >= 0 {
-			name = name[i+1:]
-		}
-		name, _, _ = strings.Cut(name, "@")
+	if e.UserName = (directory.UserName{Full: name, Bare: name}); stripRealm {
+		e.UserName.Bare = directory.StripRealm(name)
 	}
-	return mail.ParseLogin(name)
+	e.Login, err = mail.ParseLogin(e.UserName.Bare)
+	return err
 }
 
 // trimPadding removes the bytes beyond a packet's Length field, which are padding (RFC 2865 section 3). It returns

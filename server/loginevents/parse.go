@@ -80,8 +80,7 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 	if !known || len(fields) < 2 || len(fields) > 3 {
 		return e, errors.New("invalid event; expected \"start LOGIN ADDRESS\" or \"stop LOGIN\"")
 	}
-	login, err := Normalize(fields[1], stripRealm)
-	if err != nil {
+	if err := setUser(&e, fields[1], stripRealm); err != nil {
 		return e, err
 	}
 	if len(fields) == 3 {
@@ -91,6 +90,6 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 		}
 		e.Address = a.Unmap()
 	}
-	e.Kind, e.Login = kind, login
+	e.Kind = kind
 	return e, nil
 }

@@ -186,14 +186,7 @@ func (s *Server) recordAccounting(ctx context.Context, p *radius.Packet, r reque
 		return true
 	case directory.EventOn, directory.EventOff:
 	default:
-		login, err := Normalize(a.userName, s.settings.Load().stripRealm)
-		if err != nil {
-			s.metrics.events.WithLabelValues(sourceRadius, "unknown").Inc()
-			s.log.Info("login", "event", kindNames[e.Kind], "outcome", "unknown", "name", a.userName,
-				"source", sourceRadius, "from", r.from.String(), "nas", e.NAS, "why", err.Error())
-			return true
-		}
-		e.Login = login
+		setUser(&e, a.userName, s.settings.Load().stripRealm) // an invalid login is unknown, unless it is a RADIUS name
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Radius.Timeout)
 	defer cancel()

@@ -40,7 +40,7 @@ func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
 		}
 		session := directory.Event{Login: "jansen", Address: netip.MustParseAddr("192.0.2.10"), NAS: "nas1", Session: "s1", Source: "radius"}
 		server := session
-		server.Login = ""
+		server.Login, session.UserName = "", directory.UserName{Full: "Jansen@example.net", Bare: "Jansen"}
 		var want []directory.Event
 		for kind := directory.EventStart; kind <= directory.EventOff; kind++ {
 			e := session
@@ -384,11 +384,12 @@ func TestLoginNames(t *testing.T) {
 		"Jansen": "jansen", " jansen@example.net ": "jansen", `EXAMPLE\jansen`: "jansen", "a@b@c": "a",
 		"": "", "@example.net": "", "ja nsen": "", "jansen\x00": "",
 	} {
-		if got, err := Normalize(name, true); string(got) != want || (err == nil) != (want != "") {
-			t.Errorf("%q: %q %v", name, got, err)
+		var e directory.Event
+		if err := setUser(&e, name, true); string(e.Login) != want || (err == nil) != (want != "") || e.UserName.Full != strings.TrimSpace(name) {
+			t.Errorf("%q: %+v %v", name, e, err)
 		}
 	}
-	if _, err := Normalize("jansen@example.net", false); err == nil {
+	if err := setUser(new(directory.Event), "jansen@example.net", false); err == nil {
 		t.Error("a realm that is not stripped is no login")
 	}
 }
@@ -412,6 +413,8 @@ func FuzzPacket(f *testing.F) {
 	for _, status := range []rfc2866.AcctStatusType{start, stop, interim} {
 		f.Add(encode(f, fx.packet(status)))
 	}
+	f.Add(encode(f, fx.packet(start, withVendorAttribute(9, "\x01\x16parent-session-id=A1"))))
+	f.Add(encode(f, fx.packet(start, withVendorAttribute(4874, "\x53\x05web"))))
 	f.Add([]byte{4, 1, 0, 22, 22: 0})
 	cs, err := newClients(nil)
 	if err != nil {
@@ -428,10 +431,10 @@ func FuzzPacket(f *testing.F) {
 			return
 		}
 		a, err := readAccounting(p, netip.IPv6Loopback())
-		if err == nil && (len(a.event.NAS) > directory.MaxNASName || len(a.event.Session) > directory.MaxSessionID) {
+		if err == nil && (len(a.event.NAS) > directory.MaxNASName || len(a.event.Session) > directory.MaxSessionID || len(a.event.Details.Parent) > directory.MaxSessionID) {
 			t.Fatalf("too long: %+v", a.event)
 		}
-		Normalize(a.userName, true)
+		setUser(&a.event, a.userName, true)
 		encodeResponse(p)
 	})
 }

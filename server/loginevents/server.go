@@ -4,6 +4,7 @@
 package loginevents
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -29,7 +30,8 @@ const (
 // stopGrace is how long requests in progress may continue during shutdown.
 const stopGrace = 2 * time.Second
 
-// Recorder stores login events. Login returns once the event is committed. It returns mail.Unavailable if the
+// Recorder stores login events. Login matches Event.UserName to an account, and returns once the event is
+// committed. It returns mail.Unavailable if the
 // commit failed or its outcome is unknown, and mail.Invalid if the event can never be recorded.
 type Recorder interface {
 	Login(ctx context.Context, e directory.Event) (directory.EventResult, error)
@@ -166,8 +168,11 @@ func (s *Server) submit(ctx context.Context, e directory.Event, from string) (di
 	outcome := outcomeOf(result, err)
 	s.metrics.events.WithLabelValues(e.Source, outcome).Inc()
 	attrs := []slog.Attr{
-		slog.String("event", kindNames[e.Kind]), slog.String("outcome", outcome), slog.String("login", string(e.Login)),
+		slog.String("event", kindNames[e.Kind]), slog.String("outcome", outcome), slog.String("login", string(cmp.Or(result.Login, e.Login))),
 		slog.String("source", e.Source), slog.String("from", from),
+	}
+	if name := e.UserName.Full; name != "" && (result.Unknown || result.Login != e.Login) {
+		attrs = append(attrs, slog.String("name", name))
 	}
 	if e.Address.IsValid() {
 		attrs = append(attrs, slog.String("address", e.Address.String()))

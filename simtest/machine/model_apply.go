@@ -169,6 +169,9 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	case directory.Event:
 		m.spool.login(c, r)
 	case directory.TimedEvent:
+		if c.Details != nil {
+			c.Event.Details = *c.Details
+		}
 		m.spool.login(c.Event, r)
 	case machine.PlaceOrder:
 		m.placeOrder(index, c, p.body, r)

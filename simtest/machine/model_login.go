@@ -19,7 +19,7 @@ func (m *spoolModel) login(e directory.Event, r machine.Reply) {
 		return
 	}
 	m.nasSessions[key] = true
-	switch isNewStart := e.Kind == directory.EventStart && !duplicate; {
+	switch isNewStart := e.Kind == directory.EventStart && !duplicate && e.Details.Parent == ""; {
 	case isNewStart && !result.TriggersPush, e.Kind == directory.EventStop && result.TriggersPush:
 		fail(5, "%+v was answered with %+v", e, result)
 	case !result.TriggersPush:

@@ -335,7 +335,16 @@ func (g *accountGenerator) login() proposal {
 	}
 	if g.seq%2 == 0 { // as proposed by newer builds
 		e.At, e.MultiSessionID = mail.Time(g.seq)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", g.seq%3)
-		return proposal{payload: e.Timed()}
+		e.Address = netip.AddrFrom4([4]byte{198, 51, 100, byte(g.seq % 5)})
+		e.Details = directory.EventDetails{Line: fmt.Sprint("mac", g.seq%7%2), SelfReported: g.seq%22 == 0}
+		if g.seq%6 == 0 {
+			e.Details.Parent = fmt.Sprintf("s%d", g.seq-2)
+		}
+		timed := e.Timed()
+		if g.seq%10 == 0 { // as proposed while a member is older
+			timed.Details = nil
+		}
+		return proposal{payload: timed}
 	}
 	return proposal{payload: e}
 }

@@ -154,7 +154,8 @@ func (e *Enforcer) serverAddrs(acct *directory.Account, rec *port25.Record) (add
 		return nil, err
 	}
 	for i := range domains {
-		if a, err := netip.ParseAddr(directory.RouteOf(acct, &domains[i]).Host); err == nil && domains[i].IsPushed() {
+		route := directory.RouteOf(acct, &domains[i])
+		if a, err := netip.ParseAddr(route.Host); err == nil && domains[i].IsPushed() && !route.Session {
 			addrs = append(addrs, a)
 		}
 	}

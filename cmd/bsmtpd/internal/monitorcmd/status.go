@@ -3,6 +3,7 @@ package monitorcmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,6 +71,7 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 				for i := range s.Rules {
 					p.WrappedLine(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.FormatRule(&s.Rules[i]))
 				}
+				showUnmatchedLogins(p, s.UnmatchedLogins, now)
 				p.Line("last sweep", output.Since(now, s.Sweep))
 				p.Line("encryption", s.Encryption.String())
 				err = p.Flush()
@@ -82,6 +84,16 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 	}
 	c.Flags().BoolVar(&all, "all", false, "show the health of the whole system, with suggested fixes")
 	return c
+}
+
+// showUnmatchedLogins lists the user names in recent login events that match no account.
+func showUnmatchedLogins(p *output.Sheet, logins []wire.UnmatchedLogin, now time.Time) {
+	for _, l := range logins {
+		p.Line("unknown login", strings.Join(slices.DeleteFunc([]string{l.Name, l.Address, l.NAS, output.Since(now, l.At)}, func(s string) bool { return s == "" }), ", "))
+	}
+	if len(logins) > 0 {
+		p.Line("  advice", "to assign a name: bsmtpd account set LOGIN --add-radius-name NAME")
+	}
 }
 
 func showSandbox(p *output.Sheet, c *wire.Confinement) {

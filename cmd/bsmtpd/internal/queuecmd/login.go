@@ -34,10 +34,7 @@ func loginSend(a *cli.App) *cobra.Command {
   bsmtpd login send jansen --event stop`,
 		Args: cli.ExactArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			var err error
-			if ev.Login, err = cli.ParseLogin(args[0]); err != nil {
-				return err
-			}
+			ev.Login = mail.Login(args[0]) // the server checks it, because a RADIUS name need not be a valid login
 			if !slices.Contains(LoginEvents, ev.Event) {
 				return cli.Usagef("--event %s: use %s", ev.Event, strings.Join(LoginEvents, ", "))
 			}
@@ -49,6 +46,9 @@ func loginSend(a *cli.App) *cobra.Command {
 				return err
 			}
 			r, err := cl.SendLogin(c.Context(), ev)
+			if _, usageErr := cli.ParseLogin(args[0]); usageErr != nil && mail.KindOf(err) == mail.Invalid {
+				return usageErr
+			}
 			if err != nil {
 				return err
 			}

@@ -1,0 +1,147 @@
+package directory
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// This file tracks which accounts have had a dynamic address, so that a stale dynamic DNS name does not deliver mail
+// to the address's next user.
+
+// Limits of the address history. It has no time limit, because a DNS name stays stale while its customer is offline.
+const (
+	MaxPastAddresses = 32   // addresses remembered per account; the least recently used is dropped first
+	maxAddressUsers  = 1000 // accounts that IsReassigned compares
+)
+
+// addressUse is an account's latest period at a session address.
+type addressUse struct {
+	From mail.Time `cbor:"1,keyasint"` // when a session got the address
+	Seen mail.Time `cbor:"2,keyasint"` // the latest event of a session with the address
+
+	login mail.Login
+}
+
+var addressUseTable = kv.Table[addressUse]{Prefix: addressUsePrefix, DecodeError: damagedRecord}
+
+func addressUsesOf(a netip.Addr) []byte { return append(a.AppendTo([]byte(addressUsePrefix)), 0) }
+
+func addressUseKey(a netip.Addr, login mail.Login) []byte { return append(addressUsesOf(a), login...) }
+
+// recordAddress records that a session of the account had an address at the given time. isNew reports whether the
+// session has just got it.
+func (p *Presence) recordAddress(tx kv.Tx, a netip.Addr, at mail.Time, isNew bool) error {
+	key := addressUseKey(a, p.Login)
+	use, err := addressUseTable.Get(tx, key)
+	if err != nil && !isUndecodable(err) {
+		return err
+	}
+	if use == nil || isNew && at > use.Seen {
+		use = &addressUse{From: at}
+	}
+	use.Seen = max(use.Seen, at)
+	p.PastAddresses = append(slices.DeleteFunc(p.PastAddresses, func(b netip.Addr) bool { return b == a }), a)
+	if err := p.forgetAddresses(tx, MaxPastAddresses); err != nil {
+		return err
+	}
+	return tx.Set(key, kv.Encode(use))
+}
+
+// forgetAddresses drops all but the keep most recently used addresses.
+func (p *Presence) forgetAddresses(tx kv.Tx, keep int) error {
+	for ; len(p.PastAddresses) > keep; p.PastAddresses = p.PastAddresses[1:] {
+		if err := tx.Delete(addressUseKey(p.PastAddresses[0], p.Login)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CurrentAddresses returns the addresses at which the customer may be online: IPv4 before IPv6, and otherwise the
+// newest first. If the last session has only timed out, it returns that session's address, because an always-on line
+// may produce no events for months. selfReported is set if the customer reported one of the addresses.
+func (p *Presence) CurrentAddresses() (addrs []netip.Addr, selfReported bool) {
+	_, timedOut := p.TimedOutSession()
+	for _, s := range slices.Backward(p.Sessions) {
+		if (s.IsOnline() || timedOut && s.TimedOut) && s.Address.IsValid() && !slices.Contains(addrs, s.Address) {
+			addrs, selfReported = append(addrs, s.Address), selfReported || s.SelfReported
+		}
+	}
+	slices.SortStableFunc(addrs, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
+	return addrs, selfReported
+}
+
+// isOnlineAt reports whether a session is online at an address. It disregards a session whose Stop was probably
+// lost: one that has had no event since the customer logged in with another address.
+func (p *Presence) isOnlineAt(a netip.Addr) bool {
+	return slices.ContainsFunc(p.Sessions, func(s Session) bool {
+		return s.IsOnline() && s.Address == a && !slices.ContainsFunc(p.Sessions, func(next Session) bool {
+			return next.Started > s.LastSeen && next.Address.BitLen() == a.BitLen() && next.Address != a
+		})
+	})
+}
+
+// IsReassigned reports whether a is a former session address of an account that has since been given to another
+// account. That is never so for any account's fixed address, or for an address that accounts have used at the same
+// time. now and lifetime are as for Presence.
+func (r Reader) IsReassigned(login mail.Login, a netip.Addr, now mail.Time, lifetime time.Duration) (bool, error) {
+	a = a.Unmap()
+	own, err := addressUseTable.Get(r.R, addressUseKey(a, login))
+	if own == nil {
+		return false, ignoreUndecodable(err)
+	}
+	if owner, err := r.ByAddress(a); err != nil || owner != "" {
+		return false, err
+	}
+	if p, err := r.Presence(login, now, lifetime); err != nil || p.isOnlineAt(a) {
+		return false, ignoreUndecodable(err)
+	}
+	others, err := r.otherUses(login, a)
+	if err != nil || !slices.ContainsFunc(others, func(u addressUse) bool { return u.From >= own.Seen }) {
+		return false, err
+	}
+	online, busyUntil := 0, mail.Time(0)
+	for _, u := range others {
+		p, err := r.Presence(u.login, now, lifetime)
+		if ignoreUndecodable(err) != nil {
+			return false, err
+		}
+		until := u.Seen
+		if p.isOnlineAt(a) {
+			online, until = online+1, now
+		}
+		// A brief overlap of two other accounts is more likely a late Stop than a shared address.
+		if online > 1 || u.From < own.Seen && own.From < until || min(busyUntil, u.Seen).Sub(u.From) > ReconnectGrace {
+			return false, nil
+		}
+		busyUntil = max(busyUntil, u.Seen)
+	}
+	return true, nil
+}
+
+// otherUses returns the periods of the accounts other than login at an address, in order of their start.
+func (r Reader) otherUses(login mail.Login, a netip.Addr) (uses []addressUse, err error) {
+	prefix := addressUsesOf(a)
+	for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		if u, derr := addressUseTable.Decode(k, v); derr == nil && string(k[len(prefix):]) != string(login) {
+			u.login = mail.Login(k[len(prefix):])
+			if uses = append(uses, *u); len(uses) == maxAddressUsers {
+				break
+			}
+		}
+	}
+	slices.SortStableFunc(uses, func(a, b addressUse) int { return cmp.Compare(a.From, b.From) })
+	return uses, err
+}
+
+func ignoreUndecodable(err error) error {
+	if isUndecodable(err) {
+		return nil
+	}
+	return err
+}
