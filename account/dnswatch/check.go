@@ -50,8 +50,8 @@ func (w *Watcher) CheckDomain(ctx context.Context, acct *directory.Account, d *d
 // this server, or if wrongSPF indicates an unresolved SPF fault. If ctx ends early, it returns the partial results
 // with ctx's error.
 func (w *Watcher) checkDomain(ctx context.Context, env *environment, acct *directory.Account, d *directory.Domain, wrongSPF bool) (findings.Findings, error) {
-	checks := []recordCheck{env.mxCheck(d.Name)}
-	if d.IsPushed() {
+	checks := []recordCheck{env.mxCheck(d.Name, d.BackupMX)}
+	if d.IsPushed() && !d.BackupMX { // a primary MX receives mail directly
 		checks = append(checks, env.bypassCheck("mail.", acct, d), env.bypassCheck("mx.", acct, d))
 	}
 	if len(env.sources) > 0 || env.sourcesIncomplete {

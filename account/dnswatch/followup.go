@@ -86,7 +86,7 @@ func (w *Watcher) processDomain(ctx context.Context, env *environment, k finding
 
 // processRemoved implements processDomain for a domain that was removed from its account.
 func (w *Watcher) processRemoved(ctx context.Context, env *environment, old findings.DomainStatus, s *findings.Summary) error {
-	mx := env.runChecks(ctx, []recordCheck{env.mxCheck(old.Domain)})[0]
+	mx := env.runChecks(ctx, []recordCheck{env.mxCheck(old.Domain, false)})[0]
 	s, err := w.deps.Findings.RefreshThrottle(*s)
 	if err != nil {
 		return err

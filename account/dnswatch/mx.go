@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -19,9 +20,6 @@ import (
 // This file checks where a domain's mail is delivered: its MX records, and the host names that spammers try without
 // an MX lookup.
 
-// mxPreferenceStep is the spacing of the recommended MX preferences: 10, 20, and so on.
-const mxPreferenceStep = 10
-
 // normalizeHost returns name in lower case and without a trailing dot. The "." of a null MX is kept.
 func normalizeHost(name string) string {
 	return cmp.Or(strings.ToLower(strings.TrimSuffix(name, ".")), ".")
@@ -29,7 +27,8 @@ func normalizeHost(name string) string {
 
 func formatMX(pref int, name string) string { return fmt.Sprintf("%d %s", pref, name) }
 
-func (env *environment) mxCheck(domain mail.Domain) recordCheck {
+// mxCheck returns the check of a domain's MX records. backup is directory.Domain.BackupMX.
+func (env *environment) mxCheck(domain mail.Domain, backup bool) recordCheck {
 	return recordCheck{findings.MX, string(domain), func(ctx context.Context, dns host.DNS) (f findings.Finding) {
 		published, _, err := dns.MX(ctx, string(domain))
 		records := make([]net.MX, len(published))
@@ -50,7 +49,10 @@ func (env *environment) mxCheck(domain mail.Domain) recordCheck {
 		case len(records) == 1 && records[0].Host == ".":
 			f.Verdict = findings.NullMX
 		default:
-			f.Verdict = env.evaluateMX(ctx, dns, records)
+			f.Verdict = env.evaluateMX(ctx, dns, records, backup)
+		}
+		if backup && f.Verdict.IsFault() {
+			return env.completeBackupFault(ctx, dns, domain, records, f)
 		}
 		if f.Verdict.IsFault() {
 			f.Expected = env.recommendedMX(domain, records, f.Verdict)
@@ -60,6 +62,29 @@ func (env *environment) mxCheck(domain mail.Domain) recordCheck {
 		}
 		return f
 	}}
+}
+
+// completeBackupFault adds the expected records to a fault of a backup MX domain. They keep the domain's other
+// servers, but not mistyped records or other names for the provider's hosts.
+func (env *environment) completeBackupFault(ctx context.Context, dns host.DNS, domain mail.Domain, records []net.MX, f findings.Finding) findings.Finding {
+	var others []net.MX
+	for _, mx := range records[:min(len(records), maxFoundRecords)] {
+		if typo := env.detectMXTypo(domain, mx); typo != "" {
+			f.Verdict = typo
+		} else if !env.isProviderMX(mx) && !env.isAlias(ctx, dns, mx) {
+			others = append(others, mx)
+		}
+	}
+	for _, mx := range dnsrecords.RecommendedMX(env.settings.mxHosts, true, others) {
+		f.Expected = append(f.Expected, formatMX(int(mx.Pref), mx.Host))
+	}
+	return f
+}
+
+// isAlias reports whether an MX host resolves only to addresses of the provider's hosts.
+func (env *environment) isAlias(ctx context.Context, dns host.DNS, mx net.MX) bool {
+	addrs, _, _ := dns.Addrs(ctx, mx.Host) // the lookup only selects among faults
+	return len(addrs) > 0 && len(env.foreignAddrs(addrs)) == 0
 }
 
 // detectMXTypo returns the verdict for an MX record that was entered incorrectly, and so does not indicate another
@@ -79,15 +104,18 @@ func (env *environment) isProviderMX(mx net.MX) bool {
 }
 
 // evaluateMX requires all of the provider's hosts, at any preference. Other hosts must have strictly higher
-// preference values, because senders choose randomly among equal ones (RFC 5321 section 5.1). records must be
-// sorted by preference.
-func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []net.MX) findings.Verdict {
+// preference values, because senders choose randomly among equal ones (RFC 5321 section 5.1). That does not
+// apply if the provider is the backup MX. records must be sorted by preference.
+func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []net.MX, backup bool) findings.Verdict {
 	listed := map[string]bool{}
 	lastPref := records[len(records)-1].Pref
 	for _, mx := range records {
 		if env.isProviderMX(mx) {
 			listed[mx.Host], lastPref = true, mx.Pref
 		}
+	}
+	if backup && len(listed) == len(env.settings.mxHosts) {
+		return findings.OK
 	}
 	var aliasPrefs, foreignPrefs []uint16 // preferences of other names for the provider's hosts, and of foreign hosts
 	for _, mx := range records {
@@ -97,8 +125,7 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 		if len(aliasPrefs)+len(foreignPrefs) == maxFoundRecords {
 			break
 		}
-		addrs, _, _ := dns.Addrs(ctx, mx.Host) // a fault either way; the lookup only selects the verdict
-		if len(addrs) > 0 && len(env.foreignAddrs(addrs)) == 0 {
+		if env.isAlias(ctx, dns, mx) {
 			aliasPrefs = append(aliasPrefs, mx.Pref)
 		} else {
 			foreignPrefs = append(foreignPrefs, mx.Pref)
@@ -107,7 +134,7 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 	switch {
 	case len(listed)+len(aliasPrefs) == 0:
 		return findings.MXElsewhere
-	case len(foreignPrefs) > 0 && (len(listed) > 0 || foreignPrefs[0] <= slices.Max(aliasPrefs)):
+	case !backup && len(foreignPrefs) > 0 && (len(listed) > 0 || foreignPrefs[0] <= slices.Max(aliasPrefs)):
 		return findings.MXCompeting
 	case len(aliasPrefs) > 0:
 		return findings.MXAlias
@@ -122,10 +149,10 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 // backups.
 func (env *environment) recommendedMX(domain mail.Domain, records []net.MX, verdict findings.Verdict) (out []string) {
 	for i, h := range env.settings.mxHosts {
-		out = append(out, formatMX(mxPreferenceStep*(i+1), h))
+		out = append(out, formatMX(dnsrecords.MXPreferenceStep*(i+1), h))
 	}
 	for _, mx := range records[:min(len(records), maxFoundRecords)] {
-		if (verdict == findings.MXCompeting || verdict == findings.MXIncomplete) && !env.isProviderMX(mx) && mx.Host != "." && env.detectMXTypo(domain, mx) == "" && int(mx.Pref) > mxPreferenceStep*len(env.settings.mxHosts) {
+		if (verdict == findings.MXCompeting || verdict == findings.MXIncomplete) && !env.isProviderMX(mx) && mx.Host != "." && env.detectMXTypo(domain, mx) == "" && int(mx.Pref) > dnsrecords.MXPreferenceStep*len(env.settings.mxHosts) {
 			out = append(out, formatMX(int(mx.Pref), mx.Host))
 		}
 	}

@@ -160,6 +160,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
 	}
 	if err == nil {
+		addWarning(out, accountPasswordWarning(h.Node.Directory(), acct.Login))
 		scope := policy.Scope{Login: acct.Login}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = h.Settings.putNoEffectNote(scope, filter)
@@ -220,9 +221,9 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 		}
 		return h.writeAccount(ctx, checked, acct.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
 	})
-	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
+	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != "" || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
 		h.retryAfterRouteChange(ctx, login)
-		out.Body.Warning = cmp.Or(h.staleAddressWarning(login, oldAddrs), out.Body.Warning)
+		addWarning(out, h.staleAddressWarning(login, oldAddrs))
 	}
 	return out, err
 }

@@ -17,7 +17,7 @@ func accountToWire(a *directory.Account) wire.Account {
 		Login: a.Login, Plan: string(a.Plan), Quota: a.Quota, Contact: a.Contact, Locale: string(a.Locale), Access: string(a.Access),
 		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
 		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
-		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks),
+		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks), RADIUSNames: a.RADIUSNames,
 	}
 	for _, ip := range a.Addresses {
 		out.Addresses = append(out.Addresses, ip.String())
@@ -38,7 +38,8 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 	if a.Route, err = nexthop.Parse(w.Route); err != nil {
 		return a, endpoint.Invalid(err)
 	}
-	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks}); err != nil {
+	if err := patchAccountRouting(&a, &wire.AccountPatch{FallbackRoute: w.FallbackRoute, RelayNetworks: &w.RelayNetworks, RADIUSNames: &w.RADIUSNames,
+		RoutePassword: w.RoutePassword, FallbackRoutePassword: w.FallbackRoutePassword}); err != nil {
 		return a, endpoint.Invalid(err)
 	}
 	if a, err = directory.CheckAccount(a); err != nil {
@@ -71,20 +72,24 @@ func domainToWire(d *directory.Domain) wire.Domain {
 	if d.Subdomains {
 		out.Subdomains = new(true)
 	}
+	if d.BackupMX {
+		out.BackupMX = new(true)
+	}
 	return out
 }
 
-func domainFromWire(w *wire.Domain) (directory.Domain, error) {
+// domainFromWire parses and validates a domain. It copies the routing settings that w omits from old, which may be nil.
+func domainFromWire(w *wire.Domain, old *directory.Domain) (directory.Domain, error) {
 	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
-	var err error
-	if d.Route, err = nexthop.Parse(w.Route); err != nil {
-		return d, endpoint.Invalid(err)
+	if old != nil { // the client may predate these settings
+		d.Subdomains, d.BackupMX, d.FallbackRoute = old.Subdomains, old.BackupMX, old.FallbackRoute
 	}
-	d.Subdomains = w.Subdomains != nil && *w.Subdomains
-	if err := setFallback(&d.FallbackRoute, w.FallbackRoute); err != nil {
-		return d, endpoint.Invalid(err)
+	err := patchDomainRouting(&d, &wire.DomainPatch{Route: &w.Route, FallbackRoute: w.FallbackRoute, Subdomains: w.Subdomains, BackupMX: w.BackupMX,
+		RoutePassword: w.RoutePassword, FallbackRoutePassword: w.FallbackRoutePassword})
+	if err == nil {
+		d, err = directory.CheckDomain(d)
 	}
-	if d, err = directory.CheckDomain(d); err != nil {
+	if err != nil {
 		return d, endpoint.Invalid(err)
 	}
 	return d, nil

@@ -18,7 +18,6 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 )
 
 // DomainHandler serves customer domains, including removed domains that can still be restored.
@@ -92,7 +91,7 @@ func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*
 }
 
 func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) (*endpoint.Response[wire.Put], error) {
-	d, err := domainFromWire(&in.Body)
+	d, err := domainFromWire(&in.Body, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -114,12 +113,11 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		d, err := domainFromWire(&w)
+		old, _ := endpoint.LookupDomain(h.Node.Directory(), string(w.Name)) // the write reports a damaged record
+		d, err := domainFromWire(&w, old)
 		if err != nil {
 			return nil, err
 		}
-		old, _ := h.Node.Directory().Domain(d.Name) // the write reports a damaged record
-		inheritDomainRouting(&d, old, &w)
 		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old))
 		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
@@ -192,6 +190,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	out, err := putResponse(results, err)
 	addWarning(out, restored)
 	if err == nil {
+		addWarning(out, domainPasswordWarning(h.Node.Directory(), d.Name))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = joinNotes(h.Settings.putNoEffectNote(scope, filter), routeNoEffect(&d))
@@ -220,16 +219,8 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if in.Body.Login != nil {
 			d.Login = *in.Body.Login
 		}
-		if in.Body.Route != nil {
-			if d.Route, err = nexthop.Parse(*in.Body.Route); err != nil {
-				return nil, endpoint.Invalid(err)
-			}
-		}
-		if err := setFallback(&d.FallbackRoute, in.Body.FallbackRoute); err != nil {
+		if err := patchDomainRouting(&d, &in.Body); err != nil {
 			return nil, endpoint.Invalid(err)
-		}
-		if in.Body.Subdomains != nil {
-			d.Subdomains = *in.Body.Subdomains
 		}
 		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
@@ -248,8 +239,11 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		addWarning(out, warning)
 		return out, err
 	})
-	if err == nil && (in.Body.Route != nil || in.Body.FallbackRoute != nil) {
+	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != "") {
 		h.Accounts.retryAfterRouteChange(ctx, written.Login)
+	}
+	if err == nil && in.Body.BackupMX != nil && written.BackupMX {
+		addWarning(out, undeliverableWarning(h.Node.Directory(), &written))
 	}
 	if err == nil && in.Body.MoveQueued {
 		out.Body.Queued, err = h.moveQueued(ctx, written.Name, written.Login)

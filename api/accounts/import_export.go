@@ -88,7 +88,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 			if err != nil {
 				continue
 			}
-			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes)); err != nil {
+			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords)); err != nil {
 				return err
 			}
 		}
@@ -96,7 +96,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 		imp := domainImporter{importer: h.newImporter(ctx, p, file.Name, true), seen: map[mail.Domain]bool{}}
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil && file.Conflicts.Found {
-				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes))
+				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords))
 			}
 			if ierr := imp.add(rec, err); ierr != nil {
 				return ierr
@@ -166,10 +166,10 @@ func (h *ImportHandler) export(c endpoint.Caller, w *directory.RecordWriter) err
 // accountAssignments describes a record. An account may have a line for each of its domains if the
 // other columns are equal.
 func accountAssignments(rec *directory.Record) []endpoint.Assignment {
-	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter)}}
+	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter, rec.Passwords)}}
 	for i := range rec.Domains {
 		d := &rec.Domains[i]
-		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name]))
+		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name], rec.DomainPasswords[d.Name]))
 	}
 	for _, ip := range rec.Account.Addresses {
 		out = append(out, endpoint.Assignment{Key: "address " + ip.String(), Value: string(rec.Account.Login)})
@@ -177,11 +177,14 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 	for _, alias := range rec.Account.Aliases {
 		out = append(out, endpoint.Assignment{Key: "alias " + alias, Value: string(rec.Account.Login)})
 	}
+	for _, name := range rec.Account.RADIUSNames {
+		out = append(out, endpoint.Assignment{Key: "RADIUS name " + name, Value: string(rec.Account.Login)})
+	}
 	return out
 }
 
-func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes) endpoint.Assignment {
-	value := fmt.Sprintf("%q %q %q %t %q %q %q", d.Login, d.Route.String(), d.FallbackRoute.String(), d.Subdomains, d.Kind, d.Addresses, filter)
+func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes, passwords directory.RoutePasswords) endpoint.Assignment {
+	value := fmt.Sprintf("%q %q %q %t %t %q %q %q %q", d.Login, d.Route.String(), d.FallbackRoute.String(), d.Subdomains, d.BackupMX, d.Kind, d.Addresses, filter, passwords)
 	for _, age := range []*string{lifetimes.DelayAfter, lifetimes.MaxAge} {
 		if value += ","; age != nil {
 			value += fmt.Sprintf("%q", *age)

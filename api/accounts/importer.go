@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // importTarget is the destination of an importer's writes: the node or a dryRunTarget.
@@ -72,6 +74,13 @@ func (imp *importer) reject(text string) {
 	imp.Fail(fmt.Sprintf("%s:%d: %s", imp.file, imp.line, text))
 }
 
+// warn reports text, unless it is empty, with the file name and line number of the current record.
+func (imp *importer) warn(text string) {
+	if text != "" {
+		imp.Warn(fmt.Sprintf("%s:%d: %s", imp.file, imp.line, text))
+	}
+}
+
 // newImporter returns an importer for one file. If reportChanges is true, a dry run reports each change.
 func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file string, reportChanges bool) importer {
 	imp := importer{Reporter: p, file: file, checkReachable: h.Accounts.checkReachable, domainLines: map[mail.Domain]int{}, target: h.Node, node: h.Node, filters: map[mail.Domain]policy.Settings{}, lifetimes: map[mail.Domain]directory.RawLifetimes{}, ctx: ctx, reportChanges: reportChanges && p.DryRun}
@@ -99,7 +108,7 @@ func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) e
 		if !mayBeExport {
 			return fmt.Errorf("domain %s %s; use the full name, such as jansen.example, or add it with \"bsmtpd domain add\"", d.Name, wire.NoDot)
 		}
-		imp.Warn(fmt.Sprintf("%s:%d: domain %s %s, so it cannot receive mail from the Internet; it is imported anyway", imp.file, imp.line, d.Name, wire.NoDot))
+		imp.warn(fmt.Sprintf("domain %s %s, so it cannot receive mail from the Internet; it is imported anyway", d.Name, wire.NoDot))
 	}
 	return nil
 }
@@ -224,6 +233,8 @@ func versionOf(a *directory.Account) uint64 {
 func (imp *importer) recordAccount(p directory.PutResult, old, current *directory.Account, filter []wire.Field) {
 	imp.Done++
 	imp.checkContact(old, current)
+	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
+	imp.warn(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute))
 	switch {
 	case p.Created:
 		imp.Created++
@@ -236,7 +247,8 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 		for _, d := range directory.Differences(old, current) {
 			c.Fields = append(c.Fields, wire.Field(d))
 		}
-		c.Fields = append(c.Fields, filter...)
+		old = cmp.Or(old, &directory.Account{})
+		c.Fields = slices.Concat(c.Fields, passwordFields(old.Route, current.Route, old.FallbackRoute, current.FallbackRoute), filter)
 		imp.Changes = append(imp.Changes, c)
 	}
 }
@@ -293,9 +305,8 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 			continue
 		}
 		accepted = append(accepted, p)
-		if warnings[i] != "" {
-			imp.Warn(fmt.Sprintf("%s:%d: %s", imp.file, imp.line, warnings[i]))
-		}
+		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
+		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute)))
 		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, imp.filters[d.Name])
 		if err != nil {
 			return accepted, err
@@ -333,6 +344,7 @@ func domainChange(old, d *directory.Domain) wire.Change {
 		{Name: "route", Old: old.Route.String(), New: d.Route.String()},
 		{Name: "fallback_route", Old: old.FallbackRoute.String(), New: d.FallbackRoute.String()},
 		{Name: "subdomains", Old: strconv.FormatBool(old.Subdomains), New: strconv.FormatBool(d.Subdomains)},
+		{Name: "backup_mx", Old: strconv.FormatBool(old.BackupMX), New: strconv.FormatBool(d.BackupMX)},
 		{Name: "kind", Old: old.Kind.String(), New: d.Kind.String()},
 		{Name: "addresses", Old: strings.Join(old.Addresses, " "), New: strings.Join(d.Addresses, " ")},
 	} {
@@ -340,7 +352,23 @@ func domainChange(old, d *directory.Domain) wire.Change {
 			c.Fields = append(c.Fields, f)
 		}
 	}
+	c.Fields = append(c.Fields, passwordFields(old.Route, d.Route, old.FallbackRoute, d.FallbackRoute)...)
 	return c
+}
+
+// passwordFields describes the changes to the passwords of a route and its fallback, without revealing them.
+func passwordFields(oldRoute, route, oldFallback, fallback nexthop.Route) (fields []wire.Field) {
+	add := func(name string, old, current nexthop.Route) {
+		if f := (wire.Field{Name: name, New: directory.PasswordChange(old, current)}); f.New != "" {
+			if old.Password != "" {
+				f.Old = "set"
+			}
+			fields = append(fields, f)
+		}
+	}
+	add("route_password", oldRoute, route)
+	add("fallback_route_password", oldFallback, fallback)
+	return fields
 }
 
 // domainImporter writes domains.
@@ -391,7 +419,7 @@ func (imp *domainImporter) commit() error {
 		item := directory.PutDomain{Domain: d}
 		if old != nil {
 			item.IfVersion = old.Version
-			if old.HasSameSettings(&d) && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
+			if d.CompleteRoutes(old, directory.RouteUnstated) == nil && old.HasSameSettings(&d) && imp.hasSameLifetimes(old, rec.Lifetimes) && len(imp.diffFilter(policy.Scope{Login: d.Login, Domain: d.Name}, rec.Extra)) == 0 {
 				imp.Unchanged++
 			}
 		}

@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -11,7 +12,8 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
-// This file handles the settings that only operators may change: subdomains, fallback routes and relay networks.
+// This file handles the settings that only operators may change: subdomains, backup MX, fallback routes, relay
+// networks and RADIUS names.
 
 // fallbackToWire returns a fallback route as text, or nil if none is set.
 func fallbackToWire(r nexthop.Route) *string {
@@ -32,7 +34,7 @@ func setFallback(route *nexthop.Route, text *string) (err error) {
 	return nil
 }
 
-// patchAccountRouting applies a patch to an account's fallback route and relay networks.
+// patchAccountRouting applies a patch to an account's fallback route, route passwords, relay networks and RADIUS names.
 func patchAccountRouting(a *directory.Account, p *wire.AccountPatch) error {
 	list := directory.FormatRelayNetworks(a.RelayNetworks)
 	if p.RelayNetworks != nil {
@@ -52,11 +54,28 @@ func patchAccountRouting(a *directory.Account, p *wire.AccountPatch) error {
 		}
 	}
 	a.RelayNetworks = addAndRemove(networks, nil, remove)
-	return setFallback(&a.FallbackRoute, p.FallbackRoute)
+	if err := setFallback(&a.FallbackRoute, p.FallbackRoute); err != nil {
+		return err
+	}
+	directory.RoutePasswords{Route: p.RoutePassword, Fallback: p.FallbackRoutePassword}.Apply(&a.Route, &a.FallbackRoute)
+	return patchRADIUSNames(a, p)
 }
 
-// inheritRouting copies the existing account's fallback route and relay networks to a PUT request that omits them,
-// because the client may predate them. It returns the record version that it copied from, or directory.AnyVersion.
+func patchRADIUSNames(a *directory.Account, p *wire.AccountPatch) error {
+	a.RADIUSNames = slices.Concat(*cmp.Or(p.RADIUSNames, &a.RADIUSNames), p.AddRADIUSNames)
+	for _, name := range p.RemoveRADIUSNames {
+		matches := func(s string) bool { return directory.FoldRADIUSName(s) == directory.FoldRADIUSName(name) }
+		if !slices.ContainsFunc(a.RADIUSNames, matches) {
+			return fmt.Errorf("%s is not a RADIUS name of account %s; see: bsmtpd account show %[2]s", name, a.Login)
+		}
+		a.RADIUSNames = slices.DeleteFunc(a.RADIUSNames, matches)
+	}
+	return nil
+}
+
+// inheritRouting copies the existing account's fallback route, relay networks and RADIUS names to a PUT request that
+// omits them, because the client may predate them. It returns the record version that it copied from, or
+// directory.AnyVersion.
 func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 	login, _ := mail.ParseLogin(string(w.Login))
 	old, _ := h.Node.Directory().Account(login) // the write reports an invalid login, and replaces a damaged record
@@ -67,17 +86,53 @@ func (h *Handler) inheritRouting(w *wire.Account) (version uint64) {
 	if old != nil && w.RelayNetworks == nil && len(old.RelayNetworks) > 0 {
 		w.RelayNetworks, version = directory.FormatRelayNetworks(old.RelayNetworks), old.Version
 	}
+	if old != nil && w.RADIUSNames == nil && len(old.RADIUSNames) > 0 {
+		w.RADIUSNames, version = old.RADIUSNames, old.Version
+	}
 	return version
 }
 
-// inheritDomainRouting copies the settings that a PUT request omits from old to d. old may be nil.
-func inheritDomainRouting(d, old *directory.Domain, w *wire.Domain) {
-	if old != nil && w.Subdomains == nil {
-		d.Subdomains = old.Subdomains
+// patchDomainRouting applies a patch to a domain's routes, subdomains and backup MX setting.
+func patchDomainRouting(d *directory.Domain, p *wire.DomainPatch) (err error) {
+	if p.Route != nil {
+		if d.Route, err = nexthop.Parse(*p.Route); err != nil {
+			return err
+		}
 	}
-	if old != nil && w.FallbackRoute == nil {
-		d.FallbackRoute = old.FallbackRoute
+	if err := setFallback(&d.FallbackRoute, p.FallbackRoute); err != nil {
+		return err
 	}
+	directory.RoutePasswords{Route: p.RoutePassword, Fallback: p.FallbackRoutePassword}.Apply(&d.Route, &d.FallbackRoute)
+	d.Subdomains, d.BackupMX = *cmp.Or(p.Subdomains, &d.Subdomains), *cmp.Or(p.BackupMX, &d.BackupMX)
+	return nil
+}
+
+// accountPasswordWarning returns a warning if a stored route of the account has a user name but no password.
+func accountPasswordWarning(dir directory.Reader, login mail.Login) string {
+	a, _ := dir.Account(login)
+	if a == nil {
+		return ""
+	}
+	return passwordWarning("account", string(login), a.Route, a.FallbackRoute)
+}
+
+// domainPasswordWarning is like accountPasswordWarning, for a domain.
+func domainPasswordWarning(dir directory.Reader, name mail.Domain) string {
+	d, _ := dir.Domain(name)
+	if d == nil {
+		return ""
+	}
+	return passwordWarning("domain", string(name), d.Route, d.FallbackRoute)
+}
+
+func passwordWarning(kind, name string, route, fallback nexthop.Route) (warning string) {
+	if route.User != "" && route.Password == "" {
+		warning = fmt.Sprintf("the route of %s %s has a user name but no password, so its mail waits; to set one: bsmtpd %[1]s set %[2]s --route-password-file FILE", kind, name)
+	}
+	if fallback.User != "" && fallback.Password == "" {
+		warning = joinNotes(warning, fmt.Sprintf("the fallback route of %s %s has a user name but no password, so it cannot be used; to set one: bsmtpd %[1]s set %[2]s --fallback-route-password-file FILE", kind, name))
+	}
+	return warning
 }
 
 // checkSubdomains refuses the subdomains of a public suffix, which would capture the mail for unrelated domains.

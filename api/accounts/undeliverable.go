@@ -16,9 +16,12 @@ func undeliverableWarning(dir directory.Reader, d *directory.Domain) string {
 		return ""
 	case a.Inactive != "":
 		return fmt.Sprintf("mail for %s is rejected, because account %s is disabled; to enable it: bsmtpd account set %[2]s --active", d.Name, d.Login)
-	case d.IsPushed() && directory.RouteOf(a, d) == nexthop.Route{}:
+	case !d.IsPushed() || directory.RouteOf(a, d) != nexthop.Route{}:
+		return ""
+	case d.BackupMX:
+		return fmt.Sprintf("mail for %s stays queued, because a backup MX needs a route to the primary server, and MX records are not used; to set one: bsmtpd domain set %[1]s --route HOST", d.Name)
+	default:
 		return fmt.Sprintf("mail for %s has nowhere to go, because account %s has no route or IP address; it stays queued unless the customer fetches it. "+
 			"To deliver it: bsmtpd domain set %[1]s --route HOST. To keep it in a mailbox: bsmtpd domain set %[1]s --kind catch-all", d.Name, d.Login)
 	}
-	return ""
 }

@@ -172,15 +172,15 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 		a.addSection("recipients", paragraphs, a.selectSnippets(recipientSnippets, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano"))
 	}
 	a.addSection("refuse", []string{"refuse", "refuse-virus"}, nil)
-	if len(a.mxHosts) > 0 && len(domains) > 0 {
-		a.addSection("mx", []string{"mx", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.mxHosts)})
+	a.writeMX("mx", domains)
+	if !slices.ContainsFunc(shown, func(d directory.Domain) bool { return d.BackupMX }) { // a primary MX must stay reachable
+		a.addSection("only-us", append(preamble, "only-us", "only-us-later"), a.selectSnippets(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
+		nameParagraphs := []string{"names"}
+		if guessableHosts != "" {
+			nameParagraphs = append(nameParagraphs, "names-found")
+		}
+		a.addSection("names", nameParagraphs, nil)
 	}
-	a.addSection("only-us", append(preamble, "only-us", "only-us-later"), a.selectSnippets(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
-	nameParagraphs := []string{"names"}
-	if guessableHosts != "" {
-		nameParagraphs = append(nameParagraphs, "names-found")
-	}
-	a.addSection("names", nameParagraphs, nil)
 	if acct.Filtered {
 		a.addSection("fields", []string{"fields", "fields-summary"}, a.selectSnippets(junkFolderSnippets, "exchange", "microsoft365", "kopano", "sieve"))
 	}
@@ -194,10 +194,21 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
 	a.out.Text, a.out.Missing = a.text("intro-box"), nil
 	a.addSection("box", append([]string{"box"}, a.clientSetupParagraphs()...), nil)
-	if len(a.mxHosts) > 0 && len(domains) > 0 {
-		a.addSection("mx", []string{"mx-box", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.mxHosts)})
-	}
+	a.writeMX("mx-box", domains)
 	a.writeAutoconfig(domains)
+}
+
+// writeMX adds the sections about MX records. paragraph introduces those for which the provider is the primary MX.
+func (a *adviceBuilder) writeMX(paragraph string, domains []directory.Domain) {
+	if len(a.mxHosts) == 0 {
+		return
+	}
+	if primary := slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return d.BackupMX }); len(primary) > 0 {
+		a.addSection("mx", []string{paragraph, "mx-before"}, []wire.Snippet{mxSnippet(primary, a.mxHosts)})
+	}
+	if backup := slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.BackupMX }); len(backup) > 0 {
+		a.addSection("mx-backup", []string{"mx-backup"}, []wire.Snippet{mxSnippet(backup, a.mxHosts)})
+	}
 }
 
 // formatSources formats the source IPs for the customer, as in "192.0.2.1, 192.0.2.9 (from 15 January 2027)".

@@ -16,8 +16,8 @@ import (
 func mxSnippet(domains []directory.Domain, hosts []string) wire.Snippet {
 	var b strings.Builder
 	for _, d := range domains[:min(len(domains), maxShownDomains)] {
-		for i, h := range hosts {
-			fmt.Fprintf(&b, "%s. 3600 IN MX %d %s.\n", d.Name, 10*(i+1), strings.ToLower(strings.TrimSuffix(h, ".")))
+		for _, mx := range dnsrecords.RecommendedMX(hosts, d.BackupMX, nil) {
+			fmt.Fprintf(&b, "%s. 3600 IN MX %d %s.\n", d.Name, mx.Pref, mx.Host)
 		}
 	}
 	return wire.Snippet{For: "dns", Text: b.String()}

@@ -84,7 +84,7 @@ func (e *inboundExplainer) checkBypass() (_ wire.Check, found bool) {
 	}
 	var err error // ignored; the DNS monitor's list reports corrupt records
 	for status := range e.h.DNS.Findings().Statuses(e.acct.Login, findings.Key{}, &err) {
-		if f, faulty := status.Faults.Find(findings.Host); faulty && status.Removed == 0 {
+		if f, faulty := status.Faults.Find(findings.Host); faulty && status.Removed == 0 && !e.isBackupMX(status.Domain) {
 			e.bypassedDomain = status.Domain
 			return endpoint.NewCheck("domains", wire.Warn, "bsmtpd dns check "+string(status.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/domaindns"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
@@ -254,6 +255,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "") {
 			return phrase{key: "route-none"}
 		}
+		if strings.Contains(c.Found, domaindns.NoPassword) {
+			return phrase{key: "route-password"}
+		}
 		if t.untriedRoute != nil && c.Verdict == wire.Warn && d == nil {
 			return phrase{key: "route-untried", age: t.elapsed(t.untriedRoute.at)}
 		}
@@ -334,6 +338,8 @@ func (t *translator) mxPhrase(c *wire.Check, d *wire.DomainCheck) phrase {
 		key = "mx-none"
 	} else if len(d.MX) == 0 && c.Verdict == wire.Warn {
 		key = "mx-unknown"
+	} else if d.BackupMX && c.Verdict != wire.Skipped {
+		key = "mx-backup-" + string(c.Verdict)
 	}
 	return phrase{key: key, domain: string(d.Domain)}
 }

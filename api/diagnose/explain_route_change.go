@@ -32,7 +32,7 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	current := e.route
+	current := e.route.WithoutPassword() // as in the audit log
 	for _, r := range page.Records {
 		if r.At < e.queue.LastSuccess || r.Before == "" || r.After == "" {
 			continue
@@ -51,7 +51,8 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 			if json.Unmarshal([]byte(r.Before), &a) != nil || json.Unmarshal([]byte(r.After), &b) != nil {
 				continue
 			}
-			before, after, revert = directory.RouteOf(e.acct, &a), directory.RouteOf(e.acct, &b), fmt.Sprintf("bsmtpd domain route %s %s", domains[0].Name, routeArg(a.Route))
+			before, after = directory.RouteOf(e.acct, &a).WithoutPassword(), directory.RouteOf(e.acct, &b).WithoutPassword()
+			revert = fmt.Sprintf("bsmtpd domain route %s %s", domains[0].Name, revertArgs(a.Route))
 		}
 		if before == after || before == (nexthop.Route{}) || after != current {
 			continue
@@ -64,7 +65,7 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 	}
 	switch {
 	case e.failedRoute == nil:
-	case e.failedRoute.oldRoute == e.route: // the change was reverted
+	case e.failedRoute.oldRoute == e.route.WithoutPassword(): // the change was reverted
 		e.failedRoute = nil
 	case !e.isRouteFailing(): // no evidence that the new route is wrong
 		e.failedRoute, e.untriedRoute = nil, e.failedRoute
@@ -85,16 +86,24 @@ func (e *inboundExplainer) checkUntriedRoute() wire.Check {
 func (e *inboundExplainer) accountRevertCommand(old *directory.Account) string {
 	current := *e.acct
 	if current.Route = old.Route; directory.RouteOf(&current, nil) == directory.RouteOf(old, nil) {
-		return fmt.Sprintf("bsmtpd account route %s %s", e.acct.Login, routeArg(old.Route))
+		return fmt.Sprintf("bsmtpd account route %s %s", e.acct.Login, revertArgs(old.Route))
 	}
 	text := "bsmtpd account set " + string(e.acct.Login)
 	for _, a := range old.Addresses {
 		text += " --address " + a.String()
 	}
-	if old.Route != e.acct.Route {
-		text += " --route " + routeArg(old.Route)
+	if old.Route != e.acct.Route.WithoutPassword() {
+		text += " --route " + revertArgs(old.Route)
 	}
 	return text
+}
+
+// revertArgs formats a route from the audit log, which has no passwords, as command-line arguments.
+func revertArgs(r nexthop.Route) string {
+	if r.User != "" {
+		return routeArg(r) + " --route-password-file FILE"
+	}
+	return routeArg(r)
 }
 
 // routeArg formats a route as a command-line argument.

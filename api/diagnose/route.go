@@ -51,12 +51,14 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	login := acct.Login
-	acct.CustomerRoute = false // the route under test is the caller's
-	if acct.Route, err = nexthop.Parse(in.Body.Route); err != nil {
-		return nil, endpoint.Invalid(err)
+	old := *acct
+	if acct.Route, err = requestedRoute(&in.Body); err != nil {
+		return nil, err
 	}
-	domains, err := h.Node.Directory().DomainsOf(login)
+	if err := acct.CompleteRoutes(&old, topology.RouteSetter(ctx, true, old.CustomerRoute)); err != nil {
+		return nil, err
+	}
+	domains, err := h.Node.Directory().DomainsOf(acct.Login)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +72,7 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 		_, err := h.Accounts.PatchAccount(ctx, &struct {
 			endpoint.LoginPath
 			Body wire.AccountPatch
-		}{in.LoginPath, wire.AccountPatch{Route: &in.Body.Route}})
+		}{in.LoginPath, wire.AccountPatch{Route: &in.Body.Route, RoutePassword: in.Body.RoutePassword}})
 		return err
 	})
 }
@@ -87,17 +89,33 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	if acct, err = endpoint.RequireFound(acct, err, "account", d.Login); err != nil {
 		return nil, err
 	}
-	d.CustomerRoute = false // the route under test is the caller's
-	if d.Route, err = nexthop.Parse(in.Body.Route); err != nil {
-		return nil, endpoint.Invalid(err)
+	old := *d
+	if d.Route, err = requestedRoute(&in.Body); err != nil {
+		return nil, err
+	}
+	if err := d.CompleteRoutes(&old, topology.RouteSetter(ctx, true, old.CustomerRoute)); err != nil {
+		return nil, err
 	}
 	return h.testAndSave(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
 		_, err := h.Domains.PatchDomain(ctx, &struct {
 			endpoint.DomainPath
 			Body wire.DomainPatch
-		}{in.DomainPath, wire.DomainPatch{Route: &in.Body.Route}})
+		}{in.DomainPath, wire.DomainPatch{Route: &in.Body.Route, RoutePassword: in.Body.RoutePassword}})
 		return err
 	})
+}
+
+// requestedRoute returns the route of a request with its password, or a mail.Invalid error.
+func requestedRoute(req *wire.RouteOrder) (nexthop.Route, error) {
+	route, err := nexthop.Parse(req.Route)
+	if err == nil {
+		route.Password = req.RoutePassword
+		route, err = route.Canonical()
+	}
+	if err != nil {
+		return route, endpoint.Invalid(err)
+	}
+	return route, nil
 }
 
 // testAndSave tests whether the route of acct or d accepts mail for domains. Unless the request is a dry run, it

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
@@ -19,6 +20,9 @@ import (
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
 )
+
+// NoPassword is part of the finding for a route that cannot log in.
+const NoPassword = "has a user name but no password"
 
 // CheckHandler checks a domain's MX records, SPF record and route on request.
 type CheckHandler struct {
@@ -48,7 +52,7 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 // RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the
 // worst of the individual ones. If useDNS is false, the checks that need DNS are omitted.
 func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) wire.DomainCheck {
-	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped, Subdomains: d.Subdomains}
+	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped, Subdomains: d.Subdomains, BackupMX: d.BackupMX}
 	if useDNS {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
@@ -72,11 +76,12 @@ func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d
 func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wire.DomainCheck) wire.Check {
 	c := wire.Check{Name: "mx"}
 	want := h.Addresses.MXHosts()
-	for i, name := range want {
-		out.Wanted = append(out.Wanted, fmt.Sprintf("%d %s", 10*(i+1), strings.ToLower(strings.TrimSuffix(name, "."))))
-	}
 	advice := fmt.Sprintf("the MX records of %s must point to %s", d.Name, strings.Join(want, " and "))
+	if d.BackupMX {
+		advice = fmt.Sprintf("the MX records of %s must list the primary server, and then %s with higher preference values", d.Name, strings.Join(want, " and "))
+	}
 	records, _, err := h.Host.DNS.MX(ctx, string(d.Name))
+	out.Wanted = wantedMX(d, records, want)
 	switch {
 	case host.IsNotFound(err):
 		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("%s has no MX record", d.Name), advice
@@ -102,6 +107,12 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 	switch {
 	case len(want) == 0:
 		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the host names that MX records must point to"
+	case d.BackupMX && ownCount == 0:
+		c.Verdict, c.Advice = wire.Bad, "this server is not listed as a backup MX; "+advice
+	case d.BackupMX && !isPrimary:
+		c.Verdict, c.Advice = wire.OK, "this server is the backup MX; mail sent to the primary server is not filtered or queued here"
+	case d.BackupMX:
+		c.Verdict, c.Advice = wire.OK, "the domain is marked as backup MX, but no other server is preferred over this one"
 	case ownCount == len(records):
 		c.Verdict = wire.OK
 	// the others are backup MX hosts, which the DNS monitor allows
@@ -114,6 +125,9 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 		action := "notify us"
 		if endpoint.CallerOf(ctx).Account == "" {
 			c.Advice += ". If the current MX hosts resolve to this server, list them in api.mx_hosts"
+			if ownCount > 0 {
+				c.Advice += ". If this server is meant to be the backup MX: bsmtpd domain set " + string(d.Name) + " --backup-mx"
+			}
 			action = "run \"bsmtpd domain remove " + string(d.Name) + "\""
 		}
 		if ownCount == 0 {
@@ -121,6 +135,18 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 		}
 	}
 	return c
+}
+
+// wantedMX returns the MX records that a domain should publish, given the provider's hosts.
+func wantedMX(d *directory.Domain, published []*net.MX, hosts []string) (wanted []string) {
+	var others []net.MX
+	for _, mx := range published {
+		others = append(others, *mx)
+	}
+	for _, mx := range dnsrecords.RecommendedMX(hosts, d.BackupMX, others) {
+		wanted = append(wanted, fmt.Sprintf("%d %s", mx.Pref, mx.Host))
+	}
+	return wanted
 }
 
 // countUpToPref counts the MX records whose preference value is at most pref.
@@ -139,6 +165,10 @@ func (h *CheckHandler) checkRoute(ctx context.Context, login mail.Login, route n
 	if route == (nexthop.Route{}) {
 		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
 			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
+	}
+	if route.User != "" && route.Password == "" {
+		return wire.Check{Name: "route", Verdict: wire.Bad, Found: fmt.Sprintf("route %s %s, so mail waits", route, NoPassword),
+			Advice: "set the password (bsmtpd account set or domain set --route-password-file FILE)"}
 	}
 	if !useDNS && !route.Session {
 		return c

@@ -16,7 +16,7 @@ type Account struct {
 	Locale    string       `json:"locale,omitempty" doc:"en (default) or nl"`
 	Access    string       `json:"access,omitempty" doc:"connection type: dialup, isdn or adsl"`
 	Inactive  string       `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail; empty if it is active"`
-	Route     string       `json:"route,omitempty" doc:"HOST[:PORT][/none|require|verify]; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
+	Route     string       `json:"route,omitempty" doc:"[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..., with the options none, opportunistic, require, verify, pin=SHA256, cert=NAME and session; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
 	Aliases   []string     `json:"aliases,omitempty" doc:"additional local parts at the provider's domains"`
 	Filtered  bool         `json:"filtered,omitempty" doc:"the spam filter is enabled"`
 	Filter    Filters      `json:"filter,omitempty" doc:"spam filter settings that override the provider's defaults; in a request, the settings to change"`
@@ -26,6 +26,10 @@ type Account struct {
 
 	FallbackRoute *string  `json:"fallback_route,omitempty" doc:"server that is tried when the route is unreachable, in the format of route. Unchanged if omitted from a PUT; empty clears it"`
 	RelayNetworks []string `json:"relay_networks,omitzero" doc:"networks whose clients may relay as this account without authentication, such as 192.0.2.0/24. Unchanged if omitted from a PUT; an empty list clears it"`
+	RADIUSNames   []string `json:"radius_names,omitzero" doc:"user names in login events besides the login; each can belong to only one account. Unchanged if omitted from a PUT; an empty list clears it"`
+
+	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
+	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`
 }
 
 // AccountInfo is an account with its domains and storage usage.
@@ -63,6 +67,13 @@ type AccountPatch struct {
 	RelayNetworks       *[]string `json:"relay_networks,omitempty"`
 	AddRelayNetworks    []string  `json:"add_relay_networks,omitempty"`
 	RemoveRelayNetworks []string  `json:"remove_relay_networks,omitempty"`
+
+	RADIUSNames       *[]string `json:"radius_names,omitempty"`
+	AddRADIUSNames    []string  `json:"add_radius_names,omitempty"`
+	RemoveRADIUSNames []string  `json:"remove_radius_names,omitempty"`
+
+	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
+	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 }
 
 // Filters maps the keys of spam filter settings to their values, as in {"spam":"quarantine","greylist":"off"}.
@@ -117,6 +128,10 @@ type Domain struct {
 
 	Subdomains    *bool   `json:"subdomains,omitempty" doc:"mail for subdomains is accepted and delivered like the domain's own. Unchanged if omitted from a PUT"`
 	FallbackRoute *string `json:"fallback_route,omitempty" doc:"server that is tried when the route is unreachable; defaults to the account's if the domain has no route of its own. Unchanged if omitted from a PUT; empty clears it"`
+	BackupMX      *bool   `json:"backup_mx,omitempty" doc:"the MX records may prefer other servers. Unchanged if omitted from a PUT"`
+
+	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
+	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 }
 
 // DomainAges holds a domain's delay warning time and queue lifetime. It is the response to an AgesPatch.
@@ -145,6 +160,10 @@ type DomainPatch struct {
 
 	Subdomains    *bool   `json:"subdomains,omitempty"`
 	FallbackRoute *string `json:"fallback_route,omitempty" doc:"empty clears it; so does a move to another account, unless it is given"`
+	BackupMX      *bool   `json:"backup_mx,omitempty"`
+
+	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
+	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 
 	MoveQueued bool `json:"move_queued,omitempty" doc:"also move the domain's queued mail from other accounts to its current account; idempotent, and allowed without account"`
 
@@ -169,6 +188,7 @@ type DomainCheck struct {
 
 	Subdomains    bool   `json:"subdomains,omitempty" doc:"mail for subdomains is accepted"`
 	FallbackRoute string `json:"fallback_route,omitempty" doc:"effective fallback route"`
+	BackupMX      bool   `json:"backup_mx,omitempty" doc:"the MX records may prefer other servers"`
 }
 
 // Explain is the diagnosis of an account's inbound mail, which shows why mail is not arriving.

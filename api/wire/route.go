@@ -2,10 +2,12 @@ package wire
 
 // RouteOrder is a request to test a new route and save it.
 type RouteOrder struct {
-	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; if empty, a domain uses the account's route, and an account uses its first fixed IP address, port 25" example:"mail.jansen.example:2525"`
+	Route  string `json:"route" doc:"in the format of an account's route. Only operators can use LMTP or a client certificate. If empty, a domain uses the account's route, and an account uses its first fixed IP address, port 25" example:"mail.jansen.example:2525"`
 	DryRun bool   `json:"dry_run,omitempty" doc:"test the route without saving it"`
 	Anyway bool   `json:"anyway,omitempty" doc:"force: save the route even if the test fails; provider only"`
 	Locale string `json:"locale,omitempty" enum:"en,nl" doc:"language of the test results; defaults to en"`
+
+	RoutePassword string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes; customers and partners keep only their own"`
 }
 
 // RouteTrial is the result of a route test.

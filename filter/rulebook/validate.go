@@ -181,7 +181,7 @@ func parseRecipient(s string) (string, error) {
 }
 
 func parseRoute(s string) (string, error) {
-	errInvalid := fmt.Errorf("invalid route %q; use account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the destination host", s)
+	errInvalid := fmt.Errorf("invalid route %q; use account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the destination host", nexthop.Redact(s))
 	q := spool.QueueName(s)
 	switch {
 	case q.IsOutbound():
@@ -196,7 +196,7 @@ func parseRoute(s string) (string, error) {
 		return parseDomain(s)
 	}
 	r, err := nexthop.Parse(s)
-	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // a name without dots is more likely a login
+	if err != nil || r.IsExtended() || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // a name without dots is more likely a login
 		return "", errInvalid
 	}
 	return r.Host, nil

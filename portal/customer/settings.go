@@ -73,8 +73,8 @@ func updateContact(req *web.Request) error {
 // updateRoute tests a new route and saves it if the test passes. Otherwise it renders the settings page with the
 // test results.
 func updateRoute(req *web.Request) error {
-	p := &settingsPage{Route: req.Form("route"), RouteDomain: req.Form("domain")}
-	change := wire.RouteOrder{Route: p.Route, Locale: req.Lang}
+	p := &settingsPage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain")}
+	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Locale: req.Lang}
 	var result wire.RouteTrial
 	var err error
 	if p.RouteDomain != "" {
@@ -93,6 +93,8 @@ func updateRoute(req *web.Request) error {
 		p.TestResult = &result
 	case kind == mail.Invalid:
 		p.RouteError = req.Text("settings.route-wrong")
+	case kind == mail.Denied && strings.Contains(err.Error(), "LMTP"):
+		p.RouteError = req.Text("settings.route-provider")
 	case kind == mail.Limit:
 		p.RouteError = req.Text("settings.route-often")
 	default:

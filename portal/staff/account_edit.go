@@ -3,6 +3,7 @@ package staff
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,7 +58,8 @@ func showAccountForm(req *web.Request) error {
 	}
 	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
-		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "))}
+		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "),
+		"radius", strings.Join(a.RADIUSNames, "\n"))}
 	if a.FallbackRoute != nil {
 		p.Fields.Values.Set("fallback", *a.FallbackRoute)
 	}
@@ -72,6 +74,11 @@ func showAccountForm(req *web.Request) error {
 
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
+// splitLines returns the lines of text that are not blank. The result is not nil, so that it clears a list.
+func splitLines(text string) []string {
+	return slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool { return strings.TrimSpace(line) == "" })
+}
+
 func updateAccount(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
 	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(login), Current: "customers"}, Login: login, Fields: req.PostedFields()}
@@ -82,10 +89,11 @@ func updateAccount(req *web.Request) error {
 	if err == nil {
 		put, err = req.API.SetAccount(req.Ctx, login, wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
 			Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
-			FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks")))})
+			FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
+			FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))})
 	}
 	if err != nil {
-		return req.RenderFormError("account-change", p, &p.Fields, err, "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
+		return req.RenderFormError("account-change", p, &p.Fields, err, "radius", "radius name", "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
@@ -229,7 +237,7 @@ func updateRoute(req *web.Request) error {
 		return err
 	}
 	p.Fields = req.PostedFields()
-	change := wire.RouteOrder{Route: req.Form("route"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
+	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
 	var result wire.RouteTrial
 	if p.Domain != "" {
 		result, err = req.API.SetDomainRoute(req.Ctx, p.Domain, change)

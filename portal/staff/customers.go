@@ -120,7 +120,7 @@ func showAddCustomer(req *web.Request) error {
 func addCustomer(req *web.Request) error {
 	p := &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: req.PostedFields()}
 	a := wire.Account{Login: mail.Login(req.Form("login")), Plan: req.Form("plan"), Contact: mail.Address(req.Form("contact")), Locale: req.Form("locale"),
-		Access: req.Form("access"), Route: req.Form("route"), Filtered: req.Form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(req.Form("address"), ",", " "))}
+		Access: req.Form("access"), Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Filtered: req.Form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(req.Form("address"), ",", " "))}
 	var err error
 	if a.Quota, err = parseQuota(req.Form("quota")); err == nil {
 		_, err = req.API.AddAccount(req.Ctx, a)

@@ -5,10 +5,10 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// This file has the form for a domain's subdomains and fallback route.
+// This file has the form for a domain's subdomains, fallback route and backup MX setting.
 
 func newDomainRoutingForm(d wire.Domain, f web.Fields) *domainForm {
-	return &domainForm{Frame: web.Frame{Title: "Subdomains and fallback for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+	return &domainForm{Frame: web.Frame{Title: "Routing options for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
 }
 
 func showDomainRoutingForm(req *web.Request) error {
@@ -16,14 +16,17 @@ func showDomainRoutingForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	subdomains, fallback := "", ""
+	subdomains, backupMX, fallback := "", "", ""
+	if d.BackupMX != nil && *d.BackupMX {
+		backupMX = "yes"
+	}
 	if d.Subdomains != nil && *d.Subdomains {
 		subdomains = "yes"
 	}
 	if d.FallbackRoute != nil {
 		fallback = *d.FallbackRoute
 	}
-	return req.Render("domain-routing", newDomainRoutingForm(d, web.NewFields("subdomains", subdomains, "fallback", fallback)))
+	return req.Render("domain-routing", newDomainRoutingForm(d, web.NewFields("subdomains", subdomains, "backup-mx", backupMX, "fallback", fallback)))
 }
 
 func setDomainRouting(req *web.Request) error {
@@ -31,10 +34,15 @@ func setDomainRouting(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Subdomains: new(req.Form("subdomains") != ""), FallbackRoute: new(req.Form("fallback"))}
-	if _, err := req.API.SetDomain(req.Ctx, d.Name, patch); err != nil {
+	patch := wire.DomainPatch{Subdomains: new(req.Form("subdomains") != ""), FallbackRoute: new(req.Form("fallback")),
+		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), BackupMX: new(req.Form("backup-mx") != "")}
+	put, err := req.API.SetDomain(req.Ctx, d.Name, patch)
+	if err != nil {
 		p := newDomainRoutingForm(d, req.PostedFields())
 		return req.RenderFormError("domain-routing", p, &p.Fields, err, "fallback", "fallback")
+	}
+	if put.Warning != "" {
+		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: "Saved, but " + put.Warning + "."})
 	}
 	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: "Saved."})
 }

@@ -43,7 +43,7 @@ func addDomain(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
 	p := &addDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: login, Fields: req.PostedFields()}
 	d := mail.Domain(req.Form("domain"))
-	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
+	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
 	if err != nil {
 		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
 	}

@@ -1,8 +1,10 @@
 package web
 
 import (
+	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -39,11 +41,29 @@ func NewFields(pairs ...string) Fields {
 	return f
 }
 
-// PostedFields returns the values of the posted form.
+// PostedFields returns the values of the posted form, for showing it again.
 func (req *Request) PostedFields() Fields {
 	req.HTTP.ParseForm()
-	return Fields{Values: req.HTTP.PostForm}
+	values := maps.Clone(req.HTTP.PostForm)
+	for _, name := range []string{"route", "fallback"} {
+		if values.Has(name) {
+			values.Set(name, withoutPassword(values.Get(name)))
+		}
+	}
+	return Fields{Values: values}
 }
+
+// withoutPassword removes a password that was written into a route, as in "smtps://user:password@host".
+func withoutPassword(route string) string {
+	at := strings.LastIndexByte(route, '@')
+	if at < 0 {
+		return route
+	}
+	return routeUser.FindString(route[:at]) + route[at:]
+}
+
+// routeUser matches the scheme and the user name at the start of a route.
+var routeUser = regexp.MustCompile(`^\s*(?i:[sl]mtps?://)?[^:]*`)
 
 // RenderFormError shows a form again with an error that the user can correct. It returns other errors unchanged.
 //

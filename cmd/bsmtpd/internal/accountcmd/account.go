@@ -27,20 +27,22 @@ func AccountCommand(a *cli.App) *cobra.Command {
 
 // accountFlags are the flags that describe an account.
 type accountFlags struct {
-	addresses, aliases            []string
-	addAddresses, removeAddresses []string
-	addAliases, removeAliases     []string
-	route, quota, plan, access    string
-	contact, locale, inactive     string
-	active, filtered              bool
-	routing                       routingFlags
+	addresses, aliases                             []string
+	addAddresses, removeAddresses                  []string
+	addAliases, removeAliases                      []string
+	radiusNames, addRADIUSNames, removeRADIUSNames []string
+	route, quota, plan, access                     string
+	contact, locale, inactive                      string
+	active, filtered                               bool
+	routing                                        routingFlags
 }
 
 func (f *accountFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringArrayVar(&f.addresses, "address", nil, "the customer's fixed (static) IP address (repeatable)")
 	s.StringArrayVar(&f.aliases, "alias", nil, "extra email address at the provider's domains, given as the part before the @ (repeatable)")
-	s.StringVar(&f.route, "route", "", "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the first fixed address, port 25)")
+	s.StringArrayVar(&f.radiusNames, "radius-name", nil, "user name with which the customer's line logs in, if it is not the login (repeatable)")
+	s.StringVar(&f.route, "route", "", routeHelp+" (default: the first fixed address, port 25)")
 	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
 	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
 	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
@@ -98,13 +100,18 @@ func accountAdd(a *cli.App) *cobra.Command {
 				return err
 			}
 			quota, _ := parseQuota(f.quota)
+			account := wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
+				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
+				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks,
+				RADIUSNames: withoutEmpty(f.radiusNames)}
+			if account.RoutePassword, account.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
+				return err
+			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			result, err := cl.AddAccount(c.Context(), wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
-				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
-				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks})
+			result, err := cl.AddAccount(c.Context(), account)
 			if err != nil {
 				return err
 			}
@@ -134,10 +141,10 @@ func accountSet(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set LOGIN...",
 		Short: "Change account settings",
-		Long: `Change the specified settings of one or more accounts. --address, --alias and
---relay-network replace the whole list; --add-address, --remove-address and similar flags
-change one entry. An empty value resets a spam filter setting to the provider's default,
-for example --spam "".
+		Long: `Change the specified settings of one or more accounts. --address, --alias, --radius-name
+and --relay-network replace the whole list; --add-address, --remove-address and similar
+flags change one entry. An empty value resets a spam filter setting to the provider's
+default, for example --spam "".
 
 --route saves the route (the server to deliver to) even if that server does not accept
 mail, but then prints a warning. To test a route before saving it, use
@@ -149,7 +156,7 @@ mail, but then prints a warning. To test a route before saving it, use
   bsmtpd account set jansen --active`,
 		Args: cli.OneOrMoreArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			patch, err := f.patch(c)
+			patch, err := f.patch(a, c)
 			if err != nil {
 				return err
 			}
@@ -198,22 +205,35 @@ mail, but then prints a warning. To test a route before saving it, use
 		},
 	}
 	f.addTo(c)
+	f.addSetFlags(c)
+	return c
+}
+
+// addSetFlags adds the flags that only "bsmtpd account set" has.
+func (f *accountFlags) addSetFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringArrayVar(&f.addAddresses, "add-address", nil, "add a fixed IP address")
 	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "remove a fixed IP address")
 	s.StringArrayVar(&f.addAliases, "add-alias", nil, "add an alias")
 	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "remove an alias")
+	s.StringArrayVar(&f.addRADIUSNames, "add-radius-name", nil, "add a RADIUS name")
+	s.StringArrayVar(&f.removeRADIUSNames, "remove-radius-name", nil, "remove a RADIUS name")
 	s.StringSliceVar(&f.routing.addNetworks, "add-relay-network", nil, "add a relay network")
 	s.StringSliceVar(&f.routing.removeNetworks, "remove-relay-network", nil, "remove a relay network")
 	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
 	addFilterFlags(c)
-	return c
+}
+
+// withoutEmpty returns the non-empty values of a repeatable flag, so that an empty value clears a list.
+func withoutEmpty(values []string) []string {
+	return slices.DeleteFunc(values, func(s string) bool { return s == "" })
 }
 
 // patch returns an account patch with the flags that were specified.
-func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
-	patch := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
+func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPatch, err error) {
+	patch = wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
 		AddAliases: f.addAliases, RemoveAliases: f.removeAliases,
+		RADIUSNames: ifChanged(c, "radius-name", withoutEmpty(f.radiusNames)), AddRADIUSNames: f.addRADIUSNames, RemoveRADIUSNames: f.removeRADIUSNames,
 		FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: ifChanged(c, "relay-network", f.routing.networks),
 		AddRelayNetworks: f.routing.addNetworks, RemoveRelayNetworks: f.routing.removeNetworks}
 	if err := f.check(); err != nil {
@@ -258,7 +278,8 @@ func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
 		}
 		patch.Quota = &quota
 	}
-	return patch, nil
+	patch.RoutePassword, patch.FallbackRoutePassword, err = f.routing.readPasswords(a)
+	return patch, err
 }
 
 // anyFlagChanged reports whether any of the command's own flags was specified.
@@ -366,6 +387,9 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	}
 	if len(info.RelayNetworks) > 0 {
 		sheet.Line("relay networks", strings.Join(info.RelayNetworks, " "))
+	}
+	for _, name := range info.RADIUSNames {
+		sheet.Line("RADIUS name", name)
 	}
 	sheet.Line("aliases", strings.Join(info.Aliases, " "))
 	sheet.Line("contact", string(info.Contact))

@@ -26,7 +26,7 @@ func DomainCommand(a *cli.App) *cobra.Command {
 		domainImport(a), domainExport(a))
 }
 
-const routeHelp = "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the account's route)"
+const domainRouteHelp = routeHelp + " (default: the account's route)"
 
 func domainAdd(a *cli.App) *cobra.Command {
 	var account, route string
@@ -55,12 +55,16 @@ func domainAdd(a *cli.App) *cobra.Command {
 			if err := cmp.Or(checkRoute(route), kind.check(), routing.check()); err != nil {
 				return err
 			}
+			d := wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses, BackupMX: ifChanged(c, "backup-mx", routing.backupMX),
+				Subdomains: ifChanged(c, "subdomains", routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", routing.fallback)}
+			if d.RoutePassword, d.FallbackRoutePassword, err = routing.readPasswords(a); err != nil {
+				return err
+			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			result, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses,
-				Subdomains: ifChanged(c, "subdomains", routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", routing.fallback)})
+			result, err := cl.AddDomain(c.Context(), d)
 			if err != nil {
 				return err
 			}
@@ -70,7 +74,7 @@ func domainAdd(a *cli.App) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
-	c.Flags().StringVar(&route, "route", "", routeHelp)
+	c.Flags().StringVar(&route, "route", "", domainRouteHelp)
 	kind.addTo(c)
 	routing.addToDomain(c)
 	return c
@@ -123,7 +127,7 @@ func domainSet(a *cli.App) *cobra.Command {
 		RunE:    func(c *cobra.Command, args []string) error { return setDomain(a, c, args[0], &f) },
 	}
 	c.Flags().StringVar(&f.account, "account", "", "move the domain to this account")
-	c.Flags().StringVar(&f.route, "route", "", routeHelp)
+	c.Flags().StringVar(&f.route, "route", "", domainRouteHelp)
 	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from former owners to the account that now owns it")
 	f.kind.addTo(c)
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
@@ -146,7 +150,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued,
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued, BackupMX: ifChanged(c, "backup-mx", f.routing.backupMX),
 		Subdomains: ifChanged(c, "subdomains", f.routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback)}
 	f.kind.patch(c, &patch)
 	if c.Flags().Changed("route") {
@@ -160,6 +164,9 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		patch.Login = &login
 	}
 	if err := cmp.Or(checkRoute(f.route), f.kind.check(), f.routing.check()); err != nil {
+		return err
+	}
+	if patch.RoutePassword, patch.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
 		return err
 	}
 	cl, err := a.Client()
@@ -176,7 +183,8 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 		return a.PrintResult(effective, "domain %s changed", name)
 	}
 	lifetimes := f.lifetimes.patch(c)
-	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "fallback-route", "subdomains", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
+	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "route-password-file", "fallback-route", "fallback-route-password-file",
+		"subdomains", "backup-mx", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
 		if err := changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes); err != nil || lifetimes == nil {
 			return err
 		}
@@ -295,6 +303,9 @@ func domainShow(a *cli.App) *cobra.Command {
 			}
 			if valueOf(d.Subdomains) {
 				sheet.Line("subdomains", "accepted")
+			}
+			if valueOf(d.BackupMX) {
+				sheet.Line("backup MX", "yes")
 			}
 			sheet.Line("route", d.Route)
 			if d.FallbackRoute != nil {

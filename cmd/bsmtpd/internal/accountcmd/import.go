@@ -56,15 +56,16 @@ each account in it to its exported state, but keeps any domains added since.
 
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
-         relay_networks, and the account's filter settings (spam, greylist and so on).
-         Separate list items with spaces. Semicolon
-         and tab delimiters and UTF-16 are accepted, and title rows above the header are
-         skipped. The quota column needs a unit, such as 50MiB. The inactive column is
-         yes, no or the reason for disabling the account.
+         relay_networks, radius_names, route_password, fallback_route_password, and the
+         account's filter settings (spam, greylist and so on). Separate RADIUS names with
+         commas, and other list items with spaces. Passwords are never exported, and an
+         empty cell keeps them. Semicolon and tab delimiters and UTF-16 are accepted, and
+         title rows above the header are skipped. The quota column needs a unit, such as
+         50MiB. The inactive column is yes, no or the reason for disabling the account.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
-         "bsmtpd domain export". An export omits subdomains, fallback routes and relay
-         networks that are unset, so importing it does not clear them.
+         "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
+         routes, relay networks and RADIUS names, so importing it does not clear them.
 
 In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
 domain keeps its kind.
@@ -96,6 +97,9 @@ is accepted too. The columns are:
   subdomains   yes to accept mail for subdomains
   fallback_route
                the server to try when the route is unreachable
+  backup_mx    yes if this service is the domain's backup MX
+  route_password, fallback_route_password
+               never exported; an empty cell keeps the password
 
 Each filter setting listed by "bsmtpd domain show" (spam, greylist and so on) can also be
 a column. A missing column leaves that field unchanged, and an empty cell clears it. If you
@@ -296,7 +300,7 @@ func domainExport(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			leading, trailing := policy.Columns()
 			out := textfile.NewWriter(a.Out)
-			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route"})
+			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route", "backup_mx"})
 			if err := out.Write(row); err != nil {
 				return err
 			}
@@ -312,7 +316,7 @@ func domainExport(a *cli.App) *cobra.Command {
 				for _, key := range trailing {
 					row = append(row, d.Filter[key])
 				}
-				if err := out.Write(append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute))); err != nil {
+				if err := out.Write(append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute), strconv.FormatBool(valueOf(d.BackupMX)))); err != nil {
 					return err
 				}
 			}

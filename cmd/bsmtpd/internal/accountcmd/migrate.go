@@ -71,8 +71,8 @@ handed the mail over.`,
 
 func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 	takeover, err := nexthop.Parse(f.printTransport)
-	if err != nil || takeover.TLS != "" || f.printTransport != "" && f.printMailboxes {
-		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT, and omit --print-mailboxes", f.printTransport)
+	if err != nil || takeover.TLS != "" || takeover.IsExtended() || f.printTransport != "" && f.printMailboxes {
+		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT, and omit --print-mailboxes", nexthop.Redact(f.printTransport))
 	}
 	opts, err := f.options(a)
 	if err != nil {

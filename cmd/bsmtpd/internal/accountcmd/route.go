@@ -62,20 +62,34 @@ func domainRoute(a *cli.App) *cobra.Command {
 	})
 }
 
+const routeLongHelp = `Connect to ROUTE and check that the server accepts mail for the customer's domains. No
+mail is sent. If the test passes, the route takes effect immediately. Otherwise nothing is
+changed and the exit code is 3. An empty ROUTE ("") removes the route.
+
+ROUTE is ` + nexthop.Syntax + `
+
+  smtps://        implicit TLS, on port 465 by default
+  lmtp://         LMTP, on port 24 by default; lmtps:// adds implicit TLS (operators only)
+  USER@           log in; the password is kept until the host or user changes
+  /opportunistic  use STARTTLS if offered (the default; with USER@, it is /verify)
+  /none           never use STARTTLS
+  /require        require TLS, with any certificate
+  /verify         require TLS with a valid certificate for HOST
+  /pin=SHA256     require this certificate or public key; --dry-run shows it (repeatable)
+  /cert=NAME      present this client certificate from the configuration (operators only)
+  /session        connect to the address of the customer's current RADIUS session; needs
+                  /pin or /verify
+
+Mail is delivered to the first of these that is set: the domain's route, the account's
+route, or the account's first fixed IP address.`
+
 func routeCommand(a *cli.App, argName, noun, example string, set func(*cobra.Command, *client.Client, string, wire.RouteOrder) (wire.RouteTrial, error)) *cobra.Command {
 	var req wire.RouteOrder
+	var passwordFile string
 	c := &cobra.Command{
 		Use:   "route " + argName + " ROUTE",
 		Short: "Test a new route for " + noun + " and apply it if the test passes",
-		Long: `Connect to ROUTE, written as HOST[:PORT][/none|/require|/verify], and check that the
-server accepts mail for the customer's domains. No mail is sent. If the test passes, the
-route takes effect immediately. Otherwise nothing is changed and the exit code is 3.
-
-STARTTLS is used if offered. /none disables it, /require enforces it, and /verify also
-verifies the certificate. An empty ROUTE ("") removes the route.
-
-Mail is delivered to the first of these that is set: the domain's route, the account's
-route, or the account's first fixed IP address.`,
+		Long:  routeLongHelp,
 		Example: fmt.Sprintf("  bsmtpd %s route %s mail.jansen.example:2525\n  bsmtpd %[1]s route %[2]s mail.jansen.example --dry-run",
 			map[string]string{"LOGIN": "account", "DOMAIN": "domain"}[argName], example),
 		Args: cli.ExactArgs(argName, "ROUTE"),
@@ -88,6 +102,9 @@ route, or the account's first fixed IP address.`,
 				return err
 			}
 			req.Route = args[1]
+			if req.RoutePassword, err = readRoutePassword(a, "--route-password-file", passwordFile); err != nil {
+				return err
+			}
 			result, err := set(c, cl, args[0], req)
 			if err != nil {
 				return err
@@ -108,6 +125,7 @@ route, or the account's first fixed IP address.`,
 			return nil
 		},
 	}
+	c.Flags().StringVar(&passwordFile, "route-password-file", "", passwordHelp)
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "test the route without applying it")
 	c.Flags().BoolVar(&req.Anyway, "force", false, "apply the route even if the test fails, for example for a server that is not online yet")
 	return c

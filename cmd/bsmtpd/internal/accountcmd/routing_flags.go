@@ -2,6 +2,7 @@ package accountcmd
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,22 +13,60 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
-// routingFlags holds the flags for subdomains, fallback routes and relay networks.
+// routingFlags holds the flags for subdomains, backup MX, fallback routes, route passwords and relay networks.
 type routingFlags struct {
 	fallback                              string
-	subdomains                            bool
+	passwordFile, fallbackPasswordFile    string
+	subdomains, backupMX                  bool
 	networks, addNetworks, removeNetworks []string
 }
 
-const fallbackHelp = "mail server to try when the route is unreachable, in the format of --route"
+const (
+	routeHelp    = "mail server to deliver to, as " + nexthop.Syntax + "; \"bsmtpd account route --help\" lists the options"
+	passwordHelp = "read the password for the route's USER from the first line of `FILE`, or of standard input for -"
+)
+
+func (f *routingFlags) addTo(c *cobra.Command) {
+	c.Flags().StringVar(&f.passwordFile, "route-password-file", "", passwordHelp)
+	c.Flags().StringVar(&f.fallback, "fallback-route", "", "mail server to try when the route is unreachable, in the format of --route")
+	c.Flags().StringVar(&f.fallbackPasswordFile, "fallback-route-password-file", "", "like --route-password-file, for the fallback route")
+}
+
+// readPasswords returns the passwords in the files that the flags name.
+func (f *routingFlags) readPasswords(a *cli.App) (route, fallback string, err error) {
+	if f.passwordFile == "-" && f.fallbackPasswordFile == "-" {
+		return "", "", cli.Usagef("only one password can be read from standard input")
+	}
+	if route, err = readRoutePassword(a, "--route-password-file", f.passwordFile); err == nil {
+		fallback, err = readRoutePassword(a, "--fallback-route-password-file", f.fallbackPasswordFile)
+	}
+	return route, fallback, err
+}
+
+// readRoutePassword returns the password in a file, or "" if no file is named.
+func readRoutePassword(a *cli.App, flag, file string) (password string, err error) {
+	if file == "" {
+		return "", nil
+	}
+	in, err := a.Open(file)
+	if err == nil {
+		defer in.Close()
+		password, err = cli.ReadPassword(in)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", flag, err)
+	}
+	return password, nil
+}
 
 func (f *routingFlags) addToAccount(c *cobra.Command) {
-	c.Flags().StringVar(&f.fallback, "fallback-route", "", fallbackHelp)
+	f.addTo(c)
 	c.Flags().StringSliceVar(&f.networks, "relay-network", nil, "network whose clients may relay as this account without a password, such as 192.0.2.0/24 (repeatable)")
 }
 
 func (f *routingFlags) addToDomain(c *cobra.Command) {
-	c.Flags().StringVar(&f.fallback, "fallback-route", "", fallbackHelp)
+	f.addTo(c)
+	c.Flags().BoolVar(&f.backupMX, "backup-mx", false, "this service is the domain's backup MX, so its MX records may prefer other servers; --backup-mx=false turns this off")
 	c.Flags().BoolVar(&f.subdomains, "subdomains", false, "also accept mail for all subdomains; --subdomains=false turns this off")
 }
 
@@ -61,6 +100,9 @@ func formatDomainLine(a *cli.App, d *wire.Domain) string {
 	text.WriteString(string(d.Name))
 	if valueOf(d.Subdomains) {
 		text.WriteString(" and subdomains")
+	}
+	if valueOf(d.BackupMX) {
+		text.WriteString(" as backup MX")
 	}
 	if d.Kind != "" {
 		return text.String() + " (" + a.DisplayName(cli.DomainKindNames, d.Kind) + ")"

@@ -173,6 +173,9 @@ func parseNexthop(spec string) (route nexthop.Route, usesMX bool, err error) {
 	if route, err = nexthop.Parse(s); err != nil {
 		return route, false, fmt.Errorf("its next hop is invalid: %w", err)
 	}
+	if route.IsExtended() {
+		return route, false, errors.New("its next hop is invalid: it is not HOST or HOST:PORT")
+	}
 	_, notIP := netip.ParseAddr(route.Host)
 	return route, notIP != nil && !strings.HasPrefix(s, "["), nil
 }
