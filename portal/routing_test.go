@@ -1,6 +1,7 @@
 package portal_test
 
 import (
+	"strings"
 	"testing"
 
 	"bsmtpd/test/tier"
@@ -17,4 +18,14 @@ func TestAnOperatorSetsSubdomainsFallbackAndRelayNetworks(t *testing.T) {
 	b.post(domain+"/routing", "subdomains", "yes", "fallback", "127.0.0.1:2").wantPage(domain, "Mail for subdomains is accepted", "Fallback route: 127.0.0.1:2")
 	b.post(account+"/change", "networks", "0.0.0.0/0").wantPage(account+"/change", "open relay")
 	b.post(account+"/change", "networks", "10.0.0.0/8").wantPage(account, "Relay networks", "10.0.0.0/8", "and subdomains")
+
+	b.post(account+"/change", "radius", "CORP\\Jan Jansen\r\n\r\nline1").wantPage(account, `corp\jan jansen`, "line1")
+	b.post(domain+"/routing", "backup-mx", "yes", "fallback", "me@127.0.0.1:2").wantPage(domain, "We are the backup MX", "has a user name but no password")
+	b.post(domain+"/routing", "fallback", "me@127.0.0.1:2", "fallback-password", "hunter2").wantPage(domain, "Saved.")
+	for path, field := range map[string]string{domain + "/routing": "fallback", account + "/change": "fallback", account + "/route": "route"} {
+		b.post(path, field, "smtps://me:hunter2@127.0.0.1:2", field+"-password", "hunter2").wantPage(path, "cannot contain a password")
+		if strings.Contains(b.body, "hunter2") || !strings.Contains(b.body, "smtps://me@127.0.0.1:2") {
+			t.Errorf("%s shows the password, or has lost the route: %s", path, b.body)
+		}
+	}
 }

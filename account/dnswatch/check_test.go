@@ -66,6 +66,30 @@ func TestWhichMXRecordsAreRight(t *testing.T) {
 	})
 }
 
+func TestTheMXRecordsOfABackupMXDomain(t *testing.T) {
+	const primary, mx1, mx2 = "10 mail.jansen.example", "20 mx1.provider.example", "30 mx2.provider.example"
+	const all = primary + ", " + mx1 + ", " + mx2
+	runScenario(t, func(fx *fixture) {
+		fx.addCustomers("jansen")
+		fx.publish("mail.jansen.example A", "192.0.2.10") // the customer's server
+		fx.publish("post.jansen.example A", "203.0.113.1")
+		for live, want := range map[string]string{
+			all:                                      "",
+			mx1 + ", " + mx2:                         "",
+			primary:                                  "mx-elsewhere: " + primary + " > " + all,
+			primary + ", " + mx1:                     "mx-few: " + primary + ", " + mx1 + " > " + all,
+			primary + ", 20 post.jansen.example":     "mx-alias: " + primary + ", 20 post.jansen.example > " + all,
+			primary + ", " + mx1 + ".jansen.example": "mx-dot: " + primary + ", " + mx1 + ".jansen.example > " + all,
+			"":                                       "mx-none:  > 110 mx1.provider.example, 120 mx2.provider.example",
+		} {
+			fx.publish("jansen.example MX", strings.FieldsFunc(strings.ReplaceAll(live, ", ", ","), func(r rune) bool { return r == ',' })...)
+			if got := fx.faults(func(d *directory.Domain) { d.BackupMX = true }); got != want {
+				t.Errorf("%s:\n%s, not\n%s", live, got, want)
+			}
+		}
+	})
+}
+
 func TestOnlyAHostThatIsTheCustomersServerLeadsPastTheFilter(t *testing.T) {
 	runScenario(t, func(fx *fixture) {
 		fx.addCustomers("jansen")
