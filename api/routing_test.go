@@ -93,6 +93,7 @@ func TestACustomerCannotUseTheOperatorsRouteOptions(t *testing.T) {
 	}
 }
 
+// Guarantee B35.
 func TestABackupMXDomainMayPreferItsOwnServer(t *testing.T) {
 	fx := newHealthyFixture(t)
 	primary, ours := &net.MX{Host: "mail.jansen.example.", Pref: 10}, &net.MX{Host: "mx1.provider.example.", Pref: 50}

@@ -56,8 +56,8 @@ func checkRADIUSNames(names []string) (out []string, err error) {
 			return nil, errors.New("a RADIUS name is empty")
 		case len(folded) > MaxRADIUSNameBytes:
 			return nil, fmt.Errorf("RADIUS name %.40q... is longer than %d bytes", name, MaxRADIUSNameBytes)
-		case !utf8.ValidString(name) || strings.ContainsFunc(folded, unicode.IsControl) || strings.ContainsRune(name, '"'):
-			return nil, fmt.Errorf("RADIUS name %q must be one line of UTF-8 text without double quotes", name)
+		case !utf8.ValidString(name) || strings.ContainsFunc(folded, func(r rune) bool { return r == '"' || unicode.In(r, unicode.Cc, unicode.Cf) }):
+			return nil, fmt.Errorf("RADIUS name %q must be one line of UTF-8 text without double quotes or invisible characters", name)
 		case slices.Contains(out, folded):
 		case len(out) == MaxRADIUSNames:
 			return nil, fmt.Errorf("too many RADIUS names: %d (limit %d)", len(names), MaxRADIUSNames)

@@ -51,6 +51,9 @@ type accountForm struct {
 	Fields web.Fields
 }
 
+// RADIUSNames returns the lines of the form's list of RADIUS names.
+func (p *accountForm) RADIUSNames() []string { return splitLines(p.Fields.Value("radius")) }
+
 func showAccountForm(req *web.Request) error {
 	a, err := loadAccount(req)
 	if err != nil {
@@ -76,7 +79,8 @@ func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(
 
 // splitLines returns the lines of text that are not blank. The result is not nil, so that it clears a list.
 func splitLines(text string) []string {
-	return slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool { return strings.TrimSpace(line) == "" })
+	lines := strings.Split(strings.ReplaceAll(text, "\r", ""), "\n")
+	return slices.DeleteFunc(lines, func(line string) bool { return strings.TrimSpace(line) == "" })
 }
 
 func updateAccount(req *web.Request) error {

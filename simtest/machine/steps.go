@@ -43,6 +43,10 @@ func (g *accountGenerator) putAccount(login mail.Login, quota int64) proposal {
 	if g.rng.IntN(6) == 0 {
 		a.FallbackRoute.Host = "backup.example"
 		a.RelayNetworks = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, login[0], 0, 0}), pick(g.rng, 16, 24))}
+		if a.RelayNetworks[0].Bits() == 24 {
+			a.RADIUSNames = []string{string(login) + "@dsl.example"}
+			a.FallbackRoute.User, a.FallbackRoute.Password = "gateway", []string{"", "one", "two"}[quota%3]
+		}
 	}
 	return proposal{payload: directory.PutAccounts{By: "op", Items: []directory.PutAccount{{IfVersion: version, Account: a}}}}
 }
@@ -51,6 +55,7 @@ func (sim *simulation) putDomain(login mail.Login) proposal {
 	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(sim.rng, directory.KindPush, directory.KindMailbox, directory.KindCatchAll)}
 	if sim.rng.IntN(6) == 0 {
 		d.Subdomains, d.FallbackRoute.Host = true, "backup."+string(d.Name)
+		d.BackupMX, d.FallbackRoute.LMTP = len(sim.log)%2 == 0, len(sim.log)%3 == 0
 	}
 	setter := directory.RouteUnstated
 	if d.Kind == directory.KindPush {
