@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -58,6 +59,13 @@ func TestRADIUSNamesDoNotTakeOverLogins(t *testing.T) {
 	if found, err := fx.reader().Search("müller@", "", 10); len(found) != 1 || err != nil {
 		t.Errorf("the search found %v, %v", found, err)
 	}
+	err := fx.update(func(tx kv.Tx) error {
+		return errors.Join(tx.Delete(radiusNameKey("kees")), tx.Set(radiusNameKey("stale"), []byte("jansen")), Salvage{Tx: tx}.Run())
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantLogins(map[string]mail.Login{"kees": "devries", "stale": ""})
 	wantKind(t, RecordKinds.CheckDowngrade(fx.store), mail.Conflict, "--radius-name")
 	if err := fx.removeAccount("jansen"); err != nil {
 		t.Fatal(err)

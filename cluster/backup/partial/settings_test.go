@@ -196,6 +196,22 @@ func TestWhatOthersOwnIsNotTaken(t *testing.T) {
 		"atrn 0123456789abcdef", "totp ABCDEFGHIJKLMNOP", "domain jansen.example mail.jansen.example true [info] {0s 72h0m0s}"})
 }
 
+func TestRADIUSNamesReturnUnlessDroppedOrTaken(t *testing.T) {
+	f := newFixture(t)
+	a := directory.Account{Login: login, RADIUSNames: []string{"kept", "dropped", "taken"}, Route: nexthop.Route{Host: "a.example", User: "me", Password: "secret"}}
+	f.putAccount(a)
+	b := f.backup()
+	a.RADIUSNames = []string{"kept", "taken"}
+	f.putAccount(a)
+	f.removeAccount()
+	f.putAccount(directory.Account{Login: "taken"})
+
+	f.wantNotes(f.restore(b, Request{}, 0, 0), "RADIUS name dropped", "RADIUS name taken")
+	if got := f.account(); !slices.Equal(got.RADIUSNames, []string{"kept"}) || got.Route != a.Route {
+		t.Errorf("the account is %+v", got)
+	}
+}
+
 func TestRevokedCredentialsDoNotReturn(t *testing.T) {
 	f := newFixture(t)
 	f.configure()

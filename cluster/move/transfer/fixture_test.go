@@ -34,6 +34,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/quota"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
@@ -134,7 +135,8 @@ func (f *fixture) account() *directory.Account {
 func (f *fixture) configure() {
 	address := netip.MustParseAddr("192.0.2.7")
 	f.putAccount(directory.Account{Login: login, Aliases: []string{"jan"}, Addresses: []netip.Addr{address}, Access: directory.AccessADSL,
-		RelayNetworks: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}})
+		RelayNetworks: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, RADIUSNames: []string{"line1"},
+		FallbackRoute: nexthop.Route{Host: "backup.example", User: "me", Password: "secret"}})
 	created := f.account().Created
 	f.putDomain("jansen.example", login)
 	f.putDomain("removed.example", login)

@@ -346,7 +346,7 @@ func TestMailOverQuotaMoves(t *testing.T) {
 
 func TestPlanNamesWhatCannotMove(t *testing.T) {
 	a, b := newPair(t)
-	b.putAccount(directory.Account{Login: neighbor, Aliases: []string{"jan"}, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.7")}})
+	b.putAccount(directory.Account{Login: neighbor, Aliases: []string{"jan"}, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.7")}, RADIUSNames: []string{"line1"}})
 	b.putDomain("jansen.example", neighbor)
 	b.do(relay.PutServer{Login: neighbor, Name: "203.0.113.9", MaxServers: 10, By: "test"})
 	plan, err := a.src.Plan(t.Context(), login)
@@ -366,7 +366,7 @@ func TestPlanNamesWhatCannotMove(t *testing.T) {
 	wantAll(plan.Notes, "Passkeys", "removed.example", "Rule 1 does not move", "SRS", "API tokens", "history")
 	f, err := b.dst.Check(plan)
 	b.must(err)
-	wantAll(f.Problems, "alias jan ", "domain jansen.example", "address 192.0.2.7", "sending server 203.0.113.9")
+	wantAll(f.Problems, "alias jan ", "RADIUS name line1", "domain jansen.example", "address 192.0.2.7", "sending server 203.0.113.9")
 	wantAll(f.Notes, "no partner reseller")
 	plan.Protocol = machine.ProtocolVersion + 1
 	f, _ = b.dst.Check(plan)
