@@ -10,8 +10,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// slotReleaseDelay is how long a session keeps its slot while it is resolving or connecting.
-const slotReleaseDelay = 250 * time.Millisecond
+// How long a session keeps its slot while it is resolving or connecting.
+const (
+	slotReleaseDelay = 250 * time.Millisecond
+
+	// A customer's line may be slow, and the sessions that do connect must stay within the limit (guarantee B22).
+	customerSlotReleaseDelay = time.Second
+)
 
 // dialWaiters tracks sessions that are slow to connect (see session.Slots). Many servers may be unreachable at any
 // time, and a connect timeout takes longer than most deliveries, so a waiting session releases its slot. Sockets
@@ -107,7 +112,11 @@ func (d *dialWaiters) setLimit(limit int) {
 // BeginDial implements session.Slots.
 func (d *dialWaiters) BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) session.Dial {
 	w := &dialWaiter{owner: d, shortenTimeout: shortenTimeout, background: classOf(cause) == background}
-	w.timer = time.AfterFunc(slotReleaseDelay, func() { d.add(w) })
+	delay := slotReleaseDelay
+	if cause == spool.CauseLogin || cause == spool.CauseFastRetry {
+		delay = customerSlotReleaseDelay
+	}
+	w.timer = time.AfterFunc(delay, func() { d.add(w) })
 	return w
 }
 

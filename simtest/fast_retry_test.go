@@ -28,7 +28,6 @@ func TestALateServerGetsItsMailSoon(t *testing.T) {
 						w.Net.SetBlackhole(s.addr, false)
 					}
 				})
-				w.Sleep(0)
 			}
 		}
 		w.Sleep(time.Until(login))
@@ -88,6 +87,7 @@ func TestFastRetriesLeaveAnsweredMailToTheRegularSchedule(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			Run(t, func(w *World) {
 				s := w.AddAccount("jansen")
+				w.AddRemoteMX(senderDomain)
 				s.SetBehavior(behavior)
 				w.SetRefusing("jansen", true)
 				w.SendMail(1)

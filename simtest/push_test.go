@@ -229,8 +229,8 @@ func TestALoginIsFollowedByThePush(t *testing.T) {
 	})
 }
 
-// A second login within 20 minutes triggers nothing and is reported as debounced (guarantee B6). Scheduled retries
-// continue.
+// A second login within 20 minutes triggers nothing and is reported as debounced (guarantee B6). The fast retries of
+// the first login continue.
 func TestASecondLoginIsDebounced(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -239,7 +239,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		messages := w.SendMail(1)
 		w.Sleep(3 * time.Minute)
 		w.nas.Login("jansen") // too early: the link is still down
-		w.Sleep(time.Minute)
+		w.Sleep(3 * time.Minute)
 		w.nas.Logout("jansen")
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
@@ -250,8 +250,8 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		}
 		w.Sleep(20 * time.Minute)
 		w.WantDelivered("jansen", messages...)
-		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
-			t.Errorf("delivery cause = %q, want the timer", q.LastCause)
+		if q := w.Queue("jansen"); q.LastCause != spool.CauseFastRetry {
+			t.Errorf("delivery cause = %q, want a fast retry", q.LastCause)
 		}
 		w.SetOffline("jansen")
 		more := w.SendMail(1)
