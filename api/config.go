@@ -20,7 +20,7 @@ type Config struct {
 	MaxImport      mail.Size     `key:"max_import" default:"1GiB" doc:"Maximum size of an imported file. The file is held in memory during the import." reload:"yes"`
 	ReadTimeout    time.Duration `key:"read_timeout" default:"30s" doc:"Timeout for reading the next part of a request." reload:"yes"`
 	WriteTimeout   time.Duration `key:"write_timeout" default:"60s" doc:"Timeout for writing the next part of a response." reload:"yes"`
-	ProbeTimeout   time.Duration `key:"probe_timeout" default:"5s" doc:"Timeout in 'account explain' and 'domain check' for DNS lookups and for the SMTP banner of a customer's server." reload:"yes"`
+	ProbeTimeout   time.Duration `key:"probe_timeout" default:"5s" doc:"Timeout in 'account explain' and 'domain check' for DNS lookups and for the test connection to a customer's server." reload:"yes"`
 
 	MetricsRequireToken bool `key:"metrics_require_token" default:"false" reload:"yes" doc:"Require a token for /metrics on api.address. The token needs scope metrics, read or admin, and must not be restricted to an account. The admin socket, /healthz and /readyz never require a token."`
 

@@ -59,6 +59,7 @@ func forEachLMTPMode(t *testing.T, fn func(t *testing.T, f *fixture, m *fakeMX))
 	}
 }
 
+// B32
 func TestLMTPRepliesApplyToOneRecipientEach(t *testing.T) {
 	forEachLMTPMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		f.enqueueFor("jansen", "1\r\n", "a@jansen.example", "nobody@jansen.example", "later@jansen.example", "gone@jansen.example", "b@jansen.example", "full@jansen.example")

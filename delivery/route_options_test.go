@@ -27,7 +27,7 @@ func (f *fixture) serveTLS(conf *tls.Config, m *fakeMX) *fakeMX {
 	return m
 }
 
-// Port 465 has implicit TLS, 25 has STARTTLS, 26 has no TLS, and 27 demands a client certificate.
+// B32: Port 465 has implicit TLS, 25 has STARTTLS, 26 has no TLS, and 27 demands a client certificate.
 func TestRouteOptionsDeliverOrDefer(t *testing.T) {
 	for _, c := range []struct {
 		route, password string

@@ -100,7 +100,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Address string `query:"address" doc:"also check whether mail for this recipient address is rejected"`
 	DNS     bool   `query:"dns" default:"true" doc:"look up MX records and routes"`
-	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server and read its banner; ignored for callers restricted to an account"`
+	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server, including TLS and the login; ignored for callers restricted to an account"`
 	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*endpoint.Response[wire.Explain], error) {
 	login, err := endpoint.ParseLogin(in.Login)

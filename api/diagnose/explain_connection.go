@@ -20,9 +20,9 @@ var causeRemedies = map[smtpclient.Cause]string{
 	smtpclient.CauseTLSPort:      "use implicit TLS on this port: {set} {fixed}",
 	smtpclient.CauseCertUnknown:  "add the certificate to delivery.client_certificates on every node, or correct the name in the route; then test it: {set} {route} --dry-run",
 	smtpclient.CauseCertRefused:  "the server must trust the client certificate that the route selects with /cert=NAME; after correcting either, test it: {set} {route} --dry-run",
-	smtpclient.CauseNoPassword:   "set the password: {set} {route} --route-password-file FILE",
+	smtpclient.CauseNoPassword:   "enter the password: {set} {route} --route-password-file -",
 	smtpclient.CauseNoAuth:       "the customer must enable AUTH PLAIN or LOGIN; or remove the login: {set} {fixed}",
-	smtpclient.CauseLoginRefused: "check the user name with the customer, and set the current password: {set} {route} --route-password-file FILE",
+	smtpclient.CauseLoginRefused: "check the user name with the customer, and enter the current password: {set} {route} --route-password-file -",
 	smtpclient.CauseNotLMTP:      "correct the port; or, if the server speaks SMTP: {set} {fixed}",
 }
 

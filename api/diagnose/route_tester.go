@@ -182,15 +182,15 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	switch {
 	case cause != "":
 		fail(string(cause))
+	case mayBeLMTP(failure):
+		fixed.LMTP, reason = true, failure.Greeting
+		fail("not-smtp")
 	case failure.Loop:
 		fail("loop")
 	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
 		t.addCheck(name, wire.Bad, "inside", "inside", "address", remote)
 	case failure.Unreachable && strings.Contains(reason, "refused"):
 		fail("closed")
-	case failure.Reply.Code == 500 && strings.HasPrefix(failure.Greeting, "2"): // neither EHLO nor HELO is a command
-		fixed.LMTP = true
-		fail("not-smtp")
 	case failure.Reply.Code != 0:
 		fail("unwilling")
 	default:
@@ -200,6 +200,12 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		t.suggestPin(cert)
 	}
 	return nil
+}
+
+// mayBeLMTP reports whether a failed SMTP session suggests an LMTP server. Such a server knows neither EHLO nor HELO.
+// Dovecot on this machine has this server's name, so it is taken for a loop before that shows.
+func mayBeLMTP(failure *smtpclient.ConnectError) bool {
+	return failure.Reply.Code == 500 && strings.HasPrefix(failure.Greeting, "2") || failure.Loop && strings.Contains(failure.Banner, "Dovecot")
 }
 
 // dial connects to the route under test, or to a variant of it.

@@ -23,7 +23,7 @@ type Dovecot struct {
 	proc *Process
 }
 
-// dovecotConf is formatted with the directory, the password, the mail owner's UID and GID, and the two ports.
+// dovecotConf is formatted with the directory, the password and the two ports.
 const dovecotConf = `base_dir = %[1]s/run
 state_dir = %[1]s/state
 log_path = %[1]s/log
@@ -41,18 +41,14 @@ passdb {
   driver = static
   args = password=%[2]s
 }
-userdb {
-  driver = static
-  args = uid=%[3]d gid=%[4]d home=%[1]s/home/%%u allow_all_users=yes
-}
 service imap-login {
   inet_listener imap {
-    port = %[5]s
+    port = %[3]s
   }
 }
 service pop3-login {
   inet_listener pop3 {
-    port = %[6]s
+    port = %[4]s
   }
 }
 `
@@ -97,11 +93,14 @@ func (d *Dovecot) Maildir(user string) string { return filepath.Join(d.Home(user
 func (d *Dovecot) confFile() string { return filepath.Join(d.dir, "dovecot.conf") }
 
 // Start gives all home directories to the mail owner, starts Dovecot and waits until it listens. extraConf holds
-// lines that override the configuration.
+// lines that override the configuration. A userdb section in it replaces the one in which every user exists.
 func (d *Dovecot) Start(extraConf ...string) {
 	d.t.Helper()
 	port := func(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
-	conf := fmt.Sprintf(dovecotConf, d.dir, DovecotPassword, d.UID, d.GID, port(d.IMAP), port(d.POP3))
+	conf := fmt.Sprintf(dovecotConf, d.dir, DovecotPassword, port(d.IMAP), port(d.POP3))
+	if !strings.Contains(strings.Join(extraConf, "\n"), "userdb {") {
+		conf += fmt.Sprintf("userdb {\n  driver = static\n  args = uid=%d gid=%d home=%s/%%u allow_all_users=yes\n}\n", d.UID, d.GID, d.Home(""))
+	}
 	d.must(os.WriteFile(d.confFile(), []byte(conf+strings.Join(extraConf, "\n")+"\n"), 0o644))
 	MustRun(d.t, "chown", "-R", fmt.Sprintf("%d:%d", d.UID, d.GID), d.Home(""))
 	var err error

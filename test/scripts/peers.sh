@@ -22,6 +22,8 @@ needs=(
 	"/usr/sbin/smtp-source postfix load from smtp-source"
 	"/usr/lib/dovecot/imap dovecot-imapd migration from a real Dovecot"
 	"/usr/lib/dovecot/pop3 dovecot-pop3d migration from a real Dovecot"
+	"/usr/lib/dovecot/lmtp dovecot-lmtpd LMTP deliveries to a real Dovecot"
+	"sievec dovecot-sieve LMTP deliveries to a real Dovecot"
 	"pebble-challtestsrv pebble certificates from an ACME test server"
 	"slapd slapd recipient lists from a real LDAP server"
 	"swaks swaks mail sent by swaks"
