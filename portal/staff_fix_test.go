@@ -150,3 +150,11 @@ func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
 	checkFixes(t, fx, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
 	checkFixes(t, fx, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
 }
+
+func TestDashboardListsLoginsWithoutAnAccount(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /overview"] = wire.Overview{UnmatchedLogins: []wire.UnmatchedLogin{{Name: "020@dsl" + hostile, NAS: hostile, Address: "192.0.2.10"}}}
+	if _, text, _ := newFixture(t, responses).request("/", nil); !strings.Contains(text, "020@dsl&lt;script") || strings.Contains(text, "<script>alert") {
+		t.Error(text)
+	}
+}
