@@ -208,6 +208,8 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	switch {
 	case failed && e.isOffline():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
+	case failed && dynamicAddressKey(q.LastReason) != "":
+		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's address was not known; see the route check for the current state", "%s", text)
 	case failed && q.Cause == spool.CauseFastRetry:
 		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate; the delay between attempts doubles up to %s", formatAge(e.settings.Retry)), "%s", text)
 	case failed:
