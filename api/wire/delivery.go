@@ -59,7 +59,7 @@ type LoginResult struct {
 	Triggered bool       `json:"triggered" doc:"a delivery attempt was started"`
 	Busy      string     `json:"busy,omitempty" doc:"the node that is already delivering the queue; remaining mail is retried as soon as it finishes"`
 	Held      bool       `json:"held,omitempty" doc:"no attempt was started because the queue is on hold or suspended"`
-	Debounced bool       `json:"debounced" doc:"no attempt was started because a login triggered one recently; scheduled retries still apply"`
+	Debounced bool       `json:"debounced" doc:"no attempt was started because a login triggered one recently; its retries continue"`
 	Double    string     `json:"double,omitempty" doc:"type of duplicate login. session: another session is online; address: the IP address is not one of the account's fixed addresses"`
 	Queued    int64      `json:"queued" doc:"number of queued messages"`
 }

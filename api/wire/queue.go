@@ -133,7 +133,7 @@ type QueueSummary struct {
 	QuotaPercent float64 `json:"quota_percent,omitempty"`
 
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
-	NextCause   string    `json:"next_cause,omitempty" doc:"trigger of the next attempt, such as login, operator, new, timer or sweep"`
+	NextCause   string    `json:"next_cause,omitempty" doc:"trigger of the next attempt, such as login, operator, new, retry (a fast retry), timer or sweep"`
 	Active      string    `json:"active,omitempty" doc:"the node that is currently delivering the queue"`
 	Failing     bool      `json:"failing,omitempty"`
 	Failures    int       `json:"failures,omitempty" doc:"consecutive failed delivery attempts"`

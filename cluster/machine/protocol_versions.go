@@ -58,8 +58,8 @@ import (
 //	    an unreadable body extends a message's queue lifetime;
 //	    accounts move between clusters (account/move)
 //	22  small mirror copies are attached to their message (EnqueueWithCopies) in a compact format (account/mirror)
-//	23  one command stores every new message (intake.Message);
-//	    routes with options and passwords, RADIUS names and backup MX domains (directory.NextHopVersion)
+//	23  one command stores every new message (intake.Message); fast retries (spool/fast_retry.go);
+//	    route options, RADIUS names and backup MX domains; a line's accounting sessions and former addresses
 const ProtocolVersion = 23
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
