@@ -227,7 +227,7 @@ func (c *Finish) scheduleRetry(txn *Txn, q *Queue) error {
 	if fast, err := txn.wantsFastRetry(q, c.Sent > 0); err != nil || !fast {
 		return err
 	}
-	return txn.scheduleFastRetry(q, c.EarliestRetry)
+	return txn.scheduleFastRetry(q)
 }
 
 // hasMessageAfter reports whether a queue has a message with an ID greater than id. It returns false if id is 0.

@@ -36,6 +36,10 @@ func (txn *Txn) wantsFastRetry(q *Queue, delivered bool) (bool, error) {
 	if !txn.hasFastRetries(q) {
 		return false, nil
 	}
+	// A server that answers but rejects everything needs a repair, and may ban a client that repeats a failed login.
+	if problem, err := txn.Tx.Get(problemKey(q.Name)); err != nil || problem != nil && q.LastBanner != "" && !delivered {
+		return false, err
+	}
 	inSeries := delivered || q.LastCause == CauseFastRetry
 	offline, err := txn.offlineSince(q)
 	if offline != 0 {
@@ -45,16 +49,11 @@ func (txn *Txn) wantsFastRetry(q *Queue, delivered bool) (bool, error) {
 }
 
 // scheduleFastRetry advances the next attempt of a failing queue to its next fast retry, if the series has one left.
-// Fast retries skip deferred messages, so the attempt is a regular one if it is at or after deferredDue, when the
-// first of them is due. deferredDue is 0 if none is known.
-func (txn *Txn) scheduleFastRetry(q *Queue, deferredDue mail.Time) error {
+func (txn *Txn) scheduleFastRetry(q *Queue) error {
 	delay := fastRetryDelay(txn.Settings, q)
 	at := max(q.LastAttempt.Add(delay), txn.Now, q.ReservedUntil)
-	switch {
-	case delay >= txn.Settings.Retry || at >= q.Next || q.isHeld(txn.Now):
+	if delay >= txn.Settings.Retry || at >= q.Next || q.isHeld(txn.Now) {
 		return nil
-	case deferredDue != 0 && deferredDue <= at:
-		return txn.schedule(q, at, CauseTimer)
 	}
 	return txn.schedule(q, at, CauseFastRetry)
 }
@@ -65,7 +64,7 @@ func (txn *Txn) resumeFastRetries(q *Queue) error {
 		return nil
 	}
 	next := q.Next
-	if err := txn.scheduleFastRetry(q, 0); err != nil || q.Next == next {
+	if err := txn.scheduleFastRetry(q); err != nil || q.Next == next {
 		return err
 	}
 	txn.addEffect(EffectDue, q.Name, CauseFastRetry)

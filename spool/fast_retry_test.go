@@ -102,7 +102,7 @@ func TestOperatorAttemptsDoNotUseUpFastRetries(t *testing.T) {
 	s.WantNext(jansen, 5*time.Second, CauseFastRetry)
 }
 
-func TestFastRetriesCountNoAttemptAndYieldToADueMessage(t *testing.T) {
+func TestFastRetriesCountNoAttempt(t *testing.T) {
 	s := newScenario(t)
 	id := s.Enqueue("jansen")
 	s.comeOnline()
@@ -111,13 +111,24 @@ func TestFastRetriesCountNoAttemptAndYieldToADueMessage(t *testing.T) {
 	s.StartSession(jansen, CauseNone)
 	msg, _, _ := s.reader().Message(jansen, id)
 	s.EndSession(jansen, OutcomeLost, func(f *Finish) {
-		f.Cause, f.EarliestRetry = CauseFastRetry, s.now.Add(time.Second)
+		f.Cause = CauseFastRetry
 		f.Results = []Result{{ID: id, To: []RecipientResult{{Address: msg.To[0].Address, Status: Deferred, Reply: mail.Reply{Code: 451}}}}}
 	})
 	if msg, _, _ = s.reader().Message(jansen, id); msg.Attempts != 0 || msg.To[0].LastReply.Code != 451 {
 		t.Errorf("the message has %d attempts and the reply %v", msg.Attempts, msg.To[0].LastReply)
 	}
-	s.WantNext(jansen, 10*time.Second, CauseTimer)
+}
+
+func TestFastRetriesEndAtAServerThatRejectsEverything(t *testing.T) {
+	s := newScenario(t)
+	s.Enqueue("jansen")
+	s.mustApply(SetProblem{Queue: jansen, Rejection: &Rejection{Reply: mail.Reply{Code: 535}}}.Apply)
+	s.comeOnline()
+	s.tryDue()
+	s.WantNext(jansen, 5*time.Second, CauseFastRetry) // the server may have been repaired
+	s.StartSession(jansen, CauseNone)
+	s.EndSession(jansen, OutcomeFailed, func(f *Finish) { f.Banner = "220 ready" })
+	s.WantNext(jansen, 20*time.Minute, CauseTimer)
 }
 
 func TestAFailedFastRetryDoesNotExpireMail(t *testing.T) {

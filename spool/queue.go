@@ -136,8 +136,8 @@ const (
 	CauseTimer    Cause = 30
 	CauseSweep    Cause = 40
 
-	// CauseFastRetry follows a failed attempt soon after a login or a delivery. It never bounces mail, is not counted
-	// in Message.Attempts, and skips the messages that the server deferred or rejected.
+	// CauseFastRetry follows a failed attempt soon after a login or a delivery. It bounces no mail early, is not
+	// counted in Message.Attempts, and skips the messages that the server deferred or rejected until they are due.
 	CauseFastRetry Cause = 45
 
 	// CauseBackoff is new mail for a failing account queue; see NewMailBackoff. It yields to every other cause, and

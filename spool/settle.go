@@ -111,7 +111,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 		return false, 0, err
 	}
 	if deferred {
-		if q.Claim.Cause != CauseFastRetry {
+		if q.Claim.Cause != CauseFastRetry || !txn.hasFastRetries(q) {
 			msg.Attempts++
 		}
 		msg.RetryAt = res.RetryAt

@@ -66,8 +66,8 @@ func (s *Session) checkClaim() error {
 }
 
 // trackDial calls dial, which performs a lookup or connection attempt. The scheduler may reuse the session's slot
-// meanwhile or shorten the timeout, if the queue is outbound or a fast retry follows a failure. Other sessions for a
-// customer's server keep their slot and their full timeout, because some are behind dial-on-demand routers.
+// meanwhile or shorten the timeout, for an outbound queue, a login and a fast retry, which are repeated soon. Other
+// sessions keep their slot and their full timeout, because some servers are behind dial-on-demand routers.
 func (s *Session) trackDial(dial func()) {
 	if !s.queue.IsOutbound() && s.cause != spool.CauseLogin && s.cause != spool.CauseFastRetry {
 		dial()

@@ -184,10 +184,10 @@ func (f *feeder) skipsStopped(m *spool.Message) bool {
 // customer may have repaired that server.
 func (f *feeder) skipsDeferred(m *spool.Message, now mail.Time) bool {
 	switch {
-	case f.s.cause == spool.CauseFastRetry:
-		return awaitsRegularAttempt(m)
 	case m.RetryAt <= now:
 		return false
+	case f.s.cause == spool.CauseFastRetry:
+		return wasAnswered(m)
 	case f.s.cause == spool.CauseWakeup && wasRejected(m):
 		return f.s.policy.serverState.problem == nil
 	}

@@ -44,7 +44,7 @@ func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) 
 // for local results.
 func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remote string) {
 	if rec.isFastRetry {
-		deferRejections(results)
+		deferRejections(&j.msg, results)
 	}
 	now := rec.now()
 	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote}
