@@ -85,6 +85,21 @@ func (pp *passPlan) schedule(candidate pass, id mail.ID) {
 	}
 }
 
+// scheduleOtherRoute schedules another route of the account, if pass p has failed before the end of the queue and
+// no pass is pending. Otherwise a dead route's backlog would hide the mail behind it.
+func (pp *passPlan) scheduleOtherRoute(p *pass) error {
+	if !p.failed || !p.interrupted || pp.atrn != nil || pp.routes == nil || pp.routes.account == nil {
+		return nil
+	}
+	domains, err := pp.routes.dir.DomainsOf(pp.routes.account.Login)
+	for i := 0; i < len(domains) && pp.nextPending() == nil; i++ {
+		if domains[i].IsPushed() {
+			pp.schedule(pass{route: routeOf(pp.routes.account, &domains[i])}, p.after+1)
+		}
+	}
+	return err
+}
+
 func (pp *passPlan) nextPending() *pass {
 	i := slices.IndexFunc(pp.passes, func(p *pass) bool { return p.pending })
 	if i < 0 {

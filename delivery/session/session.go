@@ -188,6 +188,9 @@ func (s *Session) deliver() {
 	}
 	for p := s.plan.nextPending(); p != nil && !s.isHalted(); p = s.plan.nextPending() {
 		s.runPass(p)
+		if err := s.plan.scheduleOtherRoute(p); err != nil {
+			s.recordReadError(err)
+		}
 	}
 }
 
