@@ -128,3 +128,14 @@ func TestImportErrorsDoNotRepeatAPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestAPasswordAloneIsNotAttachedToACustomersRoute(t *testing.T) {
+	old := &Account{Route: nexthop.Route{Host: "own.example", User: "gw"}, CustomerRoute: true}
+	for by, wantErr := range map[RouteSetter]bool{RouteUnstated: true, RouteByOperator: false, RouteByCustomer: false} {
+		a := *old
+		a.Route.Password = "rotated"
+		if err := a.CompleteRoutes(old, by); (err != nil) != wantErr {
+			t.Errorf("setter %d: %v", by, err)
+		}
+	}
+}

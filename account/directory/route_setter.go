@@ -3,6 +3,7 @@ package directory
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -76,6 +77,10 @@ func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {
 	*r.customer, *r.partner = by.customerFlag(*r.route, unchanged && *old.customer), by.partnerFlag(*r.route, unchanged && *old.partner)
 	if *r.customer && (r.route.LMTP || r.route.ClientCert != "") {
 		return mail.Fail(mail.Denied, "only the provider can set a route with LMTP or a client certificate; contact your provider")
+	}
+	if *r.customer && by == RouteUnstated && r.route.Password != "" && r.route.Password != old.route.Password {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("the password would be sent to %s, a route that a customer or partner has set; "+
+			"to confirm it, set the route and the password together with the account or domain command", r.route))
 	}
 	if !sameOwner {
 		return nil
