@@ -41,7 +41,17 @@ func (p *Presence) recordAddress(tx kv.Tx, a netip.Addr, at mail.Time, isNew boo
 	if err != nil && !isUndecodable(err) {
 		return err
 	}
-	if use == nil || isNew && at > use.Seen {
+	if use != nil && isNew && at > use.Seen {
+		// A reconnect continues the period, which may show that the address is shared, unless it was reassigned.
+		others, err := Reader{R: tx}.otherUses(p.Login, a)
+		if err != nil {
+			return err
+		}
+		if len(others) > 0 && others[len(others)-1].From >= use.Seen {
+			use = nil
+		}
+	}
+	if use == nil {
 		use = &addressUse{From: at}
 	}
 	use.Seen = max(use.Seen, at)

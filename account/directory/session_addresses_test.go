@@ -30,6 +30,7 @@ func TestOnlyAFormerAddressOfAnotherAccountIsReassigned(t *testing.T) {
 		"start a 1 X; stop a 1; start b 1 X self; interim b 1":                         false,
 		"start a 1 X; start b 1 X":                                                     false, // shared, as are the rest
 		"start a 1 X; start b 1 X; stop a 1; stop b 1; start c 1 X":                    false,
+		"start a 1 X; start b 1 X; wait 1h; stop a 1; stop b 1; start b 2 X":           false,
 		"start a 1 X; stop a 1; start b 1 X; start c 1 X":                              false,
 		"start a 1 X; stop a 1; start b 1 X; start c 1 X; wait 1h; stop b 1; stop c 1": false,
 		"start b 1 X; start a 1 X; stop a 1; start c 1 X; stop c 1":                    false,
