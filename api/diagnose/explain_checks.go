@@ -211,7 +211,7 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	case failed && dynamicAddressKey(q.LastReason) != "":
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's address was not known; see the route check for the current state", "%s", text)
 	case failed && q.Cause == spool.CauseFastRetry:
-		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate; the delay between attempts doubles up to %s", formatAge(e.settings.Retry)), "%s", text)
+		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate, so the delay between attempts doubles up to %s; see the server and port 25 checks for the current state", formatAge(e.settings.Retry)), "%s", text)
 	case failed:
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
 	case q.LastReason != "" && (q.LastReason[0] == '4' || q.LastReason[0] == '5'):
