@@ -242,7 +242,7 @@ func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	// these files do not exist here, and the TLS ports require them
-	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:tls_cert|tls_key|listen_tls|key_file|access_key|secret_key_file|smarthost_user|smarthost_password_file): .*\n`)
+	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:client_certificates:\n *- \{name|tls_cert|tls_key|listen_tls|key_file|access_key|secret_key_file|smarthost_user|smarthost_password_file): .*\n`)
 	for _, doc := range docs {
 		text, err := os.ReadFile(doc)
 		if err != nil {
