@@ -171,6 +171,9 @@ func (sess *session) verify(c *callout) Result {
 	if reply.Positive() {
 		sess.withLock(func() { ds.recordAccepted(c.to) })
 	}
+	if reply.Status == (mail.Status{5, 4, 1}) { // Microsoft 365 also sends this to everybody once a tenant lacks the domain
+		sess.withLock(func() { ds.lastAccepted = time.Time{} })
+	}
 	if reply.Permanent() && !ds.recentlyAccepted() && !ds.controlsRejected {
 		// prefer the latest; the user accepted here earlier may have been deleted
 		if knownRcpt := sess.verifier.deps.Recorder.KnownRecipient(c.login, domain); knownRcpt != "" {

@@ -417,6 +417,19 @@ func TestAServerWhoseDirectoryIsBrokenLosesNobodysMail(t *testing.T) {
 	})
 }
 
+func TestAMicrosoftTenantThatStartsToRefuseEverybodyLosesNobodysMail(t *testing.T) {
+	const denied = "550 5.4.1 Recipient address rejected: Access denied. AS(201806281)"
+	srv := &fakeServer{rcpt: acceptOnly(denied, "anna")}
+	withFixture(t, srv, func(fx *fixture) {
+		fx.wantOutcome("anna", Exists)
+		fx.wantOutcome("piet", NoSuchUser)
+		srv.mu.Lock()
+		srv.rcpt = acceptOnly(denied)
+		srv.mu.Unlock()
+		fx.wantOutcome("marie", Inconclusive)
+	})
+}
+
 // An indefinite result that arrives after the sender has stopped waiting is kept for the retry.
 func TestLateResultIsKeptForRetry(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: acceptOnly("554 5.7.1 Client host rejected: Access denied"), delay: 4 * time.Second}, func(fx *fixture) {
