@@ -47,6 +47,9 @@ func parse(s string) (r Route, err error) {
 			return r, errors.New("the scheme is unknown; use smtp, smtps, lmtp or lmtps")
 		}
 	}
+	if transport, rest, _ := strings.Cut(s, ":"); (transport == "smtp" || transport == "lmtp") && !strings.Contains(s, "@") && rest != "" && (rest[0] < '0' || rest[0] > '9') {
+		return r, errors.New("this is a Postfix transport; write HOST:PORT or lmtp://HOST:PORT, as Unix sockets are not supported")
+	}
 	if i := strings.LastIndexByte(s, '@'); i >= 0 {
 		if strings.Contains(s[:i], ":") {
 			return r, errors.New("a route cannot contain a password; write USER@HOST and set the password separately")

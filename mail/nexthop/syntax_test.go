@@ -41,6 +41,8 @@ func TestParseErrorsNameTheCauseAndHidePasswords(t *testing.T) {
 		"a:s3://cret@mail.example.com":        "scheme is unknown",
 		"mail.example.com/session":            "needs /pin=SHA256 or /verify",
 		"mail.example.com/pin=abc":            "64 hexadecimal digits",
+		"lmtp:unix:/run/lmtp":                 "Postfix transport",
+		"mail.example.com/sesion":             "cert=NAME or session",
 		"mail.example.com/pin":                "lacks its value",
 		"mail.example.com/none/pin=" + pin:    "contradicts",
 		"mail.example.com/verify/require":     "only one",

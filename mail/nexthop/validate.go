@@ -54,7 +54,7 @@ func (r Route) checkTLS() error {
 			return fmt.Errorf("TLS policy %q contradicts implicit TLS, a pin or a client certificate; omit it", r.TLS)
 		}
 	default:
-		return fmt.Errorf("TLS policy %q is unknown; use none, require or verify, or omit it for opportunistic TLS", r.TLS)
+		return fmt.Errorf("TLS policy or option %q is unknown; use %s", r.TLS, optionList)
 	}
 	pins := r.PinList()
 	if len(pins) > MaxPins {
