@@ -69,6 +69,9 @@ func TestPasswordFormsAreSafeFromAutofill(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if strings.Contains(form.ReplaceAllString(string(text), ""), `type="password"`) {
+			t.Errorf("%s has a password field outside a form, where it cannot be checked", name)
+		}
 		for _, f := range form.FindAllString(string(text), -1) {
 			others, passwordFields := 0, 0
 			for _, in := range field.FindAllString(f, -1) {
