@@ -105,7 +105,8 @@ func TestTwoFactorLogin(t *testing.T) {
 	if b.code != http.StatusUnprocessableEntity || b.extract(`name="secret" value="`, `"`) != secret {
 		t.Errorf("after a wrong code (%d) the telephone has to read another key", b.code)
 	}
-	b.post("/me/factor", "secret", secret, "code", totpCode(t, secret, 0)).wantPage("/me/factor", "Save your recovery codes")
+	firstCode := totpCode(t, secret, 0)
+	b.post("/me/factor", "secret", secret, "code", firstCode).wantPage("/me/factor", "Save your recovery codes")
 	recoveryCodes := strings.Split(strings.ReplaceAll(b.extract(`<ul class="codes">`, `</ul>`), "</code></li>", ""), "<li><code>")[1:]
 	if len(recoveryCodes) != 10 {
 		t.Fatalf("there are %d spare codes", len(recoveryCodes))
@@ -116,7 +117,7 @@ func TestTwoFactorLogin(t *testing.T) {
 	other.logIn("marloes", marloes).wantPage("/login/code", "Enter the code from your authenticator app")
 	other.get("/people").wantPage("/login")
 	other.logIn("marloes", marloes)
-	other.post("/login/code", "code", totpCode(t, secret, 0)).wantPage("/login/code", "has already been used") // the code was used to confirm the setup
+	other.post("/login/code", "code", firstCode).wantPage("/login/code", "has already been used") // the code was used to confirm the setup
 	other.post("/login/code", "code", totpCode(t, secret, time.Minute/2), "next", "/people").wantPage("/people")
 	lost := fx.newBrowser()
 	lost.logIn("marloes", marloes)

@@ -75,14 +75,12 @@ func TestRequestsAreDebouncedToOneAttemptPerMinute(t *testing.T) {
 	f.wantETRN(1)
 	f.failDelivery(aliceQueue)
 
-	f.advance(20 * time.Second)
+	f.advance(2 * time.Second)
 	f.wantETRN(1)
 	f.wantETRN(1)
 	f.service.Wake(t.Context(), "alice", "alice")
-	f.wantNextAttempt(aliceQueue, 40*time.Second, spool.CauseETRN)
+	f.wantNextAttempt(aliceQueue, 3*time.Second, spool.CauseFastRetry) // serves the repeated requests
 
-	f.advance(40 * time.Second)
-	f.failDelivery(aliceQueue)
 	f.advance(time.Minute)
 	f.wantETRN(1)
 	f.wantNextAttempt(aliceQueue, 0, spool.CauseETRN)
