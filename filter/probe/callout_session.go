@@ -184,6 +184,9 @@ func (sess *session) verify(c *callout) Result {
 		}
 	}
 	res := sess.newResult(c, reply, classifyReply(reply, randomReply, ds.recentlyAccepted()))
+	if res.Outcome == Inconclusive && reply.Status == (mail.Status{5, 4, 1}) && ds.controlsRejected && ds.knownRcpt == "" {
+		res.Outcome = Blocked // a Microsoft 365 tenant that has never accepted anybody
+	}
 	res.PostmasterOnly = res.Outcome == NoSuchUser && ds.postmasterOnly
 	res.MaybeReinstalled = res.PostmasterOnly && time.Since(ds.usersLostAt) < newServerGrace
 	return res

@@ -221,6 +221,7 @@ func TestInconclusiveServers(t *testing.T) {
 		"it refuses us":               {&fakeServer{rcpt: acceptOnly("554 5.7.1 Client host rejected: Access denied")}, Blocked, "ask the customer"},
 		"it refuses everybody":        {&fakeServer{rcpt: acceptOnly(unknownUser)}, Inconclusive, unknownUser},
 		"it has a greylist":           {&fakeServer{rcpt: acceptOnly("450 4.2.0 Greylisted")}, Unavailable, "450 4.2.0 Greylisted"},
+		"a tenant without the domain": {&fakeServer{rcpt: acceptOnly("550 5.4.1 Recipient address rejected: Access denied")}, Blocked, "ask the customer"},
 		"it refuses the empty sender": {&fakeServer{mailReply: "550 5.7.1 No bounces here", rcpt: acceptOnly(unknownUser)}, Blocked, "No bounces here"},
 		"it is not there":             {&fakeServer{down: true}, Unavailable, ""},
 		"it greets with a refusal":    {&fakeServer{banner: "554 5.7.1 You are on a block list"}, Blocked, "You are on a block list"},
