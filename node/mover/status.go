@@ -86,13 +86,20 @@ func (s *Service) Get(login mail.Login) (wire.Move, error) {
 // nextSteps returns what the operator must do for an account that has moved.
 func (s *Service) nextSteps(login mail.Login, hosts move.Hosts) (steps []string, err error) {
 	names, err := s.deps.Cluster.Directory().Names(login)
-	if len(names.Domains) > 0 {
-		var domains []string
-		for _, d := range names.Domains {
-			domains = append(domains, string(d))
+	var domains, backups []string
+	for _, name := range names.Domains {
+		if d, _ := s.deps.Cluster.Directory().Domain(name); d != nil && d.BackupMX && d.IsPushed() {
+			backups = append(backups, string(name))
+		} else {
+			domains = append(domains, string(name))
 		}
-		steps = append(steps, fmt.Sprintf("Point the MX records of %s to %s, and update their SPF records.",
-			strings.Join(domains, ", "), cmp.Or(strings.Join(hosts.MX, ", "), "the destination")))
+	}
+	mx := cmp.Or(strings.Join(hosts.MX, ", "), "the destination")
+	if len(domains) > 0 {
+		steps = append(steps, fmt.Sprintf("Point the MX records of %s to %s, and update their SPF records.", strings.Join(domains, ", "), mx))
+	}
+	if len(backups) > 0 {
+		steps = append(steps, fmt.Sprintf("Point only the backup MX records of %s to %s, keeping the primary MX, and update their SPF records.", strings.Join(backups, ", "), mx))
 	}
 	clients := "Have the customer change the server names in mail clients and the relayhost"
 	if len(hosts.Clients) > 0 {
