@@ -121,6 +121,16 @@ func (f *finder) find(text string) error {
 			return err
 		}
 	}
+	if login, found, err := f.dir.LoginForRADIUSName(text); err != nil && mail.KindOf(err) != mail.Broken {
+		return err
+	} else if found {
+		defer func() { // last, because another match says more about the account
+			if len(f.Hits) == 0 {
+				f.Else = nil // these suggestions are for a search without results
+			}
+			f.addAccount(login, "has the RADIUS name "+text)
+		}()
+	}
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return f.findIP(ip.Unmap())
 	}
