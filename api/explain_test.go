@@ -110,6 +110,10 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		{"a second session", []func(*fixture){startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.11", "s2")}, "double-login", wire.Warn, "duplicate login", "used on two connections"},
 		{"a wrong address", []func(*fixture){startLoginSession("198.51.100.1", "s1")}, "double-login", wire.Warn, "duplicate login", "not the account's"},
 		{"the last attempt failed", []func(*fixture){enqueueAged(time.Hour), func(fx *fixture) { fx.failAttempt("account/jansen", "no route to host", 30*time.Minute) }}, "last-attempt", wire.Bad, "no route to host", "see the server and port 25 checks"},
+		{"a node lacks the client certificate", []func(*fixture){enqueueAged(time.Hour), func(fx *fixture) { fx.failAttempt("account/jansen", "unknown client certificate", 30*time.Minute) }}, "last-attempt", wire.Bad, "unknown client certificate", "on every node"},
+		{"the password was missing", []func(*fixture){enqueueAged(time.Hour), func(fx *fixture) {
+			fx.failAttempt("account/jansen", "the route has a user name but no password", 30*time.Minute)
+		}}, "last-attempt", wire.Bad, "no password", "corrected"},
 		{"three attempts failed", []func(*fixture){enqueueAged(time.Hour), failAttempts(3)}, "last-attempt", wire.Bad, "failed (3 consecutive failures): no route", "see the server and port 25 checks"},
 		{"a new attempt after one that failed", []func(*fixture){enqueueAged(time.Hour), failAttempts(1), claimOnOtherNode}, "last-attempt", wire.Warn, " s ago (retry timer); previous attempt: failed: no route", "when the session has ended"},
 		{"a new attempt after many that failed", []func(*fixture){enqueueAged(time.Hour), failAttempts(3), claimOnOtherNode}, "last-attempt", wire.Bad, "previous attempt: failed (3 consecutive failures)", "when the session has ended"},

@@ -205,7 +205,9 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
 		text += "; last successful delivery " + e.formatAgo(q.LastSuccess)
 	}
-	switch {
+	switch advice := e.lastFaultAdvice(); {
+	case failed && advice != "":
+		return endpoint.NewCheck("last-attempt", wire.Bad, advice, "%s", text)
 	case failed && e.isOffline():
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed && dynamicAddressKey(q.LastReason) != "":

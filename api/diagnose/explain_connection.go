@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail/nexthop"
@@ -71,10 +72,34 @@ func (e *inboundExplainer) connectionFault() (cause smtpclient.Cause, text strin
 		text = e.queue.LastReason
 	}
 	cause = smtpclient.CauseOf(text)
-	if e.isOffline() && !cause.IsLogin() && cause != smtpclient.CauseCertUnknown { // another machine may have answered
+	if !e.isRouteFault(cause) {
 		return "", ""
 	}
 	return cause, text
+}
+
+// isRouteFault reports whether a cause shows a fault in the route or its server. While the customer is offline,
+// another machine may have answered.
+func (e *inboundExplainer) isRouteFault(cause smtpclient.Cause) bool {
+	return cause != "" && !e.isOffline() || cause.IsLogin() || cause == smtpclient.CauseCertUnknown
+}
+
+// lastFaultAdvice returns the advice for a last attempt that failed with a known cause, and "" otherwise.
+func (e *inboundExplainer) lastFaultAdvice() string {
+	cause := smtpclient.CauseOf(e.queue.LastReason)
+	current, _ := e.connectionFault()
+	_, fallbackError, _ := strings.Cut(e.queue.LastReason, smtpclient.FallbackSeparator)
+	switch {
+	case cause == smtpclient.CauseCertUnknown: // the probe may have run on a node that has the certificate
+		return "any node may deliver the mail, so the certificate must be in delivery.client_certificates on every node; add it, or correct the name in the route"
+	case e.isRouteFault(cause) && cause == current:
+		return "retries fail until the route or its server is corrected; see the port 25 check for the remedy"
+	case e.isRouteFault(cause):
+		return "unless this has been corrected since, " + e.causeRemedy(cause)
+	case smtpclient.CauseOf(fallbackError) != "":
+		return "the fallback route fails until it or its server is corrected; see the routing check for its effective TLS policy, and the route and port 25 checks for the route"
+	}
+	return ""
 }
 
 // checkConnectionFault reports the result of connectionFault, if there is one.
@@ -83,10 +108,14 @@ func (e *inboundExplainer) checkConnectionFault() (_ wire.Check, found bool) {
 	if cause == "" {
 		return wire.Check{}, false
 	}
-	if e.probe == nil { // the attempt may have used another domain's route
-		return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "the last attempt could not use its route, so the mail stays queued: %s", text), true
+	effect := "the mail stays queued"
+	if directory.FallbackOf(e.acct, e.routeDomain).Host != "" {
+		effect += " unless the fallback route accepts it"
 	}
-	return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "%s cannot be used, so the mail stays queued: %s", e.route, text), true
+	if e.probe == nil { // the attempt may have used another domain's route
+		return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "the last attempt could not use its route, so %s: %s", effect, text), true
+	}
+	return endpoint.NewCheck("port25", wire.Bad, e.causeRemedy(cause), "%s cannot be used, so %s: %s", e.route, effect, text), true
 }
 
 // causeRemedy returns the operator's advice for a cause. Without a probe that confirms the cause, it advises a test.

@@ -45,11 +45,15 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	if cause := smtpclient.CauseOf(problem.Rejection.Reply.String()); cause != "" {
 		advice = e.causeRemedy(cause)
 	}
-	if problem.Since < e.acct.Changed {
-		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
-			"the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
-	}
+	earlier := fmt.Sprintf("the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
 	finding := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply)
+	if isLocalReply(problem.Rejection.Reply) {
+		earlier = "no login was possible before the account was last changed: " + problem.Rejection.Reply.Text
+		finding = fmt.Sprintf("for the last %s, no login to server %s has been possible: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply.Text)
+	}
+	if problem.Since < e.acct.Changed {
+		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login), "%s", earlier)
+	}
 	if d := e.relayDeniedDomain(); d != "" {
 		finding += fmt.Sprintf("; it does not accept mail for %s", d)
 	}
@@ -57,6 +61,12 @@ func (e *inboundExplainer) checkServer() wire.Check {
 		finding += "; " + e.describeUnknownUser()
 	}
 	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
+}
+
+// isLocalReply reports whether a stored reply stands for a login that was never attempted. The server did not send it.
+func isLocalReply(r mail.Reply) bool {
+	cause := smtpclient.CauseOf(r.String())
+	return cause == smtpclient.CauseNoPassword || cause == smtpclient.CauseNoAuth
 }
 
 // describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
