@@ -89,7 +89,9 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 	case "account set", "domain set", "domain ages":
 		fields, _ := r.Changes()
 		for _, f := range fields {
-			if name := "trail.field-" + f.Name; req.HasText(name) {
+			if name := "trail.field-" + f.Name; f.Name == "route_password" { // the log records only the kind of change
+				out = append(out, req.Text(name)+": "+formatAuditValue(req, f.New))
+			} else if req.HasText(name) {
 				out = append(out, req.Text(name)+": "+formatAuditValue(req, f.Old)+" → "+formatAuditValue(req, f.New))
 			}
 		}

@@ -89,6 +89,10 @@ func (row AuditRow) Short() string {
 	}
 	var parts []string
 	for _, f := range row.Fields {
+		if strings.HasSuffix(f.Name, "route_password") { // the log records only the kind of change
+			parts = append(parts, f.Name+" "+f.After)
+			continue
+		}
 		before, after := cmp.Or(f.Before, "none"), cmp.Or(f.After, "none")
 		parts = append(parts, strings.TrimSpace(f.Name+" "+before+" → "+after))
 	}

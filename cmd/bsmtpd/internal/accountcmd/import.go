@@ -224,7 +224,7 @@ func formatChange(c wire.Change) string {
 		parts = append(parts, "new")
 	}
 	for _, f := range c.Fields {
-		if c.New {
+		if c.New || strings.HasSuffix(f.Name, "route_password") { // a password has only the kind of change
 			parts = append(parts, f.Name+" "+formatColumnValue(f.Name, f.New))
 			continue
 		}

@@ -116,6 +116,10 @@ func AddAuditChanges(t *output.Table, r *wire.AuditRecord, showValues bool) {
 	}
 	var parts []string
 	for _, f := range fields {
+		if strings.HasSuffix(f.Name, "route_password") { // the log records only the kind of change
+			parts = append(parts, f.Name+" "+f.New)
+			continue
+		}
 		parts = append(parts, strings.TrimSpace(fmt.Sprintf("%s %s → %s", f.Name, cmp.Or(f.Old, "none"), cmp.Or(f.New, "none"))))
 	}
 	t.Note("changed", strings.Join(parts, "; "))
