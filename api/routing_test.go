@@ -54,6 +54,12 @@ func TestPutKeepsRADIUSNamesBackupMXAndPasswords(t *testing.T) {
 		{"PUT", domain, `{"domain":"jansen.example","account":"jansen","route":"me@d.example"}`, "", `"backup_mx":true`},
 		{"PUT", domain, `{"domain":"jansen.example","account":"jansen","route":"me@e.example"}`, "no password", ""},
 		{"GET", domain + "/check", "", "has a user name but no password", ""},
+		{"PATCH", domain, `{"route":"e.example/verify","fallback_route":"f.example/none"}`, "is used as f.example:25/verify", ""},
+		{"PATCH", domain, `{"fallback_route":"f.example/verify"}`, "", ""},
+		{"PATCH", account, `{"fallback_route":"c.example"}`, "or the fallback route needs /pin", ""},
+		{"GET", "/api/v1/find?q=C", "", "has the RADIUS name C", ""},
+		{"PUT", "/api/v1/domains/b.example", `{"domain":"b.example","account":"jansen","kind":"catch-all","backup_mx":true}`, "backup MX has no effect", ""},
+		{"PATCH", domain, `{"route":"me@e.example","fallback_route":""}`, "no password", ""},
 		{"GET", "/api/v1/audit", "", `route_password\":\"set`, ""},
 		{"GET", "/api/v1/export/accounts", "", "jansen.example+backup-mx=me@e.example", ""},
 	} {

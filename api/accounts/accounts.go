@@ -160,7 +160,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 		out.Body.Warning = "the contact address cannot receive notifications: " + contactErr.Error()
 	}
 	if err == nil {
-		addWarning(out, accountPasswordWarning(h.Node.Directory(), acct.Login))
+		addWarning(out, accountRouteWarning(h.Node.Directory(), acct.Login))
 		scope := policy.Scope{Login: acct.Login}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = h.Settings.putNoEffectNote(scope, filter)

@@ -190,7 +190,7 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	out, err := putResponse(results, err)
 	addWarning(out, restored)
 	if err == nil {
-		addWarning(out, domainPasswordWarning(h.Node.Directory(), d.Name))
+		addWarning(out, domainRouteWarning(h.Node.Directory(), d.Name))
 		scope := policy.Scope{Login: d.Login, Domain: d.Name}
 		err = h.Settings.putFilter(ctx, scope, h.Settings.keepDormant(scope, filter, false))
 		out.Body.NoEffect = joinNotes(h.Settings.putNoEffectNote(scope, filter), routeNoEffect(&d))

@@ -234,7 +234,7 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 	imp.Done++
 	imp.checkContact(old, current)
 	_ = current.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
-	imp.warn(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute))
+	imp.warn(joinNotes(passwordWarning("account", string(current.Login), current.Route, current.FallbackRoute), fallbackWarning(current, nil)))
 	switch {
 	case p.Created:
 		imp.Created++
@@ -306,7 +306,7 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 		}
 		accepted = append(accepted, p)
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
-		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute)))
+		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.target.Directory(), &d)))
 		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, imp.filters[d.Name])
 		if err != nil {
 			return accepted, err
@@ -322,7 +322,7 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 			continue
 		}
 		imp.Domains++
-		if old == nil || old.Route != d.Route {
+		if old == nil || old.Route != d.Route || old.BackupMX != d.BackupMX {
 			imp.noteNoEffect(routeNoEffect(&d))
 		}
 		if imp.reportChanges {

@@ -172,12 +172,19 @@ func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, req
 	return out, err
 }
 
-// routeNoEffect returns a note if a domain has a route that has no effect, and "" otherwise.
+// routeNoEffect returns a note if a domain has a route or backup MX setting that has no effect, and "" otherwise.
 func routeNoEffect(d *directory.Domain) string {
-	if d.IsPushed() || d.Route == (nexthop.Route{}) && d.FallbackRoute == (nexthop.Route{}) {
+	hasRoute := d.Route != (nexthop.Route{}) || d.FallbackRoute != (nexthop.Route{})
+	subject := "the route has"
+	switch {
+	case d.IsPushed() || !hasRoute && !d.BackupMX:
 		return ""
+	case !hasRoute:
+		subject = "backup MX has"
+	case d.BackupMX:
+		subject = "the route and backup MX have"
 	}
-	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
+	return fmt.Sprintf("%s no effect on new mail, because domain %s is of kind %s", subject, d.Name, displayKind(d))
 }
 
 // lifetimesNoEffect returns a note if a domain has a delay warning or queue lifetime that has no effect, and ""

@@ -107,22 +107,63 @@ func patchDomainRouting(d *directory.Domain, p *wire.DomainPatch) (err error) {
 	return nil
 }
 
-// accountPasswordWarning returns a warning if a stored route of the account has a user name but no password.
-func accountPasswordWarning(dir directory.Reader, login mail.Login) string {
+// accountRouteWarning returns a warning if a stored route of the account may not work as it is written.
+func accountRouteWarning(dir directory.Reader, login mail.Login) string {
 	a, _ := dir.Account(login)
 	if a == nil {
 		return ""
 	}
-	return passwordWarning("account", string(login), a.Route, a.FallbackRoute)
+	return joinNotes(passwordWarning("account", string(login), a.Route, a.FallbackRoute), fallbackWarning(a, nil))
 }
 
-// domainPasswordWarning is like accountPasswordWarning, for a domain.
-func domainPasswordWarning(dir directory.Reader, name mail.Domain) string {
+// domainRouteWarning is like accountRouteWarning, for a domain.
+func domainRouteWarning(dir directory.Reader, name mail.Domain) string {
 	d, _ := dir.Domain(name)
 	if d == nil {
 		return ""
 	}
-	return passwordWarning("domain", string(name), d.Route, d.FallbackRoute)
+	return joinNotes(passwordWarning("domain", string(name), d.Route, d.FallbackRoute), domainFallbackWarning(dir, d))
+}
+
+// StricterFallback returns the result of directory.FallbackOf, and whether the route has made its TLS policy
+// stricter than the configured one. d may be nil.
+func StricterFallback(a *directory.Account, d *directory.Domain) (effective nexthop.Route, stricter bool) {
+	effective = directory.FallbackOf(a, d)
+	if effective.Host == "" {
+		return effective, false
+	}
+	if d != nil && d.FallbackRoute.Host != "" {
+		return effective, effective.TLS != d.FallbackRoute.TLS
+	}
+	return effective, effective.TLS != a.FallbackRoute.TLS
+}
+
+// fallbackWarning returns a warning if StricterFallback reports a stricter policy. d may be nil.
+func fallbackWarning(a *directory.Account, d *directory.Domain) string {
+	effective, stricter := StricterFallback(a, d)
+	if !stricter {
+		return ""
+	}
+	var owner string
+	if d != nil {
+		owner = "domain " + string(d.Name)
+	} else {
+		owner = "account " + string(a.Login)
+	}
+	warning := fmt.Sprintf("the fallback route of %s is used as %s, because it must be as secure as the route; its server must support TLS", owner, effective)
+	if effective.TLS == nexthop.TLSVerify {
+		warning += " and have a valid certificate, or the fallback route needs /pin=SHA256"
+	}
+	return warning
+}
+
+// domainFallbackWarning is fallbackWarning for a domain that has a fallback route of its own.
+func domainFallbackWarning(dir directory.Reader, d *directory.Domain) string {
+	if d.FallbackRoute.Host == "" {
+		return ""
+	}
+	a, _ := dir.Account(d.Login)
+	return fallbackWarning(a, d)
 }
 
 func passwordWarning(kind, name string, route, fallback nexthop.Route) (warning string) {

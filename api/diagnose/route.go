@@ -135,6 +135,9 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, ac
 		return nil, err
 	}
 	t.run(ctx, domains)
+	if fallback, stricter := accounts.StricterFallback(acct, d); stricter && c.Account == "" { // customers cannot change it
+		t.addCheck("fallback", wire.Warn, "fallback", "fallback", "fixed", fallback.String())
+	}
 	out := wire.RouteTrial{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
 	for _, check := range t.checks {
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)

@@ -70,7 +70,8 @@ ROUTE is ` + nexthop.Syntax + `
 
   smtps://        implicit TLS, on port 465 by default
   lmtp://         LMTP, on port 24 by default; lmtps:// adds implicit TLS (operators only)
-  USER@           log in; the password is kept until the host or user changes
+  USER@           log in; the password is cleared if the host or user changes, or if
+                  /session is added or removed
   /opportunistic  use STARTTLS if offered (the default; with USER@, it is /verify)
   /none           never use STARTTLS
   /require        require TLS, with any certificate
