@@ -23,6 +23,7 @@ func TestALoginPushesEverythingThatWaited(t *testing.T) {
 	expectQueued(t, s.send(newMessage("before", "info@jansen.example")))
 	s.WaitEmpty("jansen")
 
+	s.CLI("login", "send", "jansen", "--event", "stop") // an offline customer gets no fast retries
 	p.stop()
 	const messages = 50
 	c := connect(t, s.SMTP()).hello()
@@ -65,24 +66,20 @@ func TestALoginPushesEverythingThatWaited(t *testing.T) {
 }
 
 // checkDebouncedLogin checks that a login within 20 minutes of a login that triggered a push is recorded and
-// reported, but starts no delivery.
+// reported, but only continues the fast retries.
 func checkDebouncedLogin(t *testing.T, s *server, p *postfix) {
 	t.Helper()
 	p.stop()
 	expectQueued(t, s.send(newMessage("too late", "info@jansen.example")))
 	s.WaitDeferred("jansen", 1)
-	lastAttempt := s.Queue("jansen").LastAttempt
 	output := s.CLI("login", "send", "jansen", "--address", "127.0.0.1")
 	if !strings.Contains(output, "jansen is online; 1 message queued; debounced") {
 		t.Errorf("login send says %q", output)
 	}
 	s.sendRADIUSStart("jansen", "s3")
 	q := s.Queue("jansen")
-	if q.Debounced != 2 || q.Messages != 1 || !q.LastAttempt.Equal(lastAttempt) {
+	if q.Debounced != 2 || q.Messages != 1 || q.LastCause == "login" || q.NextCause != "retry" && q.Active == "" {
 		t.Errorf("after two more logins: %+v", q)
-	}
-	if wait := q.NextAttempt.Sub(lastAttempt); wait < 19*time.Minute || wait > 21*time.Minute || q.NextCause != "timer" {
-		t.Errorf("the next attempt comes after %s by %s; want the timer's 20 minutes", wait, q.NextCause)
 	}
 	list := s.CLI("login", "list", "--online")
 	if !strings.Contains(list, "jansen") || !strings.Contains(list, "127.0.0.1") {

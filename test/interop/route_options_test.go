@@ -112,8 +112,9 @@ func TestPinnedRouteWithLoginAndClientCertificateToPostfix(t *testing.T) {
 	s.WaitDeferred("jansen", 1)
 	expectContains(t, s.Try("account", "explain", "jansen").Stdout, `"gateway"`, "delivery.client_certificates")
 
-	s.WriteConfig(harness.Settings{"delivery.client_certificates": []map[string]string{{"name": "gateway", "tls_cert": cert, "tls_key": p.dir + "/key.pem"}}})
-	if r := s.Try("check-config", "--config", s.Config); r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "delivery.client_certificates[0]") {
+	wrong := filepath.Join(t.TempDir(), "bsmtpd.yaml")
+	requireNoError(t, s.Settings.With(harness.Settings{"delivery.client_certificates": []map[string]string{{"name": "gateway", "tls_cert": cert, "tls_key": p.dir + "/key.pem"}}}).Write(wrong))
+	if r := s.Try("check-config", "--config", wrong); r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "delivery.client_certificates[0]") {
 		t.Errorf("check-config with another certificate's key: %+v", r)
 	}
 	s.Reload(harness.Settings{"delivery.client_certificates": []map[string]string{{"name": "gateway", "tls_cert": cert, "tls_key": key}}})
