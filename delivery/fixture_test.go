@@ -522,12 +522,22 @@ func (d *memDirectory) DomainsOf(login mail.Login) ([]directory.Domain, error) {
 type memDNS struct {
 	mx    map[string][]*net.MX
 	addrs map[string][]netip.Addr
-	err   error // if not nil, every lookup fails with it
+
+	mu  sync.Mutex // guards err once lookups have begun
+	err error      // if not nil, every lookup fails with it
+}
+
+func (d *memDNS) recover() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.err = nil
 }
 
 var _ host.DNS = (*memDNS)(nil)
 
 func (d *memDNS) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if d.err != nil {
 		return nil, false, d.err
 	}
@@ -538,6 +548,8 @@ func (d *memDNS) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
 }
 
 func (d *memDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if d.err != nil {
 		return nil, false, d.err
 	}

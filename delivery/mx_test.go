@@ -215,6 +215,7 @@ func (c *mxConn) command(line string) bool {
 		c.reply("220 go on")
 		tc := tls.Server(c.nc, c.mx.tls)
 		if tc.Handshake() != nil {
+			time.Sleep(time.Millisecond) // as with TCP, the client's next write succeeds, and it then reads the alert
 			return false
 		}
 		c.nc, c.r, c.secure = tc, bufio.NewReader(tc), true

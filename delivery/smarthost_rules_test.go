@@ -109,7 +109,7 @@ func TestFailedMXLookupDefersInsteadOfChoosingAnotherSmarthost(t *testing.T) {
 		if m := f.wantQueued(outboundQueue, 1)[0]; !strings.Contains(m.To[0].LastReply.Text, "cannot choose the next hop") || other.bodies() != "bakker" {
 			t.Errorf("reply %q; the default smarthost got %q", m.To[0].LastReply, other.bodies())
 		}
-		f.dns.err = nil
+		f.dns.recover()
 		if f.advance(time.Hour); relay.bodies() != "jansen" {
 			t.Errorf("the relay got %q", relay.bodies())
 		}

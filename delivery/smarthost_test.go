@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,16 +23,16 @@ func withSmarthostLogin(hostPort, policy string) func(*Config) {
 // requireLogin is a script for a server that accepts mail only from the user of withSmarthostLogin.
 func requireLogin() func(*mxConn, string) (string, bool) {
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
-	loggedIn := false
+	var loggedIn atomic.Bool
 	return func(_ *mxConn, line string) (string, bool) {
 		switch line {
 		case "AUTH LOGIN", encode("user"):
 			return "334 more", true
 		case "AUTH PLAIN " + encode("\x00user\x00secret"), encode("secret"):
-			loggedIn = true
+			loggedIn.Store(true)
 			return "235 2.7.0 welcome", true
 		}
-		return "530 5.7.0 authentication required", strings.HasPrefix(line, "MAIL") && !loggedIn
+		return "530 5.7.0 authentication required", strings.HasPrefix(line, "MAIL") && !loggedIn.Load()
 	}
 }
 

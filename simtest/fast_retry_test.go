@@ -9,11 +9,13 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // A server that is ready T seconds after the login has its mail within 2T + 10 seconds (guarantee B31), whether it
 // refuses connections until then or its packets are dropped.
 func TestALateServerGetsItsMailSoon(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
 		login := time.Now().Add(time.Minute)
@@ -24,9 +26,10 @@ func TestALateServerGetsItsMailSoon(t *testing.T) {
 				s := w.AddAccount(name)
 				w.Net.SetRefusing(s.addr, !drops)
 				w.Net.SetBlackhole(s.addr, drops)
-				ready[name], sent[name] = time.Duration(seconds)*time.Second, w.SendMail(1, name)
+				delay := time.Duration(seconds) * time.Second
+				ready[name], sent[name] = delay, w.SendMail(1, name)
 				w.Go(func() {
-					if w.SleepUnlessDone(time.Until(login.Add(ready[name]))) {
+					if w.SleepUnlessDone(time.Until(login.Add(delay))) {
 						w.Net.SetRefusing(s.addr, false)
 						w.Net.SetBlackhole(s.addr, false)
 					}
@@ -48,6 +51,7 @@ func TestALateServerGetsItsMailSoon(t *testing.T) {
 }
 
 func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
 		w.AddAccount("jansen").SetBehavior(Behavior{MaxPerMinute: 5})
@@ -62,6 +66,7 @@ func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
 }
 
 func TestAFlappingLineGetsOneSeriesOfFastRetries(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
 		w.AddAccount("jansen")
