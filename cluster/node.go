@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/consensus/clock"
 	"bsmtpd/cluster/consensus/logadapter"
 	"bsmtpd/cluster/consensus/raftlog"
@@ -43,7 +44,8 @@ type Options struct {
 	Init            bool   // allow initializing an empty data directory; see openIdentity
 	Version         string // build version, for display
 	Settings        machine.Settings
-	ProviderDomains []mail.Domain // the provider's own mail domains, for Directory
+	ProviderDomains []mail.Domain        // the provider's own mail domains, for Directory
+	Delimiters      directory.Delimiters // the recipient delimiters, for Directory
 
 	Keyring atrest.Keyring // the operator's keys at startup; see Node.ApplyKeys
 	offline bool           // opened by openOffline; Keyring only unlocks the data

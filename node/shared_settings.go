@@ -18,10 +18,11 @@ func sharedSettings(c *config.Config) map[string]string {
 		domains = append(domains, string(d))
 	}
 	return map[string]string{
-		"filter.defaults":       joinSorted(c.Filter.Defaults),
-		"node.provider_domains": joinSorted(domains),
-		"smtpd.max_message":     fmt.Sprint(c.SMTPD.MaxMessage),
-		"smtpd.postmaster":      c.SMTPD.Postmaster,
+		"filter.defaults":          joinSorted(c.Filter.Defaults),
+		"node.provider_domains":    joinSorted(domains),
+		"node.recipient_delimiter": joinSorted(strings.Split(c.Node.RecipientDelimiter, "")),
+		"smtpd.max_message":        fmt.Sprint(c.SMTPD.MaxMessage),
+		"smtpd.postmaster":         c.SMTPD.Postmaster,
 	}
 }
 

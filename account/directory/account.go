@@ -41,7 +41,7 @@ const (
 	LocaleNL Locale = "nl"
 )
 
-// Account is one customer subscription. Its JSON form is used in the audit log and in JSON Lines files
+// Account is one customer subscription, or a user mailbox that belongs to one. Its JSON form is used in the audit log and in JSON Lines files
 // (import_export.go).
 type Account struct {
 	Login     mail.Login    `cbor:"1,keyasint" json:"login"`
@@ -68,6 +68,18 @@ type Account struct {
 	MovedIn mail.Time `cbor:"24,keyasint,omitempty" json:"-"` // see LocalSince; 0 if the account was created in this cluster
 
 	RADIUSNames []string `cbor:"25,keyasint,omitempty" json:"radius_names,omitempty"` // user names in login events, besides Login
+
+	// These are set for a user mailbox; see user_mailbox.go.
+	Owner         mail.Login     `cbor:"26,keyasint,omitempty" json:"owner,omitempty"`
+	MailAddresses []mail.Address `cbor:"27,keyasint,omitempty" json:"mail_addresses,omitempty"` // its address, and then its aliases, in the owner's domains
+	Removed       mail.Time      `cbor:"28,keyasint,omitempty" json:"removed,omitempty"`        // since when it has been removed but recoverable; PutAccounts sets the time
+
+	Allowance      *Allowance `cbor:"29,keyasint,omitempty" json:"allowance,omitempty"`        // nil for the default
+	NoLoginAddress bool       `cbor:"30,keyasint,omitempty" json:"no_login_address,omitempty"` // SMTP rejects Login at the provider's domains
+
+	// SendAs lists further sender addresses: addresses, "@domain" or SendAsAny. Only an operator sets it for an
+	// account. A user mailbox gets it from its owner, and only for addresses that the owner may use.
+	SendAs []string `cbor:"31,keyasint,omitempty" json:"send_as,omitempty"`
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -89,6 +101,8 @@ type Domain struct {
 	Subdomains    bool          `cbor:"23,keyasint,omitempty" json:"subdomains,omitempty"`   // see Reader.DomainFor
 
 	BackupMX bool `cbor:"24,keyasint,omitempty" json:"backup_mx,omitempty"` // MX records may prefer the customer's own server
+
+	AddressRoutes []AddressRoute `cbor:"25,keyasint,omitempty" json:"address_routes,omitempty"`
 }
 
 // Limits holds the replicated settings that apply to accounts.

@@ -16,6 +16,10 @@ type PutAccounts struct {
 	By    string       `cbor:"2,keyasint"` // actor for the audit log, such as "root@admin.sock" or "token:portal"
 
 	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // applies to all items
+
+	// Allowance is set if a customer or partner writes user mailboxes. It is the default for owners without an
+	// Allowance of their own. An operator is not limited.
+	Allowance *Allowance `cbor:"21,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
@@ -24,6 +28,9 @@ func (PutAccounts) Result() (_ []PutResult) { return }
 // MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c PutAccounts) MinProtocol() int {
 	protocol := c.RouteBy.requiredProtocol()
+	if c.Allowance != nil {
+		protocol = UserMailboxVersion
+	}
 	for i := range c.Items {
 		protocol = max(protocol, c.Items[i].Account.RequiredProtocol())
 	}

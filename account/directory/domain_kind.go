@@ -2,11 +2,10 @@ package directory
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"unicode"
-
-	"bsmtpd/mail"
 )
 
 // DomainKind determines how a domain's mail is delivered; see doc/design/mailbox.md.
@@ -58,7 +57,8 @@ func (d *Domain) SetKind(k DomainKind) {
 // settings.
 func (d *Domain) HasSameSettings(o *Domain) bool {
 	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses) &&
-		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains && d.BackupMX == o.BackupMX
+		d.FallbackRoute == o.FallbackRoute && d.Subdomains == o.Subdomains && d.BackupMX == o.BackupMX &&
+		reflect.DeepEqual(d.AddressRoutes, o.AddressRoutes)
 }
 
 // checkMailboxAddresses validates a domain's address list and returns it in stored form: lowercase local parts,
@@ -83,25 +83,4 @@ func checkMailboxAddresses(d *Domain) ([]string, error) {
 		return nil, fmt.Errorf("too many addresses: %d (limit %d); use a catch-all domain instead", len(out), MaxMailboxAddresses)
 	}
 	return out, nil
-}
-
-// InMailbox reports whether the mail is stored in the account's mailbox instead of being pushed.
-func (d Destination) InMailbox() bool {
-	return d.Kind == Mailbox || d.Domain != nil && !d.Domain.IsPushed()
-}
-
-// Accepts reports whether addr, the address that was looked up, exists in its domain. Only a KindMailbox domain
-// restricts addresses. It accepts those on its list, the account's login and aliases, postmaster and abuse, each
-// with any +tag. It also accepts forwarded addresses, but the caller must check for those.
-func (d Destination) Accepts(addr mail.Address) bool {
-	if d.Domain == nil || d.Domain.Kind != KindMailbox {
-		return true
-	}
-	for local := range localPartCandidates(addr) {
-		if slices.Contains(d.Domain.Addresses, local) || local == string(d.Account.Login) || slices.Contains(d.Account.Aliases, local) ||
-			mail.Address(local+"@"+string(d.Domain.Name)).IsOffice() {
-			return true
-		}
-	}
-	return false
 }

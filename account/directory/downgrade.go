@@ -106,6 +106,8 @@ func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.Fall
 // RequiredProtocol returns the protocol version that can decode the account.
 func (a *Account) RequiredProtocol() int {
 	switch {
+	case a.IsMailbox() || a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0:
+		return UserMailboxVersion
 	case a.hasExtendedRoute() || len(a.RADIUSNames) > 0:
 		return NextHopVersion
 	case a.usesRouting():
@@ -119,6 +121,8 @@ func (a *Account) RequiredProtocol() int {
 // RequiredProtocol returns the protocol version that can decode the domain.
 func (d *Domain) RequiredProtocol() int {
 	switch {
+	case len(d.AddressRoutes) > 0:
+		return UserMailboxVersion
 	case d.hasExtendedRoute() || d.BackupMX:
 		return NextHopVersion
 	case d.usesRouting():

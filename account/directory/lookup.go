@@ -2,53 +2,16 @@ package directory
 
 import (
 	"fmt"
-	"iter"
 	"slices"
-	"strings"
 
 	"bsmtpd/mail"
 )
 
-// DestinationKind classifies a recipient address.
-type DestinationKind uint8
-
-// The kinds of destination.
-const (
-	Unknown       DestinationKind = iota // a domain that this server does not host
-	Customer                             // any address at a customer's domain (guarantee B8); see InMailbox and Accepts
-	Mailbox                              // a login or alias at a provider domain (guarantee B9)
-	NoSuchMailbox                        // an unknown local part at a provider domain
-)
-
-// Destination is the result of looking up a recipient address.
-type Destination struct {
-	Kind    DestinationKind
-	Account *Account // set for Customer and Mailbox; may be inactive
-	Domain  *Domain  // set for Customer
-
-	// Forwarded is set if the address is forwarded, so it need not exist on the customer's server.
-	Forwarded bool
-
-	// Configured is set if the address has a forward or is the postmaster's, so it need not be on a recipient list.
-	Configured bool
-
-	// DirectoryEmpty is set if the lookup failed because there are no domains or no accounts at all. The server is
-	// then new or has lost its data, and must not reject mail permanently.
-	DirectoryEmpty bool
-
-	// Move is the state of the account. It is also MoveClosed, whatever the Kind, if the address is reserved for an
-	// account that is moving here. Such mail must be deferred.
-	Move MoveState
-}
-
-// maxTags limits the lookups for an address with many plus signs.
-const maxTags = 8
-
-// Lookup returns the destination of an address. At the provider's domains, local parts are case-insensitive and
-// login+tag resolves to login.
+// Lookup returns the destination of an address, without regard to forwards. Local parts are case-insensitive, and an
+// address with a tag resolves like the address without it unless the directory knows the longer one.
 func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	d, err := r.lookup(addr)
-	if err == nil {
+	if d.delimiters = r.Delimiters; err == nil {
 		d.Move, err = r.moveStateOf(addr, &d)
 	}
 	return d, err
@@ -72,7 +35,31 @@ func (r Reader) lookup(addr mail.Address) (Destination, error) {
 	if err != nil {
 		return Destination{}, err
 	}
-	return Destination{Kind: Customer, Account: a, Domain: d}, nil
+	dest := Destination{Kind: Customer, Account: a, Domain: d}
+	if d.Name == name { // as with forwards, a subdomain has no mailboxes or routes of its own
+		err = r.matchAddress(&dest, addr)
+	}
+	return dest, err
+}
+
+// matchAddress finds the mailbox, route or list entry of an address in a customer's domain.
+func (r Reader) matchAddress(d *Destination, addr mail.Address) error {
+	for local := range r.Delimiters.Candidates(addr) {
+		login, err := readOwner(r.R, mailboxAddressKey(d.Account.Login, mail.Address(local+"@"+string(d.Domain.Name))))
+		if err != nil {
+			return err
+		}
+		if login == "" {
+			d.Route = d.Domain.AddressRoute(local)
+		} else if d.User, err = r.indexedAccount(login, "address", string(addr)); err != nil {
+			return err
+		}
+		if d.Configured = d.IsKnown(); d.Configured || d.Domain.Kind == KindMailbox && d.isListed(local) {
+			d.matched = local
+			break
+		}
+	}
+	return nil
 }
 
 // IsPushed reports whether mail for an address is pushed to a customer's server. It is false if the lookup fails.
@@ -81,33 +68,22 @@ func (r Reader) IsPushed(addr mail.Address) bool {
 	return err == nil && d.Account != nil && !d.InMailbox()
 }
 
-// localPartCandidates yields the lowercase local part of addr, and then the same with one more +tag removed each
-// time. The longest comes first, because a login or alias may itself contain a plus sign.
-func localPartCandidates(addr mail.Address) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		local := strings.ToLower(mail.UnquoteLocal(addr.Local()))
-		for range maxTags {
-			i := strings.LastIndexByte(local, '+')
-			if !yield(local) || i <= 0 {
-				return
-			}
-			local = local[:i]
-		}
-	}
-}
-
 func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
-	for local := range localPartCandidates(addr) {
+	for local := range r.Delimiters.Candidates(addr) {
 		login, err := readOwner(r.R, localPartKey(local))
 		if err != nil {
 			return Destination{}, err
 		}
 		if login != "" {
-			a, err := r.indexedAccount(login, "local part", local)
+			d := Destination{Kind: Mailbox, matched: local}
+			if d.Account, err = r.indexedAccount(login, "local part", local); err == nil && d.Account.IsMailbox() {
+				d.User = d.Account
+				d.Account, err = r.indexedAccount(d.User.Owner, "mailbox", string(login))
+			}
 			if err != nil {
 				return Destination{}, err
 			}
-			return Destination{Kind: Mailbox, Account: a}, nil
+			return d, nil
 		}
 	}
 	var err error
@@ -126,7 +102,7 @@ const Postmaster mail.Login = "postmaster"
 // Postmaster returns the account with the login or alias "postmaster", or nil if there is none.
 func (r Reader) Postmaster() (*Account, error) {
 	d, err := r.lookupMailbox(mail.Address(Postmaster + "@"))
-	return d.Account, err
+	return d.Holder(), err
 }
 
 // HasNoDomains reports whether the directory contains no customer domains.

@@ -271,8 +271,8 @@ func checkNotReserved(r kv.Reader, n Names) (PutResult, error) {
 func (r Reader) isReserved(addr mail.Address, d *Destination) (bool, error) {
 	var keys [][]byte
 	if d.Kind == Mailbox || d.Kind == NoSuchMailbox {
-		for local := range localPartCandidates(addr) {
-			if d.Account != nil && slices.Contains(localParts(d.Account), local) {
+		for local := range r.Delimiters.Candidates(addr) {
+			if d.Account != nil && slices.Contains(localParts(d.Holder()), local) {
 				break
 			}
 			keys = append(keys, localPartKey(local))

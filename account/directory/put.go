@@ -13,7 +13,10 @@ import (
 // Apply writes the accounts. Item failures are reported in the results; the error is for storage failures. An
 // account with a corrupt record can be overwritten only with AnyVersion.
 func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
-	return putEach(tx, now, c.By, c.Items, c.putAccount)
+	mailboxes := &mailboxChecker{dir: Reader{R: tx}, allowance: c.Allowance, totals: map[mail.Login]*mailboxTotals{}}
+	return putEach(tx, now, c.By, c.Items, func(tx kv.Tx, now mail.Time, log *auditLog, item PutAccount) (PutResult, error) {
+		return c.putAccount(tx, now, log, mailboxes, item)
+	})
 }
 
 func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.Tx, mail.Time, *auditLog, T) (PutResult, error)) ([]PutResult, error) {
@@ -31,12 +34,12 @@ func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.T
 	return results, nil
 }
 
-func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item PutAccount) (PutResult, error) {
+func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxes *mailboxChecker, item PutAccount) (PutResult, error) {
 	a, err := CheckAccount(item.Account)
 	if err != nil {
 		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err), nil
 	}
-	old, readErr := Reader{R: tx}.Account(a.Login)
+	old, readErr := Reader{R: tx}.storedAccount(a.Login)
 	if readErr != nil && !isUndecodable(readErr) {
 		return PutResult{}, readErr
 	}
@@ -55,6 +58,9 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item Put
 	}
 	if err := a.CompleteRoutes(old, c.RouteBy); err != nil {
 		return putFailure(mail.Denied, "account %s: %v", a.Login, err), nil
+	}
+	if p, err := mailboxes.prepare(old, &a, now); err != nil || p.Reason != "" {
+		return p, err
 	}
 	if readErr != nil {
 		if current, err = discardDamagedAccount(tx, now, a.Login); err != nil {
@@ -140,6 +146,7 @@ func indexAccount(tx kv.Tx, old, a *Account) error {
 	old, a = cmp.Or(old, &Account{}), cmp.Or(a, &Account{})
 	return cmp.Or(
 		updateIndex(tx, login, before, after, localPartKey),
+		updateIndex(tx, login, mailboxIndexKeys(old), mailboxIndexKeys(a), func(key string) []byte { return []byte(key) }),
 		updateIndex(tx, login, old.RelayNetworks, a.RelayNetworks, relayNetworkKey),
 		updateIndex(tx, login, old.Addresses, a.Addresses, addressKey),
 		updateIndex(tx, login, old.RADIUSNames, a.RADIUSNames, radiusNameKey))
@@ -200,6 +207,9 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	}
 	if account == nil {
 		return putFailure(mail.NotFound, "domain %s: there is no account %s; add it first", d.Name, d.Login), nil
+	}
+	if a, err := accountTable.Decode(accountKey(d.Login), account); err == nil && a.IsMailbox() {
+		return putFailure(mail.Invalid, "domain %s: %s is a mailbox; add the domain to its account %s", d.Name, a.Login, a.Owner), nil
 	}
 	if p, err := checkNotReserved(tx, Names{Login: d.Login, Domains: []mail.Domain{d.Name}}); err != nil || p.Reason != "" {
 		return p, err
@@ -267,7 +277,7 @@ func indexDomain(tx kv.Tx, old, d *Domain) (PutResult, error) {
 // Apply deletes the account, its index records and its presence. It returns mail.NotFound if the account does not
 // exist, and mail.Conflict if it still has domains.
 func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
-	old, err := Reader{R: tx}.Account(c.Login)
+	old, err := Reader{R: tx}.storedAccount(c.Login)
 	if err != nil {
 		return err
 	}
@@ -280,6 +290,13 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	if n > 0 {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them or move them to another account first", c.Login, n))
+	}
+	mailboxes, err := Reader{R: tx}.MailboxLogins(c.Login)
+	if err != nil {
+		return err
+	}
+	if len(mailboxes) > 0 {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has mailboxes (%d); remove them first", c.Login, len(mailboxes)))
 	}
 	if err := indexAccount(tx, old, nil); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"net/netip"
@@ -15,17 +16,47 @@ import (
 type Reader struct {
 	R               kv.Reader
 	ProviderDomains []mail.Domain // the provider's own domains, whose mail goes to mailboxes
+	Delimiters      Delimiters
 }
 
-// Account returns an account, or nil if it does not exist.
+// Account returns an account or user mailbox, or nil if it does not exist. A user mailbox has its owner's Plan and
+// Filtered, and is inactive if its owner is.
 func (r Reader) Account(login mail.Login) (*Account, error) {
+	a, err := r.storedAccount(login)
+	if err = cmp.Or(err, r.resolveOwner(a)); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// storedAccount is like Account, but a user mailbox inherits nothing.
+func (r Reader) storedAccount(login mail.Login) (*Account, error) {
 	a, err := accountTable.Get(r.R, accountKey(login))
 	return a, wrapAccountError(login, err)
 }
 
-// Accounts iterates in login order over the accounts after the given login.
+// Accounts iterates in login order over the accounts after the given login. It omits user mailboxes.
 func (r Reader) Accounts(after mail.Login, err *error) iter.Seq[Account] {
-	return accountTable.ScanAfter(r.R, string(after), err)
+	return func(yield func(Account) bool) {
+		for a := range accountTable.ScanAfter(r.R, string(after), err) {
+			if !a.IsMailbox() && !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+// AccountsAndMailboxes is like Accounts, but includes user mailboxes as Account returns them.
+func (r Reader) AccountsAndMailboxes(after mail.Login, err *error) iter.Seq[Account] {
+	return func(yield func(Account) bool) {
+		var ownerErr error
+		for a := range accountTable.ScanAfter(r.R, string(after), err) {
+			if ownerErr = cmp.Or(ownerErr, r.resolveOwner(&a)); !yield(a) {
+				break
+			}
+		}
+		*err = cmp.Or(*err, ownerErr)
+	}
 }
 
 // Domain returns a domain, or nil if it does not exist.

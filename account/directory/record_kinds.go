@@ -11,6 +11,8 @@ const (
 	addressPrefix      = "a/"
 	relayNetworkPrefix = "an/"
 	radiusNamePrefix   = "ar/"
+	mailboxIndexPrefix = "Au/" // the login of a user mailbox
+	mailAddressPrefix  = "au/" // the login of a user mailbox
 	localPartPrefix    = "l/"
 	auditPrefix        = "z/"  // AuditRecord
 	copiedRangeKey     = "zr"  // copiedRange
@@ -28,15 +30,18 @@ const (
 	announcementPrefix = "An/" // Announcement
 )
 
+const userMailboxes = "user mailboxes (bsmtpd mailbox remove --purge)"
+
 const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate or /session"
 
 // RecordKinds declares the records of this package.
 var RecordKinds = record.Kinds{
 	AccountRecords,
-	record.WithField(record.WithField(
+	record.WithField(record.WithField(record.WithField(
 		record.OfAccount(domainPrefix, "<domain>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Reported, record.Converted),
 		extendedRoutes+" (bsmtpd domain set --route or --fallback-route)", NextHopVersion, (*Domain).hasExtendedRoute),
 		"backup MX domains (bsmtpd domain set --backup-mx=false)", NextHopVersion, func(d *Domain) bool { return d.BackupMX }),
+		"routes for single addresses (bsmtpd domain route remove)", UserMailboxVersion, func(d *Domain) bool { return len(d.AddressRoutes) > 0 }),
 	DomainIndexRecords,
 	// number of the account's domains; absent if 0
 	record.OfAccount(domainIndexPrefix, "<login>", "domains", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
@@ -49,6 +54,10 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(relayNetworkPrefix, "<network>", "relay networks", routingVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Converted),
 	record.OfAccount(radiusNamePrefix, "<name>", `RADIUS names (bsmtpd account set --radius-name "")`, NextHopVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(localPartPrefix, "<local>", "aliases", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
+
+	// The user mailboxes of an account, by login and by address.
+	record.OfAccount(mailboxIndexPrefix, "<login>\x00<mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
+	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
 	record.OfCluster(auditPrefix, "<seq:8>", "audit log", 1, record.Expendable("audit log"), record.Kept),
@@ -77,9 +86,11 @@ var (
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
 	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
 
-	AccountRecords = record.WithField(
+	AccountRecords = record.WithField(record.WithField(
 		record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted),
-		extendedRoutes+" (bsmtpd account set --route or --fallback-route)", NextHopVersion, (*Account).hasExtendedRoute)
+		extendedRoutes+" (bsmtpd account set --route or --fallback-route)", NextHopVersion, (*Account).hasExtendedRoute),
+		`settings for senders and mailboxes (bsmtpd account set --send-as "" --mailboxes default --login-address)`, UserMailboxVersion,
+		func(a *Account) bool { return a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0 })
 
 	// The data of a domain that has left an account (removed_domains.go).
 	RemovedDomainRecords = record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted)

@@ -56,6 +56,12 @@ func CheckAccount(a Account) (Account, error) {
 	if err := checkInactiveReason(a.Inactive); err != nil {
 		return a, err
 	}
+	if a.SendAs, err = checkSendAs(a.SendAs); err != nil {
+		return a, err
+	}
+	if err := checkUserMailbox(&a); err != nil {
+		return a, err
+	}
 	return checkEnums(a)
 }
 

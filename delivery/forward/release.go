@@ -47,7 +47,7 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, dest 
 			queue, to.Notify = spool.OutboundQueue(target.To.Domain()), from.Notify(r.Notify)
 			c = spool.Copy{PrependHeaders: expansion.DeliveredToHeaders() + relay.CancelFeedbackIDs(data.Open()), From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: login, Forwarded: true}}
 		} else {
-			queue = spool.InboundQueue(target.Destination.Account.Login, target.Destination.InMailbox())
+			queue = spool.InboundQueue(target.Destination.Holder().Login, target.Destination.InMailbox())
 		}
 		if queue.Login() == login {
 			c = localCopy

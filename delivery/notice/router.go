@@ -45,7 +45,7 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 		}
 		return mailgen.Destination{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
 	}
-	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Account.Login, d.InMailbox())}
+	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Holder().Login, d.InMailbox())}
 	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
 		dest.AccountCreated, dest.AccountMovedIn = d.Account.Created, d.Account.MovedIn
 	}

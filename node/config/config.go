@@ -154,22 +154,23 @@ func (r Relay) Check() error {
 
 // Node holds the settings of the node as a whole.
 type Node struct {
-	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster. It can be changed only while the node has no peers."`
-	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
-	User            string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
-	Sandbox         Sandbox       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
-	Hostname        string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
-	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
-	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
-	CheckDNS        bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
-	MaxBackupAge    time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
-	Log             Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
-	LowSpace        LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
-	Cluster         Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`
-	Raft            Raft          `key:"raft" doc:"The replicated Raft log."`
-	Store           Store         `key:"store" doc:"The state store, which is the spool's database."`
-	Encryption      Encryption    `key:"encryption" doc:"Encryption at rest for this node's mail, state store and backups. See doc/howto/encryption.md."`
-	GCPercent       int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
+	Name               string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster. It can be changed only while the node has no peers."`
+	DataDir            string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
+	User               string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
+	Sandbox            Sandbox       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
+	Hostname           string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
+	ProviderDomains    []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
+	RecipientDelimiter string        `key:"recipient_delimiter" default:"+" doc:"Characters that separate a tag from the local part of an address, such as \"+-\". anna+tag is treated like anna unless it has a mailbox, forward, route or list entry of its own. If empty, addresses have no tags."`
+	StopTimeout        time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
+	CheckDNS           bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
+	MaxBackupAge       time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
+	Log                Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
+	LowSpace           LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
+	Cluster            Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`
+	Raft               Raft          `key:"raft" doc:"The replicated Raft log."`
+	Store              Store         `key:"store" doc:"The state store, which is the spool's database."`
+	Encryption         Encryption    `key:"encryption" doc:"Encryption at rest for this node's mail, state store and backups. See doc/howto/encryption.md."`
+	GCPercent          int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
 }
 
 // Log holds the logging settings.
@@ -252,6 +253,8 @@ func (n Node) Check() error {
 	for i, d := range n.ProviderDomains {
 		errs.domain(fmt.Sprintf("provider_domains[%d]", i), string(d))
 	}
+	errs.failIf(strings.Trim(n.RecipientDelimiter, delimiterCharacters) != "", "recipient_delimiter",
+		"invalid value %q; list characters from %s without separators, as in \"+-\"", n.RecipientDelimiter, delimiterCharacters)
 	n.Sandbox.check(&errs)
 	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
 	errs.failIf(n.MaxBackupAge < 0, "max_backup_age", "%s is not allowed; use 0 or more", n.MaxBackupAge)
@@ -349,4 +352,12 @@ func (q Quota) Check() error {
 	errs.sizeRange("default", q.Default, 1, 1<<50)
 	errs.sizeRange("filtered", q.Filtered, 1, 1<<50)
 	return errors.Join(errs...)
+}
+
+// delimiterCharacters are the characters that node.recipient_delimiter may contain.
+const delimiterCharacters = "+-=_.#~"
+
+// Delimiters returns the recipient delimiters.
+func (n Node) Delimiters() directory.Delimiters {
+	return cmp.Or(directory.Delimiters(n.RecipientDelimiter), directory.NoDelimiters)
 }

@@ -215,7 +215,7 @@ func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, sp
 		if d.Account.Inactive != "" {
 			return "", "", rejectf("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
 		}
-		return to, spool.InboundQueue(d.Account.Login, d.InMailbox()), nil
+		return to, spool.InboundQueue(d.Holder().Login, d.InMailbox()), nil
 	case d.Kind == directory.NoSuchMailbox:
 		return "", "", rejectf("%s: no such mailbox", to)
 	case strings.HasPrefix(string(to.Domain()), "["):

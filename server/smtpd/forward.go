@@ -145,7 +145,7 @@ func (h mxHandler) routeSRSBounce(s *session, to mail.Address) (queue spool.Queu
 	case d.Move == directory.MoveClosed:
 		return "", beingMoved(to)
 	case d.Account != nil:
-		queue = spool.InboundQueue(d.Account.Login, d.InMailbox())
+		queue = spool.InboundQueue(d.Holder().Login, d.InMailbox())
 	case d.Kind == directory.NoSuchMailbox:
 		return "", reject(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: the originating mailbox no longer exists", to))
 	}
@@ -285,7 +285,7 @@ func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, decision 
 		if target.Destination.Kind == directory.Unknown {
 			c, to.Notify = fwd.copy, fwd.notify(r.Notify)
 		} else {
-			queue = spool.InboundQueue(target.Destination.Account.Login, target.Destination.InMailbox())
+			queue = spool.InboundQueue(target.Destination.Holder().Login, target.Destination.InMailbox())
 		}
 		if target.Destination.Account != nil && target.Destination.Account.Login == fwd.login {
 			c = localCopy

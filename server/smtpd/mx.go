@@ -210,7 +210,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		}
 		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
 	}
-	a := d.Account
+	a := d.Holder()
 	if a.Inactive != "" {
 		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", a.Login, a.Inactive)
 	}
@@ -218,7 +218,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 	if err != nil {
 		return "", d, err
 	}
-	d.Configured = fwd != nil || strings.EqualFold(string(to), string(s.cfg.postmaster))
+	d.Configured = d.Configured || fwd != nil || strings.EqualFold(string(to), string(s.cfg.postmaster))
 	if !d.Configured && !d.Accepts(to) {
 		return "", d, noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
 	}

@@ -131,7 +131,7 @@ func (e *Enforcer) matchEntry(r *rulebook.Matcher, entry *history.Entry) (rulebo
 		if r.Spec.When.Route != "" || r.Spec.Action == rulebook.Suspend {
 			msg.Queue = spool.OutboundQueue(msg.To.Domain())
 			if to, err := e.Cluster.Directory().Lookup(msg.To); err == nil && to.Account != nil {
-				msg.Queue = spool.InboundQueue(to.Account.Login, to.InMailbox())
+				msg.Queue = spool.InboundQueue(to.Holder().Login, to.InMailbox())
 			}
 			msg.NextHop = e.nextHop(msg.Queue, msg.To)
 		}

@@ -1,0 +1,144 @@
+package directory
+
+import (
+	"cmp"
+	"slices"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// mailboxChecker applies the rules for user mailboxes to the items of one PutAccounts.
+type mailboxChecker struct {
+	dir       Reader
+	allowance *Allowance // see PutAccounts.Allowance
+	totals    map[mail.Login]*mailboxTotals
+}
+
+// mailboxTotals sums up an account's user mailboxes.
+type mailboxTotals struct {
+	records int       // including the removed ones
+	used    Allowance // without the removed ones
+}
+
+func (t *mailboxTotals) add(a *Account, sign int) {
+	if t.records += sign; a.Removed == 0 {
+		t.used.Mailboxes += sign
+		t.used.Space += int64(sign) * a.Quota
+	}
+}
+
+// prepare checks a as the replacement of the stored record old, which may be nil, and completes the fields that
+// the state machine maintains. The caller must store a unless prepare fails.
+func (c *mailboxChecker) prepare(old, a *Account, now mail.Time) (PutResult, error) {
+	if old = cmp.Or(old, &Account{}); !a.IsMailbox() {
+		if old.IsMailbox() {
+			return putFailure(mail.Conflict, "%s is the mailbox %s of account %s, and cannot become an account", a.Login, old.PrimaryAddress(), old.Owner), nil
+		}
+		delete(c.totals, a.Login)
+		return PutResult{}, nil
+	}
+	owner, err := c.dir.storedAccount(a.Owner)
+	switch {
+	case isUndecodable(err):
+		return putFailure(mail.Broken, "%v", err), nil
+	case err != nil:
+		return PutResult{}, err
+	case owner == nil || owner.IsMailbox():
+		return putFailure(mail.NotFound, "mailbox %s: there is no account %s; add it first", a.PrimaryAddress(), a.Owner), nil
+	}
+	if p, err := c.checkConversion(old, a); err != nil || p.Reason != "" {
+		return p, err
+	}
+	if shown := *old; old.Owner == a.Owner { // a writer that passes on what it has read changes nothing
+		if shown.inherit(owner); a.Inactive == shown.Inactive {
+			a.Inactive = old.Inactive
+		}
+	}
+	if a.Removed != 0 {
+		a.Removed = cmp.Or(old.Removed, now)
+	}
+	if p, err := c.checkAddresses(old, a); err != nil || p.Reason != "" {
+		return p, err
+	}
+	return c.checkTotals(owner, old, a)
+}
+
+// checkConversion rejects turning an account with domains or mailboxes into a mailbox.
+func (c *mailboxChecker) checkConversion(old, a *Account) (PutResult, error) {
+	if old.Login == "" || old.IsMailbox() {
+		return PutResult{}, nil
+	}
+	domains, err := domainCount(c.dir.R, a.Login)
+	if err != nil {
+		return PutResult{}, err
+	}
+	hasMailboxes, err := kv.Any(c.dir.R, kv.Prefix(loginPrefix(mailboxIndexPrefix, a.Login)))
+	if err == nil && (domains > 0 || hasMailboxes) {
+		return putFailure(mail.Conflict, "account %s has domains or mailboxes, and cannot become a mailbox", a.Login), nil
+	}
+	return PutResult{}, err
+}
+
+// checkAddresses requires each new address to be free, and in a domain of the owner.
+func (c *mailboxChecker) checkAddresses(old, a *Account) (PutResult, error) {
+	for _, address := range a.MailAddresses {
+		if a.Removed != 0 || old.Owner == a.Owner && old.Removed == 0 && slices.Contains(old.MailAddresses, address) {
+			continue
+		}
+		d, err := c.dir.Domain(address.Domain())
+		switch {
+		case isUndecodable(err):
+			return putFailure(mail.Broken, "%v", err), nil
+		case err != nil:
+			return PutResult{}, err
+		case d == nil || d.Login != a.Owner:
+			return putFailure(mail.NotFound, "%s: account %s has no domain %s; add it first", address, a.Owner, address.Domain()), nil
+		case d.AddressRoute(address.Local()) != nil:
+			return putFailure(mail.Exists, "%s has a route of its own; remove that first", address), nil
+		}
+		other, err := readOwner(c.dir.R, mailboxAddressKey(a.Owner, address))
+		if err != nil {
+			return PutResult{}, err
+		}
+		if other != "" && other != a.Login {
+			return putFailure(mail.Exists, "%s already belongs to a mailbox (user name %s)", address, other), nil
+		}
+	}
+	return PutResult{}, nil
+}
+
+// checkTotals enforces MaxMailboxes and the allowance. A change that does not increase a total is always accepted.
+func (c *mailboxChecker) checkTotals(owner, old, a *Account) (PutResult, error) {
+	before := c.totals[a.Owner]
+	if before == nil {
+		before = new(mailboxTotals)
+		var err error
+		for m := range c.dir.MailboxesOf(a.Owner, &err) {
+			before.add(&m, 1)
+		}
+		if err != nil && !isUndecodable(err) {
+			return PutResult{}, err
+		}
+		c.totals[a.Owner] = before
+	}
+	after := *before
+	if after.add(a, 1); old.Owner == a.Owner {
+		after.add(old, -1)
+	}
+	limit := cmp.Or(owner.Allowance, c.allowance)
+	switch {
+	case after.records > MaxMailboxes:
+		return putFailure(mail.Limit, "account %s has reached the limit of %d mailboxes, including removed ones that are still recoverable", a.Owner, MaxMailboxes), nil
+	case c.allowance == nil:
+	case after.used.Mailboxes > max(limit.Mailboxes, before.used.Mailboxes):
+		return putFailure(mail.Limit, "account %s may have %d mailboxes; ask your provider for more", a.Owner, limit.Mailboxes), nil
+	case after.used.Space > max(limit.Space, before.used.Space):
+		return putFailure(mail.Limit, "the mailboxes of account %s may have %s in total, of which %s are in use; choose a smaller quota, or ask your provider for more",
+			a.Owner, mail.Size(limit.Space), mail.Size(before.used.Space)), nil
+	}
+	if *before = after; old.Owner != a.Owner {
+		delete(c.totals, old.Owner)
+	}
+	return PutResult{}, nil
+}
