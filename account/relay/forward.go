@@ -77,6 +77,12 @@ func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 	return decodeForward(login, from, v)
 }
 
+// HasForward reports whether exactly this address has a forward in an account.
+func (r Reader) HasForward(login mail.Login, from mail.Address) (bool, error) {
+	v, err := r.R.Get(forwardKey(login, NormalizeAddress(from)))
+	return v != nil, err
+}
+
 // Forwards iterates over an account's forwards in key order, including the forward of its mailbox.
 func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
 	prefix := accountKey(forwardPrefix, login)

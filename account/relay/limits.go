@@ -24,9 +24,13 @@ const (
 )
 
 // Limits returns an account's limits under plan p. They include a volume limit for each domain from which the
-// account has sent this month, and a rate limit for each suspect server.
+// account has sent this month, and a rate limit for each suspect server. A user mailbox shares its owner's limits.
 func (r Reader) Limits(login mail.Login, p Plan, now mail.Time) ([]Limit, error) {
-	c, err := readRateCounters(r.R, login, now)
+	account, err := chargedAccount(r.R, login)
+	if err != nil {
+		return nil, err
+	}
+	c, err := readRateCounters(r.R, account, now)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +58,7 @@ func (r Reader) Limits(login mail.Login, p Plan, now mail.Time) ([]Limit, error)
 		return nil, err
 	}
 	err = nil
-	for u := range r.Usage(login, MonthOf(now), &err) {
+	for u := range r.Usage(account, MonthOf(now), &err) {
 		if u.Out.Messages == 0 {
 			continue
 		}

@@ -15,7 +15,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Client identifies a sender by account and server.
+// Client identifies a sender by account and server. The user of a mailbox that belongs to an account is a client of
+// their own, with the mailbox's login.
 type Client struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	// registered IP address or sending account name; empty if the account's own password was used

@@ -115,10 +115,10 @@ func (s *Submission) chargeLimits(tx kv.Tx, now mail.Time, size int64) (*sendPro
 		state.counts.unknown.add()
 	}
 	state.usage.Out.add(size)
-	if err := tx.Set(s.usageKey(now), state.usage.encode()); err != nil {
+	if err := tx.Set(s.usageKey(state.account, now), state.usage.encode()); err != nil {
 		return nil, out, err
 	}
-	return &state.profile, out, tx.Set(accountKey(rateCounterPrefix, s.Client.Login), state.counts.encode())
+	return &state.profile, out, tx.Set(accountKey(rateCounterPrefix, state.account), state.counts.encode())
 }
 
 // CheckLimits returns the rejection that Charge would return given the node's local state, or nil. It charges
@@ -131,33 +131,56 @@ func (s *Submission) CheckLimits(r kv.Reader, now mail.Time, size int64) (*mail.
 // limitState holds the records against which a message is checked.
 type limitState struct {
 	profile sendProfile
+	blocked *Client    // the unsafe client that blocks the message, if any
+	account mail.Login // see chargedAccount; it has the following records
 	counts  rateCounters
 	usage   Usage
 }
 
+// readSender reads the part of the state that decides whether the client may send at all. A user mailbox is also
+// blocked while its owner's password is, because that password can add mailboxes.
+func (s *Submission) readSender(r kv.Reader, now mail.Time) (state limitState, err error) {
+	if state.profile, err = s.readProfile(r, now); err != nil {
+		return state, err
+	}
+	if state.account, err = chargedAccount(r, s.Client.Login); err != nil {
+		return state, err
+	}
+	if state.profile.unsafe {
+		state.blocked = &s.Client
+	} else if owner := (Client{Login: state.account}); owner.Login != s.Client.Login {
+		row, err := r.Get(clientKey(profilePrefix, owner))
+		if profile, _ := decodeProfile(row); profile.unsafe {
+			state.blocked = &owner
+		}
+		return state, err
+	}
+	return state, nil
+}
+
 func (s *Submission) readState(r kv.Reader, now mail.Time) (state limitState, err error) {
-	if state.profile, err = s.readProfile(r, now); err != nil || s.Bounce {
+	if state, err = s.readSender(r, now); err != nil || s.Bounce {
 		return state, err
 	}
-	if state.counts, err = readRateCounters(r, s.Client.Login, now); err != nil {
+	if state.counts, err = readRateCounters(r, state.account, now); err != nil {
 		return state, err
 	}
-	row, err := r.Get(s.usageKey(now))
+	row, err := r.Get(s.usageKey(state.account, now))
 	state.usage = decodeUsage(row)
 	return state, err
 }
 
-func (s *Submission) usageKey(now mail.Time) []byte {
-	return usageKey(s.Client.Login, MonthOf(now), s.AccountDomain)
+func (s *Submission) usageKey(account mail.Login, now mail.Time) []byte {
+	return usageKey(account, MonthOf(now), s.AccountDomain)
 }
 
 func (s *Submission) decide(state *limitState, now mail.Time, size int64) (out ChargeResult) {
 	switch {
-	case state.profile.unsafe && !s.HoldUnsafe:
-		out.Rejection = blockedReply(s.Client)
+	case state.blocked != nil && !s.HoldUnsafe:
+		out.Rejection = blockedReply(*state.blocked)
 		return out
-	case state.profile.unsafe:
-		out.HoldReason = "its server " + s.Client.String() + " is unsafe"
+	case state.blocked != nil:
+		out.HoldReason = "its server " + state.blocked.String() + " is unsafe"
 	}
 	if s.Bounce {
 		return out
@@ -205,14 +228,14 @@ func (s *Submission) checkPlan(state *limitState, now mail.Time, size int64) *ma
 		return s.deferReply("too many recipients (%d): a message %s is limited to %d; send it in smaller batches", s.Recipients, s.describeSender(), limit)
 	}
 	if limit := p.Messages; limit > 0 && c.all.sum() >= limit {
-		return s.rateLimitReply(c)
+		return s.rateLimitReply(state.account, c)
 	}
 	if limit := p.UnknownSenderMessages; limit > 0 && s.AccountDomain == "" && c.unknown.sum() >= limit {
-		return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes %s; try again after %s", s.Client.Login, c.unknown.sum(), s.describeSender(), FormatTime(c.unknown.availableAt(limit)))
+		return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes %s; try again after %s", state.account, c.unknown.sum(), s.describeSender(), FormatTime(c.unknown.availableAt(limit)))
 	}
 	if limit := p.volumeLimit(usage); limit > 0 && usage.Out.Bytes+size > limit {
 		return s.deferReply("monthly volume limit reached: account %s has sent %s this month %s (limit %s); try again after %s, or ask your provider for a larger plan",
-			s.Client.Login, mail.Size(usage.Out.Bytes), s.describeSender(), mail.Size(limit).AsSet(), FormatTime(nextMonth(now)))
+			state.account, mail.Size(usage.Out.Bytes), s.describeSender(), mail.Size(limit).AsSet(), FormatTime(nextMonth(now)))
 	}
 	return nil
 }
@@ -254,15 +277,15 @@ func blockedReply(c Client) *mail.Reply {
 // CheckMail runs at MAIL and rejects blocked servers. Sending limits are not checked until there is a remote
 // recipient, because they do not apply to mail between customers.
 func (s *Submission) CheckMail(r kv.Reader, now mail.Time) (*mail.Reply, error) {
-	profile, err := s.readProfile(r, now)
-	if err == nil && profile.unsafe && !s.HoldUnsafe {
-		return blockedReply(s.Client), nil
+	state, err := s.readSender(r, now)
+	if err == nil && state.blocked != nil && !s.HoldUnsafe {
+		return blockedReply(*state.blocked), nil
 	}
 	return nil, err
 }
 
-func (s *Submission) rateLimitReply(c *rateCounters) *mail.Reply {
-	return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes; try again after %s", s.Client.Login, c.all.sum(), FormatTime(c.all.availableAt(s.Plan.Messages)))
+func (s *Submission) rateLimitReply(account mail.Login, c *rateCounters) *mail.Reply {
+	return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes; try again after %s", account, c.all.sum(), FormatTime(c.all.availableAt(s.Plan.Messages)))
 }
 
 // CheckRcpt runs at RCPT and returns nil if the recipient is allowed. s must describe all recipients so far,
@@ -279,8 +302,12 @@ func (s *Submission) CheckRcpt(r kv.Reader, now mail.Time) (*mail.Reply, error) 
 	if s.Bounce {
 		return nil, nil
 	}
-	if c, err := readRateCounters(r, s.Client.Login, now); err != nil || s.Plan.Messages > 0 && c.all.sum() >= s.Plan.Messages {
-		return s.rateLimitReply(&c), err
+	account, err := chargedAccount(r, s.Client.Login)
+	if err != nil {
+		return nil, err
+	}
+	if c, err := readRateCounters(r, account, now); err != nil || s.Plan.Messages > 0 && c.all.sum() >= s.Plan.Messages {
+		return s.rateLimitReply(account, &c), err
 	}
 	if s.AllKnown {
 		return nil, nil

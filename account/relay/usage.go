@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -46,6 +47,16 @@ func decodeUsage(row []byte) (u Usage) {
 		*n = int64(binary.BigEndian.Uint64(row[8*i:]))
 	}
 	return u
+}
+
+// chargedAccount returns the account whose limits and usage cover a login: the owner of a user mailbox, or else the
+// login itself. Reputation is not shared, so that a user's stolen password does not block the account's other users.
+func chargedAccount(r kv.Reader, login mail.Login) (mail.Login, error) {
+	account, err := directory.Reader{R: r}.Customer(login)
+	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
+		return login, nil
+	}
+	return account, err
 }
 
 // CountInbound adds a received message of size bytes to the usage of an account's domain.
