@@ -95,7 +95,7 @@ func (e Event) applySession(r *repairer, lifetime time.Duration, rules eventRule
 	if err != nil {
 		return EventResult{}, err
 	}
-	if account == nil {
+	if account == nil || account.IsMailbox() { // a user mailbox has no access line
 		result.Unknown = true
 		return result, nil
 	}

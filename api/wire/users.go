@@ -96,9 +96,9 @@ type Link struct {
 // Me is the caller's identity and permissions.
 type Me struct {
 	Name    string       `json:"name" doc:"the caller's name in the audit log"`
-	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, reader (per-address quarantine user) or token"`
+	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, mailbox (user of a mailbox that belongs to an account), reader (per-address quarantine user) or token"`
 	Account mail.Login   `json:"account,omitempty" doc:"the account that the caller is restricted to"`
-	Address mail.Address `json:"address,omitempty" doc:"the address whose quarantine the caller can view"`
+	Address mail.Address `json:"address,omitempty" doc:"the address of the caller's mailbox, or the address whose quarantine a reader can view"`
 	Scope   string       `json:"scope"`
 	Since   time.Time    `json:"since,omitzero"`
 	Until   time.Time    `json:"until,omitzero"`

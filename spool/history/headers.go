@@ -75,7 +75,7 @@ func (s *search) scanMessageID(from []byte) (err error) {
 	for k := range s.r.R.Scan(append(bytes.Clone(prefix), from[len(attemptPrefix):]...), kv.PrefixEnd(prefix), &err) {
 		recordKey := append([]byte(attemptPrefix), k[len(prefix):]...)
 		key, ok := parseKey(recordKey)
-		if !ok || !s.q.AllAccounts && key.login() != s.q.Login {
+		if !ok || !s.q.selects(key.login()) {
 			continue
 		}
 		v, err := s.r.R.Get(recordKey)

@@ -10,9 +10,9 @@ import (
 )
 
 // Lookup returns an attempt with its events, as one Entry for each account involved. If login is not empty, it
-// returns only that account's entry. The other accounts' records are then not decoded, so their damage is not
-// revealed.
-func (r Reader) Lookup(id AttemptID, login mail.Login) (out []Entry, err error) {
+// returns only the entries of that account and of the given mailboxes. The other accounts' records are then not
+// decoded, so their damage is not revealed.
+func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) (out []Entry, err error) {
 	tombstones, err := r.tombstones()
 	if err != nil {
 		return nil, err
@@ -22,7 +22,7 @@ func (r Reader) Lookup(id AttemptID, login mail.Login) (out []Entry, err error) 
 	lower := appendID([]byte(attemptPrefix), id.ID)
 	for k, v := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
 		key, ok := parseKey(k)
-		if !ok || key.attempt != id || login != "" && key.login() != login {
+		if !ok || key.attempt != id || login != "" && key.login() != login && !slices.Contains(mailboxes, key.login()) {
 			continue
 		}
 		if deletedAt, removed := tombstones[key.login()]; removed && string(appendID(nil, id.ID)) >= deletedAt {

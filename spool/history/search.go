@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"math"
 	"net/netip"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -12,8 +13,9 @@ import (
 
 // Query selects attempts. An attempt must match every field that is set.
 type Query struct {
-	Login       mail.Login // the account to search, unless AllAccounts is set
-	AllAccounts bool       // search all accounts, and the attempts without an account
+	Login       mail.Login   // the account to search, unless AllAccounts is set
+	AllAccounts bool         // search all accounts, and the attempts without an account
+	Mailboxes   []mail.Login // the user mailboxes to search besides Login, sorted
 
 	From      Pattern
 	To        Pattern      // matches any recipient
@@ -28,6 +30,12 @@ type Query struct {
 
 	MessageID string // see mail.NormalizeMessageID; case is ignored
 	Subject   string // part of the subject; case is ignored
+}
+
+// selects reports whether the query covers the attempts of a login.
+func (q *Query) selects(login mail.Login) bool {
+	_, isMailbox := slices.BinarySearch(q.Mailboxes, login)
+	return q.AllAccounts || login == q.Login || isMailbox
 }
 
 // Direction distinguishes mail that an account received from mail that it sent.
@@ -65,7 +73,7 @@ type Page struct {
 }
 
 // Cursor identifies the attempt after which a search continues. The zero Cursor starts a search. Login
-// distinguishes the accounts that share an AttemptID, and is empty in a search of one account.
+// distinguishes the accounts that share an AttemptID, and is empty in a search of one login.
 type Cursor struct {
 	AttemptID AttemptID
 	Login     mail.Login
@@ -85,20 +93,19 @@ func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
 			return Page{}, err
 		}
 	}
-	switch {
-	case q.MessageID != "":
-		if !q.AllAccounts && after != (Cursor{}) {
+	if after != (Cursor{}) {
+		if !q.AllAccounts && (len(q.Mailboxes) == 0 || after.Login == "") {
 			after.Login = q.Login
 		}
-		if after != (Cursor{}) {
-			from = append(attemptKey(after.Login, after.AttemptID), 0)
-		}
+		from = append(attemptKey(after.Login, after.AttemptID), 0)
+	}
+	switch {
+	case q.MessageID != "":
 		err = s.scanMessageID(from)
 	case q.AllAccounts:
-		if after != (Cursor{}) {
-			from = append(attemptKey(after.Login, after.AttemptID), 0)
-		}
 		err = s.scanAll(from)
+	case len(q.Mailboxes) > 0:
+		err = s.scanLogins(from)
 	default:
 		lower := append(accountKey(q.Login), from[len(attemptPrefix):]...)
 		if after != (Cursor{}) {
@@ -349,7 +356,7 @@ func (s *search) stopIfFull() bool {
 // advanceCursor makes the next page begin after k.
 func (s *search) advanceCursor(k *parsedKey) {
 	s.page.Next.AttemptID = k.attempt
-	if s.q.AllAccounts {
+	if s.q.AllAccounts || len(s.q.Mailboxes) > 0 {
 		s.page.Next.Login = k.login()
 	}
 }

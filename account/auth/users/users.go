@@ -43,7 +43,7 @@ func (r Role) Valid() bool { return r == Operator || r == Helpdesk || r == Partn
 // Principal identifies a party that can log in:
 //
 //	person/marloes           a staff user or partner
-//	account/jansen           a customer
+//	account/jansen           a customer, or the user of a mailbox that belongs to one
 //	reader/info@jansen.nl    the reader of a single address
 //	oidc/<digest>            a staff user who uses single sign-on; see OIDCPrincipal
 type Principal string
@@ -130,7 +130,8 @@ type Session struct {
 	ClientAddr   string    `cbor:"4,keyasint,omitempty"` // the client's address
 	OwnerCreated mail.Time `cbor:"5,keyasint,omitempty"` // creation time of the account or user, to detect reuse of the name
 
-	// Role and Name come from the identity provider at login. They are set only for single sign-on.
+	// Role and Name come from the identity provider at login. They are set for single sign-on. For a reader, Name is
+	// the login of the user mailbox that had the address, if any.
 	Role Role   `cbor:"6,keyasint,omitempty"`
 	Name string `cbor:"7,keyasint,omitempty"`
 
