@@ -132,14 +132,22 @@ var accountRequests = map[string][]string{
 	"send-letter":         {`{"from":"info@{domain}","to":"friend@else.example"}`},
 	"set-account-route":   {`{"route":"127.0.0.1"}`, `{"route":"192.0.2.10:22","dry_run":true}`},
 	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},
+
+	"list-user-mailboxes":       {""},
+	"add-user-mailbox":          {`{"address":"{role}@{domain}","quota":1000}`},
+	"get-user-mailbox":          {""},
+	"set-user-mailbox":          {`{"add_aliases":["{role}@{domain}"],"send_as":["*"]}`},
+	"set-user-mailbox-password": {`{}`},
+	"remove-user-mailbox":       {""},
+	"recover-user-mailbox":      {""},
 }
 
 // Some sessions may use fewer operations than a token for the same account.
 var (
 	readerOps        = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
-	partnerOps       = []string{"list-accounts", "find-customers"}                                                              // allowed without selecting an account
-	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // denied even for the partner's customers
-	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}             // also denied to partners
+	partnerOps       = []string{"list-accounts", "find-customers"}                                                                                           // allowed without selecting an account
+	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror", "set-user-mailbox-password"} // denied even for the partner's customers
+	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}                                          // also denied to partners
 	// denied to staff who view the portal as a customer
 	viewerDeniedOps = []string{"visit-account"}
 

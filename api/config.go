@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
 
@@ -24,7 +25,19 @@ type Config struct {
 
 	MetricsRequireToken bool `key:"metrics_require_token" default:"false" reload:"yes" doc:"Require a token for /metrics on api.address. The token needs scope metrics, read or admin, and must not be restricted to an account. The admin socket, /healthz and /readyz never require a token."`
 
+	Mailboxes MailboxAllowance `key:"mailboxes" doc:"The user mailboxes that a customer or partner may add to an account without an allowance of its own. Operators are not limited."`
+
 	RateLimit RateLimits `key:"rate_limit" doc:"Requests per minute that each node accepts from an authenticated client on api.address. Excess requests get 429. A full minute's allowance may be used in one burst, and a portal page counts as one request. 0 disables a limit."`
+}
+
+// MailboxAllowance is the configuration file's form of the default directory.Allowance.
+type MailboxAllowance struct {
+	Max   int       `key:"max" default:"5" reload:"yes" doc:"Number of mailboxes. With 0, only operators add mailboxes."`
+	Space mail.Size `key:"space" default:"100MiB" reload:"yes" doc:"Sum of their quotas. By default, a new mailbox gets an equal share."`
+}
+
+func (m MailboxAllowance) allowance() directory.Allowance {
+	return directory.Allowance{Mailboxes: m.Max, Space: int64(m.Space)}
 }
 
 // Check reports all invalid settings, each with its configuration key.
@@ -43,6 +56,11 @@ func (c Config) Check() error {
 	}
 	if c.MaxImport < 1 {
 		errs = append(errs, errors.New("max_import: 0 is not allowed; use 1B or more"))
+	}
+	if m := c.Mailboxes; m.Max < 0 || m.Max > directory.MaxMailboxes {
+		errs = append(errs, fmt.Errorf("mailboxes.max: %d is not allowed; use 0 to %d", m.Max, directory.MaxMailboxes))
+	} else if int64(m.Space) < int64(m.Max) || int64(m.Space) > directory.MaxQuota {
+		errs = append(errs, fmt.Errorf("mailboxes.space: %s is not allowed for %d mailboxes; use a size such as 1GiB", m.Space, m.Max))
 	}
 	for _, h := range c.MXHosts {
 		if _, err := mail.ParseDomain(h); err != nil {

@@ -103,7 +103,8 @@ func (fastHasher) HashPassword(_ context.Context, password string, _, _ bool) (p
 }
 
 func testConfig() Config {
-	return Config{MaxConnections: 64, MaxImport: 8 << 20, ReadTimeout: time.Minute, WriteTimeout: time.Minute, ProbeTimeout: time.Minute}
+	return Config{MaxConnections: 64, MaxImport: 8 << 20, ReadTimeout: time.Minute, WriteTimeout: time.Minute, ProbeTimeout: time.Minute,
+		Mailboxes: MailboxAllowance{Max: 5, Space: 100 << 20}}
 }
 
 func (fx *fixture) ctx() context.Context { return fx.t.Context() }

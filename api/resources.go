@@ -5,6 +5,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/backups"
 	"bsmtpd/api/diagnose"
@@ -36,6 +37,7 @@ type resources struct {
 	objects      objects.Handler
 	trace        nodes.TraceHandler
 	accounts     accounts.Handler
+	mailboxes    accounts.MailboxHandler
 	moves        moves.Handler
 	domains      accounts.DomainHandler
 	settings     accounts.SettingsHandler
@@ -105,7 +107,11 @@ func (s *Server) connectResources() {
 	}
 	r.accounts = accounts.Handler{
 		Node: d.Node, UserStore: d.Users, Orders: d.Orders, Host: d.Host, Log: s.log, Settings: &r.settings,
-		Streams: &r.streams, Suspensions: &r.suspensions,
+		Streams: &r.streams, Suspensions: &r.suspensions, Mailboxes: &r.mailboxes,
+	}
+	r.mailboxes = accounts.MailboxHandler{
+		Node: d.Node, DefaultAllowance: func() directory.Allowance { return s.config().Mailboxes.allowance() },
+		Accounts: &r.accounts, Passwords: &r.passwords,
 	}
 	r.moves = moves.Handler{Service: d.Moves, Streams: &r.streams}
 	r.domains = accounts.DomainHandler{
@@ -241,6 +247,7 @@ func (s *Server) registerAll(a huma.API) {
 	r.overview.RegisterQueueStats(a)
 	r.trace.Register(a)
 	r.accounts.RegisterAccounts(a)
+	r.mailboxes.Register(a)
 	r.find.RegisterCustomers(a)
 	r.imports.Register(a)
 	r.moves.Register(a)

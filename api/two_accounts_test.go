@@ -21,7 +21,7 @@ type resourceOwner struct{ login, domain, id string }
 
 func (o *resourceOwner) expand(text string) string {
 	return strings.NewReplacer("{login}", o.login, "{domain}", o.domain, "{address}", "info@"+o.domain, "{kind}", "account", "{name}", o.login, "{server}", "office", "{ip}", "198.51.100.7", "{id}", o.id,
-		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
+		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1", "{mailbox}", "pupil@"+o.domain).Replace(text)
 }
 
 // newFullFixture returns a fixture with all optional components and no records.
@@ -88,6 +88,7 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 		fx.must(fx.admin.AddRelayServer(fx.ctx(), mail.Login(login), wire.AddRelayServer{Address: "198.51.100.7", Note: "server of " + login}))
 		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))
 		fx.must(fx.admin.AddWebhook(fx.ctx(), mail.Login(login), wire.AddWebhook{URL: "https://" + login + ".example/events"}))
+		fx.must(fx.admin.AddUserMailbox(fx.ctx(), mail.Login(login), wire.AddUserMailbox{Address: mail.Address("pupil@" + login + ".example")}))
 		fx.publishLogin(mail.Login(login), login)
 		fx.quarantineSpam(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}

@@ -2,6 +2,7 @@ package directory
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -98,7 +99,31 @@ func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 			return err
 		}
 	}
-	return nil
+	return copyToOwner(tx, rec, limit)
+}
+
+// copyToOwner copies a record about the settings or password of a user mailbox to its account.
+func copyToOwner(tx kv.Tx, rec *AuditRecord, limit uint64) error {
+	login, ok := strings.CutPrefix(rec.Object, "account/")
+	if !ok {
+		return nil
+	}
+	dir := Reader{R: tx}
+	m, err := dir.storedAccount(mail.Login(login))
+	if m == nil && err == nil && rec.Action == "account remove" && json.Unmarshal([]byte(rec.Before), &m) != nil {
+		return nil
+	}
+	var owner *Account
+	if m != nil && m.IsMailbox() {
+		owner, err = dir.storedAccount(m.Owner)
+	}
+	if owner != nil {
+		return appendAccountAudit(tx, owner.Login, rec, limit)
+	}
+	if isUndecodable(err) {
+		return nil
+	}
+	return err
 }
 
 // mentionedNames returns every login and domain by which auditFilter.keep might select a record, and possibly

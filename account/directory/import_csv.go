@@ -255,7 +255,7 @@ func toLineError(name string, err error) *LineError {
 
 // accountSchema returns the schema of an account table. extra names the columns that go into Record.Filter.
 func accountSchema(extra []string) textfile.Schema {
-	return textfile.Schema{Names: slices.Concat(columnNames(), namesOf(routingColumns()), namesOf(passwordColumns()), extra), Similar: map[string]string{
+	return textfile.Schema{Names: slices.Concat(columnNames(), namesOf(optionalColumns()), namesOf(passwordColumns()), extra), Similar: map[string]string{
 		"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
 		"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
 	}}
@@ -263,10 +263,10 @@ func accountSchema(extra []string) textfile.Schema {
 
 // accountParser reads rows with the columns of accountSchema.
 func accountParser(indexes []int, fields Fields, extra []string) func([]string) (Record, error) {
-	known := slices.Concat(columns(), routingColumns(), passwordColumns())
-	routingFields := fields >> len(columns()) & (routingFallback | routingNetworks | routingRADIUSNames)
+	known := slices.Concat(columns(), optionalColumns(), passwordColumns())
+	optionalFields := fields >> len(columns()) & allOptional
 	return func(cells []string) (Record, error) {
-		rec := Record{Fields: fields & AllFields(), routingFields: routingFields}
+		rec := Record{Fields: fields & AllFields(), optionalFields: optionalFields}
 		for i, c := range indexes {
 			switch {
 			case c < 0:

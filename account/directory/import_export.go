@@ -93,6 +93,8 @@ func readFile[T any](r io.Reader, name string, format Format, layout csvLayout[T
 
 // RecordWriter writes a file of accounts. Call Flush at the end.
 type RecordWriter struct {
+	Passwords bool // a CSV file gets a column for Record.PasswordHash
+
 	csv          *textfile.Writer
 	json         *json.Encoder
 	extraColumns []string
@@ -125,8 +127,11 @@ func (w *RecordWriter) Write(rec Record) error {
 	for _, name := range w.extraColumns {
 		row = append(row, rec.Filter[name])
 	}
-	for _, c := range routingColumns() {
+	for _, c := range optionalColumns() {
 		row = append(row, c.get(&rec))
+	}
+	if w.Passwords {
+		row = append(row, rec.PasswordHash)
 	}
 	return w.csv.Write(row)
 }
@@ -136,7 +141,11 @@ func (w *RecordWriter) writeHeader() error {
 		return nil
 	}
 	w.wroteHeader = true
-	return w.csv.Write(slices.Concat(columnNames(), w.extraColumns, namesOf(routingColumns())))
+	names := slices.Concat(columnNames(), w.extraColumns, namesOf(optionalColumns()))
+	if w.Passwords {
+		names = append(names, passwordHashColumn)
+	}
+	return w.csv.Write(names)
 }
 
 // Flush writes any buffered data. A CSV file without records still gets its header row.

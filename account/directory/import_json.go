@@ -39,6 +39,8 @@ type recordJSON struct {
 	RelayNetworks  []string       `json:"relay_networks,omitempty"`
 	RADIUSNames    []string       `json:"radius_names,omitempty"`
 	RoutePasswords                // never exported
+	mailboxJSON
+	PasswordHash string `json:"password_hash,omitempty"`
 
 	// If the object has all other fields, as in an export, Filter is also treated as complete.
 	Filter map[string]string `json:"filter"`
@@ -50,6 +52,7 @@ type recordJSON struct {
 	QuotaBytes json.RawMessage `json:"quota_bytes,omitempty"`
 	UsedBytes  json.RawMessage `json:"used_bytes,omitempty"`
 	Messages   json.RawMessage `json:"messages,omitempty"`
+	Mailboxes  json.RawMessage `json:"mailbox_count,omitempty"`
 }
 
 // isListOutput reports whether j comes from "bsmtpd account list -o json", which is complete but omits empty
@@ -272,7 +275,8 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 	}
 	rec := Record{Account: Account{Login: trimSpace(j.Login), Addresses: j.Addresses, Plan: normalizeEnum(j.Plan), Quota: int64(j.Quota), Contact: trimSpace(j.Contact),
 		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases, RADIUSNames: j.RADIUSNames},
-		Filter: j.Filter, Passwords: j.RoutePasswords}
+		Filter: j.Filter, Passwords: j.RoutePasswords, PasswordHash: j.PasswordHash}
+	j.mailboxJSON.copyTo(&rec.Account)
 	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // JSON is machine-generated, so take it literally
 		rec.Account.Inactive = reason
 	} else if err := setInactive(&rec, reason); err != nil {
@@ -289,7 +293,8 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 		return Record{}, err
 	}
 	rec.Fields = presentFields(line, columnNames())
-	rec.routingFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil) | routingRADIUSNames.when(j.RADIUSNames != nil)
+	rec.optionalFields = routingFallback.when(j.FallbackRoute != nil) | routingNetworks.when(j.RelayNetworks != nil) | routingRADIUSNames.when(j.RADIUSNames != nil) |
+		presentFields(line, namesOf(mailboxColumns()))*optionalSendAs
 	for _, d := range j.Domains {
 		rec.addDomain(d.domain())
 		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // a complete record, as in an export
@@ -361,6 +366,7 @@ func toRecordJSON(rec Record) recordJSON {
 	a := rec.Account
 	j := recordJSON{Login: a.Login, Addresses: a.Addresses, Plan: a.Plan, Quota: quotaJSON(a.Quota), Contact: a.Contact, Locale: a.Locale,
 		Access: a.Access, Inactive: boolOrString(formatReason(a.Inactive)), Route: a.Route, Aliases: a.Aliases, Filtered: "false", Domains: []domainJSON{}, Filter: rec.Filter}
+	j.mailboxJSON, j.PasswordHash = toMailboxJSON(&a), rec.PasswordHash
 	j.RelayNetworks, j.RADIUSNames = FormatRelayNetworks(a.RelayNetworks), a.RADIUSNames
 	if a.FallbackRoute != (nexthop.Route{}) {
 		j.FallbackRoute = &a.FallbackRoute

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// Record is one entry of an import or export file: an account and its domains. Each domain's Login is that of the
-// account.
+// Record is one entry of an import or export file: an account and its domains, or a user mailbox. Each domain's
+// Login is that of the account.
 type Record struct {
 	Account Account
 	Domains []Domain
@@ -30,7 +30,10 @@ type Record struct {
 	Passwords       RoutePasswords
 	DomainPasswords map[mail.Domain]RoutePasswords
 
-	routingFields    Fields   // the routingColumns present in the file
+	PasswordHash string // as the password import accepts it; empty for no change
+	ByAddress    bool   // the file names a user mailbox by its address, so Account.Login is only the default login
+
+	optionalFields   Fields   // the optionalColumns present in the file
 	domainFields     []Fields // for each of Domains, the domainColumns present in the file
 	inactiveNoReason bool     // the file marks the account inactive without giving a reason
 }
@@ -83,10 +86,13 @@ func (r *Record) inherit(a, old *Account) {
 			c.inherit(a, old)
 		}
 	}
-	for i, c := range routingColumns() {
-		if r.routingFields&(1<<i) == 0 {
+	for i, c := range optionalColumns() {
+		if r.optionalFields&(1<<i) == 0 {
 			c.inherit(a, old)
 		}
+	}
+	if a.Removed = old.Removed; a.IsMailbox() && a.Quota == 0 {
+		a.Quota = old.Quota
 	}
 	if r.inactiveNoReason && old.Inactive != "" {
 		a.Inactive = old.Inactive
@@ -116,7 +122,7 @@ func Differences(a, b *Account) (out []Difference) {
 	if a == nil {
 		a = &Account{Login: b.Login, Plan: PlanFree, Locale: LocaleEN}
 	}
-	for _, c := range append(columns(), routingColumns()...) {
+	for _, c := range append(columns(), optionalColumns()...) {
 		if before, after := c.get(&Record{Account: *a}), c.get(&Record{Account: *b}); before != after {
 			out = append(out, Difference{c.name, before, after})
 		}
@@ -127,11 +133,11 @@ func Differences(a, b *Account) (out []Difference) {
 // canonicalize validates a record's account and domains and converts them to canonical form.
 func canonicalize(rec Record) (Record, error) {
 	rec.Account.Contact = mail.Address(idn.AddressToASCII(string(rec.Account.Contact)))
-	a, err := CheckAccount(rec.Account)
+	err := rec.checkAccount()
 	if err != nil {
 		return rec, err
 	}
-	rec.Account = a
+	a := &rec.Account
 	if len(rec.Domains) > MaxDomains {
 		return rec, fmt.Errorf("account %s: too many domains: %d (limit %d)", a.Login, len(rec.Domains), MaxDomains)
 	}

@@ -11,10 +11,10 @@ import (
 // An import changes subdomains, backup MX, fallback routes, relay networks and RADIUS names only if the file names them.
 // Files from older builds and from billing systems lack them, and must not stop the mail that depends on them.
 
-// routingColumns returns the optional account columns. They do not count toward AllFields, and an export writes them
+// optionalColumns returns the optional account columns. They do not count toward AllFields, and an export writes them
 // last, so that the other columns keep their positions.
-func routingColumns() []column {
-	return []column{
+func optionalColumns() []column {
+	return append([]column{
 		{"fallback_route", func(r *Record) string { return r.Account.FallbackRoute.String() },
 			func(r *Record, s string) (err error) { r.Account.FallbackRoute, err = nexthop.Parse(s); return err },
 			func(dst, old *Account) { dst.FallbackRoute = old.FallbackRoute }},
@@ -27,14 +27,17 @@ func routingColumns() []column {
 		{"radius_names", func(r *Record) string { return formatRADIUSNames(r.Account.RADIUSNames) },
 			func(r *Record, s string) (err error) { r.Account.RADIUSNames, err = parseRADIUSNames(s); return err },
 			func(dst, old *Account) { dst.RADIUSNames = old.RADIUSNames }},
-	}
+	}, mailboxColumns()...)
 }
 
-// passwordColumns returns the account columns that are imported but never exported.
+const passwordHashColumn = "password_hash"
+
+// passwordColumns returns the account columns that hold secrets. Only password_hash is ever exported.
 func passwordColumns() []column {
 	return []column{
 		{name: "route_password", set: func(r *Record, s string) error { r.Passwords.Route = s; return nil }},
 		{name: "fallback_route_password", set: func(r *Record, s string) error { r.Passwords.Fallback = s; return nil }},
+		{name: passwordHashColumn, set: func(r *Record, s string) error { r.PasswordHash = s; return nil }},
 	}
 }
 
@@ -50,11 +53,18 @@ func (p RoutePasswords) Apply(route, fallback *nexthop.Route) {
 	route.Password, fallback.Password = cmp.Or(p.Route, route.Password), cmp.Or(p.Fallback, fallback.Password)
 }
 
-// The bits of Record.routingFields, in the order of routingColumns.
+// The bits of Record.optionalFields, in the order of optionalColumns.
 const (
 	routingFallback Fields = 1 << iota
 	routingNetworks
 	routingRADIUSNames
+	optionalSendAs
+	optionalLoginAddress
+	optionalAllowance
+	optionalOwner
+	optionalMailAddresses
+
+	allOptional = optionalMailAddresses<<1 - 1
 )
 
 // The marks that may follow the name of a domain in the domains column.
@@ -84,9 +94,9 @@ func cutDomainRouting(item string) (name string, d Domain, present Fields, err e
 // completeDomainRouting marks the subdomains and fallback routes of a CSV record's domains as specified if the file
 // has all columns, as an export does. The builds that export radius_names also export the backup MX mark.
 func (r *Record) completeDomainRouting() {
-	if r.Fields == AllFields() && r.routingFields&^routingRADIUSNames == routingFallback|routingNetworks {
+	if r.Fields == AllFields() && r.optionalFields&(routingFallback|routingNetworks) == routingFallback|routingNetworks {
 		for i := range r.domainFields {
-			r.domainFields[i] |= fieldSubdomains | fieldFallback | fieldBackupMX.when(r.routingFields&routingRADIUSNames != 0)
+			r.domainFields[i] |= fieldSubdomains | fieldFallback | fieldBackupMX.when(r.optionalFields&routingRADIUSNames != 0)
 		}
 	}
 }

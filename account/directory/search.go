@@ -14,8 +14,9 @@ import (
 const maxIndexMatches = 10_000
 
 // Search returns up to limit accounts after the given login, in login order, that contain query in their login,
-// contact, aliases, RADIUS names, route host, inactive reason, domain names or fixed addresses. It filters on the raw
-// bytes before decoding, so searching 100,000 accounts takes tens of milliseconds.
+// contact, aliases, RADIUS names, route host, inactive reason, domain names, fixed addresses or the addresses of
+// their user mailboxes. It filters on the raw bytes before decoding, so searching 100,000 accounts takes tens of
+// milliseconds.
 func (r Reader) Search(query string, after mail.Login, limit int) (out []Account, err error) {
 	query = strings.ToLower(strings.TrimSpace(query))
 	indexMatches, err := r.searchIndexes(query)
@@ -38,7 +39,7 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 			decodeErr = derr
 			continue
 		}
-		if query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the raw match was not within a searched field
+		if a.IsMailbox() || query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the raw match may be outside the searched fields
 			continue
 		}
 		if out = append(out, *a); len(out) == limit {
@@ -71,7 +72,8 @@ func (a *Account) containsText(query string) bool {
 	return false
 }
 
-// searchIndexes finds accounts by domain name and fixed address. It also resolves an email address with Lookup.
+// searchIndexes finds accounts by domain name, fixed address, and the address or login of a user mailbox. It also
+// resolves an email address with Lookup.
 func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	out := map[mail.Login]bool{}
 	if query == "" {
@@ -91,17 +93,20 @@ func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 		}
 		return out, err
 	}
-	prefixes := []string{domainPrefix}
+	prefixes := []string{domainPrefix, mailAddressPrefix}
 	if strings.Trim(query, "0123456789abcdef.:") == "" {
 		prefixes = append(prefixes, addressPrefix)
 	}
 	var err error
 	for _, prefix := range prefixes {
 		for k, v := range r.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
-			if !bytes.Contains(k[len(prefix):], []byte(query)) {
+			if !bytes.Contains(k[len(prefix):], []byte(query)) && (prefix != mailAddressPrefix || string(v) != query) {
 				continue
 			}
-			if prefix == addressPrefix {
+			if prefix == mailAddressPrefix {
+				owner, _, _ := bytes.Cut(k[len(prefix):], []byte{0})
+				out[mail.Login(owner)] = true
+			} else if prefix == addressPrefix {
 				out[mail.Login(v)] = true
 			} else if d, derr := domainTable.Decode(k, v); derr == nil {
 				out[d.Login] = true
@@ -132,6 +137,11 @@ func (r Reader) Matches(a *Account, query string) (bool, error) {
 	domains, err := r.DomainsOf(a.Login)
 	for _, d := range domains {
 		if strings.Contains(string(d.Name), query) {
+			return true, nil
+		}
+	}
+	for m := range r.MailboxesOf(a.Login, &err) {
+		if m.Removed == 0 && (string(m.Login) == query || slices.ContainsFunc(m.MailAddresses, func(a mail.Address) bool { return strings.Contains(string(a), query) })) {
 			return true, nil
 		}
 	}

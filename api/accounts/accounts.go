@@ -37,6 +37,7 @@ type Handler struct {
 	Host      host.Host
 	Log       *slog.Logger
 
+	Mailboxes   *MailboxHandler
 	Settings    *SettingsHandler
 	Streams     *endpoint.Streamer
 	Suspensions *queues.SuspensionHandler
@@ -86,7 +87,12 @@ func (h *Handler) getAccount(ctx context.Context, in *endpoint.LoginPath) (*endp
 	}
 	dir := h.Node.Directory()
 	login := acct.Login
-	out := wire.AccountInfo{Account: h.Settings.accountToWire(acct), Domains: []wire.Domain{}}
+	out := wire.AccountInfo{Account: h.Settings.accountToWire(acct), Domains: []wire.Domain{}, Owner: acct.Owner, MailAddresses: acct.MailAddresses}
+	mailboxes, err := dir.MailboxLogins(login)
+	if err != nil {
+		return nil, err
+	}
+	out.MailboxCount = len(mailboxes)
 	domains, err := dir.DomainsOf(login)
 	if err != nil {
 		return nil, err
@@ -140,6 +146,9 @@ func (h *Handler) putAccount(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
+		old, _ := h.Node.Directory().Account(acct.Login) // the write replaces a damaged record
+		version = min(version, cmp.Or(inheritMailboxFields(&acct, old, &w), version))
+		h.Mailboxes.fillQuota(ctx, h.Node.Directory(), &acct)
 		return h.writeAccount(ctx, acct, cmp.Or(w.Version, version), w.Filter, directory.RouteUnstated)
 	}
 	if in.Body.Version != 0 {
@@ -186,7 +195,7 @@ const maxPatchAttempts = 5
 
 // retryOnConflict calls update, a read-modify-write operation, until it no longer returns mail.Conflict, up to
 // maxPatchAttempts times.
-func retryOnConflict(update func() (*endpoint.Response[wire.Put], error)) (out *endpoint.Response[wire.Put], err error) {
+func retryOnConflict[T any](update func() (T, error)) (out T, err error) {
 	for range maxPatchAttempts {
 		if out, err = update(); mail.KindOf(err) != mail.Conflict {
 			break
@@ -212,9 +221,10 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 			return nil, err
 		}
 		oldAddrs = slices.Clone(acct.Addresses)
-		if err := applyAccountPatch(acct, &in.Body); err != nil {
+		if err := cmp.Or(checkInherited(acct, &in.Body), applyAccountPatch(acct, &in.Body), h.Mailboxes.patchAccount(acct, &in.Body)); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
+		h.Mailboxes.fillQuota(ctx, h.Node.Directory(), acct)
 		checked, err := directory.CheckAccount(*acct)
 		if err != nil {
 			return nil, endpoint.Invalid(err)

@@ -18,6 +18,10 @@ func accountToWire(a *directory.Account) wire.Account {
 		Inactive: a.Inactive, Route: a.Route.String(), Aliases: a.Aliases, Filtered: a.Filtered,
 		Created: a.Created.Std(), Changed: a.Changed.Std(), Version: a.Version,
 		FallbackRoute: fallbackToWire(a.FallbackRoute), RelayNetworks: directory.FormatRelayNetworks(a.RelayNetworks), RADIUSNames: a.RADIUSNames,
+		SendAs: a.SendAs, Allowance: (*wire.Allowance)(a.Allowance),
+	}
+	if a.NoLoginAddress {
+		out.LoginAddress = new(false)
 	}
 	for _, ip := range a.Addresses {
 		out.Addresses = append(out.Addresses, ip.String())
@@ -30,6 +34,7 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 	a := directory.Account{
 		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: normalizeContact(w.Contact), Locale: directory.Locale(w.Locale),
 		Access: directory.Access(w.Access), Inactive: w.Inactive, Aliases: w.Aliases, Filtered: w.Filtered,
+		SendAs: directory.SendAsToASCII(w.SendAs), NoLoginAddress: w.LoginAddress != nil && !*w.LoginAddress, Allowance: (*directory.Allowance)(w.Allowance),
 	}
 	var err error
 	if a.Addresses, err = parseAddrs(w.Addresses); err != nil {

@@ -1,11 +1,12 @@
-// Package accounts serves the API for accounts (Handler), domains (DomainHandler), their filter settings
-// (SettingsHandler) and recipients (RecipientHandler), bulk import and export (ImportHandler), and the audit log
-// (AuditHandler).
+// Package accounts serves the API for accounts (Handler), user mailboxes (MailboxHandler), domains (DomainHandler),
+// their filter settings (SettingsHandler) and recipients (RecipientHandler), bulk import and export (ImportHandler),
+// and the audit log (AuditHandler).
 package accounts
 
 import (
 	"context"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
@@ -27,6 +28,7 @@ type Node interface {
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader
+	Credentials() credentials.Reader
 	Quota() quota.Reader
 	Relay() relay.Reader
 	Learned() learned.Reader

@@ -47,6 +47,47 @@ func (c *Client) RemoveAccount(ctx context.Context, login mail.Login) error {
 	return err
 }
 
+// UserMailboxes calls GET /accounts/{login}/mailboxes to list an account's user mailboxes, with its allowance.
+func (c *Client) UserMailboxes(ctx context.Context, login mail.Login) (wire.UserMailboxes, error) {
+	return call[wire.UserMailboxes](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mailboxes", nil, nil)
+}
+
+// AddUserMailbox calls POST /accounts/{login}/mailboxes to add a user mailbox.
+func (c *Client) AddUserMailbox(ctx context.Context, login mail.Login, m wire.AddUserMailbox) (wire.UserMailboxResult, error) {
+	return call[wire.UserMailboxResult](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mailboxes", nil, m)
+}
+
+// UserMailbox calls GET /accounts/{login}/mailboxes/{mailbox} to get a user mailbox. login is that of the account, and
+// mailbox is an address or the mailbox's own login.
+func (c *Client) UserMailbox(ctx context.Context, login mail.Login, mailbox string) (wire.UserMailbox, error) {
+	return call[wire.UserMailbox](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/mailboxes/"+esc(mailbox), nil, nil)
+}
+
+// SetUserMailbox calls PATCH /accounts/{login}/mailboxes/{mailbox} to update fields of a user mailbox.
+func (c *Client) SetUserMailbox(ctx context.Context, login mail.Login, mailbox string, p wire.UserMailboxPatch) (wire.UserMailboxResult, error) {
+	return call[wire.UserMailboxResult](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login))+"/mailboxes/"+esc(mailbox), nil, p)
+}
+
+// SetUserMailboxPassword calls PUT /accounts/{login}/mailboxes/{mailbox}/password to set or generate the password of a
+// user mailbox.
+func (c *Client) SetUserMailboxPassword(ctx context.Context, login mail.Login, mailbox string, p wire.SetPassword) (wire.NewPassword, error) {
+	return call[wire.NewPassword](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/mailboxes/"+esc(mailbox)+"/password", nil, p)
+}
+
+// RemoveUserMailbox calls DELETE /accounts/{login}/mailboxes/{mailbox} to remove a user mailbox; it stays recoverable
+// for as long as the trash keeps mail.
+func (c *Client) RemoveUserMailbox(ctx context.Context, login mail.Login, mailbox string, purge bool) (wire.UserMailboxResult, error) {
+	q := url.Values{}
+	q.Set("purge", fmt.Sprint(purge))
+	return call[wire.UserMailboxResult](ctx, c, http.MethodDelete, "/accounts/"+esc(string(login))+"/mailboxes/"+esc(mailbox), q, nil)
+}
+
+// RecoverUserMailbox calls POST /accounts/{login}/mailboxes/{mailbox}/recover to recover a removed user mailbox with
+// its mail and password.
+func (c *Client) RecoverUserMailbox(ctx context.Context, login mail.Login, mailbox string) (wire.UserMailboxResult, error) {
+	return call[wire.UserMailboxResult](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mailboxes/"+esc(mailbox)+"/recover", nil, nil)
+}
+
 // Moves calls GET /moves to list the moves from and to this cluster. Moves are sorted by login, which is also the
 // cursor.
 func (c *Client) Moves(ctx context.Context, p Page) iter.Seq2[wire.Move, error] {

@@ -122,34 +122,49 @@ func (h *PasswordHandler) setServerPassword(ctx context.Context, in *struct {
 }
 
 func (h *PasswordHandler) putSecret(ctx context.Context, client relay.Client, req *wire.SetPassword) (*passwordResponse, error) {
-	out := wire.NewPassword{Account: client.Login, Name: client.String()}
-	item := credentials.Item{Login: client.Login, Server: client.Server}
-	var err error
+	secret, err := h.NewSecret(ctx, client, req)
+	if err == nil {
+		err = h.StoreSecret(ctx, secret)
+	}
+	return &passwordResponse{wire.NewPassword{Account: client.Login, Name: client.String(), Secret: secret.Generated}}, err
+}
+
+// Secret is a password that has been checked and hashed.
+type Secret struct {
+	Item      credentials.Item
+	Generated string // the password itself, if the server chose it
+}
+
+// NewSecret checks and hashes the password in a request, or generates one. It stores nothing.
+func (h *PasswordHandler) NewSecret(ctx context.Context, client relay.Client, req *wire.SetPassword) (s Secret, err error) {
+	s.Item = credentials.Item{Login: client.Login, Server: client.Server}
 	switch {
 	case req.ATRN:
 		if req.Password != "" || req.Hash != "" {
-			return nil, mail.Fail(mail.Invalid, "the ATRN secret is always generated, because it is stored in cleartext")
+			return s, mail.Fail(mail.Invalid, "the ATRN secret is always generated, because it is stored in cleartext")
 		}
-		out.Secret = h.Hasher.GenerateSecret()
-		item.ATRNSecret = credentials.Cleartext(out.Secret)
+		s.Generated = h.Hasher.GenerateSecret()
+		s.Item.ATRNSecret = credentials.Cleartext(s.Generated)
 	case req.Hash != "":
-		item.Hash, err = h.importHash(ctx, req.Hash)
+		s.Item.Hash, err = h.importHash(ctx, req.Hash)
 	case req.Password != "":
 		if err = validatePassword(client.Login, req.Password); err == nil {
-			item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
+			s.Item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
 		}
 	default:
-		out.Secret = h.Hasher.GenerateSecret()
-		item.Hash, err = h.Hasher.HashPassword(ctx, out.Secret, req.Scram, true)
+		s.Generated = h.Hasher.GenerateSecret()
+		s.Item.Hash, err = h.Hasher.HashPassword(ctx, s.Generated, req.Scram, true)
 	}
+	return s, err
+}
+
+// StoreSecret makes a result of NewSecret the current password.
+func (h *PasswordHandler) StoreSecret(ctx context.Context, s Secret) error {
+	results, err := command.Propose(ctx, h.Node, credentials.Put{Items: []credentials.Item{s.Item}, By: endpoint.CallerOf(ctx).Name})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	results, err := command.Propose(ctx, h.Node, credentials.Put{Items: []credentials.Item{item}, By: endpoint.CallerOf(ctx).Name})
-	if err == nil {
-		err = results[0].Err()
-	}
-	return &passwordResponse{out}, err
+	return results[0].Err()
 }
 
 func validatePassword(login mail.Login, password string) error {

@@ -142,7 +142,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 	return nil
 }
 
-// lookupAccount returns the account for a login, or for an email address at one of the provider's domains.
+// lookupAccount returns the account or user mailbox for a login or an email address.
 func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, error) {
 	dir := imp.h.Node.Directory()
 	if strings.Contains(name, "@") {
@@ -151,7 +151,7 @@ func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, err
 			return nil, endpoint.Invalid(err)
 		}
 		d, err := dir.Lookup(a)
-		return endpoint.RequireFound(d.Account, err, "account", name)
+		return endpoint.RequireFound(d.Holder(), err, "account", name)
 	}
 	login, err := endpoint.ParseLogin(name)
 	if err != nil {

@@ -28,6 +28,10 @@ type Account struct {
 	RelayNetworks []string `json:"relay_networks,omitzero" doc:"networks whose clients may relay as this account without authentication, such as 192.0.2.0/24. Unchanged if omitted from a PUT; an empty list clears it"`
 	RADIUSNames   []string `json:"radius_names,omitzero" doc:"user names in login events besides the login; each can belong to only one account. Unchanged if omitted from a PUT; an empty list clears it"`
 
+	SendAs       []string   `json:"send_as,omitzero" doc:"further sender addresses that the account may use: addresses, @DOMAIN, or * for every hosted domain. Unchanged if omitted from a PUT; an empty list clears it"`
+	LoginAddress *bool      `json:"login_address,omitempty" doc:"the login is an address at the provider's domains. Responses omit true. Unchanged if omitted from a PUT"`
+	Allowance    *Allowance `json:"allowance,omitempty" doc:"the user mailboxes that the customer may hand out; absent for the default. Unchanged if omitted from a PUT"`
+
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"like route_password, for fallback_route"`
 }
@@ -42,6 +46,10 @@ type AccountInfo struct {
 	Partner    string   `json:"partner,omitempty" doc:"the partner who manages the account and has the customer's view of it"`
 	Factor     bool     `json:"factor,omitempty" doc:"two-factor authentication is enabled for the portal"`
 	Move       string   `json:"move,omitempty" doc:"what a move to or from another cluster means for the account; empty if it is in none"`
+
+	MailboxCount  int            `json:"mailbox_count,omitempty" doc:"number of user mailboxes, including removed ones"`
+	Owner         mail.Login     `json:"owner,omitempty" doc:"if the login is that of a user mailbox, its account"`
+	MailAddresses []mail.Address `json:"mail_addresses,omitempty" doc:"the address and aliases of a user mailbox"`
 }
 
 // AccountPatch is a partial update of an account; nil fields are unchanged. A list can be replaced entirely, or
@@ -71,6 +79,13 @@ type AccountPatch struct {
 	RADIUSNames       *[]string `json:"radius_names,omitempty"`
 	AddRADIUSNames    []string  `json:"add_radius_names,omitempty"`
 	RemoveRADIUSNames []string  `json:"remove_radius_names,omitempty"`
+
+	SendAs       *[]string `json:"send_as,omitempty"`
+	LoginAddress *bool     `json:"login_address,omitempty"`
+
+	MaxMailboxes     *int   `json:"max_mailboxes,omitempty" doc:"the allowance's number of mailboxes; on a default allowance, the space changes in proportion"`
+	MailboxSpace     *int64 `json:"mailbox_space,omitempty" doc:"the allowance's space in bytes"`
+	DefaultAllowance bool   `json:"default_allowance,omitempty" doc:"restore the default allowance, before the other two fields apply"`
 
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`

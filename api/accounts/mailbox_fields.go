@@ -1,0 +1,76 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+)
+
+// This file handles the account fields that concern user mailboxes and sender addresses, and requests under
+// /accounts that name a user mailbox. Only operators reach it.
+
+// patchAccount applies a patch to an account's SendAs, NoLoginAddress and Allowance.
+func (h *MailboxHandler) patchAccount(a *directory.Account, p *wire.AccountPatch) error {
+	a.SendAs = directory.SendAsToASCII(*cmp.Or(p.SendAs, &a.SendAs))
+	if p.LoginAddress != nil {
+		a.NoLoginAddress = !*p.LoginAddress
+	}
+	if p.DefaultAllowance {
+		a.Allowance = nil
+	}
+	if p.MaxMailboxes == nil && p.MailboxSpace == nil {
+		return nil
+	}
+	allowance := h.allowanceOf(a)
+	if p.MaxMailboxes != nil {
+		if *p.MaxMailboxes < 0 || *p.MaxMailboxes > directory.MaxMailboxes {
+			return fmt.Errorf("allow 0 to %d mailboxes", directory.MaxMailboxes)
+		}
+		if a.Allowance == nil { // each mailbox keeps its default share
+			allowance.Space = min(allowance.Space/int64(max(allowance.Mailboxes, 1))*int64(*p.MaxMailboxes), directory.MaxQuota)
+		}
+		allowance.Mailboxes = *p.MaxMailboxes
+	}
+	if allowance.Space = *cmp.Or(p.MailboxSpace, &allowance.Space); allowance.Mailboxes > 0 && allowance.Space == 0 {
+		return errors.New("the allowed mailboxes would have no space; set their total space too")
+	}
+	a.Allowance = &allowance
+	return nil
+}
+
+// inheritMailboxFields copies to a what a PUT request omits or cannot express, because the client may predate it. It
+// returns the version of the record that it copied from, or 0.
+func inheritMailboxFields(a, old *directory.Account, w *wire.Account) (version uint64) {
+	if old == nil || !old.IsMailbox() && old.Allowance == nil && !old.NoLoginAddress && len(old.SendAs) == 0 {
+		return 0
+	}
+	a.Owner, a.MailAddresses, a.Removed, a.Allowance = old.Owner, old.MailAddresses, old.Removed, cmp.Or(a.Allowance, old.Allowance)
+	if w.SendAs == nil {
+		a.SendAs = old.SendAs
+	}
+	if w.LoginAddress == nil {
+		a.NoLoginAddress = old.NoLoginAddress
+	}
+	return old.Version
+}
+
+// fillQuota gives a user mailbox without a quota the default one.
+func (h *MailboxHandler) fillQuota(ctx context.Context, dir directory.Reader, a *directory.Account) {
+	if a.IsMailbox() && a.Quota == 0 {
+		owner, _ := dir.Account(a.Owner) // the write reports a missing or corrupt owner
+		a.Quota = h.defaultQuota(endpoint.CallerOf(ctx), cmp.Or(owner, &directory.Account{}), 0)
+	}
+}
+
+// checkInherited refuses a patch of the settings that a user mailbox gets from its owner.
+func checkInherited(a *directory.Account, p *wire.AccountPatch) error {
+	if a.IsMailbox() && (p.Plan != nil && *p.Plan != string(a.Plan) || p.Filtered != nil && *p.Filtered != a.Filtered || len(p.Filter) > 0) {
+		return fmt.Errorf("mailbox %s has the plan and filter settings of its account; change them there: bsmtpd account set %s", a.PrimaryAddress(), a.Owner)
+	}
+	return nil
+}

@@ -1,0 +1,207 @@
+package accounts
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/identity"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// MailboxHandler serves the user mailboxes of accounts.
+type MailboxHandler struct {
+	Node             Node
+	DefaultAllowance func() directory.Allowance // for accounts without their own
+
+	Accounts  *Handler
+	Passwords *identity.PasswordHandler
+}
+
+// Register adds the handler's endpoints to the API.
+func (h *MailboxHandler) Register(a huma.API) {
+	op := func(method, path, id, summary string, scope endpoint.Scope) huma.Operation {
+		return endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mailboxes"+path, "mailboxes", id, summary, scope))
+	}
+	endpoint.Register(a, op("GET", "", "list-user-mailboxes", "List an account's user mailboxes, with its allowance", endpoint.ScopeRead), h.list)
+	addOp := op("POST", "", "add-user-mailbox", "Add a user mailbox", endpoint.ScopeAdmin)
+	addOp.DefaultStatus = 201
+	endpoint.Register(a, addOp, h.add)
+	endpoint.Register(a, op("GET", "/{mailbox}", "get-user-mailbox", "Get a user mailbox", endpoint.ScopeRead), h.get)
+	endpoint.Register(a, op("PATCH", "/{mailbox}", "set-user-mailbox", "Update fields of a user mailbox", endpoint.ScopeAdmin), h.patch)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(op("PUT", "/{mailbox}/password", "set-user-mailbox-password", "Set or generate the password of a user mailbox", endpoint.ScopeAdmin))), h.setPassword)
+	endpoint.Register(a, op("DELETE", "/{mailbox}", "remove-user-mailbox", "Remove a user mailbox; it stays recoverable for as long as the trash keeps mail", endpoint.ScopeAdmin), h.remove)
+	endpoint.Register(a, op("POST", "/{mailbox}/recover", "recover-user-mailbox", "Recover a removed user mailbox with its mail and password", endpoint.ScopeAdmin), h.recover)
+}
+
+// MailboxPath holds the path parameters that identify a user mailbox.
+type MailboxPath struct {
+	endpoint.LoginPath
+	Mailbox string `path:"mailbox" doc:"the address, an alias or the login of the mailbox"`
+}
+
+// owner returns the account with a login. It refuses a user mailbox.
+func (h *MailboxHandler) owner(login string) (*directory.Account, error) {
+	a, err := endpoint.LookupAccount(h.Node.Directory(), login)
+	if err == nil && a.IsMailbox() {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s is the mailbox %s, not an account", a.Login, a.PrimaryAddress()))
+	}
+	return a, err
+}
+
+// lookup returns the stored record of the mailbox that a path names, and its owner.
+func (h *MailboxHandler) lookup(in *MailboxPath) (owner, m *directory.Account, err error) {
+	if owner, err = h.owner(in.Login); err != nil {
+		return nil, nil, err
+	}
+	dir := h.Node.Directory()
+	if strings.Contains(in.Mailbox, "@") {
+		var addresses []mail.Address
+		if addresses, err = directory.ParseMailAddresses(mail.Address(in.Mailbox)); err != nil {
+			return nil, nil, endpoint.Invalid(err)
+		}
+		m, err = dir.MailboxAt(owner.Login, addresses[0])
+	} else {
+		var logins []mail.Login // read first, so that no error reveals the record of another account
+		login := mail.Login(strings.ToLower(in.Mailbox))
+		if logins, err = dir.MailboxLogins(owner.Login); slices.Contains(logins, login) {
+			m, err = dir.StoredAccount(login)
+		}
+	}
+	if m == nil && err == nil {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no mailbox %s", owner.Login, in.Mailbox))
+	}
+	return owner, m, err
+}
+
+// toWire describes the stored record of a mailbox.
+func (h *MailboxHandler) toWire(m *directory.Account) (wire.UserMailbox, error) {
+	usage, usageErr := h.Node.Quota().Usage(m.Login)
+	passwordSetAt, err := identity.PasswordSetAt(h.Node.Credentials(), m.Login, m.Created)
+	out := wire.UserMailbox{
+		Address: m.PrimaryAddress(), Aliases: m.MailAddresses[1:], Login: m.Login, Account: m.Owner,
+		Quota: m.Quota, UsedBytes: usage.Bytes, Messages: usage.Messages,
+		Disabled: m.Inactive, SendAs: m.SendAs, Locale: string(m.Locale), Contact: m.Contact, HasPassword: passwordSetAt != 0,
+		LoginAddress: !m.NoLoginAddress, Created: m.Created.Std(),
+	}
+	if m.Removed != 0 {
+		settings, _ := h.Node.Settings()
+		out.Removed, out.KeptUntil = m.Removed.Std(), m.Removed.Add(settings.TrashRetention).Std()
+	}
+	return out, cmp.Or(endpoint.IgnoreCorrupt(usageErr), endpoint.IgnoreCorrupt(err))
+}
+
+// storedMailboxes returns an account's mailboxes, including the removed ones, sorted by address. It omits corrupt
+// records.
+func storedMailboxes(dir directory.Reader, owner mail.Login) (out []*directory.Account, err error) {
+	logins, err := dir.MailboxLogins(owner)
+	for _, login := range logins {
+		m, readErr := dir.StoredAccount(login)
+		if err = cmp.Or(err, endpoint.IgnoreCorrupt(readErr)); m != nil {
+			out = append(out, m)
+		}
+	}
+	slices.SortStableFunc(out, func(a, b *directory.Account) int { return cmp.Compare(a.PrimaryAddress(), b.PrimaryAddress()) })
+	return out, err
+}
+
+func handedOut(mailboxes []*directory.Account) (used wire.Allowance) {
+	for _, m := range mailboxes {
+		if m.Removed == 0 {
+			used.Mailboxes, used.Space = used.Mailboxes+1, used.Space+m.Quota
+		}
+	}
+	return used
+}
+
+func (h *MailboxHandler) allowanceOf(owner *directory.Account) directory.Allowance {
+	return *cmp.Or(owner.Allowance, new(h.DefaultAllowance()))
+}
+
+// defaultQuota returns the quota for a mailbox of owner that is given none: an equal share of the allowance. For
+// customers and partners it is at most what the other mailboxes leave. For operators it is at least the default
+// quota of an account.
+func (h *MailboxHandler) defaultQuota(c endpoint.Caller, owner *directory.Account, usedSpace int64) int64 {
+	allowance := h.allowanceOf(owner)
+	share := allowance.Space / int64(max(allowance.Mailboxes, 1))
+	if c.Account == "" {
+		_, limits := h.Node.Settings()
+		return max(share, limits.QuotaOf(&directory.Account{Filtered: owner.Filtered}))
+	}
+	if left := allowance.Space - usedSpace; left > 0 {
+		share = min(share, left)
+	}
+	return max(share, 1) // the write reports a used-up allowance
+}
+
+func (h *MailboxHandler) list(ctx context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.UserMailboxes], error) {
+	owner, err := h.owner(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	mailboxes, err := storedMailboxes(h.Node.Directory(), owner.Login)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.UserMailboxes{Mailboxes: make([]wire.UserMailbox, len(mailboxes)), Allowance: wire.Allowance(h.allowanceOf(owner)), Used: handedOut(mailboxes)}
+	out.DefaultQuota = h.defaultQuota(endpoint.CallerOf(ctx), owner, out.Used.Space)
+	for i, m := range mailboxes {
+		if out.Mailboxes[i], err = h.toWire(m); err != nil {
+			return nil, err
+		}
+	}
+	return &endpoint.Response[wire.UserMailboxes]{Body: out}, nil
+}
+
+func (h *MailboxHandler) get(_ context.Context, in *MailboxPath) (*endpoint.Response[wire.UserMailbox], error) {
+	_, m, err := h.lookup(in)
+	if err != nil {
+		return nil, err
+	}
+	out, err := h.toWire(m)
+	return &endpoint.Response[wire.UserMailbox]{Body: out}, err
+}
+
+func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
+	MailboxPath
+	Body wire.SetPassword
+}) (*endpoint.Response[wire.NewPassword], error) {
+	_, m, err := h.lookup(&in.MailboxPath)
+	if err == nil {
+		err = checkNotRemoved(m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	secret, err := h.newSecret(ctx, m, &in.Body)
+	if err == nil {
+		err = h.Passwords.StoreSecret(ctx, secret)
+	}
+	return &endpoint.Response[wire.NewPassword]{Body: wire.NewPassword{Account: m.Login, Name: string(m.PrimaryAddress()), Secret: secret.Generated}}, err
+}
+
+// newSecret checks and hashes a password for a mailbox.
+func (h *MailboxHandler) newSecret(ctx context.Context, m *directory.Account, req *wire.SetPassword) (identity.Secret, error) {
+	switch {
+	case req.ATRN:
+		return identity.Secret{}, mail.Fail(mail.Invalid, "a mailbox has no queue, and so no ATRN secret")
+	case strings.EqualFold(req.Password, string(m.PrimaryAddress())):
+		return identity.Secret{}, mail.Fail(mail.Invalid, "the password must not be the same as the address")
+	}
+	return h.Passwords.NewSecret(ctx, relay.Client{Login: m.Login}, req)
+}
+
+func checkNotRemoved(m *directory.Account) error {
+	if m.Removed == 0 {
+		return nil
+	}
+	return mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login))
+}
