@@ -15,6 +15,14 @@ type Delimiters string
 // NoDelimiters disables tags.
 const NoDelimiters Delimiters = "\x00"
 
+// DelimiterCharacters are the characters that can be delimiters.
+const DelimiterCharacters = "+-=_.#~"
+
+// Setting returns the value of node.recipient_delimiter that selects d.
+func (d Delimiters) Setting() string {
+	return strings.TrimPrefix(string(cmp.Or(d, "+")), string(NoDelimiters))
+}
+
 // maxTags limits the lookups for an address with many delimiters.
 const maxTags = 8
 

@@ -43,6 +43,9 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
 	out.ProviderDomains = h.Node.Directory().ProviderDomains
+	if setting := h.Node.Directory().Delimiters.Setting(); setting != "+" {
+		out.RecipientDelimiter = &setting
+	}
 	out.UnmatchedLogins = h.UnmatchedLogins.get(ctx)
 	if h.Encryption != nil {
 		out.Encryption = h.Encryption()

@@ -135,6 +135,8 @@ type Status struct {
 
 	ProviderDomains []mail.Domain `json:"provider_domains,omitempty" doc:"the domains at which every login is an email address (node.provider_domains)"`
 
+	RecipientDelimiter *string `json:"recipient_delimiter,omitempty" doc:"node.recipient_delimiter; absent if it is the default, +"`
+
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 
 	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`

@@ -253,8 +253,8 @@ func (n Node) Check() error {
 	for i, d := range n.ProviderDomains {
 		errs.domain(fmt.Sprintf("provider_domains[%d]", i), string(d))
 	}
-	errs.failIf(strings.Trim(n.RecipientDelimiter, delimiterCharacters) != "", "recipient_delimiter",
-		"invalid value %q; list characters from %s without separators, as in \"+-\"", n.RecipientDelimiter, delimiterCharacters)
+	errs.failIf(strings.Trim(n.RecipientDelimiter, directory.DelimiterCharacters) != "", "recipient_delimiter",
+		"invalid value %q; list characters from %s without separators, as in \"+-\"", n.RecipientDelimiter, directory.DelimiterCharacters)
 	n.Sandbox.check(&errs)
 	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
 	errs.failIf(n.MaxBackupAge < 0, "max_backup_age", "%s is not allowed; use 0 or more", n.MaxBackupAge)
@@ -353,9 +353,6 @@ func (q Quota) Check() error {
 	errs.sizeRange("filtered", q.Filtered, 1, 1<<50)
 	return errors.Join(errs...)
 }
-
-// delimiterCharacters are the characters that node.recipient_delimiter may contain.
-const delimiterCharacters = "+-=_.#~"
 
 // Delimiters returns the recipient delimiters.
 func (n Node) Delimiters() directory.Delimiters {
