@@ -53,6 +53,9 @@ func hasBounces(results []spool.Result) bool {
 // Finish records the last results of a delivery session and ends the session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	if !n.allSupport(c) {
+		c.Routes = nil
+	}
+	if !n.allSupport(c) {
 		c.Results = spool.WithoutGrace(c.Results)
 	}
 	if len(c.Results) == 0 || !n.allSupport(c) {

@@ -141,7 +141,7 @@ func rankDelay(c spool.Cause) time.Duration {
 	switch {
 	case c < spool.CauseNew:
 		return 0
-	case c < spool.CauseTimer, c == spool.CauseBackoff:
+	case c < spool.CauseTimer, c == spool.CauseBackoff, c == spool.CauseOtherRoutes:
 		return 30 * time.Second
 	case c == spool.CauseFastRetry:
 		return 2 * time.Minute // longer than the logins of a storm take to arrive

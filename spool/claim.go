@@ -33,10 +33,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		}
 		return ClaimResult{Denial: denial}, txn.putQueue(q)
 	}
-	cause := c.Cause
-	if q.Next != 0 && q.Next <= txn.Now && !renewal {
-		cause = moreUrgent(q.Cause, cause)
-	}
+	cause := claimCause(q, c.Cause, txn.Now)
 	since := txn.Now
 	switch {
 	case renewal:
@@ -51,7 +48,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		}
 	}
 	prevAttempt := q.LastAttempt
-	if !renewal {
+	if !renewal && cause != CauseOtherRoutes {
 		q.LastAttempt, q.LastCause, q.PendingCause = txn.Now, cause, CauseNone
 	}
 	if c.Session == 0 {
@@ -155,29 +152,9 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 			}
 		}
 	}
-	q.Claim = nil
 	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
-	q.LastAttempt, q.LastCause = c.Began, c.Cause
-	if !q.Failing || !c.Outcome.IsInconclusive() {
-		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
-	}
-	if c.Sent > 0 {
-		q.LastSuccess = txn.Now
-	}
-	switch {
-	case c.Outcome.isFailure():
-		q.Failing = true
-		q.Failures++
-	case !c.Outcome.IsInconclusive():
-		q.Failing, q.Failures = false, 0
-	}
-	if err := c.scheduleNext(txn, q); err != nil {
+	if err := c.endSession(txn, q); err != nil {
 		return FinishResult{}, err
-	}
-	if q.PendingCause == CauseBackoff {
-		if err := txn.retryForNewMail(q); err != nil {
-			return FinishResult{}, err
-		}
 	}
 	q.PendingCause = CauseNone
 	if q.Next != 0 && q.Next <= txn.Now {
@@ -186,7 +163,47 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 	return FinishResult{Next: q.Next, Remaining: q.Messages, Settled: settled}, txn.putQueue(q)
 }
 
-func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
+// endSession releases the claim, records the outcome in q and schedules the next attempt.
+func (c *Finish) endSession(txn *Txn, q *Queue) error {
+	partial := c.isPartial(q)
+	delivered, err := c.storeRoutes(txn, q)
+	if err != nil {
+		return err
+	}
+	if q.Claim = nil; c.Sent > 0 {
+		q.LastSuccess = txn.Now
+	}
+	if !partial {
+		c.recordOutcome(q)
+	}
+	if err := c.scheduleNext(txn, q, partial || c.Outcome.isFailure(), delivered); err != nil {
+		return err
+	}
+	if partial || q.PendingCause == CauseBackoff {
+		if err := txn.retryForNewMail(q); err != nil {
+			return err
+		}
+	}
+	_, err = txn.scheduleOtherRoutes(q)
+	return err
+}
+
+func (c *Finish) recordOutcome(q *Queue) {
+	q.LastAttempt, q.LastCause = c.Began, c.Cause
+	if !q.Failing || !c.Outcome.IsInconclusive() {
+		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
+	}
+	switch {
+	case c.Outcome.isFailure():
+		q.Failing = true
+		q.Failures++
+	case !c.Outcome.IsInconclusive():
+		q.Failing, q.Failures = false, 0
+	}
+}
+
+// scheduleNext schedules the attempt that follows the session. delivered is as in wantsFastRetry.
+func (c *Finish) scheduleNext(txn *Txn, q *Queue, failed, delivered bool) error {
 	if q.Messages == 0 {
 		return txn.schedule(q, 0, CauseNone)
 	}
@@ -197,7 +214,6 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 	if err != nil {
 		return err
 	}
-	failed := c.Outcome.isFailure()
 	switch {
 	case q.ReservedUntil > txn.Now:
 		return txn.schedule(q, q.ReservedUntil, moreUrgent(q.PendingCause, CauseTimer))
@@ -206,7 +222,7 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 		// timer. Nor must a message that an operator released or requeued after the session had passed it.
 		return txn.schedule(q, txn.Now, q.PendingCause)
 	case failed:
-		return c.scheduleRetry(txn, q)
+		return txn.scheduleRetry(q, delivered)
 	case hasNew:
 		return txn.schedule(q, txn.Now, CauseNew)
 	case c.EarliestRetry != 0:
@@ -220,11 +236,11 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 }
 
 // scheduleRetry schedules the attempt that follows a failed one.
-func (c *Finish) scheduleRetry(txn *Txn, q *Queue) error {
+func (txn *Txn) scheduleRetry(q *Queue, delivered bool) error {
 	if err := txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer); err != nil {
 		return err
 	}
-	if fast, err := txn.wantsFastRetry(q, c.Sent > 0); err != nil || !fast {
+	if fast, err := txn.wantsFastRetry(q, delivered); err != nil || !fast {
 		return err
 	}
 	return txn.scheduleFastRetry(q)

@@ -146,10 +146,18 @@ type Finish struct {
 	// command instead of two.
 	Results     []Result  `cbor:"13,keyasint,omitempty"`
 	PrevAttempt mail.Time `cbor:"14,keyasint,omitempty"` // as in Settle
+
+	// Routes is the state of the routes of a split queue. LastSeenID then disregards the routes that are failing.
+	Routes []RouteState `cbor:"15,keyasint,omitempty"`
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Finish) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
+func (c Finish) MinProtocol() int {
+	if len(c.Routes) > 0 {
+		return routesProtocol
+	}
+	return resultsVersion(c.Results, c.PrevAttempt)
+}
 
 // FinishResult is the result of a Finish. Next is the time of the queue's next attempt.
 type FinishResult struct {

@@ -20,9 +20,10 @@ const FirstFastRetry = 5 * time.Second
 // fastRetryDelay returns the time from the start of q's last attempt to its next fast retry. The delay grows no faster
 // than the time since the login or delivery, so that attempts outside the series, such as an operator's, do not use
 // up its steps.
-func fastRetryDelay(s Settings, q *Queue) time.Duration {
-	elapsed := max(0, q.LastAttempt.Sub(max(q.LastLoginTrigger, q.LastSuccess)))
-	return min(backoff(FirstFastRetry, s.Retry, q.Failures), FirstFastRetry+min(elapsed, s.Retry))
+func (txn *Txn) fastRetryDelay(q *Queue) (time.Duration, error) {
+	lastSuccess, err := txn.lastSuccess(q)
+	elapsed, limit := max(0, q.LastAttempt.Sub(max(q.LastLoginTrigger, lastSuccess))), txn.Settings.Retry
+	return min(backoff(FirstFastRetry, limit, q.Failures), FirstFastRetry+min(elapsed, limit)), err
 }
 
 func (txn *Txn) hasFastRetries(q *Queue) bool {
@@ -41,19 +42,23 @@ func (txn *Txn) wantsFastRetry(q *Queue, delivered bool) (bool, error) {
 		return false, err
 	}
 	inSeries := delivered || q.LastCause == CauseFastRetry
+	lastSuccess, err := txn.lastSuccess(q)
+	if err != nil {
+		return false, err
+	}
 	offline, err := txn.offlineSince(q)
 	if offline != 0 {
-		return inSeries && offline < min(q.LastAttempt, q.LastSuccess), err
+		return inSeries && offline < min(q.LastAttempt, lastSuccess), err
 	}
-	return inSeries || q.LastLogin != 0 || q.LastSuccess != 0 || q.LastCause == CauseETRN, err
+	return inSeries || q.LastLogin != 0 || lastSuccess != 0 || q.LastCause == CauseETRN, err
 }
 
 // scheduleFastRetry advances the next attempt of a failing queue to its next fast retry, if the series has one left.
 func (txn *Txn) scheduleFastRetry(q *Queue) error {
-	delay := fastRetryDelay(txn.Settings, q)
+	delay, err := txn.fastRetryDelay(q)
 	at := max(q.LastAttempt.Add(delay), txn.Now, q.ReservedUntil)
-	if delay >= txn.Settings.Retry || at >= q.Next || q.isHeld(txn.Now) {
-		return nil
+	if err != nil || delay >= txn.Settings.Retry || at >= q.Next || q.isHeld(txn.Now) {
+		return err
 	}
 	return txn.schedule(q, at, CauseFastRetry)
 }
@@ -72,10 +77,12 @@ func (txn *Txn) resumeFastRetries(q *Queue) error {
 }
 
 // restartFastRetries lets the next failed attempt begin a new series, if the previous one has ended.
-func (txn *Txn) restartFastRetries(q *Queue) {
-	if txn.hasFastRetries(q) && fastRetryDelay(txn.Settings, q) >= txn.Settings.Retry {
+func (txn *Txn) restartFastRetries(q *Queue) error {
+	delay, err := txn.fastRetryDelay(q)
+	if txn.hasFastRetries(q) && delay >= txn.Settings.Retry {
 		q.Failures = 0
 	}
+	return err
 }
 
 // PauseFastRetries returns the queue of a customer who has gone offline to the regular retry interval.

@@ -140,20 +140,24 @@ const (
 	// counted in Message.Attempts, and skips the messages that the server deferred or rejected until they are due.
 	CauseFastRetry Cause = 45
 
-	// CauseBackoff is new mail for a failing account queue; see NewMailBackoff. It yields to every other cause, and
+	// CauseBackoff is new mail for a failing account queue; see NewMailBackoff. It yields to the causes above, and
 	// has the same name as CauseNew.
 	CauseBackoff Cause = 50
+
+	// CauseOtherRoutes is new mail for a failing account queue with several routes; see routes.go. It yields even to
+	// CauseBackoff, and has the same name.
+	CauseOtherRoutes Cause = 60
 )
 
 var causeNames = map[Cause]string{CauseNone: "", CauseLogin: "login", CauseOperator: "operator", CauseWakeup: "wakeup",
-	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep", CauseFastRetry: "retry", CauseBackoff: "new"}
+	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep", CauseFastRetry: "retry", CauseBackoff: "new", CauseOtherRoutes: "new"}
 
 // String returns the cause's name, as used in logs and JSON.
 func (c Cause) String() string { return causeNames[c] }
 
 // IsUrgent reports whether an attempt with this cause tries every message, even if its RetryAt is in the future.
 func (c Cause) IsUrgent() bool {
-	return c != CauseNone && c != CauseNew && c != CauseFastRetry && c != CauseBackoff
+	return c != CauseNone && c != CauseNew && c != CauseFastRetry && c != CauseBackoff && c != CauseOtherRoutes
 }
 
 // Queue is the record of one queue: its totals, schedule, claim and last delivery attempt.

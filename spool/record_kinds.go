@@ -8,6 +8,7 @@ import (
 const (
 	queuePrefix        = "q/"             // Queue
 	problemPrefix      = "qt/"            // DeliveryProblem
+	splitPrefix        = "qr/"            // Split
 	digestPrefix       = "qd/"            // DigestPosition
 	acceptedPrefix     = "qa/"            // see accepted.go
 	lifetimesPrefix    = "ag/"            // DomainLifetimes
@@ -36,6 +37,7 @@ const (
 var RecordKinds = record.Kinds{
 	QueueRecords, ProblemRecords, DigestRecords, AcceptedRecords, LifetimeRecords,
 	record.OfAccount(suspendPrefix, "<queue>", "suspensions", 1, record.Survives, record.Copied, record.NotRestored, record.Reported, record.Kept),
+	record.OfAccount(splitPrefix, "<queue>", "route states", routesProtocol, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("route states"), record.Dropped),
 	MessageRecords, TrashRecords,
 	record.OfAccount(legacyTrashPrefix, "<id><queue>", "removed messages", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(dsnPrefix, "<id><seq><queue>", "pending DSNs", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Converted),

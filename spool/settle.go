@@ -103,8 +103,12 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	}
 	if slices.ContainsFunc(settled, func(r RecipientResult) bool { return r.Status == Sent }) {
 		txn.Flow.Out++
-		if !stale && txn.hasFastRetries(q) {
-			q.Failures = 0
+		if !stale && q.Failures > 0 && txn.hasFastRetries(q) {
+			if s, err := txn.split(q); err != nil {
+				return false, 0, err
+			} else if !s.IsSplit() { // otherwise another route may have accepted it; see storeRoutes
+				q.Failures = 0
+			}
 		}
 	}
 	if err := reportSettled(txn, &msg, settled, res.Remote, lastFailure); err != nil {

@@ -11,7 +11,9 @@ func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 		return TriggerResult{Messages: q.Messages, Denial: denial}, err
 	}
 	if c.Cause == CauseETRN {
-		txn.restartFastRetries(q)
+		if err := txn.restartFastRetries(q); err != nil {
+			return TriggerResult{}, err
+		}
 	}
 	return TriggerResult{Messages: q.Messages, Denial: denial}, txn.putQueue(q)
 }

@@ -229,6 +229,11 @@ func (txn *Txn) insert(msg *Message) error {
 		if err := txn.retryForNewMail(q); err != nil {
 			return err
 		}
+		if scheduled, err := txn.scheduleOtherRoutes(q); err != nil {
+			return err
+		} else if scheduled {
+			txn.addEffect(EffectDue, q.Name, CauseOtherRoutes)
+		}
 	}
 	return txn.putQueue(q)
 }
@@ -287,5 +292,10 @@ func (txn *Txn) DeleteQueue(name QueueName) error {
 }
 
 func (txn *Txn) deleteQueueRecords(name QueueName) error {
+	if name.IsAccount() && txn.Since(routesProtocol) {
+		if err := txn.Tx.Delete(splitKey(name)); err != nil {
+			return err
+		}
+	}
 	return errors.Join(txn.Tx.Delete(queueKey(name)), txn.Tx.Delete(problemKey(name)))
 }

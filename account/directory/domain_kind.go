@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"bsmtpd/mail"
 )
 
 // DomainKind determines how a domain's mail is delivered; see doc/design/mailbox.md.
@@ -61,15 +63,23 @@ func (d *Domain) HasSameSettings(o *Domain) bool {
 		reflect.DeepEqual(d.AddressRoutes, o.AddressRoutes)
 }
 
-// checkMailboxAddresses validates a domain's address list and returns it in stored form: lowercase local parts,
-// sorted and without duplicates. An entry may include the "@domain" suffix.
+// checkMailboxAddresses validates a domain's address list and returns it in stored form.
 func checkMailboxAddresses(d *Domain) ([]string, error) {
 	if len(d.Addresses) > 0 && d.Kind != KindMailbox {
 		return nil, fmt.Errorf("only a mailbox domain has an address list, and this domain's kind is %s", d.Kind)
 	}
-	var out []string
-	for _, s := range d.Addresses {
-		local := strings.TrimSuffix(strings.ToLower(s), "@"+string(d.Name))
+	out, err := checkLocalParts(d.Name, d.Addresses)
+	if len(out) > MaxMailboxAddresses {
+		return nil, fmt.Errorf("too many addresses: %d (limit %d); use a catch-all domain instead", len(out), MaxMailboxAddresses)
+	}
+	return out, err
+}
+
+// checkLocalParts validates addresses in a domain, and returns their lowercase local parts, sorted and without
+// duplicates. An address may include the "@domain" suffix.
+func checkLocalParts(domain mail.Domain, addresses []string) (out []string, err error) {
+	for _, s := range addresses {
+		local := strings.TrimSuffix(strings.ToLower(s), "@"+string(domain))
 		if strings.HasPrefix(local, `"`) || strings.ContainsFunc(local, unicode.IsSpace) {
 			return nil, fmt.Errorf("address %q: quotes and spaces are not supported", s)
 		}
@@ -79,8 +89,5 @@ func checkMailboxAddresses(d *Domain) ([]string, error) {
 		out = append(out, local)
 	}
 	slices.Sort(out)
-	if out = slices.Compact(out); len(out) > MaxMailboxAddresses {
-		return nil, fmt.Errorf("too many addresses: %d (limit %d); use a catch-all domain instead", len(out), MaxMailboxAddresses)
-	}
-	return out, nil
+	return slices.Compact(out), nil
 }

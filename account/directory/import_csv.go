@@ -138,7 +138,7 @@ func getDomains(r *Record) string {
 		if !d.IsPushed() {
 			s += "(" + strings.Join(append([]string{string(d.Kind)}, d.Addresses...), ":") + ")"
 		}
-		list = append(list, s)
+		list = append(append(list, s), d.FormatAddressRoutes()...)
 	}
 	return strings.Join(list, " ")
 }
@@ -158,6 +158,14 @@ func setDomains(r *Record, s string) error {
 
 func parseDomains(r *Record, s string) error {
 	for _, item := range splitList(s) {
+		if last := len(r.Domains) - 1; last >= 0 { // address routes follow their domain
+			if ok, err := r.Domains[last].parseAddressRoute(item); err != nil {
+				return err
+			} else if ok {
+				r.domainFields[last] |= fieldAddressRoutes
+				continue
+			}
+		}
 		item, kindSpec, hasKind := strings.Cut(item, "(")
 		name, d, present, err := cutDomainRouting(item)
 		if err != nil {

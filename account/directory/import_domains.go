@@ -55,7 +55,7 @@ func (e *ExtraColumns) check(values map[string]string) error {
 // domainColumns returns the names of the CSV columns and JSON fields of a domain file.
 func domainColumns() []string {
 	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age", "subdomains", "fallback_route",
-		"backup_mx", "route_password", "fallback_route_password"}
+		"backup_mx", "route_password", "fallback_route_password", "address_routes"}
 }
 
 // The Fields bits that correspond to domainColumns.
@@ -69,6 +69,9 @@ const (
 	fieldSubdomains
 	fieldFallback
 	fieldBackupMX
+	_ // the passwords
+	_
+	fieldAddressRoutes
 )
 
 func (f Fields) when(cond bool) Fields {
@@ -98,6 +101,9 @@ func mergeDomain(d Domain, present Fields, passwords RoutePasswords, old *Domain
 	}
 	if present&fieldBackupMX == 0 {
 		d.BackupMX = old.BackupMX
+	}
+	if present&fieldAddressRoutes == 0 {
+		d.AddressRoutes = old.AddressRoutes
 	}
 	if present&fieldKind == 0 {
 		d.Kind = old.Kind
@@ -171,12 +177,12 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 		j.RawLifetimes = j.RawLifetimes.fillMissing()
 	}
 	rec, err := newDomainRecord(row, fields)
-	rec.Extra, rec.Lifetimes = j.Filter, j.RawLifetimes
+	rec.Extra, rec.Lifetimes, rec.Domain.AddressRoutes = j.Filter, j.RawLifetimes, d.AddressRoutes
 	return rec, err
 }
 
 // domainCells holds one value for each of domainColumns.
-type domainCells [12]string
+type domainCells [13]string
 
 func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err error) {
 	rec = DomainRecord{Domain: Domain{Name: mail.Domain(row[0])}, Passwords: RoutePasswords{row[10], row[11]}, fields: fields}
@@ -209,6 +215,11 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 	}
 	if row[4] != "" {
 		rec.Domain.Addresses = splitList(row[4])
+	}
+	for i, item := range splitList(row[12]) {
+		if ok, err := rec.Domain.parseAddressRoute(item); !ok || err != nil { // the item is not quoted, because it may contain a password
+			return rec, fmt.Errorf("column address_routes: item %d: %w", i+1, cmp.Or(err, fmt.Errorf("write it as NAME@%s=ROUTE", rec.Domain.Name)))
+		}
 	}
 	if fields&fieldDelayAfter != 0 {
 		rec.Lifetimes.DelayAfter = &row[5]

@@ -73,6 +73,8 @@ type domainJSON struct {
 	BackupMX       *bool          `json:"backup_mx,omitempty"`
 	RoutePasswords                // never exported
 
+	AddressRoutes []addressRouteJSON `json:"address_routes,omitempty"`
+
 	Filter map[string]string `json:"filter"`
 
 	Login   mail.Login      `json:"account,omitempty"` // used only in domain files
@@ -91,6 +93,10 @@ func (j *domainJSON) domain() (Domain, Fields) {
 	if j.FallbackRoute != nil {
 		d.FallbackRoute = *j.FallbackRoute
 	}
+	for _, r := range j.AddressRoutes {
+		r.Route.Password = r.Password
+		d.AddressRoutes = append(d.AddressRoutes, r.AddressRoute)
+	}
 	d.Subdomains, d.BackupMX = j.Subdomains != nil && *j.Subdomains, j.BackupMX != nil && *j.BackupMX
 	if j.Kind != nil {
 		d.Kind = *j.Kind
@@ -98,7 +104,8 @@ func (j *domainJSON) domain() (Domain, Fields) {
 		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
 	}
 	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil) |
-		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil) | fieldBackupMX.when(j.BackupMX != nil)
+		fieldSubdomains.when(j.Subdomains != nil) | fieldFallback.when(j.FallbackRoute != nil) | fieldBackupMX.when(j.BackupMX != nil) |
+		fieldAddressRoutes.when(j.AddressRoutes != nil)
 }
 
 // quotaJSON is a quota that decodes from a number of bytes or a string such as "20MiB".
@@ -396,6 +403,9 @@ func toRecordJSON(rec Record) recordJSON {
 		}
 		if d.FallbackRoute != (nexthop.Route{}) {
 			dj.FallbackRoute = &d.FallbackRoute
+		}
+		for _, r := range d.AddressRoutes {
+			dj.AddressRoutes = append(dj.AddressRoutes, addressRouteJSON{AddressRoute: r})
 		}
 		if dj.Filter == nil {
 			dj.Filter = map[string]string{}

@@ -218,6 +218,9 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	if err := d.CompleteRoutes(old, c.RouteBy); err != nil {
 		return putFailure(mail.Denied, "domain %s: %v", d.Name, err), nil
 	}
+	if p, err := (Reader{R: tx}).prepareAddressRoutes(&d, old, now); err != nil || p.Reason != "" {
+		return p, err
+	}
 	if old != nil {
 		d.Created = old.Created
 		if d.HasSameSettings(old) && d.CustomerRoute == old.CustomerRoute && d.PartnerRoute == old.PartnerRoute {
@@ -230,11 +233,8 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	if err := tx.Set(domainKey(d.Name), kv.Encode(d)); err != nil {
 		return PutResult{}, err
 	}
-	after := struct {
-		*Domain
-		passwordChanges
-	}{&d, d.routing().passwordChanges(cmp.Or(old, &Domain{}).routing())}
-	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), old, after)
+	before, after := auditedChange(old, &d)
+	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), before, after)
 }
 
 // indexDomain updates the domain index and counts for a change from old to d. Either may be nil.

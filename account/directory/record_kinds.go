@@ -93,5 +93,6 @@ var (
 		func(a *Account) bool { return a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0 })
 
 	// The data of a domain that has left an account (removed_domains.go).
-	RemovedDomainRecords = record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted)
+	RemovedDomainRecords = record.WithField(record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted),
+		"removed domains with routes for single addresses (bsmtpd domain purge)", UserMailboxVersion, func(d *RemovedDomain) bool { return len(d.AddressRoutes) > 0 })
 )

@@ -44,6 +44,8 @@ type RemovedDomain struct {
 	Forwards   int               `cbor:"6,keyasint,omitempty"`
 	Recipients int               `cbor:"7,keyasint,omitempty"`
 	Mirror     bool              `cbor:"8,keyasint,omitempty"` // the domain had a mirror, which account/mirror/catalog retains
+
+	AddressRoutes []AddressRoute `cbor:"20,keyasint,omitempty"`
 }
 
 // Restorable reports whether the data may be restored to the account that was created at the given time.

@@ -69,7 +69,7 @@ func (a *Account) CompleteRoutes(old *Account, by RouteSetter) error {
 // CompleteRoutes is like Account.CompleteRoutes. A domain that changes owner keeps no password.
 func (d *Domain) CompleteRoutes(old *Domain, by RouteSetter) error {
 	old = cmp.Or(old, &Domain{})
-	return d.routing().complete(old.routing(), by, old.Login == d.Login)
+	return cmp.Or(d.routing().complete(old.routing(), by, old.Login == d.Login), d.completeAddressRoutes(old))
 }
 
 func (r routing) complete(old routing, by RouteSetter, sameOwner bool) error {

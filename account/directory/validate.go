@@ -170,5 +170,8 @@ func CheckDomain(d Domain) (Domain, error) {
 	if d.Addresses, err = checkMailboxAddresses(&d); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}
+	if d.AddressRoutes, err = checkAddressRoutes(name, d.AddressRoutes); err != nil {
+		return d, fmt.Errorf("domain %s: %w", name, err)
+	}
 	return d, nil
 }

@@ -73,7 +73,8 @@ func parseAddrs(list []string) ([]netip.Addr, error) {
 
 func domainToWire(d *directory.Domain) wire.Domain {
 	out := wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
-		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version, FallbackRoute: fallbackToWire(d.FallbackRoute)}
+		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version, FallbackRoute: fallbackToWire(d.FallbackRoute),
+		AddressRoutes: endpoint.AddressRoutes(d)}
 	if d.Subdomains {
 		out.Subdomains = new(true)
 	}
@@ -91,6 +92,12 @@ func domainFromWire(w *wire.Domain, old *directory.Domain) (directory.Domain, er
 	}
 	err := patchDomainRouting(&d, &wire.DomainPatch{Route: &w.Route, FallbackRoute: w.FallbackRoute, Subdomains: w.Subdomains, BackupMX: w.BackupMX,
 		RoutePassword: w.RoutePassword, FallbackRoutePassword: w.FallbackRoutePassword})
+	if err == nil {
+		d.AddressRoutes, err = addressRoutesFromWire(w.AddressRoutes)
+	}
+	if old != nil && w.AddressRoutes == nil {
+		d.AddressRoutes = old.AddressRoutes
+	}
 	if err == nil {
 		d, err = directory.CheckDomain(d)
 	}

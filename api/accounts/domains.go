@@ -118,7 +118,10 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old))
+		if old != nil && w.AddressRoutes == nil && len(old.AddressRoutes) > 0 {
+			version = min(version, old.Version) // they were copied from this version
+		}
+		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old), dropFormerAddressRoutes(&d, old))
 		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
 		return out, err
@@ -225,12 +228,15 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
 		}
+		warning := dropFormerAddressRoutes(&d, old)
+		if err := PatchAddressRoutes(ctx, &d, in.Body.SetAddressRoutes); err != nil {
+			return nil, err
+		}
 		if written, err = directory.CheckDomain(d); err != nil {
 			return nil, endpoint.Invalid(err)
 		}
-		warning := ""
 		if in.Body.Route == nil { // a route in the patch is deliberate, even if it is unchanged
-			warning = dropFormerRoute(&written, old)
+			warning = joinNotes(warning, dropFormerRoute(&written, old))
 		}
 		if in.Body.FallbackRoute == nil {
 			warning = joinNotes(warning, dropFormerFallback(&written, old))
@@ -239,7 +245,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		addWarning(out, warning)
 		return out, err
 	})
-	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != "") {
+	if p := &in.Body; err == nil && (p.Route != nil || p.FallbackRoute != nil || p.RoutePassword+p.FallbackRoutePassword != "" || len(p.SetAddressRoutes) > 0) {
 		h.Accounts.retryAfterRouteChange(ctx, written.Login)
 	}
 	if err == nil && in.Body.BackupMX != nil && written.BackupMX {

@@ -185,6 +185,7 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 
 func domainAssignment(d *directory.Domain, filter map[string]string, lifetimes directory.RawLifetimes, passwords directory.RoutePasswords) endpoint.Assignment {
 	value := fmt.Sprintf("%q %q %q %t %t %q %q %q %q", d.Login, d.Route.String(), d.FallbackRoute.String(), d.Subdomains, d.BackupMX, d.Kind, d.Addresses, filter, passwords)
+	value += fmt.Sprintf(" %q", d.FormatAddressRoutes())
 	for _, age := range []*string{lifetimes.DelayAfter, lifetimes.MaxAge} {
 		if value += ","; age != nil {
 			value += fmt.Sprintf("%q", *age)

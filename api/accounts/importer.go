@@ -287,14 +287,19 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
 		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains reports any error
-		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]))
+		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]),
+			dropFormerAddressRoutes(&items[i].Domain, previous[i]))
 	}
-	results, err := command.Propose(imp.ctx, imp.target, directory.PutDomains{Items: items, By: endpoint.CallerOf(imp.ctx).Name})
-	if err == nil && len(results) != len(items) {
-		err = fmt.Errorf("the node returned %d results for %d items", len(results), len(items))
-	}
-	if err != nil {
-		return nil, err
+	var results []directory.PutResult
+	for batch := range directory.DomainBatches(items) {
+		more, err := command.Propose(imp.ctx, imp.target, directory.PutDomains{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
+		if err == nil && len(more) != len(batch) {
+			err = fmt.Errorf("the node returned %d results for %d items", len(more), len(batch))
+		}
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, more...)
 	}
 	for i, p := range results {
 		old, d := previous[i], items[i].Domain
@@ -306,7 +311,7 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 		}
 		accepted = append(accepted, p)
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
-		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.target.Directory(), &d)))
+		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.target.Directory(), &d), addressPasswordWarning(&d)))
 		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, imp.filters[d.Name])
 		if err != nil {
 			return accepted, err
@@ -343,6 +348,7 @@ func domainChange(old, d *directory.Domain) wire.Change {
 		{Name: "account", Old: string(old.Login), New: string(d.Login)},
 		{Name: "route", Old: old.Route.String(), New: d.Route.String()},
 		{Name: "fallback_route", Old: old.FallbackRoute.String(), New: d.FallbackRoute.String()},
+		{Name: "address_routes", Old: strings.Join(old.FormatAddressRoutes(), " "), New: strings.Join(d.FormatAddressRoutes(), " ")},
 		{Name: "subdomains", Old: strconv.FormatBool(old.Subdomains), New: strconv.FormatBool(d.Subdomains)},
 		{Name: "backup_mx", Old: strconv.FormatBool(old.BackupMX), New: strconv.FormatBool(d.BackupMX)},
 		{Name: "kind", Old: old.Kind.String(), New: d.Kind.String()},

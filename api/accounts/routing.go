@@ -122,7 +122,7 @@ func domainRouteWarning(dir directory.Reader, name mail.Domain) string {
 	if d == nil {
 		return ""
 	}
-	return joinNotes(passwordWarning("domain", string(name), d.Route, d.FallbackRoute), domainFallbackWarning(dir, d))
+	return joinNotes(passwordWarning("domain", string(name), d.Route, d.FallbackRoute), domainFallbackWarning(dir, d), addressPasswordWarning(d))
 }
 
 // StricterFallback returns the result of directory.FallbackOf, and whether the route has made its TLS policy

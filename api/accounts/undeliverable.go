@@ -18,6 +18,9 @@ func undeliverableWarning(dir directory.Reader, d *directory.Domain) string {
 		return fmt.Sprintf("mail for %s is rejected, because account %s is disabled; to enable it: bsmtpd account set %[2]s --active", d.Name, d.Login)
 	case !d.IsPushed() || directory.RouteOf(a, d) != nexthop.Route{}:
 		return ""
+	case len(d.AddressRoutes) > 0:
+		return fmt.Sprintf("mail for %s has nowhere to go unless its address has a route or mailbox of its own; to deliver it: bsmtpd domain set %[1]s --route HOST. "+
+			"To reject it: bsmtpd domain set %[1]s --kind box", d.Name)
 	case d.BackupMX:
 		return fmt.Sprintf("mail for %s stays queued, because a backup MX needs a route to the primary server, and MX records are not used; to set one: bsmtpd domain set %[1]s --route HOST", d.Name)
 	default:

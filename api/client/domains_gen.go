@@ -202,6 +202,12 @@ func (c *Client) PurgeDomain(ctx context.Context, login mail.Login, name mail.Do
 	return err
 }
 
+// SetAddressRoute calls PUT /domains/{domain}/address-routes to test a route for some addresses of a domain, and save
+// it if the server accepts them; or remove their route.
+func (c *Client) SetAddressRoute(ctx context.Context, d mail.Domain, r wire.AddressRouteOrder) (wire.RouteTrial, error) {
+	return call[wire.RouteTrial](ctx, c, http.MethodPut, "/domains/"+esc(string(d))+"/address-routes", nil, r)
+}
+
 // SetDomainRoute calls PUT /domains/{domain}/route to test a new route for a domain, and save it if the server accepts
 // the domain's mail.
 func (c *Client) SetDomainRoute(ctx context.Context, d mail.Domain, r wire.RouteOrder) (wire.RouteTrial, error) {

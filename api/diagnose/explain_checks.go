@@ -167,16 +167,17 @@ var outcomeTexts = map[spool.Outcome]string{
 
 // causeTexts describes each cause of a delivery attempt.
 var causeTexts = map[spool.Cause]string{
-	spool.CauseLogin:     "customer came online",
-	spool.CauseOperator:  "operator request",
-	spool.CauseWakeup:    "wake-up message from a customer",
-	spool.CauseETRN:      "ETRN",
-	spool.CauseATRN:      "ATRN",
-	spool.CauseNew:       "new mail",
-	spool.CauseBackoff:   "new mail",
-	spool.CauseFastRetry: "fast retry after a login or a delivery",
-	spool.CauseTimer:     "retry timer",
-	spool.CauseSweep:     "queue sweep",
+	spool.CauseLogin:       "customer came online",
+	spool.CauseOperator:    "operator request",
+	spool.CauseWakeup:      "wake-up message from a customer",
+	spool.CauseETRN:        "ETRN",
+	spool.CauseATRN:        "ATRN",
+	spool.CauseNew:         "new mail",
+	spool.CauseBackoff:     "new mail",
+	spool.CauseOtherRoutes: "new mail",
+	spool.CauseFastRetry:   "fast retry after a login or a delivery",
+	spool.CauseTimer:       "retry timer",
+	spool.CauseSweep:       "queue sweep",
 }
 
 // lastAttemptFailed reports whether the last delivery attempt failed, lost its connection or expired.

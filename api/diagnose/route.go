@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -40,6 +41,7 @@ type RouteHandler struct {
 func (h *RouteHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", endpoint.ScopeAdmin)), h.setAccountRoute)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", endpoint.ScopeAdmin)), h.setDomainRoute)
+	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PUT", "/domains/{domain}/address-routes", "domains", "set-address-route", "Test a route for some addresses of a domain, and save it if the server accepts them; or remove their route", endpoint.ScopeAdmin)), h.setAddressRoute)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/travel/{domain}", "delivery", "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", endpoint.ScopeRead)), h.checkRemoteDomain)
 }
 
@@ -62,10 +64,10 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	var affected []mail.Domain
+	var affected []string
 	for _, d := range domains {
 		if d.Route == (nexthop.Route{}) && d.IsPushed() {
-			affected = append(affected, d.Name)
+			affected = append(affected, string(d.Name))
 		}
 	}
 	return h.testAndSave(ctx, &in.Body, acct, nil, affected, func() error {
@@ -96,13 +98,60 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	if err := d.CompleteRoutes(&old, topology.RouteSetter(ctx, true, old.CustomerRoute)); err != nil {
 		return nil, err
 	}
-	return h.testAndSave(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
+	return h.testAndSave(ctx, &in.Body, acct, d, []string{string(d.Name)}, func() error {
 		_, err := h.Domains.PatchDomain(ctx, &struct {
 			endpoint.DomainPath
 			Body wire.DomainPatch
 		}{in.DomainPath, wire.DomainPatch{Route: &in.Body.Route, RoutePassword: in.Body.RoutePassword}})
 		return err
 	})
+}
+
+func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
+	endpoint.DomainPath
+	Body wire.AddressRouteOrder
+}) (*endpoint.Response[wire.RouteTrial], error) {
+	old, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	acct, err := h.Node.Directory().Account(old.Login)
+	if acct, err = endpoint.RequireFound(acct, err, "account", old.Login); err != nil {
+		return nil, err
+	}
+	d, req, c := *old, &in.Body.RouteOrder, endpoint.CallerOf(ctx)
+	if c.Partner != "" && !d.IsPushed() {
+		return nil, mail.Fail(mail.Denied, "a partner cannot reroute mail that is stored in the customer's mailbox; ask the customer or the provider")
+	}
+	change := []wire.AddressRoute{{Addresses: in.Body.Addresses, Route: req.Route, RoutePassword: req.RoutePassword}}
+	if err := accounts.PatchAddressRoutes(ctx, &d, change); err != nil {
+		return nil, err
+	}
+	if err := d.CompleteRoutes(old, directory.RouteUnstated); err != nil {
+		return nil, err
+	}
+	save := func() error {
+		_, err := h.Domains.PatchDomain(ctx, &struct {
+			endpoint.DomainPath
+			Body wire.DomainPatch
+		}{in.DomainPath, wire.DomainPatch{SetAddressRoutes: change}})
+		return err
+	}
+	if req.Route == "" {
+		if !req.DryRun {
+			if err = c.CheckRecentCustomerLogin(); err == nil {
+				err = save()
+			}
+		}
+		return &endpoint.Response[wire.RouteTrial]{Body: wire.RouteTrial{Taken: !req.DryRun, Verdict: wire.Skipped, Checks: []wire.Check{}}}, err
+	}
+	var route *directory.AddressRoute
+	var addresses []string
+	for _, s := range in.Body.Addresses {
+		local, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(s)), "@")
+		route, addresses = d.AddressRoute(local), append(addresses, local+"@"+string(d.Name))
+	}
+	return h.testAndSave(ctx, req, acct, d.Via(route), addresses, save)
 }
 
 // requestedRoute returns the route of a request with its password, or a mail.Invalid error.
@@ -118,9 +167,9 @@ func requestedRoute(req *wire.RouteOrder) (nexthop.Route, error) {
 	return route, nil
 }
 
-// testAndSave tests whether the route of acct or d accepts mail for domains. Unless the request is a dry run, it
-// then calls save if the test did not fail or the provider forces the change.
-func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, save func() error) (*endpoint.Response[wire.RouteTrial], error) {
+// testAndSave tests whether the route of acct or d accepts mail for domains, which may also be addresses. Unless
+// the request is a dry run, it then calls save if the test did not fail or the provider forces the change.
+func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []string, save func() error) (*endpoint.Response[wire.RouteTrial], error) {
 	c := endpoint.CallerOf(ctx)
 	if req.Anyway && c.Account != "" {
 		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")

@@ -87,7 +87,7 @@ func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey strin
 	t.checks = append(t.checks, c)
 }
 
-func (t *routeTester) run(ctx context.Context, domains []mail.Domain) {
+func (t *routeTester) run(ctx context.Context, domains []string) {
 	defer t.release()
 	ctx, cancel := context.WithTimeout(ctx, routeTestTimeout)
 	defer cancel()
@@ -242,25 +242,33 @@ func (t *routeTester) suggestPin(cert *x509.Certificate) {
 	}
 }
 
-// checkDomains tests whether the server accepts mail for each domain. It uses one transaction per domain, because
-// some servers allow only one recipient for the null sender.
-func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []mail.Domain) {
+// checkDomains tests whether the server accepts mail for each domain or address. It uses one transaction for
+// each, because some servers allow only one recipient for the null sender.
+func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 	if len(domains) == 0 {
 		t.addCheck("domain", wire.Skipped, "none", "none")
 	}
 	for i, d := range domains {
 		if i == maxCheckedDomains {
-			t.addCheck("domain", wire.Skipped, "more", "more", "count", fmt.Sprint(len(domains)-i))
+			key := "more"
+			if strings.Contains(d, "@") {
+				key = "more-addresses"
+			}
+			t.addCheck("domain", wire.Skipped, key, key, "count", fmt.Sprint(len(domains)-i))
 			return
 		}
 		stage := replyclass.Mail
 		resp, err := c.Command("MAIL FROM:<>")
 		if err == nil && resp.Positive() {
 			stage = replyclass.Rcpt
-			resp, err = c.Command("RCPT TO:<postmaster@" + string(d) + ">")
+			to := d
+			if !strings.Contains(d, "@") {
+				to = "postmaster@" + d
+			}
+			resp, err = c.Command("RCPT TO:<" + to + ">")
 		}
 		if err != nil {
-			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", string(d), "words", err.Error())
+			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "words", err.Error())
 			return
 		}
 		t.reportReply(d, stage, resp.Reply)
@@ -270,7 +278,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []mail.Domain) {
 	}
 }
 
-func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.Reply) {
+func (t *routeTester) reportReply(d string, stage replyclass.Stage, r mail.Reply) {
 	class, _ := replyclass.Rejection{Stage: stage, Reply: r}.Classify()
 	v, key, adviceKey := wire.Bad, "refused", "refused"
 	switch {
@@ -280,6 +288,8 @@ func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.
 		key, adviceKey = "stranger", replyclass.RelayDenied.String()
 	case r.Temporary():
 		v, key, adviceKey = wire.Warn, "later", "later"
+	case replyclass.IsUnknownUser(r) && strings.Contains(d, "@"):
+		adviceKey = "no-user"
 	case replyclass.IsUnknownUser(r) && t.route.LMTP:
 		v, key, adviceKey = wire.Warn, "lmtp-postmaster", "lmtp-postmaster"
 	case replyclass.IsUnknownUser(r):
@@ -287,5 +297,5 @@ func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.
 	case class == replyclass.RelayDenied, class == replyclass.AuthRequired, class == replyclass.TLSRequired:
 		adviceKey = class.String()
 	}
-	t.addCheck("domain", v, key, adviceKey, "domain", string(d), "words", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
+	t.addCheck("domain", v, key, adviceKey, "domain", d, "words", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
 }

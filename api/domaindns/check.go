@@ -56,6 +56,7 @@ func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d
 	if useDNS {
 		out.Checks = append(out.Checks, h.checkMX(ctx, d, &out))
 	}
+	out.AddressRoutes = endpoint.AddressRoutes(d)
 	if route := directory.RouteOf(acct, d); d.IsPushed() {
 		out.Route, out.Checks = route.String(), append(out.Checks, h.checkRoute(ctx, d.Login, route, useDNS))
 		out.FallbackRoute = directory.FallbackOf(acct, d).String()

@@ -44,7 +44,7 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 		return "", nil
 	case partner != "":
 		return fmt.Sprintf("partner %s can read and reroute mail to the contact address", partner), nil
-	case directory.IsPartnerRoute(acct, dest.Domain):
+	case directory.IsPartnerRoute(acct, dest.Domain.Via(dest.Route)):
 		return "a former partner set the route of the contact address; check the route and set it again", nil
 	}
 	return "", nil

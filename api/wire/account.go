@@ -147,6 +147,8 @@ type Domain struct {
 
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
+
+	AddressRoutes []AddressRoute `json:"address_routes,omitzero" doc:"addresses with a route of their own (split delivery). Unchanged if omitted from a PUT; an empty list removes all"`
 }
 
 // DomainAges holds a domain's delay warning time and queue lifetime. It is the response to an AgesPatch.
@@ -180,6 +182,8 @@ type DomainPatch struct {
 	RoutePassword         string `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 	FallbackRoutePassword string `json:"fallback_route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 
+	SetAddressRoutes []AddressRoute `json:"set_address_routes,omitempty" doc:"gives these addresses a route of their own, or removes it if route is empty. Other addresses keep theirs, unless the domain moves to another account"`
+
 	MoveQueued bool `json:"move_queued,omitempty" doc:"also move the domain's queued mail from other accounts to its current account; idempotent, and allowed without account"`
 
 	Kind            *string   `json:"kind,omitempty" doc:"push, box (mailbox domain) or catch-all; changing from box clears the address list"`
@@ -204,6 +208,8 @@ type DomainCheck struct {
 	Subdomains    bool   `json:"subdomains,omitempty" doc:"mail for subdomains is accepted"`
 	FallbackRoute string `json:"fallback_route,omitempty" doc:"effective fallback route"`
 	BackupMX      bool   `json:"backup_mx,omitempty" doc:"the MX records may prefer other servers"`
+
+	AddressRoutes []AddressRoute `json:"address_routes,omitempty" doc:"addresses with a route of their own"`
 }
 
 // Explain is the diagnosis of an account's inbound mail, which shows why mail is not arriving.

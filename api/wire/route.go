@@ -10,6 +10,20 @@ type RouteOrder struct {
 	RoutePassword string `json:"route_password,omitempty" writeOnly:"true" doc:"password for the user in route. If omitted or empty, the stored one is kept unless the host or user changes; customers and partners keep only their own"`
 }
 
+// AddressRoute is the route of some addresses in a domain, which takes precedence over the domain's route and kind.
+type AddressRoute struct {
+	Addresses     []string `json:"addresses" doc:"local parts; requests may add @ and the domain"`
+	Route         string   `json:"route" doc:"same format as an account's route"`
+	RoutePassword string   `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
+}
+
+// AddressRouteOrder requests a test of a route for some addresses in a domain. An empty route removes their route
+// without a test.
+type AddressRouteOrder struct {
+	Addresses []string `json:"addresses" doc:"as in AddressRoute"`
+	RouteOrder
+}
+
 // RouteTrial is the result of a route test.
 type RouteTrial struct {
 	Route   string  `json:"route" doc:"the tested route, including the port"`

@@ -236,7 +236,7 @@ func removeDomain(tx *txn, c directory.RemoveDomain) error {
 // it first saves the restorable ones with retainDomain.
 func detachDomain(tx *txn, d *directory.Domain) error {
 	if tx.Since(14) {
-		if err := retainDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
+		if err := retainDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name}, d.AddressRoutes); err != nil {
 			return err
 		}
 	}

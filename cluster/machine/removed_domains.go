@@ -14,11 +14,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// A domain that leaves an account keeps its DKIM keys, forwards, recipient list, filter settings and mirror
-// for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
+// A domain that leaves an account keeps its DKIM keys, forwards, address routes, recipient list, filter settings
+// and mirror for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
 
 // retainDomain saves a domain's data before detachDomain deletes the active records.
-func retainDomain(tx *txn, d directory.AccountDomain) error {
+func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.AddressRoute) error {
 	previous, err := directory.Reader{R: tx.Tx}.RemovedDomain(d)
 	if err == nil && previous != nil {
 		err = purgeRetained(&tx.Txn, *previous)
@@ -58,11 +58,11 @@ func retainDomain(tx *txn, d directory.AccountDomain) error {
 		return err
 	}
 	mirror, err := catalog.Retain(tx.Tx, d.Login, d.Name)
-	if err != nil || !mirror && len(filter)+len(relayData.Records)+len(recipients) == 0 {
+	if err != nil || !mirror && len(filter)+len(relayData.Records)+len(recipients)+len(routes) == 0 {
 		return err
 	}
 	removed := directory.RemovedDomain{AccountDomain: d, AccountCreated: created, Removed: tx.Now, Until: tx.Now.Add(tx.Settings.TrashRetention),
-		Filter: filter, DKIMKeys: relayData.DKIMKeys, Forwards: relayData.Forwards, Recipients: len(recipients), Mirror: mirror}
+		Filter: filter, DKIMKeys: relayData.DKIMKeys, Forwards: relayData.Forwards, Recipients: len(recipients), Mirror: mirror, AddressRoutes: routes}
 	return removed.Retain(tx.Tx, directory.RetainedData{Records: relayData.Records, Recipients: recipients})
 }
 

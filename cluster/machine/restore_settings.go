@@ -267,9 +267,10 @@ func (r *settingsRestore) addDomain(b *DomainBackup) (added bool) {
 		return false
 	}
 	d.Login = r.login
-	if r.dropTakenRoutes(name, b.Addresses, &d.Route, &d.FallbackRoute); r.err != nil {
+	if r.dropTakenRoutes(name, b.Addresses, d.Routes()...); r.err != nil {
 		return false
 	}
+	d.DropEmptyRoutes()
 	results, err := putDomains(r.tx, directory.PutDomains{Items: []directory.PutDomain{{Domain: d}}, By: r.by, RouteBy: directory.RouteSetterOf(d.CustomerRoute, d.PartnerRoute)})
 	if r.err = err; !r.try(name, func(kv.Tx) error { return results[0].Err() }) {
 		return false

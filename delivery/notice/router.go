@@ -159,7 +159,7 @@ func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
 			return err != nil
 		}
 		partner, err := rt.Users.PartnerOf(d.Account.Login, d.Account.Created)
-		return err != nil || partner != "" || directory.IsPartnerRoute(d.Account, d.Domain)
+		return err != nil || partner != "" || directory.IsPartnerRoute(d.Account, d.Domain.Via(d.Route))
 	})
 }
 

@@ -229,8 +229,11 @@ func (s *settingsReader) forwardsOf(domain mail.Domain) (restored []relay.Restor
 func (s *settingsReader) domain(d directory.Domain) (*machine.DomainBackup, error) {
 	b := &machine.DomainBackup{Domain: d, Forwards: s.forwardsOf(d.Name), Addresses: s.backup.account.Addresses}
 	s.withholdRoutes("domain "+string(d.Name), func(host string) bool {
-		return s.changes.wasDroppedFromDomain(d.Name, func(last directory.Domain) bool { return last.Route.Host == host || last.FallbackRoute.Host == host })
-	}, &b.Domain.Route, &b.Domain.FallbackRoute)
+		return s.changes.wasDroppedFromDomain(d.Name, func(last directory.Domain) bool {
+			return slices.ContainsFunc(last.Routes(), func(r *nexthop.Route) bool { return r.Host == host })
+		})
+	}, b.Domain.Routes()...)
+	b.Domain.DropEmptyRoutes()
 	dkim, err1 := relay.Reader{R: s.dir.R}.DKIM(s.Login, d.Name)
 	if dkim != nil && !s.withholdIf(s.changes.has(dkimCredential, string(d.Name)), "the DKIM key of "+string(d.Name)) {
 		b.DKIM = dkim.Keys
