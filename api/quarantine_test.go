@@ -254,7 +254,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 // fakeForwarding forwards every address except x@jansen.example to another customer.
 type fakeForwarding struct{ sending.NopForwarder }
 
-func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	if r.Address == "x@jansen.example" {
 		return nil, nil, history.Forward{}, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/diagnose"
 	"bsmtpd/api/endpoint"
@@ -27,7 +28,7 @@ func (a stateAdapter) Settings() (spool.Settings, directory.Limits) {
 // noticeRouter returns the router for generated mail. It may be called before n.forward is set.
 func (n *Node) noticeRouter() notice.Router {
 	return notice.Router{Directory: n.cluster.Directory(), Users: n.cluster.Users(),
-		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.ReverseSRS(a) }}
+		Resolve: func(a mail.Address) (recipient.Result, error) { return n.forward.Resolve(a) }}
 }
 
 func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, since mail.Time, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {

@@ -159,13 +159,14 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.problemNotifier.Operator() },
 		Directory: cl.Directory(), Spool: cl.Spool(), Proposer: cl, Secrets: cl.Credentials()}
-	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Directory: cl.Directory(), Outbound: n.outbound,
-		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmaster.EnsureAccount, IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
+	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer,
+		Postmaster: func() mail.Address { return n.problemNotifier.Operator() }, PostmasterAccount: n.postmasterAccount})
+	n.forward.SetNames(providerNames(c))
+	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.screened, Relay: cl.Relay(), Resolver: n.forward, Outbound: n.outbound,
+		IsForgedHeader: n.filter.IsForgedHeader, Barrier: b.readBarrier, Admit: n.admit, Log: n.log, Metrics: n.reg, ComposeBounce: n.composeBounce,
 		CheckRules: n.ruleEnforcer.CheckRecipient, KeepSubjects: n.historySubjects.Load})
 	n.etrn = n.newETRNService()
 	n.mailbox = n.newMailboxService(c, b.readBarrier)
-	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
-	n.forward.SetNames(providerNames(c))
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: n.hostWithTempFS(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.screened, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), UsageBreakdown: cl.Spool().UsageBreakdown,
@@ -215,7 +216,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		remote = n.dispatcher
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
-		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
+		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
 		LoginRetired: cl.Directory().LoginRetired, Admit: cl.CheckIntake,
 	})

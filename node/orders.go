@@ -42,7 +42,7 @@ func (s orderService) Order(ctx context.Context, put directory.PutAccounts, offe
 	c := machine.PlaceOrder{Put: put, Offer: offer, Price: price}
 	var body []byte
 	if to != "" {
-		recipients, err := s.noticeRouter().ForAddress(to)
+		recipients, err := s.noticeRouter().To(to)
 		if err == nil {
 			composer := notice.PortalComposer{Hostname: s.hostname, Now: s.cluster.Now}
 			c.Notice, body, err = composer.OrderNotice(recipients, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 
 	"bsmtpd/cluster"
 	"bsmtpd/delivery/notice"
@@ -26,38 +27,28 @@ func (n *Node) reportQueue() reportQueue {
 	return reportQueue{cluster: n.cluster, signer: n.outbound, router: n.noticeRouter()}
 }
 
-// queueFor returns the queue of a report's recipient.
-func (q reportQueue) queueFor(to mail.Address) (spool.QueueName, error) {
-	dest, isLocal, err := q.router.Resolve(to)
-	if err == nil && !isLocal {
-		return spool.OutboundQueue(to.Domain()), nil
-	}
-	return dest.Queue, err
-}
-
 // enqueue signs and queues a report. No bounce is sent if its delivery fails.
-func (q reportQueue) enqueue(ctx context.Context, queue spool.QueueName, from, to mail.Address, body []byte, c spool.Copy) (mail.ID, error) {
+func (q reportQueue) enqueue(ctx context.Context, targets []spool.Target, from mail.Address, body []byte, c spool.Copy) (mail.ID, error) {
 	signature, err := q.signer.Signature(ctx, from.Domain(), body) // RFC 8460 section 3, RFC 7489 section 7.2.1.1
 	if err != nil {
 		return 0, err
 	}
 	body = append([]byte(signature), body...)
 	out, err := q.cluster.StoreMessage(ctx, intake.Message{Source: intake.Report, Mail: spool.EnqueueFiltered{
-		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(body)),
-			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
-		Copies: []spool.Copy{c},
+		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(body)), Targets: targets},
+		Copies:  slices.Repeat([]spool.Copy{c}, len(targets)),
 	}}, bytes.NewReader(body), nil)
 	if err == nil && out.ID == 0 {
-		err = fmt.Errorf("queue %s did not accept the report", queue)
+		err = fmt.Errorf("queue %s did not accept the report", targets[0].Queue)
 	}
 	return out.ID, err
 }
 
 // sendTLSReport queues a TLS-RPT report, which is delivered even if the recipient's TLS policy is not met.
 func (q reportQueue) sendTLSReport(ctx context.Context, from, to mail.Address, body []byte) error {
-	queue, err := q.queueFor(to)
+	rcpts, err := q.router.To(to)
 	if err == nil {
-		_, err = q.enqueue(ctx, queue, from, to, body, spool.Copy{TLS: mail.TLSOptional})
+		_, err = q.enqueue(ctx, rcpts.To, from, body, spool.Copy{TLS: mail.TLSOptional})
 	}
 	return err
 }
@@ -68,18 +59,20 @@ const maxReportBacklog = 50
 // sendDMARCReport queues a DMARC aggregate report, unless the recipient's domain has a backlog. The report could
 // then delay customers' mail, or add to reports that nobody accepts.
 func (q reportQueue) sendDMARCReport(ctx context.Context, from, to mail.Address, body []byte) (mail.ID, error) {
-	name, err := q.queueFor(to)
+	rcpts, err := q.router.To(to)
 	if err != nil {
 		return 0, err
 	}
-	queue, _, err := q.cluster.Spool().Queue(name)
-	if err != nil {
-		return 0, err
+	for _, target := range rcpts.To {
+		queue, _, err := q.cluster.Spool().Queue(target.Queue)
+		if err != nil {
+			return 0, err
+		}
+		if target.Queue.IsOutbound() && queue.Messages >= maxReportBacklog {
+			return 0, fmt.Errorf("%d messages are already waiting for %s", queue.Messages, target.Queue.Domain())
+		}
 	}
-	if name.IsOutbound() && queue.Messages >= maxReportBacklog {
-		return 0, fmt.Errorf("%d messages are already waiting for %s", queue.Messages, to.Domain())
-	}
-	return q.enqueue(ctx, name, from, to, body, spool.Copy{})
+	return q.enqueue(ctx, rcpts.To, from, body, spool.Copy{})
 }
 
 // buildDMARCReporter creates the sender of DMARC aggregate reports. It needs the filter and the outbound checks.

@@ -61,7 +61,7 @@ func (m *Mailbox) Warnings() (out []string) {
 			if !strings.EqualFold(to.Local(), addArgs) { // an alias must differ from the login
 				addArgs += " --alias " + to.Local()
 			}
-			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, but no account has that address, so notifications about customer servers and orders are not sent; "+
+			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, but no account has that address, so its mail and notifications go to the mailbox of the postmaster account; "+
 				"create one with \"bsmtpd account add %s\"", to, addArgs))
 		}
 		if d.Account == nil || d.Account.Login != directory.Postmaster { // an existing fallback account still holds the name postmaster

@@ -79,9 +79,21 @@ func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destin
 	return &x.result, x.expand(to, d, f)
 }
 
-// DeliversTo reports whether any target belongs to the given account.
+// DeliversTo reports whether any target belongs to the given account or user mailbox.
 func (x *Expansion) DeliversTo(login mail.Login) bool {
-	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Account != nil && t.Destination.Account.Login == login })
+	return slices.ContainsFunc(x.Targets, func(t Target) bool {
+		return t.Destination.Account != nil && (t.Destination.Account.Login == login || t.Destination.Holder().Login == login)
+	})
+}
+
+// Stores reports whether any target counts toward the quota of the given account or user mailbox.
+func (x *Expansion) Stores(login mail.Login) bool {
+	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Account != nil && t.Destination.Holder().Login == login })
+}
+
+// Includes reports whether an address is one of the targets.
+func (x *Expansion) Includes(a mail.Address) bool {
+	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.To == a })
 }
 
 // expander holds the state of one forward expansion.
@@ -95,30 +107,39 @@ type expander struct {
 	steps  int
 }
 
-// lookupForward returns the forward that applies to an address, or nil if there is none.
+// lookupForward returns the forward that applies to an address, or nil if there is none. The forward of the address,
+// with or without its tags, comes first. Then comes that of its mailbox, or that of the whole domain if the address has
+// no mailbox or route of its own.
 func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*Forward, error) {
-	names := []mail.Address{""}
-	switch d.Kind {
-	case directory.Mailbox:
-	case directory.Customer:
-		names = []mail.Address{NormalizeAddress(to), mail.Address("@" + to.Domain())}
-		// A mailbox domain would reject address+tag, so it follows the address's forward. PutForward does not look
-		// at tags, because every build must apply it alike; Expand breaks the loops that it misses.
-		if base, _, tagged := strings.Cut(names[0].Local(), "+"); tagged && base != "" && x.proposed == nil && !d.Accepts(to) {
-			names = slices.Insert(names, 1, mail.Address(base+"@"+string(to.Domain())))
+	if d.Kind == directory.Customer {
+		for local := range d.Candidates(to) {
+			if f, err := x.forward(d.Account.Login, mail.Address(local+"@"+string(to.Domain()))); f != nil || err != nil {
+				return f, err
+			}
+			if x.proposed != nil { // every build must apply PutForward alike; Expand breaks the loops that it misses
+				break
+			}
 		}
-	default:
+		if !d.IsKnown() {
+			return x.forward(d.Account.Login, mail.Address("@"+to.Domain()))
+		}
+	}
+	return x.mailboxForward(d)
+}
+
+// mailboxForward returns the forward of the mailbox that d names directly, or nil if there is none.
+func (x *expander) mailboxForward(d directory.Destination) (*Forward, error) {
+	if d.User == nil && d.Kind != directory.Mailbox || d.User != nil && d.User.Inactive != "" {
 		return nil, nil
 	}
-	for _, name := range names {
-		if x.proposed != nil && x.proposed.Login == d.Account.Login && x.proposed.From == name {
-			return x.proposed, nil
-		}
-		if f, err := x.state.forward(d.Account.Login, name); f != nil || err != nil {
-			return f, err
-		}
+	return x.forward(d.Holder().Login, "")
+}
+
+func (x *expander) forward(login mail.Login, from mail.Address) (*Forward, error) {
+	if x.proposed != nil && x.proposed.Login == login && x.proposed.From == from {
+		return x.proposed, nil
 	}
-	return nil, nil
+	return x.state.forward(login, from)
 }
 
 // expand applies the forward f to the address a and expands each of its targets.
@@ -129,7 +150,9 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) e
 	}
 	x.path = append(x.path, current)
 	defer func() { x.path = x.path[:len(x.path)-1] }()
-	x.result.Via = append(x.result.Via, NormalizeAddress(a))
+	if !slices.Contains(x.result.Via, NormalizeAddress(a)) {
+		x.result.Via = append(x.result.Via, NormalizeAddress(a))
+	}
 	keepCopy := f.KeepCopy
 	for _, to := range f.Targets(a) {
 		deliverable, err := x.expandTarget(to)
@@ -138,9 +161,17 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) e
 		}
 		keepCopy = keepCopy || !deliverable
 	}
-	if keepCopy {
-		x.addTarget(a, d)
+	if !keepCopy {
+		return nil
 	}
+	if f.From != "" && d.User != nil && !slices.Contains(x.path, mail.Address(d.User.Login)) { // the user may forward the copy
+		if own, err := x.mailboxForward(d); err != nil {
+			return err
+		} else if own != nil {
+			return x.expand(a, d, own)
+		}
+	}
+	x.addTarget(a, d)
 	return nil
 }
 
@@ -158,11 +189,14 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 		return false, d.Move.Err("")
 	case d.Kind == directory.NoSuchMailbox, d.Account != nil && d.Account.Inactive != "":
 		return false, nil
-	case slices.Contains(x.path, NormalizeAddress(a)), d.Kind == directory.Mailbox && slices.Contains(x.path, mail.Address(d.Account.Login)):
+	case slices.Contains(x.path, NormalizeAddress(a)), (d.Kind == directory.Mailbox || d.User != nil) && slices.Contains(x.path, mail.Address(d.Holder().Login)):
 		x.result.loop = NormalizeAddress(a)
 		return false, nil
 	case slices.Contains(x.result.Via, NormalizeAddress(a)):
 		return true, nil // already expanded on another branch
+	}
+	if d.Kind == directory.Mailbox && !d.Accepts(a) {
+		return false, nil
 	}
 	f, err := x.lookupForward(a, d)
 	if err != nil {
@@ -171,6 +205,8 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 	switch {
 	case f != nil:
 		return true, x.expand(a, d, f)
+	case d.User != nil && d.User.Inactive != "":
+		return false, nil
 	case x.proposed == nil && !d.Accepts(a): // checkLoop needs the target's domain even if the address is rejected
 		return false, nil
 	}
@@ -179,7 +215,7 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 }
 
 func (x *expander) addTarget(a mail.Address, d directory.Destination) {
-	if !slices.ContainsFunc(x.result.Targets, func(t Target) bool { return t.To == a }) {
+	if !x.result.Includes(a) {
 		x.result.Targets = append(x.result.Targets, Target{a, d})
 	}
 }

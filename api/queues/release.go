@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -90,6 +91,10 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 	if out.PrependHeaders, err = r.h.releasedHeaders(&msg, r.keys, r.by); err != nil {
 		return nil, err
 	}
+	holder, err := r.h.Node.Directory().Account(item.Queue.Login())
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return nil, err
+	}
 	var forwards []*forwardPlan
 	for i := range msg.To {
 		to := &msg.To[i]
@@ -105,7 +110,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 		} else if fwd != nil {
 			forwards = mergePlans(forwards, fwd)
 		} else {
-			out.Targets = addTarget(out.Targets, item.Queue.Login(), to.Address, d)
+			out.Targets, _ = recipient.Delivery{Queue: ownQueue(item.Queue.Login(), holder, d), To: mail.Recipient{Address: to.Address}}.AddTo(out.Targets)
 		}
 	}
 	var result spool.ActResult
@@ -123,18 +128,12 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 	return out, nil
 }
 
-// addTarget adds a recipient to the target for the push queue or the mailbox of the account login. The recipient's
-// domain may have been removed or moved to another account since the message arrived. Like queued mail, the message
-// then stays with the original account.
-func addTarget(targets []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
+// ownQueue returns the push queue or the mailbox of login, for a recipient with destination d. holder is the record of
+// login, or nil if it is damaged. The recipient's domain may have been removed or moved to another account since the
+// message arrived. Like queued mail, the message then stays with the original account.
+func ownQueue(login mail.Login, holder *directory.Account, d directory.Destination) spool.QueueName {
 	otherOwner := d.Domain != nil && d.Domain.Login != login // the domain's kind then does not apply to this account
-	q := spool.InboundQueue(login, d.InMailbox() && !otherOwner || d.Kind == directory.NoSuchMailbox)
-	to := mail.Recipient{Address: a}
-	if i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
-		targets[i].To = append(targets[i].To, to)
-		return targets
-	}
-	return append(targets, spool.Target{Queue: q, To: []mail.Recipient{to}})
+	return spool.InboundQueue(login, holder != nil && holder.IsMailbox() || d.InMailbox() && !otherOwner || d.Kind == directory.NoSuchMailbox)
 }
 
 // forwardPlan holds the destinations of a released message for a group of recipients whose mail is forwarded.
@@ -148,18 +147,22 @@ type forwardPlan struct {
 // planForward returns the plan for one recipient, or nil if their mail is not forwarded. item supplies the headers
 // for the recipient's local copy.
 func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d directory.Destination, item *spool.ReleaseItem) (*forwardPlan, error) {
-	if d.Account == nil || d.Account.Login != msg.Queue.Login() {
+	if d.Account == nil || d.Account.Login != msg.Queue.Login() && d.Holder().Login != msg.Queue.Login() {
 		return nil, nil
 	}
 	start, err := r.h.peekMessage(msg)
 	if err != nil {
 		return nil, err
 	}
-	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, d, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, start)
+	targets, copies, record, err := r.h.Forwarding.ReleaseTargets(msg, to, spool.Copy{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}, start)
 	if len(targets) == 0 || err != nil {
 		return nil, err
 	}
-	return &forwardPlan{[]mail.Address{to.Address}, targets, copies, []history.Forward{record}}, nil
+	plan := &forwardPlan{recipients: []mail.Address{to.Address}, targets: targets, copies: copies}
+	if record.Login != "" { // otherwise the address has got a mailbox of its own
+		plan.records = []history.Forward{record}
+	}
+	return plan, nil
 }
 
 // mergePlans adds plan to plans. Plans that share a destination are merged, so that the destination receives the

@@ -49,7 +49,7 @@ type Forwarder interface {
 
 	// ReleaseTargets returns the forwarding targets for a recipient of a message released from quarantine. If there
 	// are none, the message is delivered to the customer.
-	ReleaseTargets(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
+	ReleaseTargets(m *spool.Message, r *spool.Recipient, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
 // NopForwarder is the Forwarder of a server that does not forward mail.
@@ -57,7 +57,7 @@ type NopForwarder struct{}
 
 func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
 
-func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, directory.Destination, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
+func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, spool.Copy, policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
 	return nil, nil, history.Forward{}, nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
@@ -101,11 +102,10 @@ type Queue interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Resolver finds the local queue for a DSN's recipient.
+// Resolver finds the queues for a DSN's recipient. forward.Forwarder implements it.
 type Resolver interface {
-	// Resolve returns the destination of mail for an address. local is false if the domain is remote. An error of
-	// kind mail.NotFound or mail.Denied means that the domain is local but the address accepts no mail.
-	Resolve(to mail.Address) (dest mailgen.Destination, local bool, err error)
+	// Resolve returns where mail for an address goes. A *policy.Rejection means that it is an invalid SRS address.
+	Resolve(to mail.Address) (recipient.Result, error)
 }
 
 // Deps are the dependencies of a Server.
@@ -130,8 +130,8 @@ type Deps struct {
 	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 
-	// LoginRetired reports whether an account with this login was ever removed. It is needed only if the Resolver sets
-	// AccountMovedIn.
+	// LoginRetired reports whether an account with this login was ever removed. It is needed only for accounts
+	// that have moved here.
 	LoginRetired func(mail.Login) (bool, error)
 
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.

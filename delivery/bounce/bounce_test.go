@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -16,7 +17,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"bsmtpd/delivery/mailgen"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
@@ -34,7 +37,8 @@ type fixture struct {
 	sent      []sentDSN
 	discarded []spool.DiscardDSN
 	faults
-	destinations map[mail.Address]mailgen.Destination
+	destinations map[mail.Address]directory.Destination
+	forwards     map[mail.Address]*relay.Expansion
 	seq          uint64 // last sequence number assigned by addFailure
 	log          bytes.Buffer
 }
@@ -55,7 +59,7 @@ type sentDSN struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, destinations: map[mail.Address]mailgen.Destination{}, faults: faults{enqueueErr: map[mail.Address]error{},
+	f := &fixture{t: t, destinations: map[mail.Address]directory.Destination{}, faults: faults{enqueueErr: map[mail.Address]error{},
 		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}}
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
 	f.server = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
@@ -116,9 +120,12 @@ func (f *fixture) OpenBody(spool.BodyID) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader(original)), nil
 }
 
-func (f *fixture) Resolve(a mail.Address) (mailgen.Destination, bool, error) {
-	dest, local := f.destinations[a]
-	return dest, local, f.resolveErr[a]
+func (f *fixture) Resolve(a mail.Address) (recipient.Result, error) {
+	return recipient.Result{Address: a, Destination: f.destinations[a], Expansion: f.forwards[a]}, f.resolveErr[a]
+}
+
+func mailboxOf(a directory.Account) directory.Destination {
+	return directory.Destination{Kind: directory.Mailbox, Account: &a}
 }
 
 // counts returns the numbers of sent DSNs and discarded records.
@@ -207,7 +214,7 @@ func TestRemoteSenderGetsOneDSNImmediately(t *testing.T) {
 
 func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.destinations["piet@klant.example"] = mailgen.Destination{Queue: "account/piet", Locale: mailgen.Dutch, AccountCreated: pendingDSN().Arrived}
+		f.destinations["piet@klant.example"] = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "piet", Locale: directory.LocaleNL, Created: pendingDSN().Arrived}}
 		f.AddPending("piet@klant.example")
 		synctest.Wait()
 		if len(f.sent) != 1 || f.sent[0].queue != "account/piet" || !strings.Contains(f.sent[0].body, "Subject: Uw bericht") {
@@ -218,7 +225,7 @@ func TestCustomerDSNUsesAccountLocaleAndQueue(t *testing.T) {
 
 func TestMovedAccountGetsDSNsForMailFromBeforeItsMove(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountMovedIn: noon}
+		f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els", MovedIn: noon})
 		f.server.deps.LoginRetired = func(mail.Login) (bool, error) { return false, nil }
 		f.AddPending("els@example.org")
 		synctest.Wait()
@@ -261,14 +268,16 @@ func TestUndeliverableDSNIsDiscardedWithReason(t *testing.T) {
 		reason string
 		cause  string
 	}{
-		"full":            {func(f *fixture) { f.refusals["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", discardRefused},
-		"gone":            {func(f *fixture) { f.refusals["els@example.org"] = spool.NoAccount }, "no longer exists", discardRefused},
-		"no such mailbox": {func(f *fixture) { f.resolveErr["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", discardSender},
+		"full": {func(f *fixture) { f.refusals["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", discardRefused},
+		"gone": {func(f *fixture) { f.refusals["els@example.org"] = spool.NoAccount }, "no longer exists", discardRefused},
+		"no such mailbox": {func(f *fixture) {
+			f.destinations["els@example.org"] = directory.Destination{Kind: directory.NoSuchMailbox}
+		}, "mailbox els@example.org does not exist", discardSender},
 		"reused login": {func(f *fixture) {
-			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountCreated: noon}
+			f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els", Created: noon})
 		}, "passed to another account", discardSender},
 		"login reused by a moved account": {func(f *fixture) {
-			f.destinations["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", AccountMovedIn: noon}
+			f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els", MovedIn: noon})
 			f.server.deps.LoginRetired = func(login mail.Login) (bool, error) { return login == "els", nil }
 		}, "passed to another account", discardSender},
 		"invalid": {func(f *fixture) { f.enqueueErr["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", discardPoison},
@@ -444,5 +453,33 @@ func TestOnlyLeaderSendsDSNs(t *testing.T) {
 	follower := New(Config{Parallel: 1}, Deps{Clustered: true, Metrics: metric.New(), Host: host.Host{Rand: func(string) *rand.Rand { return nil }}})
 	if follower.leader.Load() {
 		t.Fatal("one of several nodes leads before it is told to")
+	}
+}
+
+func TestDSNFollowsForwardsExceptToTheFailedRecipient(t *testing.T) {
+	failed := pendingDSN().To[0].Address
+	anna := relay.Target{To: "anna@provider.example", Destination: mailboxOf(directory.Account{Login: "anna"})}
+	for _, c := range []struct {
+		targets []relay.Target
+		want    string
+	}{
+		{[]relay.Target{anna, {To: "a@remote.example"}}, "[mailbox/anna out/remote.example]"},
+		{[]relay.Target{anna, {To: failed}}, "[mailbox/anna]"},
+		{[]relay.Target{{To: failed}}, "[mailbox/els]"},
+	} {
+		f := newFixture(t)
+		f.destinations["els@example.org"] = mailboxOf(directory.Account{Login: "els"})
+		f.forwards = map[mail.Address]*relay.Expansion{"els@example.org": {Targets: c.targets}}
+		f.AddPending("els@example.org")
+		if sent, err := f.server.send(t.Context(), f.pending[0]); !sent || err != nil {
+			t.Fatal(sent, err)
+		}
+		var queues []spool.QueueName
+		for _, target := range f.sent[0].cmd.Targets {
+			queues = append(queues, target.Queue)
+		}
+		if got := fmt.Sprint(queues); got != c.want {
+			t.Errorf("forwarded to %v: the DSN is in %s, want %s", c.targets, got, c.want)
+		}
 	}
 }

@@ -2,7 +2,6 @@ package bounce
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
+	"bsmtpd/account/relay"
 	"bsmtpd/delivery/mailgen"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -86,23 +89,20 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 	if dsn.From.IsNull() {
 		return false, s.discard(ctx, dsn, discardPoison, "DSNs are never sent to the null sender")
 	}
-	dest, local, err := s.deps.Resolver.Resolve(dsn.From)
-	dsn.From = cmp.Or(dest.OriginalSender, dsn.From)
-	var former bool
-	if err == nil {
-		former, err = s.isFromFormerAccount(dest, dsn.Arrived)
-	}
-	switch kind := mail.KindOf(err); {
-	case err != nil && (kind == mail.NotFound || kind == mail.Denied || kind == mail.Invalid):
-		return false, s.discard(ctx, dsn, discardSender, err.Error())
-	case err != nil:
+	res, reason, err := s.resolve(&dsn)
+	if err != nil {
 		return false, fmt.Errorf("look up route for %s: %w", dsn.From, err)
-	case former:
-		return false, s.discard(ctx, dsn, discardSender, "the sender's address has passed to another account since the message arrived")
-	case !local:
-		dest.Queue = spool.OutboundQueue(dsn.From.Domain())
 	}
-	n, err := s.composeSigned(ctx, s.withUsage(dsn), dest.Locale, local)
+	if reason != "" {
+		return false, s.discard(ctx, dsn, discardSender, reason)
+	}
+	targets := res.Targets()
+	local := !slices.ContainsFunc(targets, func(t spool.Target) bool { return t.Queue.IsOutbound() })
+	var locale mailgen.Locale
+	if res.Account != nil {
+		locale = mailgen.Locale(res.Holder().Locale)
+	}
+	n, err := s.composeSigned(ctx, s.withUsage(dsn), locale, local)
 	if body.IsRemoteError(err) {
 		return false, fmt.Errorf("compose DSN for %s: %w", dsn.Key.ID, err)
 	}
@@ -115,9 +115,9 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 			"id", dsn.Key.ID.String(), "queue", string(dsn.Key.Queue), "error", err)
 		return false, s.discard(ctx, dsn, discardPoison, err.Error())
 	}
-	res, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
-		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8, EightBit: n.EightBit},
-		Targets:    []spool.Target{{Queue: dest.Queue, To: []mail.Recipient{{Address: dsn.From, Notify: mail.NotifyNever}}}},
+	out, err := s.deps.Queue.Enqueue(ctx, spool.Enqueue{
+		Envelope:   mail.Envelope{From: mail.Null, UTF8: n.UTF8 || res.NeedsUTF8(), EightBit: n.EightBit},
+		Targets:    targets,
 		Size:       int64(len(n.Body)),
 		SettlesDSN: &dsn.Key,
 	}, bytes.NewReader(n.Body))
@@ -130,24 +130,57 @@ func (s *Service) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, er
 		return false, s.discard(ctx, dsn, discardPoison, err.Error())
 	case err != nil:
 		return false, fmt.Errorf("queue DSN for %s: %w", dsn.Key.ID, err)
-	case res.ID == 0:
-		return false, s.discard(ctx, dsn, discardRefused, refusalText(dest.Queue, res))
+	case out.ID == 0:
+		return false, s.discard(ctx, dsn, discardRefused, refusalText(targets[0].Queue, out))
 	}
 	action := actionName(worstAction(&dsn))
 	s.metrics.queued.WithLabelValues(action).Inc()
 	s.metrics.delay.Observe(max(0, mail.At(time.Now()).Sub(dsn.Created).Seconds()))
-	s.deps.MailLog.Bounced(dsn.Key.ID, res.ID, dsn.From, action)
+	s.deps.MailLog.Bounced(dsn.Key.ID, out.ID, dsn.From, action)
 	return true, nil
 }
 
-// isFromFormerAccount reports whether a message may have been sent by a removed account with the login of dest. An
-// account that has moved here may have sent the message from its previous cluster, so the time of the move counts only
-// if the login was in use before.
-func (s *Service) isFromFormerAccount(dest mailgen.Destination, arrived mail.Time) (bool, error) {
-	if dest.AccountCreated <= arrived && arrived < dest.AccountMovedIn {
-		return s.deps.LoginRetired(dest.Queue.Login())
+// resolve returns where a DSN goes, and replaces an SRS address in dsn.From with the original sender. reason is set
+// if the DSN is undeliverable.
+func (s *Service) resolve(dsn *spool.PendingDSN) (res recipient.Result, reason string, err error) {
+	res, err = s.deps.Resolver.Resolve(dsn.From)
+	var rejection *policy.Rejection
+	switch {
+	case errors.As(err, &rejection):
+		return res, rejection.Text, nil
+	case err != nil:
+		return res, "", err
+	case res.Returned:
+		dsn.From = res.Address
 	}
-	return dest.AccountCreated > arrived, nil
+	switch res.Kind {
+	case directory.NoSuchMailbox: // unless the account is about to arrive
+		return res, "mailbox " + string(res.Address) + " does not exist", res.Move.Err("")
+	case directory.Mailbox: // a customer's own domain may have sent mail before it moved here
+		if former, err := s.isFromFormerAccount(&res, dsn.Arrived); former || err != nil {
+			return res, "the sender's address has passed to another account since the message arrived", err
+		}
+	}
+	// The DSN would be lost at a forwarding target that has just failed.
+	return res.Only(func(t relay.Target) bool {
+		return !slices.ContainsFunc(dsn.To, func(r spool.DSNRecipient) bool {
+			return r.Action == spool.NotifyFailed && strings.EqualFold(string(r.Address), string(t.To))
+		})
+	}), "", nil
+}
+
+// isFromFormerAccount reports whether a message may have been sent by a removed account with the login that res leads
+// to. An account that has moved here may have sent the message from its previous cluster, so the time of the move
+// counts only if the login was in use before.
+func (s *Service) isFromFormerAccount(res *recipient.Result, arrived mail.Time) (bool, error) {
+	a := res.Holder()
+	switch {
+	case res.ForPostmaster: // the fallback account is created on first use
+		return false, nil
+	case a.Created <= arrived && arrived < a.MovedIn:
+		return s.deps.LoginRetired(a.Login)
+	}
+	return a.Created > arrived, nil
 }
 
 // composeSigned composes a DSN with the provider's DKIM signature. The signature never covers the original's body,

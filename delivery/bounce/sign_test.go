@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/delivery/mailgen"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -29,7 +29,7 @@ func TestSignatureNeverCoversTheOriginalBody(t *testing.T) {
 			dsn.Return = mail.ReturnFull
 		}
 		if c.local {
-			f.destinations[dsn.From] = mailgen.Destination{Queue: "account/els"}
+			f.destinations[dsn.From] = mailboxOf(directory.Account{Login: "els"})
 		}
 		f.pending = []spool.PendingDSN{dsn}
 		if sent, err := f.server.send(t.Context(), dsn); !sent || err != nil {

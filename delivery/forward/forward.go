@@ -1,7 +1,7 @@
 // Package forward builds the envelopes of customers' forwarded mail and routes its bounces back, using the Sender
 // Rewriting Scheme (SRS). The forwarding addresses themselves are stored by package relay.
 //
-// Forwarder expands forwards and chooses envelope senders. MXChecker verifies that bounces to the SRS domain reach
+// Forwarder resolves the recipients of local mail and chooses envelope senders. MXChecker verifies that bounces to the SRS domain reach
 // this cluster.
 package forward
 
@@ -45,6 +45,9 @@ type Deps struct {
 	Relay     relay.Reader
 	Directory directory.Reader
 	Now       func() mail.Time // the spool's clock
+
+	Postmaster        func() mail.Address                // returns smtpd.postmaster; may be nil
+	PostmasterAccount func() (*directory.Account, error) // see recipient.Resolver
 
 	// Sealer returns the ARC sealer for one of the provider's domains, or nil if it has no key. The field may be
 	// nil.

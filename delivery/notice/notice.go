@@ -8,8 +8,11 @@ package notice
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed"
 	"mime"
+	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/delivery/mailgen"
@@ -36,12 +39,18 @@ var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(engli
 type Recipients struct {
 	To     []spool.Target // empty if there is no deliverable address
 	Locale mailgen.Locale
+
+	via []mail.Address // the forwarded addresses that lead to To
 }
 
+// targetAddresses returns the addresses that a notice is sent to. It does not reveal the targets of forwards.
 func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	for _, t := range to {
 		for _, r := range t.To {
-			addrs = append(addrs, r.Address)
+			a := cmp.Or(mail.Address(strings.TrimPrefix(r.Original, "rfc822;")), r.Address)
+			if !slices.Contains(addrs, a) {
+				addrs = append(addrs, a)
+			}
 		}
 	}
 	return addrs
@@ -72,5 +81,8 @@ func buildMessageFrom(author string, text *mailgen.Text, locale mailgen.Locale, 
 }
 
 func enqueueCommand(rcpts Recipients, body []byte) spool.Enqueue {
-	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: rcpts.To, Size: int64(len(body))}
+	utf8 := slices.ContainsFunc(rcpts.To, func(t spool.Target) bool {
+		return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
+	})
+	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null, UTF8: utf8}, Targets: rcpts.To, Size: int64(len(body))}
 }

@@ -1,12 +1,14 @@
 package notice
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/recipient"
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -18,48 +20,57 @@ type Router struct {
 	Directory directory.Reader
 	Users     users.Reader
 
-	// ReverseSRS returns the original sender for an SRS address, or "" for any other address.
-	ReverseSRS func(mail.Address) (mail.Address, error)
+	// Resolve returns where mail for an address goes; see recipient.Resolver.
+	Resolve func(mail.Address) (recipient.Result, error)
 }
 
-// Resolve implements bounce.Resolver.
-func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
-	if origin, err := rt.ReverseSRS(to); origin != "" || err != nil {
-		if err != nil {
-			return mailgen.Destination{}, false, refusalToNotFound(err)
-		}
-		dest, local, err := rt.Resolve(origin)
-		dest.OriginalSender = origin
-		return dest, local, err
+// resolve is like Resolve, but returns mail.NotFound for an address that cannot receive mail.
+func (rt Router) resolve(to mail.Address) (recipient.Result, error) {
+	res, err := rt.Resolve(to)
+	var rejection *policy.Rejection
+	switch {
+	case errors.As(err, &rejection):
+		return res, mail.Fail(mail.NotFound, rejection.Text)
+	case err != nil:
+		return res, err
 	}
-	d, err := rt.Directory.Lookup(to)
+	return res, checkExists(to, res.Destination)
+}
+
+func checkExists(to mail.Address, d directory.Destination) error {
+	switch {
+	case d.Kind != directory.NoSuchMailbox:
+		return nil
+	case d.Move.IsFrozen(): // the account is about to arrive
+		return d.Move.Err("")
+	}
+	return mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
+}
+
+// add adds the final recipients of an address to out, except for those in the queues that skip accepts. skip may be
+// nil.
+func (rt Router) add(out *Recipients, to mail.Address, skip func(spool.QueueName) bool) error {
+	res, err := rt.resolve(to)
 	if err != nil {
-		return mailgen.Destination{}, false, err
+		return err
 	}
-	switch d.Kind {
-	case directory.Unknown:
-		return mailgen.Destination{}, false, nil
-	case directory.NoSuchMailbox:
-		if d.Move.IsFrozen() { // the account is about to arrive
-			return mailgen.Destination{}, true, d.Move.Err("")
-		}
-		return mailgen.Destination{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
+	deliveries := res.Deliveries(mail.Recipient{Notify: mail.NotifyNever})
+	if skip != nil {
+		deliveries = slices.DeleteFunc(deliveries, func(d recipient.Delivery) bool { return skip(d.Queue) })
 	}
-	dest := mailgen.Destination{Locale: mailgen.Locale(d.Account.Locale), Queue: spool.InboundQueue(d.Holder().Login, d.InMailbox())}
-	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
-		dest.AccountCreated, dest.AccountMovedIn = d.Account.Created, d.Account.MovedIn
+	for _, d := range deliveries {
+		out.To, _ = d.AddTo(out.To)
 	}
-	return dest, true, nil
+	if res.Expansion != nil {
+		out.via = append(out.via, res.Expansion.Via...)
+	}
+	return nil
 }
 
-// refusalToNotFound converts a rejection from forward.Forwarder.ReverseSRS to mail.NotFound. Package bounce then
-// discards the DSN, because an expired or invalid SRS address is undeliverable.
-func refusalToNotFound(err error) error {
-	var r *policy.Rejection
-	if errors.As(err, &r) {
-		return mail.Fail(mail.NotFound, r.Text)
-	}
-	return err
+// To returns the final recipients of one address.
+func (rt Router) To(to mail.Address) (out Recipients, err error) {
+	err = rt.add(&out, to, nil)
+	return out, err
 }
 
 // ForQueue returns the operator and the customer's contact as recipients of a notice about q. It omits
@@ -70,22 +81,9 @@ func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
 	if acct, err := rt.Directory.Account(q.Login()); err == nil && acct != nil {
 		addrs, out.Locale = append(addrs, acct.Contact), mailgen.Locale(acct.Locale)
 	}
-	for i, to := range addrs {
-		dest, local, err := rt.Resolve(to)
-		if to == "" || err != nil || slices.Contains(addrs[:i], to) {
-			continue
-		}
-		if !local {
-			dest.Queue = spool.OutboundQueue(to.Domain())
-		}
-		if dest.Queue == q {
-			continue
-		}
-		r := mail.Recipient{Address: to, Notify: mail.NotifyNever}
-		if i := slices.IndexFunc(out.To, func(t spool.Target) bool { return t.Queue == dest.Queue }); i >= 0 {
-			out.To[i].To = append(out.To[i].To, r)
-		} else {
-			out.To = append(out.To, spool.Target{Queue: dest.Queue, To: []mail.Recipient{r}})
+	for _, to := range addrs {
+		if to != "" {
+			_ = rt.add(&out, to, func(target spool.QueueName) bool { return target == q })
 		}
 	}
 	return out
@@ -96,54 +94,52 @@ func (rt Router) Contacts(operator mail.Address, login mail.Login) Recipients {
 	return rt.ForQueue(operator, spool.QuarantineQueue(login)) // no notice is routed there, so none is omitted
 }
 
-// Owners returns the recipients of notices about an account: its mailbox and its contact.
+// Owners returns the recipients of notices about an account: its mailbox and its contact. The mailbox's copy follows no
+// forward.
 func (rt Router) Owners(login mail.Login) Recipients {
-	dir := rt.Directory
-	acct, err := dir.Account(login)
+	acct, err := rt.Directory.Account(login)
+	if err != nil || acct == nil {
+		return Recipients{}
+	}
+	out := Recipients{Locale: mailgen.Locale(acct.Locale), To: rt.ownMailbox(acct)}
+	if hasMailbox := len(out.To) > 0; acct.Contact != "" { // the contact's mailbox may not exist
+		_ = rt.add(&out, acct.Contact, func(q spool.QueueName) bool { return hasMailbox && q == spool.MailboxQueue(login) })
+	}
+	return out
+}
+
+// ownMailbox returns the mailbox of an account or user as a target, or nil if it has no address.
+func (rt Router) ownMailbox(a *directory.Account) []spool.Target {
+	to := a.PrimaryAddress()
+	if to == "" && len(rt.Directory.ProviderDomains) == 0 {
+		return nil
+	} else if to == "" {
+		to = mail.Address(string(a.Login) + "@" + string(rt.Directory.ProviderDomains[0]))
+	}
+	return []spool.Target{{Queue: spool.MailboxQueue(a.Login), To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}
+}
+
+// ForDigest returns the recipient of a quarantine digest: an account's contact if that is deliverable, and
+// otherwise its mailbox. A user mailbox gets its own digest.
+func (rt Router) ForDigest(login mail.Login) Recipients {
+	acct, err := rt.Directory.Account(login)
 	if err != nil || acct == nil {
 		return Recipients{}
 	}
 	out := Recipients{Locale: mailgen.Locale(acct.Locale)}
-	add := func(q spool.QueueName, to mail.Address) {
-		r := mail.Recipient{Address: to, Notify: mail.NotifyNever}
-		if i := slices.IndexFunc(out.To, func(t spool.Target) bool { return t.Queue == q }); i < 0 {
-			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{r}})
-		}
-	}
-	if len(dir.ProviderDomains) > 0 {
-		add(spool.MailboxQueue(login), mail.Address(string(login)+"@"+string(dir.ProviderDomains[0])))
-	}
-	if acct.Contact != "" {
-		dest, local, err := rt.Resolve(acct.Contact)
-		switch {
-		case err != nil: // the contact's mailbox does not exist
-		case local:
-			add(dest.Queue, acct.Contact)
-		default:
-			add(spool.OutboundQueue(acct.Contact.Domain()), acct.Contact)
-		}
+	if acct.IsMailbox() || acct.Contact == "" || rt.add(&out, acct.Contact, nil) != nil {
+		out.To = rt.ownMailbox(acct)
 	}
 	return out
 }
 
-// ForDigest returns the recipient of an account's quarantine digest: its contact if that is deliverable, and
-// otherwise its mailbox.
-func (rt Router) ForDigest(login mail.Login) Recipients {
-	out := rt.Owners(login)
-	out.To = out.To[max(0, len(out.To)-1):]
-	return out
-}
-
-// ForAddress returns a single address and its queue as the recipient.
+// ForAddress returns a single address as the recipient of a login link, which follows no forward.
 func (rt Router) ForAddress(to mail.Address) (Recipients, error) {
-	dest, local, err := rt.Resolve(to)
-	if err != nil {
+	d, err := rt.Directory.Lookup(to)
+	if err = cmp.Or(err, checkExists(to, d)); err != nil {
 		return Recipients{}, err
 	}
-	if !local {
-		dest.Queue = spool.OutboundQueue(to.Domain())
-	}
-	return Recipients{To: []spool.Target{{Queue: dest.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
+	return Recipients{To: (&recipient.Result{Address: to, Destination: d}).Targets()}, nil
 }
 
 // IsPrivate reports whether a quarantined message is hidden from partners, and a partner could read a digest sent
@@ -153,13 +149,16 @@ func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
 	if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) }) {
 		return false
 	}
-	return slices.ContainsFunc(rcpts.To, func(t spool.Target) bool {
-		d, err := dir.Lookup(t.To[0].Address)
-		if err != nil || d.Account == nil || d.InMailbox() {
+	exposed := func(to mail.Address, forwarded bool) bool {
+		d, err := dir.Lookup(to)
+		if err != nil || d.Account == nil || d.InMailbox() && !forwarded {
 			return err != nil
 		}
 		partner, err := rt.Users.PartnerOf(d.Account.Login, d.Account.Created)
 		return err != nil || partner != "" || directory.IsPartnerRoute(d.Account, d.Domain.Via(d.Route))
+	}
+	return slices.ContainsFunc(rcpts.via, func(a mail.Address) bool { return exposed(a, true) }) || slices.ContainsFunc(rcpts.To, func(t spool.Target) bool {
+		return slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return exposed(r.Address, false) })
 	})
 }
 
@@ -180,40 +179,34 @@ func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 			return out, err
 		}
 	}
-	add := func(q spool.QueueName, to mail.Address) {
-		// An account can be deleted only when it has no mail, and a notice must not delay that. A disabled account
-		// therefore gets none in its own queues. After a domain's removal, which may precede deletion, only queues
-		// that its remaining domains also use get one.
+	// An account can be deleted only when it has no mail, and a notice must not delay that. A disabled account
+	// therefore gets none in its own queues. After a domain's removal, which may precede deletion, only queues
+	// that its remaining domains also use get one.
+	skip := func(q spool.QueueName) bool {
 		usesQueue := func(d directory.Domain) bool { return spool.InboundQueue(status.Login, !d.IsPushed()) == q }
-		blocksRemoval := q.Login() == status.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(remaining, usesQueue))
-		if !blocksRemoval && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
-			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}})
-		}
+		return q.Login() == status.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(remaining, usesQueue)) ||
+			slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q })
 	}
 	var to mail.Address
 	switch {
 	case acct.Contact != "" && !(removal && acct.Contact.Domain() == status.Domain && n.MX.Verdict != findings.MXElsewhere):
 		to = acct.Contact
 	case acct.Contact != "" && status.Pushed: // the MX records point here or nowhere, so use the account's route
-		add(spool.AccountQueue(status.Login), acct.Contact)
+		if q := spool.AccountQueue(status.Login); !skip(q) {
+			out.To = []spool.Target{{Queue: q, To: []mail.Recipient{{Address: acct.Contact, Notify: mail.NotifyNever}}}}
+		}
 	case !removal:
 		to = mail.Address("postmaster@" + string(status.Domain))
 	case len(remaining) > 0: // the removed domain may now belong to a third party
 		to = mail.Address("postmaster@" + string(remaining[0].Name))
 	}
 	if to != "" {
-		switch dest, local, err := rt.Resolve(to); {
-		case mail.KindOf(err) == mail.NotFound && err != nil: // the mailbox does not exist
-		case err != nil:
+		if err := rt.add(&out, to, skip); err != nil && mail.KindOf(err) != mail.NotFound {
 			return out, err
-		case local:
-			add(dest.Queue, to)
-		default:
-			add(spool.OutboundQueue(to.Domain()), to)
 		}
 	}
-	if len(dir.ProviderDomains) > 0 {
-		add(spool.MailboxQueue(status.Login), mail.Address(string(status.Login)+"@"+string(dir.ProviderDomains[0])))
+	if !skip(spool.MailboxQueue(status.Login)) {
+		out.To = append(out.To, rt.ownMailbox(acct)...)
 	}
 	return out, nil
 }

@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"strings"
 )
 
-// No setting takes a password within a URL, because its value is printed and logged. Such a value is rejected, and
-// no problem quotes it.
+// A route takes no password within its URL, because its value is printed and logged. Other settings may have one, as
+// released versions accepted it. No problem quotes such a value.
 
 var (
 	// loginPattern matches a value that starts with USER:PASSWORD@, after an optional scheme. The user and the password
@@ -28,14 +29,14 @@ func hidePassword(value string) string {
 	return value
 }
 
-// findURLPasswords reports each URL with a password in v, which is the value of the setting at path. It adds all
+// findURLPasswords reports each smarthost URL with a password in v, which is the value of the setting at path. It adds all
 // values that may contain a password to suspects, by their key without list indexes.
 func (l *loader) findURLPasswords(path string, k *key, v reflect.Value, suspects map[string]string) {
 	switch {
 	case k.secret:
 	case v.Kind() == reflect.String && loginPattern.MatchString(v.String()):
 		suspects[listIndexPattern.ReplaceAllString(path, "")] = v.String()
-		if urlLoginPattern.MatchString(v.String()) && !portPattern.MatchString(v.String()) {
+		if strings.HasPrefix(path, "delivery.smarthost") && urlLoginPattern.MatchString(v.String()) && !portPattern.MatchString(v.String()) {
 			l.addProblem(l.sourceOf(path), path, urlPasswordMessage)
 		}
 	case v.Kind() == reflect.Slice:

@@ -16,7 +16,7 @@ func TestNoSettingShowsAPasswordInAURL(t *testing.T) {
 		}
 		for _, value := range []string{"https://user:s3cret@host.example/x", "smtp://me@provider.example:s3cret/#s3cret@host.example:587"} {
 			c, err := Load(Options{FS: host.System().FS, Flags: map[string]string{k.path: value}})
-			if c != nil || strings.Contains(err.Error(), "s3cret") {
+			if c != nil && k.path == "delivery.smarthost" || err != nil && strings.Contains(err.Error(), "s3cret") {
 				t.Errorf("%s=%s: %v", k.path, value, err)
 			}
 		}
@@ -46,5 +46,11 @@ func TestMisplacedPasswordsAreNotShown(t *testing.T) {
 	}
 	if _, err := loadYAML(t, "backup: {repo: 'https://s3.example:9000/bucket/mx1@provider'}"); err != nil && strings.Contains(err.Error(), "password") {
 		t.Errorf("a port is taken for a password: %v", err)
+	}
+}
+
+func TestReleasedSettingsStillAcceptAPasswordInAURL(t *testing.T) {
+	if _, err := loadYAML(t, "portal: {url: 'https://user:s3cret@portal.example'}"); err != nil {
+		t.Error(err)
 	}
 }

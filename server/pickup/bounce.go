@@ -29,7 +29,7 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 		return nil
 	}
 	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
-	postmaster := cmp.Or(c.deps.Postmaster(), mail.Address("postmaster@"+c.deps.Hostname))
+	postmaster := mail.Address("postmaster@" + c.deps.Hostname)
 	from, err := s.sender(&env)
 	if err != nil {
 		from = postmaster
@@ -37,9 +37,9 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	if from == "" { // never bounce to the null sender
 		return nil
 	}
-	to, queue, err := s.queueOf(ctx, string(from))
+	res, err := s.resolve(string(from))
 	if err != nil && from != postmaster {
-		to, queue, err = s.queueOf(ctx, string(postmaster))
+		res, err = s.resolve(string(postmaster))
 	}
 	if mail.KindOf(err) == mail.Unavailable || ctx.Err() != nil { // the postmaster account cannot be created now
 		return &mail.Error{Kind: mail.Unavailable, Err: cmp.Or(err, ctx.Err())}
@@ -47,14 +47,17 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	if err != nil {
 		return nil // the caller logs the rejection
 	}
+	if !s.maySendOutbound() && !res.ForPostmaster { // the DSN contains the user's text
+		res = res.WithinAccount()
+	}
 	body, _ := normalizeMessage(data, c.deps.IsForgedHeader)
 	dsn, err := c.deps.ComposeBounce(c.newDSN(from, env.To, reason, body), bytes.NewReader(body))
 	if err != nil {
 		return nil
 	}
-	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}, Size: int64(len(dsn))}}
-	m.Enqueue.Envelope.UTF8, m.Enqueue.Envelope.EightBit = to.NeedsUTF8(), true
-	_, err = c.enqueue(ctx, bounceName, m, nil, dsn)
+	m := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: res.Targets(), Size: int64(len(dsn))}}
+	m.Enqueue.Envelope.UTF8, m.Enqueue.Envelope.EightBit = res.NeedsUTF8(), true
+	_, err = c.enqueue(ctx, bounceName, m, nil, nil, dsn)
 	switch {
 	case err == nil:
 		c.removed = nil
@@ -63,7 +66,7 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	case mail.KindOf(err) == mail.Unavailable, mail.KindOf(err) == mail.LowSpace, ctx.Err() != nil:
 		return &mail.Error{Kind: mail.Unavailable, Err: err}
 	default:
-		c.deps.Log.Warn("cannot send a bounce for a rejected local submission", "file", name, "to", string(to), "error", err)
+		c.deps.Log.Warn("cannot send a bounce for a rejected local submission", "file", name, "to", string(res.Address), "error", err)
 	}
 	c.unsynced = append(c.unsynced, bounceName)
 	return nil

@@ -17,7 +17,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
@@ -50,19 +49,17 @@ type Queue interface {
 
 // Deps holds the dependencies of a Collector.
 type Deps struct {
-	Host              host.Host
-	Hostname          string
-	Node              string
-	Queue             Queue
-	Relay             relay.Reader
-	Directory         directory.Reader
-	Outbound          OutboundChecker
-	Postmaster        func() mail.Address // receives mail for local users; if empty, PostmasterAccount does
-	PostmasterAccount func(context.Context) (*directory.Account, error)
-	IsForgedHeader    func(field []byte) bool     // see smtpd.Filter
-	Barrier           func(context.Context) error // waits until this node has caught up; nil on a single node
-	Admit             func() error                // returns an error if the node cannot accept mail now
-	KeepSubjects      func() bool                 // see smtpd.Deps
+	Host           host.Host
+	Hostname       string
+	Node           string
+	Queue          Queue
+	Relay          relay.Reader
+	Resolver       Resolver
+	Outbound       OutboundChecker
+	IsForgedHeader func(field []byte) bool     // see smtpd.Filter
+	Barrier        func(context.Context) error // waits until this node has caught up; nil on a single node
+	Admit          func() error                // returns an error if the node cannot accept mail now
+	KeepSubjects   func() bool                 // see smtpd.Deps
 
 	// CheckRules applies operator rules to a recipient, and returns errors like those of OutboundChecker. It is nil
 	// if there are no rules.

@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/forward"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
@@ -88,10 +89,11 @@ func (f *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.Re
 // start creates a new Collector, which simulates a restart.
 func (f *fixture) start(c Config) {
 	c.Dir = "/drop"
+	resolver := forward.New(forward.Config{}, forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: f.db}, Directory: directory.Reader{R: f.db},
+		Now: func() mail.Time { return 1 }, Postmaster: func() mail.Address { return f.postmaster },
+		PostmasterAccount: func() (*directory.Account, error) { return &directory.Account{Login: "postmaster"}, f.postmasterErr }})
 	f.Collector = New(c, Deps{Host: host.Host{FS: f.fs}, Hostname: "mx.provider.example", Node: "n1", Queue: f, Relay: relay.Reader{R: f.db},
-		Directory: directory.Reader{R: f.db}, Postmaster: func() mail.Address { return f.postmaster }, PostmasterAccount: func(context.Context) (*directory.Account, error) {
-			return &directory.Account{Login: "postmaster"}, f.postmasterErr
-		}, IsForgedHeader: func(field []byte) bool { return bytes.HasPrefix(field, []byte("X-Ours:")) },
+		Resolver: resolver, IsForgedHeader: func(field []byte) bool { return bytes.HasPrefix(field, []byte("X-Ours:")) },
 		Admit: func() error { return nil }, Log: slog.New(slog.NewTextHandler(f.t.Output(), nil)), Metrics: metric.New(),
 		ComposeBounce: func(o spool.PendingDSN, _ io.Reader) ([]byte, error) {
 			return fmt.Appendf(nil, "<%s>, your mail to %s is not taken: %s\r\n", o.From, o.To[0].Address, o.To[0].Reply.Text), nil

@@ -9,13 +9,10 @@ import (
 	"io"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
@@ -61,6 +58,8 @@ type submission struct {
 
 	env       mail.Envelope
 	targets   []spool.Target
+	copies    map[spool.QueueName]spool.Copy // for the outbound queues that forwards lead to; see route
+	forwards  []history.Forward
 	outbound  []mail.Address // recipients at remote domains
 	data      []byte
 	rejected  []string // permanently rejected recipients
@@ -72,7 +71,7 @@ type submission struct {
 // store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
 // message is queued, so that a crash cannot lose them.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, copies: map[spool.QueueName]spool.Copy{}}
 	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err
@@ -81,7 +80,7 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if stored, err := c.deps.Relay.IsPickedUp(c.deps.Node, name); stored || err != nil { // if stored, its split files are already final
 		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
-	if err := s.routeRecipients(ctx, &env); err != nil {
+	if err := s.routeRecipients(ctx, &env, data); err != nil {
 		return err
 	}
 	body, eightBit := normalizeMessage(data, func(field []byte) bool {
@@ -96,10 +95,15 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if err != nil {
 		return toRejection(err)
 	}
+	if len(s.copies) > 0 {
+		for _, t := range s.targets {
+			m.Copies = append(m.Copies, s.copies[t.Queue])
+		}
+	}
 	if err := s.writeSplitFiles(env, data); err != nil {
 		return err
 	}
-	result, err := c.enqueue(ctx, name, m, charge, s.data)
+	result, err := c.enqueue(ctx, name, m, charge, s.forwards, s.data)
 	switch {
 	case err != nil:
 		return toRejection(err)
@@ -115,115 +119,6 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 		"message_id", c.readHeaders(s.data).MessageID)
 	s.reportSplit(ctx, env, data)
 	return nil
-}
-
-// routeRecipients sets the envelope sender and assigns each recipient to a queue, or to the rejected or deferred
-// list.
-func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope) (err error) {
-	if s.env.From, err = s.sender(env); err != nil {
-		return err
-	}
-	for _, addr := range env.To {
-		to, queue, err := s.queueOf(ctx, addr)
-		if err == nil {
-			err = s.checkRules(ctx, to, queue)
-		}
-		var rej *rejection
-		switch {
-		case errors.As(err, &rej) && rej.permanent:
-			s.rejected, s.rejectErr = append(s.rejected, addr), err
-			continue
-		case rej != nil:
-			s.deferred, s.deferErr = append(s.deferred, addr), err
-			continue
-		case err != nil:
-			return err
-		}
-		r := mail.Recipient{Address: to}
-		if env.NotifyNever {
-			r.Notify = mail.NotifyNever
-		}
-		i := slices.IndexFunc(s.targets, func(t spool.Target) bool { return t.Queue == queue })
-		if i < 0 {
-			i = len(s.targets)
-			s.targets = append(s.targets, spool.Target{Queue: queue})
-		}
-		if slices.ContainsFunc(s.targets[i].To, func(o mail.Recipient) bool { return o.Address == to }) {
-			continue
-		}
-		s.targets[i].To = append(s.targets[i].To, r)
-		s.env.UTF8 = s.env.UTF8 || to.NeedsUTF8()
-		if queue.IsOutbound() {
-			s.outbound = append(s.outbound, to)
-		}
-	}
-	s.env.UTF8 = s.env.UTF8 || s.env.From.NeedsUTF8()
-	if len(s.targets) == 0 {
-		return cmp.Or(s.deferErr, s.rejectErr)
-	}
-	return nil
-}
-
-// checkRules applies operator rules to a recipient. Outbound mail is attributed to the configured account.
-func (s *submission) checkRules(ctx context.Context, to mail.Address, queue spool.QueueName) error {
-	if s.deps.CheckRules == nil {
-		return nil
-	}
-	m := rulebook.Mail{From: s.env.From, To: to, Queue: queue, Helo: "localhost"}
-	if queue.IsOutbound() {
-		m.FromAccount = mail.Login(s.cfg.Account)
-	}
-	return toRejection(s.deps.CheckRules(ctx, m))
-}
-
-// parseAddress parses an address, appending the server's hostname if it has no domain.
-func (s *submission) parseAddress(addr string) (mail.Address, error) {
-	if !strings.Contains(addr, "@") {
-		addr += "@" + s.deps.Hostname
-	}
-	return mail.ParseAddress(addr)
-}
-
-// queueOf returns a recipient's final address and queue. Mail for local users, such as cron mail for root, goes to
-// the postmaster.
-func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, spool.QueueName, error) {
-	to, err := s.parseAddress(addr)
-	if err != nil {
-		return "", "", rejectf("%v", err)
-	}
-	d, err := s.deps.Directory.Lookup(to)
-	isLocal := false
-	isHosted := d.Account != nil && d.DomainName(to) == to.Domain() // a parent's subdomains do not capture mail for local users
-	if err == nil && !isHosted && strings.EqualFold(string(to.Domain()), s.deps.Hostname) {
-		postmaster := s.deps.Postmaster()
-		if postmaster == "" {
-			account, err := s.deps.PostmasterAccount(ctx)
-			if err != nil {
-				return "", "", err
-			}
-			return to, spool.MailboxQueue(account.Login), nil
-		}
-		isLocal, to = true, postmaster
-		d, err = s.deps.Directory.Lookup(to)
-	}
-	switch {
-	case err != nil:
-		return "", "", err
-	case d.Move == directory.MoveClosed && d.Kind != directory.Unknown:
-		return "", "", d.Move.Err("")
-	case d.Kind == directory.Customer || d.Kind == directory.Mailbox:
-		if d.Account.Inactive != "" {
-			return "", "", rejectf("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
-		}
-		return to, spool.InboundQueue(d.Holder().Login, d.InMailbox()), nil
-	case d.Kind == directory.NoSuchMailbox:
-		return "", "", rejectf("%s: no such mailbox", to)
-	case strings.HasPrefix(string(to.Domain()), "["):
-		return "", "", rejectf("%s: address literals are not allowed in outbound mail; use a domain name", to)
-	case !isLocal && s.cfg.Account == "" && !s.cfg.canSendOutbound(s.owner.UID, s.owner.User):
-		return "", "", rejectf("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, s.owner.User, s.owner.UID)
-	}
-	return to, spool.OutboundQueue(to.Domain()), nil
 }
 
 // checkOutbound runs the outbound checks of the configured account, and returns the charge against its sending
@@ -269,10 +164,10 @@ func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered
 
 // enqueue stores the message of a pickup file at most once. charge is nil unless the message counts against sending
 // limits.
-func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, charge *relay.Submission, body []byte) (spool.EnqueueResult, error) {
+func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, charge *relay.Submission, forwards []history.Forward, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:       a,
-		History:    history.Arrival{Helo: "localhost", Headers: c.readHeaders(body)},
+		History:    history.Arrival{Helo: "localhost", Headers: c.readHeaders(body), Forwards: forwards},
 		Submission: charge,
 		Pickup:     &relay.Pickup{Name: file, Removed: c.removed},
 	}

@@ -11,24 +11,25 @@ import (
 // messages tend to need the same records.
 const maxCacheEntries = 16384
 
-// domainCache is a Directory that caches lookups of customer domains for the MX listener.
-type domainCache struct {
+// addressCache is a Directory that caches lookups of addresses in customers' domains.
+type addressCache struct {
 	dir     Directory
 	version func() uint64 // see Deps.DirectoryVersion
-	entries *lru.Cache[mail.Domain, directory.Destination]
+	entries *lru.Cache[mail.Address, directory.Destination]
 }
 
-var _ Directory = (*domainCache)(nil)
+var _ Directory = (*addressCache)(nil)
 
-func newDomainCache(dir Directory, version func() uint64) *domainCache {
-	return &domainCache{dir, version, lru.New[mail.Domain, directory.Destination](maxCacheEntries)}
+func newAddressCache(dir Directory, version func() uint64) *addressCache {
+	return &addressCache{dir, version, lru.New[mail.Address, directory.Destination](maxCacheEntries)}
 }
 
 // Lookup implements Directory. The result is shared and must not be modified.
-func (c *domainCache) Lookup(addr mail.Address) (directory.Destination, error) {
-	return c.entries.Load(c.version(), addr.Domain(), func() (directory.Destination, bool, error) {
+func (c *addressCache) Lookup(addr mail.Address) (directory.Destination, error) {
+	return c.entries.Load(c.version(), addr, func() (directory.Destination, bool, error) {
 		d, err := c.dir.Lookup(addr)
-		return d, d.Kind == directory.Customer, err // provider domains depend on the local part, and remote domains are unbounded
+		isLarge := d.Domain != nil && len(d.Domain.AddressRoutes) > 0
+		return d, d.Kind == directory.Customer && !isLarge, err
 	})
 }
 

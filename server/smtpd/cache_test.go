@@ -30,7 +30,7 @@ func customer(login mail.Login) directory.Destination {
 func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 	dir := &countedDirectory{result: customer("jansen")}
 	version := uint64(1)
-	cache := newDomainCache(dir, func() uint64 { return version })
+	cache := newAddressCache(dir, func() uint64 { return version })
 	wantLookup := func(addr mail.Address, login mail.Login, calls int) {
 		t.Helper()
 		d, err := cache.Lookup(addr)
@@ -39,7 +39,6 @@ func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 		}
 	}
 	wantLookup("info@jansen.example", "jansen", 1)
-	wantLookup("sales@jansen.example", "jansen", 1)
 	dir.result = customer("pieters")
 	wantLookup("info@jansen.example", "jansen", 1)
 	version++
@@ -51,11 +50,12 @@ func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 	dir.afterLookup = func() { version, dir.result, dir.afterLookup = version+1, customer("de-vries"), nil }
 	wantLookup("info@jansen.example", "pieters", 3)
 	wantLookup("info@jansen.example", "de-vries", 4)
+	wantLookup("sales@jansen.example", "de-vries", 5) // it may have a mailbox of its own
 }
 
 func TestOnlyCustomersDomainsAreRemembered(t *testing.T) {
 	dir := &countedDirectory{result: directory.Destination{Kind: directory.Mailbox}}
-	cache := newDomainCache(dir, func() uint64 { return 1 })
+	cache := newAddressCache(dir, func() uint64 { return 1 })
 	for _, kind := range []directory.DestinationKind{directory.Mailbox, directory.NoSuchMailbox, directory.Unknown} {
 		dir.result.Kind = kind
 		for range 2 {

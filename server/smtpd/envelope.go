@@ -8,6 +8,7 @@ import (
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -254,14 +255,15 @@ func (s *session) parseRecipient(path string) (mail.Address, error) {
 	if err != nil || s.cfg.postmaster == "" || !a.IsOffice() {
 		return a, err
 	}
-	if d, err := s.lookup(s.srv.deps.Directory, a); err == nil && s.isForPostmaster(a, d) {
+	if d, err := s.resolver().Lookup(a); err == nil && s.resolver().IsForPostmaster(a, d) {
 		return s.cfg.postmaster, nil
 	}
 	return a, nil
 }
 
-func (s *session) isPostmaster(a mail.Address) bool {
-	return strings.EqualFold(string(a), "postmaster@"+s.cfg.Hostname)
+// resolver returns a resolver that can look up addresses, but not expand them; see mxHandler.resolver.
+func (s *session) resolver() recipient.Resolver {
+	return recipient.Resolver{Directory: s.srv.deps.Directory, Hostname: s.cfg.Hostname, Postmaster: s.cfg.postmaster}
 }
 
 // rejectRecipient counts a rejected recipient, and closes the connection once max_refused is exceeded. "Too many

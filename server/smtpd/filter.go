@@ -122,24 +122,12 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 	}
 	var routed routedMessage
 	for i, o := range outcomes {
-		localCopy, decision := copyFor(o)
-		queue, fwd := t.queues[i], t.forwards[t.to[i].Address]
-		switch {
-		case fwd == nil:
-		case fwd.expansion == nil:
-			to := t.to[i]
-			to.Address = fwd.bounceTo
-			if fwd.copy.From != "" {
-				localCopy, to.Notify = fwd.copy, mail.NotifyNever
-			}
-			routed.add(queue, to, localCopy, decision)
+		if fwd := t.forwards[t.to[i].Address]; fwd != nil {
+			routed.addForward(fwd, t.to[i], o)
 			continue
-		case fwd.approved:
-			routed.addForward(fwd, t.to[i], decision, localCopy)
-			continue
-		case o.Verdict == policy.Tag && !fwd.keepsCopy():
-			o.Verdict = policy.Quarantine // a customer who only forwards would never read the queue
 		}
+		localCopy, decision := copyFor(o)
+		queue := t.queues[i]
 		if o.Verdict >= policy.Quarantine {
 			queue = spool.QuarantineQueue(queue.Login())
 		}

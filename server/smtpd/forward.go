@@ -7,21 +7,18 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // Forwarder resolves customers' forwards and rewrites envelope senders. forward.Forwarder implements it. A refusal
 // is a *policy.Rejection; any other error is an internal failure and causes a 4xx reply.
 type Forwarder interface {
-	// Expand returns the forwarding targets of an address, or nil if it is not forwarded. d is the address's
-	// destination.
-	Expand(to mail.Address, d directory.Destination) (*relay.Expansion, error)
-	// ReverseSRS returns the address to which a bounce for an SRS address goes, or "" if to is not an SRS address.
-	ReverseSRS(to mail.Address) (mail.Address, error)
+	recipient.Forwards
+
 	// DeliveredTo returns the addresses through which the message has already been forwarded.
 	DeliveredTo(msg policy.Message) []mail.Address
 	// Sealer returns the ARC sealer for forwarded mail, or nil if there is no key.
@@ -51,9 +48,7 @@ func (noopForwarder) SubmissionSender(mail.Address, mail.Login, bool, policy.Mes
 
 // forwardPlan describes the routing of a recipient that is either forwarded or an SRS bounce address.
 type forwardPlan struct {
-	login     mail.Login       // the account that owns the forward
-	expansion *relay.Expansion // nil for an SRS bounce
-	bounceTo  mail.Address
+	recipient.Result
 
 	approved bool // the message passed the filter and the loop check, and will be forwarded
 	copy     spool.Copy
@@ -62,46 +57,48 @@ type forwardPlan struct {
 	spoofed map[mail.Address]policy.Outcome // targets whose own spoofing check failed
 }
 
-// keepsCopy reports whether the forward also delivers to its owner's account.
-func (fwd *forwardPlan) keepsCopy() bool { return fwd.expansion.DeliversTo(fwd.login) }
-
-// planForward records the forward of a customer's address, and returns nil if there is none. It defers the
-// recipient to a separate transaction if the targets would not fit in one command or need conflicting envelope
-// senders.
-func (h mxHandler) planForward(s *session, to mail.Address, d directory.Destination) (*forwardPlan, error) {
-	delete(s.tx.forwards, to)
-	expansion, err := h.forwarder.Expand(to, d)
-	if expansion == nil || err != nil {
-		return nil, err
+// login returns the account on whose behalf the message is forwarded, or "" for an SRS bounce.
+func (fwd *forwardPlan) login() mail.Login {
+	if fwd.Returned {
+		return ""
 	}
-	fwd := &forwardPlan{login: d.Account.Login, expansion: expansion}
-	n := len(expansion.Targets)
-	for _, other := range s.tx.forwards {
-		if other.expansion != nil {
-			n += len(other.expansion.Targets)
-		}
-	}
-	if n+len(s.tx.to) > spool.MaxRecipients {
-		return nil, needsSeparateTransaction()
-	}
-	for _, target := range expansion.Targets {
-		if target.Destination.Kind == directory.Unknown && s.tx.hasSenderConflict(spool.OutboundQueue(target.To.Domain()), fwd.login) {
-			return nil, needsSeparateTransaction()
-		}
-	}
-	s.tx.setForward(to, fwd)
-	return fwd, nil
+	return fwd.Holder().Login
 }
 
-func needsSeparateTransaction() *rejection {
-	return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "send to this recipient in a separate transaction")
+// remoteQueues returns the outbound queues that the recipient's mail goes to.
+func (fwd *forwardPlan) remoteQueues() (queues []spool.QueueName) {
+	for _, d := range fwd.Deliveries(mail.Recipient{}) {
+		if d.Queue.IsOutbound() {
+			queues = append(queues, d.Queue)
+		}
+	}
+	return queues
 }
 
-func (t *transaction) setForward(to mail.Address, fwd *forwardPlan) {
+// planForward records the targets of a recipient. It defers the recipient to a separate transaction if they would not
+// fit in one command or need conflicting envelope senders.
+func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
+	fwd := &forwardPlan{Result: res}
+	if res.Expansion != nil {
+		n := len(res.Expansion.Targets)
+		for _, other := range t.forwards {
+			if other.Expansion != nil {
+				n += len(other.Expansion.Targets)
+			}
+		}
+		if n+len(t.to) > spool.MaxRecipients || slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.login()) }) {
+			return needsSeparateTransaction()
+		}
+	}
 	if t.forwards == nil {
 		t.forwards = map[mail.Address]*forwardPlan{}
 	}
 	t.forwards[to] = fwd
+	return nil
+}
+
+func needsSeparateTransaction() *rejection {
+	return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "send to this recipient in a separate transaction")
 }
 
 // hasSenderConflict reports whether the transaction already uses the outbound queue q on behalf of a party other
@@ -110,59 +107,30 @@ func (t *transaction) setForward(to mail.Address, fwd *forwardPlan) {
 func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) bool {
 	for i, to := range t.to {
 		fwd := t.forwards[to.Address]
-		if fwd == nil || fwd.expansion == nil {
-			if login != "" && t.queues[i] == q {
-				return true
-			}
-			continue
-		}
-		if fwd.login != login && slices.ContainsFunc(fwd.expansion.Targets, func(target relay.Target) bool {
-			return target.Destination.Kind == directory.Unknown && spool.OutboundQueue(target.To.Domain()) == q
-		}) {
+		if fwd == nil && login != "" && t.queues[i] == q || fwd != nil && fwd.login() != login && slices.Contains(fwd.remoteQueues(), q) {
 			return true
 		}
 	}
 	return false
 }
 
-// routeSRSBounce routes a DSN for an SRS address back to the original sender. queue is empty if to is not an SRS
-// address. For a non-null sender it returns errSRSProbe.
-func (h mxHandler) routeSRSBounce(s *session, to mail.Address) (queue spool.QueueName, err error) {
-	origin, err := h.forwarder.ReverseSRS(to)
-	if err != nil {
-		return "", toRejection(asTemporary(err))
-	}
-	if origin == "" {
-		return "", nil
-	}
-	if !s.tx.env.From.IsNull() {
+// planSRSBounce routes a DSN for an SRS address back to the original sender, which res describes. For a non-null
+// sender it returns errSRSProbe.
+func (t *transaction) planSRSBounce(to mail.Address, res recipient.Result) (spool.QueueName, error) {
+	switch {
+	case !t.env.From.IsNull():
 		return "", errSRSProbe
-	}
-	queue = spool.OutboundQueue(origin.Domain())
-	switch d, err := h.dir.Lookup(origin); {
-	case err != nil:
-		return "", err
-	case d.Move == directory.MoveClosed:
+	case res.Move == directory.MoveClosed:
 		return "", beingMoved(to)
-	case d.Account != nil:
-		queue = spool.InboundQueue(d.Holder().Login, d.InMailbox())
-	case d.Kind == directory.NoSuchMailbox:
+	case res.Kind == directory.NoSuchMailbox:
 		return "", reject(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: the originating mailbox no longer exists", to))
 	}
-	s.tx.setForward(to, &forwardPlan{bounceTo: origin})
-	return queue, nil
-}
-
-// isOwnSRSAddress reports whether to is a valid SRS address of this server. Such an address may be at a customer's
-// domain.
-func (h mxHandler) isOwnSRSAddress(to mail.Address) bool {
-	origin, _ := h.forwarder.ReverseSRS(to) // after an error the customer receives the message
-	return origin != ""
+	return res.Queue(), t.planForward(to, res)
 }
 
 // isFiltered reports whether recipient i is a customer's address, to which the inbound filter applies.
 func (t *transaction) isFiltered(i int) bool {
-	if fwd := t.forwards[t.to[i].Address]; fwd != nil && fwd.expansion == nil {
+	if fwd := t.forwards[t.to[i].Address]; fwd != nil && fwd.Returned {
 		return false
 	}
 	return !t.queues[i].IsOutbound()
@@ -179,7 +147,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 	var info *forwardInfo
 	for i := range s.tx.to {
 		fwd := s.tx.forwards[s.tx.to[i].Address]
-		if fwd == nil || fwd.expansion == nil && !s.tx.queues[i].IsOutbound() || outcomes[i].Verdict != policy.Accept {
+		if fwd == nil || fwd.Returned && len(fwd.remoteQueues()) == 0 || outcomes[i].Verdict != policy.Accept {
 			continue
 		}
 		var err error
@@ -188,30 +156,36 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 				return err
 			}
 		}
-		if fwd.expansion != nil && slices.ContainsFunc(fwd.expansion.Via, func(a mail.Address) bool { return slices.Contains(info.deliveredTo, a) }) {
+		if fwd.Loops(info.deliveredTo) {
 			continue // break the forwarding loop by delivering to the customer
 		}
 		var from relay.ForwardSender
-		if fwd.expansion == nil || fwd.expansion.HasRemoteTarget() {
-			from, err = h.forwarder.Sender(ownership.Origin{From: s.tx.env.From, Login: fwd.login, Submitter: s.tx.submitterLogin(), SenderVerified: info.auth.SenderVerified, UnverifiedAuthors: info.unverified})
+		if len(fwd.remoteQueues()) > 0 {
+			from, err = h.forwarder.Sender(ownership.Origin{From: s.tx.env.From, Login: fwd.login(), Submitter: s.tx.submitterLogin(), SenderVerified: info.auth.SenderVerified, UnverifiedAuthors: info.unverified})
 		}
 		switch {
 		case err != nil:
 			return err
-		case from.NoSender && (fwd.expansion == nil || info.auth.TempError): // no customer can keep it, or a retry may prove the author
+		case from.NoSender && (fwd.Account == nil || info.auth.TempError): // no customer can keep it, or a retry may prove the author
 			return noSenderRejection()
-		case fwd.expansion == nil: // an SRS bounce
-			fwd.copy = spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
-			continue
 		case from.NoSender:
-			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.login))
+			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.Holder().Login))
+			continue
+		case fwd.Returned:
+			fwd.approved, fwd.copy = true, spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
+			fwd.notify = func(n mail.Notify) mail.Notify {
+				if from.From != "" {
+					return mail.NotifyNever
+				}
+				return n
+			}
 			continue
 		}
 		if err := fwd.checkTargets(ctx, s.tx.filter, msg); err != nil {
 			return err
 		}
 		fwd.approved = true
-		fwd.copy = spool.Copy{PrependHeaders: fwd.expansion.DeliveredToHeaders() + info.cancelIDs + info.auth.Seal, From: from.From, OriginalFrom: from.Original, Sender: &spool.Sender{Login: fwd.login, Forwarded: true}, TLS: s.tx.tls}
+		fwd.copy = spool.Copy{PrependHeaders: fwd.Expansion.DeliveredToHeaders() + info.cancelIDs + info.auth.Seal, From: from.From, OriginalFrom: from.Original, Sender: fwd.Sender(), TLS: s.tx.tls}
 		fwd.notify = from.Notify
 	}
 	return nil
@@ -256,8 +230,8 @@ func (h mxHandler) inspect(ctx context.Context, s *session, msg policy.Message) 
 // could bypass that check with a forward of their own.
 func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, msg policy.Message) error {
 	fwd.spoofed = map[mail.Address]policy.Outcome{}
-	for _, target := range fwd.expansion.Targets {
-		if target.Destination.Account == nil || target.Destination.Account.Login == fwd.login {
+	for _, target := range fwd.Expansion.Targets {
+		if target.Destination.Account == nil || fwd.IsOwn(target.Destination) {
 			continue
 		}
 		switch outcome, err := ft.CheckForward(ctx, msg, target.To, target.Destination); {
@@ -272,36 +246,46 @@ func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, 
 	return nil
 }
 
-// addForward adds the targets of a forward to the message, and records the forward for the history.
-func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, decision history.Decision, localCopy spool.Copy) {
-	if r.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
-		r.Original = "rfc822;" + string(r.Address)
+// reach returns the targets that receive a message with the filter's verdict, and the verdict that applies there.
+// Suspected spam does not leave the customer.
+func (fwd *forwardPlan) reach(verdict policy.Verdict) (recipient.Result, policy.Verdict) {
+	if fwd.approved || fwd.Expansion == nil || fwd.Returned && len(fwd.remoteQueues()) == 0 {
+		return fwd.Result, verdict
 	}
-	record := history.Forward{Login: fwd.login, From: r.Address}
-	for _, target := range fwd.expansion.Targets {
-		to, c := r, spool.Copy{}
-		to.Address = target.To
-		queue := spool.OutboundQueue(target.To.Domain())
-		if target.Destination.Kind == directory.Unknown {
-			c, to.Notify = fwd.copy, fwd.notify(r.Notify)
-		} else {
-			queue = spool.InboundQueue(target.Destination.Holder().Login, target.Destination.InMailbox())
+	if verdict == policy.Tag && !fwd.Expansion.DeliversTo(fwd.Account.Login) {
+		verdict = policy.Quarantine // a customer who only forwards would never read the queue
+	}
+	isUser := func(t relay.Target) bool { return t.Destination.User != nil }
+	within := fwd.WithinAccount()
+	if verdict >= policy.Quarantine && within.Expansion != nil &&
+		(len(within.Expansion.Targets) < len(fwd.Expansion.Targets) || !slices.ContainsFunc(within.Expansion.Targets, isUser)) {
+		within.Expansion = nil // a release expands the forward; only an alias of user mailboxes is quarantined for each user
+	}
+	return within, verdict
+}
+
+// addForward adds the targets of a forward or an SRS bounce to the message, and records a forward for the history.
+func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, outcome policy.Outcome) {
+	res, verdict := fwd.reach(outcome.Verdict)
+	for _, d := range res.Deliveries(r) {
+		c, decision := copyFor(outcome)
+		quarantined := verdict >= policy.Quarantine
+		if spoofed, ok := fwd.spoofed[d.To.Address]; ok {
+			c, decision = copyFor(spoofed)
+			quarantined = spoofed.Verdict >= policy.Quarantine
+		} else if d.Queue.IsOutbound() {
+			c, d.To.Notify = fwd.copy, fwd.notify(r.Notify)
+		} else if !res.IsOwn(d.Destination) {
+			c = spool.Copy{}
 		}
-		if target.Destination.Account != nil && target.Destination.Account.Login == fwd.login {
-			c = localCopy
-		}
-		if target.To == record.From {
-			record.KeepCopy = true
-		} else {
-			record.To = append(record.To, target.To)
-		}
-		targetDecision := decision
-		if outcome, ok := fwd.spoofed[target.To]; ok {
-			if c, targetDecision = copyFor(outcome); outcome.Verdict >= policy.Quarantine {
-				queue = spool.QuarantineQueue(queue.Login())
+		if quarantined {
+			if d.Queue = spool.QuarantineQueue(d.Queue.Login()); res.Expansion != nil && slices.Contains(res.Expansion.Via, relay.NormalizeAddress(d.To.Address)) {
+				c.PrependHeaders = "Delivered-To: " + d.To.Address.Wire() + "\r\n" + c.PrependHeaders // a release must not expand its forward again
 			}
 		}
-		m.add(queue, to, c, targetDecision)
+		m.add(d.Queue, d.To, c, decision)
 	}
-	m.arrival.Forwards = append(m.arrival.Forwards, record)
+	if res.Expansion != nil && !res.Returned {
+		m.arrival.Forwards = append(m.arrival.Forwards, res.Record())
+	}
 }

@@ -5,21 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
-// Directory resolves a recipient address to its destination. directory.Reader implements it.
-type Directory interface {
-	Lookup(mail.Address) (directory.Destination, error)
-}
-
-var _ Directory = directory.Reader{}
+// Directory looks up a recipient address. directory.Reader implements it.
+type Directory = recipient.Directory
 
 // UsageReader returns an account's storage usage. quota.Reader implements it.
 type UsageReader interface {
@@ -138,114 +134,81 @@ func (h mxHandler) confirmRejection(s *session, address string, check func() err
 	return check()
 }
 
-// isForPostmaster reports whether mail for to goes to this server's postmaster. That includes postmaster at the
-// provider's domains, which RFC 5321 section 4.5.1 requires, and abuse, unless an account has the address.
-func (s *session) isForPostmaster(to mail.Address, d directory.Destination) bool {
-	return s.isPostmaster(to) || d.Account == nil && to.IsOffice() &&
-		(d.Kind == directory.NoSuchMailbox || strings.EqualFold(string(to.Domain()), s.cfg.Hostname))
-}
-
-// lookup returns the destination of a recipient. Postmaster and abuse at this server's hostname stay with the
-// provider even if a parent domain accepts subdomains, unless the operator has chosen that address for the postmaster.
-func (s *session) lookup(dir Directory, to mail.Address) (directory.Destination, error) {
-	d, err := dir.Lookup(to)
-	if d.DomainName(to) != to.Domain() && to.IsOffice() && strings.EqualFold(string(to.Domain()), s.cfg.Hostname) &&
-		!strings.EqualFold(string(to), string(s.cfg.postmaster)) {
-		return directory.Destination{}, err
+// resolver returns the resolver for the session's recipients.
+func (h mxHandler) resolver(s *session) recipient.Resolver {
+	r := s.resolver()
+	if r.Directory, r.Forwards = h.dir, h.forwarder; h.postmaster != nil {
+		r.PostmasterAccount = func() (*directory.Account, error) {
+			ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
+			defer cancel()
+			return h.postmaster(ctx)
+		}
 	}
-	return d, err
+	return r
 }
 
-// lacksPostmaster reports whether the postmaster address is unset or has no account yet, as on a new installation.
-// An address in a remote domain counts as unset if the recipient to has not been changed to it; see localPostmaster.
-func (h mxHandler) lacksPostmaster(s *session, to mail.Address) bool {
-	if s.cfg.postmaster == "" {
-		return true
-	}
-	d, err := h.dir.Lookup(s.cfg.postmaster)
-	return err == nil && d.Account == nil && (d.Kind == directory.NoSuchMailbox || d.Kind == directory.Unknown && s.isPostmaster(to))
-}
-
-// fallbackPostmaster returns the mailbox that receives postmaster mail while lacksPostmaster is true.
-func (h mxHandler) fallbackPostmaster(s *session) (directory.Destination, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
-	defer cancel()
-	a, err := h.postmaster(ctx)
-	if err != nil {
-		s.srv.log.Error("cannot create the postmaster mailbox", "error", err)
-		return directory.Destination{}, asTemporary(err)
-	}
-	return directory.Destination{Kind: directory.Mailbox, Account: a}, nil
-}
-
+// lookupRecipient resolves a recipient, and decides whether an SMTP client may send to it. The destination is zero
+// for an SRS address, because no customer's filter applies to it.
 func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
-	d, err := s.lookup(h.dir, to)
-	if err != nil {
-		s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
-		return "", d, err
-	}
-	if d.Account == nil || h.isOwnSRSAddress(to) {
-		if queue, err := h.routeSRSBounce(s, to); queue != "" || err != nil {
-			return queue, directory.Destination{}, asTemporary(err)
+	delete(s.tx.forwards, to)
+	res, err := h.resolver(s).Resolve(to)
+	d := res.Destination
+	switch inNetwork := s.srv.deps.InRelayNetwork; {
+	case errors.As(err, new(*policy.Rejection)):
+		return "", d, toRejection(err)
+	case err != nil:
+		if !directory.IsMoving(err) {
+			s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
 		}
-	}
-	if d.Move == directory.MoveClosed {
+		return "", d, asTemporary(err)
+	case res.Returned:
+		queue, err := s.tx.planSRSBounce(to, res)
+		return queue, directory.Destination{}, err
+	case d.Move == directory.MoveClosed:
 		return "", d, beingMoved(to)
-	}
-	if d.Account == nil && h.postmaster != nil && (s.isForPostmaster(to, d) || strings.EqualFold(string(to), string(s.cfg.postmaster))) && h.lacksPostmaster(s, to) {
-		if d, err = h.fallbackPostmaster(s); err != nil {
-			return "", d, err
-		}
-	}
-	if d.DirectoryEmpty {
+	case d.DirectoryEmpty:
 		return "", d, reject(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
-	}
-	switch d.Kind {
-	case directory.Customer, directory.Mailbox:
-	case directory.NoSuchMailbox:
-		return "", d, noMailbox(to)
-	default:
-		if inNetwork := s.srv.deps.InRelayNetwork; inNetwork != nil && inNetwork(s.client) { // the operator means to relay this mail
-			return "", d, reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
-		}
+	case d.Kind == directory.Unknown && inNetwork != nil && inNetwork(s.client): // the operator means to relay this mail
+		return "", d, reject(reasonRelay, 454, mail.Status{4, 7, 1}, fmt.Sprintf("<%s>: relay access denied on this port; use the submission port, or add this listener to relay.listen", to))
+	case d.Kind == directory.Unknown:
 		return "", d, reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
-	}
-	a := d.Holder()
-	if a.Inactive != "" {
-		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", a.Login, a.Inactive)
-	}
-	fwd, err := h.planForward(s, to, d)
-	if err != nil {
-		return "", d, err
-	}
-	d.Configured = d.Configured || fwd != nil || strings.EqualFold(string(to), string(s.cfg.postmaster))
-	if !d.Configured && !d.Accepts(to) {
+	case d.Kind != directory.Customer && !res.Exists():
+		return "", d, noMailbox(to)
+	case res.IsDisabled():
+		return "", d, mailboxUnavailable(to).withDetail("account %s is disabled: %s", d.Holder().Login, d.Holder().Inactive)
+	case !res.Exists():
 		return "", d, noMailbox(to).withDetail("the address is not on the list for mailbox domain %s", to.Domain())
 	}
-	queue := spool.InboundQueue(a.Login, d.InMailbox())
-	if fwd != nil && !fwd.keepsCopy() {
-		d.Forwarded = true
-		return queue, d, nil
+	if res.Expansion != nil {
+		if err := s.tx.planForward(to, res); err != nil || !res.Expansion.Stores(d.Holder().Login) {
+			return res.Queue(), d, err
+		}
 	}
-	if d.Move == directory.MovedAway {
-		return queue, d, h.checkMovedQuota(s, to, a)
+	return res.Queue(), d, h.checkQuota(s, to, &res)
+}
+
+// checkQuota rejects a recipient whose account or mailbox has no room for the message.
+func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result) error {
+	a := res.Holder()
+	if res.Move == directory.MovedAway {
+		return h.checkMovedQuota(s, to, a)
 	}
 	u, err := h.usage.Usage(a.Login)
 	if err != nil {
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
-		return "", d, err
+		return err
 	}
 	// A complaint counts even if it cannot be stored, so the quota is left to DATA. That is safe only for a sole
 	// recipient, whose rejection needs no bounce.
-	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && fwd == nil
+	isComplaint := to == s.tx.complaintRcpt && len(s.tx.to) == 0 && res.Expansion == nil
 	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
 	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.expectedSize(), limit) {
 		if !isComplaint {
-			return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
+			return s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
 		}
 		s.tx.overQuotaRcpt = to
 	}
-	return queue, d, nil
+	return nil
 }
 
 // beingMoved defers a recipient whose account is closed for a move between clusters.

@@ -136,23 +136,17 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 	if s.tx.submitter == nil {
 		return h.rcptUnauthenticated(s, to)
 	}
-	d, err := h.mx.dir.Lookup(to)
-	if err != nil {
-		return "", err
-	}
-	if d.Kind != directory.Unknown || s.isForPostmaster(to, d) {
-		if s.tx.tls == mail.TLSRequired {
-			return "", requireTLSUnsupported(to)
-		}
+	res, err := h.mx.resolver(s).Resolve(to)
+	switch {
+	case errors.As(err, new(*policy.Rejection)) || res.Returned: // an SRS address
 		return h.mx.rcpt(s, to)
-	}
-	var queue spool.QueueName
-	err = h.mx.confirmRejection(s, "<"+string(to)+">", func() (err error) {
-		queue, err = h.mx.routeSRSBounce(s, to)
-		return err
-	})
-	if queue != "" || err != nil {
-		return queue, err
+	case err != nil:
+		return "", asTemporary(err)
+	case res.Kind == directory.Unknown && !res.ForPostmaster:
+	case s.tx.tls == mail.TLSRequired:
+		return "", requireTLSUnsupported(to)
+	default:
+		return h.mx.rcpt(s, to)
 	}
 	if s.tx.hasSenderConflict(spool.OutboundQueue(to.Domain()), "") {
 		return "", needsSeparateTransaction()

@@ -147,7 +147,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.Forwarder = noopForwarder{}
 	}
 	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}, fallbacks: lru.New[fallbackKey, struct{}](maxFallbacks)}
-	mx := mxHandler{newDomainCache(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Barrier, deps.Filter,
+	mx := mxHandler{newAddressCache(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Barrier, deps.Filter,
 		newNoForwardCache(deps.Forwarder, deps.DirectoryVersion), deps.Postmaster}
 	if err := s.addListener(&listener{name: "smtpd", handler: mx}, cfg); err != nil {
 		return nil, err

@@ -1,0 +1,142 @@
+package recipient
+
+import (
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// Result is the outcome of resolving one address.
+type Result struct {
+	Address mail.Address // the address itself, the postmaster's, or the original sender of an SRS address
+	directory.Destination
+
+	Expansion *relay.Expansion // nil unless Address is forwarded
+	Returned  bool             // the address was an SRS address, which is only for bounces
+
+	ForPostmaster bool // the address is one of this server's own, and leads to the postmaster
+}
+
+// Exists reports whether the address is one of an account's.
+func (r *Result) Exists() bool {
+	return r.Account != nil && (r.ForPostmaster || r.Configured && r.Kind == directory.Customer || r.Accepts(r.Address))
+}
+
+// IsDisabled reports whether the address leads only to a disabled account or mailbox.
+func (r *Result) IsDisabled() bool {
+	return r.Account != nil && r.Expansion == nil && r.Holder().Inactive != ""
+}
+
+// Queue returns the queue of the address itself, without regard to forwards.
+func (r *Result) Queue() spool.QueueName { return QueueOf(r.Address, r.Destination) }
+
+// QueueOf returns the queue for an address with destination d. The address must not be a directory.NoSuchMailbox.
+func QueueOf(a mail.Address, d directory.Destination) spool.QueueName {
+	if d.Account == nil {
+		return spool.OutboundQueue(a.Domain())
+	}
+	return spool.InboundQueue(d.Holder().Login, d.InMailbox())
+}
+
+// Delivery is a final recipient in its queue.
+type Delivery struct {
+	Queue       spool.QueueName
+	To          mail.Recipient
+	Destination directory.Destination
+}
+
+// Deliveries returns the final recipients, of which there is at least one. They inherit the DSN parameters of rcpt, the
+// recipient that was resolved.
+func (r *Result) Deliveries(rcpt mail.Recipient) []Delivery {
+	if r.Expansion == nil {
+		rcpt.Address = r.Address
+		return []Delivery{{r.Queue(), rcpt, r.Destination}}
+	}
+	if rcpt.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
+		rcpt.Original = "rfc822;" + string(r.Address)
+	}
+	out := make([]Delivery, len(r.Expansion.Targets))
+	for i, t := range r.Expansion.Targets {
+		rcpt.Address = t.To
+		out[i] = Delivery{QueueOf(t.To, t.Destination), rcpt, t.Destination}
+	}
+	return out
+}
+
+// Only returns the result with just the forwarding targets that keep accepts. If it accepts none, the mail goes to the
+// address itself, so it is never lost.
+func (r Result) Only(keep func(relay.Target) bool) Result {
+	if r.Expansion == nil {
+		return r
+	}
+	targets := slices.DeleteFunc(slices.Clone(r.Expansion.Targets), func(t relay.Target) bool { return !keep(t) })
+	if len(targets) == 0 || len(targets) == 1 && targets[0].To == r.Address {
+		r.Expansion = nil
+	} else {
+		r.Expansion = &relay.Expansion{Via: r.Expansion.Via, Targets: targets}
+	}
+	return r
+}
+
+// IsOwn reports whether a destination belongs to the same customer as the resolved address.
+func (r *Result) IsOwn(d directory.Destination) bool {
+	return r.Account != nil && d.Account != nil && d.Account.Login == r.Account.Login
+}
+
+// WithinAccount returns the result for a message that must not leave the customer, such as suspected spam.
+func (r *Result) WithinAccount() Result {
+	return r.Only(func(t relay.Target) bool { return r.IsOwn(t.Destination) })
+}
+
+// Loops reports whether a message with these Delivered-To addresses has already passed one of the forwards.
+func (r *Result) Loops(deliveredTo []mail.Address) bool {
+	return r.Expansion != nil && slices.ContainsFunc(r.Expansion.Via, func(a mail.Address) bool { return slices.Contains(deliveredTo, a) })
+}
+
+// Record returns the history record of a forwarded address.
+func (r *Result) Record() history.Forward {
+	record := history.Forward{Login: r.Holder().Login, From: r.Address}
+	for _, t := range r.Expansion.Targets {
+		if t.To == r.Address {
+			record.KeepCopy = true
+		} else {
+			record.To = append(record.To, t.To)
+		}
+	}
+	return record
+}
+
+// AddTo adds the recipient to the target of its queue, unless it is already there, and appends that target if it is
+// new. It returns the targets and the index of that one.
+func (d Delivery) AddTo(targets []spool.Target) ([]spool.Target, int) {
+	i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == d.Queue })
+	if i < 0 {
+		i, targets = len(targets), append(targets, spool.Target{Queue: d.Queue})
+	}
+	if !slices.ContainsFunc(targets[i].To, func(r mail.Recipient) bool { return r.Address == d.To.Address }) {
+		targets[i].To = append(targets[i].To, d.To)
+	}
+	return targets, i
+}
+
+// Targets returns the targets of a message that this server generates for the address, which is never bounced.
+func (r *Result) Targets() (targets []spool.Target) {
+	for _, d := range r.Deliveries(mail.Recipient{Notify: mail.NotifyNever}) {
+		targets, _ = d.AddTo(targets)
+	}
+	return targets
+}
+
+// Sender returns the party on whose behalf the mail is forwarded to remote targets.
+func (r *Result) Sender() *spool.Sender {
+	return &spool.Sender{Login: r.Account.Login, Forwarded: true}
+}
+
+// NeedsUTF8 reports whether a final recipient needs SMTPUTF8 (RFC 6531).
+func (r *Result) NeedsUTF8() bool {
+	return slices.ContainsFunc(r.Deliveries(mail.Recipient{}), func(d Delivery) bool { return d.To.Address.NeedsUTF8() })
+}
