@@ -128,7 +128,7 @@ func (s *schema) toYAML(v reflect.Value) *yaml.Node {
 }
 
 func valueNode(k *key, v reflect.Value) *yaml.Node {
-	if k.secret && !v.IsZero() {
+	if k.secret && !v.IsZero() || v.Kind() == reflect.String && isURLWithPassword(v.String()) {
 		return scalarNode(redacted)
 	}
 	if v.Kind() != reflect.Slice || isTextUnmarshaler(v.Type()) {

@@ -21,6 +21,10 @@ var (
 
 const urlPasswordMessage = "a password in a URL is not allowed, so the value is not shown; remove the password, and use the matching password or secret key if there is one"
 
+func isURLWithPassword(s string) bool {
+	return urlLoginPattern.MatchString(s) && !portPattern.MatchString(s)
+}
+
 // hidePassword returns a value for use in a message, or a placeholder if it seems to contain a password.
 func hidePassword(value string) string {
 	if loginPattern.MatchString(value) {
@@ -36,7 +40,7 @@ func (l *loader) findURLPasswords(path string, k *key, v reflect.Value, suspects
 	case k.secret:
 	case v.Kind() == reflect.String && loginPattern.MatchString(v.String()):
 		suspects[listIndexPattern.ReplaceAllString(path, "")] = v.String()
-		if strings.HasPrefix(path, "delivery.smarthost") && urlLoginPattern.MatchString(v.String()) && !portPattern.MatchString(v.String()) {
+		if strings.HasPrefix(path, "delivery.smarthost") && isURLWithPassword(v.String()) {
 			l.addProblem(l.sourceOf(path), path, urlPasswordMessage)
 		}
 	case v.Kind() == reflect.Slice:

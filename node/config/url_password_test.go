@@ -50,7 +50,11 @@ func TestMisplacedPasswordsAreNotShown(t *testing.T) {
 }
 
 func TestReleasedSettingsStillAcceptAPasswordInAURL(t *testing.T) {
-	if _, err := loadYAML(t, "portal: {url: 'https://user:s3cret@portal.example'}"); err != nil {
-		t.Error(err)
+	c, err := loadYAML(t, "portal: {url: 'https://user:s3cret@portal.example'}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(Dump(c), "s3cret") {
+		t.Error("the password is shown")
 	}
 }
