@@ -105,9 +105,9 @@ func (f *fixture) expand(to mail.Address) string {
 	return strings.Join(ends, " ")
 }
 
-func TestTaggedAddressFollowsForwardInMailboxDomain(t *testing.T) {
+func TestTaggedAddressFollowsForwardUnlessItIsListed(t *testing.T) {
 	f := newFixture(t)
-	box := directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindMailbox, Addresses: []string{"listed"}}
+	box := directory.Domain{Name: "box.example", Login: "jansen", Kind: directory.KindMailbox, Addresses: []string{"listed", "anna+own"}}
 	if err := f.put(directory.PutDomains{Items: []directory.PutDomain{{Domain: box}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -117,10 +117,11 @@ func TestTaggedAddressFollowsForwardInMailboxDomain(t *testing.T) {
 		}
 	}
 	for to, want := range map[mail.Address]string{
-		"Anna+news@box.example":    "piet@provider.example",
-		"bert+news@box.example":    "stays",
-		"listed+news@box.example":  "stays",
-		"anna+news@jansen.example": "stays",
+		"Anna+news@box.example":     "piet@provider.example",
+		"bert+news@box.example":     "stays",
+		"anna+own+news@box.example": "stays",
+		"listed+news@box.example":   "piet@provider.example",
+		"anna+news@jansen.example":  "piet@provider.example",
 	} {
 		if got := f.expand(to); got != want {
 			t.Errorf("%s goes to %q, want %q", to, got, want)

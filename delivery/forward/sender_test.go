@@ -107,12 +107,8 @@ func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
 func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
 	f := newForwarderWithAccounts(t)
 	to := &spool.Recipient{Address: "piet@provider.example"}
-	dest, err := f.deps.Directory.Lookup(to.Address)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for author, want := range map[string]int{"anna@world.example": 1, "billing@provider.example": 0} {
-		targets, _, _, err := f.ReleaseTargets(&spool.Message{From: "anna@world.example"}, to, dest, spool.Copy{}, messageFrom(author))
+		targets, _, _, err := f.ReleaseTargets(&spool.Message{Queue: "quarantine/piet", From: "anna@world.example"}, to, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
 		}
@@ -128,12 +124,8 @@ func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := &spool.Recipient{Address: "info@jansen.example"}
-	dest, err := f.deps.Directory.Lookup(to.Address)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for author, want := range map[string]int{"anna@world.example": 1, "boss@bakker.example": 0, `"boss@bakker.example" <anna@world.example>`: 0, "nobody": 0} {
-		targets, _, _, err := f.ReleaseTargets(&spool.Message{From: "anna@world.example"}, to, dest, spool.Copy{}, messageFrom(author))
+		targets, _, _, err := f.ReleaseTargets(&spool.Message{Queue: "quarantine/jansen", From: "anna@world.example"}, to, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
 		}
