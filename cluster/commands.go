@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
@@ -42,12 +44,32 @@ func (n *proposer) proposeOptionalNotice(ctx context.Context, payload any, body 
 	return propose[spool.EnqueueResult](ctx, n, payload, body)
 }
 
-// RemoveAccount removes an account that has no mail and no domains. Its usage records are kept, unless a member's
+// RemoveAccount repeats c until the account or user mailbox is gone. Its usage records are kept, unless a member's
 // protocol version is too old.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
-	c.KeepUsage = true
-	c.KeepUsage = n.allSupport(c)
-	_, err := propose[machine.None](ctx, n, c, nil)
+	c.KeepUsage = n.allSupport(directory.RemoveAccount{KeepUsage: true})
+	dir := directory.Reader{R: n.db}
+	for {
+		before, _ := dir.StoredAccount(c.Login) // the command reports an error
+		if _, err := propose[machine.None](ctx, n, c, nil); err != nil {
+			return err
+		}
+		if after, err := dir.StoredAccount(c.Login); after == nil || before != nil && after.Created != before.Created {
+			return err
+		}
+	}
+}
+
+// maxExpiredMailboxes is the number of user mailboxes that one call of ExpireMailboxes purges.
+const maxExpiredMailboxes = 500
+
+// ExpireMailboxes purges the user mailboxes that were removed at least retention ago.
+func (n *proposer) ExpireMailboxes(ctx context.Context, retention time.Duration) error {
+	cutoff := n.Now().Add(-retention)
+	due, err := directory.Reader{R: n.db}.MailboxesRemovedUntil(cutoff, maxExpiredMailboxes)
+	for i := 0; i < len(due) && ctx.Err() == nil; i++ {
+		err = cmp.Or(err, n.RemoveAccount(ctx, directory.RemoveAccount{Login: due[i], By: machine.RetentionActor, Purge: true, Cutoff: cutoff}))
+	}
 	return err
 }
 

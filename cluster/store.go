@@ -93,7 +93,7 @@ func (n *store) Settings() machine.Settings {
 
 // Directory returns a reader for accounts and domains.
 func (n *store) Directory() directory.Reader {
-	return directory.Reader{R: n.db, ProviderDomains: n.opts.ProviderDomains, Delimiters: n.opts.Delimiters}
+	return directory.Reader{R: n.db, ProviderDomains: n.opts.ProviderDomains, Delimiters: n.opts.Delimiters, Servers: n.Relay()}
 }
 
 // DirectoryVersion returns a number that changes with every change to an account or domain. It changes after

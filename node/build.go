@@ -265,6 +265,7 @@ func (n *Node) buildHousekeeper(b *buildState) {
 	n.housekeeper.AddTask("filter memory", (&filter.Pruner{State: cl.Learned(), Proposer: cl, Now: cl.Now}).Prune)
 	n.housekeeper.AddTask("mirrors", n.mirror.Load().Expire)
 	n.housekeeper.AddTask("removed domains", cl.ExpireDomains)
+	n.housekeeper.AddTask("removed mailboxes", func(ctx context.Context) error { return cl.ExpireMailboxes(ctx, cl.Settings().Spool.TrashRetention) })
 	n.housekeeper.AddTask("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)
 	keys := housekeeping.KeyRotator{Cluster: cl, Host: n.opts.Host}
 	n.housekeeper.AddTask("filter key", keys.RotateFilterKey)

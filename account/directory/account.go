@@ -74,6 +74,9 @@ type Account struct {
 	MailAddresses []mail.Address `cbor:"27,keyasint,omitempty" json:"mail_addresses,omitempty"` // its address, and then its aliases, in the owner's domains
 	Removed       mail.Time      `cbor:"28,keyasint,omitempty" json:"removed,omitempty"`        // since when it has been removed but recoverable; PutAccounts sets the time
 
+	// RemovedWithDomain is set for a mailbox that returns with the domain of its address. The state machine sets it.
+	RemovedWithDomain bool `cbor:"40,keyasint,omitempty" json:"-"`
+
 	Allowance      *Allowance `cbor:"29,keyasint,omitempty" json:"allowance,omitempty"`        // nil for the default
 	NoLoginAddress bool       `cbor:"30,keyasint,omitempty" json:"no_login_address,omitempty"` // SMTP rejects Login at the provider's domains
 

@@ -73,8 +73,9 @@ type PutDomain struct {
 	IfVersion uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-// RemoveAccount is the command that removes an account without domains. The state machine rejects it if the account
-// still has mail.
+// RemoveAccount is the command that deletes a user mailbox, or an account without domains together with its mailboxes.
+// The state machine rejects it if any of them still has mail. One command deletes only a batch of the mailboxes or of
+// the purged mail, and must then be repeated.
 type RemoveAccount struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	By    string     `cbor:"2,keyasint"`
@@ -82,11 +83,18 @@ type RemoveAccount struct {
 	// KeepUsage retains the account's traffic statistics for the final bill, until they expire or the login is
 	// reused.
 	KeepUsage bool `cbor:"3,keyasint,omitempty"`
+
+	// Purge destroys the mail too. Login must be a removed mailbox, whose Removed is at most Cutoff unless that is 0.
+	Purge  bool      `cbor:"4,keyasint,omitempty"`
+	Cutoff mail.Time `cbor:"5,keyasint,omitempty"`
 }
 
 // MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c RemoveAccount) MinProtocol() int {
-	if c.KeepUsage {
+	switch {
+	case c.Purge || c.Cutoff != 0:
+		return UserMailboxVersion
+	case c.KeepUsage:
 		return 7
 	}
 	return 1

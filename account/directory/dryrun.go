@@ -22,12 +22,12 @@ type DryRun struct {
 // NewDryRun returns a DryRun that starts from the current contents of r.
 func NewDryRun(r Reader) *DryRun {
 	tx := &dryRunTx{Overlay: kv.NewOverlay(readOnlyTx{r.R}), base: r.R}
-	return &DryRun{Reader: Reader{R: tx, ProviderDomains: r.ProviderDomains}, tx: tx}
+	return &DryRun{Reader: Reader{R: tx, ProviderDomains: r.ProviderDomains, Servers: r.Servers}, tx: tx}
 }
 
 // PutAccounts returns the results that c.Apply would return.
 func (d *DryRun) PutAccounts(c PutAccounts, now mail.Time) ([]PutResult, error) {
-	return c.Apply(d.tx, now)
+	return c.ApplyWith(d.tx, now, d.Servers)
 }
 
 // PutDomains returns the results that c.Apply would return.

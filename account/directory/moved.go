@@ -14,13 +14,19 @@ import (
 // This file stores and deletes the records of an account that moves between clusters. The records keep their times
 // and versions, and the changes are not audited.
 
-// ImportAccount stores an account that does not exist yet. Its names must be reserved.
-func ImportAccount(tx kv.Tx, a Account) error {
+// ImportAccount stores an account or user mailbox that does not exist yet. Its names must be reserved. servers is as
+// in Reader.
+func ImportAccount(tx kv.Tx, a Account, servers ServerIndex) error {
 	if _, err := CheckAccount(a); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
 	}
+	names := accountNames(&a)
 	p, err := checkUnique(tx, &a)
-	if err = cmp.Or(err, p.Err(), requireReserved(tx, accountNames(&a))); err != nil {
+	err = cmp.Or(err, p.Err(), requireReserved(tx, names))
+	for _, c := range names.claims() {
+		err = cmp.Or(err, Reader{R: tx, Servers: servers}.CheckClaim(c, false, a.Addresses))
+	}
+	if err != nil {
 		return err
 	}
 	return errors.Join(indexAccount(tx, nil, &a), accountTable.Put(tx, accountKey(a.Login), a))
@@ -79,6 +85,12 @@ func DropAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 		return err
 	}
 	return errors.Join(indexAccount(tx, old, nil), setDomainCount(tx, login, 0), deletePresence(tx, now, login), tx.Delete(accountKey(login)))
+}
+
+// DropMailboxIndex deletes a login from the list of an account's user mailboxes. DropAccount does so too, unless the
+// mailbox's record is damaged or missing.
+func DropMailboxIndex(tx kv.Tx, owner, login mail.Login) error {
+	return tx.Delete(append(loginPrefix(mailboxIndexPrefix, owner), login...))
 }
 
 // DropDomain deletes a domain that is in the index of an account.

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -62,8 +63,37 @@ func (e *MovingError) Error() string {
 	return subject + " is being moved to another server; try again later"
 }
 
-// MoveState returns the state of a login, which need not have an account. A damaged record counts as MoveClosed.
+// MoveState returns the state of a login, which need not have an account. A user mailbox has the state of its owner.
 func (r Reader) MoveState(login mail.Login) (MoveState, error) {
+	state, err := r.ownMoveState(login)
+	if err != nil || state != NotMoving {
+		return state, err
+	}
+	owner, err := r.MovesWith(login)
+	if err != nil || owner == login {
+		return NotMoving, err
+	}
+	return r.ownMoveState(owner)
+}
+
+// MovesWith returns the account whose moves cover a login: the owner of a user mailbox that exists or is moving here,
+// and otherwise the login itself.
+func (r Reader) MovesWith(login mail.Login) (mail.Login, error) {
+	a, err := r.storedAccount(login)
+	if a != nil {
+		return a.Customer(), nil
+	}
+	owner, reservedErr := r.ReservedMailboxOwner(login)
+	return cmp.Or(owner, login), cmp.Or(ignoreUndecodable(err), reservedErr)
+}
+
+// ReservedMailboxOwner returns the account that is moving here with a user mailbox, or "".
+func (r Reader) ReservedMailboxOwner(login mail.Login) (mail.Login, error) {
+	return readOwner(r.R, reservedKey(accountKey(login)))
+}
+
+// ownMoveState returns the state that is stored for a login. A damaged record counts as MoveClosed.
+func (r Reader) ownMoveState(login mail.Login) (MoveState, error) {
 	v, err := r.R.Get(joinKey(moveStatePrefix, string(login)))
 	switch {
 	case err != nil || v == nil:
@@ -105,25 +135,53 @@ type Names struct {
 	Addresses     []netip.Addr   `cbor:"4,keyasint,omitempty" json:"addresses,omitempty"`
 	RelayNetworks []netip.Prefix `cbor:"5,keyasint,omitempty" json:"relay_networks,omitempty"`
 	RADIUSNames   []string       `cbor:"6,keyasint,omitempty" json:"radius_names,omitempty"`
+	Servers       []netip.Addr   `cbor:"7,keyasint,omitempty" json:"servers,omitempty"`   // registered sending servers
+	Mailboxes     []MailboxNames `cbor:"8,keyasint,omitempty" json:"mailboxes,omitempty"` // in login order
 }
 
-// Names returns the names of an account, or a mail.NotFound error.
+// MailboxNames holds the names of a user mailbox that must be unique in a cluster. Its addresses are covered by the
+// domains of its account.
+type MailboxNames struct {
+	Login   mail.Login `cbor:"1,keyasint" json:"login"`
+	Aliases []string   `cbor:"2,keyasint,omitempty" json:"aliases,omitempty"`
+}
+
+func (m MailboxNames) names() *Names { return &Names{Login: m.Login, Aliases: m.Aliases} }
+
+// reservedServerTag follows reservedPrefix in the key that reserves the address of a sending server.
+const reservedServerTag = "server/"
+
+// CheckMovable returns mail.NotFound if an account does not exist, and mail.Conflict if it is a user mailbox.
+func (r Reader) CheckMovable(login mail.Login) error {
+	switch a, err := r.Account(login); {
+	case a == nil:
+		return cmp.Or(err, errNoAccount(login))
+	case a.IsMailbox():
+		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is the mailbox %s, which moves only with its account; run: bsmtpd account move %s", login, a.PrimaryAddress(), a.Owner))
+	}
+	return nil
+}
+
+// Names returns the names of an account other than Servers, or the error of CheckMovable.
 func (r Reader) Names(login mail.Login) (Names, error) {
 	a, err := r.Account(login)
-	if err != nil {
-		return Names{}, err
-	}
-	if a == nil {
-		return Names{}, errNoAccount(login)
+	if a == nil || a.IsMailbox() {
+		return Names{}, cmp.Or(err, r.CheckMovable(login))
 	}
 	names := accountNames(a)
 	names.Domains, err = r.DomainNames(login, MaxDomains)
+	for m := range r.MailboxesOf(login, &err) {
+		names.Mailboxes = append(names.Mailboxes, MailboxNames{m.Login, m.Aliases})
+	}
 	return names, err
 }
 
 func accountNames(a *Account) Names {
 	return Names{Login: a.Login, Aliases: a.Aliases, Addresses: a.Addresses, RelayNetworks: a.RelayNetworks, RADIUSNames: a.RADIUSNames}
 }
+
+// maxReservedServers limits Names.Servers. It is at least relay.MaxServers.
+const maxReservedServers = 1000
 
 // Check returns a mail.Invalid error unless all names are valid and within the limits of an account.
 func (n *Names) Check() error {
@@ -133,6 +191,15 @@ func (n *Names) Check() error {
 	}
 	if err == nil && len(n.Domains) > MaxDomains {
 		err = fmt.Errorf("%d domains exceed the limit of %d", len(n.Domains), MaxDomains)
+	}
+	if err == nil && (len(n.Mailboxes) > MaxMailboxes || len(n.Servers) > maxReservedServers) {
+		err = fmt.Errorf("%d mailboxes or %d servers exceed the limits", len(n.Mailboxes), len(n.Servers))
+	}
+	for i := 0; err == nil && i < len(n.Mailboxes); i++ {
+		m := n.Mailboxes[i]
+		if err = m.names().Check(); m.Login == n.Login || i > 0 && m.Login <= n.Mailboxes[i-1].Login {
+			err = fmt.Errorf("mailbox %q is repeated or out of order", m.Login)
+		}
 	}
 	for i := 0; err == nil && i < len(n.Domains); i++ {
 		_, err = CheckDomain(Domain{Name: n.Domains[i], Login: n.Login})
@@ -149,7 +216,7 @@ type indexedName struct {
 	key        []byte
 }
 
-// indexed lists all names but the relay networks and RADIUS names, which can conflict without being equal.
+// indexed lists the account's own names but the IP addresses and RADIUS names, which can conflict without being equal.
 func (n *Names) indexed() []indexedName {
 	names := []indexedName{{"login", string(n.Login), localPartKey(string(n.Login))}}
 	for _, alias := range n.Aliases {
@@ -157,9 +224,6 @@ func (n *Names) indexed() []indexedName {
 	}
 	for _, d := range n.Domains {
 		names = append(names, indexedName{"domain", string(d), domainKey(d)})
-	}
-	for _, a := range n.Addresses {
-		names = append(names, indexedName{"address", a.String(), addressKey(a)})
 	}
 	return names
 }
@@ -169,6 +233,15 @@ func reservedKey(indexKey []byte) []byte { return joinKey(reservedPrefix, string
 func (n *Names) reservedKeys() (keys [][]byte) {
 	for _, name := range n.indexed() {
 		keys = append(keys, reservedKey(name.key))
+	}
+	for _, a := range n.Addresses {
+		keys = append(keys, reservedKey(addressKey(a)))
+	}
+	for _, a := range n.Servers {
+		keys = append(keys, reservedKey(a.Unmap().AppendTo([]byte(reservedServerTag))))
+	}
+	for _, m := range n.Mailboxes {
+		keys = append(keys, reservedKey(accountKey(m.Login)))
 	}
 	for _, network := range n.RelayNetworks {
 		keys = append(keys, reservedKey(relayNetworkKey(network)))
@@ -187,14 +260,58 @@ func ReserveNames(tx kv.Tx, n *Names) error {
 			return err
 		}
 	}
+	for _, m := range n.Mailboxes {
+		if err := ReserveNames(tx, m.names()); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
 // ReleaseNames undoes ReserveNames.
-func ReleaseNames(tx kv.Tx, n *Names) error { return kv.DeleteKeys(tx, n.reservedKeys()) }
+func ReleaseNames(tx kv.Tx, n *Names) error {
+	keys := n.reservedKeys()
+	for _, m := range n.Mailboxes {
+		keys = append(keys, m.names().reservedKeys()...)
+	}
+	return kv.DeleteKeys(tx, keys)
+}
 
 // TakenNames describes each of the names that belongs to another login, or is reserved for one.
 func (r Reader) TakenNames(n *Names) (taken []string, err error) {
+	if taken, err = r.takenOwnNames(n); err != nil {
+		return nil, err
+	}
+	owner, err := r.MovesWith(n.Login)
+	if owner != n.Login {
+		taken = append(taken, fmt.Sprintf("login %s is a mailbox of account %s", n.Login, owner))
+	}
+	for i := 0; err == nil && i < len(n.Mailboxes); i++ {
+		var more []string
+		more, err = r.takenMailboxNames(n.Login, n.Mailboxes[i])
+		taken = append(taken, more...)
+	}
+	return taken, err
+}
+
+// takenMailboxNames is TakenNames for one user mailbox of an account.
+func (r Reader) takenMailboxNames(owner mail.Login, m MailboxNames) (taken []string, err error) {
+	existing, err1 := r.storedAccount(m.Login)
+	state, err2 := r.ownMoveState(m.Login)
+	reservedFor, err3 := r.ReservedMailboxOwner(m.Login)
+	switch err := cmp.Or(err1, err2, err3); {
+	case err != nil:
+		return nil, err
+	case existing != nil && existing.Owner != owner:
+		return []string{fmt.Sprintf("the user name of mailbox %s belongs to account %s", m.Login, existing.Customer())}, nil
+	case state != NotMoving || reservedFor != "" && reservedFor != owner:
+		return []string{fmt.Sprintf("the user name of mailbox %s is reserved for account %s, which is moving to this cluster", m.Login, cmp.Or(reservedFor, m.Login))}, nil
+	}
+	return r.takenOwnNames(m.names())
+}
+
+// takenOwnNames is TakenNames without the user mailboxes.
+func (r Reader) takenOwnNames(n *Names) (taken []string, err error) {
 	for _, name := range n.indexed() {
 		owner, err := r.ownerOf(name)
 		if err != nil {
@@ -204,13 +321,13 @@ func (r Reader) TakenNames(n *Names) (taken []string, err error) {
 			taken = append(taken, fmt.Sprintf("%s %s belongs to account %s", name.kind, name.name, owner))
 		}
 	}
-	for _, network := range n.RelayNetworks {
-		res, err := checkNetworksUnique(r.R, &Account{Login: n.Login, RelayNetworks: []netip.Prefix{network}})
+	for _, c := range n.claims() {
+		conflict, err := r.AddressConflict(c, false, n.Addresses)
 		if err != nil {
 			return nil, err
 		}
-		if res.Reason != "" {
-			taken = append(taken, strings.TrimPrefix(res.Reason, "account "+string(n.Login)+": "))
+		if conflict != "" {
+			taken = append(taken, conflict)
 		}
 	}
 	userNames, err := r.takenUserNames(n)
@@ -232,7 +349,7 @@ func (r Reader) ownerOf(name indexedName) (mail.Login, error) {
 	return d.Login, nil
 }
 
-// reservedForOthers describes each of the names that is reserved for another login.
+// reservedForOthers describes each of the indexed names that is reserved for another login.
 func (r Reader) reservedForOthers(n *Names) (taken []string, err error) {
 	const format = "%s %s is reserved for account %s, which is moving to this cluster"
 	for _, name := range n.indexed() {
@@ -244,17 +361,7 @@ func (r Reader) reservedForOthers(n *Names) (taken []string, err error) {
 			taken = append(taken, fmt.Sprintf(format, name.kind, name.name, owner))
 		}
 	}
-	if len(n.RelayNetworks) == 0 {
-		return taken, nil
-	}
-	networks := kv.Prefix(reservedPrefix + relayNetworkPrefix)
-	for key, owner := range r.R.Scan(networks.From, networks.To, &err) {
-		other := parseRelayNetworkKey(key[len(reservedPrefix):])
-		if mail.Login(owner) != n.Login && slices.ContainsFunc(n.RelayNetworks, other.Overlaps) {
-			taken = append(taken, fmt.Sprintf(format, "relay network", other, owner))
-		}
-	}
-	return taken, err
+	return taken, nil
 }
 
 // checkNotReserved rejects names that are reserved for another login.
@@ -293,7 +400,7 @@ func (r Reader) isReserved(addr mail.Address, d *Destination) (bool, error) {
 // moveStateOf returns the state that applies to mail for an address whose lookup returned d.
 func (r Reader) moveStateOf(addr mail.Address, d *Destination) (state MoveState, err error) {
 	if d.Account != nil {
-		if state, err = r.MoveState(d.Account.Login); err != nil || state.IsFrozen() {
+		if state, err = r.ownMoveState(d.Account.Login); err != nil || state.IsFrozen() {
 			return state, err
 		}
 	}

@@ -13,7 +13,12 @@ import (
 // Apply writes the accounts. Item failures are reported in the results; the error is for storage failures. An
 // account with a corrupt record can be overwritten only with AnyVersion.
 func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
-	mailboxes := &mailboxChecker{dir: Reader{R: tx}, allowance: c.Allowance, totals: map[mail.Login]*mailboxTotals{}}
+	return c.ApplyWith(tx, now, nil)
+}
+
+// ApplyWith is like Apply, and also checks the accounts against the sending servers; see Reader.Servers.
+func (c PutAccounts) ApplyWith(tx kv.Tx, now mail.Time, servers ServerIndex) ([]PutResult, error) {
+	mailboxes := &mailboxChecker{dir: Reader{R: tx, Servers: servers}, allowance: c.Allowance, totals: map[mail.Login]*mailboxTotals{}}
 	return putEach(tx, now, c.By, c.Items, func(tx kv.Tx, now mail.Time, log *auditLog, item PutAccount) (PutResult, error) {
 		return c.putAccount(tx, now, log, mailboxes, item)
 	})
@@ -56,6 +61,9 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	if p, err := checkUnique(tx, &a); err != nil || p.Reason != "" {
 		return p, err
 	}
+	if p, err := mailboxes.dir.checkAssigned(old, &a); err != nil || p.Reason != "" {
+		return p, err
+	}
 	if err := a.CompleteRoutes(old, c.RouteBy); err != nil {
 		return putFailure(mail.Denied, "account %s: %v", a.Login, err), nil
 	}
@@ -74,17 +82,22 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 			return PutResult{Version: current}, nil
 		}
 	}
-	if err := indexAccount(tx, old, &a); err != nil {
-		return PutResult{}, err
+	return PutResult{Version: a.Version, Created: old == nil}, storeAccount(log, old, &a)
+}
+
+// storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.
+func storeAccount(log *auditLog, old, a *Account) error {
+	if err := indexAccount(log.tx, old, a); err != nil {
+		return err
 	}
-	if err := tx.Set(accountKey(a.Login), kv.Encode(a)); err != nil {
-		return PutResult{}, err
+	if err := log.tx.Set(accountKey(a.Login), kv.Encode(*a)); err != nil {
+		return err
 	}
 	after := struct {
 		*Account
 		passwordChanges
-	}{&a, a.routing().passwordChanges(cmp.Or(old, &Account{}).routing())}
-	return PutResult{Version: a.Version, Created: old == nil}, log.recordChange("account", string(a.Login), old, after)
+	}{a, a.routing().passwordChanges(cmp.Or(old, &Account{}).routing())}
+	return log.recordChange("account", string(a.Login), old, after)
 }
 
 // sameAccount reports whether a and b are equal apart from Changed and Version.
@@ -93,7 +106,7 @@ func sameAccount(a, b Account) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// checkUnique rejects a login, alias, RADIUS name, fixed address or relay network that belongs to another account.
+// checkUnique rejects a login, alias or RADIUS name that belongs to another account.
 func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
@@ -111,15 +124,6 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 			return putFailure(mail.Exists, "account %s: alias %s belongs to account %s", a.Login, s, other), nil
 		}
 	}
-	for _, ip := range a.Addresses {
-		other, err := readOwner(tx, addressKey(ip))
-		if err != nil {
-			return PutResult{}, err
-		}
-		if other != "" && other != a.Login {
-			return putFailure(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
-		}
-	}
 	if p, err := checkNotReserved(tx, accountNames(a)); err != nil || p.Reason != "" {
 		return p, err
 	}
@@ -130,7 +134,7 @@ func checkUnique(tx kv.Reader, a *Account) (PutResult, error) {
 	if len(taken) > 0 {
 		return putFailure(mail.Exists, "account %s: %s", a.Login, taken[0]), nil
 	}
-	return checkNetworksUnique(tx, a)
+	return PutResult{}, nil
 }
 
 // indexAccount updates the indexes of an account's names for a change from old to a. Either may be nil.
@@ -284,12 +288,8 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	if old == nil {
 		return errNoAccount(c.Login)
 	}
-	n, err := domainCount(tx, c.Login)
-	if err != nil {
+	if err := (Reader{R: tx}).CheckNoDomains(c.Login); err != nil {
 		return err
-	}
-	if n > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them or move them to another account first", c.Login, n))
 	}
 	mailboxes, err := Reader{R: tx}.MailboxLogins(c.Login)
 	if err != nil {
@@ -309,6 +309,15 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	log := auditLog{tx: tx, now: now, by: c.By}
 	return log.recordChange("account", string(c.Login), old, (*Account)(nil))
+}
+
+// CheckNoDomains returns mail.Conflict if an account cannot be removed because it has domains.
+func (r Reader) CheckNoDomains(login mail.Login) error {
+	n, err := domainCount(r.R, login)
+	if err == nil && n > 0 {
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them or move them to another account first", login, n))
+	}
+	return err
 }
 
 // Apply deletes the domain and its index record. It returns mail.NotFound if the domain does not exist.

@@ -86,7 +86,7 @@ func TestAMoveReservesRADIUSNames(t *testing.T) {
 	for _, a := range []Account{{Login: "line1"}, {Login: "bakker", RADIUSNames: []string{"line1"}}, {Login: "bakker", RADIUSNames: []string{"jansen"}}} {
 		wantKind(t, fx.put(a, RouteUnstated), mail.Exists, "account jansen")
 	}
-	err := fx.update(func(tx kv.Tx) error { return ImportAccount(tx, moving) })
+	err := fx.update(func(tx kv.Tx) error { return ImportAccount(tx, moving, nil) })
 	if login, _, _ := fx.reader().LoginForRADIUSName("line1"); login != "jansen" || err != nil {
 		t.Errorf("after the move: %q, %v", login, err)
 	}

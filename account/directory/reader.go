@@ -17,6 +17,9 @@ type Reader struct {
 	R               kv.Reader
 	ProviderDomains []mail.Domain // the provider's own domains, whose mail goes to mailboxes
 	Delimiters      Delimiters
+
+	// Servers is nil for commands before AddressOwnerVersion, which compare only IP address claims of the same kind.
+	Servers ServerIndex
 }
 
 // Account returns an account or user mailbox, or nil if it does not exist. A user mailbox has its owner's Plan and
@@ -109,14 +112,8 @@ func (r Reader) ByAddress(a netip.Addr) (mail.Login, error) {
 // InNetwork returns an account that has a fixed address in n, and that address. login is empty if there is none.
 // Unless n is a single address, InNetwork scans all fixed addresses.
 func (r Reader) InNetwork(n netip.Prefix) (login mail.Login, a netip.Addr, err error) {
-	if n.IsSingleIP() {
-		login, err = r.ByAddress(n.Addr())
-		return login, n.Addr(), err
-	}
-	for k, v := range r.R.Scan([]byte(addressPrefix), kv.PrefixEnd([]byte(addressPrefix)), &err) {
-		if a, perr := netip.ParseAddr(string(k[len(addressPrefix):])); perr == nil && n.Contains(a) {
-			return mail.Login(v), a, nil
-		}
+	for c := range r.fixedAddressClaims("", n, &err) {
+		return c.Login, c.Range.Addr(), nil
 	}
 	return "", netip.Addr{}, err
 }

@@ -13,6 +13,7 @@ const (
 	radiusNamePrefix   = "ar/"
 	mailboxIndexPrefix = "Au/" // the login of a user mailbox
 	mailAddressPrefix  = "au/" // the login of a user mailbox
+	removalIndexPrefix = "Aw/" // the login of a removed user mailbox
 	localPartPrefix    = "l/"
 	auditPrefix        = "z/"  // AuditRecord
 	copiedRangeKey     = "zr"  // copiedRange
@@ -30,7 +31,7 @@ const (
 	announcementPrefix = "An/" // Announcement
 )
 
-const userMailboxes = "user mailboxes (bsmtpd mailbox remove --purge)"
+const userMailboxes = "user mailboxes (see bsmtpd mailbox list; export their mail, then run bsmtpd mailbox remove ADDRESS --purge)"
 
 const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate or /session"
 
@@ -55,8 +56,9 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(radiusNamePrefix, "<name>", `RADIUS names (bsmtpd account set --radius-name "")`, NextHopVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(localPartPrefix, "<local>", "aliases", 1, record.CleanedUp, record.Reindexed, record.Restored, record.Harmless, record.Kept),
 
-	// The user mailboxes of an account, by login and by address.
-	record.OfAccount(mailboxIndexPrefix, "<login>\x00<mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
+	// The user mailboxes of an account, by login, by the time of their removal and by address.
+	MailboxIndexRecords,
+	record.OfAccount(removalIndexPrefix, "<time><mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
@@ -70,7 +72,8 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(retainedPrefix, "<login>\x00<domain>\x00<tag><name>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 	record.OfAccount(expiryPrefix, "<time><login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 
-	// Package account/move maintains these. A reservation is for the key of a domain, local part, fixed address, relay network or RADIUS name.
+	// Package account/move maintains these. A reservation is for the key of a domain, local part, fixed address, relay network,
+	// RADIUS name or user mailbox, or for a sending server.
 	record.OfAccount(moveStatePrefix, "<login>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(reservedPrefix, "<key>", "account moves", 21, record.Survives, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 
@@ -84,13 +87,16 @@ var RecordKinds = record.Kinds{
 var (
 	MovedAuditRecords   = record.OfAccount(movedAuditPrefix, "<login>\x00<^n:8>", "audit log", 21, record.CleanedUp, record.Copied, record.NotRestored, record.Expendable("audit log"), record.Kept)
 	DomainIndexRecords  = record.OfAccount(domainIndexPrefix, "<login>/<domain>", "domains", 1, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Kept)
+	MailboxIndexRecords = record.OfAccount(mailboxIndexPrefix, "<login>\x00<mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Frozen, record.Restored, record.Harmless, record.Refused)
 	AccountAuditRecords = record.OfAccount(accountAuditPrefix, "<login>\x00<^seq:8>", "audit log", 15, record.CleanedUp, record.FrozenExceptAudit, record.NotRestored, record.Expendable("audit log"), record.Kept)
 
 	AccountRecords = record.WithField(record.WithField(
 		record.OfAccount(accountPrefix, "<login>", "accounts", 1, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Converted),
 		extendedRoutes+" (bsmtpd account set --route or --fallback-route)", NextHopVersion, (*Account).hasExtendedRoute),
 		`settings for senders and mailboxes (bsmtpd account set --send-as "" --mailboxes default --login-address)`, UserMailboxVersion,
-		func(a *Account) bool { return a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0 })
+		func(a *Account) bool {
+			return !a.IsMailbox() && (a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0)
+		})
 
 	// The data of a domain that has left an account (removed_domains.go).
 	RemovedDomainRecords = record.WithField(record.OfAccount(removedPrefix, "<login>\x00<domain>", "removed domains", 14, record.CleanedUp, record.Purged, record.NotRestored, record.Reported, record.Converted),

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -131,27 +130,4 @@ func (r Reader) RelayNetworkOf(a netip.Addr) (login mail.Login, network netip.Pr
 		return "", netip.Prefix{}, err
 	}
 	return mail.Login(value), network, nil
-}
-
-// checkNetworksUnique rejects a relay network that overlaps one of another account.
-func checkNetworksUnique(tx kv.Reader, a *Account) (res PutResult, err error) {
-	for _, n := range a.RelayNetworks {
-		owner, other, err := Reader{R: tx}.RelayNetworkOf(n.Addr())
-		if err == nil && (owner == "" || owner == a.Login) {
-			for key, value := range tx.Scan(relayNetworkKey(n), kv.PrefixEnd([]byte(relayNetworkPrefix)), &err) {
-				if inner := parseRelayNetworkKey(key); !n.Overlaps(inner) {
-					break
-				} else if owner, other = mail.Login(value), inner; owner != a.Login {
-					break
-				}
-			}
-		}
-		if err != nil {
-			return PutResult{}, err
-		}
-		if owner != "" && owner != a.Login {
-			return putFailure(mail.Exists, "account %s: relay network %s overlaps %s of account %s, and cannot be shared", a.Login, n, other, owner), nil
-		}
-	}
-	return PutResult{}, nil
 }

@@ -99,7 +99,7 @@ func discardDamagedAccount(tx kv.Tx, now mail.Time, login mail.Login) (version u
 		return 0, err
 	}
 	var stale [][]byte
-	for _, prefix := range []string{addressPrefix, localPartPrefix, relayNetworkPrefix, radiusNamePrefix} {
+	for _, prefix := range []string{addressPrefix, localPartPrefix, relayNetworkPrefix, radiusNamePrefix, mailboxIndexPrefix, mailAddressPrefix, removalIndexPrefix} {
 		for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
 			if mail.Login(v) == login {
 				stale = append(stale, bytes.Clone(k))

@@ -36,8 +36,8 @@ func (r Reader) LocalPartOwner(local string) (mail.Login, error) {
 	return readOwner(r.R, localPartKey(local))
 }
 
-// CheckUnique returns a mail.Exists error if the login or an alias, RADIUS name, fixed address or relay network of a
-// belongs to another account.
+// CheckUnique returns a mail.Exists error if the login or an alias or RADIUS name of a belongs to another
+// account.
 func CheckUnique(tx kv.Tx, a *Account) error {
 	result, err := checkUnique(tx, a)
 	if err != nil {

@@ -3,6 +3,7 @@ package directory
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -50,7 +51,7 @@ func DropUndecodable(tx kv.Tx) (gaps kv.Gaps, err error) {
 
 // Run removes deleted accounts and domains that have reappeared, recreates the lost ones, and rebuilds the indexes.
 func (s Salvage) Run() error {
-	if err := errors.Join(s.dropDeleted(), s.recreateDomains()); err != nil {
+	if err := errors.Join(s.dropDeleted(), s.recreateDomains(), s.recreateMailboxes()); err != nil {
 		return err
 	}
 	err := kv.Each(s.Tx, kv.Prefix(localPartPrefix), func(_, login []byte) error {
@@ -133,11 +134,17 @@ func (s Salvage) EnsureAccount(login mail.Login) error {
 	if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil {
 		return err
 	}
-	a := Account{Login: login, Quota: placeholderQuota, Created: s.Created(login), MovedIn: s.MovedIn(login), Changed: s.Now, Version: s.version()}
+	return s.recreate(Account{Login: login}, "account "+string(login))
+}
+
+// recreate stores a with placeholders for what was lost.
+func (s Salvage) recreate(a Account, description string) error {
+	login := a.Login
+	a.Quota, a.Created, a.MovedIn, a.Changed, a.Version = placeholderQuota, s.Created(login), s.MovedIn(a.Customer()), s.Now, s.version()
 	if a.Created == 0 {
 		a.Created = s.Now
 	}
-	s.Recreated(login, "account "+string(login))
+	s.Recreated(login, description)
 	return errors.Join(s.Tx.Set(accountKey(login), kv.Encode(a)), s.Tx.Set(localPartKey(string(login)), []byte(login)))
 }
 
@@ -151,7 +158,7 @@ func (s Salvage) reindex() error {
 		return errors.Join(err, s.EnsureAccount(d.Login), setDomainCount(s.Tx, d.Login, n+1), s.Tx.Set(domainIndexKey(d.Login, d.Name), nil))
 	}))
 	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localPartPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(addressPrefix)),
-		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(radiusNamePrefix))); err != nil {
+		kv.DeleteAll(s.Tx, kv.Prefix(relayNetworkPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(radiusNamePrefix)), s.reindexMailboxes()); err != nil {
 		return err
 	}
 	if _, err := RepairLocalParts(s.Tx, s.Tx, "", -1); err != nil {
@@ -189,4 +196,82 @@ func (s Salvage) recoverAliases() error {
 		a.Aliases = append(a.Aliases, alias)
 		return s.Tx.Set(accountKey(a.Login), kv.Encode(a))
 	})
+}
+
+// recreateMailboxes recreates the lost user mailboxes with the addresses in their index, so that their mail goes
+// neither to the owner nor back to the sender. A lost mailbox without addresses becomes an account, which is never
+// purged.
+func (s Salvage) recreateMailboxes() error {
+	lost := map[mail.Login]*Account{}
+	err := kv.Each(s.Tx, kv.Prefix(mailAddressPrefix), func(key, value []byte) error {
+		login := mail.Login(value)
+		owner, address, _ := strings.Cut(string(key[len(mailAddressPrefix):]), "\x00")
+		if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil || !s.Gaps.Contains(accountKey(login)) {
+			return err
+		}
+		if lost[login] == nil {
+			lost[login] = &Account{Login: login, Owner: mail.Login(owner)}
+		}
+		m, position := lost[login], len(lost[login].MailAddresses)
+		if DefaultLogin(address) == login {
+			position = 0
+		}
+		m.MailAddresses = slices.Insert(m.MailAddresses, position, mail.Address(address))
+		return nil
+	})
+	for _, login := range slices.Sorted(maps.Keys(lost)) {
+		err = errors.Join(err, s.recreate(*lost[login], "mailbox "+string(lost[login].PrimaryAddress())))
+	}
+	return err
+}
+
+// reindexMailboxes rebuilds the indexes of user mailboxes, and recreates their lost owners. A removal in a record that
+// may be outdated counts from now, so that the operator has time to undo it.
+func (s Salvage) reindexMailboxes() error {
+	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(mailboxIndexPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(mailAddressPrefix)), kv.DeleteAll(s.Tx, kv.Prefix(removalIndexPrefix)))
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, value []byte) error {
+		m, err := accountTable.Decode(key, value)
+		if err != nil || !m.IsMailbox() {
+			return nil
+		}
+		if m.Removed != 0 && s.Gaps.Contains(key) {
+			m.Removed = s.Now
+			err = s.Tx.Set(key, kv.Encode(m))
+		}
+		for _, index := range mailboxIndexKeys(m) {
+			err = errors.Join(err, s.Tx.Set([]byte(index), []byte(m.Login)))
+		}
+		return errors.Join(err, s.EnsureAccount(m.Owner))
+	}))
+}
+
+// CheckMailboxes calls report for each inconsistency between the user mailboxes, their owners and their indexes. It
+// returns the number of mailboxes.
+func (r Reader) CheckMailboxes(report func(fault string)) (mailboxes int, err error) {
+	var expected int
+	for m := range accountTable.ScanAfter(r.R, "", &err) {
+		if !m.IsMailbox() {
+			continue
+		}
+		mailboxes++
+		if owner, err := r.storedAccount(m.Owner); err == nil && (owner == nil || owner.IsMailbox()) {
+			report(fmt.Sprintf("mailbox %s belongs to account %s, which does not exist", m.Login, m.Owner))
+		}
+		for _, key := range mailboxIndexKeys(&m) {
+			if login, err := readOwner(r.R, []byte(key)); err == nil && login == m.Login {
+				expected++
+			} else {
+				report(fmt.Sprintf("mailbox %s lacks its index record %q", m.Login, key))
+			}
+		}
+	}
+	for _, prefix := range []string{mailboxIndexPrefix, mailAddressPrefix, removalIndexPrefix} {
+		for range r.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+			expected--
+		}
+	}
+	if expected < 0 {
+		report(fmt.Sprintf("%d index records refer to mailboxes or addresses that do not exist", -expected))
+	}
+	return mailboxes, ignoreUndecodable(err)
 }

@@ -89,6 +89,12 @@ func (r Reader) MailboxLogins(owner mail.Login) (logins []mail.Login, err error)
 	return logins, err
 }
 
+// LoginsOf returns the login of an account, followed by its MailboxLogins.
+func (r Reader) LoginsOf(account mail.Login) ([]mail.Login, error) {
+	mailboxes, err := r.MailboxLogins(account)
+	return append([]mail.Login{account}, mailboxes...), err
+}
+
 // MailboxesOf iterates in login order over an account's user mailboxes, including the removed ones.
 func (r Reader) MailboxesOf(owner mail.Login, errp *error) iter.Seq[Account] {
 	return func(yield func(Account) bool) {
@@ -114,10 +120,11 @@ func mailboxIndexKeys(a *Account) (keys []string) {
 		return nil
 	}
 	keys = []string{string(loginPrefix(mailboxIndexPrefix, a.Owner)) + string(a.Login)}
+	if a.Removed != 0 {
+		return append(keys, string(removalIndexBound(a.Removed))+string(a.Login))
+	}
 	for _, address := range a.MailAddresses {
-		if a.Removed == 0 {
-			keys = append(keys, string(mailboxAddressKey(a.Owner, address)))
-		}
+		keys = append(keys, string(mailboxAddressKey(a.Owner, address)))
 	}
 	return keys
 }
@@ -136,7 +143,7 @@ func checkUserMailbox(a *Account) (err error) {
 	if allowance := a.Allowance; allowance != nil && (allowance.Mailboxes < 0 || allowance.Mailboxes > MaxMailboxes || allowance.Space < 0 || allowance.Space > MaxQuota) {
 		return fmt.Errorf("allow 0 to %d mailboxes, with up to %s in total", MaxMailboxes, mail.Size(MaxQuota))
 	}
-	if !a.IsMailbox() {
+	if a.RemovedWithDomain = false; !a.IsMailbox() {
 		if len(a.MailAddresses) > 0 || a.Removed != 0 {
 			return errors.New("only a mailbox that belongs to an account has addresses of its own")
 		}

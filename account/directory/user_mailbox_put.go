@@ -56,7 +56,7 @@ func (c *mailboxChecker) prepare(old, a *Account, now mail.Time) (PutResult, err
 		}
 	}
 	if a.Removed != 0 {
-		a.Removed = cmp.Or(old.Removed, now)
+		a.Removed, a.RemovedWithDomain = cmp.Or(old.Removed, now), old.RemovedWithDomain
 	}
 	if p, err := c.checkAddresses(old, a); err != nil || p.Reason != "" {
 		return p, err
@@ -64,7 +64,7 @@ func (c *mailboxChecker) prepare(old, a *Account, now mail.Time) (PutResult, err
 	return c.checkTotals(owner, old, a)
 }
 
-// checkConversion rejects turning an account with domains or mailboxes into a mailbox.
+// checkConversion rejects turning an account with domains, mailboxes or sending servers into a mailbox.
 func (c *mailboxChecker) checkConversion(old, a *Account) (PutResult, error) {
 	if old.Login == "" || old.IsMailbox() {
 		return PutResult{}, nil
@@ -77,35 +77,50 @@ func (c *mailboxChecker) checkConversion(old, a *Account) (PutResult, error) {
 	if err == nil && (domains > 0 || hasMailboxes) {
 		return putFailure(mail.Conflict, "account %s has domains or mailboxes, and cannot become a mailbox", a.Login), nil
 	}
+	if err != nil || c.dir.Servers == nil {
+		return PutResult{}, err
+	}
+	hasServers, err := c.dir.Servers.HasServers(a.Login)
+	if err == nil && hasServers {
+		return putFailure(mail.Conflict, "account %s has sending servers, and cannot become a mailbox; move them to account %s first: bsmtpd relay server list %[1]s", a.Login, a.Owner), nil
+	}
 	return PutResult{}, err
 }
 
-// checkAddresses requires each new address to be free, and in a domain of the owner.
+// checkAddresses requires each new address to be free, and in a domain of the owner. A removed mailbox may return
+// with an alias in a domain that the owner has lost. That alias works again once the domain is back.
 func (c *mailboxChecker) checkAddresses(old, a *Account) (PutResult, error) {
-	for _, address := range a.MailAddresses {
-		if a.Removed != 0 || old.Owner == a.Owner && old.Removed == 0 && slices.Contains(old.MailAddresses, address) {
+	for i, address := range a.MailAddresses {
+		had := old.Owner == a.Owner && slices.Contains(old.MailAddresses, address)
+		if a.Removed != 0 || had && old.Removed == 0 && (i > 0 || address == old.PrimaryAddress()) {
 			continue
 		}
-		d, err := c.dir.Domain(address.Domain())
-		switch {
-		case isUndecodable(err):
-			return putFailure(mail.Broken, "%v", err), nil
-		case err != nil:
-			return PutResult{}, err
-		case d == nil || d.Login != a.Owner:
-			return putFailure(mail.NotFound, "%s: account %s has no domain %s; add it first", address, a.Owner, address.Domain()), nil
-		case d.AddressRoute(address.Local()) != nil:
-			return putFailure(mail.Exists, "%s has a route of its own; remove that first", address), nil
-		}
-		other, err := readOwner(c.dir.R, mailboxAddressKey(a.Owner, address))
-		if err != nil {
-			return PutResult{}, err
-		}
-		if other != "" && other != a.Login {
-			return putFailure(mail.Exists, "%s already belongs to a mailbox (user name %s)", address, other), nil
+		if p, err := c.dir.checkMailAddress(a, address, had && i > 0); err != nil || p.Reason != "" {
+			return p, err
 		}
 	}
 	return PutResult{}, nil
+}
+
+// checkMailAddress rejects an address for the mailbox a if it is in use. Unless anyDomain is set, the address must be
+// in a domain of a's owner.
+func (r Reader) checkMailAddress(a *Account, address mail.Address, anyDomain bool) (PutResult, error) {
+	d, err := r.Domain(address.Domain())
+	switch owned := d != nil && d.Login == a.Owner; {
+	case isUndecodable(err):
+		return putFailure(mail.Broken, "%v", err), nil
+	case err != nil:
+		return PutResult{}, err
+	case !owned && !anyDomain:
+		return putFailure(mail.NotFound, "%s: account %s has no domain %s; add it first", address, a.Owner, address.Domain()), nil
+	case owned && d.AddressRoute(address.Local()) != nil:
+		return putFailure(mail.Exists, "%s has a route of its own; remove that first", address), nil
+	}
+	other, err := readOwner(r.R, mailboxAddressKey(a.Owner, address))
+	if err == nil && other != "" && other != a.Login {
+		return putFailure(mail.Exists, "%s already belongs to a mailbox (user name %s)", address, other), nil
+	}
+	return PutResult{}, err
 }
 
 // checkTotals enforces MaxMailboxes and the allowance. A change that does not increase a total is always accepted.

@@ -1,8 +1,10 @@
 package move
 
 import (
+	"cmp"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
 
@@ -18,8 +20,9 @@ type Description struct {
 
 // Describe describes the move that a login is in. It returns the zero Description if there is none.
 func (r Reader) Describe(login mail.Login) (Description, error) {
+	login, ownerErr := directory.Reader{R: r.R}.MovesWith(login)
 	o, err := r.Outgoing(login)
-	if err != nil {
+	if err = cmp.Or(ownerErr, err); err != nil {
 		return Description{}, err
 	}
 	if o.IsActive() {
@@ -57,6 +60,9 @@ func (r Reader) describeOutgoing(o *Outgoing) (Description, error) {
 	d.Text += fmt.Sprintf(" (%d forwarded, %s%d waiting)", o.Forwarded, atLeast, waiting)
 	if o.Full {
 		d.Text += "; it is over quota there, so new mail is deferred"
+	}
+	if n := len(o.FullMailboxes); n > 0 {
+		d.Text += fmt.Sprintf("; new mail is deferred for its mailboxes that are over quota there (%d)", n)
 	}
 	if !o.CopyDeleted && o.Phase == Forwarding {
 		d.Text += "; its earlier mail is kept here until " + formatTime(o.DeleteAt)

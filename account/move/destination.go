@@ -46,7 +46,7 @@ type Reserve struct {
 
 // MinProtocol returns the protocol version that the command needs.
 func (c Reserve) MinProtocol() int {
-	if len(c.Account.Names.RADIUSNames) > 0 {
+	if n := &c.Account.Names; len(n.RADIUSNames)+len(n.Servers)+len(n.Mailboxes) > 0 {
 		return directory.NextHopVersion
 	}
 	return 0
@@ -74,7 +74,7 @@ func (c Reserve) Apply(tx *spool.Txn) (ReserveResult, error) {
 	if in != nil && in.Phase != Staging {
 		return ReserveResult{Phase: in.Phase}, nil
 	}
-	conflicts, err := r.Conflicts(c.ID, &c.Account)
+	conflicts, err := r.Conflicts(c.ID, &c.Account, tx.Protocol)
 	if err == nil && len(conflicts) > 0 {
 		err = mail.Fail(mail.Exists, truncate(strings.Join(conflicts, "; ")))
 	}
@@ -225,14 +225,18 @@ func (c Open) Apply(tx *spool.Txn) (Phase, error) {
 		in.takeOverLogin(tx.Tx), audit(tx.Tx, tx.Now, c.By, "open", c.Ref, "from "+in.From.String()), startDelivery(tx, c.Login))
 }
 
-// takeOverLogin separates the account from the records of former accounts with its login. in must have been stored
-// in phase Opened.
+// takeOverLogin separates the account and its user mailboxes from the records of former accounts with their logins.
+// in must have been stored in phase Opened.
 func (in *Incoming) takeOverLogin(tx kv.Tx) error {
 	at, err := Reader{R: tx}.MovedIn(in.Login)
 	if err == nil && !in.Returned {
 		err = catalog.DeleteUsage(tx, in.Login)
 	}
-	return cmp.Or(err, directory.SetMovedIn(tx, in.Login, at))
+	logins, listErr := Reader{R: tx}.logins(in.Login)
+	for _, login := range logins {
+		err = cmp.Or(err, directory.SetMovedIn(tx, login, at))
+	}
+	return cmp.Or(err, listErr)
 }
 
 // Cancel is the command that makes sure that a move never opens the account, unless it already has. It also records
@@ -285,16 +289,24 @@ func (c Revoke) Apply(tx *spool.Txn) error {
 	return in.store(tx.Tx)
 }
 
-// DeleteAccount revokes the moves that brought a removed account here. A new customer with the same login must
-// neither receive its forwarded mail nor pass for it.
-// It returns mail.Conflict if the account is being copied to another cluster, or its mail is forwarded there.
-func DeleteAccount(tx kv.Tx, login mail.Login) error {
-	o, err := Reader{R: tx}.Outgoing(login)
+// CheckRemovable returns mail.Conflict if an account is being copied to another cluster, or its mail is forwarded there.
+func CheckRemovable(r kv.Reader, login mail.Login) error {
+	o, err := Reader{R: r}.Outgoing(login)
 	if o.IsActive() && o.Phase == Copying {
 		return o.wrongPhase("remove the account")
 	}
 	if o.IsActive() && o.Phase == Forwarding {
 		return conflictf("account %s has moved, and its mail is forwarded; to delete it here, run: bsmtpd account move %[1]s --end-forwarding", login)
+	}
+	return err
+}
+
+// DeleteAccount revokes the moves that brought a removed account here. A new customer with the same login must
+// neither receive its forwarded mail nor pass for it. It returns the error of CheckRemovable.
+func DeleteAccount(tx kv.Tx, login mail.Login) error {
+	err := CheckRemovable(tx, login)
+	if err != nil {
+		return err
 	}
 	for _, in := range slices.Collect(Reader{R: tx}.AllIncoming(login, &err)) {
 		if in.Phase == Opened {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -17,7 +18,8 @@ import (
 // NextToForward returns the oldest message that is to be forwarded, or nil. It skips held messages, and reports
 // whether it saw any.
 func (r Reader) NextToForward(o *Outgoing, now mail.Time) (next *spool.Message, held bool, err error) {
-	for _, q := range Queues(o.Login) {
+	logins, err := r.logins(o.Login)
+	for _, q := range Queues(logins...) {
 		for msg := range (spool.Reader{R: r.R}).Messages(q, o.Boundary, &err) {
 			if msg.Hold != nil && (msg.Hold.Until == 0 || msg.Hold.Until > now) {
 				held = true
@@ -37,7 +39,8 @@ func (r Reader) NextToForward(o *Outgoing, now mail.Time) (next *spool.Message, 
 
 // Backlog counts the messages that are still to be forwarded, up to limit.
 func (r Reader) Backlog(o *Outgoing, limit int) (n int, err error) {
-	for _, q := range Queues(o.Login) {
+	logins, err := r.logins(o.Login)
+	for _, q := range Queues(logins...) {
 		for range (spool.Reader{R: r.R}).Messages(q, o.Boundary, &err) {
 			if n == limit {
 				break
@@ -48,15 +51,23 @@ func (r Reader) Backlog(o *Outgoing, limit int) (n int, err error) {
 	return n, err
 }
 
-// HasRoom reports whether the source may accept more mail for an account that has moved. It may not while the account
-// is over quota at the destination, or while the backlog alone fills the quota.
+// HasRoom reports whether the source may accept more mail for an account or user mailbox that has moved. It may not
+// while that is over quota at the destination, or while its backlog alone fills the quota.
 func (r Reader) HasRoom(login mail.Login, quotaBytes int64) (bool, error) {
-	o, err := r.Outgoing(login)
+	o, err := r.Covering(login)
 	if err != nil || !o.IsForwarding() {
 		return false, err
 	}
-	usage, err := quota.Get(r.R, login)
-	return !o.Full && usage.Bytes-o.CopyBytes < quotaBytes, err
+	if login == o.Login {
+		usage, err := quota.Get(r.R, login)
+		return !o.Full && usage.Bytes-o.CopyBytes < quotaBytes, err
+	}
+	for msg := range (spool.Reader{R: r.R}).Messages(spool.MailboxQueue(login), o.Boundary, &err) {
+		if quotaBytes -= msg.Size; quotaBytes <= 0 {
+			break
+		}
+	}
+	return quotaBytes > 0 && !slices.Contains(o.FullMailboxes, login), err
 }
 
 // Report is the command that records the result of a request to the destination.
@@ -65,6 +76,16 @@ type Report struct {
 	Forwarded *spool.Item `cbor:"2,keyasint,omitempty"` // a message that the destination has stored
 	Problem   string      `cbor:"3,keyasint,omitempty"` // as in Outgoing
 	Full      bool        `cbor:"4,keyasint,omitempty"` // as in Outgoing
+
+	FullMailboxes []mail.Login `cbor:"5,keyasint,omitempty"` // as in Outgoing
+}
+
+// MinProtocol returns the protocol version that the command needs.
+func (c Report) MinProtocol() int {
+	if len(c.FullMailboxes) > 0 {
+		return directory.UserMailboxVersion
+	}
+	return 0
 }
 
 // NoResult implements command.WithoutResult.
@@ -76,9 +97,13 @@ func (c Report) Apply(tx *spool.Txn) error {
 	if err != nil {
 		return err
 	}
-	o.Problem, o.Full = truncate(c.Problem), c.Full
+	o.Problem, o.Full, o.FullMailboxes = truncate(c.Problem), c.Full, c.FullMailboxes[:min(len(c.FullMailboxes), MaxFullMailboxes)]
 	if it := c.Forwarded; it != nil {
-		if it.ID <= o.Boundary || !slices.Contains(Queues(c.Login), it.Queue) {
+		logins, err := Reader{R: tx.Tx}.logins(c.Login)
+		if err != nil {
+			return err
+		}
+		if it.ID <= o.Boundary || !slices.Contains(Queues(logins...), it.Queue) {
 			return mail.Fail(mail.Invalid, fmt.Sprintf("message %s in %s is not to be forwarded for account %s", it.ID, it.Queue, c.Login))
 		}
 		found, err := tx.HandOver(*it, o.To.String(), "forwarded to the cluster that the account has moved to")
@@ -127,14 +152,11 @@ func (c DeleteCopy) Apply(tx *spool.Txn) error {
 		return conflictf("the grace period of account %s has not passed", c.Login)
 	}
 	before, err := quota.Get(tx.Tx, c.Login)
-	remaining := deleteBatch
-	for _, q := range append(Queues(c.Login), spool.DeletedQueue(c.Login)) {
-		if err == nil && remaining > 0 {
-			var n int
-			n, err = tx.Discard(q, o.Boundary, remaining)
-			remaining -= n
-		}
+	logins, listErr := Reader{R: tx.Tx}.logins(c.Login)
+	if err = cmp.Or(err, listErr); err != nil {
+		return err
 	}
+	deleted, err := Discard(tx, logins, o.Boundary, deleteBatch)
 	if err != nil {
 		return err
 	}
@@ -143,7 +165,7 @@ func (c DeleteCopy) Apply(tx *spool.Txn) error {
 		return err
 	}
 	o.Deleting, o.CopyBytes = true, max(0, o.CopyBytes-(before.Bytes-after.Bytes))
-	if remaining == 0 {
+	if deleted == deleteBatch {
 		return o.store(tx.Tx)
 	}
 	o.CopyDeleted, o.CopyBytes = true, 0
@@ -201,6 +223,15 @@ func (c *Receipt) Apply(tx kv.Tx) error {
 	in.Received++
 	in.Recent = append(in.Recent[max(0, len(in.Recent)-maxRecent+1):], c.Key)
 	return incomingTable.Put(tx, incomingKey(in.Ref), *in)
+}
+
+// Covers reports whether the source of a move may forward mail to a login: the account, or one of its user mailboxes.
+func (r Reader) Covers(ref Ref, login mail.Login) (bool, error) {
+	if login == ref.Login {
+		return true, nil
+	}
+	owner, err := directory.Reader{R: r.R}.Customer(login)
+	return owner == ref.Login, err
 }
 
 // Receiving returns a move whose source may forward mail, and otherwise mail.NotFound or mail.Conflict.

@@ -59,15 +59,15 @@ func (g Guard) Check(pending kv.Reader, keys []string, allowed Exemption) (toFor
 		if !state.IsFrozen() {
 			continue
 		}
-		o, err := Reader{R: pending}.Outgoing(login)
+		o, err := Reader{R: pending}.Covering(login)
 		if err != nil {
 			return nil, err
 		}
 		if needs&allowed == 0 || !o.IsForwarding() || id != 0 && id <= o.Boundary {
 			return nil, state.Err(login)
 		}
-		if !slices.Contains(toForward, login) {
-			toForward = append(toForward, login)
+		if !slices.Contains(toForward, o.Login) {
+			toForward = append(toForward, o.Login)
 		}
 	}
 	return toForward, nil

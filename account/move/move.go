@@ -7,6 +7,8 @@
 // only after the destination has reported Canceled, so an account is open in at most one cluster. Each command can
 // be repeated.
 //
+// A move covers the account's user mailboxes, which have no records of their own here.
+//
 // The commands derive the account's directory.MoveState from these records, and the rest of the server acts on that.
 // The package is deterministic. See doc/design/account-moves.md.
 package move
@@ -28,6 +30,9 @@ const Version = 21
 
 // DefaultGrace is how long the source keeps its copy of the account's mail, unless Begin says otherwise.
 const DefaultGrace = 7 * 24 * time.Hour
+
+// MaxFullMailboxes limits Outgoing.FullMailboxes. The source accepts mail for further full mailboxes.
+const MaxFullMailboxes = 500
 
 // Limits on the fields of a move.
 const (
@@ -145,6 +150,8 @@ type Outgoing struct {
 	// Returning is set if the move ends because the account is moving back here.
 	Returning bool `cbor:"21,keyasint,omitempty"`
 	Forced    bool `cbor:"22,keyasint,omitempty"` // see End.Force
+
+	FullMailboxes []mail.Login `cbor:"23,keyasint,omitempty"` // like Full, for up to MaxFullMailboxes user mailboxes
 }
 
 // IsActive reports whether the move exists and is not over. o may be nil.
@@ -196,9 +203,26 @@ type MessageKey struct {
 	Arrived mail.Time       `cbor:"3,keyasint"`
 }
 
-// Queues returns the queues that hold an account's mail.
-func Queues(login mail.Login) []spool.QueueName {
-	return []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login), spool.QuarantineQueue(login)}
+// Queues returns the queues that hold the mail of accounts or user mailboxes.
+func Queues(logins ...mail.Login) (queues []spool.QueueName) {
+	for _, login := range logins {
+		queues = append(queues, spool.AccountQueue(login), spool.MailboxQueue(login), spool.QuarantineQueue(login))
+	}
+	return queues
+}
+
+// Discard deletes at most limit messages with IDs up to last from the queues, trash and deleted mail of the logins,
+// and returns their number.
+func Discard(tx *spool.Txn, logins []mail.Login, last mail.ID, limit int) (deleted int, err error) {
+	for _, login := range logins {
+		for _, q := range append(Queues(login), spool.DeletedQueue(login)) {
+			n, err := tx.Discard(q, last, limit-deleted)
+			if deleted += n; err != nil || deleted == limit {
+				return deleted, err
+			}
+		}
+	}
+	return deleted, nil
 }
 
 func conflictf(format string, args ...any) error {

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -23,6 +24,8 @@ const maxRequestBytes = 2 << 20
 type Request struct {
 	Message *Message `cbor:"1,keyasint,omitempty"`
 	Last    bool     `cbor:"2,keyasint,omitempty"` // the move is ending, so its credential is to be revoked
+
+	Mailboxes []mail.Login `cbor:"3,keyasint,omitempty"` // the user mailboxes whose quota the Reply is to cover
 }
 
 // Message is a forwarded message without its body. It carries the result of the source's filter, which saw the real
@@ -42,12 +45,16 @@ type Message struct {
 	Helo     string           `cbor:"8,keyasint,omitempty"`
 	Decision history.Decision `cbor:"9,keyasint,omitzero"`
 	Headers  history.Headers  `cbor:"10,keyasint,omitzero"`
+
+	Mailbox mail.Login `cbor:"11,keyasint,omitempty"` // the user mailbox that has Key.Queue; empty for the account's own
 }
 
 // Reply confirms that the destination has the account, and has stored the message of the Request, if any.
 type Reply struct {
 	Account mail.Login `cbor:"1,keyasint"`
 	Full    bool       `cbor:"2,keyasint,omitempty"` // the account is over quota
+
+	FullMailboxes []mail.Login `cbor:"3,keyasint,omitempty"` // those of Request.Mailboxes that are over quota
 }
 
 // Encode returns the request as it is sent.
@@ -57,7 +64,8 @@ func (r *Request) Encode() []byte {
 }
 
 // ReadRequest reads a request for an account, and leaves src at the body. It returns mail.Invalid for a malformed
-// request, and for a message that is not for one of the account's own queues.
+// request, and for a message that is not for a queue of the account or of Message.Mailbox. The caller checks
+// the owner of that mailbox.
 func ReadRequest(src io.Reader, login mail.Login) (r Request, err error) {
 	var length [4]byte
 	_, err = io.ReadFull(src, length[:])
@@ -86,7 +94,7 @@ func (m *Message) check(login mail.Login) error {
 		envelope = append(envelope, string(to.Address), to.Original)
 	}
 	switch {
-	case !slices.Contains(Queues(login), m.Key.Queue):
+	case !slices.Contains(Queues(cmp.Or(m.Mailbox, login)), m.Key.Queue):
 		return fmt.Errorf("%.80q is not a queue of account %s", m.Key.Queue, login)
 	case m.BodyBytes < 0 || m.BodyBytes > spool.MaxBodyBytes:
 		return fmt.Errorf("a body cannot have %d bytes", m.BodyBytes)

@@ -40,7 +40,8 @@ type Begin struct {
 // NoResult implements command.WithoutResult.
 func (Begin) NoResult() {}
 
-// Apply returns mail.NotFound if there is no such account, and mail.Conflict if it is in another move.
+// Apply returns mail.NotFound if there is no such account, and mail.Conflict for a user mailbox or an account in
+// another move.
 func (c Begin) Apply(tx *spool.Txn) error {
 	if err := c.check(); err != nil {
 		return err
@@ -56,7 +57,7 @@ func (c Begin) Apply(tx *spool.Txn) error {
 	case old.IsActive():
 		return old.wrongPhase("begin another move")
 	}
-	if err := cmp.Or(dir.CheckOpen(c.Login), dir.CheckOwner(c.Login, "")); err != nil {
+	if err := cmp.Or(dir.CheckOpen(c.Login), dir.CheckMovable(c.Login)); err != nil {
 		return err
 	}
 	o := Outgoing{Ref: c.Ref, Phase: Copying, To: c.To, Secret: c.Secret, By: c.By, Began: tx.Now, Changed: tx.Now, Grace: cmp.Or(c.Grace, DefaultGrace)}
@@ -119,10 +120,13 @@ func stopSessions(tx *spool.Txn, login mail.Login) (busy string, err error) {
 	if pushing, err := tx.CheckPushing(spool.AccountQueue(login), true); err != nil || pushing {
 		return "a delivery session", err
 	}
-	if lease, err := (folders.Reader{R: tx.Tx}).Lease(login); err != nil || lease.Expires > tx.Now {
-		return "a POP3 session", err
+	logins, err := Reader{R: tx.Tx}.logins(login)
+	for _, login := range logins {
+		if lease, err := (folders.Reader{R: tx.Tx}).Lease(login); err != nil || lease.Expires > tx.Now {
+			return "a POP3 session", err
+		}
 	}
-	return "", nil
+	return "", err
 }
 
 // Abort is the command that cancels a move at the source, and reopens the account if it was closed.

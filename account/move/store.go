@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -31,6 +32,20 @@ type Reader struct{ R kv.Reader }
 // Outgoing returns the latest move of an account away from this cluster, or nil if there is none.
 func (r Reader) Outgoing(login mail.Login) (*Outgoing, error) {
 	return outgoingTable.Get(r.R, loginKey(outgoingPrefix, login))
+}
+
+// Covering is like Outgoing, but returns the move of its owner for a user mailbox.
+func (r Reader) Covering(login mail.Login) (*Outgoing, error) {
+	owner, err := directory.Reader{R: r.R}.MovesWith(login)
+	if err != nil {
+		return nil, err
+	}
+	return r.Outgoing(owner)
+}
+
+// logins returns the login of an account, followed by those of its user mailboxes.
+func (r Reader) logins(account mail.Login) ([]mail.Login, error) {
+	return directory.Reader{R: r.R}.LoginsOf(account)
 }
 
 // AllOutgoing iterates in login order over the outgoing moves after the given login, including finished ones.
@@ -106,6 +121,14 @@ func (r Reader) Candidate(login mail.Login) (c Candidate, err error) {
 	if c.Names, err = (directory.Reader{R: r.R}).Names(login); err != nil {
 		return c, err
 	}
+	for server := range (relay.Reader{R: r.R}).Servers(login, &err) {
+		if address := server.Address(); address.IsValid() {
+			c.Names.Servers = append(c.Names.Servers, address)
+		}
+	}
+	if err != nil {
+		return c, err
+	}
 	in, err := r.Arrival(login)
 	if in != nil && len(in.Earlier) > 0 {
 		c.Earlier = in.Earlier
@@ -114,12 +137,12 @@ func (r Reader) Candidate(login mail.Login) (c Candidate, err error) {
 }
 
 // Conflicts describes everything that keeps move id from reserving a candidate's names in this cluster. id may be
-// empty, for a dry run.
-func (r Reader) Conflicts(id ID, c *Candidate) (conflicts []string, err error) {
+// empty, for a dry run. protocol is the version whose rules apply.
+func (r Reader) Conflicts(id ID, c *Candidate, protocol int) (conflicts []string, err error) {
 	if err := c.Names.Check(); err != nil {
 		return nil, err
 	}
-	login, dir := c.Names.Login, directory.Reader{R: r.R}
+	login, dir := c.Names.Login, relay.Directory(r.R, protocol)
 	staged, err := r.Staged(login)
 	if err != nil {
 		return nil, err
@@ -150,7 +173,7 @@ func (r Reader) Conflicts(id ID, c *Candidate) (conflicts []string, err error) {
 func (o *Outgoing) enter(phase Phase, now mail.Time) {
 	o.Phase, o.Changed, o.DrainUntil = phase, now, 0
 	if !o.IsActive() {
-		o.Secret, o.Problem, o.Full = "", "", false
+		o.Secret, o.Problem, o.Full, o.FullMailboxes = "", "", false, nil
 	}
 }
 

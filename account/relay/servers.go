@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -83,6 +84,32 @@ func (r Reader) ByAddress(a netip.Addr) (Client, bool, error) {
 		return Client{}, false, err
 	}
 	return Client{mail.Login(login), a.String()}, true, nil
+}
+
+// ServersIn implements directory.ServerIndex.
+func (r Reader) ServersIn(n netip.Prefix, errp *error) iter.Seq[directory.Claim] {
+	return func(yield func(directory.Claim) bool) {
+		for c := range directory.ScanAddresses(r.R, addressPrefix, directory.SendingServer, n, errp) {
+			var err error
+			c.ByCode, err = r.IsByCode(Client{Login: c.Login, Server: c.Range.Addr().String()})
+			if *errp = cmp.Or(*errp, err); !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+// HasServers implements directory.ServerIndex.
+func (r Reader) HasServers(login mail.Login) (bool, error) {
+	return kv.Any(r.R, kv.Prefix(accountKey(serverPrefix, login)))
+}
+
+// Directory returns the directory as commands of a protocol version see it; see directory.Reader.Servers.
+func Directory(r kv.Reader, protocol int) directory.Reader {
+	if protocol < directory.AddressOwnerVersion {
+		return directory.Reader{R: r}
+	}
+	return directory.Reader{R: r, Servers: Reader{R: r}}
 }
 
 // clientBits6 is the prefix length of the IPv6 addresses in a relay network that count as one client, because a host

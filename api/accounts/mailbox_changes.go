@@ -168,7 +168,7 @@ func (h *MailboxHandler) remove(ctx context.Context, in *struct {
 	})
 	if err == nil && in.Purge {
 		out.Body.KeptUntil = time.Time{}
-		err = h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: out.Body.Login, By: c.Name})
+		err = h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: out.Body.Login, By: c.Name, Purge: true})
 	}
 	return out, err
 }

@@ -40,6 +40,8 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
 		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.ownSettings(policy.Scope{Login: d.Login, Domain: d.Name}))}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
+	mailboxes, _ := node.Directory().DomainMailboxes(directory.AccountDomain{Login: d.Login, Name: d.Name}, false)
+	out.Mailboxes = len(mailboxes)
 	if settings, _ := node.Settings(); settings.TrashRetention > 0 && node.CheckDomainRetention() == nil {
 		out.KeptUntil = node.Now().Add(settings.TrashRetention).Std()
 	}
@@ -60,6 +62,8 @@ func (h *DomainHandler) removedDomainToWire(d *directory.RemovedDomain) wire.Rem
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, Removed: d.Removed.Std(), KeptUntil: d.Until.Std(),
 		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, Recipients: d.Recipients, FilterSettings: len(d.Filter)}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().RetainedMirror(d.Login, d.Name))
+	mailboxes, _ := h.Node.Directory().DomainMailboxes(d.AccountDomain, true) // omitted like other unreadable data
+	out.Mailboxes = len(mailboxes)
 	return out
 }
 
@@ -92,7 +96,18 @@ func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, command.Do(ctx, h.Node, directory.PurgeDomain{Domain: directory.AccountDomain{Login: login, Name: name}, By: endpoint.CallerOf(ctx).Name})
+	d, by := directory.AccountDomain{Login: login, Name: name}, endpoint.CallerOf(ctx).Name
+	mailboxes, err := h.Node.Directory().DomainMailboxes(d, true)
+	for i := 0; err == nil && i < len(mailboxes); i++ {
+		err = h.Node.RemoveAccount(ctx, directory.RemoveAccount{Login: mailboxes[i].Login, By: by, Purge: true, Cutoff: mailboxes[i].Removed})
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err = command.Do(ctx, h.Node, directory.PurgeDomain{Domain: d, By: by}); len(mailboxes) > 0 && mail.KindOf(err) == mail.NotFound {
+		return nil, nil // an account move brings the mailboxes, but not the domain's other data
+	}
+	return nil, err
 }
 
 // restoreNotice describes the retained data that writing d will restore. It is empty if there is none.

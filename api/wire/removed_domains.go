@@ -22,10 +22,11 @@ type RemovedDomain struct {
 	FilterSettings int   `json:"filter_settings"`
 	Mirror         bool  `json:"mirror"`
 	MirrorCopies   int64 `json:"mirror_copies" doc:"each copy still expires at its usual time"`
+	Mailboxes      int   `json:"mailboxes,omitempty" doc:"user mailboxes with their address in the domain, including their mail"`
 }
 
-// Irreplaceable reports whether the data includes private keys or mirror copies.
-func (d *RemovedDomain) Irreplaceable() bool { return d.DKIMKeys > 0 || d.Mirror }
+// Irreplaceable reports whether the data includes private keys, mirror copies or mailboxes.
+func (d *RemovedDomain) Irreplaceable() bool { return d.DKIMKeys > 0 || d.Mirror || d.Mailboxes > 0 }
 
 // Contents lists the data in English, for example "1 DKIM key, 2 forwards". It is empty if there is none.
 func (d *RemovedDomain) Contents() string {
@@ -41,6 +42,7 @@ func (d *RemovedDomain) Contents() string {
 			parts = append(parts, text)
 		}
 	}
+	add(d.Mailboxes > 0, count(int64(d.Mailboxes), "mailbox and its mail", "mailboxes and their mail"))
 	add(d.Mirror, "the mirror with "+count(d.MirrorCopies, "copy", "copies"))
 	add(d.DKIMKeys > 0, count(int64(d.DKIMKeys), "DKIM key", "DKIM keys"))
 	add(d.Forwards > 0, count(int64(d.Forwards), "forward", "forwards"))

@@ -66,6 +66,19 @@ func putPolicy(tx *txn, c policy.Put) (policy.PutResult, error) {
 
 func removeAccount(tx *txn, c directory.RemoveAccount) error {
 	if tx.Since(move.Version) {
+		if err := move.CheckRemovable(tx.Tx, c.Login); err != nil {
+			return err
+		}
+	}
+	if c.Purge {
+		if done, err := purgeMailboxMail(tx, c); err != nil || !done {
+			return err
+		}
+	}
+	if done, err := deleteMailboxes(tx, c); err != nil || !done {
+		return err
+	}
+	if tx.Since(move.Version) {
 		if err := move.DeleteAccount(tx.Tx, c.Login); err != nil {
 			return err
 		}
@@ -73,23 +86,28 @@ func removeAccount(tx *txn, c directory.RemoveAccount) error {
 	return deleteAccount(tx, c)
 }
 
-// deleteAccount is removeAccount without regard to moves.
-func deleteAccount(tx *txn, c directory.RemoveAccount) error {
-	u, err := quota.Get(tx.Tx, c.Login)
+// checkNoMail returns mail.Conflict if an account has queued, stored or quarantined mail.
+func checkNoMail(tx *txn, login mail.Login) error {
+	u, err := quota.Get(tx.Tx, login)
 	if err != nil {
 		return err
 	}
 	if u.Messages > 0 {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still holds %d messages (%s); deliver, bounce or remove them first: bsmtpd queue list --account %s",
-			c.Login, u.Messages, mail.Size(u.Bytes), c.Login))
+			login, u.Messages, mail.Size(u.Bytes), login))
 	}
-	quarantine, _, err := spool.Reader{R: tx.Tx}.Queue(spool.QuarantineQueue(c.Login))
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+	quarantine, _, err := spool.Reader{R: tx.Tx}.Queue(spool.QuarantineQueue(login))
+	if err = ignoreUndecodable(err); err == nil && quarantine.Messages > 0 {
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
+			login, quarantine.Messages, login))
+	}
+	return err
+}
+
+// deleteAccount deletes a user mailbox, or an account that has none, without regard to moves.
+func deleteAccount(tx *txn, c directory.RemoveAccount) error {
+	if err := checkNoMail(tx, c.Login); err != nil {
 		return err
-	}
-	if quarantine.Messages > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
-			c.Login, quarantine.Messages, c.Login))
 	}
 	if err := errors.Join(c.Apply(tx.Tx, tx.Now), tx.history.DeleteAccount(c.Login), folders.DeleteAccount(tx.Tx, c.Login), tx.PurgeDeleted(c.Login)); err != nil {
 		return err
@@ -209,14 +227,14 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 	for _, old := range moved {
 		d, err := tx.domain(old.Name)
 		if err == nil && d != nil && d.Login != old.Login {
-			err = detachDomain(tx, old)
+			err = detachDomain(tx, old, c.By)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	if tx.Since(14) {
-		err = restoreDomains(tx, c.Items, results)
+		err = restoreDomains(tx, c, results)
 	}
 	return results, err
 }
@@ -229,14 +247,19 @@ func removeDomain(tx *txn, c directory.RemoveDomain) error {
 	if err := c.Apply(tx.Tx, tx.Now); err != nil || old == nil {
 		return err
 	}
-	return detachDomain(tx, old)
+	return detachDomain(tx, old, c.By)
 }
 
 // detachDomain deletes the records that an account has for a domain it no longer owns. From protocol version 14 on,
-// it first saves the restorable ones with retainDomain.
-func detachDomain(tx *txn, d *directory.Domain) error {
+// it first saves the restorable ones with retainDomain, and removes the domain's user mailboxes.
+func detachDomain(tx *txn, d *directory.Domain, by string) error {
 	if tx.Since(14) {
-		if err := retainDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name}, d.AddressRoutes); err != nil {
+		lost := directory.AccountDomain{Login: d.Login, Name: d.Name}
+		mailboxes, err := removeDomainMailboxes(tx, lost, by)
+		if err == nil {
+			err = retainDomain(tx, lost, d.AddressRoutes, mailboxes)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -250,6 +273,9 @@ func detachDomain(tx *txn, d *directory.Domain) error {
 		tx.ifAllSupport(13, func() error { return tx.DeleteLifetimes(spool.AccountQueue(d.Login), d.Name) }),
 		tx.ifAllSupport(12, func() error { return findings.DeleteDomain(tx.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
+
+// directory returns the directory, with the rules for IP addresses of the command's protocol version.
+func (tx *txn) directory() directory.Reader { return relay.Directory(tx.Tx, tx.Protocol) }
 
 // domain returns the named domain, or nil if it does not exist or its record does not decode.
 func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {

@@ -91,7 +91,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	53:  {1, 4, 0, handleNoReply[learned.Learn](applyLearn)},
 	54:  {1, 4, 0, onState(learned.Expire.Apply)},
 	55:  {1, 4, accountCache, handle[lists.Put](putLists)},
-	56:  {2, 4, accountCache, handle[policy.Put](putPolicy)},
+	56:  {2, 4, accountCache | accountsOnly, handle[policy.Put](putPolicy)},
 	58:  {1, 4, accountCache, onState(policy.PutKey.Apply)},
 	59:  {1, 4, accountCache, onState(lists.Expire.Apply)},
 	60:  {1, 4, 0, handle[learned.ChangeRecipients](changeRecipients)},
@@ -99,7 +99,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	61:  {1, 4, 0, handleNotice[SendQuotaWarning]()},
 	62:  {1, 4, 0, handleWithBody[spool.Digest](applyDigest)},
 
-	71:  {1, 6, accountCache, handleNoReply[relay.PutServer](putServer)},
+	71:  {1, 6, accountCache | accountsOnly, handleNoReply[relay.PutServer](putServer)},
 	72:  {1, 6, accountCache, handleNoReply[relay.RemoveServer](removeServer)},
 	73:  {1, 6, 0, handle[credentials.Put](putSecrets)},
 	74:  {1, 6, 0, handleNoReply[credentials.Remove](removeSecret)},
@@ -129,7 +129,7 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	100: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewAccount](viewAccount)},
 	101: {1, 8, 0, onStateNoReply(users.CountTOTPAttempt.Apply)},
 	102: {1, 8, 0, handleNoReply[users.PutTOTP](putTOTP)},
-	103: {1, 8, 0, handleNoReply[users.AssignPartner](assignPartner)},
+	103: {1, 8, accountsOnly, handleNoReply[users.AssignPartner](assignPartner)},
 	104: {1, 8, 0, handle[users.Expire](expireSessions)},
 	105: {2, 8, 0, handleNotice[SendLoginLink]()},
 	110: {1, 8, auditsFrozen | keepsFrozenMail, handleNoReply[users.ViewMessage](viewMessage)},
@@ -190,8 +190,8 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	186: {1, 13, changesFrozen, onSpool(rulebook.ReleaseSuspended.Apply)},
 	187: {1, 13, 0, onStateNoReply(rulebook.CountRejections.Apply)},
 
-	190: {1, 13, feedCache, handleEvents[events.SetEnabled]()},
-	191: {1, 13, feedCache, handleEvents[events.AddHook]()},
+	190: {1, 13, feedCache | accountsOnly, handleEvents[events.SetEnabled]()},
+	191: {1, 13, feedCache | accountsOnly, handleEvents[events.AddHook]()},
 	192: {1, 13, 0, handleEvents[events.RemoveHook]()},
 	193: {1, 13, 0, handleEvents[events.RotateSecret]()},
 	194: {1, 13, 0, handleEvents[events.ResumeHook]()},
@@ -246,11 +246,11 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	403: {1, 21, feedCache | moveStep, handleNoReply[records.Seal](sealImport)},
 	404: {1, 21, accountCache | moveStep, onImport(records.Finish.Apply)},
 
-	416: {1, 21, moveStep, onSpoolNoReply(move.Report.Apply)},
+	416: {2, 21, moveStep, onSpoolNoReply(move.Report.Apply)},
 	417: {1, 21, moveStep, onSpoolNoReply(move.DeleteCopy.Apply)},
 	418: {1, 21, accountCache | moveStep, handleNoReply[move.Finish](finishMove)},
 
-	305: {1, 19, accountCache, handleNotice[AddServer]()},
+	305: {1, 19, accountCache | accountsOnly, handleNotice[AddServer]()},
 	306: {1, 19, accountCache, handleNotice[VerifyServer]()},
 	307: {1, 19, accountCache, handleNotice[DecideServer]()},
 	308: {1, 19, 0, onStateNoReply(registration.Withdraw.Apply)},
@@ -304,6 +304,8 @@ const (
 	newMail    // submits a new message or a chunk of one, and is deferred while the node accepts no mail
 	storesMail // stores messages; implied by newMail and by the reply spool.EnqueueResult
 	copiesMail // may allocate IDs for copies of stored messages
+
+	accountsOnly // changes a setting that user mailboxes lack; see refuseMailbox
 
 	// What the command may do to an account that a move has frozen. By default it may only add or change the mail that
 	// is to be forwarded.

@@ -127,10 +127,10 @@ func publishPresence(tx *txn, e directory.Event, res directory.EventResult) erro
 // putAccountsAndPublish applies c, and publishes a status event for each account that c disables or enables.
 func putAccountsAndPublish(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error) {
 	if tx.feeds == nil {
-		return c.Apply(tx.Tx, tx.Now)
+		return c.ApplyWith(tx.Tx, tx.Now, tx.directory().Servers)
 	}
 	overlay := kv.NewOverlay(tx.Tx)
-	results, err := c.Apply(overlay, tx.Now)
+	results, err := c.ApplyWith(overlay, tx.Now, tx.directory().Servers)
 	var changed []*directory.Account
 	seen := map[mail.Login]bool{} // c may list an account twice
 	for i, p := range results {

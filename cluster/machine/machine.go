@@ -237,7 +237,14 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	if m.replay != nil {
 		apply = m.replay.apply
 	}
-	value, err := apply(mtx, c)
+	var value any
+	var err error
+	if spec.props&accountsOnly != 0 {
+		err = refuseMailbox(tx, c.decodePayload())
+	}
+	if err == nil {
+		value, err = apply(mtx, c)
+	}
 	if err == nil && mtx.Since(15) {
 		err = directory.CopyAudit(tx)
 	}

@@ -92,7 +92,7 @@ func (tx *txn) blockedByMove(login mail.Login) (mail.Time, error) {
 	case state.IsFrozen():
 		return tx.Now.Add(tx.Settings.Retry), nil
 	}
-	o, err := move.Reader{R: tx.Tx}.Outgoing(login)
+	o, err := move.Reader{R: tx.Tx}.Covering(login)
 	if o == nil || o.DrainUntil <= tx.Now {
 		return 0, err
 	}
@@ -121,6 +121,11 @@ func (tx *txn) queueForwarded(c *intake.Message, steps storeSteps, body []byte) 
 	if err := c.Forwarded.Apply(tx.Tx); err != nil {
 		return spool.EnqueueResult{}, err
 	}
+	for _, t := range c.Mail.Enqueue.Targets { // a mailbox's login may have passed to another customer since the proposal
+		if covered, err := (move.Reader{R: tx.Tx}).Covers(c.Forwarded.Ref, t.Queue.Login()); tx.Since(directory.UserMailboxVersion) && !covered {
+			return spool.EnqueueResult{}, cmp.Or[error](err, mail.Fail(mail.Conflict, fmt.Sprintf("%s is not a queue of account %s", t.Queue, c.Forwarded.Login)))
+		}
+	}
 	tx.allowOverQuota()
 	out, err := tx.queueMessage(c, steps, body)
 	switch {
@@ -147,6 +152,10 @@ func finishMove(tx *txn, c move.Finish) error {
 		if err != nil || len(domains) > 0 {
 			return false, err
 		}
-		return true, deleteAccount(tx, directory.RemoveAccount{Login: c.Login, By: o.By, KeepUsage: true})
+		remove := directory.RemoveAccount{Login: c.Login, By: o.By, KeepUsage: true}
+		if done, err := deleteMailboxes(tx, remove); err != nil || !done {
+			return false, err
+		}
+		return true, deleteAccount(tx, remove)
 	})
 }

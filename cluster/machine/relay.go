@@ -133,6 +133,9 @@ func putServer(tx *txn, c relay.PutServer) error {
 		return err
 	}
 	old, updated, err := c.Apply(tx.Tx, tx.Now)
+	if err == nil && updated.Address().IsValid() && (old == nil || old.ByCode) { // an existing conflict stays editable
+		err = tx.directory().CheckClaim(directory.AddressClaim(c.Login, directory.SendingServer, updated.Address()), true, nil)
+	}
 	if err == nil && tx.Since(19) {
 		err = registration.DeleteRequest(tx.Tx, tx.Now, c.Login, updated.Address())
 	}

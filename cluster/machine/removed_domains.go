@@ -18,7 +18,8 @@ import (
 // and mirror for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
 
 // retainDomain saves a domain's data before detachDomain deletes the active records.
-func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.AddressRoute) error {
+// mailboxes is the number of user mailboxes that were removed with it.
+func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.AddressRoute, mailboxes int) error {
 	previous, err := directory.Reader{R: tx.Tx}.RemovedDomain(d)
 	if err == nil && previous != nil {
 		err = purgeRetained(&tx.Txn, *previous)
@@ -58,7 +59,7 @@ func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.Address
 		return err
 	}
 	mirror, err := catalog.Retain(tx.Tx, d.Login, d.Name)
-	if err != nil || !mirror && len(filter)+len(relayData.Records)+len(recipients)+len(routes) == 0 {
+	if err != nil || !mirror && len(filter)+len(relayData.Records)+mailboxes+len(recipients)+len(routes) == 0 {
 		return err
 	}
 	removed := directory.RemovedDomain{AccountDomain: d, AccountCreated: created, Removed: tx.Now, Until: tx.Now.Add(tx.Settings.TrashRetention),
@@ -66,19 +67,23 @@ func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.Address
 	return removed.Retain(tx.Tx, directory.RetainedData{Records: relayData.Records, Recipients: recipients})
 }
 
-// restoreDomains restores the retained data of the domains that PutDomains has returned to a former owner.
-func restoreDomains(tx *txn, items []directory.PutDomain, results []directory.PutResult) error {
+// restoreDomains restores the retained data and the user mailboxes of the domains that PutDomains has returned to a
+// former owner.
+func restoreDomains(tx *txn, c directory.PutDomains, results []directory.PutResult) error {
 	for i, p := range results {
 		if p.Err() != nil {
 			continue
 		}
-		written, err := directory.CheckDomain(items[i].Domain)
+		written, err := directory.CheckDomain(c.Items[i].Domain)
 		if err != nil {
 			continue
 		}
 		d, err := tx.domain(written.Name) // a later item may have moved it again
 		if err == nil && d != nil {
-			err = restoreDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name})
+			returned := directory.AccountDomain{Login: d.Login, Name: d.Name}
+			if err = restoreDomain(tx, returned); err == nil {
+				err = recoverDomainMailboxes(tx, returned, c.By)
+			}
 		}
 		if err != nil {
 			return err
@@ -134,7 +139,7 @@ func restoreFilter(tx *txn, d *directory.RemovedDomain, recipients []string) err
 			return err
 		default:
 			reason := tx.Wording("the retained data is invalid or exceeds a limit", err.Error())
-			return tx.audit(retentionActor, "domain purge", "account/"+string(d.Login), auditJSON(map[string]any{"domain": d.Name, "not_restored": part}), reason)
+			return tx.audit(RetentionActor, "domain purge", "account/"+string(d.Login), auditJSON(map[string]any{"domain": d.Name, "not_restored": part}), reason)
 		}
 	}
 	err := try("filter_settings", func(overlay kv.Tx) error {
@@ -145,13 +150,13 @@ func restoreFilter(tx *txn, d *directory.RemovedDomain, recipients []string) err
 		return err
 	}
 	return try("recipients", func(overlay kv.Tx) error {
-		_, err := learned.ChangeRecipients{By: retentionActor, Domain: d.Name, Replace: true, Add: recipients}.Apply(overlay, tx.Now, d.Login)
+		_, err := learned.ChangeRecipients{By: RetentionActor, Domain: d.Name, Replace: true, Add: recipients}.Apply(overlay, tx.Now, d.Login)
 		return err
 	})
 }
 
-// retentionActor is recorded as the author of changes that no user requested directly.
-const retentionActor = "bsmtpd"
+// RetentionActor is recorded as the author of changes that no user requested directly.
+const RetentionActor = "bsmtpd"
 
 func purgeDomain(tx *txn, c directory.PurgeDomain) error {
 	removed, err := directory.Reader{R: tx.Tx}.RemovedDomain(c.Domain)

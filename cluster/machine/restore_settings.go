@@ -92,6 +92,7 @@ type settingsRestore struct {
 	tx      *txn
 	login   mail.Login
 	by      string
+	fixed   []netip.Addr // the fixed addresses in the backup
 	omitted []string
 	err     error
 }
@@ -114,18 +115,23 @@ func (r *settingsRestore) try(part string, apply func(kv.Tx) error) bool {
 	return false
 }
 
-// checkAddress returns mail.Exists if an IP address is a fixed address or server of another account.
-func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
-	owner, err := directory.Reader{R: tx}.ByAddress(ip)
-	if err == nil && (owner == "" || owner == r.login) {
-		var client relay.Client
-		client, _, err = relay.Reader{R: tx}.ByAddress(ip)
-		owner = client.Login
+// checkClaim returns mail.Exists if another account has an IP address or network.
+func (r *settingsRestore) checkClaim(tx kv.Tx, c directory.Claim) error {
+	if r.tx.Since(directory.AddressOwnerVersion) || c.Kind == directory.RelayNetwork {
+		return relay.Directory(tx, r.tx.Protocol).CheckClaim(c, false, r.fixed)
 	}
-	if err == nil && owner != "" && owner != r.login {
-		err = mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", ip, owner))
+	claims, err := relay.Directory(tx, directory.AddressOwnerVersion).Claims(c.Range, directory.FixedAddress, directory.SendingServer)
+	for _, held := range claims {
+		if held.Login != r.login && !held.Reserved {
+			return mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", c.Range.Addr(), held.Login))
+		}
 	}
 	return err
+}
+
+// checkAddress is checkClaim for an address that was one of the account's fixed addresses.
+func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
+	return r.checkClaim(tx, directory.AddressClaim(r.login, directory.FixedAddress, ip))
 }
 
 // dropTakenRoutes clears the routes to former addresses of the account that now belong to another one.
@@ -150,7 +156,8 @@ func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
 		return taken("RADIUS name "+name, directory.Account{RADIUSNames: []string{name}})
 	})
 	a.RelayNetworks = slices.DeleteFunc(a.RelayNetworks, func(n netip.Prefix) bool {
-		return taken("relay network "+n.String(), directory.Account{RelayNetworks: []netip.Prefix{n}})
+		claim := directory.Claim{Login: r.login, Kind: directory.RelayNetwork, Range: n}
+		return !r.try(claim.String(), func(tx kv.Tx) error { return r.checkClaim(tx, claim) })
 	})
 	a.Addresses = slices.DeleteFunc(a.Addresses, func(ip netip.Addr) bool {
 		return !r.try("fixed address", func(tx kv.Tx) error { return r.checkAddress(tx, ip) })
@@ -169,7 +176,7 @@ func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	case b == nil || b.Account.Login != c.Login:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has been removed; restore the whole account", c.Login))
 	}
-	r := settingsRestore{tx: tx, login: c.Login, by: c.By}
+	r := settingsRestore{tx: tx, login: c.Login, by: c.By, fixed: slices.Clone(b.Account.Addresses)}
 	a := r.withoutTaken(b.Account)
 	if r.err != nil {
 		return nil, r.err
@@ -201,7 +208,7 @@ func (r *settingsRestore) restoreCredentials(b *AccountBackup) {
 			if err != nil || !server.Address().IsValid() {
 				return err
 			}
-			return r.checkAddress(tx, server.Address())
+			return r.checkClaim(tx, directory.AddressClaim(r.login, directory.SendingServer, server.Address()))
 		})
 	}
 	protected := b.TOTP == "" || r.try("2FA, and therefore the password", func(tx kv.Tx) error {
@@ -242,6 +249,7 @@ func restoreSettings(tx *txn, c RestoreSettings) (out RestoreSettingsResult, err
 	}
 	r := settingsRestore{tx: tx, login: c.Token.Login, by: c.By}
 	if c.Domain != nil {
+		r.fixed = c.Domain.Addresses
 		out.DomainAdded = r.addDomain(c.Domain)
 	}
 	r.addListEntries(c.Lists)

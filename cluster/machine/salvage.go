@@ -215,7 +215,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 		return fmt.Errorf("repair the accounts: %w", err)
 	}
 	err = nil
-	for a := range (directory.Reader{R: s.Tx}).Accounts("", &err) {
+	for a := range (directory.Reader{R: s.Tx}).AccountsAndMailboxes("", &err) {
 		bytes, messages, err := spool.Reader{R: s.Tx}.Usage(a.Login)
 		if err == nil {
 			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&tx.Txn, a.Login, a.Created, s.Gaps))

@@ -50,9 +50,12 @@ func sealImport(tx *txn, c records.Seal) error {
 	if err := c.Apply(tx.moveTxn()); err != nil {
 		return err
 	}
-	enabled, err := events.AdoptFeed(tx.Tx, c.Move.Login)
-	if enabled {
-		tx.feedLogins[c.Move.Login] = true
+	logins, err := tx.directory().LoginsOf(c.Move.Login)
+	for i := 0; err == nil && i < len(logins); i++ {
+		var enabled bool
+		if enabled, err = events.AdoptFeed(tx.Tx, logins[i]); enabled {
+			tx.feedLogins[logins[i]] = true
+		}
 	}
 	return err
 }

@@ -106,25 +106,36 @@ func (c SendLoginLink) record(tx *txn) (send bool, err error) {
 	return true, c.Start.Apply(tx.Tx, tx.Now)
 }
 
-// endInactiveAccountSessions deletes the sessions and login links of disabled accounts, so that enabling an account
-// again does not revive them.
+// endInactiveAccountSessions deletes the sessions and login links of disabled accounts and their user mailboxes, and of
+// removed mailboxes, so that enabling them again does not revive these.
 func endInactiveAccountSessions(tx *txn, c directory.PutAccounts, results []directory.PutResult) error {
 	if !tx.Since(15) {
 		return nil
 	}
 	for i, p := range results {
-		if p.Err() != nil || c.Items[i].Account.Inactive == "" {
+		if p.Err() != nil {
 			continue
 		}
-		a, err := directory.CheckAccount(c.Items[i].Account) // normalizes the login
-		if err == nil && a.Inactive != "" {
-			_, err = users.EndSessions{Principal: users.AccountPrincipal(a.Login)}.Apply(tx.Tx)
+		if item := &c.Items[i].Account; item.Inactive == "" && item.Removed == 0 {
+			continue
 		}
-		if err != nil {
+		var logins []mail.Login
+		a, err := directory.CheckAccount(c.Items[i].Account) // normalizes the login
+		if err == nil && (a.Inactive != "" || a.Removed != 0) {
+			logins, err = tx.directory().LoginsOf(a.Login)
+		}
+		if err = cmp.Or(err, endAccountSessions(tx, logins)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func endAccountSessions(tx *txn, logins []mail.Login) (err error) {
+	for i := 0; err == nil && i < len(logins); i++ {
+		_, err = users.EndSessions{Principal: users.AccountPrincipal(logins[i])}.Apply(tx.Tx)
+	}
+	return err
 }
 
 // endSessions ends portal sessions and returns their number. It writes an audit record if they are ended by someone

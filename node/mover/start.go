@@ -99,10 +99,14 @@ func (s *Service) plan(ctx context.Context, login mail.Login, r wire.StartMove) 
 }
 
 func contents(p *transfer.Plan) []wire.MoveCount {
-	return []wire.MoveCount{
+	counts := []wire.MoveCount{
 		{Kind: "queue", Count: p.Queue.Messages}, {Kind: "mailbox", Count: p.Mailbox.Messages}, {Kind: "quarantine", Count: p.Quarantine.Messages},
 		{Kind: "trash", Count: p.Deleted.Messages}, {Kind: "history", Count: p.History}, {Kind: "aliases", Count: int64(len(p.Account.Names.Aliases))},
 	}
+	if n := len(p.Account.Names.Mailboxes); n > 0 {
+		counts = append(counts, wire.MoveCount{Kind: "user mailboxes", Count: int64(n)})
+	}
+	return counts
 }
 
 func (s *Service) begin(ctx context.Context, plan wire.MovePlan, r wire.StartMove, by string) error {

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -208,7 +209,7 @@ func (s *Service) step(ctx context.Context, login mail.Login) (more bool, err er
 	}
 	if problem := move.ProblemText(err); problem != o.Problem {
 		s.deps.Log.Warn("cannot forward the mail of a moved account; will retry", "account", login, "to", o.To.String(), "error", err)
-		s.commit(ctx, move.Report{Ref: o.Ref, Problem: problem, Full: o.Full}) // if this fails, the next attempt repeats it
+		s.commit(ctx, move.Report{Ref: o.Ref, Problem: problem, Full: o.Full, FullMailboxes: o.FullMailboxes}) // if this fails, the next attempt repeats it
 	}
 	return false, err
 }
@@ -233,12 +234,12 @@ func (s *Service) advance(ctx context.Context, o *move.Outgoing) (more bool, err
 		return false, errors.New("the move cannot end while mail is on hold; release or remove that mail")
 	case o.Phase == move.Ending:
 		return true, s.finish(ctx, o)
-	case o.Full || o.Problem != "":
-		reply, err := s.request(ctx, o, &move.Request{}, nil)
-		if err != nil || reply.Full == o.Full && o.Problem == "" {
+	case o.Full || len(o.FullMailboxes) > 0 || o.Problem != "":
+		reply, err := s.request(ctx, o, &move.Request{Mailboxes: o.FullMailboxes}, nil)
+		if err != nil || reply.Full == o.Full && slices.Equal(reply.FullMailboxes, o.FullMailboxes) && o.Problem == "" {
 			return false, err
 		}
-		return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full})
+		return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full, FullMailboxes: reply.FullMailboxes})
 	}
 	return false, nil
 }
@@ -251,20 +252,26 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),
 		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires}
-	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, o.Login); len(entries) > 0 { // mail must not depend on the history
+	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
 		a := &entries[0].Attempt
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
+	}
+	request := &move.Request{Message: m, Mailboxes: o.FullMailboxes}
+	if login := msg.Queue.Login(); login != o.Login {
+		if m.Mailbox = login; !slices.Contains(o.FullMailboxes, login) {
+			request.Mailboxes = append(slices.Clip(o.FullMailboxes), login)
+		}
 	}
 	body, err := s.deps.Spool.OpenBody(msg.Body)
 	if err != nil {
 		return fmt.Errorf("message %s: %w", msg.ID, err)
 	}
 	defer body.Close()
-	reply, err := s.request(ctx, o, &move.Request{Message: m}, body)
+	reply, err := s.request(ctx, o, request, body)
 	if err != nil {
 		return fmt.Errorf("message %s: %w", msg.ID, err)
 	}
-	if err := s.commit(ctx, move.Report{Ref: o.Ref, Forwarded: &spool.Item{Queue: msg.Queue, ID: msg.ID}, Full: reply.Full}); err != nil {
+	if err := s.commit(ctx, move.Report{Ref: o.Ref, Forwarded: &spool.Item{Queue: msg.Queue, ID: msg.ID}, Full: reply.Full, FullMailboxes: reply.FullMailboxes}); err != nil {
 		return err
 	}
 	s.forwarded.Inc()

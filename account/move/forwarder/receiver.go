@@ -71,14 +71,33 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 	if err != nil {
 		return nil, err
 	}
-	full, err := r.isFull(ref.Login)
-	if err != nil {
+	reply := move.Reply{Account: ref.Login}
+	if reply.Full, err = r.isFull(ref.Login); err != nil {
 		return nil, err
 	}
-	return move.Reply{Account: ref.Login, Full: full}.Encode(), nil
+	for _, login := range req.Mailboxes[:min(len(req.Mailboxes), move.MaxFullMailboxes)] {
+		if covered, _ := r.Moves.Covers(ref, login); covered { // an unreadable mailbox must not stop the others' mail
+			if full, err := r.isFull(login); full && err == nil {
+				reply.FullMailboxes = append(reply.FullMailboxes, login)
+			}
+		}
+	}
+	return reply.Encode(), nil
 }
 
-// isFull reports whether an account has no quota left. It returns mail.NotFound if the account is gone.
+// queueFor returns the queue for a message. Mail for a user mailbox that has been purged here since the move goes to
+// the account's own mailbox or quarantine, because the source has accepted it.
+func (r *Receiver) queueFor(ref move.Ref, m *move.Message) (spool.QueueName, error) {
+	switch covered, err := r.Moves.Covers(ref, m.Key.Queue.Login()); {
+	case covered || err != nil:
+		return m.Key.Queue, err
+	case m.Key.Queue.IsQuarantine():
+		return spool.QuarantineQueue(ref.Login), nil
+	}
+	return spool.MailboxQueue(ref.Login), nil
+}
+
+// isFull reports whether an account or user mailbox has no quota left. It returns mail.NotFound if the account is gone.
 func (r *Receiver) isFull(login mail.Login) (bool, error) {
 	a, err := r.Directory.Account(login)
 	if err != nil || a == nil {
@@ -94,7 +113,8 @@ func (r *Receiver) isFull(login mail.Login) (bool, error) {
 }
 
 func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src io.Reader) error {
-	if err := r.Admit(); err != nil {
+	queue, err := r.queueFor(ref, m)
+	if err = cmp.Or(err, r.Admit()); err != nil {
 		return err
 	}
 	body, release, err := r.buffer(src, m.BodyBytes)
@@ -105,7 +125,7 @@ func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src
 	envelope, decision := m.Envelope, m.Decision
 	envelope.To, decision.Verdict = nil, min(decision.Verdict, history.Tag) // the queue says whether this copy is quarantined
 	msg := spool.EnqueueFiltered{
-		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: m.Key.Queue, To: m.Envelope.To}}, Size: m.BodyBytes},
+		Enqueue: spool.Enqueue{Envelope: envelope, Targets: []spool.Target{{Queue: queue, To: m.Envelope.To}}, Size: m.BodyBytes},
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
 	}
 	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: history.NewHeaders(m.Headers.MessageID, m.Headers.Subject)}

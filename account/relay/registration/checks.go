@@ -1,7 +1,6 @@
 package registration
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -50,21 +49,19 @@ func CanVerify(a netip.Addr) bool {
 // owners looks an address up among all fixed addresses, relay networks and registered servers. It reports whether
 // it is the account's own, and returns another account that has it, or "".
 func (e *editor) owners(a netip.Addr) (own bool, other mail.Login, err error) {
-	dir := directory.Reader{R: e.tx}
-	fixed, fixedErr := dir.ByAddress(a)
-	network, _, networkErr := dir.RelayNetworkOf(a)
-	server, _, serverErr := relay.Reader{R: e.tx}.ByAddress(a)
-	if fixed == e.account.Login { // it may lie in a network of the provider's that another account relays for
-		network = ""
-	}
-	for _, login := range [...]mail.Login{fixed, network, server.Login} {
-		if login == e.account.Login {
+	dir := directory.Reader{R: e.tx, Servers: relay.Reader{R: e.tx}}
+	fixed := directory.AddressClaim(e.account.Login, directory.FixedAddress, a)
+	claims, err := dir.Claims(fixed.Range, directory.FixedAddress, directory.RelayNetwork, directory.SendingServer)
+	for _, c := range claims {
+		switch {
+		case c.Reserved: // the import of the moving account checks again
+		case c.Login == e.account.Login:
 			own = true
-		} else if login != "" {
-			other = login
+		case c.Kind != directory.RelayNetwork || claims[0] != fixed: // a fixed address may lie in the provider's network
+			other = c.Login
 		}
 	}
-	return own, other, errors.Join(fixedErr, networkErr, serverErr)
+	return own, other, err
 }
 
 // checkAddress reports whether the provider has assigned an address to the account. It returns mail.Exists, without

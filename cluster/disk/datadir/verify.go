@@ -386,12 +386,16 @@ func (v *verifier) checkDirectory(db *kv.Store) {
 	for range r.Domains("", &derr) {
 		domains++
 	}
-	for _, err := range []error{aerr, derr} {
+	mailboxes, merr := r.CheckMailboxes(c.addFault)
+	for _, err := range []error{aerr, derr, merr} {
 		if err != nil {
 			c.addFault(err.Error())
 		}
 	}
 	c.Summary = fmt.Sprintf("%d accounts, %d domains", accounts, domains)
+	if mailboxes > 0 {
+		c.Summary += fmt.Sprintf(", %d mailboxes", mailboxes)
+	}
 	v.finishCheck(c, c.FaultCount > 0)
 }
 

@@ -20,7 +20,7 @@ import (
 // errSkip omits a record from an export.
 var errSkip = errors.New("the record does not move")
 
-// Exporter reads the records of one account at the source.
+// Exporter reads the records of one account and its user mailboxes at the source.
 //
 // It needs no snapshot. The counters and history of a closed account may change, but no other record depends on
 // those. Its settings do not change, and its mail only if an operator rule holds or releases it, which Each detects.
@@ -28,7 +28,8 @@ type Exporter struct {
 	Contents  Contents            // what Each has visited
 	RuleHolds map[rulebook.ID]int // the number of visited messages that each rule holds
 
-	account
+	account             // the element of all that is being read
+	all       []account // the account, followed by its mailboxes
 	signer    *policy.Signer
 	ids       []mail.ID // sorted; an ID's number in the export is its index plus 1
 	auditBase uint64    // see exportAudit
@@ -38,18 +39,25 @@ type Exporter struct {
 // NewExporter numbers the message IDs of an account. It returns mail.NotFound if there is no such account, and
 // mail.Broken if one of its records is damaged.
 func NewExporter(r kv.Reader, login mail.Login, now mail.Time) (*Exporter, error) {
-	a, err := directory.Reader{R: r}.Account(login)
+	dir := directory.Reader{R: r}
+	logins, err := dir.LoginsOf(login)
 	if err != nil {
 		return nil, err
 	}
-	if a == nil {
-		return nil, errorf(mail.NotFound, "there is no account %s", login)
+	x := &Exporter{RuleHolds: map[rulebook.ID]int{}}
+	for i, member := range logins {
+		switch a, err := dir.Account(member); {
+		case err != nil:
+			return nil, err
+		case a == nil && i == 0:
+			return nil, errorf(mail.NotFound, "there is no account %s", login)
+		case a != nil && a.Customer() == login: // a mailbox may be purged during a dry run
+			x.all = append(x.all, account{r: r, login: member, owner: a.Owner, created: a.Created, now: now})
+		case i == 0:
+			return nil, dir.CheckMovable(login)
+		}
 	}
-	x := &Exporter{account: account{r: r, login: login, created: a.Created, now: now}, RuleHolds: map[rulebook.ID]int{}}
 	if x.signer, err = (policy.Reader{R: r}).Signer(); err != nil {
-		return nil, err
-	}
-	if x.auditBase, err = lastMovedAudit(r, login); err != nil {
 		return nil, err
 	}
 	if x.version, err = x.mailVersion(); err != nil {
@@ -58,20 +66,25 @@ func NewExporter(r kv.Reader, login mail.Login, now mail.Time) (*Exporter, error
 	return x, x.collectIDs()
 }
 
-// mailVersion returns numbers that differ after the account's queues or folders have changed.
-func (a *account) mailVersion() (version []int64, err error) {
-	for _, name := range move.Queues(a.login) {
-		q, _, err := spool.Reader{R: a.r}.Queue(name)
+// mailVersion returns numbers that differ after any of the queues or folders have changed.
+func (x *Exporter) mailVersion() (version []int64, err error) {
+	for _, a := range x.all {
+		for _, name := range move.Queues(a.login) {
+			q, _, err := spool.Reader{R: a.r}.Queue(name)
+			if err != nil {
+				return nil, err
+			}
+			version = append(version, q.Messages, q.Bytes, q.Held)
+		}
+		all, err := folders.Reader{R: a.r}.Folders(a.login)
 		if err != nil {
 			return nil, err
 		}
-		version = append(version, q.Messages, q.Bytes, q.Held)
+		for _, f := range all {
+			version = append(version, int64(f.ChangeSeq))
+		}
 	}
-	all, err := folders.Reader{R: a.r}.Folders(a.login)
-	for _, f := range all {
-		version = append(version, int64(f.ChangeSeq))
-	}
-	return version, err
+	return version, nil
 }
 
 func (x *Exporter) collectIDs() error {
@@ -80,7 +93,7 @@ func (x *Exporter) collectIDs() error {
 		slices.Sort(x.ids)
 		x.ids = slices.Compact(x.ids)
 		if distinct = len(x.ids); distinct > MaxIDs {
-			return errorf(mail.Limit, "account %s has more than %d messages and history entries; delete mail, or shorten the history retention", x.login, MaxIDs)
+			return errorf(mail.Limit, "account %s has more than %d messages and history entries; delete mail, or shorten the history retention", x.all[0].login, MaxIDs)
 		}
 		return nil
 	}
@@ -90,24 +103,24 @@ func (x *Exporter) collectIDs() error {
 		}
 		return id
 	}
-	for _, k := range kinds() {
-		if k.mapIDs == nil {
-			continue
-		}
-		err := x.each(&k, func(rec *Record) error {
-			if !k.allows(rec.Name) {
-				return nil
-			}
-			if err := k.mapIDs(rec, collect); err != nil && err != errSkip {
+	table := slices.DeleteFunc(kinds(), func(k kind) bool { return k.mapIDs == nil })
+	for _, a := range x.all {
+		for _, k := range table {
+			err := a.each(&k, func(rec *Record) error {
+				if !k.allows(rec.Name) {
+					return nil
+				}
+				if err := k.mapIDs(rec, collect); err != nil && err != errSkip {
+					return err
+				}
+				if len(x.ids) < 2*distinct+pageRecords {
+					return nil
+				}
+				return compact()
+			})
+			if err != nil {
 				return err
 			}
-			if len(x.ids) < 2*distinct+pageRecords {
-				return nil
-			}
-			return compact()
-		})
-		if err != nil {
-			return err
 		}
 	}
 	return compact()
@@ -124,10 +137,28 @@ func (x *Exporter) hasID(id mail.ID) bool {
 // Each calls visit for each record that moves, in the order that Store requires. visit may block, and may keep the
 // record. Each returns mail.Conflict if the mail has changed since NewExporter, unless it is a dry run.
 func (x *Exporter) Each(dryRun bool, visit func(Record) error) error {
-	for _, k := range kinds() {
-		if k.stays {
-			continue
+	table := slices.DeleteFunc(kinds(), func(k kind) bool { return k.stays })
+	for _, x.account = range x.all {
+		if err := x.eachOfLogin(table, dryRun, visit); err != nil {
+			return err
 		}
+	}
+	version, err := x.mailVersion()
+	if err == nil && !dryRun && !slices.Equal(version, x.version) {
+		err = errorf(mail.Conflict, "the mail of account %s changed during its export", x.all[0].login)
+	}
+	return err
+}
+
+// eachOfLogin is the part of Each for x.account.
+func (x *Exporter) eachOfLogin(table []kind, dryRun bool, visit func(Record) error) (err error) {
+	if x.auditBase, err = lastMovedAudit(x.r, x.login); err == nil && x.owner != "" {
+		err = visit(Record{Kind: mailboxKind, Name: []byte(x.login)})
+	}
+	if err != nil {
+		return err
+	}
+	for _, k := range table {
 		err := x.each(&k, func(rec *Record) error {
 			switch err := x.convert(&k, rec, dryRun); {
 			case err == errSkip:
@@ -143,11 +174,7 @@ func (x *Exporter) Each(dryRun bool, visit func(Record) error) error {
 			return err
 		}
 	}
-	version, err := x.mailVersion()
-	if err == nil && !dryRun && !slices.Equal(version, x.version) {
-		err = errorf(mail.Conflict, "the mail of account %s changed during its export", x.login)
-	}
-	return err
+	return nil
 }
 
 // convert turns a stored record into its exported form.
@@ -184,35 +211,52 @@ type Body struct {
 	Size int64        `cbor:"2,keyasint" json:"size"`
 }
 
-// Bodies returns up to limit of the bodies that an account's mail refers to. A body is listed once for each
-// reference. cursor is empty or the previous result of next, which is empty after the last page.
+// Bodies returns up to limit of the bodies that the mail of an account and its user mailboxes refers to. A body is
+// listed once for each reference. cursor is empty or the previous result of next, which is empty after the last page.
 func (r Reader) Bodies(login mail.Login, cursor string, limit int) (bodies []Body, next string, err error) {
 	table := slices.DeleteFunc(kinds(), func(k kind) bool { return k.body == nil })
-	number, name, _ := strings.Cut(cursor, "-")
+	position, mailbox, _ := strings.Cut(cursor, "/")
+	number, name, _ := strings.Cut(position, "-")
 	first, _ := strconv.Atoi(number)
 	from, err := hex.DecodeString(name)
 	if err != nil || first < 0 || limit < 1 {
 		return nil, "", errorf(mail.Invalid, "invalid cursor %.80q or limit %d", cursor, limit)
 	}
-	a := account{r: r.R, login: login}
-	for i := first; i < len(table); {
-		if len(bodies) >= limit {
-			return bodies, strconv.Itoa(i) + "-" + hex.EncodeToString(from), nil
+	logins, err := directory.Reader{R: r.R}.LoginsOf(login)
+	if err != nil {
+		return nil, "", err
+	}
+	if mailbox != "" {
+		n, found := slices.BinarySearch(logins[1:], mail.Login(mailbox))
+		if logins = logins[1+n:]; !found { // it has been purged
+			first, from = 0, nil
 		}
-		page, more, err := a.page(&table[i], from, limit-len(bodies))
-		if err != nil {
-			return nil, "", err
-		}
-		for _, rec := range page {
-			b, err := table[i].body(&rec)
+	}
+	for _, member := range logins {
+		a := account{r: r.R, login: member}
+		for i := first; i < len(table); {
+			if len(bodies) >= limit {
+				if next = strconv.Itoa(i) + "-" + hex.EncodeToString(from); member != login {
+					next += "/" + string(member)
+				}
+				return bodies, next, nil
+			}
+			page, more, err := a.page(&table[i], from, limit-len(bodies))
 			if err != nil {
 				return nil, "", err
 			}
-			bodies, from = append(bodies, b), nameAfter(rec.Name)
+			for _, rec := range page {
+				b, err := table[i].body(&rec)
+				if err != nil {
+					return nil, "", err
+				}
+				bodies, from = append(bodies, b), nameAfter(rec.Name)
+			}
+			if !more {
+				i, from = i+1, nil
+			}
 		}
-		if !more {
-			i, from = i+1, nil
-		}
+		first = 0
 	}
 	return bodies, "", nil
 }

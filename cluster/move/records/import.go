@@ -49,7 +49,7 @@ func (c Begin) Apply(tx *Txn) (done bool, err error) {
 		p = progress{Manifest: Manifest{Export: c.Export}, Restarted: p.Manifest.Export != ""}
 	}
 	if !p.Cleared {
-		if p.Cleared, err = tx.purge(c.Move.Login, p.Restarted); err != nil {
+		if err := p.clear(tx, &in.Names); err != nil {
 			return false, err
 		}
 	}
@@ -61,6 +61,30 @@ func (c Begin) Apply(tx *Txn) (done bool, err error) {
 		p.IDs++
 	}
 	return p.Cleared && p.IDs >= c.IDs, cmp.Or(folders.SetCluster{Cluster: c.Cluster}.Apply(tx.Txn), progressTable.Put(tx.Tx, key, p))
+}
+
+// clear deletes one batch of the records under the reserved logins, and sets p.Cleared once none are left.
+func (p *progress) clear(tx *Txn, names *directory.Names) error {
+	if p.MailboxCleared == "" {
+		if done, err := tx.purge(names.Login, p.Restarted); !done || err != nil {
+			return err
+		}
+	}
+	n := 0
+	for _, m := range names.Mailboxes { // former accounts with these logins have left records that expire
+		if m.Login <= p.MailboxCleared {
+			continue
+		}
+		if n++; n > purgeLogins {
+			return nil
+		}
+		if done, err := tx.purgeLogin(m.Login, false); !done || err != nil {
+			return err
+		}
+		p.MailboxCleared = m.Login
+	}
+	p.Cleared = true
+	return nil
 }
 
 // Store is the command that imports one batch of an export. A repeated batch is ignored.
@@ -88,7 +112,7 @@ func (c Store) Apply(tx *Txn) (stored bool, err error) {
 	}
 	p.Manifest.AddBatch(c.Records)
 	im := importer{progress: p, ref: c.Move, table: kinds()}
-	if im.writer, err = tx.writer(c.Move.Login); err != nil {
+	if im.writer, err = tx.writer(cmp.Or(p.Mailbox, c.Move.Login)); err != nil {
 		return false, err
 	}
 	for _, rec := range c.Records {
@@ -113,7 +137,7 @@ func loadProgress(r kv.Reader, ref move.Ref, export string) (p *progress, sealed
 	return p, false, err
 }
 
-// writer changes the records of one account.
+// writer changes the records of one account or user mailbox.
 type writer struct {
 	*Txn
 	account
@@ -123,7 +147,7 @@ func (tx *Txn) writer(login mail.Login) (writer, error) {
 	w := writer{tx, account{r: tx.Tx, login: login, now: tx.Now}}
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
 	if a != nil {
-		w.created = a.Created
+		w.created, w.owner = a.Created, a.Owner
 	}
 	return w, ignoreUndecodable(err)
 }
@@ -138,6 +162,9 @@ type importer struct {
 }
 
 func (im *importer) store(rec *Record) error {
+	if rec.Kind == mailboxKind {
+		return im.beginMailbox(mail.Login(rec.Name))
+	}
 	k, err := im.advance(rec)
 	if err != nil {
 		return err
@@ -161,6 +188,23 @@ func (im *importer) store(rec *Record) error {
 		return k.put(im, k, rec)
 	}
 	return im.set(k, rec)
+}
+
+// beginMailbox directs the following records to a user mailbox, which the move must have reserved and cleared.
+func (im *importer) beginMailbox(login mail.Login) error {
+	owner, err := im.directory().ReservedMailboxOwner(login)
+	if err != nil {
+		return err
+	}
+	if owner != im.ref.Login || login <= im.Mailbox || login > im.MailboxCleared || im.LastKind == 0 {
+		return errorf(mail.Invalid, "mailbox %.80q is not reserved for account %s, or is out of order", login, im.ref.Login)
+	}
+	if err := im.dropByAddress(im.table[im.LastKind:]); err != nil {
+		return err
+	}
+	im.Mailbox, im.LastKind, im.LastName = login, 0, nil
+	im.account = account{r: im.Tx, login: login, owner: owner, now: im.Now}
+	return nil
 }
 
 // advance returns the kind of the next record. Records must ascend by kind and name, so that none is stored twice
@@ -206,12 +250,17 @@ func (c Seal) Apply(tx *Txn) error {
 		return err
 	}
 	got, want := p.Manifest, c.Manifest
-	for _, name := range move.Queues(c.Move.Login) {
+	logins, err := tx.directory().LoginsOf(c.Move.Login)
+	if err != nil {
+		return err
+	}
+	for _, name := range move.Queues(logins...) {
 		q, _, err := spool.Reader{R: tx.Tx}.Queue(name)
 		if err != nil {
 			return err
 		}
-		*got.Contents.ofQueue(name) = Count{Messages: q.Messages, Bytes: q.Bytes}
+		total := got.Contents.ofQueue(name)
+		total.Messages, total.Bytes = total.Messages+q.Messages, total.Bytes+q.Bytes
 	}
 	switch {
 	case got.Records == 0 || got.Batches != want.Batches || got.Records != want.Records:
@@ -227,7 +276,7 @@ func (c Seal) Apply(tx *Txn) error {
 			return err
 		}
 	}
-	w, err := tx.writer(c.Move.Login)
+	w, err := tx.writer(cmp.Or(p.Mailbox, c.Move.Login))
 	if err != nil {
 		return err
 	}
@@ -284,12 +333,32 @@ func (c Finish) purge(tx *Txn, key []byte) (done bool, err error) {
 	return tx.purge(c.Move.Login, true)
 }
 
-// purge deletes one batch of the records of a login, including its mail, and reports whether none are left. The
+// purge is purgeLogin for an account and its user mailboxes, which go first.
+func (tx *Txn) purge(login mail.Login, withHistory bool) (done bool, err error) {
+	mailboxes, err := tx.directory().MailboxLogins(login)
+	if err != nil {
+		return false, err
+	}
+	for _, m := range mailboxes[:min(len(mailboxes), purgeLogins)] {
+		if done, err := tx.purgeLogin(m, withHistory); !done || err != nil {
+			return false, err
+		}
+		if err := directory.DropMailboxIndex(tx.Tx, login, m); err != nil {
+			return false, err
+		}
+	}
+	if len(mailboxes) > 0 {
+		return false, nil
+	}
+	return tx.purgeLogin(login, withHistory)
+}
+
+// purgeLogin deletes one batch of the records of a login, including its mail, and reports whether none are left. The
 // account record goes last. Pending DSNs and outbound mail stay, and so do the records of moves.
 //
 // The history of a former account may be long, and is hidden until it expires. It is not worth deleting while the
 // moving account is closed, so withHistory should be set only if an import may have added to it.
-func (tx *Txn) purge(login mail.Login, withHistory bool) (done bool, err error) {
+func (tx *Txn) purgeLogin(login mail.Login, withHistory bool) (done bool, err error) {
 	w, err := tx.writer(login)
 	if err != nil {
 		return false, err

@@ -103,7 +103,9 @@ func kinds() []kind { return newTable(schema.Kinds) }
 const lastMixedVersion = 22
 
 func newTable(all record.Kinds) (table []kind) {
-	declared := slices.DeleteFunc(slices.Clone(all), func(d *record.Kind) bool { return !d.Move.IsCopied() && d.Move != record.Purged })
+	declared := slices.DeleteFunc(slices.Clone(all), func(d *record.Kind) bool {
+		return !d.Move.IsCopied() && d.Move != record.Purged || d == directory.MailboxIndexRecords // see mailboxKind
+	})
 	version := func(d *record.Kind) int { return max(d.Since, lastMixedVersion) }
 	slices.SortStableFunc(declared, func(a, b *record.Kind) int { return version(a) - version(b) })
 	add := func(d *record.Kind, k kind, owner string) {
@@ -158,10 +160,11 @@ func (k *kind) allows(name []byte) bool {
 	return (k.hasNames() || len(name) == 0) && (k.nameBytes == 0 || len(name) == k.nameBytes)
 }
 
-// account is an account in one state.
+// account is an account or user mailbox in one state.
 type account struct {
 	r       kv.Reader
 	login   mail.Login
+	owner   mail.Login // empty for an account
 	created mail.Time
 	now     mail.Time
 }

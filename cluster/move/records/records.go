@@ -6,7 +6,8 @@
 // [Seal] import the records, and [Finish] cleans up after the move is opened or canceled.
 //
 // A [Record] names no key. The destination builds each key from the move's login, and rebuilds the indexes that
-// accounts share, so a batch cannot change another account.
+// accounts share, so a batch cannot change another account. The records of each user mailbox follow those of the
+// account, after a record of [mailboxKind] that names a login which the move has reserved.
 //
 // Message IDs are local to a cluster. The source numbers the IDs that an account's records mention from 1, in order.
 // The destination reserves as many IDs of its own, so the order is kept and later mail sorts after the moved mail.
@@ -20,7 +21,9 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/move"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -34,6 +37,7 @@ const (
 	MaxRecords     = 2000    // in one Store
 	MaxRecordBytes = 3 << 20
 	purgeBatch     = 500 // records that one command deletes
+	purgeLogins    = 20  // user mailboxes whose records one command deletes
 )
 
 // Txn is the transaction in which a command of this package is applied. Its spool.Txn must charge the quota without
@@ -43,6 +47,11 @@ type Txn struct {
 	History *history.Writer
 	MaxIDs  int // how often the command may call NewID
 }
+
+func (tx *Txn) directory() directory.Reader { return relay.Directory(tx.Tx, tx.Protocol) }
+
+// mailboxKind is the Kind of the record that precedes those of a user mailbox. Its name is the mailbox's login.
+const mailboxKind = "mailbox"
 
 // Record is one record of an account, in a form that does not depend on the cluster.
 type Record struct {
@@ -63,7 +72,7 @@ type Count struct {
 
 func (c *Count) add(size int64) { c.Messages, c.Bytes = c.Messages+1, c.Bytes+size }
 
-// Contents counts the mail and the history of an account.
+// Contents counts the mail and the history of an account and its user mailboxes.
 type Contents struct {
 	Queue      Count `cbor:"1,keyasint" json:"queue"`
 	Mailbox    Count `cbor:"2,keyasint" json:"mailbox"`
@@ -117,6 +126,9 @@ type progress struct {
 	Rules map[rulebook.ID]rulebook.ID `cbor:"7,keyasint,omitempty"` // the new IDs of the account's rules
 
 	Restarted bool `cbor:"8,keyasint,omitempty"` // an earlier export of the move may have been imported in part
+
+	Mailbox        mail.Login `cbor:"9,keyasint,omitempty"`  // the user mailbox of the last stored record
+	MailboxCleared mail.Login `cbor:"10,keyasint,omitempty"` // the last reserved mailbox whose former records are gone
 }
 
 // idRun is a series of consecutive IDs that one command has reserved. It extends to the next run.

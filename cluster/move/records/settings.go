@@ -28,8 +28,11 @@ func putAccount(im *importer, _ *kind, rec *Record) error {
 	if err != nil {
 		return err
 	}
+	if a.Owner != im.owner {
+		return errorf(mail.Invalid, "the record of %s has the wrong owner %.80q", im.login, a.Owner)
+	}
 	a.Login, im.created = im.login, a.Created
-	return directory.ImportAccount(im.Tx, a)
+	return directory.ImportAccount(im.Tx, a, im.directory().Servers)
 }
 
 func dropAccount(w *writer, _ *kind, _ *Record) error {
@@ -201,9 +204,20 @@ func serverAddressKey(rec *Record) []byte {
 
 func putServer(im *importer, k *kind, rec *Record) (err error) {
 	if key := serverAddressKey(rec); key != nil {
-		err = im.claim(key, "sending server "+string(rec.Name))
+		err = cmp.Or(im.checkServer(rec), im.claim(key, "sending server "+string(rec.Name)))
 	}
 	return cmp.Or(err, im.set(k, rec))
+}
+
+// checkServer returns mail.Exists if another account has taken the address of a server since it was reserved.
+func (im *importer) checkServer(rec *Record) error {
+	dir := im.directory()
+	a, err := dir.Account(im.login)
+	if a == nil {
+		return err
+	}
+	address, _ := netip.ParseAddr(string(rec.Name))
+	return dir.CheckClaim(directory.AddressClaim(im.login, directory.SendingServer, address), false, a.Addresses)
 }
 
 func dropServer(w *writer, k *kind, rec *Record) (err error) {

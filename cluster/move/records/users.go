@@ -14,7 +14,8 @@ import (
 
 // This file holds the kinds for portal users: the customer, and the readers of single addresses.
 
-// hasPrincipal reports whether a principal is the account's customer, or reads one of its addresses.
+// hasPrincipal reports whether a principal is the account's customer, or reads one of its addresses. The
+// readers of a user mailbox's addresses in the account's domains belong to the account.
 func (a *account) hasPrincipal(p users.Principal) (bool, error) {
 	address, dir := p.Reader(), directory.Reader{R: a.r}
 	if address == "" {
@@ -26,14 +27,19 @@ func (a *account) hasPrincipal(p users.Principal) (bool, error) {
 	}
 	dir.ProviderDomains = []mail.Domain{address.Domain()} // the state does not list them
 	dest, err := dir.Lookup(address)
-	return dest.Account != nil && dest.Account.Login == a.login, ignoreUndecodable(err)
+	return dest.Account != nil && dest.Holder().Login == a.login, ignoreUndecodable(err)
 }
 
 // listByPrincipal returns the records under a prefix whose keys continue with one of the account's principals, and
-// end there or at a NUL. Their names are the keys without the prefix. It reads the records of all readers.
+// end there or at a NUL. Their names are the keys without the prefix. For an account, it reads the records of all
+// readers.
 func (a *account) listByPrincipal(prefix string) (list []Record, err error) {
 	own := prefix + string(users.AccountPrincipal(a.login))
-	for _, keys := range []kv.Range{{From: []byte(own), To: []byte(own + "\x01")}, kv.Prefix(prefix + string(users.ReaderPrincipal("")))} {
+	readers := prefix + string(users.ReaderPrincipal(""))
+	if a.owner != "" {
+		readers += string(a.login) + "@"
+	}
+	for _, keys := range []kv.Range{{From: []byte(own), To: []byte(own + "\x01")}, kv.Prefix(readers)} {
 		err := kv.Each(a.r, keys, func(key, value []byte) error {
 			name := key[len(prefix):]
 			p, _, _ := bytes.Cut(name, []byte{0})

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/move"
-	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/move/records"
@@ -19,6 +17,7 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -53,12 +52,12 @@ type Plan struct {
 
 // Needs holds what Destination.Check compares with its cluster, in addition to the account's names.
 type Needs struct {
-	Servers         []netip.Addr  `json:"servers,omitempty"` // registered sending servers
 	Partner         string        `json:"partner,omitempty"`
 	Rules           int           `json:"rules,omitempty"`
 	Listed          int64         `json:"listed,omitempty"` // addresses in recipient lists
 	ProviderDomains []mail.Domain `json:"provider_domains,omitempty"`
 	Quota           int64         `json:"quota,omitempty"` // the account's own quota in bytes; 0 for the default
+	Used            int64         `json:"used,omitempty"`  // of that quota; user mailboxes have their own
 	Filtered        bool          `json:"filtered,omitempty"`
 }
 
@@ -111,7 +110,7 @@ func (s Source) count(ctx context.Context, p *Plan) error {
 	}
 	rules, _, err := rulebook.Reader{R: state}.Rules()
 	for _, r := range rules {
-		if r.IsActive(now) && r.IsOfAccount(p.Login) {
+		if r.IsActive(now) && (r.IsOfAccount(p.Login) || slices.ContainsFunc(p.Account.Names.Mailboxes, func(m directory.MailboxNames) bool { return r.IsOfAccount(m.Login) })) {
 			p.Needs.Rules++
 		} else if held := x.RuleHolds[r.ID]; held > 0 {
 			p.notef("Rule %d does not move. The messages that it holds (%d) stay on hold until an operator releases them at the destination.", r.ID, held)
@@ -149,11 +148,8 @@ func (s Source) describeSettings(p *Plan) error {
 	if p.Needs.Listed, err = (learned.Reader{R: state}).Listed(p.Login); err != nil {
 		return err
 	}
-	for server := range (relay.Reader{R: state}).Servers(p.Login, &err) {
-		if address := server.Address(); address.IsValid() {
-			p.Needs.Servers = append(p.Needs.Servers, address)
-		}
-	}
+	usage, err := quota.Get(state, p.Login)
+	p.Needs.Used = usage.Bytes
 	var mirrorErr, removedErr error
 	for m := range (catalog.Reader{R: state}).Mirrors(p.Login, nil, &mirrorErr) {
 		p.notef("The MailMirror of %s and its copies do not move, because their keys never leave a cluster. Enable it again at the destination.", m.Domain)
@@ -178,7 +174,7 @@ func (d Destination) Check(p Plan) (f Findings, err error) {
 		f.problemf("node %s of the destination has protocol version %d and the source %d; upgrade it first", node, common, p.Protocol)
 		return f, nil
 	}
-	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account); err != nil {
+	if f.Problems, err = (move.Reader{R: d.Cluster.Spool().R}).Conflicts(p.Move, &p.Account, p.Protocol); err != nil {
 		return f, err
 	}
 	for i, taken := range f.Problems {
@@ -228,13 +224,13 @@ func (d Destination) checkAddresses(p *Plan, f *Findings) error {
 			f.notef("%s is not a provider domain of the destination. Mail for %s@%[1]s arrives only while the source forwards it.", domain, p.Login)
 		}
 	}
-	for _, address := range p.Needs.Servers {
-		other, taken, err := relay.Reader{R: d.Cluster.Spool().R}.ByAddress(address)
+	for _, address := range p.Account.Names.Addresses {
+		other, network, err := d.Cluster.Directory().RelayNetworkOf(address)
 		if err != nil {
 			return err
 		}
-		if taken && other.Login != p.Login {
-			f.problemf("sending server %s belongs to account %s", address, other.Login)
+		if other != "" && other != p.Login && !slices.Contains(p.Account.Names.Servers, address) {
+			f.notef("Address %s is in relay network %s of account %s, so its outbound mail is sent as that account. Register it as a sending server to avoid that.", address, network, other)
 		}
 	}
 	return nil
@@ -254,7 +250,7 @@ func (d Destination) checkLimits(p *Plan, f *Findings) error {
 		f.problemf("the account's recipient lists (%d addresses) would exceed the destination's limit of %d; remove unused lists first", p.Needs.Listed, learned.MaxListed)
 	}
 	limit := d.Cluster.Settings().Limits.QuotaOf(&directory.Account{Quota: p.Needs.Quota, Filtered: p.Needs.Filtered})
-	if used := p.Queue.Bytes + p.Mailbox.Bytes; used > limit {
+	if used := p.Needs.Used; used > limit {
 		f.notef("The account uses %s, and its quota at the destination is %s. All mail moves, but raise the quota to receive more.", mail.Size(used), mail.Size(limit))
 	}
 	return err
