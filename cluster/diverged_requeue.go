@@ -276,14 +276,18 @@ func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
 		return nil, nil
 	}
 	current, err := n.Directory().Account(login)
-	if err != nil {
+	previous, previousErr := old.Directory().Account(login)
+	switch {
+	case err != nil:
 		return nil, err
-	} else if current == nil {
+	case current == nil && previous != nil && previous.IsMailbox():
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no mailbox %s with the user name %s; create it", previous.PrimaryAddress(), login))
+	case current == nil:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
-	}
-	previous, err := old.Directory().Account(login)
-	if err != nil || previous != nil && previous.Created == current.Created {
-		return nil, err
+	case current.Removed != 0: // the message would be purged with it
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("mailbox %s has been removed; recover it", current.PrimaryAddress()))
+	case previousErr != nil || previous != nil && previous.Created == current.Created:
+		return nil, previousErr
 	}
 	reason := fmt.Sprintf("recovered for an earlier account %s, which may be another customer's", login)
 	if m.Queue.IsQuarantine() {

@@ -134,15 +134,15 @@ func (r Reader) Claims(n netip.Prefix, kinds ...ClaimKind) (claims []Claim, err 
 
 // AddressConflict describes why an account cannot have a claim. It returns "" if it can. assigned is set if an
 // operator's command makes the claim, which also overrides a server that was registered by code. fixed lists the
-// account's fixed addresses, which it may use for servers wherever they lie.
+// account's fixed addresses. These may lie in another account's network, and so may a server that has one.
 func (r Reader) AddressConflict(want Claim, assigned bool, fixed []netip.Addr) (string, error) {
 	kinds := []ClaimKind{FixedAddress, SendingServer, RelayNetwork}
 	if r.Servers == nil || assigned && !want.Range.IsSingleIP() {
 		kinds = []ClaimKind{want.Kind}
 	}
+	mayNest := assigned || want.Kind == FixedAddress || want.Kind == SendingServer && slices.Contains(fixed, want.Range.Addr())
 	claims, err := r.Claims(want.Range, kinds...)
 	for _, held := range claims {
-		mayNest := assigned || slices.Contains(fixed, want.Range.Addr()) && want.Kind != RelayNetwork
 		switch {
 		case held.Login == want.Login:
 		case held.Kind != want.Kind && (assigned && held.ByCode || mayNest && held.Range != want.Range):

@@ -31,7 +31,7 @@ const (
 	announcementPrefix = "An/" // Announcement
 )
 
-const userMailboxes = "user mailboxes (see bsmtpd mailbox list; export their mail, then run bsmtpd mailbox remove ADDRESS --purge)"
+const userMailboxes = "user mailboxes (list them with bsmtpd mailbox users LOGIN, export their mail, and run bsmtpd mailbox remove ADDRESS --purge)"
 
 const extendedRoutes = "routes with a scheme, a login, a pin, a client certificate or /session"
 

@@ -22,6 +22,19 @@ func dropFormerRoute(d, old *directory.Domain) string {
 		d.Name, old.Route, old.Login, d.Login)
 }
 
+// lostMailboxesWarning returns a warning if d moves to another account and leaves user mailboxes behind.
+func lostMailboxesWarning(dir directory.Reader, d, old *directory.Domain) string {
+	if old == nil || old.Login == d.Login {
+		return ""
+	}
+	mailboxes, _ := dir.DomainMailboxes(directory.AccountDomain{Login: old.Login, Name: old.Name}, false) // the write reports an error
+	if len(mailboxes) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the mailboxes of %s (%d) stay with account %s as removed mailboxes; their mail is destroyed after spool.trash_life unless the domain returns to that account",
+		d.Name, len(mailboxes), old.Login)
+}
+
 // addWarning appends a warning to the reply of a successful write. out may be nil.
 func addWarning(out *endpoint.Response[wire.Put], warning string) {
 	switch {

@@ -121,7 +121,7 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 		if old != nil && w.AddressRoutes == nil && len(old.AddressRoutes) > 0 {
 			version = min(version, old.Version) // they were copied from this version
 		}
-		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old), dropFormerAddressRoutes(&d, old))
+		warning := joinNotes(dropFormerRoute(&d, old), dropFormerFallback(&d, old), dropFormerAddressRoutes(&d, old), lostMailboxesWarning(h.Node.Directory(), &d, old))
 		out, err := h.writeWithLifetimes(ctx, &w, d, cmp.Or(w.Version, version))
 		addWarning(out, warning)
 		return out, err
@@ -228,7 +228,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
 		}
-		warning := dropFormerAddressRoutes(&d, old)
+		warning := joinNotes(dropFormerAddressRoutes(&d, old), lostMailboxesWarning(h.Node.Directory(), &d, old))
 		if err := PatchAddressRoutes(ctx, &d, in.Body.SetAddressRoutes); err != nil {
 			return nil, err
 		}

@@ -288,7 +288,7 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 	for i, item := range items {
 		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains reports any error
 		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]),
-			dropFormerAddressRoutes(&items[i].Domain, previous[i]))
+			dropFormerAddressRoutes(&items[i].Domain, previous[i]), lostMailboxesWarning(imp.target.Directory(), &items[i].Domain, previous[i]))
 	}
 	var results []directory.PutResult
 	for batch := range directory.DomainBatches(items) {

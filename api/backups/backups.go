@@ -5,9 +5,11 @@ package backups
 
 import (
 	"context"
+	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
 	"bsmtpd/host/objstore"
@@ -113,7 +115,7 @@ func (h *Handler) prune(ctx context.Context, in *struct{ Body *wire.PruneBackups
 }
 
 func (h *Handler) contents(ctx context.Context, in *struct{ Body wire.ListBackupContents }) (_ *huma.StreamResponse, err error) {
-	if in.Body.Login, err = endpoint.ParseLogin(string(in.Body.Login)); err != nil {
+	if in.Body.Login, err = parseLoginOrAddress(in.Body.Login); err != nil {
 		return nil, err
 	}
 	return h.start(ctx, in.Body.BackupSource, readOnly, func(ctx context.Context, job Job, emit emitFunc) error {
@@ -122,7 +124,7 @@ func (h *Handler) contents(ctx context.Context, in *struct{ Body wire.ListBackup
 }
 
 func (h *Handler) restore(ctx context.Context, in *struct{ Body wire.RestoreAccount }) (_ *huma.StreamResponse, err error) {
-	if in.Body.Login, err = endpoint.ParseLogin(string(in.Body.Login)); err != nil {
+	if in.Body.Login, err = parseLoginOrAddress(in.Body.Login); err != nil {
 		return nil, err
 	}
 	return h.start(ctx, in.Body.BackupSource, readOnly, func(ctx context.Context, job Job, emit emitFunc) error {
@@ -134,6 +136,18 @@ func (h *Handler) restore(ctx context.Context, in *struct{ Body wire.RestoreAcco
 		}
 		return err
 	})
+}
+
+// parseLoginOrAddress parses a login, or the address of a user mailbox.
+func parseLoginOrAddress(name mail.Login) (mail.Login, error) {
+	if !strings.Contains(string(name), "@") {
+		return endpoint.ParseLogin(string(name))
+	}
+	addresses, err := directory.ParseMailAddresses(mail.Address(name))
+	if err != nil {
+		return "", endpoint.Invalid(err)
+	}
+	return mail.Login(addresses[0]), nil
 }
 
 // orZero returns an optional request body.

@@ -64,7 +64,7 @@ type PruneBackups struct {
 type BackupAccount struct {
 	BackupSource
 	Backup string     `json:"backup,omitempty" maxLength:"64" doc:"backup ID; by default this cluster's latest backup"`
-	Login  mail.Login `json:"login"`
+	Login  mail.Login `json:"login" doc:"a login, or an address of a user mailbox"`
 	Folder string     `json:"folder,omitempty" maxLength:"1024"`
 }
 
@@ -194,6 +194,9 @@ type AccountRestored struct {
 	AccountCreated bool `json:"account_created"`
 	Domains        int  `json:"domains" doc:"domains created"`
 	Folders        int  `json:"folders" doc:"folders created"`
+
+	Mailboxes       int `json:"mailboxes,omitempty" doc:"removed or purged user mailboxes that are back"`
+	FailedMailboxes int `json:"failed_mailboxes,omitempty" doc:"user mailboxes that could not be restored; the notes say why"`
 
 	Restored    int   `json:"restored" doc:"messages restored, including held and quarantined ones"`
 	Bytes       int64 `json:"bytes" doc:"their size"`

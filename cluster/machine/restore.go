@@ -19,8 +19,8 @@ import (
 // RestoreActor is the Hold.By of restored mail.
 const RestoreActor = "restore"
 
-// StartRestore is the command that begins a restore, and recreates the account if it was removed. It fails with
-// mail.Conflict if the login belongs to another customer.
+// StartRestore is the command that begins a restore, and brings back the account or user mailbox if it was
+// removed. It fails with mail.Conflict if the login belongs to another customer.
 type StartRestore struct {
 	Login    mail.Login     `cbor:"1,keyasint"`
 	Customer mail.Time      `cbor:"2,keyasint"`           // directory.RestoreState.Customer in the backup
@@ -29,6 +29,8 @@ type StartRestore struct {
 	Scope    string         `cbor:"5,keyasint,omitempty"` // the folder or messages, for the audit log
 	By       string         `cbor:"6,keyasint"`
 	Cluster  string         `cbor:"7,keyasint"` // see folders.SetCluster
+
+	OwnerCustomer mail.Time `cbor:"8,keyasint,omitempty"` // like Customer, for the owner if Account is a user mailbox
 }
 
 // Result implements command.WithResult.
@@ -48,6 +50,7 @@ type StartRestoreResult struct {
 	Created    bool         `cbor:"2,keyasint,omitempty"`
 	Incomplete bool         `cbor:"3,keyasint,omitempty"` // RestoreSettings must follow
 	Omitted    []string     `cbor:"4,keyasint,omitempty"` // the settings that were not restored, and why
+	Recovered  bool         `cbor:"5,keyasint,omitempty"` // a removed user mailbox is in use again
 }
 
 // RestoreToken is the fencing token of a restore. It is valid until the account is removed or another restore of it
@@ -60,7 +63,7 @@ type RestoreToken struct {
 
 func startRestore(tx *txn, c StartRestore) (out StartRestoreResult, err error) {
 	dir := directory.Reader{R: tx.Tx}
-	a, err := dir.Account(c.Login)
+	a, err := dir.StoredAccount(c.Login)
 	if err != nil {
 		return out, err
 	}
@@ -72,6 +75,12 @@ func startRestore(tx *txn, c StartRestore) (out StartRestoreResult, err error) {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("login %s now belongs to another customer: the account in the backup was created on %s, and the present one on %s; nothing was restored; "+
 			"if it is the same customer, remove the present account while it is still empty, and repeat the restore",
 			c.Login, c.Customer.Std().UTC().Format(time.RFC3339), state.Customer.Std().UTC().Format(time.RFC3339)))
+	}
+	if out.Recovered = a != nil && a.Removed != 0; err == nil && out.Recovered {
+		var results []directory.PutResult
+		if results, out.Omitted, err = recoverMailboxes(tx, []directory.Account{*a}, c.By); err == nil {
+			err = results[0].Err()
+		}
 	}
 	if err == nil {
 		err = folders.SetCluster{Cluster: c.Cluster}.Apply(&tx.Txn)

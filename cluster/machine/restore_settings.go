@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -165,6 +166,22 @@ func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
 	return a
 }
 
+// checkMailbox returns a purged user mailbox without the aliases that it can no longer have. Its owner must exist, and
+// be the customer of the backup.
+func (r *settingsRestore) checkMailbox(m directory.Account, customer mail.Time) (directory.Account, error) {
+	dir := r.tx.directory()
+	owner, err := dir.Account(m.Owner)
+	if owner == nil {
+		return m, cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s of mailbox %s has been removed; restore the whole account", m.Owner, m.PrimaryAddress())))
+	}
+	if state, err := dir.RestoreState(owner); err != nil || state.Customer != customer {
+		return m, cmp.Or[error](err, mail.Fail(mail.Conflict, fmt.Sprintf("account %s of mailbox %s now belongs to another customer; nothing was restored", m.Owner, m.PrimaryAddress())))
+	}
+	m, omitted, err := dir.Recovered(m, false)
+	r.omitted = append(r.omitted, omitted...)
+	return m, err
+}
+
 // recreateAccount adds the account of c, and returns the settings that it has omitted.
 func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	b := c.Account
@@ -178,6 +195,9 @@ func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	}
 	r := settingsRestore{tx: tx, login: c.Login, by: c.By, fixed: slices.Clone(b.Account.Addresses)}
 	a := r.withoutTaken(b.Account)
+	if a.IsMailbox() && r.err == nil {
+		a, r.err = r.checkMailbox(a, c.OwnerCustomer)
+	}
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -249,7 +269,6 @@ func restoreSettings(tx *txn, c RestoreSettings) (out RestoreSettingsResult, err
 	}
 	r := settingsRestore{tx: tx, login: c.Token.Login, by: c.By}
 	if c.Domain != nil {
-		r.fixed = c.Domain.Addresses
 		out.DomainAdded = r.addDomain(c.Domain)
 	}
 	r.addListEntries(c.Lists)

@@ -28,7 +28,7 @@ func (s *Service) Contents(ctx context.Context, job backups.Job, r wire.ListBack
 		for first := true; ; first = false {
 			listing, err := s.restorer.List(ctx, reader, request)
 			if err == nil && first {
-				err = s.auditView(ctx, job.By, r.Login, reader.Backup.ID)
+				err = s.auditView(ctx, job.By, listing.Login, reader.Backup.ID)
 			}
 			if err == nil {
 				err = emit(listingToWire(reader.Backup.ID, listing, first))
@@ -36,7 +36,7 @@ func (s *Service) Contents(ctx context.Context, job backups.Job, r wire.ListBack
 			if err != nil || !listing.More || len(listing.Messages) == 0 {
 				return err
 			}
-			request.After = listing.Messages[len(listing.Messages)-1].ID
+			request.Login, request.After = listing.Login, listing.Messages[len(listing.Messages)-1].ID
 		}
 	})
 }
@@ -86,7 +86,7 @@ func (s *Service) Restore(ctx context.Context, job backups.Job, r wire.RestoreAc
 		restored := restoreResultToWire(&result)
 		restored.Backup, restored.Login, restored.DryRun, restored.Complete = reader.Backup.ID, r.Login, r.DryRun, err == nil && result.Complete()
 		restored.ReadBytes, restored.Seconds = store.readBytes.Load(), time.Since(start).Seconds()
-		changed := !r.DryRun && (restored.AccountCreated || restored.Domains+restored.Folders+restored.Restored > 0)
+		changed := !r.DryRun && (restored.AccountCreated || restored.Domains+restored.Mailboxes+restored.Folders+restored.Restored > 0)
 		if changed {
 			s.deps.Log.Info("restored from a backup", "backup", restored.Backup, "login", r.Login, "messages", restored.Restored, "complete", restored.Complete, "by", job.By)
 		}
@@ -99,7 +99,7 @@ func (s *Service) Restore(ctx context.Context, job backups.Job, r wire.RestoreAc
 }
 
 func restoreResultToWire(r *partial.Result) wire.AccountRestored {
-	out := wire.AccountRestored{AccountCreated: r.AccountCreated, Domains: r.Domains, Folders: r.Folders,
+	out := wire.AccountRestored{AccountCreated: r.AccountCreated, Domains: r.Domains, Folders: r.Folders, Mailboxes: r.Mailboxes, FailedMailboxes: r.FailedMailboxes,
 		Restored: r.Mailbox.Messages + r.Held.Messages + r.Quarantined.Messages, Bytes: r.Mailbox.Bytes + r.Held.Bytes + r.Quarantined.Bytes,
 		Held: r.Held.Messages, Quarantined: r.Quarantined.Messages, Present: r.Present.Messages, Moved: r.Moved,
 		OverQuota: r.OverQuota.Messages, Damaged: r.Damaged.Messages, Notes: r.Notes}

@@ -36,16 +36,26 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
+	fx := newStoppedFixture(t)
+	fx.source.Launch()
+	fx.destination.Start()
+	fx.source.Start()
+	fx.connect()
+	return fx
+}
+
+// newStoppedFixture returns a fixture whose servers must be started before connect is called.
+func newStoppedFixture(t *testing.T) *fixture {
 	tier.Integration(t)
 	t.Parallel()
 	fx := &fixture{t: t, route: harness.FreeAddr(t, "127.0.0.1"), outbound: newMailSink(t, harness.FreeAddr(t, "127.0.0.1"))}
 	fx.source, fx.destination = fx.newServer("mx1"), fx.newServer("mx2")
-	fx.source.Launch()
-	fx.destination.Start()
-	fx.source.Start()
-	fx.proxy = newProxy(t, fx.destination.Addr("api.address"))
-	fx.addCustomer()
 	return fx
+}
+
+func (fx *fixture) connect() {
+	fx.proxy = newProxy(fx.t, fx.destination.Addr("api.address"))
+	fx.addCustomer()
 }
 
 func (fx *fixture) addCustomer() {

@@ -100,7 +100,7 @@ func (e *extract) open(budget *memoryBudget) error {
 	if e.inventory != nil {
 		return nil
 	}
-	account, err := directory.Reader{R: e.records}.Account(e.login)
+	account, err := directory.Reader{R: e.records}.StoredAccount(e.login)
 	if err != nil {
 		return err
 	}

@@ -18,14 +18,15 @@ const maxListedRecipients = 20
 
 // ListRequest selects what to list of an account in a backup.
 type ListRequest struct {
-	Login  mail.Login
-	Folder string  // as in Request
-	After  mail.ID // list only messages with a higher ID
-	Limit  int     // of messages, up to MaxListed; 0 lists only the folders
+	Login  mail.Login // as in Request
+	Folder string     // as in Request
+	After  mail.ID    // list only messages with a higher ID
+	Limit  int        // of messages, up to MaxListed; 0 lists only the folders
 }
 
 // Listing is the folders and some messages of an account in a backup.
 type Listing struct {
+	Login    mail.Login
 	Created  mail.Time // of the account
 	Folders  []FolderSummary
 	Messages []MessageSummary // by ID
@@ -60,11 +61,15 @@ func (r *Restorer) List(ctx context.Context, b *repository.Reader, req ListReque
 	}
 	defer r.listing.release()
 	budget := memoryBudget(r.memoryLimit)
-	e, err := readExtract(ctx, b, selection{login: req.Login, folder: req.Folder}, req.Limit > 0, &budget)
+	login, err := resolveLogin(ctx, b, req.Login)
 	if err != nil {
 		return Listing{}, err
 	}
-	out := Listing{Created: e.account.Created, Folders: e.summarizeFolders()}
+	e, err := readExtract(ctx, b, selection{login: login, folder: req.Folder}, req.Limit > 0, &budget)
+	if err != nil {
+		return Listing{}, err
+	}
+	out := Listing{Login: login, Created: e.account.Created, Folders: e.summarizeFolders()}
 	messages := slices.DeleteFunc(e.selectedMessages(), func(copies []*mailCopy) bool { return copies[0].msg.ID <= req.After })
 	slices.SortStableFunc(messages, func(a, b []*mailCopy) int { return cmp.Compare(a[0].msg.ID, b[0].msg.ID) })
 	end := min(req.Limit, len(messages))

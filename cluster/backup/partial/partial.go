@@ -1,9 +1,10 @@
-// Package partial restores one account, folder or message from a backup into the running cluster. A [Restorer] adds
+// Package partial restores one account, user mailbox, folder or message from a backup into the running cluster. A [Restorer] adds
 // what is missing and overwrites nothing, so any restore can be repeated. See doc/design/backup.md.
 //
 // A restore reads the account's records from the backup (extract.go), recreates the account if it was removed
 // (settings.go), compares the backup with the mail in the cluster (compare.go), and stores the missing mail
-// (upload.go). The replicated commands are in cluster/machine/restore.go.
+// (upload.go). It repeats that for each of the account's user mailboxes (mailboxes.go).
+// The replicated commands are in cluster/machine/restore.go.
 package partial
 
 import (
@@ -74,11 +75,11 @@ func (s semaphore) acquire(ctx context.Context) error {
 
 func (s semaphore) release() { <-s }
 
-// Request selects what to restore. Without Folder and Messages, that is the whole account.
+// Request selects what to restore. Without Folder and Messages, that is the whole account with its user mailboxes.
 type Request struct {
-	Login    mail.Login
-	Folder   string    // includes its subfolders
-	Messages []mail.ID // as in the backup
+	Login    mail.Login // or an address of a user mailbox
+	Folder   string     // includes its subfolders
+	Messages []mail.ID  // as in the backup
 	DryRun   bool
 	By       string         // for the audit log
 	Progress func(Progress) // may be nil; called on the caller's goroutine
@@ -104,6 +105,9 @@ type Result struct {
 	AccountCreated   bool
 	Domains, Folders int // created
 
+	Mailboxes       int // user mailboxes that were recreated or recovered
+	FailedMailboxes int // those that could not be; Notes says why
+
 	Mailbox     Count // restored to folders
 	Held        Count // restored on hold
 	Quarantined Count
@@ -118,7 +122,9 @@ type Result struct {
 }
 
 // Complete reports whether the account now has all of the selected mail.
-func (r *Result) Complete() bool { return r.OverQuota.Messages+r.Damaged.Messages == 0 }
+func (r *Result) Complete() bool {
+	return r.OverQuota.Messages+r.Damaged.Messages+r.FailedMailboxes == 0
+}
 
 func (r *Result) notef(format string, args ...any) {
 	switch {

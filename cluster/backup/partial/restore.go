@@ -31,6 +31,8 @@ type job struct {
 	live       *inventory
 	result     Result
 	outbound   int // restored outbound messages
+
+	ownerCustomer mail.Time // see machine.StartRestore; 0 until it has been read
 }
 
 // Restore adds the selected mail that an account lacks, and recreates the account if it was removed. With an error,
@@ -53,27 +55,45 @@ func (r *Restorer) Restore(ctx context.Context, b *repository.Reader, req Reques
 		req.Progress = func(Progress) {}
 	}
 	j := &job{Request: req, cluster: r.cluster, source: b, budget: memoryBudget(r.memoryLimit), checkSpace: r.CheckSpace}
-	err := j.run(ctx)
+	err := j.prepare(ctx)
+	if err == nil {
+		err = j.run(ctx)
+	}
+	if err == nil && j.backup.isWholeAccount() {
+		err = j.restoreMailboxes(ctx, memoryBudget(r.memoryLimit))
+	}
 	return j.result, err
 }
 
-func (j *job) run(ctx context.Context) (err error) {
+// prepare checks the cluster, and reads the account from the backup.
+func (j *job) prepare(ctx context.Context) (err error) {
 	if err := j.checkProtocol(ctx); err != nil {
 		return err
 	}
+	if j.Login, err = resolveLogin(ctx, j.source, j.Login); err != nil {
+		return err
+	}
+	if err = j.read(ctx); err == nil && j.DryRun {
+		j.cluster, err = newDryRun(j.cluster)
+	}
+	return err
+}
+
+// read reads the records of j.Login from the backup.
+func (j *job) read(ctx context.Context) (err error) {
 	j.Progress(Progress{Phase: "reading"})
 	if j.backup, err = readExtract(ctx, j.source, selection{j.Login, j.Folder, j.Messages}, true, &j.budget); err != nil {
 		return err
 	}
 	state, err := machine.Load(j.backup.records)
-	if err != nil {
-		return err
+	if err == nil {
+		j.backupTime = state.Now()
 	}
-	if j.backupTime = state.Now(); j.DryRun {
-		if j.cluster, err = newDryRun(j.cluster); err != nil {
-			return err
-		}
-	}
+	return err
+}
+
+// run restores what read has selected.
+func (j *job) run(ctx context.Context) error {
 	if err := j.start(ctx); err != nil {
 		return err
 	}
@@ -124,13 +144,20 @@ func (j *job) start(ctx context.Context) error {
 		if c.Account, err = settings.account(); err != nil {
 			return err
 		}
+		if c.OwnerCustomer, err = j.readOwnerCustomer(ctx); err != nil {
+			return err
+		}
 	}
 	started, err := command.Propose(ctx, j.cluster, c)
 	if err != nil {
 		return err
 	}
-	if j.token, j.result.AccountCreated = started.Token, started.Created; started.Created {
+	j.token, j.result.AccountCreated = started.Token, started.Created && !j.backup.account.IsMailbox()
+	if started.Created || started.Recovered {
 		settings.report(started.Omitted)
+		if !j.result.AccountCreated {
+			j.result.Mailboxes++
+		}
 	}
 	switch {
 	case !j.backup.isWholeAccount():
@@ -256,8 +283,12 @@ func (j *job) noteNextSteps() {
 		r.notef(`The held mail includes outbound mail (%s), which "bsmtpd queue list --state hold" shows.`, plural(j.outbound))
 	}
 	if r.OverQuota.Messages > 0 {
-		r.notef(`%s of mail (%s) does not fit in the quota and stays in the backup. Raise the quota with "bsmtpd account set %s --quota SIZE", and repeat the restore.`,
-			mail.Size(r.OverQuota.Bytes), plural(r.OverQuota.Messages), j.Login)
+		set := "account set " + string(j.Login)
+		if j.live.account.IsMailbox() {
+			set = "mailbox set " + string(j.live.account.PrimaryAddress())
+		}
+		r.notef(`%s of mail (%s) does not fit in the quota and stays in the backup. Raise the quota with "bsmtpd %s --quota SIZE", and repeat the restore.`,
+			mail.Size(r.OverQuota.Bytes), plural(r.OverQuota.Messages), set)
 	}
 	if r.Damaged.Messages > 0 {
 		r.notef(`The backup is damaged for %s. Run "bsmtpd backup verify", and repeat the restore with another backup.`, plural(r.Damaged.Messages))

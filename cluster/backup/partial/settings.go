@@ -132,6 +132,9 @@ func (s *settingsReader) withholdFromAccount(a *directory.Account) {
 	a.RADIUSNames = slices.DeleteFunc(slices.Clone(a.RADIUSNames), func(name string) bool {
 		return withholdUnless("RADIUS name "+name, func(last directory.Account) bool { return slices.Contains(last.RADIUSNames, name) })
 	})
+	a.SendAs = slices.DeleteFunc(slices.Clone(a.SendAs), func(sender string) bool {
+		return withholdUnless("the permission to send as "+sender, func(last directory.Account) bool { return slices.Contains(last.SendAs, sender) })
+	})
 	s.withholdRoutes("the account", func(host string) bool {
 		return s.changes.wasDropped(func(last directory.Account) bool { return last.Route.Host == host || last.FallbackRoute.Host == host })
 	}, &a.Route, &a.FallbackRoute)
@@ -278,7 +281,9 @@ func (s *settingsReader) restoreRest(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	s.result.notef("A recreated account has no passkeys, webhooks, mirrors, rules, port 25 exception or history. Set them up again if needed.")
+	if !s.backup.account.IsMailbox() {
+		s.result.notef("A recreated account has no passkeys, webhooks, mirrors, rules, port 25 exception or history. Set them up again if needed.")
+	}
 	return s.propose(ctx, machine.RestoreSettings{Last: true})
 }
 

@@ -190,7 +190,7 @@ func (u *uploader) isSenderReassigned(msg *spool.Message) bool {
 		return true
 	}
 	dest, err := u.cluster.Directory().Lookup(from)
-	return err != nil || dest.Kind == directory.Mailbox && dest.Account.Login != u.Login && dest.Account.LocalAfter(msg.Arrived)
+	return err != nil || dest.Kind == directory.Mailbox && dest.Holder().Login != u.Login && dest.Holder().LocalAfter(msg.Arrived)
 }
 
 // originalSender reverses the cluster's own SRS addresses, as the routing of a DSN does.

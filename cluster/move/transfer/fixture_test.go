@@ -252,7 +252,9 @@ func (f *fixture) describe(m spool.Message) string {
 }
 
 // view describes the account's mail, folders and history, as they must be in any cluster.
-func (f *fixture) view() (out []string) {
+func (f *fixture) view() []string { return f.viewOf(login) }
+
+func (f *fixture) viewOf(login mail.Login) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	state := f.node.Spool()
 	usage, err := quota.Get(state.R, login)

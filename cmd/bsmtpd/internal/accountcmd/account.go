@@ -410,7 +410,9 @@ func accountRemove(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "remove LOGIN...",
 		Short: "Remove accounts that have no domains or mail",
-		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
+		Long: `Remove accounts. An account that still has domains or mail cannot be removed. That
+includes the mail in its users' mailboxes, which are removed with their domains: wait until
+spool.trash_life has passed, or destroy that mail with "bsmtpd domain purge".
 
 Removal deletes the account's settings and mail history, so its messages can no longer be
 traced. Afterward, the customer's deleted mail and removed domains (see

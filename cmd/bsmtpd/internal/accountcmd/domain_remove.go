@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// previewDomainRemoval is called before a domain leaves its account. It asks for confirmation if keys or mirror
-// copies cannot be kept. It returns a function that reports afterwards what was kept or destroyed.
+// previewDomainRemoval is called before a domain leaves its account. It asks for confirmation if the domain has
+// mailboxes, or if keys or mirror copies cannot be kept. It returns a function that reports afterwards what was kept or destroyed.
 func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {
 	d, err := cl.DomainRemoval(ctx, name)
 	switch {
@@ -32,9 +32,11 @@ func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, na
 			a.Note("destroyed: %s; nothing is kept while spool.trash_life is 0 or a node runs an older release", d.Contents())
 		}, err
 	}
+	err = a.ConfirmDestruction(yes || d.Mailboxes == 0, "the mailboxes of %s (%d) and their mail on %s, unless the domain returns to account %s by then",
+		name, d.Mailboxes, output.Timestamp(d.KeptUntil), d.Account)
 	return func() {
 		a.Note("kept for account %s until %s: %s; restored if %s returns to that account by then", d.Account, output.Timestamp(d.KeptUntil), d.Contents(), name)
-	}, nil
+	}, err
 }
 
 func domainRemove(a *cli.App) *cobra.Command {
@@ -43,6 +45,9 @@ func domainRemove(a *cli.App) *cobra.Command {
 		Use:   "remove DOMAIN...",
 		Short: "Remove domains, keeping their queued mail",
 		Long: `Remove domains and stop accepting mail for them. Queued mail stays in the queue.
+
+The mailboxes with an address in the domain are removed too. Like the following data, they
+and their mail can be restored for a limited time.
 
 The domain's DKIM keys, forwards, recipient list, filter settings and mirror (stored
 copies of its mail) are deactivated, and destroyed after spool.trash_life (72 hours by
@@ -113,8 +118,9 @@ func domainPurge(a *cli.App) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "purge DOMAIN",
-		Short: "Permanently delete a removed domain's keys, forwards and mirror",
-		Long: `Destroy a removed domain's DKIM keys, forwards, recipient list, filter settings and mirror
+		Short: "Permanently delete a removed domain's mailboxes, keys, forwards and mirror",
+		Long: `Destroy a removed domain's mailboxes with their mail, and its
+DKIM keys, forwards, recipient list, filter settings and mirror
 (stored copies of its mail) now. Otherwise they can be restored until spool.trash_life (72
 hours by default) has passed. Purging cannot be undone. If the domain has a new owner,
 that account's data is not affected.`,
@@ -170,11 +176,14 @@ func purgeDomain(ctx context.Context, a *cli.App, cl *client.Client, login mail.
 func previewAccountRemoval(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, yes bool) (report func(), err error) {
 	n := int64(0)
 	for d, err := range cl.RemovedDomains(ctx, login) {
-		if err == nil && d.Irreplaceable() { // an older server keeps nothing
+		if err == nil && (d.DKIMKeys > 0 || d.Mirror) { // an older server keeps nothing
 			n++
 		}
 	}
-	const accountData = "the account's history and any restorable mail that the customer deleted"
+	accountData := "the account's history and any restorable mail that the customer deleted"
+	if list, err := cl.UserMailboxes(ctx, login); err == nil && len(list.Mailboxes) > 0 {
+		accountData = fmt.Sprintf("its users' removed mailboxes (%d), %s", len(list.Mailboxes), accountData)
+	}
 	if n == 0 {
 		return func() {}, a.ConfirmDestruction(yes, "account %s, including %s", login, accountData)
 	}

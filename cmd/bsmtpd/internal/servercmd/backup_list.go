@@ -3,12 +3,14 @@ package servercmd
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
 )
 
 func backupList(a *cli.App) *cobra.Command {
@@ -76,8 +78,9 @@ func (f *accountFlags) parse(c *cobra.Command, args []string, dependent ...strin
 		}
 		return s, nil
 	}
-	s.Folder = f.folder
-	s.Login, err = cli.ParseLogin(f.login)
+	if s.Folder, s.Login = f.folder, mail.Login(f.login); !strings.Contains(f.login, "@") { // the server parses a mailbox's address
+		s.Login, err = cli.ParseLogin(f.login)
+	}
 	return s, err
 }
 

@@ -34,7 +34,10 @@ func backupRestore(a *cli.App) *cobra.Command {
 With --account, add what that account is missing to the running cluster. Nothing is
 overwritten, so it is safe to repeat the command. Mail that was queued is restored on hold.
 A removed account is recreated, but the restore is refused if its login now belongs to
-another customer. The exit code is 1 if a message could not be restored.
+another customer. The exit code is 1 if a message or mailbox could not be restored.
+
+An account is restored with its users' mailboxes. To restore one of those alone, even if it
+has been removed or purged, give its address or user name to --account.
 
 Without --account, create the data directory of a new single-node cluster. The directory
 must be new or empty. An encrypted backup needs its key in node.encryption. Never run
@@ -44,6 +47,7 @@ A full restore puts all mail on the disk, and leaves the old cluster's object st
 If the mail does not fit, set objects.prefix to a new, empty prefix and add --objects.`,
 		Example: `  bsmtpd backup restore --account jansen --dry-run
   bsmtpd backup restore 20261123 --account jansen --folder Invoices
+  bsmtpd backup restore --account anna@school.example
   bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --suspend-delivery`,
 		Args: cli.OptionalArgs("BACKUP"),
 		RunE: backupRunE(a, "interrupted; it is safe to run the restore again", func(c *cobra.Command, args []string) (err error) {
@@ -64,7 +68,7 @@ If the mail does not fit, set objects.prefix to a new, empty prefix and add --ob
 		}),
 	}
 	f.addTo(c, a)
-	account.addTo(c, "restore only this account, into the running cluster", "restore only this folder and its subfolders")
+	account.addTo(c, "restore only this account or mailbox address, into the running cluster", "restore only this folder and its subfolders")
 	flags := c.Flags()
 	flags.StringSliceVar(&partial.Messages, "message", nil, "restore only the message with this ID (repeatable)")
 	flags.BoolVar(&partial.DryRun, "dry-run", false, "with --account, show what would be restored")
@@ -108,6 +112,9 @@ func restoreAccount(ctx context.Context, a *cli.App, f *repoFlags, r wire.Restor
 	if err = errors.Join(err, printAccountRestored(a, last.Restored)); err != nil || last.Restored.Complete {
 		return err
 	}
+	if n := last.Restored.FailedMailboxes; n > 0 {
+		return fmt.Errorf("the restore is incomplete: %d of the account's mailboxes could not be restored", n)
+	}
 	return fmt.Errorf("the restore is incomplete: %d over the quota, %d damaged", last.Restored.OverQuota, last.Restored.Damaged)
 }
 
@@ -126,6 +133,7 @@ func printAccountRestored(a *cli.App, r *wire.AccountRestored) error {
 		details = append(details, "the removed account")
 	}
 	add(r.Domains, output.Plural(int64(r.Domains), "domain"))
+	add(r.Mailboxes, fmt.Sprintf("removed mailboxes (%d)", r.Mailboxes))
 	add(r.Folders, output.Plural(int64(r.Folders), "folder"))
 	what := strings.Join(append(details, fmt.Sprintf("%s (%s)", output.Plural(int64(r.Restored), "message"), output.Size(r.Bytes))), ", ")
 	details = []string{fmt.Sprintf("%s from backup %s for %s: %s", verb, output.Sanitize(r.Backup), r.Login, what)}
