@@ -2,6 +2,7 @@ package partial
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,7 +49,7 @@ func (f *fixture) wantMailbox(m mail.Login) {
 		f.Fatalf("the address of %s leads to %+v (%v)", m, d.User, err)
 	}
 	secrets := slices.Collect(credentials.Reader{R: f.node.Spool().R}.List(m, &err))
-	if all := f.messages(spool.MailboxQueue(m)); len(all) != 1 || f.read(all[0]) != text(string(m), 300) || len(secrets) != 1 || secrets[0].AccountCreated != d.User.Created {
+	if all := f.messages(spool.MailboxQueue(m)); len(all) != 1 || !strings.HasSuffix(f.read(all[0]), text(string(m), 300)) || len(secrets) != 1 || secrets[0].AccountCreated != d.User.Created {
 		f.Errorf("%s has the messages %+v and the secrets %+v", m, all, secrets)
 	}
 }

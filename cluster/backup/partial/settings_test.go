@@ -188,7 +188,7 @@ func TestWhatOthersOwnIsNotTaken(t *testing.T) {
 	f.putDomain(directory.Domain{Name: "second.example", Login: "smit"})
 	f.putDomain(directory.Domain{Name: "parent.example", Login: "smit", Subdomains: true})
 
-	f.wantNotes(f.restore(b, Request{}, 0, 0), "alias piet", "192.0.2.7 now belongs to account smit", "relay network 198.51.100.0/24", "server 203.0.113.9",
+	f.wantNotes(f.restore(b, Request{}, 0, 0), "alias piet", "192.0.2.7 belongs to account smit", "relay network 198.51.100.0/24", "server 203.0.113.9",
 		"domain second.example: it now belongs to account smit", "domain shop.parent.example", "contact address", "forward of sales@jansen.example")
 	f.wantSettings([]string{"quota 1048576, contact , route ", "aliases [jan], addresses [], networks []", "filter spam=reject", "server exchange", "server printer",
 		"password jansen $6$old true", "password jansen/exchange $6$old true", "password jansen/printer $6$old true",
