@@ -10,7 +10,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/auth/users"
-	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/identity"
 	"bsmtpd/api/wire"
@@ -185,6 +184,9 @@ func (s *Server) authorizeCustomer(c *endpoint.Caller, login mail.Login) error {
 		return identity.PasswordChangedError()
 	}
 	c.Role, c.Scope, c.Account = "customer", endpoint.ScopeAdmin, login
+	if a.IsMailbox() {
+		c.Role = "mailbox"
+	}
 	return nil
 }
 
@@ -196,13 +198,14 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 	if dest.Move.IsFrozen() {
 		return dest.Move.Err("")
 	}
-	if dest.Account == nil || dest.Kind != directory.Customer && dest.Kind != directory.Mailbox || dest.Account.Created != c.Session.OwnerCreated {
+	holder := dest.Holder()
+	if holder == nil || holder.Created != c.Session.OwnerCreated || identity.ReaderMailbox(holder) != c.Session.Name {
 		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
-	if err := identity.CheckEnabled(dest.Account); err != nil {
+	if err := identity.CheckEnabled(holder); err != nil {
 		return err
 	}
-	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, dest.Account.Login, address
+	c.Role, c.Scope, c.Account, c.Address = "reader", endpoint.ScopeQuarantine, holder.Login, address
 	return nil
 }
 
@@ -227,7 +230,7 @@ func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller
 	case c.Partner != "":
 		a, err := s.deps.Node.Directory().Account(login)
 		partner := ""
-		if err == nil && a != nil {
+		if err == nil && a != nil && !a.IsMailbox() { // a converted account may still have a referral
 			partner, err = s.deps.Users.Users().PartnerOf(login, a.Created)
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {

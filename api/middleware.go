@@ -85,7 +85,7 @@ func (s *Server) hasLostAccess(ctx context.Context, token string, original endpo
 func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
-			if err := s.checkOwner(c, ctx); err != nil {
+			if err := s.checkOwner(&c, ctx); err != nil {
 				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
 				return
 			}
@@ -93,6 +93,7 @@ func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context))
 				huma.WriteErr(a, ctx, endpoint.ProblemOf(err).Status, err.Error())
 				return
 			}
+			ctx = huma.WithValue(ctx, endpoint.CallerKey{}, c)
 		}
 		next(ctx)
 	}
@@ -110,13 +111,23 @@ func (s *Server) auditAccountView(ctx context.Context, c endpoint.Caller, op *hu
 	return nil
 }
 
-func (s *Server) checkOwner(c endpoint.Caller, ctx huma.Context) error {
+// checkOwner checks that a request concerns only the caller's account, and sets c.Mailbox.
+func (s *Server) checkOwner(c *endpoint.Caller, ctx huma.Context) error {
 	acct, err := s.deps.Node.Directory().Account(c.Account)
-	if acct == nil && err == nil { // an account with a corrupt record still exists
+	if acct == nil && err == nil || acct != nil && acct.Removed != 0 { // an account with a corrupt record still exists
 		s.metrics.rejected.WithLabelValues("account").Inc()
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is restricted to account %s, which does not exist", c.Name, c.Account))
 	}
-	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
+	if err := s.checkTokenAge(*c); err != nil { // again, now that the state is current
+		return err
+	}
+	if acct != nil {
+		c.Mailbox = acct.PrimaryAddress()
+	} else if customer, _ := s.deps.Node.Directory().Customer(c.Account); customer != c.Account { // a mailbox whose owner is unreadable
+		return err
+	}
+	if err := c.CheckAccountKind(ctx.Operation()); err != nil {
+		s.metrics.rejected.WithLabelValues("account").Inc()
 		return err
 	}
 	ownerOf, _ := ctx.Operation().Metadata[endpoint.OwnerMeta].(endpoint.OwnerFunc)

@@ -57,7 +57,7 @@ func (a ATRNAuthenticator) authenticate(ctx context.Context, name, password stri
 // lookupATRNSecret resolves a username and returns the account's ATRN secret, or "" if there is none.
 func (a *Authenticator) lookupATRNSecret(name string) (identity, string, error) {
 	id, err := a.lookup(name)
-	if err != nil || id.account == nil || id.Server != "" {
+	if err != nil || id.account == nil || id.account.IsMailbox() || id.Server != "" {
 		return id, "", err
 	}
 	s, err := a.deps.Secrets.ATRNSecret(id.Login)

@@ -302,7 +302,7 @@ func (a *Authenticator) comparePassword(ctx context.Context, cfg *settings, id *
 	switch {
 	case password == "" || len(password) > pwhash.MaxPasswordBytes:
 		return false, nil
-	case id.hash == "" && id.account != nil && id.Server == "" && len(cfg.Radius.Servers) > 0:
+	case id.hash == "" && id.account != nil && !id.account.IsMailbox() && id.Server == "" && len(cfg.Radius.Servers) > 0:
 		return a.verifyRadius(ctx, &cfg.Radius, id.Login, password)
 	case id.hash == "":
 		return false, nil

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // identity is the client that a username resolves to, with its account and stored secret.
@@ -23,7 +24,8 @@ type identity struct {
 }
 
 // lookup resolves a username. It accepts the login in upper or lower case, optionally followed by an access realm
-// or the provider's domain, and any email address of the account.
+// or the provider's domain, and any email address of the account. An address with a user mailbox resolves to that
+// mailbox instead of its owner.
 func (a *Authenticator) lookup(name string) (identity, error) {
 	id := identity{username: strings.ToLower(strings.TrimSpace(name))}
 	client, ok, err := a.resolveUsername(id.username)
@@ -65,7 +67,7 @@ func (a *Authenticator) resolveUsername(username string) (client relay.Client, o
 	name, domain, _ := cutLast(username, "@")
 	name, server, _ := strings.Cut(name, "/")
 	if domain != "" {
-		addr, aerr := mail.ParseAddress(name + "@" + domain)
+		addr, aerr := mail.ParseAddress(idn.AddressToASCII(name + "@" + domain))
 		if aerr != nil {
 			return client, false, nil
 		}
@@ -77,7 +79,7 @@ func (a *Authenticator) resolveUsername(username string) (client relay.Client, o
 			return client, false, match.Move.Err("")
 		}
 		if match.Account != nil {
-			name = string(match.Account.Login)
+			name = string(match.Holder().Login)
 		} else if match.Kind != directory.Unknown {
 			return client, false, nil
 		}
@@ -127,6 +129,9 @@ func (id *identity) deniedError() error {
 	}
 	if id.loggableClient() != id.Client {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no such sending account, or its secret is not set", id.Login))
+	}
+	if id.lacksLocalHash() && id.account.IsMailbox() {
+		return mail.Fail(mail.Denied, fmt.Sprintf("mailbox %s has no password", id.account.PrimaryAddress()))
 	}
 	if id.lacksLocalHash() {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no local password, and RADIUS is not configured or rejected the password", id.Client))

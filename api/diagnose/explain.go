@@ -78,6 +78,7 @@ type inboundExplainer struct {
 	openCase       *port25.Case       // an open abuse case; nil if there is none
 	bypassedDomain mail.Domain        // a domain with a hostname that bypasses the filter
 	rejectedRcpt   *rejectedRecipient // set if mail for the address in the request is rejected
+	rcptMailbox    *recipientMailbox  // set if that address has a user mailbox
 	failedLDAP     mail.Domain        // a domain whose last LDAP sync failed
 	untriedRoute   *routeChange       // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain

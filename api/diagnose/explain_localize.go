@@ -291,6 +291,8 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		}
 	case "ldap":
 		return phrase{domain: string(t.failedLDAP)}
+	case "user-mailbox":
+		return phrase{to: string(t.rcptMailbox.to)}
 	case "recipient":
 		p := phrase{to: string(t.rejectedRcpt.to)}
 		if t.rejectedRcpt.unlisted {

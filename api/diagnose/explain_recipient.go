@@ -12,6 +12,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
+	"bsmtpd/quota"
 )
 
 // rejectedRecipient describes a single customer address whose mail is rejected.
@@ -77,11 +78,42 @@ func (e *inboundExplainer) loadRecipient(text string) error {
 	if err != nil {
 		return endpoint.Invalid(err)
 	}
-	e.rejectedRcpt, err = e.h.findRecipientRejection(e.acct, a)
+	if e.rejectedRcpt, err = e.h.findRecipientRejection(e.acct, a); err != nil {
+		return err
+	}
+	dest, err := e.h.Node.Directory().Lookup(a)
+	if dest.User != nil && dest.User.Owner == e.acct.Login {
+		e.rcptMailbox = &recipientMailbox{Account: dest.User, to: a}
+		e.rcptMailbox.usage, err = e.h.Node.Quota().Usage(dest.User.Login)
+	}
 	return err
 }
 
+// recipientMailbox is the user mailbox of the address in a request.
+type recipientMailbox struct {
+	*directory.Account
+	to    mail.Address
+	usage quota.Usage
+}
+
+// check reports whether the mailbox accepts mail.
+func (m *recipientMailbox) check() wire.Check {
+	const name = "user-mailbox"
+	address := m.PrimaryAddress()
+	switch {
+	case m.Inactive != "":
+		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("see: bsmtpd mailbox show %s", address), "mail for %s is rejected: mailbox %s is disabled: %s", m.to, address, m.Inactive)
+	case m.usage.Bytes >= m.Quota:
+		return endpoint.NewCheck(name, wire.Bad, fmt.Sprintf("the user must delete mail, or raise the quota: bsmtpd mailbox set %s --quota SIZE", address),
+			"mail for %s is not accepted: mailbox %s has reached its quota of %s", m.to, address, mail.Size(m.Quota))
+	}
+	return endpoint.NewCheck(name, wire.OK, "", "%s leads to mailbox %s, which uses %s of %s", m.to, address, mail.Size(m.usage.Bytes), mail.Size(m.Quota))
+}
+
 func (e *inboundExplainer) checkRecipient() (c wire.Check, ok bool) {
+	if e.rcptMailbox != nil {
+		return e.rcptMailbox.check(), true
+	}
 	if e.rejectedRcpt == nil {
 		return c, false
 	}

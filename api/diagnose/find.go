@@ -149,6 +149,9 @@ func (f *finder) addSearched(description string) { f.Looked = append(f.Looked, d
 func (f *finder) addHint(description string)     { f.Else = append(f.Else, description) }
 
 func (f *finder) addAccount(login mail.Login, reason string) {
+	if a, _ := f.dir.Account(login); a != nil && a.IsMailbox() {
+		login, reason = a.Owner, "has the mailbox "+string(a.PrimaryAddress())
+	}
 	if !slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitAccount && h.Name == string(login) }) {
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitAccount, Name: string(login), Text: reason})
 	}
@@ -193,7 +196,7 @@ func (f *finder) addMessageHit(hit wire.Hit) {
 func (f *finder) searchHistory(description string, q *history.Query) error {
 	q.AllAccounts = q.Login == ""
 	f.addSearched(description)
-	if err := f.h.History.NarrowToAccount(q); err != nil {
+	if err := f.h.History.SelectLogins(q); err != nil {
 		return err
 	}
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
@@ -227,7 +230,7 @@ func (f *finder) findEmail(text string) error {
 		return err
 	}
 	if dest.Account != nil {
-		f.addAccount(dest.Account.Login, f.describeRecipient(dest.Account, a))
+		f.addAccount(dest.Account.Login, f.describeRecipient(dest, a))
 	}
 	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}); err != nil {
 		return err
@@ -242,9 +245,12 @@ func (f *finder) findEmail(text string) error {
 
 // describeRecipient returns the text for an account found by its email address, including the reason if mail for
 // that address is rejected.
-func (f *finder) describeRecipient(acct *directory.Account, a mail.Address) string {
-	if rejection, err := f.h.Explain.findRecipientRejection(acct, a); err == nil && rejection != nil {
+func (f *finder) describeRecipient(dest directory.Destination, a mail.Address) string {
+	if rejection, err := f.h.Explain.findRecipientRejection(dest.Account, a); err == nil && rejection != nil {
 		return rejection.finding + "; " + rejection.advice
+	}
+	if u := dest.User; u != nil {
+		return fmt.Sprintf("receives mail for %s in mailbox %s (user name %s)", a, u.PrimaryAddress(), u.Login)
 	}
 	return fmt.Sprintf("receives mail for %s", a)
 }

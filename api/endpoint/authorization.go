@@ -40,13 +40,15 @@ func ForAnyCaller(op huma.Operation) huma.Operation {
 
 const (
 	anyCallerMeta      = "everybody"
-	quarantineUserMeta = "reader"  // see ForQuarantineUser
-	partnerMeta        = "partner" // see ForPartner
-	noPartnerMeta      = "own"     // see NotForPartners
-	customerOnlyMeta   = "private" // see NotForStaff
-	recentLoginMeta    = "recent"  // see RequireRecentLogin
-	moveSourceMeta     = "move"    // see ForMoveSource
-	NoViewAuditMeta    = "glance"  // see WithoutViewAudit
+	quarantineUserMeta = "reader"       // see ForQuarantineUser
+	mailboxUserMeta    = "mailbox"      // see ForMailboxUser
+	mailboxOnlyMeta    = "mailbox-only" // see OnlyForMailboxUser
+	partnerMeta        = "partner"      // see ForPartner
+	noPartnerMeta      = "own"          // see NotForPartners
+	customerOnlyMeta   = "private"      // see NotForStaff
+	recentLoginMeta    = "recent"       // see RequireRecentLogin
+	moveSourceMeta     = "move"         // see ForMoveSource
+	NoViewAuditMeta    = "glance"       // see WithoutViewAudit
 )
 
 // RequireRecentLogin makes an endpoint require a login within the last 30 minutes. It protects endpoints through
@@ -85,10 +87,41 @@ func NotForStaff(op huma.Operation) huma.Operation {
 }
 
 // ForQuarantineUser opens a quarantine endpoint to users who are logged in for a single email address. Such a user
-// has no rights over the copies for other recipients; see Caller.Address.
+// has no rights over the copies for other recipients; see Caller.Address. It implies ForMailboxUser.
 func ForQuarantineUser(op huma.Operation) huma.Operation {
 	op.Metadata[quarantineUserMeta] = true
+	return ForMailboxUser(op)
+}
+
+// ForMailboxUser opens an endpoint that has ForAccount to callers whose account is a user mailbox. By default, endpoints
+// are closed to them. The endpoint must neither read nor change anything of the mailbox's owner.
+func ForMailboxUser(op huma.Operation) huma.Operation {
+	op.Metadata[mailboxUserMeta] = true
+	op.Description += " The user of a mailbox can call it for that mailbox."
 	return op
+}
+
+// OnlyForMailboxUser opens an endpoint to the user of the mailbox that owner returns, but not to accounts.
+func OnlyForMailboxUser(owner OwnerFunc, op huma.Operation) huma.Operation {
+	op.Metadata[OwnerMeta], op.Metadata[mailboxUserMeta], op.Metadata[mailboxOnlyMeta] = owner, true, true
+	op.Description = "The user of a mailbox can also call this endpoint, for that mailbox."
+	return op
+}
+
+// CheckAccountKind returns mail.Denied if the endpoint is closed to the caller because their account is, or is not, a
+// user mailbox.
+func (c Caller) CheckAccountKind(op *huma.Operation) error {
+	switch {
+	case c.Mailbox != "" && op.Metadata[mailboxUserMeta] == nil && op.Metadata[anyCallerMeta] == nil:
+		return mail.Fail(mail.Denied, "this endpoint is not for the user of a mailbox, and "+c.Name+" is restricted to mailbox "+string(c.Mailbox))
+	case c.Mailbox == "" && op.Metadata[mailboxOnlyMeta] != nil:
+		return mail.Fail(mail.Denied, c.providerOnlyReason())
+	}
+	return nil
+}
+
+func (c Caller) providerOnlyReason() string {
+	return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
 }
 
 // WithoutViewAudit marks an endpoint whose use by a partner is not audited as viewing the account. It is for the
@@ -135,12 +168,12 @@ func (c Caller) DenialReason(op *huma.Operation) string {
 		return ""
 	case c.Partner != "" && op.Metadata[noPartnerMeta] != nil:
 		return "only the customer can do this, not a partner"
-	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Role != "customer":
+	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Session.Principal.Account() == "":
 		return "only the customer can access their folders"
 	case required == "" || !c.Scope.Allows(required):
 		return "this endpoint requires scope " + string(required) + ", but " + c.Name + " has scope " + string(c.Scope)
 	case c.Account != "" && op.Metadata[OwnerMeta] == nil:
-		return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
+		return c.providerOnlyReason()
 	case c.Partner != "" && c.Account == "" && op.Metadata[partnerMeta] == nil:
 		return "specify the customer with the header " + wire.ForHeader + ": LOGIN"
 	}

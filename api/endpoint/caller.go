@@ -41,6 +41,7 @@ type Caller struct {
 	Scope     Scope
 	Account   mail.Login   // restricts the caller to this account; empty if unrestricted
 	Address   mail.Address // if set, restricts the caller to quarantined mail for this address
+	Mailbox   mail.Address // set if Account is a user mailbox, once ownership has been checked; see ForMailboxUser
 	Partner   string       // the partner's name; a partner must specify which customer a request is for
 	ViaSocket bool
 
@@ -116,6 +117,12 @@ func (c Caller) CanSeeQuarantinedContent() bool {
 // CanSeeHistorySubjects reports whether the caller may see and search the subjects in the history. Subjects are message
 // content. Partners are excluded because the history also covers outbound mail and mail for the customer's mailbox.
 func (c Caller) CanSeeHistorySubjects() bool { return c.Scope.Allows(ScopeAdmin) && c.Partner == "" }
+
+// CanSeeSubjectsOf reports whether the caller may see the subjects in the history of a login. An owner sees the history
+// of its user mailboxes, but not their content.
+func (c Caller) CanSeeSubjectsOf(login mail.Login) bool {
+	return c.CanSeeHistorySubjects() && (c.Account == "" || c.Account == login)
+}
 
 // CanSeeDeleted reports whether the caller may see and restore mail that customers have deleted.
 func (c Caller) CanSeeDeleted() bool { return c.Account == "" && c.Partner == "" }

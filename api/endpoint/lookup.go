@@ -14,7 +14,7 @@ func PartnerAccounts(userReader users.Reader, dir directory.Reader, partner stri
 	return func(yield func(directory.Account) bool) {
 		for customer := range userReader.Customers(partner, after, errp) {
 			a, err := dir.Account(customer)
-			if err == nil && a != nil {
+			if err == nil && a != nil && !a.IsMailbox() {
 				var assigned string
 				if assigned, err = userReader.PartnerOf(customer, a.Created); assigned == partner && !yield(*a) {
 					return

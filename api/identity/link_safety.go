@@ -11,8 +11,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file keeps an account's login link away from users with fewer rights than the customer (doc/design/api.md).
-// The link of a single address needs no such check: a user who can read the account's mail can open its quarantine too.
+// This file keeps the login link of an account or user mailbox away from other users (doc/design/api.md).
+// The link of a single address needs no such check: it follows no forward, so it goes to the mailbox or queue whose
+// quarantine it opens.
 
 // linkExposure returns why a user with fewer rights than the customer could read or redirect mail to the account's
 // contact address, or "" if there is no such user.
@@ -22,7 +23,11 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 		return "", err
 	}
 	userReader := h.Store.Users()
-	partner, err := userReader.PartnerOf(acct.Login, acct.Created)
+	customer, err := h.Node.Directory().Account(acct.Customer())
+	if err != nil || customer == nil {
+		return "the account does not exist", err
+	}
+	partner, err := userReader.PartnerOf(customer.Login, customer.Created)
 	if err != nil {
 		return "", err
 	}
@@ -38,7 +43,9 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 	switch {
 	case dest.Kind == directory.Unknown: // only operators see outbound mail
 		return "", nil
-	case dest.Account == nil || dest.Account.Login != acct.Login:
+	case dest.User != nil && dest.User.Login != acct.Login:
+		return "the contact address belongs to mailbox " + string(dest.User.PrimaryAddress()), nil
+	case dest.Account == nil || dest.Holder().Login != acct.Login:
 		return "the contact address is hosted here and does not belong to the account", nil
 	case dest.InMailbox(): // partners cannot read the mailbox, and its mail is never pushed
 		return "", nil

@@ -70,8 +70,19 @@ func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clie
 			link = ""
 			h.Log.Info("login link withheld", "account", string(acct.Login), "from", addrString(clientAddr), "reason", reason)
 		}
+	} else {
+		start.Session.Name = ReaderMailbox(acct)
 	}
 	return h.Store.MailLoginLink(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
+}
+
+// ReaderMailbox returns the Session.Name for a reader of an address that belongs to holder. It ends the session when the
+// address passes to another mailbox. The creation time alone would not, because an import gives many the same one.
+func ReaderMailbox(holder *directory.Account) string {
+	if holder.IsMailbox() {
+		return string(holder.Login)
+	}
+	return ""
 }
 
 // resolveLinkRecipient returns where to mail a login link and which principal it logs in. If text is an email
@@ -84,7 +95,7 @@ func (h *SessionHandler) resolveLinkRecipient(text string) (to mail.Address, pri
 		if err != nil || dest.Account == nil {
 			return "", "", nil, endpoint.IgnoreCorrupt(err)
 		}
-		return a, users.ReaderPrincipal(a), dest.Account, nil
+		return a, users.ReaderPrincipal(a), dest.Holder(), nil
 	}
 	login, perr := mail.ParseLogin(text)
 	if perr != nil {

@@ -177,7 +177,7 @@ func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct
 		return nil, err
 	}
 	out := wire.NewPasskeyQuestion{User: userHandle(session.Principal, session.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
-	_, out.Name, _ = strings.Cut(string(session.Principal), "/")
+	out.Name = userName(ctx, session)
 	if out.PasskeyQuestion, err = h.newChallenge(string(session.Digest[:])); err != nil {
 		return nil, err
 	}

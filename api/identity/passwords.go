@@ -39,7 +39,7 @@ type PasswordHandler struct {
 func (h *PasswordHandler) Register(a huma.API) {
 	const tag = "passwords"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/passwords", tag, "list-passwords", "List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", endpoint.ScopeRead)), h.listPasswords)
-	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", endpoint.ScopeAdmin))), h.setPassword)
+	endpoint.Register(a, endpoint.NotForPartners(endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", endpoint.ScopeAdmin)))), h.setPassword)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", endpoint.ScopeAdmin)))), h.removePassword)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", endpoint.ScopeAdmin))), h.setServerPassword)
 	importOp := endpoint.Operation("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", endpoint.ScopeAdmin)
@@ -81,6 +81,9 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
+	}
+	if a, _ := h.Node.Directory().Account(login); in.Body.ATRN && a != nil && a.IsMailbox() { // the command reports a damaged account
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress()))
 	}
 	if err := h.verifyOldPassword(ctx, login, &in.Body); err != nil {
 		return nil, err

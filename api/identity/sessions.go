@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -161,7 +162,7 @@ func (h *SessionHandler) endOwnSessions(ctx context.Context, in *struct {
 
 func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Me], error) {
 	c := endpoint.CallerOf(ctx)
-	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: c.Address, Scope: string(c.Scope)}
+	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: cmp.Or(c.Address, c.Mailbox), Scope: string(c.Scope)}
 	out.HistorySubjects = h.KeepSubjects() && c.CanSeeHistorySubjects()
 	if session := c.Session; session != nil {
 		out.Since, out.Until, out.From, out.Session = session.Since.Std(), session.Expires.Std(), session.ClientAddr, hex.EncodeToString(session.Digest[:])

@@ -70,8 +70,13 @@ func (h *SessionHandler) newTOTP(ctx context.Context, _ *struct{}) (*endpoint.Re
 		return nil, err
 	}
 	secret := string(h.Auth.NewTOTPSecret())
+	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, userName(ctx, session), secret)}}, nil
+}
+
+// userName returns the name with which the caller logs in, for authenticator apps and passkeys to show.
+func userName(ctx context.Context, session *users.Session) string {
 	_, name, _ := strings.Cut(string(session.Principal), "/")
-	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, name, secret)}}, nil
+	return cmp.Or(string(endpoint.CallerOf(ctx).Mailbox), name)
 }
 
 // sessionForTOTP returns the caller's session, or an error if the caller cannot use two-factor authentication.

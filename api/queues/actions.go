@@ -55,7 +55,7 @@ func (h *ActionHandler) actOnMessages(ctx context.Context, in *struct{ Body wire
 func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarantine bool) (*huma.StreamResponse, error) {
 	w := &actionWorker{h: h, ctx: ctx, quarantine: quarantine, cmd: spool.Act{Action: actionsByName[req.Action], By: endpoint.CallerOf(ctx).Name, Reason: req.Reason}, dryRun: req.DryRun, training: req.Learn}
 	c := endpoint.CallerOf(ctx)
-	if c.Address != "" && req.Learn {
+	if (c.Address != "" || c.Mailbox != "") && req.Learn {
 		return nil, mail.Fail(mail.Denied, "only the account owner can train the classifier, because training affects the whole account")
 	}
 	var err error

@@ -9,7 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file hides a customer's mailbox, which holds all IMAP folders, from the customer's partner (doc/design/api.md).
+// This file hides a customer's mailbox, which holds all IMAP folders, from the customer's partner, and user mailboxes
+// from their owner (doc/design/api.md).
 
 // hidesQuarantined reports whether a message of a quarantine, or of its trash, is hidden from the caller because it has
 // no pushed recipient. A partner could otherwise read the mailbox's mail by making the filter stricter.
@@ -28,4 +29,19 @@ func (m *Matcher) hideMailbox(c endpoint.Caller, f *wire.Filter) error {
 	}
 	m.queues = c.VisibleQueues(m.queues)
 	return nil
+}
+
+// queuesOf is like queuesForState. For the provider, it adds the quarantines of the account's user mailboxes. The owner
+// does not get them, because a stricter filter would then show all of its users' mail.
+func (s *Search) queuesOf(c endpoint.Caller, login mail.Login, state string) ([]spool.QueueName, error) {
+	queues := queuesForState(login, state)
+	if c.Account != "" || !slices.Contains(queues, spool.QuarantineQueue(login)) {
+		return queues, nil
+	}
+	mailboxes, err := s.Node.Directory().MailboxLogins(login)
+	for _, mailbox := range mailboxes {
+		queues = append(queues, spool.QuarantineQueue(mailbox))
+	}
+	slices.Sort(queues)
+	return queues, err
 }

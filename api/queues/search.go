@@ -81,7 +81,9 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 			return nil, c.NotFoundError()
 		}
 		f.Account = login // the input may contain uppercase characters
-		m.queues = queuesForState(login, f.State)
+		if m.queues, err = s.queuesOf(c, login, f.State); err != nil {
+			return nil, err
+		}
 	}
 	if f.Queue != "" {
 		q := spool.QueueName(strings.ToLower(f.Queue))
@@ -91,7 +93,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		if !c.CanSee(q.Login()) {
 			return nil, c.NotFoundError()
 		}
-		if f.Account != "" && q.Login() != f.Account {
+		if f.Account != "" && q.Login() != f.Account && !slices.Contains(m.queues, q) {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("queue %s does not belong to account %s", q, f.Account))
 		}
 		f.Queue = string(q)

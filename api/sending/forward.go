@@ -1,6 +1,7 @@
 package sending
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -34,9 +35,9 @@ type ForwardHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *ForwardHandler) Register(a huma.API) {
 	const tag, path = "forwards", "/forwards/{from}"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead)), h.listForwards)
-	endpoint.Register(a, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin), h.putForward)
-	endpoint.Register(a, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin), h.removeForward)
+	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", endpoint.ScopeRead))), h.listForwards)
+	endpoint.Register(a, endpoint.OnlyForMailboxUser(bySourceMailbox, endpoint.Operation("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", endpoint.ScopeAdmin)), h.putForward)
+	endpoint.Register(a, endpoint.OnlyForMailboxUser(bySourceMailbox, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin)), h.removeForward)
 	endpoint.Register(a, endpoint.Operation("GET", "/forwards", tag, "list-all-forwards", "List the forwards of all accounts, as JSON lines of Forward", endpoint.ScopeRead), h.listAllForwards)
 	importOp := endpoint.Operation("POST", "/import/forwards", tag, "import-forwards", "Add or replace forwards from CSV; returns JSON lines of Progress", endpoint.ScopeAdmin)
 	importOp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}}}
@@ -66,6 +67,24 @@ type ForwardPath struct {
 	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
 }
 
+// bySourceMailbox is the endpoint.OwnerFunc for a ForwardPath that names an address of a user mailbox.
+func bySourceMailbox(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
+	return mailboxOf(dir, ctx.Param("from"))
+}
+
+// mailboxOf returns the login of the user mailbox that has an address, or "" if there is none.
+func mailboxOf(dir directory.Reader, text string) (mail.Login, error) {
+	address, err := relay.ParseAddressOrDomain(text)
+	if err != nil {
+		return "", nil
+	}
+	dest, err := dir.Lookup(address)
+	if dest.User == nil {
+		return "", err
+	}
+	return dest.User.Login, err
+}
+
 func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 	endpoint.LoginPath
 	endpoint.Page
@@ -84,7 +103,7 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 		if after == nil {
 			after = &directory.Account{}
 		}
-		return h.Node.Directory().Accounts(after.Login, errp)
+		return h.Node.Directory().AccountsAndMailboxes(after.Login, errp)
 	}
 	return h.Streams.Stream(func(emit func(any) error) (scanErr error) {
 		for a := range endpoint.Paginate(endpoint.PageSize, accounts, &scanErr) {
@@ -104,6 +123,9 @@ func (h *ForwardHandler) listAllForwards(context.Context, *struct{}) (*huma.Stre
 
 func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
 	from := f.From
+	if a, _ := h.Node.Directory().Account(f.Login); from == "" && a != nil {
+		from = a.PrimaryAddress()
+	}
 	if from == "" { // the account's own address, which exists at each of the provider's domains
 		from = mail.Address(f.Login)
 		if provider := h.Node.Directory().ProviderDomains; len(provider) > 0 {
@@ -142,6 +164,9 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	Body wire.PutForward
 }) (*WarningResponse, error) {
 	c, err := h.putCommand(ctx, in.From, in.Body)
+	if caller := endpoint.CallerOf(ctx); err == nil && caller.Mailbox != "" {
+		c.Login, err = caller.Account, caller.CheckRecentLogin()
+	}
 	if err == nil {
 		err = command.Do(ctx, h.Node, c)
 	}
@@ -195,17 +220,25 @@ func (h *ForwardHandler) unknownDomainWarning(ctx context.Context, to []mail.Add
 	return "no mail server found in DNS for " + strings.Join(missing, ", ") + "; check the spelling"
 }
 
+// removeForward removes the provider's forward of an address or, if there is none, that of its user mailbox. The user
+// can remove only the latter.
 func (h *ForwardHandler) removeForward(ctx context.Context, in *ForwardPath) (*struct{}, error) {
-	remove := func(text string) error {
+	dir, caller := h.Node.Directory(), endpoint.CallerOf(ctx)
+	remove := func(text string, mailbox mail.Login) error {
 		from, login, err := h.resolveSource(text)
 		if err != nil {
 			return err
 		}
-		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
+		return command.Do(ctx, h.Node, relay.RemoveForward{Login: cmp.Or(mailbox, login), From: from, Provider: dir.ProviderDomains, By: caller.Name})
 	}
-	err := remove(in.From) // older builds stored *@DOMAIN as a literal address
-	if catchAll := normalizeCatchAll(in.From); catchAll != in.From && mail.KindOf(err) == mail.NotFound {
-		err = remove(catchAll)
+	err := remove(in.From, caller.Account) // older builds stored *@DOMAIN as a literal address
+	if mail.KindOf(err) != mail.NotFound || caller.Account != "" {
+		return nil, err
+	}
+	if catchAll := normalizeCatchAll(in.From); catchAll != in.From {
+		err = remove(catchAll, "")
+	} else if mailbox, _ := mailboxOf(dir, in.From); mailbox != "" {
+		err = remove(in.From, mailbox)
 	}
 	return nil, err
 }

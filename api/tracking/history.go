@@ -37,9 +37,9 @@ type HistoryHandler struct {
 // Register adds the handler's endpoints to the API.
 func (h *HistoryHandler) Register(a huma.API) {
 	const tag = "history"
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history", tag, "search-history",
-		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead)), h.searchHistory)
-	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead)), h.getHistory)
+	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history", tag, "search-history",
+		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", endpoint.ScopeRead))), h.searchHistory)
+	endpoint.Register(a, endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", endpoint.ScopeRead))), h.getHistory)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/history/stats", tag, "get-filter-stats", "Count inbound mail by filter verdict and day", endpoint.ScopeRead)), h.getFilterStats)
 }
 
@@ -139,7 +139,10 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 	if err := h.addHeaderConditions(c, f, q); err != nil {
 		return nil, err
 	}
-	return q, h.NarrowToAccount(q)
+	if c.Account != "" && q.Subject != "" { // see Caller.CanSeeSubjectsOf
+		return q, nil
+	}
+	return q, h.SelectLogins(q)
 }
 
 // addHeaderConditions adds the filter's Message-ID and subject to q.
@@ -173,9 +176,17 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	return net.Masked(), nil
 }
 
-// NarrowToAccount restricts a search of all accounts to one account if the query's domain or recipient belongs to
+// SelectLogins completes the logins that a query searches. A search of one account covers its user mailboxes.
+func (h *HistoryHandler) SelectLogins(q *history.Query) (err error) {
+	if err = h.narrowToAccount(q); err == nil && !q.AllAccounts {
+		q.Mailboxes, err = h.Node.Directory().MailboxLogins(q.Login)
+	}
+	return err
+}
+
+// narrowToAccount restricts a search of all accounts to one account if the query's domain or recipient belongs to
 // it. The search then reads only about a thousandth of the history.
-func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
+func (h *HistoryHandler) narrowToAccount(q *history.Query) error {
 	if !q.AllAccounts || q.Direction == history.Outbound || q.MessageID != "" { // a Message-ID has its own index
 		return nil
 	}
@@ -214,7 +225,12 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, endpoint.Invalid(err)
 	}
-	entries, err := h.Node.History().Lookup(attemptID, endpoint.CallerOf(ctx).Account)
+	account := endpoint.CallerOf(ctx).Account
+	mailboxes, err := h.Node.Directory().MailboxLogins(account)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := h.Node.History().Lookup(attemptID, account, mailboxes...)
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +293,7 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 // distinguish a mailbox from a queue.
 func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
 	out := EntryToWire(e)
-	if h.KeepSubjects() && c.CanSeeHistorySubjects() {
+	if h.KeepSubjects() && c.CanSeeSubjectsOf(e.Login) {
 		out.Subject = e.Headers.Subject
 	}
 	if e.State == history.StateWaiting && !e.Outbound {

@@ -19,17 +19,26 @@ func (h *HistoryHandler) getFilterStats(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	mailboxes, err := h.Node.Directory().MailboxLogins(login)
+	if err != nil {
+		return nil, err
+	}
+	logins := append(mailboxes, login)
 	var out wire.FilterStats
 	var total history.Counts
 	today := history.DayOf(h.Node.Now())
 	for age := min(in.Days-1, int(today)); age >= 0; age-- {
 		day := today - history.Day(age)
-		counts, err := h.Node.History().Counts(day, login)
-		if err != nil {
-			return nil, err
-		}
-		for verdict, n := range counts {
-			total[verdict] += n
+		var counts history.Counts
+		for _, login := range logins {
+			own, err := h.Node.History().Counts(day, login)
+			if err != nil {
+				return nil, err
+			}
+			for verdict, n := range own {
+				counts[verdict] += n
+				total[verdict] += n
+			}
 		}
 		out.Days = append(out.Days, wire.FilterDay{Date: day.Start().Std().UTC().Format(time.DateOnly), VerdictCounts: countsToWire(counts)})
 	}

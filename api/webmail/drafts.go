@@ -62,7 +62,7 @@ func (h *Handler) draftFromMessage(ctx context.Context, mbox *mailbox.Mailbox, i
 	if err != nil {
 		return d, err
 	}
-	isOwn := func(a mail.Address) bool { ok, _ := h.ownsAddress(mbox.Login, a); return ok } // only for a suggestion; sendMessage checks again
+	isOwn := func(a mail.Address) bool { return h.receivesAt(mbox.Login, a) } // only for a suggestion; sendMessage checks again
 	switch in.Mode {
 	case "edit":
 		return h.reopenDraft(mbox, f, msg)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/account/ownership"
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/mailview"
@@ -76,23 +77,32 @@ func (s *sendDeduper) once(key string, send func() (wire.LetterSent, error)) (wi
 	return call.result, call.err
 }
 
-// ownsAddress reports whether an email address belongs to an account.
-func (h *Handler) ownsAddress(login mail.Login, a mail.Address) (bool, error) {
+// receivesAt reports whether an email address leads to an account or user mailbox.
+func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
 	dest, err := h.Node.Directory().Lookup(a)
-	return err == nil && dest.Account != nil && dest.Account.Login == login, err
+	return err == nil && dest.Account != nil && dest.Holder().Login == login
 }
 
-// defaultFrom returns the From address of the account's last sent message, or else its address at the provider, or
-// "" if it has neither.
+// maySendAs reports whether an account or user mailbox may use an address as the author of a message.
+func (h *Handler) maySendAs(login mail.Login, a mail.Address) (bool, error) {
+	owner, _, err := ownership.Resolver{Directory: h.Node.Directory()}.Owner(login, a)
+	return err == nil && owner == ownership.Own, err
+}
+
+// defaultFrom returns the From address of the last sent message, or else the address of the user mailbox or the
+// account's address at the provider. It returns "" if there is none.
 func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 	for _, header := range newestHeaders(mbox, folders.Sent, 1) {
 		var head wire.LetterHead
 		mailview.ReadHeader(header, &head)
 		if a, err := mail.ParseAddress(head.From.Address); err == nil {
-			if ok, _ := h.ownsAddress(mbox.Login, a); ok {
+			if ok, _ := h.maySendAs(mbox.Login, a); ok {
 				return mailview.FormatAddress(head.From)
 			}
 		}
+	}
+	if a, _ := h.Node.Directory().Account(mbox.Login); a != nil && (a.IsMailbox() || a.NoLoginAddress) {
+		return string(a.PrimaryAddress())
 	}
 	return accounts.ProviderAddress(h.Node.Directory(), mbox.Login)
 }
@@ -134,7 +144,7 @@ func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.
 	if err != nil {
 		return nil, err
 	}
-	if ok, err := h.ownsAddress(mbox.Login, msg.From); !ok {
+	if ok, err := h.maySendAs(mbox.Login, msg.From); !ok {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this address does not belong to account %s", mbox.Login))))
 	}
 	// A send continues after its client has disconnected, because the second request of a double click waits for it.

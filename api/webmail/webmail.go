@@ -39,7 +39,7 @@ type Handler struct {
 // Register adds the handler's endpoints to the API.
 func (h *Handler) Register(a huma.API) {
 	customerOp := func(method, path, id, summary string) huma.Operation {
-		return endpoint.NotForStaff(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin)))
+		return endpoint.NotForStaff(endpoint.ForMailboxUser(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation(method, "/accounts/{login}/mail"+path, "webmail", id, summary, endpoint.ScopeAdmin))))
 	}
 	const messagePath = "/folders/{folder}/letters/{uid}"
 	endpoint.Register(a, customerOp("GET", "", "get-mailbox", "Get an account's folders and storage usage"), h.getMailbox)

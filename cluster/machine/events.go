@@ -63,16 +63,20 @@ func handleEvents[C events.Command]() handler {
 	})
 }
 
-// mayHaveFeed reports whether an account may have an enabled feed. It uses only cached state, so that accounts
-// without a feed cost no read.
-func (tx *txn) mayHaveFeed(login mail.Login) bool {
-	return tx.feeds != nil && login != "" && (tx.feeds.Enabled || tx.feedLogins[login])
+// mayHaveFeeds reports whether any feed may be enabled. It uses only cached state, so that a cluster without feeds
+// pays no read.
+func (tx *txn) mayHaveFeeds() bool {
+	return tx.feeds != nil && (tx.feeds.Enabled || len(tx.feedLogins) > 0)
 }
 
-// publish appends e to the account's feed, if the feed is enabled.
+// publish appends e to the account's feed, if the feed is enabled. The events of a user mailbox go to its owner.
 func (tx *txn) publish(login mail.Login, e events.Event) error {
-	if !tx.mayHaveFeed(login) {
+	if login == "" || !tx.mayHaveFeeds() {
 		return nil
+	}
+	login, err := directory.Reader{R: tx.Tx}.Customer(login)
+	if err = ignoreUndecodable(err); err != nil || !tx.feeds.Enabled && !tx.feedLogins[login] {
+		return err
 	}
 	if state, err := tx.moveState(login); err != nil || state.IsFrozen() { // the feed continues in the other cluster
 		return err
@@ -89,7 +93,7 @@ type historyObserver struct{ *txn }
 
 // OnAttempt implements history.Observer.
 func (o historyObserver) OnAttempt(id history.AttemptID, a history.Attempt, at mail.Time) error {
-	if !o.mayHaveFeed(a.Login) {
+	if !o.mayHaveFeeds() {
 		return nil
 	}
 	return o.publish(a.Login, events.FromAttempt(id, &a, int64(o.Now-at)))
@@ -97,7 +101,7 @@ func (o historyObserver) OnAttempt(id history.AttemptID, a history.Attempt, at m
 
 // OnEvent implements history.Observer.
 func (o historyObserver) OnEvent(login mail.Login, id mail.ID, e history.Event) error {
-	if !o.mayHaveFeed(login) {
+	if !o.mayHaveFeeds() {
 		return nil
 	}
 	return o.publish(login, events.FromHistoryEvent(id, &e))

@@ -1,6 +1,7 @@
 package customer
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -99,7 +100,7 @@ type timelinePage struct {
 	web.Frame
 	Row         wire.HistoryRow
 	Steps       []timelineStep
-	Quarantined bool // the message is currently in quarantine
+	Quarantined bool // the message is currently in the user's quarantine
 	CanResend   bool // the user may resend mail from a mirror
 }
 
@@ -130,9 +131,10 @@ func showTimeline(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	row := history.Rows[0]
+	login := mail.Login(cmp.Or(req.Query("mailbox"), string(req.Login()))) // an owner also gets the rows of its user mailboxes
+	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
-	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined", CanResend: req.Me.Role == "customer"}
+	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
 	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.PutOff():

@@ -16,16 +16,16 @@ import (
 
 // registerWebmail adds the webmail pages. The API restricts them to the customer.
 func registerWebmail(s *web.Site) {
-	s.HandleOwner("GET /mail", showFolder)
-	s.HandleOwner("POST /mail/folders", addFolder)
-	s.HandleOwner("GET /mail/write", showCompose)
-	s.HandleOwner("POST /mail/write", submitCompose)
-	s.HandleOwner("GET /mail/{folder}", showFolder)
-	s.HandleOwner("POST /mail/{folder}", actOnMessages)
-	s.HandleOwner("GET /mail/{folder}/{uid}", showMessage)
-	s.HandleOwner("GET /mail/{folder}/{uid}/html", showMessageFrame)
-	s.HandleOwner("GET /mail/{folder}/{uid}/source", downloadSource)
-	s.HandleOwner("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
+	s.HandleUser("GET /mail", showFolder)
+	s.HandleUser("POST /mail/folders", addFolder)
+	s.HandleUser("GET /mail/write", showCompose)
+	s.HandleUser("POST /mail/write", submitCompose)
+	s.HandleUser("GET /mail/{folder}", showFolder)
+	s.HandleUser("POST /mail/{folder}", actOnMessages)
+	s.HandleUser("GET /mail/{folder}/{uid}", showMessage)
+	s.HandleUser("GET /mail/{folder}/{uid}/html", showMessageFrame)
+	s.HandleUser("GET /mail/{folder}/{uid}/source", downloadSource)
+	s.HandleUser("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
 }
 
 const inboxID = 1 // folder ID of the inbox

@@ -165,7 +165,7 @@ func codeLimitKind(err error) string {
 // could read the link.
 func endAllSessions(req *web.Request) error {
 	me, err := req.API.Me(req.Ctx)
-	if mail.KindOf(err) == mail.Denied || err == nil && me.Role != "customer" {
+	if mail.KindOf(err) == mail.Denied || err == nil && me.Role != "customer" && me.Role != "mailbox" {
 		return nil
 	}
 	if err == nil {

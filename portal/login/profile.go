@@ -1,6 +1,7 @@
 package login
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -19,7 +20,7 @@ import (
 func registerProfile(s *web.Site) {
 	handle := func(pattern string, h web.Handler) {
 		s.Mux.HandleFunc(pattern, s.RequireLogin(func(req *web.Request) error {
-			if req.Me.Role == "customer" || req.Me.Role == "reader" {
+			if req.HasAccountPassword() || req.Me.Role == "reader" {
 				req.Base = "/my" // for the menu
 			}
 			return h(req)
@@ -87,7 +88,7 @@ func changePassword(req *web.Request) error {
 		return renderProfile(req, http.StatusUnprocessableEntity, p)
 	}
 	var err error
-	if req.Me.Role == "customer" {
+	if req.HasAccountPassword() {
 		if newPassword == "" { // the API would generate a password if it were empty
 			newPassword = " "
 		}
@@ -127,7 +128,7 @@ func changePassword(req *web.Request) error {
 
 // minPasswordLength returns the minimum password length for the user's role, in characters.
 func minPasswordLength(req *web.Request) int {
-	if req.Me.Role == "customer" {
+	if req.HasAccountPassword() {
 		return wire.LeastPassword
 	}
 	return wire.LeastOwnPassword
@@ -175,7 +176,7 @@ func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 	p.Title = req.Text("factor.title")
 	if len(p.Codes) == 0 {
 		var err error
-		if p.QRPath, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, web.DisplayName(req.Me.Name), p.Secret)); err != nil {
+		if p.QRPath, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, cmp.Or(string(req.Me.Address), web.DisplayName(req.Me.Name)), p.Secret)); err != nil {
 			return err
 		}
 		p.Groups = groupChars(p.Secret, 4)

@@ -90,18 +90,41 @@ func (s *Site) HandleCustomer(pattern string, h Handler) {
 	s.Mux.HandleFunc(method+" /as/{account}"+path, s.RequireLogin(func(req *Request) error { return s.serveOnBehalf(req, h) }))
 }
 
-// HandleOwner is like HandleCustomer, but hides the page from the reader role, which has access to only one of the
-// account's addresses.
-func (s *Site) HandleOwner(pattern string, h Handler) {
+// HandleUser is like HandleCustomer, but hides the page from the reader role, which has access only to the quarantine
+// of one address.
+func (s *Site) HandleUser(pattern string, h Handler) {
 	s.HandleCustomer(pattern, func(req *Request) error {
 		if req.Me.Role == "reader" {
-			if req.HTTP.Method != http.MethodGet {
-				return NotFound()
-			}
-			return req.Redirect(req.Base + "/quarantine")
+			return req.redirectToStart("/quarantine")
 		}
 		return h(req)
 	})
+}
+
+// HandleOwner is like HandleUser, but also hides the page in a user mailbox.
+func (s *Site) HandleOwner(pattern string, h Handler) {
+	s.HandleUser(pattern, func(req *Request) error {
+		switch {
+		case req.Me.Address == "":
+			return h(req)
+		case req.IsStaff():
+			return req.redirectToStart("/history")
+		}
+		return req.redirectToStart("/mail")
+	})
+}
+
+// redirectToStart answers a request for a page that the user's role cannot see.
+func (req *Request) redirectToStart(path string) error {
+	if req.HTTP.Method != http.MethodGet {
+		return NotFound()
+	}
+	return req.Redirect(req.Base + path)
+}
+
+// HasAccountPassword reports whether the user logs in with the password of an account or user mailbox.
+func (req *Request) HasAccountPassword() bool {
+	return req.Me.Role == "customer" || req.Me.Role == "mailbox"
 }
 
 // serveOnBehalf serves a customer's page to a partner or staff user.
@@ -124,7 +147,7 @@ func (s *Site) serveOnBehalf(req *Request, h Handler) error {
 	if err != nil {
 		return err
 	}
-	req.Me.Account = me.Account
+	req.Me.Account, req.Me.Address = me.Account, me.Address
 	return h(req)
 }
 

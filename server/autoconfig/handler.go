@@ -1,10 +1,10 @@
 // Package autoconfig gives mail clients their server settings: by Thunderbird's autoconfig, by Outlook's Autodiscover
 // and in DNS records.
 //
-// Requests are not authenticated, so a response depends only on the domain and never on whether an address exists. The
-// username is the email address, with which account/auth finds the account. Only domains whose mail is stored here get
-// settings. A domain with its own mail server gets the same response as an unknown one, so that its clients go on to
-// find that server.
+// The username is the email address, with which account/auth finds the account or user mailbox. Only addresses whose
+// mail is stored here get settings. Any other gets the same response as an unknown domain, so that its client goes on to
+// find the right server. Requests are not authenticated, so a response never depends on whether an address exists,
+// except that a domain with split delivery reveals which addresses differ from its default.
 package autoconfig
 
 import (
@@ -23,6 +23,7 @@ import (
 // Directory is the part of directory.Reader that this package uses.
 type Directory interface {
 	DomainFor(mail.Domain) (*directory.Domain, error)
+	Lookup(mail.Address) (directory.Destination, error)
 }
 
 // Handler answers autoconfig and Autodiscover requests.
@@ -48,18 +49,29 @@ func (h *Handler) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// settingsFor returns the settings for a domain. If there are none, it sends an error response and returns false.
-func (h *Handler) settingsFor(w http.ResponseWriter, domain mail.Domain) (s Settings, ok bool) {
-	if !slices.Contains(h.ProviderDomains, domain) {
-		d, err := h.Directory.DomainFor(domain)
-		if err != nil {
-			http.Error(w, "Cannot look up the domain. Try again later.", http.StatusServiceUnavailable)
-			return s, false
-		}
-		if d == nil || d.IsPushed() {
-			http.Error(w, "This server has no mailboxes for that domain.", http.StatusNotFound)
-			return s, false
-		}
+// isStored reports whether mail for an address in a domain is stored here. address may be empty.
+func (h *Handler) isStored(domain mail.Domain, address mail.Address) (bool, error) {
+	if slices.Contains(h.ProviderDomains, domain) {
+		return true, nil
+	}
+	if address != "" {
+		dest, err := h.Directory.Lookup(address)
+		return dest.InMailbox(), err
+	}
+	d, err := h.Directory.DomainFor(domain)
+	return d != nil && !d.IsPushed(), err
+}
+
+// settingsFor returns the settings for an address in a domain; address may be empty. If there are none, it sends an
+// error response and returns false.
+func (h *Handler) settingsFor(w http.ResponseWriter, domain mail.Domain, address mail.Address) (s Settings, ok bool) {
+	switch stored, err := h.isStored(domain, address); {
+	case err != nil:
+		http.Error(w, "Cannot look up the domain. Try again later.", http.StatusServiceUnavailable)
+		return s, false
+	case !stored:
+		http.Error(w, "This server has no mailboxes for that domain.", http.StatusNotFound)
+		return s, false
 	}
 	if s = h.Settings(); !s.hasMailbox() {
 		http.Error(w, "This server has no public IMAP or POP3 listener with a TLS certificate.", http.StatusNotFound)

@@ -49,7 +49,7 @@ func (h *Handler) serveAutodiscover(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "This server does not support ActiveSync. Add the account as IMAP.", http.StatusNotFound)
 		return
 	}
-	s, ok := h.settingsFor(w, address.Domain())
+	s, ok := h.settingsFor(w, address.Domain(), address)
 	if !ok {
 		return
 	}

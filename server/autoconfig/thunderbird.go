@@ -33,15 +33,16 @@ type configServer struct {
 
 func (h *Handler) serveAutoconfig(w http.ResponseWriter, r *http.Request) {
 	var domain mail.Domain
+	var address mail.Address
 	username := "%EMAILADDRESS%" // the client substitutes it
 	if text := strings.TrimSpace(r.URL.Query().Get("emailaddress")); text == "" {
 		domain = h.domainOfHost(hostOf(r))
-	} else if address, ok := parseAddress(w, strings.ReplaceAll(text, " ", "+")); ok { // some clients do not encode a plus sign
-		domain, username = address.Domain(), string(address)
+	} else if a, ok := parseAddress(w, strings.ReplaceAll(text, " ", "+")); ok { // some clients do not encode a plus sign
+		domain, address, username = a.Domain(), a, string(a)
 	} else {
 		return
 	}
-	s, ok := h.settingsFor(w, domain)
+	s, ok := h.settingsFor(w, domain, address)
 	if !ok {
 		return
 	}

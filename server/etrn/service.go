@@ -5,6 +5,7 @@ package etrn
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -77,7 +78,7 @@ func (s *Service) AccountByAddress(a netip.Addr) (mail.Login, error) {
 // Errors are *mail.Error: Invalid for a malformed name, Denied if the domain is not the account's, or Conflict if
 // the provider has put the mail on hold.
 func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error) {
-	if err := s.Directory.CheckOpen(login); err != nil {
+	if err := s.checkRequester(login); err != nil {
 		return 0, err
 	}
 	if _, err := s.Domains(login, name); err != nil {
@@ -86,13 +87,21 @@ func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (wait
 	return s.requestDelivery(ctx, login, spool.CauseETRN)
 }
 
+// checkRequester returns an error unless login is an account that is open in this cluster.
+func (s *Service) checkRequester(login mail.Login) error {
+	if a, _ := s.Directory.Account(login); a != nil && a.IsMailbox() { // a damaged record does not block delivery
+		return mail.Fail(mail.Denied, fmt.Sprintf("mailbox %s has no queue; fetch its mail with IMAP or POP3", a.PrimaryAddress()))
+	}
+	return s.Directory.CheckOpen(login)
+}
+
 // maxATRNDomains is the maximum number of domains in one ATRN command.
 const maxATRNDomains = 100
 
 // ATRN calls Push for the comma-separated domains in names, or for all domains if names is empty (RFC 2645). It
 // returns mail.Denied if any of them does not belong to the account.
 func (s *Service) ATRN(ctx context.Context, login mail.Login, names string) (func(c net.Conn, stop <-chan struct{}), error) {
-	if err := s.Directory.CheckOpen(login); err != nil {
+	if err := s.checkRequester(login); err != nil {
 		return nil, err
 	}
 	var domains []mail.Domain

@@ -87,8 +87,12 @@ func (m *Mailbox) Watch() (changed <-chan struct{}, stop func()) {
 	}
 }
 
-// Folders returns all folders, oldest first.
-func (m *Mailbox) Folders() ([]folders.Folder, error) { return m.reader.Folders(m.Login) }
+// Folders returns all folders, oldest first. It omits Waiting for a user mailbox, unless that still holds mail from
+// when the mailbox was an account.
+func (m *Mailbox) Folders() ([]folders.Folder, error) {
+	all, err := m.reader.Folders(m.Login)
+	return slices.DeleteFunc(all, func(f folders.Folder) bool { return m.isUser && f.ID == folders.Waiting && f.Messages == 0 }), err
+}
 
 // Folder returns the current state of a folder, or mail.NotFound if it has been removed.
 func (m *Mailbox) Folder(id folders.FolderID) (folders.Folder, error) {
@@ -113,7 +117,7 @@ func (m *Mailbox) FolderByName(name string) (folders.Folder, error) {
 // Subscriptions returns the sorted names of the subscribed folders.
 func (m *Mailbox) Subscriptions() ([]string, error) {
 	record, err := m.reader.Mailbox(m.Login)
-	return record.Subscribed, err
+	return slices.DeleteFunc(record.Subscribed, func(name string) bool { return m.isUser && name == folders.WaitingName }), err
 }
 
 // Entry returns the folder entry with the given UID, and whether it exists.

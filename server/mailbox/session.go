@@ -12,6 +12,7 @@ type Session struct {
 	service        *Service
 	actor          string    // recorded in the message history, such as "IMAP from 192.0.2.1"
 	accountCreated mail.Time // distinguishes the account from a later one with the same login
+	isUser         bool      // the login is a user mailbox, which has no queue
 
 	validate func() error // checks the login's credential; nil if the caller of NewSession authorized the client
 }
@@ -26,7 +27,7 @@ func (s *Service) NewSession(login mail.Login, actor string) (*Session, error) {
 	if a == nil {
 		return nil, mail.Fail(mail.NotFound, "account "+string(login)+" does not exist")
 	}
-	return &Session{Login: login, service: s, actor: actor, accountCreated: a.Created}, nil
+	return &Session{Login: login, service: s, actor: actor, accountCreated: a.Created, isUser: a.IsMailbox()}, nil
 }
 
 // Validate must be called before each client request. It returns mail.Denied if the account has been disabled or

@@ -1,0 +1,70 @@
+package customer
+
+import (
+	"net/http"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// forwardPage is the template data for the forward of a user mailbox.
+type forwardPage struct {
+	web.Frame
+	To    string
+	Keep  bool
+	Error string
+}
+
+func showForward(req *web.Request) error {
+	if req.Me.Address == "" {
+		return web.NotFound()
+	}
+	forwards, _, err := web.Collect(req.API.Forwards(req.Ctx, req.Login(), web.ClientPage("", 1)), 1)
+	if err != nil {
+		return err
+	}
+	p := &forwardPage{Keep: len(forwards) == 0 || forwards[0].Keep}
+	for _, f := range forwards {
+		for _, to := range f.To {
+			p.To = strings.TrimPrefix(p.To+", "+string(to), ", ")
+		}
+	}
+	return renderForward(req, http.StatusOK, p)
+}
+
+func renderForward(req *web.Request, status int, p *forwardPage) error {
+	p.Title, p.Current = req.Text("menu.forward"), "forward"
+	return req.RenderStatus("customer-forward", status, p)
+}
+
+// updateForward sets the forward, or removes it if the form has no addresses.
+func updateForward(req *web.Request) error {
+	if req.Me.Address == "" {
+		return web.NotFound()
+	}
+	p := &forwardPage{To: req.Form("to"), Keep: req.Form("keep") != ""}
+	f := wire.PutForward{Keep: p.Keep}
+	for to := range strings.FieldsFuncSeq(p.To, func(r rune) bool { return strings.ContainsRune(",; \t", r) }) {
+		f.To = append(f.To, mail.Address(to))
+	}
+	note := web.Note{Kind: "ok", Text: req.Text("forward.saved")}
+	var warning string
+	var err error
+	if len(f.To) > 0 {
+		warning, err = req.API.Forward(req.Ctx, string(req.Me.Address), f)
+	} else if err = req.API.RemoveForward(req.Ctx, string(req.Me.Address)); err == nil || mail.KindOf(err) == mail.NotFound {
+		note.Text, err = req.Text("forward.removed"), nil
+	}
+	switch kind := mail.KindOf(err); {
+	case kind == mail.Invalid || kind == mail.Conflict:
+		p.Error = req.Text("forward.wrong")
+		return renderForward(req, http.StatusUnprocessableEntity, p)
+	case err != nil:
+		return err
+	case warning != "":
+		note = web.Note{Kind: "look", Text: req.Text("forward.no-domain")}
+	}
+	return req.RedirectWithNote(req.Base+"/forward", note)
+}
