@@ -159,6 +159,17 @@ var (
 	mailboxCopyOps = []string{"get-mailbox-index", "list-folder-index", "list-imported-messages", "start-mailbox-import", "import-folder", "import-message", "update-imported-message", "start-mailbox-export"}
 )
 
+// mailboxUserRequests is like accountRequests, for callers whose account is a user mailbox; see
+// TestMailboxUserIsolation. A nil list stands for that in accountRequests. They also have customerOnlyOps.
+var mailboxUserRequests = map[string][]string{
+	"search-history": nil, "get-history": nil, "list-quarantine": nil, "get-quarantined": nil, "act-on-quarantine": nil, "list-forwards": nil,
+	"set-password":   {`{"old":"` + longPassword + `","password":"een goed wachtwoord"}`},
+	"put-forward":    {`{"to":["me@else.example"]}`},
+	"remove-forward": {""},
+	"send-letter":    {`{"from":"{from}","to":"friend@else.example"}`},
+	"get-draft":      {"", "?folder=1&uid=1&all=true"},
+}
+
 // An entry in accountRequests for a renamed or unregistered operation would silently test nothing.
 func TestAccountRequestsNameRegisteredOperations(t *testing.T) {
 	tier.LongUnderRace(t)

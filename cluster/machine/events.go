@@ -69,13 +69,14 @@ func (tx *txn) mayHaveFeeds() bool {
 	return tx.feeds != nil && (tx.feeds.Enabled || len(tx.feedLogins) > 0)
 }
 
-// publish appends e to the account's feed, if the feed is enabled. The events of a user mailbox go to its owner.
-func (tx *txn) publish(login mail.Login, e events.Event) error {
-	if login == "" || !tx.mayHaveFeeds() {
+// publish appends e to the account's feed, if the feed is enabled. The message events of a user mailbox go to its
+// owner. Its status events are dropped, because a consumer would take them for the account's.
+func (tx *txn) publish(subject mail.Login, e events.Event) error {
+	if subject == "" || !tx.mayHaveFeeds() {
 		return nil
 	}
-	login, err := directory.Reader{R: tx.Tx}.Customer(login)
-	if err = ignoreUndecodable(err); err != nil || !tx.feeds.Enabled && !tx.feedLogins[login] {
+	login, err := directory.Reader{R: tx.Tx}.Customer(subject)
+	if err = ignoreUndecodable(err); err != nil || !tx.feeds.Enabled && !tx.feedLogins[login] || login != subject && e.Kind == events.Status {
 		return err
 	}
 	if state, err := tx.moveState(login); err != nil || state.IsFrozen() { // the feed continues in the other cluster

@@ -24,6 +24,18 @@ func (d domainKinds) DomainFor(name mail.Domain) (*directory.Domain, error) {
 	return nil, nil
 }
 
+// Lookup gives anna a user mailbox, and office a route of its own, in every domain.
+func (d domainKinds) Lookup(a mail.Address) (dest directory.Destination, err error) {
+	dest.Domain, err = d.DomainFor(a.Domain())
+	switch a.Local() {
+	case "anna":
+		dest.User = &directory.Account{}
+	case "office":
+		dest.Route = &directory.AddressRoute{}
+	}
+	return dest, err
+}
+
 func testSettings() Settings {
 	return Settings{Provider: "Lijn & <werk>", WebHost: "portal.isp.example", HTTPS: true,
 		IMAP: []Server{{"mail.isp.example", 993, true}, {"mail.isp.example", 143, false}},
@@ -59,6 +71,9 @@ func TestRequests(t *testing.T) {
 		{"GET", configURL + "r%26d+tag@BOX.example", "", "<domain>box.example</domain>"},
 		{"GET", configURL + "r%26d+tag@box.example", "", "<username>r&amp;d+tag@box.example<"},
 		{"GET", configURL + "jan@caf%C3%A9.example", "", "<username>jan@xn--caf-dma.example<"},
+		{"GET", configURL + "anna@exchange.example", "", "<username>anna@exchange.example<"},
+		{"POST", autodiscoverURL, outlookRequest("anna@exchange.example", "outlook"), "<LoginName>anna@exchange.example<"},
+		{"GET", configURL + "office@box.example", "", "404 "},
 		{"GET", configURL + "jan", "", "400 "},
 		{"GET", configURL + "jan@broken.example", "", "503 "},
 		{"GET", "http://Autoconfig.box.example:80/mail/config-v1.1.xml", "", "<username>%EMAILADDRESS%<"},
