@@ -33,9 +33,9 @@ func (fx *fixture) putMailboxes(names ...[]string) {
 		c.Items = append(c.Items, directory.PutAccount{Account: a, IfVersion: directory.AnyVersion})
 	}
 	results, err := fx.PutAccounts(fx.ctx(), c)
-	noError(fx.t, err)
+	fx.must(nil, err)
 	for _, r := range results {
-		noError(fx.t, r.Err())
+		fx.must(nil, r.Err())
 	}
 }
 
@@ -45,8 +45,8 @@ func (fx *fixture) fillMailbox(login mail.Login, to mail.Address) string {
 	fx.enqueueMessage("mailbox/"+string(login), "friend@else.example", string(to), "To: "+string(to)+"\r\nSubject: Hello\r\nContent-Type: text/plain; name=a.txt\r\nContent-Disposition: attachment\r\n\r\nHi\r\n")
 	id := fx.quarantineSpam(string(login), "for "+to.Local(), to)
 	parsed, err := mail.ParseID(id)
-	noError(fx.t, err)
-	noError(fx.t, fx.apply(func(txn *spool.Txn) error {
+	fx.must(nil, err)
+	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
 		w := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: parsed}
 		return w.RecordArrival(parsed, &history.Attempt{Login: login, From: "flora@else.example", To: []mail.Address{to}, Verdict: history.Quarantine, Headers: history.NewHeaders("", "You have won")})
 	}))

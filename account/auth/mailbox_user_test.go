@@ -45,12 +45,12 @@ func TestMailboxSessionEndsWithTheMailboxOrItsOwner(t *testing.T) {
 		withFixture(t, func(f *fixture) {
 			f.putMailbox(0)
 			f.setPassword("anna_jansen.example", "of the user")
-			grant, err := f.auth.Authenticate(t.Context(), "anna@jansen.example", "of the user", customerAddr)
+			grant, err := f.auth.Authenticate(f.t.Context(), "anna@jansen.example", "of the user", customerAddr)
 			if err != nil {
 				f.t.Fatal(err)
 			}
 			end(f)
-			if err := f.auth.Validate(t.Context(), grant); mail.KindOf(err) != mail.Denied {
+			if err := f.auth.Validate(f.t.Context(), grant); mail.KindOf(err) != mail.Denied {
 				f.t.Errorf("%s: the session goes on: %v", name, err)
 			}
 			f.wantLogin("anna_jansen.example", "of the user", customerAddr, "denied") // although the password is cached
@@ -64,7 +64,7 @@ func TestMailboxPasswordIsNeverSentToRadius(t *testing.T) {
 	f.cfg.Radius.Timeout = 10 * time.Second
 	acceptAll := func(p *radius.Packet) (*radius.Packet, bool) { return p.Response(radius.CodeAccessAccept), true }
 	f.useRadius(RadiusServer{Address: startRadiusServer(t, acceptAll), Secret: "s3cret"})
-	if _, err := f.auth.checkLogin(t.Context(), "anna@jansen.example", "anything", customerAddr); mail.KindOf(err) != mail.Denied {
+	if _, err := f.auth.checkLogin(f.t.Context(), "anna@jansen.example", "anything", customerAddr); mail.KindOf(err) != mail.Denied {
 		t.Errorf("got %v, want a denial", err)
 	}
 }

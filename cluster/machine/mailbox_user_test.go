@@ -11,7 +11,7 @@ import (
 )
 
 // newMailboxUserReplica has the account anna with the user mailbox pupil. run applies commands that must succeed.
-func newMailboxUserReplica(t *testing.T) (r *replica, run func(...any)) {
+func newMailboxUserReplica(t *testing.T) (r *partnerReplica, run func(...any)) {
 	r = newPartnerReplica(t)
 	run = func(commands ...any) {
 		t.Helper()
