@@ -47,7 +47,7 @@ func (fx *fixture) fillMailbox(login mail.Login, to mail.Address) string {
 	parsed, err := mail.ParseID(id)
 	fx.must(nil, err)
 	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
-		w := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: parsed}
+		w := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: parsed, CountVerdicts: true}
 		return w.RecordArrival(parsed, &history.Attempt{Login: login, From: "flora@else.example", To: []mail.Address{to}, Verdict: history.Quarantine, Headers: history.NewHeaders("", "You have won")})
 	}))
 	return id
@@ -201,7 +201,7 @@ func TestWhatOthersSeeOfAMailbox(t *testing.T) {
 		"/find?q=head@jansen.example":   "in mailbox ursula@jansen.example",
 		"/find?q=ursula":                "has the mailbox ursula@jansen.example",
 		"/history/stats?account=jansen": `"quarantined":1`,
-		"/accounts/jansen/explain?dns=false&locale=en&recipient=head@jansen.example": "has its own mailbox, which accepts mail",
+		"/accounts/jansen/explain?dns=false&locale=en&address=head@jansen.example": "has its own mailbox, which accepts mail",
 	} {
 		if _, text := fx.rawAdmin("GET", wire.Prefix+path, ""); !strings.Contains(text, want) {
 			t.Errorf("%s lacks %q: %s", path, want, text)

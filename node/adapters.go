@@ -37,10 +37,18 @@ func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, sin
 // accountQuota returns an account's quota in bytes, or 0 if it has none or cannot be read.
 func (a stateAdapter) accountQuota(login mail.Login) int64 {
 	acct, err := a.Node.Directory().Account(login)
-	if err != nil || acct == nil {
+	if err != nil || acct == nil || acct.Removed != 0 {
 		return 0
 	}
 	return a.Node.Settings().Limits.QuotaOf(acct)
+}
+
+// userAddress returns the address of a user mailbox, or "" for any other login.
+func (a stateAdapter) userAddress(login mail.Login) mail.Address {
+	if acct, _ := a.Node.Directory().Account(login); acct != nil {
+		return acct.PrimaryAddress()
+	}
+	return ""
 }
 
 func (a stateAdapter) commitQuotaWarning(ctx context.Context, login mail.Login, threshold int, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {

@@ -34,7 +34,7 @@ func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
 
 // digestEnabled reports whether this cluster sends an account's quarantine digests.
 func (n *Node) digestEnabled(login mail.Login) (bool, error) {
-	if n.cluster.Directory().IsFrozen(login) {
+	if a, _ := n.cluster.Directory().Account(login); a != nil && a.Removed != 0 || n.cluster.Directory().IsFrozen(login) {
 		return false, nil
 	}
 	return n.filter.DigestEnabled(login)

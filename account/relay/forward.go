@@ -211,21 +211,25 @@ func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail
 	switch {
 	case err != nil:
 		return "", err
-	case d.Account == nil || d.Account.Login != login:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not an address of account %s", from, login))
-	case d.Kind == directory.Mailbox:
+	case d.Account != nil && d.Holder().Login == login && (d.Kind == directory.Mailbox || d.User != nil):
 		return "", nil
+	case d.Kind != directory.Customer || d.Account.Login != login:
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not an address of account %s", from, login))
 	case d.Domain.Name != from.Domain(): // a forward is removed and restored with its domain, so it needs one
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is only accepted as a subdomain of %s; to forward its addresses, add it first: bsmtpd domain add %[1]s --account %[3]s", from.Domain(), d.Domain.Name, login))
 	}
 	return NormalizeAddress(from), nil
 }
 
-// Owner returns the account that owns an address or "@domain", or "" if there is none.
+// Owner returns the account that owns an address or "@domain", or "" if there is none. For an address at a provider
+// domain, it may be a user mailbox.
 func Owner(dir directory.Reader, from mail.Address) (mail.Login, error) {
 	d, err := lookupDestination(dir, from)
 	if err != nil || d.Account == nil {
 		return "", err
+	}
+	if d.Kind == directory.Mailbox {
+		return d.Holder().Login, nil
 	}
 	return d.Account.Login, nil
 }

@@ -85,6 +85,9 @@ func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
 
 // maySendAs reports whether an account or user mailbox may use an address as the author of a message.
 func (h *Handler) maySendAs(login mail.Login, a mail.Address) (bool, error) {
+	if h.receivesAt(login, a) {
+		return true, nil
+	}
 	owner, _, err := ownership.Resolver{Directory: h.Node.Directory()}.Owner(login, a)
 	return err == nil && owner == ownership.Own, err
 }

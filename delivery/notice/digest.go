@@ -49,6 +49,8 @@ type DigesterDeps struct {
 	ReleaseRestriction func(*spool.Message) (policy.Restriction, error)
 	// IsPrivate reports whether a digest to these recipients must not quote a message. It may be nil.
 	IsPrivate func(*spool.Message, Recipients) bool
+	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
+	UserAddress func(mail.Login) mail.Address
 	// Recipients returns the recipients of an account's digest.
 	Recipients func(mail.Login) Recipients
 	// Commit queues the digest and records the last message that it covers. It returns mail.NotFound if those
@@ -81,6 +83,9 @@ func NewDigester(deps DigesterDeps) *Digester {
 	d := &Digester{deps: deps, pendingAge: deps.Metrics.Gauge("quarantine_untold_seconds",
 		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
 			"A value well over one day means that digests are not being sent.")}
+	if deps.UserAddress == nil {
+		d.deps.UserAddress = noUserAddress
+	}
 	d.leader.Store(!deps.Clustered)
 	d.SetTime(0)
 	d.SetOperator("")

@@ -35,7 +35,7 @@ const (
 // them again at the screen width.
 func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients) ([]byte, error) {
 	text, locale, operator := d.newText(login, &rcpts)
-	placeholders := text.Placeholders
+	placeholders, user := text.Placeholders, d.deps.UserAddress(login)
 	setCount := func(n int) { text.Placeholders = append(slices.Clip(placeholders), "{count}", strconv.Itoa(n)) }
 	setCount(n.count())
 	subject, err := text.Sentence("subject-digest")
@@ -51,7 +51,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 		return slices.ContainsFunc(group.newest, func(item digestItem) bool { return !item.restricted })
 	})
 	if releasable {
-		intro = append(intro, "", "digest-command")
+		intro = append(intro, "", userVariant("digest-command", user))
 	}
 	if err := addLines(text, intro...); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 		}
 		if rest := part.group.count - len(part.group.newest); rest > 0 {
 			setCount(rest)
-			if err := addLines(text, "", "digest-more"); err != nil {
+			if err := addLines(text, "", userVariant("digest-more", user)); err != nil {
 				return nil, err
 			}
 		}
@@ -93,7 +93,7 @@ func (d *Digester) newText(login mail.Login, rcpts *Recipients) (*mailgen.Text, 
 		locale = mailgen.English
 	}
 	operator := d.operator.Load().(mail.Address)
-	return &mailgen.Text{Catalog: catalogs[locale], Host: d.deps.Hostname, Account: mailgen.Printable(string(login), true),
+	return &mailgen.Text{Catalog: catalogs[locale], Host: d.deps.Hostname, Account: displayName(login, d.deps.UserAddress(login)),
 		Placeholders: []string{"{operator}", mailgen.Printable(string(operator), true)}}, locale, operator
 }
 

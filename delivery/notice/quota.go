@@ -40,6 +40,8 @@ type QuotaDeps struct {
 	Limit func(mail.Login) int64
 	// IsFrozen reports whether an account is not open in this cluster, and gets no warnings. It may be nil.
 	IsFrozen func(mail.Login) bool
+	// UserAddress returns the address of a user mailbox, or "" for an account. It may be nil.
+	UserAddress func(mail.Login) mail.Address
 	// Owners returns the account's mailbox and contact as recipients.
 	Owners func(mail.Login) Recipients
 	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
@@ -59,6 +61,9 @@ type QuotaNotifier struct {
 
 // NewQuotaNotifier returns a QuotaNotifier.
 func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
+	if d.UserAddress == nil {
+		d.UserAddress = noUserAddress
+	}
 	n := &QuotaNotifier{deps: d}
 	n.leader.Store(!d.Clustered)
 	return n
@@ -199,15 +204,16 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
 		oldest = mailbox.oldest
 	}
+	user := n.deps.UserAddress(c.login)
 	formatTotals := func(s *queueSummary) string { return fmt.Sprintf("%d (%s)", s.Queue.Messages, mail.Size(s.Bytes)) }
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: mailgen.Printable(string(c.login), true), Placeholders: []string{
+	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Account: displayName(c.login, user), Placeholders: []string{
 		"{percent}", fmt.Sprint(int(float64(c.used) / float64(c.limit) * 100)), "{used}", mail.Size(c.used).String(), "{quota}", mail.Size(c.limit).String(),
 		"{queue}", formatTotals(&queue), "{mailbox}", formatTotals(&mailbox), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
 	subject, err := text.Sentence("subject-full")
 	if err != nil {
 		return nil, err
 	}
-	paragraphs := [][]string{{"full-intro"}}
+	paragraphs := [][]string{{userVariant("full-intro", user)}}
 	if queue.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-waits"}[queue.Failing], "full-collect"})
 	}
@@ -224,7 +230,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 		text.Paragraph(4, mailgen.Printable(fmt.Sprintf("%s, %s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived), cmp.Or(string(m.From), "MAILER-DAEMON")), true))
 	}
 	text.BlankLine()
-	if err := text.Add(0, "full-oldest", "full-once"); err != nil {
+	if err := text.Add(0, "full-oldest", userVariant("full-once", user)); err != nil {
 		return nil, err
 	}
 	now := n.deps.Now()

@@ -1,0 +1,32 @@
+package notice
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+func TestNoticesForAUserNameTheirAddress(t *testing.T) {
+	address, now := func(mail.Login) mail.Address { return "anna@school.example" }, func() mail.Time { return 1 }
+	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
+		rcpts := Recipients{Locale: locale, To: []spool.Target{{Queue: "mailbox/pupil", To: []mail.Recipient{{Address: "to@school.example"}}}}}
+		warning, err := NewQuotaNotifier(QuotaDeps{Spool: &quotaFixture{}, UserAddress: address, Now: now}).compose(&thresholdChange{login: "pupil", used: 9, limit: 10}, rcpts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := &Digester{deps: DigesterDeps{UserAddress: address, Now: now}}
+		d.SetOperator("")
+		digest, err := d.compose("pupil", &digestContent{spam: digestGroup{count: 1}}, rcpts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, text := range []string{string(warning), string(digest)} {
+			if !strings.Contains(text, "anna@school.example") || strings.Contains(text, "pupil") || strings.Contains(text, "bsmtpd quarantine") {
+				t.Errorf("%s: %s", locale, text)
+			}
+		}
+	}
+}
