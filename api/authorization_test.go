@@ -163,7 +163,7 @@ var (
 // TestMailboxUserIsolation. A nil list stands for that in accountRequests. They also have customerOnlyOps.
 var mailboxUserRequests = map[string][]string{
 	"search-history": nil, "get-history": nil, "list-quarantine": nil, "get-quarantined": nil, "act-on-quarantine": nil, "list-forwards": nil,
-	"set-password":   {`{"old":"` + longPassword + `","password":"een goed wachtwoord"}`},
+	"set-password":   {`{"old":"{login}{login}","password":"een goed wachtwoord"}`},
 	"put-forward":    {`{"to":["me@else.example"]}`},
 	"remove-forward": {""},
 	"send-letter":    {`{"from":"{from}","to":"friend@else.example"}`},

@@ -39,7 +39,11 @@ func TestClosingAMailboxOrItsOwnerDeletesItsSessions(t *testing.T) {
 		"changed":        putPupil(func(a *directory.Account) { a.Quota++ }),
 	} {
 		r, run := newMailboxUserReplica(t)
-		start := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: users.AccountPrincipal("pupil")}}
+		pupil, err := directory.Reader{R: r.db}.Account("pupil")
+		if err != nil {
+			t.Fatal(err)
+		}
+		start := users.StartSession{Digest: users.Digest{1}, Lifetime: users.MaxSessionLifetime, Session: users.Session{Principal: users.AccountPrincipal("pupil"), OwnerCreated: pupil.Created}}
 		run(start, change)
 		if s, err := (users.Reader{R: r.db}).Session(start.Digest); err != nil || (s != nil) != (name == "changed") {
 			t.Errorf("%s: the session is %+v, %v", name, s, err)
