@@ -81,7 +81,8 @@ func actOnQuarantine(req *web.Request) error {
 	if q := f.Get("back"); q != "" {
 		returnURL += "?" + q
 	}
-	a := wire.Action{Action: "release", Learn: req.Me.Address == ""} // training affects the whole account
+	ownsAccount := req.Me.Role != "reader" && req.Me.Address == ""
+	a := wire.Action{Action: "release", Learn: ownsAccount} // training affects the whole account
 	switch {
 	case f.Get("free") != "":
 		a.IDs = []string{f.Get("free")}
@@ -105,7 +106,7 @@ func actOnQuarantine(req *web.Request) error {
 	n := web.Note{Kind: "ok", Text: req.Text("quarantine.released", "count", result.Done)}
 	if a.Action == "remove" {
 		n.Text = req.Text("quarantine.removed", "count", result.Done)
-		if req.Me.Address == "" && len(a.IDs) <= maxUndoIDs {
+		if ownsAccount && len(a.IDs) <= maxUndoIDs {
 			n.Undo, n.UndoLabel = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
 		}
 	}
