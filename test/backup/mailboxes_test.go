@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
@@ -18,7 +20,7 @@ func TestMailboxesReturnWithTheirDomainAndFromABackup(t *testing.T) {
 	addCustomer(s)
 	expectMail := func(user string) (uid string) {
 		t.Helper()
-		c := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), user, password, harness.Timeout)
+		c := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), strings.Replace(user, "@", "_", 1), password, harness.Timeout)
 		defer c.Close()
 		uids := c.UIDs()
 		if len(uids) != 1 || !strings.Contains(string(c.Retrieve(1)), "Subject: for "+user) {
@@ -28,7 +30,7 @@ func TestMailboxesReturnWithTheirDomainAndFromABackup(t *testing.T) {
 		return uids[0]
 	}
 	for _, user := range []string{anna, bob} {
-		if err := s.TryInput(password+"\n", "mailbox", "add", user, "--stdin").Err(); err != nil {
+		if _, err := s.API.AddUserMailbox(t.Context(), "jansen", wire.AddUserMailbox{Address: mail.Address(user), Password: &wire.SetPassword{Password: password}}); err != nil {
 			t.Fatal(err)
 		}
 		if err := smtp.SendMail(s.SMTP(), nil, "a@sender.example", []string{user}, []byte("Subject: for "+user+"\r\n\r\n")); err != nil {
@@ -46,7 +48,9 @@ func TestMailboxesReturnWithTheirDomainAndFromABackup(t *testing.T) {
 		t.Errorf("the UIDL has changed from %s to %s", uid, got)
 	}
 
-	s.CLI("mailbox", "remove", anna, "--purge")
+	if _, err := s.API.RemoveUserMailbox(t.Context(), "jansen", anna, true); err != nil {
+		t.Fatal(err)
+	}
 	s.CLI("backup", "restore", "--account", "Anna@Jansen.example")
 	expectMail(anna)
 

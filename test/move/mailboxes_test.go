@@ -7,11 +7,14 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/s3server"
 )
 
 const anna, bob = "anna@jansen.example", "bob@jansen.example"
+
+func userName(address string) string { return strings.Replace(address, "@", "_", 1) }
 
 // useEncryptedObjects starts a new server with a key and an object store.
 func useEncryptedObjects(t *testing.T, s *harness.Server, bucket *s3server.Server) {
@@ -30,7 +33,7 @@ func expectMail(t *testing.T, s *harness.Server, user string, numbers ...int) (u
 		m, err := s.API.UserMailbox(t.Context(), login, user)
 		return err == nil && m.Messages == int64(len(numbers))
 	})
-	c := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), user, password, harness.Timeout)
+	c := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), userName(user), password, harness.Timeout)
 	defer c.Close()
 	uids = c.UIDs()
 	for i, number := range numbers {
@@ -55,7 +58,7 @@ func TestMailboxesMoveWithEncryptionAndObjectStorage(t *testing.T) {
 		}
 	}
 	for i, user := range []string{anna, bob} {
-		if err := fx.source.TryInput(password+"\n", "mailbox", "add", user, "--stdin").Err(); err != nil {
+		if _, err := fx.source.API.AddUserMailbox(t.Context(), login, wire.AddUserMailbox{Address: mail.Address(user), Password: &wire.SetPassword{Password: password}}); err != nil {
 			t.Fatal(err)
 		}
 		mustSendTo(fx.source, user, i)
@@ -65,19 +68,21 @@ func TestMailboxesMoveWithEncryptionAndObjectStorage(t *testing.T) {
 		status, err := fx.source.API.Objects(t.Context())
 		return err == nil && status.RemoteChunks >= 2
 	})
-	expectFailure(t, fx.source.Try("account", "move", "anna_jansen.example", "--to", fx.proxy.URL, "--to-token-file", tokenFile(fx.destination)), "bsmtpd account move jansen")
+	expectFailure(t, fx.source.Try("account", "move", userName(anna), "--to", fx.proxy.URL, "--to-token-file", tokenFile(fx.destination)), "bsmtpd account move jansen")
 
 	resume := fx.moveUntil(point{step: "open"})
 	for _, s := range []*harness.Server{fx.source, fx.destination} {
 		expectReply(t, send(s, anna, 9), 451, "is being moved")
-		pop3 := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), anna, password, harness.Timeout)
+		pop3 := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), userName(anna), password, harness.Timeout)
 		expectText(t, pop3.Err.Error(), "SYS/TEMP")
 		pop3.Close()
 	}
 	resume(false)
 	expectOutcome(t, fx.source, wire.MoveForwarding)
 	expectMail(t, fx.destination, bob, 1)
-	fx.destination.CLI("mailbox", "remove", bob, "--purge")
+	if _, err := fx.destination.API.RemoveUserMailbox(t.Context(), login, bob, true); err != nil {
+		t.Fatal(err)
+	}
 	mustSendTo(fx.source, bob, 2) // the source still has the mailbox
 	mustSendTo(fx.source, anna, 3)
 	if got := expectMail(t, fx.destination, anna, 0, 3); got[0] != uids[0] {
