@@ -3,7 +3,6 @@ package delivery
 import (
 	"context"
 	"net"
-	"slices"
 	"time"
 
 	"bsmtpd/delivery/session"
@@ -61,9 +60,9 @@ func (sch *Scheduler) ClaimATRN(ctx context.Context, login mail.Login, domains [
 // hasRequestedMail reports whether the queue has mail for a requested domain. After maxATRNScan messages, it
 // assumes that it does.
 func (sch *Scheduler) hasRequestedMail(req *atrnRequest) (found bool, err error) {
-	scanned := 0
+	scanned, matches := 0, req.Matcher(sch.Directory, req.queue.Login())
 	for m := range sch.State.Messages(req.queue, 0, &err) {
-		if scanned++; scanned > maxATRNScan || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return req.Includes(sch.Directory, r.Address.Domain()) }) {
+		if scanned++; scanned > maxATRNScan || matches(&m) {
 			return true, nil
 		}
 	}

@@ -454,7 +454,9 @@ type memDirectory struct {
 	accounts     map[mail.Login]directory.Account
 	domains      map[mail.Domain]directory.Domain
 	servers      []*fakeMX
-	routeChanged mail.Time // time of the last route change
+	routeChanged mail.Time                   // time of the last route change
+	pushedUntil  mail.Time                   // when the mailbox domains stopped being pushed
+	users        map[mail.Address]mail.Login // the addresses of user mailboxes
 }
 
 var _ session.Directory = (*memDirectory)(nil)
@@ -497,6 +499,41 @@ func (d *memDirectory) DomainFor(name mail.Domain) (*directory.Domain, error) {
 		return &a, nil
 	}
 	return nil, nil
+}
+
+// Lookup knows address routes and the addresses in d.users, without tags.
+func (d *memDirectory) Lookup(addr mail.Address) (dest directory.Destination, err error) {
+	if dest.Domain, _ = d.DomainFor(addr.Domain()); dest.Domain == nil {
+		return dest, nil
+	}
+	dest.Kind, dest.Route = directory.Customer, dest.Domain.AddressRoute(addr.Local())
+	dest.Account, _ = d.Account(dest.Domain.Login)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if login := d.users[addr]; login != "" {
+		dest.User = &directory.Account{Login: login, Owner: dest.Domain.Login}
+	}
+	return dest, nil
+}
+
+func (d *memDirectory) MailboxLogins(mail.Login) ([]mail.Login, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Values(d.users)), nil
+}
+
+func (d *memDirectory) PushedUntil(*directory.Account, mail.Domain) (mail.Time, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pushedUntil, nil
+}
+
+func (d *memDirectory) DomainNames(login mail.Login, limit int) (names []mail.Domain, err error) {
+	domains, err := d.DomainsOf(login)
+	for _, domain := range domains[:min(limit, len(domains))] {
+		names = append(names, domain.Name)
+	}
+	return names, err
 }
 
 // RouteChangedSince reports changes made by markRouteChanged, but not by markQuotaChanged.

@@ -1,13 +1,10 @@
 package simtest
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"time"
 
-	"bsmtpd/api/client"
-	"bsmtpd/api/wire"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -115,40 +112,26 @@ func TestFastRetriesLeaveAnsweredMailToTheRegularSchedule(t *testing.T) {
 	}
 }
 
-// A dead route and deliveries over another keep a series going. A deferred message still gets one attempt in each
-// retry interval, and a rejected one bounces after an interval.
-func TestDeferredMailIsRetriedDuringALongSeries(t *testing.T) {
+// A dead route keeps a series going. A message that another route rejects still bounces after one retry interval.
+func TestRejectedMailBouncesDuringALongSeries(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		w.AddRemoteMX(senderDomain)
-		s := w.AddAccount("jansen")
-		w.mustCallAPI("add a domain", func(ctx context.Context, c *client.Client) error {
-			_, err := c.AddDomain(ctx, wire.Domain{Name: "shop.example", Login: "jansen", Route: "203.0.113.99"})
-			return err
-		})
-		for range 30 { // more than a pass reads ahead
-			w.must("send", w.Send(w.NewMessage(smallMessageSize, "info@shop.example")))
-		}
-		delivered := w.SendMail(1)
+		office, cloud := w.addSplitAccount()
+		office.SetBehavior(Behavior{Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}})
+		w.SetRefusing("jansen", true)
+		w.Net.SetRefusing(cloud.addr, true)
+		w.SendMail(1, "anna@jansen.example", "bob@jansen.example")
+		w.SendMail(1, "anna@jansen.example")
 		w.nas.Login("jansen")
-		w.Sleep(time.Minute)
-		w.WantDelivered("jansen", delivered...)
-
-		s.SetBehavior(Behavior{Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}})
-		w.SendMail(1)
-		w.Sleep(2 * time.Minute)
-		s.SetBehavior(Behavior{})
-		for range 4 {
-			delivered = append(delivered, w.SendMail(1)...)
-			w.Sleep(4 * time.Minute)
+		w.Sleep(10 * time.Second)
+		w.SetRefusing("jansen", false)
+		w.Sleep(19 * time.Minute)
+		if n := w.QueueLen("account/jansen"); n != 2 {
+			t.Fatalf("%d messages are queued before the interval has passed, want 2", n)
 		}
-		w.WantDelivered("jansen", delivered...)
-		s.SetBehavior(Behavior{Replies: map[string]string{stageEndOfData: "554 5.7.1 message content rejected as spam"}})
-		if n := w.QueueLen("account/jansen"); n != 31 {
-			t.Fatalf("%d messages are queued before the interval has passed, want 31", n)
-		}
-		w.Sleep(10 * time.Minute)
-		if q := w.Queue("jansen"); q.Messages != 30 || q.LastCause != spool.CauseFastRetry {
+		w.Sleep(4 * time.Minute)
+		if q := w.Queue("jansen"); q.Messages != 1 || q.LastCause != spool.CauseFastRetry {
 			t.Errorf("after the interval, the queue is %+v", q)
 		}
 	})

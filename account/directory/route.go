@@ -1,6 +1,11 @@
 package directory
 
-import "bsmtpd/mail/nexthop"
+import (
+	"fmt"
+	"hash/fnv"
+
+	"bsmtpd/mail/nexthop"
+)
 
 // RouteOf returns the effective route for a domain of an account: the domain's route, else the account's, else the
 // first fixed address on port 25. d may be nil. The zero Route means that there is nowhere to push.
@@ -29,4 +34,20 @@ func (d *Domain) DropFormerRoute(old *Domain) bool {
 	}
 	d.Route = nexthop.Route{}
 	return true
+}
+
+// RouteID identifies the route of a domain, or its address route r, in a spool.RouteState. d and r may be nil.
+func RouteID(a *Account, d *Domain, r *AddressRoute) uint64 {
+	h, d := fnv.New64a(), d.Via(r)
+	fmt.Fprint(h, RouteOf(a, d), FallbackOf(a, d), IsCustomerRoute(a, d), r != nil)
+	return h.Sum64()
+}
+
+// HasOneMailbox reports whether all mail for a domain is stored in its account's mailbox, whatever the address.
+func (r Reader) HasOneMailbox(d *Domain) (bool, error) {
+	if d == nil || d.IsPushed() || len(d.AddressRoutes) > 0 {
+		return false, nil
+	}
+	mailboxes, err := r.MailboxLogins(d.Login)
+	return len(mailboxes) == 0, err
 }

@@ -190,7 +190,7 @@ func routeNoEffect(d *directory.Domain) string {
 // lifetimesNoEffect returns a note if a domain has a delay warning or queue lifetime that has no effect, and ""
 // otherwise.
 func lifetimesNoEffect(d *directory.Domain, lifetimes spool.Lifetimes) string {
-	if d.IsPushed() || lifetimes == (spool.Lifetimes{}) {
+	if d.IsPushed() || len(d.AddressRoutes) > 0 || lifetimes == (spool.Lifetimes{}) {
 		return ""
 	}
 	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))

@@ -62,6 +62,7 @@ type inboundExplainer struct {
 	acct           *directory.Account
 	route          nexthop.Route
 	routeDomain    *directory.Domain // the domain whose effective route is route; may be nil
+	routeAddress   string            // an address that has route as its own; empty if route is a domain's
 	queue          spool.Queue
 	queueExists    bool // the queue has a record
 	suspension     *spool.Suspension
@@ -188,14 +189,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	e.out.Domains = make([]wire.DomainCheck, len(domains))
 	e.mailboxOnly = needsNoServer(e.h.Node.Directory(), e.acct, domains)
 	e.serverless = e.mailboxOnly && e.queue.Messages == 0
-	pushed := pushedDomains(domains)
-	if len(pushed) == 0 {
-		pushed = domains // mail that is still queued uses their routes
-	}
-	if len(pushed) > 0 {
-		e.routeDomain = &pushed[0]
-		e.route = directory.RouteOf(e.acct, e.routeDomain)
-	}
+	e.chooseRoute(domains)
 	var wg sync.WaitGroup
 	if useProbe && !e.serverless && e.route != (nexthop.Route{}) {
 		wg.Go(func() {
@@ -211,7 +205,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 		wg.Go(func() { e.out.Domains[i] = e.h.DNSChecks.RunChecks(dnsCtx, e.acct, &domains[i], true) })
 	}
 	wg.Wait()
-	return e.findRouteChange(pushed)
+	return e.findRouteChange()
 }
 
 // runChecks runs all checks and sets the overall verdict and summary. The summary is the first check with the worst

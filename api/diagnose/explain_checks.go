@@ -109,6 +109,9 @@ func (e *inboundExplainer) checkRoute() wire.Check {
 	if e.untriedRoute != nil {
 		return e.checkUntriedRoute()
 	}
+	if e.routeAddress != "" {
+		return endpoint.NewCheck("route", wire.OK, "", "mail for %s is delivered to %s; the other checks describe this route", e.routeAddress, e.route)
+	}
 	for _, d := range e.out.Domains {
 		if d.Kind == "" && d.Route != e.route.String() {
 			return endpoint.NewCheck("route", wire.OK, "", "mail is delivered to %s; some domains use a different route", e.route)

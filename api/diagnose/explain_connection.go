@@ -121,7 +121,9 @@ func (e *inboundExplainer) checkConnectionFault() (_ wire.Check, found bool) {
 // causeRemedy returns the operator's advice for a cause. Without a probe that confirms the cause, it advises a test.
 func (e *inboundExplainer) causeRemedy(cause smtpclient.Cause) string {
 	set := "bsmtpd account route " + string(e.acct.Login)
-	if d := e.routeDomain; d != nil && d.Route != (nexthop.Route{}) {
+	if e.routeAddress != "" {
+		set = "bsmtpd domain route add " + e.routeAddress + " --to"
+	} else if d := e.routeDomain; d != nil && d.Route != (nexthop.Route{}) {
 		set = "bsmtpd domain route " + string(d.Name)
 	}
 	if e.probe == nil || e.probe.Err == nil || smtpclient.CauseOf(e.probe.Err.Error()) != cause {

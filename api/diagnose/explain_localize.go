@@ -255,7 +255,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if key := dynamicAddressKey(c.Found); key != "" {
 			return phrase{key: "route-" + key}
 		}
-		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "") {
+		if c.Verdict == wire.Bad && (d == nil && t.route == (nexthop.Route{}) || d != nil && d.Route == "" && d.Kind == "") {
 			return phrase{key: "route-none"}
 		}
 		if strings.Contains(c.Found, domaindns.NoPassword) {

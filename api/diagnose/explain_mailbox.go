@@ -22,7 +22,7 @@ func pushedDomains(domains []directory.Domain) []directory.Domain {
 // or route but no domains is assumed to have a server whose domain has not been added yet.
 func needsNoServer(dir directory.Reader, acct *directory.Account, domains []directory.Domain) bool {
 	if len(domains) > 0 {
-		return len(pushedDomains(domains)) == 0
+		return !slices.ContainsFunc(domains, func(d directory.Domain) bool { return d.IsPushed() || len(d.AddressRoutes) > 0 })
 	}
 	return accounts.ProviderAddress(dir, acct.Login) != "" && directory.RouteOf(acct, nil) == nexthop.Route{}
 }

@@ -33,7 +33,7 @@ func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail
 		return nil, err
 	case dest.InMailbox():
 		return h.findMailboxRejection(to, dest)
-	case to.IsOffice():
+	case to.IsOffice(), dest.Route != nil:
 		return nil, nil
 	}
 	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil && !expansion.DeliversTo(acct.Login) {

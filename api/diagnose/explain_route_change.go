@@ -26,8 +26,11 @@ const maxRouteAuditRecords = 200
 
 // findRouteChange searches the audit log for route changes since the last successful delivery, and sets
 // e.failedRoute or e.untriedRoute. It skips intermediate routes, so oldRoute is the route that last worked.
-func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
-	hasDomainRoute := len(domains) > 0 && domains[0].Route != (nexthop.Route{})
+func (e *inboundExplainer) findRouteChange() error {
+	if e.routeAddress != "" {
+		return nil
+	}
+	hasDomainRoute := e.routeDomain != nil && e.routeDomain.Route != (nexthop.Route{})
 	page, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxRouteAuditRecords)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
@@ -46,13 +49,13 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 				continue
 			}
 			before, after, revert = directory.RouteOf(&a, nil), directory.RouteOf(&b, nil), e.accountRevertCommand(&a)
-		case hasDomainRoute && r.Object == "domain/"+string(domains[0].Name):
+		case hasDomainRoute && r.Object == "domain/"+string(e.routeDomain.Name):
 			var a, b directory.Domain
 			if json.Unmarshal([]byte(r.Before), &a) != nil || json.Unmarshal([]byte(r.After), &b) != nil {
 				continue
 			}
 			before, after = directory.RouteOf(e.acct, &a).WithoutPassword(), directory.RouteOf(e.acct, &b).WithoutPassword()
-			revert = fmt.Sprintf("bsmtpd domain route %s %s", domains[0].Name, revertArgs(a.Route))
+			revert = fmt.Sprintf("bsmtpd domain route %s %s", e.routeDomain.Name, revertArgs(a.Route))
 		}
 		if before == after || before == (nexthop.Route{}) || after != current {
 			continue
@@ -145,7 +148,8 @@ func (e *inboundExplainer) checkFailedRoute() wire.Check {
 
 func formatUTC(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }
 
-// isOffline reports whether the customer is known to be offline, which is normal for dial-up customers.
+// isOffline reports whether the customer is known to be offline, which is normal for dial-up customers. It is
+// false while an address route is described, whose server is usually elsewhere.
 func (e *inboundExplainer) isOffline() bool {
-	return e.presenceErr == nil && e.presence.LastEvent != 0 && !e.presence.Online
+	return (e.routeAddress == "" || e.route.Session) && e.presenceErr == nil && e.presence.LastEvent != 0 && !e.presence.Online
 }

@@ -11,19 +11,51 @@ import (
 	"bsmtpd/mail"
 )
 
+// chooseRoute selects the route that the checks describe: the first that delivery has found to be failing, or else
+// the first that is in use.
+func (e *inboundExplainer) chooseRoute(domains []directory.Domain) {
+	split, _ := e.h.Node.Spool().Split(e.queue.Name) // an unreadable record counts as missing
+	foundFailing := false
+	consider := func(d *directory.Domain, r *directory.AddressRoute) {
+		state := split.Route(directory.RouteID(e.acct, d, r))
+		if failing := state.Failing && e.queue.Failing || state.HasProblem; e.routeDomain == nil || failing && !foundFailing {
+			if e.routeDomain, e.routeAddress, foundFailing = d.Via(r), "", failing; r != nil {
+				e.routeAddress = r.Addresses[0] + "@" + string(d.Name)
+			}
+		}
+	}
+	for _, d := range pushedDomains(domains) {
+		consider(&d, nil)
+	}
+	for _, d := range domains {
+		for _, r := range d.AddressRoutes {
+			consider(&d, &r)
+		}
+	}
+	if e.routeDomain == nil && len(domains) > 0 {
+		e.routeDomain = &domains[0] // mail that is still queued uses its route
+	}
+	e.route = directory.RouteOf(e.acct, e.routeDomain)
+}
+
 // maxRoutingNames limits each list in the routing check.
 const maxRoutingNames = 5
 
-// checkRouting lists the account's subdomains, backup MX domains, fallback routes and relay networks. It returns false
-// if there are none.
+// checkRouting lists the account's subdomains, backup MX domains, fallback routes, address routes and relay
+// networks. It returns false if there are none.
 func (e *inboundExplainer) checkRouting() (wire.Check, bool) {
-	var subdomains, backups, fallbacks, facts []string
+	var subdomains, backups, fallbacks, routed, facts []string
 	for _, d := range e.out.Domains {
 		if d.Subdomains {
 			subdomains = append(subdomains, string(d.Domain))
 		}
 		if d.BackupMX {
 			backups = append(backups, string(d.Domain))
+		}
+		for _, r := range d.AddressRoutes {
+			for _, local := range r.Addresses {
+				routed = append(routed, fmt.Sprintf("%s@%s (%s)", local, d.Domain, r.Route))
+			}
 		}
 		if d.FallbackRoute != "" {
 			fallbacks = append(fallbacks, fmt.Sprintf("%s for %s", d.FallbackRoute, d.Domain))
@@ -37,6 +69,7 @@ func (e *inboundExplainer) checkRouting() (wire.Check, bool) {
 	add("mail is also accepted for subdomains of ", subdomains)
 	add("this server is the backup MX of ", backups)
 	add("if the route is unreachable, the fallback route is ", fallbacks)
+	add("these addresses have a route of their own: ", routed)
 	add("clients may relay without a password from ", directory.FormatRelayNetworks(e.acct.RelayNetworks))
 	return endpoint.NewCheck("routing", wire.OK, "", "%s", strings.Join(facts, "; ")), len(facts) > 0
 }

@@ -63,6 +63,13 @@ func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d
 	} else {
 		out.Checks = append(out.Checks, checkMailbox(d))
 	}
+	for _, r := range d.AddressRoutes {
+		if c := h.checkRoute(ctx, d.Login, r.Route.WithPort(), useDNS); c.Verdict != wire.OK {
+			address := r.Addresses[0] + "@" + string(d.Name)
+			c.Found, c.Advice = address+": "+c.Found, "to correct or test the route: bsmtpd domain route add "+address+" --to ROUTE"
+			out.Checks = append(out.Checks, c)
+		}
+	}
 	if useDNS {
 		if c, ok := h.checkSPF(ctx, acct, d); ok {
 			out.Checks = append(out.Checks, c)
@@ -206,5 +213,9 @@ func checkMailbox(d *directory.Domain) wire.Check {
 	if d.Kind == directory.KindMailbox {
 		recipients = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
 	}
-	return endpoint.NewCheck("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", recipients, d.Login)
+	c := endpoint.NewCheck("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", recipients, d.Login)
+	if len(d.AddressRoutes) > 0 {
+		c.Found += ", unless the address has a route of its own"
+	}
+	return c
 }

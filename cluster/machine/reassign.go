@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
@@ -68,7 +69,11 @@ func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spo
 		return out, nil, err
 	}
 	defer tx.resolveSubdomains(&err)()
-	to := spool.InboundQueue(d.Login, !d.IsPushed())
+	inMailbox, err := directory.Reader{R: tx.Tx}.HasOneMailbox(d) // otherwise delivery finds each recipient's destination
+	if err != nil {
+		return out, nil, err
+	}
+	to := spool.InboundQueue(d.Login, inMailbox)
 	out.NewIDs, queued = make([]mail.ID, len(c.IDs)), make([]spool.Item, len(c.IDs))
 	for i, id := range c.IDs {
 		msg, err := tx.queuedMessage(spool.Item{Queue: c.From, ID: id})

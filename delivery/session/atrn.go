@@ -22,10 +22,29 @@ type ATRN struct {
 	RequestedAt time.Time     // when the claim was requested
 	Claim       spool.ClaimResult
 	Conn        chan net.Conn // capacity 1; the session takes the connection from it
+
+	hasOtherRoutes bool // the session found mail that ATRN never delivers
 }
 
-// Includes reports whether the customer requested the mail for a domain, or for the parent that accepts its mail.
-func (a *ATRN) Includes(dir Directory, d mail.Domain) bool {
+// Matcher returns a function that reports whether a message in the account's queue has a requested recipient. After
+// an error it reports true, and leaves the error to the session.
+func (a *ATRN) Matcher(dir Directory, login mail.Login) func(*spool.Message) bool {
+	routes, err := newRouteCache(dir, login)
+	return func(m *spool.Message) bool {
+		return err != nil || slices.ContainsFunc(m.To, func(r spool.Recipient) bool {
+			route, err := routes.lookup(r.Address, m.Arrived)
+			return err != nil || a.includes(dir, r.Address, route)
+		})
+	}
+}
+
+// includes reports whether the customer requested the mail for a recipient's domain, or for the parent that accepts
+// its mail. An address with a route or mailbox of its own is not on the customer's server.
+func (a *ATRN) includes(dir Directory, to mail.Address, route accountRoute) bool {
+	d := to.Domain()
+	if route.ofAddress || route.inMailbox {
+		return false
+	}
 	if a.Domains == nil || slices.Contains(a.Domains, d) {
 		return true
 	}
@@ -33,8 +52,8 @@ func (a *ATRN) Includes(dir Directory, d mail.Domain) bool {
 	return hosted != nil && slices.Contains(a.Domains, hosted.Name)
 }
 
-// atrnRoute is the placeholder route for the domains that were requested with ATRN. Other domains have no route in
-// an ATRN session.
+// atrnRoute is the placeholder route for the domains that were requested with ATRN. An ATRN session has
+// no pass for any other route.
 var atrnRoute = accountRoute{Route: nexthop.Route{Host: "the customer's ATRN connection"}}
 
 // connect starts an SMTP session on the customer's ATRN connection. There is only one connection, so connect halts
@@ -65,9 +84,11 @@ func (a *ATRN) preserveSchedule(f *spool.Finish) {
 	if a.PrevQueue.Claim != nil || a.PrevQueue.Next <= f.Began {
 		return // the queue was already due
 	}
-	if f.Outcome == spool.OutcomeNothingSent {
+	switch {
+	case a.hasOtherRoutes:
+	case f.Outcome == spool.OutcomeNothingSent:
 		f.LastSeenID = math.MaxUint64
-	} else if a.Domains == nil {
+	case a.Domains == nil:
 		return
 	}
 	if f.EarliestRetry == 0 || a.PrevQueue.Next < f.EarliestRetry {

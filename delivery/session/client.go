@@ -69,7 +69,7 @@ func (s *Session) checkClaim() error {
 // meanwhile or shorten the timeout, for an outbound queue, a login and a fast retry, which are repeated soon. Other
 // sessions keep their slot and their full timeout, because some servers are behind dial-on-demand routers.
 func (s *Session) trackDial(dial func()) {
-	if !s.queue.IsOutbound() && s.cause != spool.CauseLogin && s.cause != spool.CauseFastRetry {
+	if s.sharesSlot || !s.queue.IsOutbound() && s.cause != spool.CauseLogin && s.cause != spool.CauseFastRetry {
 		dial()
 		return
 	}

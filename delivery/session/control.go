@@ -5,13 +5,12 @@ import (
 	"sync"
 )
 
-// control holds the signals that wake, stop or abort the goroutines of a session.
+// control holds the signals that stop or abort the goroutines of a session.
 type control struct {
 	ctx    context.Context // canceling it closes all connections immediately
 	cancel context.CancelCauseFunc
 	stop   chan struct{} // closed when no further message may be started
 	once   sync.Once     // closes stop
-	wake   chan struct{} // signals new mail
 
 	dialCtx       context.Context // for lookups and connection attempts; canceled when stop is closed
 	cancelDial    context.CancelFunc
@@ -19,11 +18,12 @@ type control struct {
 	markCongested context.CancelFunc
 }
 
-func (c *control) init(parent context.Context) {
-	c.stop, c.wake = make(chan struct{}), make(chan struct{}, 1)
+func newControl(parent context.Context) *control {
+	c := &control{stop: make(chan struct{})}
 	c.ctx, c.cancel = context.WithCancelCause(parent)
 	c.dialCtx, c.cancelDial = context.WithCancel(c.ctx)
 	c.congested, c.markCongested = context.WithCancel(c.ctx)
+	return c
 }
 
 // halt ends the session after the messages in flight, and cancels any connection attempts.
@@ -47,7 +47,7 @@ func (s *Session) isHalted() bool {
 // Wake notifies the session of new mail in its queue. It never blocks.
 func (s *Session) Wake() {
 	select {
-	case s.control.wake <- struct{}{}:
+	case s.wake <- struct{}{}:
 	default:
 	}
 }

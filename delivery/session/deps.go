@@ -85,6 +85,7 @@ type Spool interface {
 type State interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 	Problem(name spool.QueueName) (spool.DeliveryProblem, bool, error)
+	Split(name spool.QueueName) (spool.Split, error)
 	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
 	Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
 	Open(m *spool.Message) (io.ReadCloser, error)
@@ -92,7 +93,7 @@ type State interface {
 	ActiveSuspension(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
 }
 
-// Mailboxes stores queued outbound mail whose recipient domain has since become a local mailbox domain.
+// Mailboxes stores queued mail whose recipient has since been given a mailbox here.
 type Mailboxes interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }

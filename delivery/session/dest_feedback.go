@@ -1,7 +1,6 @@
 package session
 
 import (
-	"errors"
 	"time"
 
 	"bsmtpd/mail/smtpclient"
@@ -50,30 +49,6 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 			n.feedback = DestFeedback{Status: DestThrottled, Reason: reason}
 		}
 	})
-}
-
-// hostedTarget returns the customer's route if the domain of an outbound queue has been added to an account since
-// the mail was queued. The domain's MX records then point to this server, so following them would bounce the mail.
-// hosted is false if the domain is still remote.
-func (s *Session) hostedTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError, hosted bool) {
-	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
-	if err != nil {
-		return t, &smtpclient.ConnectError{Err: err}, true
-	}
-	if d == nil {
-		return t, nil, false
-	}
-	if !d.IsPushed() { // changed since mailboxLogin checked it
-		s.feedback.hosted = true
-		return t, &smtpclient.ConnectError{Err: errors.New("the domain was just changed to local delivery")}, true
-	}
-	a, err := s.deps.Directory.Account(d.Login)
-	if err != nil {
-		return t, &smtpclient.ConnectError{Err: err}, true
-	}
-	s.feedback.hosted = true
-	t, connErr = routeTarget(d.Login, routeOf(a, d))
-	return t, connErr, true
 }
 
 // summary returns the destination feedback that the session reports to the scheduler.

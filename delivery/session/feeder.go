@@ -146,12 +146,13 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	}
 	now := f.s.deps.Now()
 	f.s.status.update(func(n *progress) { n.lastSeen = max(n.lastSeen, m.ID) })
+	own := f.ownPart(m)
 	switch {
-	case f.skipsStopped(m):
-	case f.skipsDeferred(m, now):
+	case f.s.plan.isLane && len(own.To) == 0, f.skipsStopped(m):
+	case f.skipsDeferred(own, now):
 		f.s.status.recordRetryAt(m.RetryAt)
-	case allUnknown(m), // servers slow down or disconnect after a few unknown users, so other mail goes first
-		m.Attempts >= postponeAfterAttempts && (wasInterrupted(m) || f.s.policy.serverState.lastSessionLost && wasRejected(m)) && len(f.postponed) < MaxPostponed:
+	case allUnknown(own), // servers slow down or disconnect after a few unknown users, so other mail goes first
+		m.Attempts >= postponeAfterAttempts && (wasInterrupted(own) || f.s.policy.serverState.lastSessionLost && wasRejected(own)) && len(f.postponed) < MaxPostponed:
 		if !f.postpone(m) {
 			return false
 		}
@@ -161,6 +162,22 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	f.pass.after = m.ID
 	return true
 }
+
+// ownPart returns m with only the recipients of this lane, so that a deferral on another route does not delay them.
+// Outside a lane, it returns m.
+func (f *feeder) ownPart(m *spool.Message) *spool.Message {
+	if !f.s.plan.isLane {
+		return m
+	}
+	own := *m
+	own.To, _ = f.passRecipients(m) // an error fails the lane
+	if !slices.ContainsFunc(own.To, wasTried) {
+		own.RetryAt = 0
+	}
+	return &own
+}
+
+func wasTried(r spool.Recipient) bool { return r.LastReply != mail.Reply{} }
 
 func (f *feeder) mustEnd() bool { return f.s.isHalted() || f.ctx.Err() != nil }
 
@@ -215,27 +232,27 @@ func wasRejected(m *spool.Message) bool {
 // route. A pass starts at the message that scheduled it, so the first call for each message must be in order
 // of arrival, even if the message is postponed. ok is false if the routes cannot be read.
 func (f *feeder) passRecipients(m *spool.Message) (to []spool.Recipient, ok bool) {
-	if f.s.queue.IsOutbound() {
-		if p := f.s.plan.outboundPass(m); !p.sameRoute(f.pass) {
-			f.s.plan.schedule(p, m.ID)
+	plan := &f.s.plan
+	if plan.router == nil {
+		if p := plan.outboundPass(m); !p.sameRoute(f.pass) {
+			plan.schedule(p, m.ID)
 			return nil, true
 		}
-	}
-	if f.s.plan.routes == nil {
 		return m.To, true
 	}
 	for _, r := range m.To {
-		route, err := f.s.plan.routes.lookup(r.Address.Domain())
-		if err == nil && route == f.pass.route {
-			to = append(to, r)
-			continue
-		}
-		if err == nil {
-			err = f.s.plan.scheduleDomain(r.Address.Domain(), m.ID)
-		}
-		if err != nil {
+		switch p, err := plan.passFor(m, &r); {
+		case err != nil:
 			f.s.recordReadError(err)
 			return nil, false
+		case p.sameRoute(f.pass):
+			to = append(to, r)
+		case plan.atrn != nil && (p.route.ofAddress || p.route.inMailbox):
+			if plan.atrn.hasOtherRoutes = true; !wasTried(r) { // another session follows immediately
+				f.s.status.recordUnanswered(m.ID)
+			}
+		default:
+			plan.schedule(p, m.ID)
 		}
 	}
 	return to, true
@@ -393,7 +410,7 @@ func (f *feeder) linger() bool {
 	var idle <-chan struct{} // replaces the timer while only outstanding replies keep the session open
 	for waited := time.Duration(0); ; {
 		select {
-		case <-f.s.control.wake:
+		case <-f.s.wake:
 			return true
 		case <-f.s.control.stop:
 			return false

@@ -14,6 +14,8 @@ import (
 type passPlan struct {
 	atrn     *ATRN                                   // nil if the session opens its own connections
 	routes   *routeCache                             // nil for an outbound queue
+	router   *routeCache                             // routes, or else those of an outbound queue whose domain is now hosted; may be nil
+	isLane   bool                                    // there is only one pass; see lanes.go
 	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.SourceIP
 	passes   []*pass
 	head     *headPage
@@ -27,7 +29,7 @@ type passPlan struct {
 
 // pass is a scan of the queue that delivers the mail for one route, next hop or source IP.
 type pass struct {
-	route       accountRoute        // set for an account queue
+	route       accountRoute        // set if passPlan.router is not nil
 	hop         NextHop             // set for an outbound queue
 	sourceIP    smtpclient.SourceIP // set for direct outbound mail if passPlan.sourceIP is not nil
 	after       mail.ID             // all messages up to this ID have been processed by the feeder
@@ -49,21 +51,26 @@ type headPage struct {
 	more     bool
 }
 
-// scheduleDomain schedules a pass for the route of domain d, in which message id has a recipient.
-func (pp *passPlan) scheduleDomain(d mail.Domain, id mail.ID) error {
-	if pp.atrn != nil {
-		return nil
+// passFor returns the pass that carries m for one of its recipients.
+func (pp *passPlan) passFor(m *spool.Message, to *spool.Recipient) (p pass, err error) {
+	if pp.routes == nil {
+		p = pp.outboundPass(m)
 	}
-	route, err := pp.routes.lookup(d)
-	if err == nil {
-		pp.schedule(pass{route: route}, id)
+	if pp.router != nil {
+		p.route, err = pp.router.lookup(to.Address, m.Arrived)
 	}
-	return err
+	if pp.atrn != nil && pp.atrn.includes(pp.router.dir, to.Address, p.route) {
+		p.route = atrnRoute
+	}
+	return p, err
 }
 
 // schedule makes the pass for candidate's route pending, starting at message id. It does nothing if that pass is
 // already pending, has failed or has processed the message.
 func (pp *passPlan) schedule(candidate pass, id mail.ID) {
+	if pp.atrn != nil || pp.isLane {
+		return
+	}
 	waiting := 0
 	for _, p := range pp.passes {
 		if p.pending {
@@ -83,21 +90,6 @@ func (pp *passPlan) schedule(candidate pass, id mail.ID) {
 		candidate.after, candidate.pending = id-1, true
 		pp.passes = append(pp.passes, &candidate)
 	}
-}
-
-// scheduleOtherRoute schedules another route of the account, if pass p has failed before the end of the queue and
-// no pass is pending. Otherwise a dead route's backlog would hide the mail behind it.
-func (pp *passPlan) scheduleOtherRoute(p *pass) error {
-	if !p.failed || !p.interrupted || pp.atrn != nil || pp.routes == nil || pp.routes.account == nil {
-		return nil
-	}
-	domains, err := pp.routes.dir.DomainsOf(pp.routes.account.Login)
-	for i := 0; i < len(domains) && pp.nextPending() == nil; i++ {
-		if domains[i].IsPushed() {
-			pp.schedule(pass{route: routeOf(pp.routes.account, &domains[i])}, p.after+1)
-		}
-	}
-	return err
 }
 
 func (pp *passPlan) nextPending() *pass {

@@ -190,7 +190,7 @@ func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) 
 
 func (l *remoteLoader) hasNewMail() bool {
 	select {
-	case <-l.f.s.control.wake:
+	case <-l.f.s.wake:
 		return true
 	default:
 		return false

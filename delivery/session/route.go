@@ -25,6 +25,10 @@ type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
 	DomainFor(name mail.Domain) (*directory.Domain, error)
 	DomainsOf(login mail.Login) ([]directory.Domain, error)
+	DomainNames(login mail.Login, limit int) ([]mail.Domain, error)
+	MailboxLogins(owner mail.Login) ([]mail.Login, error)
+	Lookup(addr mail.Address) (directory.Destination, error)
+	PushedUntil(a *directory.Account, name mail.Domain) (mail.Time, error)
 	RouteChangedSince(login mail.Login, since mail.Time) (bool, error)
 }
 
@@ -35,32 +39,52 @@ type accountRoute struct {
 	nexthop.Route
 	fallback   nexthop.Route
 	byCustomer bool
+	ofAddress  bool   // it is an address's own route
+	id         uint64 // see directory.RouteID
+	inMailbox  bool   // the mail is stored in a mailbox instead; the other fields are zero
 }
 
-func routeOf(a *directory.Account, d *directory.Domain) accountRoute {
-	return accountRoute{directory.RouteOf(a, d), directory.FallbackOf(a, d), directory.IsCustomerRoute(a, d)}
+// routeOf returns the route of a domain, or its address route r. d and r may be nil.
+func routeOf(a *directory.Account, d *directory.Domain, r *directory.AddressRoute) accountRoute {
+	via := d.Via(r)
+	return accountRoute{Route: directory.RouteOf(a, via), fallback: directory.FallbackOf(a, via), byCustomer: directory.IsCustomerRoute(a, via),
+		ofAddress: r != nil, id: directory.RouteID(a, d, r)}
 }
 
-// routeCache caches the route of each recipient domain for one session. An account may have thousands of domains,
-// and the route is looked up for every recipient.
+// addressRouting is where the queued mail of one address goes.
+type addressRouting struct {
+	route accountRoute
+
+	// pushedUntil is the last arrival time for which route applies. Later mail is stored in a mailbox. Mail that was
+	// queued before its domain became a mailbox domain still goes to the customer's server.
+	pushedUntil mail.Time
+}
+
+// routeCache caches the route of each recipient for one session, so that all passes assign it to the same route.
 type routeCache struct {
 	dir            Directory
 	account        *directory.Account
-	byDomain       map[mail.Domain]accountRoute
-	atrn           *ATRN        // if not nil, overrides the directory
+	isOutbound     bool         // the mail was queued before its domain was hosted
 	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
 	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
 	refineOnce     sync.Once
+
+	mu          sync.Mutex // guards what follows
+	byAddress   map[mail.Address]addressRouting
+	pushedUntil map[mail.Domain]mail.Time
 }
 
-const maxCachedRoutes = 10_000
+const (
+	maxCachedRoutes    = 10_000
+	maxSurveyedDomains = 100 // an account with more domains is assumed to have several routes
+)
 
 func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 	a, err := dir.Account(login)
 	if err != nil {
 		return nil, err
 	}
-	r := &routeCache{dir: dir, account: a, byDomain: map[mail.Domain]accountRoute{}}
+	r := &routeCache{dir: dir, account: a, byAddress: map[mail.Address]addressRouting{}, pushedUntil: map[mail.Domain]mail.Time{}}
 	r.domainsChanged.Store(math.MinInt64)
 	if a != nil {
 		r.accountChanged.Store(int64(a.Changed))
@@ -68,34 +92,83 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 	return r, nil
 }
 
-// lookup returns the route for a recipient domain. A domain that was deleted or moved to another account uses this
-// account's route, because the mail was accepted for this account.
-func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
-	if r.atrn != nil {
-		if r.atrn.Includes(r.dir, d) {
-			return atrnRoute, nil
+// survey reports whether the account's mail may have several routes, and whether some may belong in a mailbox. It
+// assumes several routes if it cannot read the directory.
+func (r *routeCache) survey() (isSplit, hasMailboxes bool) {
+	if r.account == nil {
+		return false, false
+	}
+	names, err := r.dir.DomainNames(r.account.Login, maxSurveyedDomains+1)
+	if err != nil || len(names) > maxSurveyedDomains {
+		return true, true
+	}
+	var first *accountRoute
+	for _, name := range names {
+		switch d, err := r.dir.DomainFor(name); {
+		case err != nil || d == nil || len(d.AddressRoutes) > 0:
+			return true, true
+		case !d.IsPushed():
+			hasMailboxes = true
+		case first == nil:
+			first = new(routeOf(r.account, d, nil))
+		case *first != routeOf(r.account, d, nil):
+			return true, true
 		}
-		return accountRoute{}, nil
 	}
-	if route, ok := r.byDomain[d]; ok {
-		return route, nil
+	mailboxes, _ := r.dir.MailboxLogins(r.account.Login)
+	return false, hasMailboxes || len(mailboxes) > 0
+}
+
+// lookup returns the route for a recipient of a message that arrived at the given time.
+func (r *routeCache) lookup(to mail.Address, arrived mail.Time) (_ accountRoute, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	routing, ok := r.byAddress[to]
+	if !ok {
+		if routing, err = r.resolve(to); err != nil {
+			return accountRoute{}, err
+		}
+		if len(r.byAddress) >= maxCachedRoutes {
+			clear(r.byAddress)
+		}
+		r.byAddress[to] = routing
 	}
-	row, err := r.dir.DomainFor(d)
-	if err != nil {
-		return accountRoute{}, err
+	if arrived > routing.pushedUntil {
+		return accountRoute{inMailbox: true}, nil
 	}
-	if row != nil && r.account != nil && row.Login != r.account.Login {
-		row = nil
+	return routing.route, nil
+}
+
+// resolve looks up an address in the directory. A domain that was deleted or moved to another account uses this
+// account's route, because the mail was accepted for this account. The caller must hold r.mu.
+func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
+	dest, err := r.dir.Lookup(to)
+	d := dest.Domain
+	isForeign := d == nil || r.account != nil && d.Login != r.account.Login
+	switch {
+	case err != nil:
+		return addressRouting{}, err
+	case r.isOutbound && (isForeign || dest.InMailbox()): // deliverToMailbox leaves a foreign address to the next session
+		return addressRouting{pushedUntil: math.MinInt64}, nil
+	case isForeign:
+		return addressRouting{routeOf(r.account, nil, nil), math.MaxInt64}, nil
+	case dest.User != nil:
+		return addressRouting{pushedUntil: math.MinInt64}, nil
 	}
-	if row != nil {
-		r.domainsChanged.Store(max(r.domainsChanged.Load(), int64(row.Changed)))
+	r.domainsChanged.Store(max(r.domainsChanged.Load(), int64(d.Changed)))
+	routing := addressRouting{routeOf(r.account, d, dest.Route), math.MaxInt64}
+	if !dest.InMailbox() {
+		return routing, nil
 	}
-	route := routeOf(r.account, row)
-	if len(r.byDomain) >= maxCachedRoutes {
-		clear(r.byDomain)
+	until, ok := r.pushedUntil[d.Name]
+	if !ok {
+		if until, err = r.dir.PushedUntil(dest.Account, d.Name); err != nil {
+			return addressRouting{}, err
+		}
+		r.pushedUntil[d.Name] = until
 	}
-	r.byDomain[d] = route
-	return route, nil
+	routing.pushedUntil = until
+	return routing, nil
 }
 
 // changedAt returns the time of the last change to the account's route or to any domain looked up so far.
@@ -119,7 +192,7 @@ func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
 // siblingDomains returns up to maxSiblingProbes other pushed domains of the account with the same route as d, least
 // recently changed first. For a subdomain, which any sender can invent, they follow the parent that accepts its mail.
 func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
-	if r.account == nil || r.atrn != nil {
+	if r.account == nil {
 		return nil
 	}
 	var names []mail.Domain
@@ -147,12 +220,14 @@ func (r *routeCache) isStale() bool {
 		return false
 	}
 	current, err := newRouteCache(r.dir, r.account.Login)
-	for d, cached := range r.byDomain {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for to, cached := range r.byAddress {
 		if err != nil {
 			break
 		}
-		var route accountRoute
-		if route, err = current.lookup(d); route != cached {
+		var routing addressRouting
+		if routing, err = current.resolve(to); routing != cached {
 			return true
 		}
 	}

@@ -2,7 +2,7 @@
 // holds the tests that run both together against simulated servers.
 //
 // A Session is created from a Request and returns a Result. It claims the queue and makes one pass for each route
-// (passPlan). In each pass, a feeder reads the messages in order of arrival and turns them into jobs. A worker
+// (passPlan); the passes of an account run concurrently (laneSet). In each pass, a feeder reads the messages in order of arrival and turns them into jobs. A worker
 // sends the jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the
 // server allows, and the jobTracker matches the replies to them. The refusalPolicy decides which refusals bounce
 // mail, the resultRecorder logs the results, and the resultReporter commits them.
@@ -21,7 +21,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Session is one delivery attempt for a queue. It claims the queue, delivers the mail for each route in turn, and
+// Session is one delivery attempt for a queue. It claims the queue, delivers the mail for each route, and
 // commits the results. For each route, a feeder reads the messages in order of arrival and passes them to one or
 // more workers.
 type Session struct {
@@ -40,14 +40,17 @@ type Session struct {
 
 	client        client
 	firstConnOnce sync.Once // records the login latency at the first connection
-	control       control
+	control       *control
+	wake          chan struct{} // signals new mail
 	status        status
 	plan          passPlan
 	policy        refusalPolicy
 	feedback      remoteFeedback
 	results       resultRecorder
-	watchdog      watchdog
+	watchdog      *watchdog
 	hops          hopReports
+	lanes         *laneSet // nil unless the session runs lanes
+	sharesSlot    bool     // this is a lane, and another one stands for the session in the scheduler
 }
 
 // Request describes the delivery attempt that a session makes.
@@ -64,23 +67,27 @@ type Request struct {
 
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
-	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, cause: req.Cause}
-	s.control.init(ctx)
+	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, cause: req.Cause, control: newControl(ctx), watchdog: new(watchdog)}
 	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.congested
 	smtp.OnConnect, smtp.Watchdogs = s.onConnect, smtpclient.NewWatchdogSet()
 	s.client = client{Client: smtp, cfg: cfg, limiter: d.Limiter}
 	s.plan = passPlan{atrn: req.ATRN, sourceIP: req.SourceIP}
+	s.init()
+	return s
+}
 
-	settings := &s.deps.Settings
+// init connects the parts of a session or lane.
+func (s *Session) init() {
+	d, settings := &s.deps, &s.deps.Settings
+	s.wake = make(chan struct{}, 1)
 	s.policy = refusalPolicy{queue: s.queue, settings: settings, state: d.State, now: d.Now,
 		recipientCache: d.RecipientCache, plan: &s.plan}
 	s.feedback = remoteFeedback{queue: s.queue, plan: &s.plan, settings: settings, dir: d.Directory, now: d.Now,
 		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure, onSourceBlock: d.OnSourceBlock,
-		status: &s.status, control: &s.control}
+		status: &s.status, control: s.control}
 	s.feedback.peer.Store(&netip.Addr{})
 	s.results = resultRecorder{queue: s.queue, settings: settings, now: d.Now, log: d.Log, mailLog: d.MailLog,
-		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status, control: &s.control}
-	return s
+		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status, control: s.control}
 }
 
 // Result reports the outcome of a session to the scheduler.
@@ -178,7 +185,17 @@ func (s *Session) deliver() {
 	s.startWatchdog()
 	defer s.watchdog.timer.Stop()
 	s.planNextHops()
-	if s.req.SkipReason != "" && !s.plan.isSplit && s.mailboxLogin() == "" {
+	if err := s.planRoutes(); err != nil {
+		s.recordReadError(err)
+		return
+	}
+	if s.plan.routes != nil && s.req.ATRN == nil && s.req.SkipReason == "" {
+		if isSplit, hasMailboxes := s.plan.routes.survey(); isSplit || hasMailboxes {
+			s.runLanes(isSplit)
+			return
+		}
+	}
+	if s.req.SkipReason != "" && !s.plan.isSplit && !s.feedback.hosted {
 		s.status.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
 		return
 	}
@@ -188,9 +205,6 @@ func (s *Session) deliver() {
 	}
 	for p := s.plan.nextPending(); p != nil && !s.isHalted(); p = s.plan.nextPending() {
 		s.runPass(p)
-		if err := s.plan.scheduleOtherRoute(p); err != nil {
-			s.recordReadError(err)
-		}
 	}
 }
 
@@ -207,40 +221,48 @@ func (s *Session) recordReadError(err error) {
 	})
 }
 
+// planRoutes prepares the route lookups for an account queue, and for an outbound queue whose domain has been added to
+// an account. That domain's MX records point to this server, so following them would bounce the mail.
+func (s *Session) planRoutes() (err error) {
+	if !s.queue.IsOutbound() {
+		if s.plan.routes, err = newRouteCache(s.deps.Directory, s.queue.Login()); err == nil && s.req.ATRN == nil {
+			s.policy.serverState.siblingDomains = s.plan.routes.siblingDomains
+		}
+		s.plan.router = s.plan.routes
+		return err
+	}
+	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
+	if err != nil || d == nil {
+		return nil // target repeats the lookup and reports the error
+	}
+	if s.plan.router, err = newRouteCache(s.deps.Directory, d.Login); err == nil {
+		s.plan.router.isOutbound, s.feedback.hosted = true, true
+	}
+	return err
+}
+
 // planFirstPass schedules the passes for the first message in the queue. Other routes are discovered as messages
-// are read, because an account may have thousands of domains of which few have mail.
+// are read.
 func (s *Session) planFirstPass() error {
 	switch {
-	case s.plan.isSplit, s.plan.sourceIP != nil:
-	case s.queue.IsOutbound():
+	case s.req.ATRN != nil:
+		s.plan.passes = []*pass{{route: atrnRoute, pending: true}}
+		return nil
+	case s.plan.router == nil && !s.plan.isSplit && s.plan.sourceIP == nil:
 		s.plan.passes = []*pass{{hop: s.plan.hops[0].NextHop, pending: true}}
 		return nil
-	default:
-		r, err := newRouteCache(s.deps.Directory, s.queue.Login())
-		if err != nil {
-			return err
-		}
-		s.plan.routes = r
-		s.policy.serverState.siblingDomains = r.siblingDomains
-		if s.req.ATRN != nil {
-			r.atrn = s.req.ATRN
-			s.plan.passes = []*pass{{route: atrnRoute, pending: true}}
-			return nil
-		}
 	}
 	head, more, err := s.readPage(0)
 	if err != nil || len(head) == 0 {
 		return err
 	}
 	s.plan.head = &headPage{head, more}
-	if s.queue.IsOutbound() {
-		s.plan.schedule(s.plan.outboundPass(&head[0]), head[0].ID)
-		return nil
-	}
 	for _, to := range head[0].To {
-		if err := s.plan.scheduleDomain(to.Address.Domain(), head[0].ID); err != nil {
+		p, err := s.plan.passFor(&head[0], &to)
+		if err != nil {
 			return err
 		}
+		s.plan.schedule(p, head[0].ID)
 	}
 	return nil
 }
@@ -300,7 +322,11 @@ func (s *Session) finish(result *Result) {
 	result.Feedback = s.destFeedback(&n)
 	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.attemptTime, Reason: n.reason, Remote: n.remote,
 		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(n.lastSeen, 1), Cause: s.cause}
-	if f.Sent > 0 && s.policy.isSuccessInconclusive() {
+	if ls := s.lanes; ls != nil {
+		f.Routes = ls.routes
+		result.Idle = result.Idle && !(ls.isPartial() && f.LastSeenID > ls.stored.LastSeenID) // it skipped mail for a failing route
+	}
+	if f.Sent > 0 && (s.lanes != nil && !s.lanes.proven || s.lanes == nil && s.policy.isSuccessInconclusive()) {
 		f.Sent = 0
 	}
 	if s.req.ATRN != nil {

@@ -62,6 +62,11 @@ func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
 	if err != nil {
 		return spool.Acceptance{Known: true}
 	}
+	if a.Last != "" && rp.plan.isLane { // what another route's server has accepted proves nothing about this one
+		if route, err := rp.plan.routes.lookup(a.Last, a.LastAt); err != nil || route != rp.plan.passes[0].route {
+			a.Last, a.LastAt = "", 0
+		}
+	}
 	return a
 }
 

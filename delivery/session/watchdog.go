@@ -29,7 +29,7 @@ func StallTimeout(c *Config) time.Duration {
 }
 
 func (s *Session) startWatchdog() {
-	w := &s.watchdog
+	w := s.watchdog
 	w.timeout, w.start = StallTimeout(s.cfg), time.Now()
 	w.timer = time.AfterFunc(w.timeout, s.checkStalled)
 }
@@ -39,7 +39,7 @@ func (w *watchdog) recordProgress() { w.lastProgress.Store(int64(time.Since(w.st
 
 // checkStalled aborts the session if it has made no progress within the timeout, and otherwise rearms the timer.
 func (s *Session) checkStalled() {
-	w := &s.watchdog
+	w := s.watchdog
 	idle := time.Since(w.start) - time.Duration(w.lastProgress.Load())
 	if idle < w.timeout {
 		w.timer.Reset(w.timeout - idle)

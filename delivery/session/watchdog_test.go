@@ -34,6 +34,8 @@ type oneMessageSpool struct {
 
 func (*oneMessageSpool) Account(mail.Login) (*directory.Account, error) { return nil, nil }
 
+func (*oneMessageSpool) Lookup(mail.Address) (d directory.Destination, err error) { return }
+
 func (*oneMessageSpool) Queue(spool.QueueName) (q spool.Queue, ok bool, err error) { return }
 
 func (*oneMessageSpool) Problem(spool.QueueName) (t spool.DeliveryProblem, ok bool, err error) {

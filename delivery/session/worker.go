@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -45,9 +46,9 @@ func (s *Session) runWorkers(f *feeder) {
 	if !w.awaitWork() {
 		return
 	}
-	if login := s.mailboxLogin(); login != "" {
+	if f.pass.route.inMailbox {
 		f.remote.settle(true)
-		w.deliverToMailbox(login)
+		w.deliverToMailbox()
 		return
 	}
 	w.openTrace()
@@ -96,13 +97,17 @@ func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smt
 }
 
 func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.ConnectError) {
-	if s.queue.IsOutbound() {
-		if t, connErr, ours := s.hostedTarget(); ours {
-			return t, connErr
-		}
-		return s.outboundTarget(p)
+	switch r := s.plan.router; {
+	case !s.queue.IsOutbound():
+		return routeTarget(s.queue.Login(), p.route)
+	case r != nil && r.account != nil:
+		return routeTarget(r.account.Login, p.route)
 	}
-	return routeTarget(s.queue.Login(), p.route)
+	if d, err := s.deps.Directory.DomainFor(s.queue.Domain()); err != nil || d != nil {
+		s.feedback.hosted = true
+		return smtpclient.Target{}, &smtpclient.ConnectError{Err: cmp.Or(err, errors.New("the domain was just added to an account"))}
+	}
+	return s.outboundTarget(p)
 }
 
 // runExtra runs an extra worker. Unlike the first worker, it connects before taking a job.
@@ -181,7 +186,7 @@ func (w *worker) run(c *conn) {
 		}
 		w.hasConnected = true
 		s.recordConnection(c)
-		s.status.startTimer(s.cfg.SessionLimit, &s.control)
+		s.status.startTimer(s.cfg.SessionLimit, s.control)
 		w.feeder.connected.Store(true)
 		w.feeder.remote.settle(true)
 		if !s.policy.isUnproven(c) {

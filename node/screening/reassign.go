@@ -14,7 +14,11 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 	if err != nil {
 		return spool.ReassignResult{}, err
 	}
-	to := spool.InboundQueue(c.To, d != nil && !d.IsPushed())
+	inMailbox, err := q.cluster.Directory().HasOneMailbox(d)
+	if err != nil {
+		return spool.ReassignResult{}, err
+	}
+	to := spool.InboundQueue(c.To, inMailbox)
 	command := machine.MirroredReassign{Reassign: c}
 	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
 	for i, id := range c.IDs {

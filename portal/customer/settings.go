@@ -1,12 +1,14 @@
 package customer
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/portal/web"
 )
 
@@ -21,6 +23,7 @@ type settingsPage struct {
 	Contact, ContactError string
 	Route, RouteDomain    string
 	TestResult            *wire.RouteTrial // result of a failed route test; nil otherwise
+	RouteAddresses        string
 	RouteError            string
 }
 
@@ -73,16 +76,27 @@ func updateContact(req *web.Request) error {
 // updateRoute tests a new route and saves it if the test passes. Otherwise it renders the settings page with the
 // test results.
 func updateRoute(req *web.Request) error {
-	p := &settingsPage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain")}
+	p := &settingsPage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain"), RouteAddresses: req.Form("addresses")}
 	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Locale: req.Lang}
 	var result wire.RouteTrial
 	var err error
-	if p.RouteDomain != "" {
+	addresses := strings.Fields(strings.NewReplacer(",", " ", ";", " ").Replace(p.RouteAddresses))
+	switch {
+	case len(addresses) > 0:
+		_, name, _ := strings.Cut(addresses[0], "@")
+		if name = cmp.Or(idn.ToASCII(name), p.RouteDomain); name == "" {
+			err = mail.Fail(mail.Invalid, "the address has no domain")
+			break
+		}
+		result, err = req.API.SetAddressRoute(req.Ctx, mail.Domain(name), wire.AddressRouteOrder{Addresses: addresses, RouteOrder: change})
+	case p.RouteDomain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteDomain), change)
-	} else {
+	default:
 		result, err = req.API.SetAccountRoute(req.Ctx, req.Login(), change)
 	}
 	switch kind := mail.KindOf(err); {
+	case err == nil && result.Taken && len(addresses) > 0:
+		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
 	case err == nil && result.Taken:
 		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.route-taken", "route", result.Route)})
 	case err == nil:
@@ -91,6 +105,8 @@ func updateRoute(req *web.Request) error {
 			result.Checks[i].Found = translateRouteResult(req, result.Checks[i].Found)
 		}
 		p.TestResult = &result
+	case len(addresses) > 0 && (kind == mail.Invalid || kind == mail.NotFound || kind == mail.Exists):
+		p.RouteError = req.Text("settings.route-addresses-wrong")
 	case kind == mail.Invalid:
 		p.RouteError = req.Text("settings.route-wrong")
 	case kind == mail.Denied && strings.Contains(err.Error(), "LMTP"):

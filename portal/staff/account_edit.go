@@ -203,6 +203,7 @@ type routeForm struct {
 	web.Frame
 	Login        mail.Login
 	Domain       mail.Domain // empty for the account's route
+	ForAddresses bool        // the route is for some addresses of Domain
 	CurrentRoute string
 	Fields       web.Fields
 	TestResult   *wire.RouteTrial
@@ -215,6 +216,7 @@ func loadRouteForm(req *web.Request) (*routeForm, error) {
 		return nil, err
 	}
 	p := &routeForm{Frame: web.Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), CurrentRoute: a.Route}
+	p.ForAddresses = p.Domain != "" && req.HTTP.Form.Has("addresses")
 	for _, d := range a.Domains {
 		if d.Name == p.Domain {
 			p.CurrentRoute = d.Route
@@ -231,7 +233,9 @@ func showRouteForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.Fields = web.NewFields("route", p.CurrentRoute)
+	if p.Fields = web.NewFields("route", p.CurrentRoute); p.ForAddresses {
+		p.Fields = web.NewFields("addresses", req.HTTP.FormValue("addresses"), "route", req.HTTP.FormValue("route"))
+	}
 	return req.Render("account-route", p)
 }
 
@@ -243,13 +247,19 @@ func updateRoute(req *web.Request) error {
 	p.Fields = req.PostedFields()
 	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
 	var result wire.RouteTrial
-	if p.Domain != "" {
+	switch {
+	case p.ForAddresses:
+		result, err = req.API.SetAddressRoute(req.Ctx, p.Domain, wire.AddressRouteOrder{Addresses: append([]string{}, splitList(req.Form("addresses"))...), RouteOrder: change})
+	case p.Domain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, p.Domain, change)
-	} else {
+	default:
 		result, err = req.API.SetAccountRoute(req.Ctx, p.Login, change)
 	}
 	if err != nil {
 		return req.RenderFormError("account-route", p, &p.Fields, err, "route", "route")
+	}
+	if result.Taken && p.ForAddresses {
+		return req.RedirectWithNote(domainPath(p.Login, p.Domain), web.Note{Kind: "ok", Text: "Saved. Queued mail follows the change."})
 	}
 	if result.Taken {
 		return req.RedirectWithNote(customerPath(p.Login), web.Note{Kind: "ok", Text: "Route changed to " + result.Route + ". Queued mail is being delivered there now."})

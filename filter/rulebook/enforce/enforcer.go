@@ -119,7 +119,8 @@ func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
 	}
 	dir := e.Cluster.Directory()
 	acct, _ := dir.Account(q.Login())
-	domain, _ := dir.DomainFor(to.Domain())
+	dest, _ := dir.Lookup(to)
+	domain := dest.Domain.Via(dest.Route)
 	if domain != nil && domain.Login != q.Login() {
 		domain = nil
 	}

@@ -311,6 +311,9 @@ func domainShow(a *cli.App) *cobra.Command {
 			if d.FallbackRoute != nil {
 				sheet.Line("fallback route", *d.FallbackRoute)
 			}
+			for _, r := range d.AddressRoutes {
+				sheet.Line("address route", formatAddresses(r.Addresses)+" via "+r.Route)
+			}
 			sheet.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
 			sheet.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
 			sheet.Line("created", output.Since(now, d.Created))

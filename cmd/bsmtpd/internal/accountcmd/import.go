@@ -98,6 +98,8 @@ is accepted too. The columns are:
   fallback_route
                the server to try when the route is unreachable
   backup_mx    yes if this service is the domain's backup MX
+  address_routes
+               ADDRESS=ROUTE for each address with a route of its own
   route_password, fallback_route_password
                never exported; an empty cell keeps the password
 
@@ -300,7 +302,7 @@ func domainExport(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			leading, trailing := policy.Columns()
 			out := textfile.NewWriter(a.Out)
-			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route", "backup_mx"})
+			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age", "subdomains", "fallback_route", "backup_mx", "address_routes"})
 			if err := out.Write(row); err != nil {
 				return err
 			}
@@ -316,7 +318,7 @@ func domainExport(a *cli.App) *cobra.Command {
 				for _, key := range trailing {
 					row = append(row, d.Filter[key])
 				}
-				if err := out.Write(append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute), strconv.FormatBool(valueOf(d.BackupMX)))); err != nil {
+				if err := out.Write(append(row, d.DelayAfter, d.MaxAge, strconv.FormatBool(valueOf(d.Subdomains)), valueOf(d.FallbackRoute), strconv.FormatBool(valueOf(d.BackupMX)), formatAddressRoutes(&d))); err != nil {
 					return err
 				}
 			}

@@ -53,13 +53,15 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 }
 
 func domainRoute(a *cli.App) *cobra.Command {
-	return routeCommand(a, "DOMAIN", "a domain", "jansen.example", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteOrder) (wire.RouteTrial, error) {
+	c := routeCommand(a, "DOMAIN", "a domain", "jansen.example", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteOrder) (wire.RouteTrial, error) {
 		d, err := cli.ParseDomain(name)
 		if err != nil {
 			return wire.RouteTrial{}, err
 		}
 		return cl.SetDomainRoute(c.Context(), d, req)
 	})
+	c.AddCommand(addressRouteAdd(a), addressRouteRemove(a), addressRouteList(a))
+	return c
 }
 
 const routeLongHelp = `Connect to ROUTE and check that the server accepts mail for the customer's domains. No
@@ -81,12 +83,11 @@ ROUTE is ` + nexthop.Syntax + `
   /session        connect to the address of the customer's current RADIUS session; needs
                   /pin or /verify
 
-Mail is delivered to the first of these that is set: the domain's route, the account's
-route, or the account's first fixed IP address.`
+Mail is delivered to the first of these that is set: the address's route, the domain's
+route, the account's route, or the account's first fixed IP address.`
 
 func routeCommand(a *cli.App, argName, noun, example string, set func(*cobra.Command, *client.Client, string, wire.RouteOrder) (wire.RouteTrial, error)) *cobra.Command {
-	var req wire.RouteOrder
-	var passwordFile string
+	var flags routeFlags
 	c := &cobra.Command{
 		Use:   "route " + argName + " ROUTE",
 		Short: "Test a new route for " + noun + " and apply it if the test passes",
@@ -95,41 +96,60 @@ func routeCommand(a *cli.App, argName, noun, example string, set func(*cobra.Com
 			map[string]string{"LOGIN": "account", "DOMAIN": "domain"}[argName], example),
 		Args: cli.ExactArgs(argName, "ROUTE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := checkRoute(args[1]); err != nil {
-				return err
-			}
-			cl, err := a.Client()
+			req, cl, err := flags.request(a, args[1])
 			if err != nil {
-				return err
-			}
-			req.Route = args[1]
-			if req.RoutePassword, err = readRoutePassword(a, "--route-password-file", passwordFile); err != nil {
 				return err
 			}
 			result, err := set(c, cl, args[0], req)
 			if err != nil {
 				return err
 			}
-			if a.JSON() {
-				err = a.PrintJSON(result)
-			} else {
-				showChecks(a, result.Checks)
-			}
-			switch {
-			case err != nil:
-				return err
-			case result.Taken:
-				a.Note("mail for %s is now routed to %s", args[0], output.Sanitize(result.Route))
-			case result.Verdict == wire.Bad:
-				return a.NoMatch("nothing was changed; use --force to apply the route anyway")
-			}
-			return nil
+			return printRouteTrial(a, args[0], &result)
 		},
 	}
-	c.Flags().StringVar(&passwordFile, "route-password-file", "", passwordHelp)
-	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "test the route without applying it")
-	c.Flags().BoolVar(&req.Anyway, "force", false, "apply the route even if the test fails, for example for a server that is not online yet")
+	flags.register(c)
 	return c
+}
+
+// routeFlags holds the flags of the commands that test and apply a route.
+type routeFlags struct {
+	passwordFile  string
+	dryRun, force bool
+}
+
+func (f *routeFlags) register(c *cobra.Command) {
+	c.Flags().StringVar(&f.passwordFile, "route-password-file", "", passwordHelp)
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "test the route without applying it")
+	c.Flags().BoolVar(&f.force, "force", false, "apply the route even if the test fails, for example for a server that is not online yet")
+}
+
+// request validates route, and returns the request for it and the client to send it with.
+func (f *routeFlags) request(a *cli.App, route string) (req wire.RouteOrder, cl *client.Client, err error) {
+	req = wire.RouteOrder{Route: route, DryRun: f.dryRun, Anyway: f.force}
+	if err := checkRoute(route); err != nil {
+		return req, nil, err
+	}
+	if cl, err = a.Client(); err == nil {
+		req.RoutePassword, err = readRoutePassword(a, "--route-password-file", f.passwordFile)
+	}
+	return req, cl, err
+}
+
+// printRouteTrial prints the result of a route test for the mail of subject. It returns an error if the test failed
+// and the route was not applied.
+func printRouteTrial(a *cli.App, subject string, result *wire.RouteTrial) error {
+	if !a.JSON() {
+		showChecks(a, result.Checks)
+	} else if err := a.PrintJSON(result); err != nil {
+		return err
+	}
+	switch {
+	case result.Taken:
+		a.Note("mail for %s is now routed to %s", subject, output.Sanitize(result.Route))
+	case result.Verdict == wire.Bad:
+		return a.NoMatch("nothing was changed; use --force to apply the route anyway")
+	}
+	return nil
 }
 
 // checkRoute validates --route locally, and returns a usage error if it is invalid.

@@ -42,7 +42,7 @@ func registerCompletions(a *cli.App, c *cobra.Command) {
 		// An error means that the flag already has a completion function.
 		_ = c.RegisterFlagCompletionFunc(f.Name, flagCompleter(a, c, f))
 	})
-	if c.Runnable() && !c.HasSubCommands() && c.ValidArgsFunction == nil {
+	if c.Runnable() && (!c.HasSubCommands() || strings.Contains(c.Use, " ")) && c.ValidArgsFunction == nil {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			return completeArgument(a, c, args, prefix)
 		}
