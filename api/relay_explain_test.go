@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -96,5 +97,30 @@ func TestExplainReportsAServerThatRelaysViaTheMX(t *testing.T) {
 	}
 	if got := refused("192.0.2.10"); !strings.Contains(got, "relay access denied") || !strings.Contains(got, "usually 587") {
 		t.Errorf("registered server: %s", got)
+	}
+}
+
+func TestMailboxUsersAndSendAsAreExplained(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		_, err := directory.PutAccounts{Items: []directory.PutAccount{
+			{Account: directory.Account{Login: "anna", Owner: "jansen", Quota: 1 << 20, MailAddresses: []mail.Address{"anna@jansen.example"}, SendAs: []string{"info@jansen.example"}}},
+			{Account: directory.Account{Login: "billing", SendAs: []string{"jansen.example", "typo.example"}}},
+		}}.Apply(txn.Tx, txn.Now)
+		if err == nil {
+			_, err = relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op"}.Apply(txn.Tx, txn.Now)
+		}
+		return err
+	}))
+	for _, c := range [][2]string{
+		{"anna@jansen.example", "the user may send as anna@jansen.example, info@jansen.example"},
+		{"jansen", "bsmtpd relay server set anna - safe"},
+		{"billing", "allows the account to send as @jansen.example;"},
+		{"billing", "send as @typo.example has no effect"},
+	} {
+		if e, err := fx.admin.ExplainRelay(fx.ctx(), c[0]); err != nil || !strings.Contains(fmt.Sprint(e), c[1]) {
+			t.Errorf("%s lacks %q: %+v, %v", c[0], c[1], e, err)
+		}
 	}
 }

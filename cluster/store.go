@@ -114,7 +114,9 @@ func (n *store) Credentials() credentials.Reader { return credentials.Reader{R: 
 func (n *store) Users() users.Reader { return users.Reader{R: n.db} }
 
 // Learned returns a reader for the filter's learned data.
-func (n *store) Learned() learned.Reader { return learned.Reader{R: n.db} }
+func (n *store) Learned() learned.Reader {
+	return learned.Reader{R: n.db, Delimiters: n.opts.Delimiters}
+}
 
 // Membership returns a reader for the member records, join tokens and CA.
 func (n *store) Membership() membership.Reader { return membership.Reader{R: n.db} }

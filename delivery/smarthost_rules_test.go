@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -57,6 +58,7 @@ func TestSmarthostRulesChooseTheNextHop(t *testing.T) {
 		f.addMX("sub.partner.example", "partner.mail.protection.outlook.com")
 		want := map[string][]string{}
 		f.scheduler.Pause(true)
+		f.dir.putAccount("anna", directory.Account{Owner: "jansen"})
 		for i, c := range []struct {
 			login       mail.Login
 			from        mail.Address
@@ -70,6 +72,7 @@ func TestSmarthostRulesChooseTheNextHop(t *testing.T) {
 			{"jansen", "a@jansen.example", "sub.partner.example", "microsoft"},
 			{"bakker", "a@bakker.example", "gateway.example", "default"},
 			{"jansen", "SRS0=x=y=bank.example=a@srs.example", "gateway.example", "senders"},
+			{"anna", "anna@jansen.example", "gateway.example", "senders"},
 			{"bakker", "NEWS@bakker.example", "gateway.example", "senders"},
 			{"bakker", "a@myshop.example", "gateway.example", "default"},
 			{"bakker", "a@eu.shop.example", "gateway.example", "senders"},

@@ -67,7 +67,7 @@ func (tx *Transaction) CheckSender(ctx context.Context) error {
 // CheckRecipient runs the RCPT checks and returns an error if the recipient is rejected or deferred. d must belong
 // to a customer. Only accepted recipients may be passed to CheckMessage.
 func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error {
-	rcpt := recipient{addr: to, domain: d.DomainName(to), account: d.Account, noPush: d.Forwarded || d.InMailbox(), listExempt: d.Configured, changedAt: d.Account.Changed}
+	rcpt := recipient{addr: to, domain: d.DomainName(to), account: d.Account, holder: d.Holder(), noPush: d.Forwarded || d.InMailbox() || d.Route != nil, listExempt: d.Configured, changedAt: d.Account.Changed}
 	if d.Domain != nil {
 		rcpt.changedAt = max(rcpt.changedAt, d.Domain.Changed)
 	}

@@ -179,7 +179,7 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 	tx := f.Begin(sampleClient)
 	for i := range 1000 {
 		to := mail.Address(fmt.Sprintf("info@customer%d.example", i))
-		tx.rcpts = append(tx.rcpts, recipient{addr: to, domain: to.Domain(), account: jansen.Account, rules: &policy.Rules{SubjectPrefix: "[spam]", SpamScore: 100, CertainScore: 100}})
+		tx.rcpts = append(tx.rcpts, recipient{addr: to, domain: to.Domain(), account: jansen.Account, holder: jansen.Account, rules: &policy.Rules{SubjectPrefix: "[spam]", SpamScore: 100, CertainScore: 100}})
 	}
 	msg := receivedMessage("Received: x\r\nX-Filler: " + strings.Repeat("x", 20_000) + "\r\nSubject: hello\r\n\r\n")
 	sc := &messageScan{Transaction: tx, msg: msg, rcptFindings: make([][]policy.Finding, len(tx.rcpts)), scannerHeaders: []string{"X-Engine: " + strings.Repeat("x", 20_000) + "\r\n"}}

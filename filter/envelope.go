@@ -209,16 +209,17 @@ func (tx *Transaction) verify(ctx context.Context, rcpt *recipient, waited time.
 }
 
 // noteRefusals adds the first callout refusal of each account to the reasons of that account's outcomes, from where
-// it reaches the history (guarantee F5). The history has one reason per account.
+// it reaches the history (guarantee F5). The history has one reason per account. A user mailbox gets
+// none, because it would reveal another recipient.
 func (tx *Transaction) noteRefusals(outcomes []policy.Outcome) {
 	first := map[mail.Login]*recipient{}
 	for i := range tx.rcpts {
-		if rcpt := &tx.rcpts[i]; rcpt.refusal != "" && first[rcpt.account.Login] == nil {
-			first[rcpt.account.Login] = rcpt
+		if rcpt := &tx.rcpts[i]; rcpt.refusal != "" && first[rcpt.holder.Login] == nil {
+			first[rcpt.holder.Login] = rcpt
 		}
 	}
 	for i := range outcomes {
-		if rcpt := first[tx.rcpts[i].account.Login]; rcpt != nil {
+		if rcpt := first[tx.rcpts[i].holder.Login]; rcpt != nil {
 			if signals := policy.ParseSignals(outcomes[i].Reason); signals != nil { // leave space for the refusal
 				outcomes[i].Reason = briefSignals(signals)
 			}

@@ -29,12 +29,16 @@ func (f *Filter) UnavailableScanner() string { return f.health.blockingScanner(t
 
 // ScanOutbound scans a customer's outbound message for viruses and spam.
 func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login mail.Login, to []mail.Address, msg policy.Message) (policy.OutboundResult, error) {
+	customer, err := f.deps.Directory.Customer(login)
+	if err != nil {
+		return policy.OutboundResult{}, err
+	}
 	tx := f.Begin(client)
 	tx.owner = login
 	rules := policy.Resolve(tx.config.defaults)
-	account := &directory.Account{Login: login}
+	account := &directory.Account{Login: customer}
 	for _, a := range to {
-		tx.rcpts = append(tx.rcpts, recipient{addr: a, domain: a.Domain(), account: account, rules: &rules})
+		tx.rcpts = append(tx.rcpts, recipient{addr: a, domain: a.Domain(), account: account, holder: account, rules: &rules})
 	}
 	sc := &messageScan{Transaction: tx, msg: msg, outbound: true, rcptFindings: make([][]policy.Finding, len(tx.rcpts))}
 	for _, stage := range outboundStages {

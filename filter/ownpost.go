@@ -21,15 +21,32 @@ const (
 	maxOwnPosts         = 20 // submissions with the same Message-ID that are examined
 )
 
-// isOwnPost reports whether the recipient's account recently sent a message with the same Message-ID and author
-// through the relay. authors are those of the message.
+// isOwnPost reports whether the recipient's account, or the author's mailbox in it, recently sent a message with the
+// same Message-ID and author through the relay. authors are those of the message.
 func (sc *messageScan) isOwnPost(rcpt *recipient, authors []mimeparse.Address) (bool, error) {
 	id, _ := mimeparse.ReadIdentity(sc.msg.Open(), false)
 	if id == "" {
 		return false, nil
 	}
+	if posted, err := sc.isPostOf(rcpt.account.Login, id, rcpt, authors); posted || err != nil {
+		return posted, err
+	}
+	claimed := ownership.ReadAuthors(sc.msg.Open()).Addresses
+	i := slices.IndexFunc(claimed, func(a mail.Address) bool { return a.Domain() == rcpt.domain })
+	if i < 0 {
+		return false, nil
+	}
+	d, err := sc.filter.deps.Directory.Lookup(claimed[i])
+	if err != nil || d.User == nil || d.User.Owner != rcpt.account.Login {
+		return false, err
+	}
+	return sc.isPostOf(d.User.Login, id, rcpt, authors)
+}
+
+// isPostOf is isOwnPost for the history of one login. id is the Message-ID.
+func (sc *messageScan) isPostOf(login mail.Login, id string, rcpt *recipient, authors []mimeparse.Address) (bool, error) {
 	now, records := sc.filter.deps.Now(), sc.filter.deps.History
-	sent, err := records.Search(&history.Query{Login: rcpt.account.Login, MessageID: id, Direction: history.Outbound,
+	sent, err := records.Search(&history.Query{Login: login, MessageID: id, Direction: history.Outbound,
 		Verdicts: 1 << history.Accept, Since: now.Add(-moderatedPostWindow)}, history.Cursor{}, maxOwnPosts)
 	if err != nil {
 		return false, err
@@ -39,7 +56,7 @@ func (sc *messageScan) isOwnPost(rcpt *recipient, authors []mimeparse.Address) (
 			continue
 		}
 		// If the message came in as a forgery first, the customer's server has only forwarded it.
-		before, err := records.Search(&history.Query{Login: rcpt.account.Login, MessageID: id, Direction: history.Inbound,
+		before, err := records.Search(&history.Query{Login: login, MessageID: id, Direction: history.Inbound,
 			Verdicts: 1<<history.Tag | 1<<history.Quarantine, Until: post.At}, history.Cursor{}, 1)
 		if err != nil || len(before.Entries) == 0 {
 			return err == nil, err

@@ -36,8 +36,12 @@ func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 	})
 }
 
-// DigestEnabled reports whether an account receives the quarantine digest.
+// DigestEnabled reports whether an account receives the quarantine digest. A user mailbox has its owner's setting.
 func (f *Filter) DigestEnabled(login mail.Login) (bool, error) {
+	login, err := f.deps.Directory.Customer(login)
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return false, err
+	}
 	account, err := f.deps.Policy.Settings(policy.Scope{Login: login})
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return false, err

@@ -225,7 +225,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 			sc.filter.metrics.verdicts.WithLabelValues(o.Verdict.String()).Inc()
 		}
 		o.QuarantineUntil = sc.filter.deps.Now().Add(sc.config.QuarantineRetention)
-		quota := sc.filter.deps.Limits().QuotaOf(rcpt.account)
+		quota := sc.filter.deps.Limits().QuotaOf(rcpt.holder)
 		o.QuarantineLimit = quota / 100 * int64(sc.config.QuarantineShare)
 		if o.Verdict == policy.Quarantine && sc.msg.Size <= quota && onlyUninspected(rules, findings) {
 			o.QuarantineLimit += quota // the space that it would have had in the queue, even if spam fills the share
@@ -295,7 +295,7 @@ const maxPrependBytes = 1 << 20
 func (sc *messageScan) prependLimit() int {
 	copies := 1
 	for i := 1; i < len(sc.rcpts); i++ {
-		if sc.rcpts[i].domain != sc.rcpts[i-1].domain {
+		if a, b := &sc.rcpts[i-1], &sc.rcpts[i]; a.domain != b.domain || a.holder.Login != b.holder.Login {
 			copies++
 		}
 	}

@@ -98,14 +98,15 @@ func (sc *messageScan) learnCorrespondents(login mail.Login, to []mail.Address) 
 	if author == "" || len(to) > maxPersonalRecipients || !sender.IsPersonal(sc.view.Header, sc.client.From) {
 		return
 	}
-	if a, err := sc.filter.deps.Directory.Account(login); err != nil || a == nil || !a.Filtered {
+	account, err := sc.filter.deps.Directory.Account(login)
+	if err != nil || account == nil || !account.Filtered {
 		return
 	}
 	if owner, _, err := sc.owners().Owner(login, author); err != nil || owner != ownership.Own {
 		return
 	}
 	for _, a := range to {
-		sc.filter.senders.addCorrespondent(login, a)
+		sc.filter.senders.addCorrespondent(account.Customer(), a)
 	}
 }
 

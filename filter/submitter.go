@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
@@ -27,7 +28,7 @@ func (tx *Transaction) authenticate(ctx context.Context, msg policy.Message) (ms
 }
 
 func (tx *Transaction) owners() ownership.Resolver {
-	return ownership.Resolver{Directory: tx.filter.deps.Directory}
+	return ownership.Resolver{Directory: tx.filter.deps.Directory, ProviderNames: []mail.Domain{mail.Domain(strings.ToLower(tx.filter.deps.Hostname))}}
 }
 
 // isSentBy reports whether the envelope or the submitter shows that a domain has sent the message.
@@ -38,7 +39,7 @@ func (sc *messageScan) isSentBy(ctx context.Context, domain mail.Domain) bool {
 	}
 	owner, _, err := sc.owners().Owner(sc.client.Submitter, mail.Address("@"+domain))
 	var owned []mail.Domain
-	// The submitter may own single addresses at the provider's domain. Without a From address, clients show Sender instead.
+	// The submitter may own only some of the domain's addresses. Without a From address, clients show Sender instead.
 	hasAuthor := slices.ContainsFunc(sc.view.Header.Addresses("From"), func(a mimeparse.Address) bool { return a.Domain() != "" })
 	if err == nil && owner != ownership.Own && hasAuthor {
 		owned, err = sc.owners().OwnedDomains(sc.client.Submitter, ownership.ReadAuthors(sc.msg.Open()))
@@ -60,7 +61,7 @@ func (tx *Transaction) CheckForward(ctx context.Context, msg policy.Message, to 
 		return policy.Outcome{}, err
 	}
 	single := *tx
-	single.rcpts = []recipient{{addr: to, domain: d.DomainName(to), account: d.Account, rules: rules}}
+	single.rcpts = []recipient{{addr: to, domain: d.DomainName(to), account: d.Account, holder: d.Holder(), rules: rules}}
 	view := mimeparse.Summary{Header: mimeparse.Open(msg.Open(), mimeparse.Primary).Header}
 	sc := &messageScan{Transaction: &single, msg: msg, view: view, views: []mimeparse.Summary{view}, rcptFindings: make([][]policy.Finding, 1), auth: *tx.authResult}
 	if sc.checkSpoofing(ctx); sc.err != nil || len(sc.rcptFindings[0]) == 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/rsa"
+	"io"
 	"net/netip"
 	"strings"
 	"testing"
@@ -29,6 +30,7 @@ func (r openRelay) LookupExclusiveClient(a netip.Addr) (relay.Client, bool, erro
 }
 func (openRelay) CheckSender(context.Context, relay.Envelope, int64) error           { return nil }
 func (openRelay) CheckRecipient(context.Context, relay.Envelope, mail.Address) error { return nil }
+func (openRelay) CheckAuthors(relay.Envelope, func() io.Reader) error                { return nil }
 func (openRelay) CheckMessage(context.Context, relay.Envelope, policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{}, nil
 }

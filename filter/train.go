@@ -17,7 +17,7 @@ const baseFeatureCount = 3
 
 // Train trains the classifier on all nodes with a message. Each message counts once, with its most recent label.
 // The label also counts toward the reputation of an authenticated author.
-// The caller must check that the account exists.
+// A user mailbox trains its owner's classifier. The caller must check that the account exists.
 //
 // Train fails with mail.Invalid if the message has no content to learn from, and with mail.NotFound if sample
 // undoes training that never took place.
@@ -29,6 +29,11 @@ func (f *Filter) Train(ctx context.Context, sample policy.TrainRequest, msg poli
 	features := classifier.Tokens(&view)
 	if len(features) <= baseFeatureCount && view.Header.Get("Subject") == "" {
 		return mail.Fail(mail.Invalid, "cannot train on a message with no text and no subject")
+	}
+	if sample.Login != "" {
+		if sample.Login, err = f.deps.Directory.Customer(sample.Login); err != nil {
+			return err
+		}
 	}
 	err = f.recorder.Train(ctx, learned.Sample{Login: sample.Login, Tokens: features, Spam: sample.Spam, Undo: sample.Undo, By: sample.By, Description: sample.String()})
 	if err == nil {

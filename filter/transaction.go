@@ -36,11 +36,12 @@ type Transaction struct {
 type recipient struct {
 	addr       mail.Address
 	domain     mail.Domain
-	account    *directory.Account
-	rules      *policy.Rules // nil if filtering is disabled
-	changedAt  mail.Time     // last change of the account or domain, which may have changed the server
-	listExempt bool          // exempt from the recipient list; see directory.Destination.Configured
-	noPush     bool          // the mail is forwarded or kept in the mailbox, not pushed
+	account    *directory.Account // the customer, whose settings apply
+	holder     *directory.Account // see directory.Destination.Holder
+	rules      *policy.Rules      // nil if filtering is disabled
+	changedAt  mail.Time          // last change of the account or domain, which may have changed the server
+	listExempt bool               // exempt from the recipient list; see directory.Destination.Configured
+	noPush     bool               // the mail is forwarded, kept in a mailbox or routed elsewhere, not pushed to the domain's server
 
 	fromHarvester bool   // the client's network has tried many unknown recipients
 	refusal       string // the reply with which the customer's server refused the callout; see probe.Result.Refusal

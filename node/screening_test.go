@@ -19,14 +19,15 @@ const invoice = "Subject: your invoice\r\n\r\nPay now.\r\n"
 // holdFixture is a node with the account jansen, and a subject rule that can be added at any moment.
 type holdFixture struct {
 	screenedCluster
-	t *testing.T
+	t    *testing.T
+	node *Node
 }
 
 func newHoldFixture(t *testing.T) holdFixture {
 	n, add := startNode(t, "office@jansen.example")
 	add(directory.Account{Login: "jansen"})
 	addDomains(t, n, directory.Domain{Name: "jansen.example", Login: "jansen", Kind: directory.KindCatchAll})
-	f := holdFixture{screenedCluster{stateAdapter{n.cluster}, screening.New(n.cluster, n.ruleEnforcer, n.mirror.Load)}, t}
+	f := holdFixture{screenedCluster{stateAdapter{n.cluster}, screening.New(n.cluster, n.ruleEnforcer, n.mirror.Load)}, t, n}
 	f.check(f.Suspend(t.Context(), spool.Suspend{Scope: spool.ScopeAll, By: "op"}))
 	return f
 }

@@ -19,6 +19,7 @@ const copyTimeout = time.Minute
 
 // StageCopies encrypts a message for each recipient domain that has a mirror, and stages the copies. The command
 // that stores the message also commits them. Quarantined mail is copied on release instead; see StageForRelease.
+// Mail for user mailboxes is not copied: it is stored here, and the owner's mirror password must not unlock it.
 // If attach is set, the copies that fit into that command are returned in their Data instead of being staged.
 //
 // StageCopies never fails: a copy that cannot be made has neither Body nor Data. data must implement io.ReaderAt,

@@ -41,6 +41,7 @@ type resendJob struct {
 
 	todo        []catalog.Copy
 	queued      queuedSet
+	userBytes   map[mail.Login]int64  // resent to each user mailbox
 	seen        map[recipientKey]bool // already resent; a retried release can leave two copies of a message
 	lastReport  time.Time
 	lastTrigger time.Time
@@ -62,7 +63,7 @@ func (q *queuedSet) add(id mail.ID, size int64) {
 	if q.sizes == nil {
 		q.sizes = map[mail.ID]int64{}
 	}
-	q.sizes[id], q.bytes = size, q.bytes+size
+	q.sizes[id], q.bytes = q.sizes[id]+size, q.bytes+size
 }
 
 // prune removes the messages that have left the queue, and reports whether there were any.
@@ -86,7 +87,7 @@ type unreadableError struct{ error }
 
 func (j *resendJob) run(ctx context.Context) {
 	defer func() { <-j.jobSlots }()
-	j.seen = map[recipientKey]bool{}
+	j.seen, j.userBytes = map[recipientKey]bool{}, map[mail.Login]int64{}
 	var err error
 	for i := 0; i < len(j.todo) && err == nil; i++ {
 		if err = j.heartbeat(ctx); err == nil {
@@ -190,8 +191,8 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy, stored *stor
 		return err
 	}
 	size := meta.Size + int64(len(meta.PrependHeaders)) - meta.SkipBytes
-	if len(cmd.Enqueue.Targets) > 0 {
-		if err := j.waitForQuota(ctx, cmd.Enqueue.Targets[0].Queue, size); err != nil {
+	for _, t := range cmd.Enqueue.Targets {
+		if err := j.waitForQuota(ctx, t.Queue, size); err != nil {
 			return err
 		}
 	}
@@ -200,9 +201,15 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy, stored *stor
 		return err
 	}
 	j.resent.Inc()
-	j.queued.add(result.ID, size)
-	for _, r := range cmd.Enqueue.Targets[0].To {
-		j.seen[recipientKey{c.MessageID, r.Address}] = true
+	for _, t := range cmd.Enqueue.Targets {
+		if login := t.Queue.Login(); login == j.mirror.Login {
+			j.queued.add(result.ID, size)
+		} else {
+			j.userBytes[login] += size
+		}
+		for _, r := range t.To {
+			j.seen[recipientKey{c.MessageID, r.Address}] = true
+		}
 	}
 	return nil
 }
@@ -218,7 +225,7 @@ func (r errorTaggingReader) Read(buf []byte) (int, error) {
 	return n, err
 }
 
-// buildEnqueue returns the command that queues a copy for the domain's current destination. It sets NOTIFY=NEVER,
+// buildEnqueue returns the command that queues a copy for its recipients' current destinations. It sets NOTIFY=NEVER,
 // because the sender has long had the outcome of the original. The command has no targets if the message is still
 // queued or already resent for every recipient.
 func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool.EnqueueFiltered, error) {
@@ -236,28 +243,54 @@ func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool
 			waiting = append(waiting, m.To...)
 		}
 	}
-	var to []mail.Recipient
+	var targets []spool.Target
 	for _, r := range meta.Envelope.To {
-		if !j.seen[recipientKey{c.MessageID, r.Address}] && !slices.ContainsFunc(waiting, func(w spool.Recipient) bool { return w.Address == r.Address }) {
-			r.Notify = mail.NotifyNever
-			to = append(to, r)
+		if j.seen[recipientKey{c.MessageID, r.Address}] || slices.ContainsFunc(waiting, func(w spool.Recipient) bool { return w.Address == r.Address }) {
+			continue
 		}
+		queue, err := j.queueFor(r.Address, domain)
+		if err != nil {
+			return spool.EnqueueFiltered{}, err
+		}
+		i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == queue })
+		if i < 0 {
+			i, targets = len(targets), append(targets, spool.Target{Queue: queue})
+		}
+		r.Notify = mail.NotifyNever
+		targets[i].To = append(targets[i].To, r)
 	}
-	if len(to) == 0 {
+	if len(targets) == 0 {
 		return spool.EnqueueFiltered{}, nil
 	}
 	e := meta.Envelope
 	e.To = nil
-	target := spool.Target{Queue: spool.InboundQueue(login, domain.Kind != directory.KindPush), To: to}
-	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: meta.Size}, Copies: []spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.SkipBytes}}}, nil
+	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: targets, Size: meta.Size}, AllOrNone: len(targets) > 1,
+		Copies: slices.Repeat([]spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.SkipBytes}}, len(targets))}, nil
+}
+
+// queueFor returns the queue for a recipient in the mirrored domain. It follows no forward, because the copy was made
+// after forwards had been expanded.
+func (j *resendJob) queueFor(to mail.Address, domain *directory.Domain) (spool.QueueName, error) {
+	d, err := j.Cluster.Directory().Lookup(to)
+	if d.IsKnown() && d.Account.Login == j.mirror.Login {
+		return spool.InboundQueue(d.Holder().Login, d.InMailbox()), err
+	}
+	return spool.InboundQueue(j.mirror.Login, !domain.IsPushed()), err
 }
 
 // waitForQuota waits until a message of the given size can be queued while leaving half of the available quota for
 // new mail. The message may take more only if the queue has no deliverable mail; otherwise a large message could
 // never be resent.
 func (j *resendJob) waitForQuota(ctx context.Context, q spool.QueueName, size int64) error {
+	if user := q.Login(); user != j.mirror.Login { // one user's full mailbox must not stall the job
+		free, _, err := j.quotaLeft(user)
+		if resent := j.userBytes[user]; err == nil && resent+size > (free+resent)/2 {
+			return errTooLarge
+		}
+		return err
+	}
 	for lastProgress := time.Now(); ; {
-		free, deliverable, err := j.quotaLeft()
+		free, deliverable, err := j.quotaLeft(q.Login())
 		if err != nil {
 			return err
 		}
@@ -282,15 +315,15 @@ func (j *resendJob) waitForQuota(ctx context.Context, q spool.QueueName, size in
 		if err := errors.Join(j.heartbeat(ctx), host.Sleep(ctx, min(quotaPollInterval+time.Since(lastProgress)/20, heartbeatInterval/4))); err != nil {
 			return err
 		}
-		if newFree, _, err := j.quotaLeft(); err == nil && newFree > free { // other mail has left the account
+		if newFree, _, err := j.quotaLeft(q.Login()); err == nil && newFree > free { // other mail has left the account
 			lastProgress = time.Now()
 		}
 	}
 }
 
-// quotaLeft returns the account's free quota and the queued bytes that delivery may still free.
-func (j *resendJob) quotaLeft() (free, deliverable int64, err error) {
-	a, err := j.Cluster.Directory().Account(j.mirror.Login)
+// quotaLeft returns a login's free quota and the queued bytes that delivery may still free.
+func (j *resendJob) quotaLeft(login mail.Login) (free, deliverable int64, err error) {
+	a, err := j.Cluster.Directory().Account(login)
 	if err != nil {
 		return 0, 0, err
 	}

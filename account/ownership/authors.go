@@ -55,13 +55,18 @@ func (a Authors) Except(domains []mail.Domain) Authors {
 }
 
 // ReadAuthors reads the header of a message and returns its authors.
-func ReadAuthors(message io.Reader) Authors {
-	header, complete := readFromHeaders(message)
+func ReadAuthors(message io.Reader) Authors { return readAddresses(message, "From") }
+
+// ReadSenders is like ReadAuthors for the Sender header, which some mail clients show next to the author.
+func ReadSenders(message io.Reader) Authors { return readAddresses(message, "Sender") }
+
+func readAddresses(message io.Reader, field string) Authors {
+	header, complete := readHeaders(message, field)
 	c := collector{Authors: Authors{Incomplete: !complete}}
 	if len(header) == 1 && c.scanWellFormed(header[0].Value) {
 		return c.Authors
 	}
-	for _, a := range header.Addresses("From") {
+	for _, a := range header.Addresses(field) {
 		if valid, err := mail.ParseAddress(a.Addr); err == nil {
 			if added := c.add(valid.Local(), string(valid.Domain())); c.Primary == "" {
 				c.Primary = added
@@ -80,23 +85,23 @@ func ReadAuthors(message io.Reader) Authors {
 	return c.Authors
 }
 
-// readFromHeaders returns the unfolded From headers of a message. Unlike mimeparse, it reports
+// readHeaders returns the unfolded headers with one name. Unlike mimeparse, it reports
 // exactly when it may have missed one.
-func readFromHeaders(message io.Reader) (header mimeparse.Header, complete bool) {
+func readHeaders(message io.Reader, field string) (header mimeparse.Header, complete bool) {
 	limited := &io.LimitedReader{R: message, N: maxHeaderBytes}
 	lines := bufio.NewScanner(limited)
 	lines.Buffer(nil, maxHeaderBytes)
-	size, inFrom := 0, false
+	size, inField := 0, false
 	for lines.Scan() && len(lines.Bytes()) > 0 {
 		line := lines.Bytes()
 		if line[0] != ' ' && line[0] != '\t' {
 			name, value, _ := bytes.Cut(line, []byte(":"))
-			if inFrom = bytes.EqualFold(bytes.TrimRight(name, " \t"), []byte("From")); inFrom {
-				header, line = append(header, mimeparse.Field{Name: "From"}), value
+			if inField = bytes.EqualFold(bytes.TrimRight(name, " \t"), []byte(field)); inField {
+				header, line = append(header, mimeparse.Field{Name: field}), value
 				size += len(name)
 			}
 		}
-		if !inFrom {
+		if !inField {
 			continue
 		}
 		if size += len(line); size > maxFromBytes {

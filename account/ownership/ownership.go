@@ -14,18 +14,20 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
 
-// Owner is the owner of an address, from the point of view of one account.
+// Owner is the owner of an address, from the point of view of one account or user mailbox.
 type Owner uint8
 
 // The owners.
 const (
 	Foreign       Owner = iota // neither the provider nor a customer
-	Own                        // the account itself
+	Own                        // the account or user mailbox itself
 	OtherCustomer              // another account
 	Provider                   // the provider
+	Colleague                  // the account that owns the user mailbox, or another of its users
 )
 
 // Resolver looks up the owners of addresses.
@@ -37,39 +39,109 @@ type Resolver struct {
 	ProviderNames []mail.Domain
 }
 
-// Owner returns the owner of an address. For Own it also returns the account's domain that contains
-// the address, or the provider's domain if the address is a mailbox.
+// Owner returns the owner of an address. For Own it also returns the customer's or provider's domain that contains
+// the address.
 //
-// A subdomain belongs to the owner of the nearest registered domain above it.
+// An account owns its mailbox and all addresses in its domains. A user mailbox owns only its own addresses. Both also
+// own what their SendAs covers, a user mailbox only as far as its account does.
 func (r Resolver) Owner(login mail.Login, a mail.Address) (Owner, mail.Domain, error) {
-	domain := a.Domain()
-	if slices.Contains(r.Directory.ProviderDomains, domain) {
-		d, err := r.Directory.Lookup(a)
-		if err != nil || d.Account == nil {
-			return Provider, "", err
-		}
-		return accountOwner(login, d.Account.Login, domain)
+	h, err := r.hostingOf(a)
+	if err != nil || h.owner == Foreign || login == "" {
+		return h.owner, "", err
 	}
-	for name := domain; strings.Contains(string(name), ".") && !slices.Contains(r.Directory.ProviderDomains, name); name = parent(name) {
-		d, err := r.Directory.Domain(name)
-		if err != nil {
-			return OtherCustomer, "", err
-		}
-		if d != nil {
-			return accountOwner(login, d.Login, name)
+	if h.account == login {
+		return Own, h.domain, nil
+	}
+	sender, err := r.Directory.Account(login)
+	account := sender
+	if sender != nil && sender.IsMailbox() {
+		account, err = r.Directory.Account(sender.Owner)
+	}
+	if account == nil || account.Login != h.account && !h.isGrantedTo(account, a) {
+		return h.owner, "", err
+	}
+	if sender.IsMailbox() && !h.isGrantedTo(sender, a) {
+		if own, err := r.isAddressOf(sender, a); !own {
+			return Colleague, "", err
 		}
 	}
-	if AlignedWithAny(domain, r.Directory.ProviderDomains) || AlignedWithAny(domain, r.ProviderNames) {
-		return Provider, "", nil
-	}
-	return Foreign, "", nil
+	return Own, h.domain, nil
 }
 
-func accountOwner(login, owner mail.Login, domain mail.Domain) (Owner, mail.Domain, error) {
-	if owner == login {
-		return Own, domain, nil
+// hosting describes where an address is hosted.
+type hosting struct {
+	owner      Owner       // as other accounts see it
+	account    mail.Login  // set for OtherCustomer
+	domain     mail.Domain // the customer's or provider's domain that contains the address
+	atProvider bool        // domain is the provider's
+}
+
+func (h hosting) isGrantedTo(sender *directory.Account, a mail.Address) bool {
+	return sender.MaySendAs(a, h.domain) || sender.MaySendAs(a, a.Domain())
+}
+
+// hostingOf looks up an address. A subdomain belongs to the owner of the nearest registered domain above it.
+func (r Resolver) hostingOf(a mail.Address) (hosting, error) {
+	name := a.Domain()
+	if slices.Contains(r.Directory.ProviderDomains, name) {
+		d, err := r.Directory.Lookup(a)
+		if err != nil || d.Account == nil {
+			return hosting{Provider, "", name, true}, err
+		}
+		return hosting{OtherCustomer, d.Account.Login, name, true}, nil
 	}
-	return OtherCustomer, "", nil
+	for ; strings.Contains(string(name), "."); name = parent(name) {
+		if slices.Contains(r.Directory.ProviderDomains, name) {
+			return hosting{Provider, "", name, true}, nil
+		}
+		switch d, err := r.Directory.Domain(name); {
+		case err != nil:
+			return hosting{owner: OtherCustomer}, err
+		case d != nil:
+			return hosting{OtherCustomer, d.Login, name, false}, nil
+		}
+	}
+	if name = a.Domain(); AlignedWithAny(name, r.Directory.ProviderDomains) || AlignedWithAny(name, r.ProviderNames) {
+		return hosting{Provider, "", organization(name), true}, nil
+	}
+	return hosting{}, nil
+}
+
+// isAddressOf reports whether the mail for an address goes to a user mailbox. That excludes an address such as
+// anna-maria, which looks like anna with a tag, if it has a forward of its own.
+func (r Resolver) isAddressOf(user *directory.Account, a mail.Address) (bool, error) {
+	d, err := r.Directory.Lookup(a)
+	if err != nil || d.User == nil || d.User.Login != user.Login {
+		return false, err
+	}
+	locals := slices.Collect(d.Candidates(a))
+	for _, local := range locals[:len(locals)-1] {
+		tagged := mail.Address(mail.QuoteLocal(local) + "@" + string(a.Domain()))
+		if forwarded, err := (relay.Reader{R: r.Directory.R}).HasForward(user.Owner, tagged); forwarded || err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// KeyHolder returns the account whose DKIM keys sign a login's mail from an address, or "" for the provider. That is
+// the login's account, unless SendAs lets it use another's address.
+func (r Resolver) KeyHolder(login mail.Login, a mail.Address) (mail.Login, error) {
+	account, err := r.Directory.Customer(login)
+	if err != nil {
+		return account, err
+	}
+	h, err := r.hostingOf(a)
+	if err != nil || h.account == account {
+		return account, err
+	}
+	switch owner, _, err := r.Owner(login, a); {
+	case owner != Own:
+		return account, err
+	case h.atProvider:
+		return "", nil
+	}
+	return h.account, nil
 }
 
 // Unowned returns the author addresses that an account does not own. An address whose directory
@@ -108,7 +180,7 @@ func (r Resolver) OwnedDomains(login mail.Login, authors Authors) ([]mail.Domain
 type Origin struct {
 	From              mail.Address // the original envelope sender
 	Login             mail.Login   // the account on whose behalf the message is sent; empty for a relayed bounce
-	Submitter         mail.Login   // the submitting account; empty for an external sender
+	Submitter         mail.Login   // the submitting account or user mailbox; empty for an external sender
 	SenderVerified    bool         // bounces may go to From; otherwise they go to the account
 	UnverifiedAuthors Authors      // author addresses for which the message is not authenticated
 }

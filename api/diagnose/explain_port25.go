@@ -84,7 +84,10 @@ func (t *translator) casePhrase() phrase {
 
 // checkCases reports the abuse cases that block an account's outbound mail.
 func (e *outboundExplainer) checkCases() (out []wire.Check, err error) {
-	rec, err := e.h.Enforcer.Reader().Record(e.acct.Login)
+	if e.acct.IsMailbox() && e.caller.Account == e.acct.Login { // the cases are the owner's; checkRejections shows their effect
+		return nil, nil
+	}
+	rec, err := e.h.Enforcer.Reader().Record(e.acct.Customer())
 	if err != nil {
 		return []wire.Check{endpoint.NewCheck("case", wire.Bad, "", "%v", err)}, endpoint.IgnoreCorrupt(err)
 	}

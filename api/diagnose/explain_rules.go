@@ -73,7 +73,7 @@ func (e *inboundExplainer) checkRules() ([]wire.Check, error) {
 	if err != nil {
 		return nil, err
 	}
-	samples := []rulebook.Mail{{ToAccount: login, Queue: spool.MailboxQueue(login)}}
+	samples := []rulebook.Mail{{ToAccount: login, ToOwner: e.acct.Owner, Queue: spool.MailboxQueue(login)}}
 	for i := range domains {
 		d := &domains[i]
 		samples = append(samples, rulebook.Mail{ToAccount: login, To: mail.Address("postmaster@" + d.Name), Queue: spool.InboundQueue(login, !d.IsPushed()), NextHop: directory.RouteOf(e.acct, d).Host})
@@ -90,8 +90,8 @@ func (e *outboundExplainer) checkRules() ([]wire.Check, error) {
 	}
 	return e.h.ruleChecks(e.heldByRule, func(m *rulebook.Matcher) bool {
 		c := &m.Spec.When
-		return c.Account == e.acct.Login && c.Direction != rulebook.Received || c.Account == "" && c.Direction == rulebook.Sent
-	}, e.callerAccount != "")
+		return (c.Account == e.acct.Login || c.Account == e.acct.Customer()) && c.Direction != rulebook.Received || c.Account == "" && c.Direction == rulebook.Sent
+	}, e.caller.Account != "")
 }
 
 // checkRules warns about mail that is still held by an ended rule, and about active rules that match all mail.

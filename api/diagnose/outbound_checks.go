@@ -56,8 +56,11 @@ func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 }
 
 func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
-	if c, found, err := e.h.checkMove(e.acct.Login); err != nil || found {
+	if c, found, err := e.h.checkMove(e.acct.Customer()); err != nil || found {
 		return []wire.Check{c}, err
+	}
+	if e.acct.IsMailbox() {
+		return e.checkMailboxActive(), nil
 	}
 	if e.acct.Inactive != "" {
 		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
@@ -66,6 +69,15 @@ func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
 		return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
 	}
 	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "%s belongs to account %s, which is active", e.subject, e.acct.Login)}, nil
+}
+
+func (e *outboundExplainer) checkMailboxActive() []wire.Check {
+	a := e.acct
+	if a.Inactive != "" {
+		return []wire.Check{withQuote(endpoint.NewCheck("account", wire.Bad, "reactivate the mailbox or its account",
+			"mailbox %s of account %s is inactive and cannot send mail: %s", a.PrimaryAddress(), a.Owner, a.Inactive), a.Inactive)}
+	}
+	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "mailbox %s (user name %s) of account %s is active", a.PrimaryAddress(), a.Login, a.Owner)}
 }
 
 // describeClient returns a display name for a relay client, which is either a server or an account that sends with
@@ -82,17 +94,34 @@ func describeClient(c relay.Client) string {
 func (e *outboundExplainer) isRelevant(c relay.Client) bool {
 	for i := range e.queues {
 		if m := e.queues[i].requested; m != nil {
-			return m.Sender.Server == c.Server
+			return m.Sender.Server == c.Server && (c.Login == m.Sender.Login || c.Login == e.acct.Owner)
 		}
 	}
 	return true
 }
 
-// checkReputation returns a check for each of the account's servers that is marked suspect or unsafe.
+// reputations returns the reputations of the account's servers and user mailboxes. For a user mailbox, it includes
+// that of the owner's password if it blocks the mailbox.
+func (e *outboundExplainer) reputations() (out []relay.Reputation, err error) {
+	rd := e.h.Node.Relay()
+	for _, login := range append([]mail.Login{e.acct.Login}, e.mailboxes...) {
+		out = slices.AppendSeq(out, rd.Reputations(login, &err))
+	}
+	if !e.acct.IsMailbox() {
+		return out, err
+	}
+	owner, ownerErr := rd.Reputation(relay.Client{Login: e.acct.Owner})
+	if owner != nil && owner.Status == relay.Unsafe {
+		out = append(out, relay.Reputation{Client: owner.Client, Status: owner.Status, Since: owner.Since}) // the evidence is not for the user to see
+	}
+	return out, cmp.Or(err, ownerErr)
+}
+
+// checkReputation returns a check for each of the account's senders that is marked suspect or unsafe.
 func (e *outboundExplainer) checkReputation() ([]wire.Check, error) {
 	var out []wire.Check
-	var err error
-	for s := range e.h.Node.Relay().Reputations(e.acct.Login, &err) {
+	reputations, err := e.reputations()
+	for _, s := range reputations {
 		status := s.StatusAt(e.now)
 		if status == relay.Safe || !e.isRelevant(s.Client) {
 			continue
@@ -154,7 +183,7 @@ func (e *outboundExplainer) checkLimits() ([]wire.Check, error) {
 		if l.Scope != "" {
 			usage += " (" + l.Scope + ")"
 		}
-		out = append(out, endpoint.NewCheck("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
+		out = append(out, endpoint.NewCheck("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Customer()),
 			"the account has sent %s and is at its sending limit until %s", usage, relay.FormatTime(l.Until)))
 	}
 	if len(out) == 0 {
@@ -379,6 +408,9 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 }
 
 func (e *outboundExplainer) checkServers() ([]wire.Check, error) {
+	if e.acct.IsMailbox() { // the user always logs in
+		return nil, nil
+	}
 	names := directory.FormatRelayNetworks(e.acct.RelayNetworks)
 	var err error
 	for s := range e.h.Node.Relay().Servers(e.acct.Login, &err) {

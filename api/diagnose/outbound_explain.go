@@ -36,6 +36,7 @@ var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
 	(*outboundExplainer).checkUnregistered,
 	(*outboundExplainer).checkQueues,  // accepted mail that is queued for remote servers
 	(*outboundExplainer).checkServers, // registered servers
+	(*outboundExplainer).checkSendAs,  // permitted sender addresses
 }
 
 // messageChecks lists the checks for a request about one queued message. That message was already accepted, so
@@ -49,12 +50,13 @@ func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {
 
 // outboundExplainer diagnoses one account's outbound mail.
 type outboundExplainer struct {
-	h             *ExplainHandler
-	now           mail.Time
-	subject       string // the search text from the request
-	acct          *directory.Account
-	id            mail.ID    // the message named in the request; 0 if there is none
-	callerAccount mail.Login // the account to which the caller is restricted; empty for the provider
+	h         *ExplainHandler
+	now       mail.Time
+	subject   string // the search text from the request
+	acct      *directory.Account
+	mailboxes []mail.Login // the account's user mailboxes, in order
+	caller    endpoint.Caller
+	id        mail.ID // the message named in the request; 0 if there is none
 
 	queues     []outboundQueue
 	heldByRule map[rulebook.ID]int64 // number of the account's outbound messages held by each rule
@@ -77,13 +79,16 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	Subject string `query:"of" required:"true" doc:"an account; one of its domains, addresses or servers; or the queue ID or Message-ID of a queued message"`
 	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*endpoint.Response[wire.RelayExplain], error) {
-	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), callerAccount: endpoint.CallerOf(ctx).Account, heldByRule: map[rulebook.ID]int64{}}
-	login, err := e.resolveAccount(endpoint.CallerOf(ctx))
+	e := &outboundExplainer{h: h, now: h.Node.Now(), subject: strings.TrimSpace(in.Subject), caller: endpoint.CallerOf(ctx), heldByRule: map[rulebook.ID]int64{}}
+	login, err := e.resolveAccount()
 	if err != nil {
 		return nil, err
 	}
 	acct, err := h.Node.Directory().Account(login)
 	if e.acct, err = endpoint.RequireFound(acct, err, "account", login); err != nil {
+		return nil, err
+	}
+	if e.mailboxes, err = h.Node.Directory().MailboxLogins(login); err != nil {
 		return nil, err
 	}
 	if err := e.scanQueues(); err != nil {
@@ -114,10 +119,14 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
 }
 
-// resolveAccount returns the account to which e.subject refers. A caller restricted to an account gets the same
-// not-found error for any other result.
-func (e *outboundExplainer) resolveAccount(c endpoint.Caller) (mail.Login, error) {
+// resolveAccount returns the account or user mailbox to which e.subject refers. A caller restricted to an account gets
+// the same not-found error for any other result.
+func (e *outboundExplainer) resolveAccount() (mail.Login, error) {
+	c := e.caller
 	login, err := e.findOwner()
+	if err == nil && c.Account != "" && e.id == 0 && !c.CanSee(login) {
+		login, err = e.h.Node.Directory().Customer(login)
+	}
 	if err == nil && login == "" {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.subject, e.notFoundHint()))
 	}
@@ -154,7 +163,7 @@ func (e *outboundExplainer) findOwner() (mail.Login, error) {
 				}
 			}
 			if err != nil || d.Account != nil {
-				return loginOfAccount(d.Account), err
+				return loginOfAccount(d.Holder()), err
 			}
 		}
 		login, merr := e.findByMessageID()
@@ -223,7 +232,7 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 			if scanned++; scanned > maxMessageScan {
 				return "", err
 			}
-			if m.Sender == nil || e.callerAccount != "" && m.Sender.Login != e.callerAccount || queues.SenderAccount(e.h.Node.Directory(), &m) == "" {
+			if m.Sender == nil || e.caller.Account != "" && !e.caller.CanSee(m.Sender.Login) || queues.SenderAccount(e.h.Node.Directory(), &m) == "" {
 				continue
 			}
 			if opened++; opened > maxHeaderScan {
@@ -248,6 +257,12 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 // maxMessageScan limits how many message records one request scans.
 const maxMessageScan = 50_000
 
+// covers reports whether a sender is the account, or one of its user mailboxes whose mail the caller may see.
+func (e *outboundExplainer) covers(sender mail.Login) bool {
+	_, isMailbox := slices.BinarySearch(e.mailboxes, sender)
+	return sender == e.acct.Login || isMailbox && e.caller.CanSee(sender)
+}
+
 // scanQueues collects the account's mail in the outbound queues into e.queues.
 func (e *outboundExplainer) scanQueues() error {
 	rd := e.h.Node.Spool()
@@ -263,7 +278,7 @@ func (e *outboundExplainer) scanQueues() error {
 				e.partial = true
 				break
 			}
-			if m.Sender == nil || m.Sender.Login != e.acct.Login || e.acct.LocalAfter(m.Arrived) {
+			if m.Sender == nil || !e.covers(m.Sender.Login) || e.acct.LocalAfter(m.Arrived) {
 				continue
 			}
 			if stats.messages++; stats.oldest == 0 {

@@ -75,23 +75,31 @@ func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []s
 }
 
 // countInbound counts a message in the usage of each customer domain that accepted it. Quarantined copies are not
-// counted.
+// counted. Mail for user mailboxes counts for their owner, once per domain.
 func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
+	var counted []directory.AccountDomain
 	for i, t := range msg.Enqueue.Targets {
 		login := t.Queue.Login()
 		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
 			continue
 		}
-		var counted []mail.Domain
+		if !tx.Since(directory.UserMailboxVersion) {
+			counted = nil
+		} else if owner, err := (directory.Reader{R: tx.Tx}).Customer(login); ignoreUndecodable(err) != nil {
+			return err
+		} else {
+			login = owner
+		}
 		for _, r := range t.To {
-			domain, err := tx.usageDomain(t.Queue, r.Address.Domain())
+			domain, err := tx.usageDomain(login, r.Address.Domain())
 			if err != nil {
 				return err
 			}
-			if slices.Contains(counted, domain) {
+			key := directory.AccountDomain{Login: login, Name: domain}
+			if slices.Contains(counted, key) {
 				continue
 			}
-			counted = append(counted, domain)
+			counted = append(counted, key)
 			if err := relay.CountInbound(tx.Tx, tx.Now, login, domain, msg.Enqueue.Size); err != nil {
 				return err
 			}
@@ -102,12 +110,12 @@ func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult
 
 // usageDomain returns the domain under which mail for a recipient's domain is counted. All subdomains share their
 // parent's record, because senders can invent any number of them.
-func (tx *txn) usageDomain(q spool.QueueName, name mail.Domain) (mail.Domain, error) {
+func (tx *txn) usageDomain(login mail.Login, name mail.Domain) (mail.Domain, error) {
 	if !tx.Since(17) {
 		return name, nil
 	}
 	d, err := directory.Reader{R: tx.Tx}.DomainFor(name)
-	if d != nil && d.Login == q.Login() {
+	if d != nil && d.Login == login {
 		return d.Name, nil
 	}
 	return name, ignoreUndecodable(err)

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -128,8 +127,8 @@ func reportResend(tx *txn, c catalog.ReportResend) error {
 // inherits the hold of the original, whose rule may have ended.
 func (tx *txn) queueResent(c *intake.Message, steps storeSteps, body []byte) (out spool.EnqueueResult, err error) {
 	e := &c.Mail.Enqueue
-	if len(e.Targets) > 1 || e.SettlesDSN != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Resent.Ref.Login || !e.Targets[0].Queue.IsFetchable()) {
-		return out, mail.Fail(mail.Invalid, "a mirrored copy must be sent to its own account, and cannot settle a pending DSN")
+	if err := tx.checkResentTargets(e, c.Resent.Ref.Login); err != nil {
+		return out, err
 	}
 	err = c.Resent.Apply(tx.Tx, tx.Now, func() (_ mail.ID, err error) {
 		if len(e.Targets) == 0 {
@@ -139,7 +138,8 @@ func (tx *txn) queueResent(c *intake.Message, steps storeSteps, body []byte) (ou
 			return 0, err
 		}
 		if out, err = tx.queueMessage(c, steps, body); err == nil && out.ID == 0 {
-			err = mail.Fail(mail.OverQuota, tx.overQuotaText(out.Targets[0]))
+			full := slices.IndexFunc(out.Targets, func(r spool.TargetResult) bool { return r.Refusal == spool.OverQuota })
+			err = mail.Fail(mail.OverQuota, tx.overQuotaText(out.Targets[max(full, 0)]))
 		}
 		return out.ID, err
 	})
@@ -150,11 +150,32 @@ func (tx *txn) queueResent(c *intake.Message, steps storeSteps, body []byte) (ou
 	if err != nil || hold == nil {
 		return out, err
 	}
-	msg, _, err := spool.Reader{R: tx.Tx}.Message(e.Targets[0].Queue, out.ID)
-	if err != nil {
-		return out, err
+	for _, it := range acceptedItems(e.Targets, &out) {
+		msg, _, err := spool.Reader{R: tx.Tx}.Message(it.Queue, it.ID)
+		if err == nil {
+			err = tx.HoldEnqueued(&msg, hold)
+		}
+		if err != nil {
+			return out, err
+		}
 	}
-	return out, errors.Join(tx.HoldEnqueued(&msg, hold), rulebook.Reopen(&tx.Txn, hold))
+	return out, rulebook.Reopen(&tx.Txn, hold)
+}
+
+// checkResentTargets requires a mirror copy to go to the queues of the mirror's account or of its user mailboxes.
+func (tx *txn) checkResentTargets(e *spool.Enqueue, account mail.Login) error {
+	valid := e.SettlesDSN == nil && (len(e.Targets) <= 1 || tx.Since(directory.UserMailboxVersion))
+	for _, t := range e.Targets {
+		owner, err := directory.Reader{R: tx.Tx}.Customer(t.Queue.Login())
+		if ignoreUndecodable(err) != nil {
+			return err
+		}
+		valid = valid && owner == account && t.Queue.IsFetchable()
+	}
+	if !valid {
+		return mail.Fail(mail.Invalid, "a mirrored copy must be sent to its own account, and cannot settle a pending DSN")
+	}
+	return nil
 }
 
 // originalHold returns the hold that the original of a mirror copy has in its account's queue, mailbox or trash.

@@ -46,15 +46,22 @@ func (f *Forwarder) SubmissionSender(from mail.Address, login mail.Login, unreac
 	if from.IsNull() || unreachable {
 		return f.Sender(o)
 	}
-	if forged, err := f.impersonates(o); !forged || err != nil {
+	forged, err := f.impersonates(o)
+	if err != nil {
 		return relay.ForwardSender{}, err
 	}
 	dest, err := f.deps.Directory.Lookup(from)
-	if err != nil {
+	if err != nil || !forged && !isClosedLoginAddress(dest, from) {
 		return relay.ForwardSender{}, err
 	}
 	o.SenderVerified = dest.Kind != directory.NoSuchMailbox
 	return f.Sender(o)
+}
+
+// isClosedLoginAddress reports whether a is a login at a provider's domain that SMTP clients cannot reach. Its bounces
+// arrive only through SRS.
+func isClosedLoginAddress(dest directory.Destination, a mail.Address) bool {
+	return dest.Kind == directory.Mailbox && !dest.Accepts(a)
 }
 
 // impersonates reports whether the unchanged envelope sender could pass SPF in the name of the
@@ -120,7 +127,7 @@ func (f *Forwarder) Sender(o ownership.Origin) (out relay.ForwardSender, err err
 	return out, err
 }
 
-// customerAddress returns the address at which a customer receives bounces; empty if there is none.
+// customerAddress returns the address at which an account or user mailbox receives bounces; empty if there is none.
 func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 	if login == "" {
 		return "", nil
@@ -128,6 +135,8 @@ func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 	switch a, err := f.deps.Directory.Account(login); {
 	case err != nil:
 		return "", err
+	case a != nil && a.IsMailbox():
+		return a.PrimaryAddress(), nil
 	case a != nil && a.Contact != "":
 		return a.Contact, nil
 	case len(f.deps.Directory.ProviderDomains) > 0:
@@ -137,14 +146,18 @@ func (f *Forwarder) customerAddress(login mail.Login) (mail.Address, error) {
 }
 
 // isUsableSender reports whether an address can be the envelope sender without SRS: its mail arrives here, and
-// it belongs to the account. An external sender (no login) can prove a customer's domain, but not a
+// it belongs to the login. An external sender (no login) can prove a customer's domain, but not a
 // mailbox, because all mailboxes share the provider's domain.
 func (f *Forwarder) isUsableSender(a mail.Address, login mail.Login) (bool, error) {
 	dest, err := f.deps.Directory.Lookup(a)
 	if login == "" {
 		return dest.Kind == directory.Customer, err
 	}
-	return dest.Account != nil && dest.Account.Login == login, err
+	if err != nil || dest.Account == nil || isClosedLoginAddress(dest, a) {
+		return false, err
+	}
+	owner, _, err := f.owners().Owner(login, a)
+	return owner == ownership.Own, err
 }
 
 // unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
@@ -159,7 +172,11 @@ func (f *Forwarder) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 	if o.Login == "" {
 		return "", nil
 	}
-	domains, err := f.deps.Directory.DomainsOf(o.Login)
+	customer, err := f.deps.Directory.Customer(o.Login)
+	if err != nil {
+		return "", err
+	}
+	domains, err := f.deps.Directory.DomainsOf(customer)
 	for _, domain := range domains {
 		if !o.UnverifiedAuthors.Aligned(domain.Name) {
 			return domain.Name, nil

@@ -93,6 +93,7 @@ func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
 
 // Contacts returns the operator and an account's contact, regardless of the queues that their mail goes to.
 func (rt Router) Contacts(operator mail.Address, login mail.Login) Recipients {
+	login, _ = rt.Directory.Customer(login)                    // the owner answers for a user mailbox
 	return rt.ForQueue(operator, spool.QuarantineQueue(login)) // no notice is routed there, so none is omitted
 }
 

@@ -37,7 +37,7 @@ func (s *Session) planNextHops() {
 	} else {
 		resolve()
 	}
-	s.plan.isSplit = s.plan.hops.IsSplit()
+	s.plan.dir, s.plan.isSplit = s.deps.Directory, s.plan.hops.IsSplit()
 	if p := s.policy.serverState.problem; p != nil && (s.plan.isSplit || s.plan.hops.HasDirect()) { // clear the problem of a former smarthost
 		s.hops.changesProblem = !slices.ContainsFunc(s.plan.hops, func(r SmarthostRule) bool { return r.Route.String() == p.Rejection.Remote })
 	}

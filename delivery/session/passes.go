@@ -23,6 +23,7 @@ type passPlan struct {
 
 	// For an outbound queue; see next_hops.go.
 	hops    SmarthostRules // the rules for the queue's domain
+	dir     Directory      // for the rules that name accounts
 	isSplit bool           // the rules have several next hops
 	hop     NextHop        // the next hop of the current pass
 }
@@ -103,7 +104,7 @@ func (pp *passPlan) nextPending() *pass {
 // outboundPass returns the pass that carries an outbound message. REQUIRETLS messages have passes
 // of their own, because they may need another MX host than the rest of the queue.
 func (pp *passPlan) outboundPass(m *spool.Message) pass {
-	p := pass{hop: pp.hops.nextHop(m), requireTLS: m.TLS == mail.TLSRequired}
+	p := pass{hop: pp.hops.nextHop(pp.dir, m), requireTLS: m.TLS == mail.TLSRequired}
 	if pp.sourceIP != nil && p.hop.IsDirect() {
 		p.sourceIP = pp.sourceIP(m.Sender)
 	}

@@ -51,7 +51,7 @@ type SmarthostRule struct {
 	Domains  []mail.Domain // recipient domains, with their subdomains
 	MX       []mail.Domain // names of most preferred MX hosts, with their subdomains
 	Senders  []string      // envelope senders: addresses, domains with their subdomains, or NullSender
-	Accounts []mail.Login  // accounts that submitted or forwarded the message
+	Accounts []mail.Login  // accounts that submitted or forwarded the message, with their user mailboxes
 }
 
 // NullSender is the entry of SmarthostRule.Senders that matches the sender of DSNs.
@@ -63,9 +63,14 @@ func (r *SmarthostRule) MatchesAllDomains() bool { return len(r.Domains)+len(r.M
 // MatchesAllSenders reports whether the rule has no condition on the sender.
 func (r *SmarthostRule) MatchesAllSenders() bool { return len(r.Senders)+len(r.Accounts) == 0 }
 
-func (r *SmarthostRule) matchesSender(m *spool.Message) bool {
+func (r *SmarthostRule) matchesSender(dir Directory, m *spool.Message) bool {
 	if r.MatchesAllSenders() || m.Sender != nil && slices.Contains(r.Accounts, m.Sender.Login) {
 		return true
+	}
+	if m.Sender != nil && len(r.Accounts) > 0 {
+		if a, _ := dir.Account(m.Sender.Login); a != nil && slices.Contains(r.Accounts, a.Owner) { // an unreadable record has no owner
+			return true
+		}
 	}
 	return slices.ContainsFunc(r.Senders, func(s string) bool {
 		if m.From.IsNull() {
@@ -155,9 +160,9 @@ func (rules SmarthostRules) HasDirect() bool {
 }
 
 // nextHop returns the next hop of m according to the rules for its domain.
-func (rules SmarthostRules) nextHop(m *spool.Message) NextHop {
+func (rules SmarthostRules) nextHop(dir Directory, m *spool.Message) NextHop {
 	for i := range rules {
-		if rules[i].matchesSender(m) {
+		if rules[i].matchesSender(dir, m) {
 			return rules[i].NextHop
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // DeleteAccount marks the records of a removed account for deletion. The account's domains must already have been
 // deleted.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
-	if hasRecords, err := (Reader{tx}).hasRecords(login); err != nil || !hasRecords {
+	if hasRecords, err := (Reader{R: tx}).hasRecords(login); err != nil || !hasRecords {
 		return err
 	}
 	return tx.Set(recordKey(sharedLogin, kindTombstone, string(login)), nil)

@@ -111,7 +111,7 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	reader := Reader{tx}
+	reader := Reader{R: tx}
 	isDeleted := reader.deletedChecker()
 	tokens := map[mail.Login][]Token{}
 	n := 0

@@ -29,7 +29,7 @@ func newFixture(t testing.TB) *fixture {
 	return &fixture{t, db, monday}
 }
 
-func (fx *fixture) reader() Reader                  { return Reader{fx.db} }
+func (fx *fixture) reader() Reader                  { return Reader{R: fx.db} }
 func (fx *fixture) advance(d time.Duration)         { fx.now = fx.now.Add(d) }
 func (fx *fixture) must(err error)                  { fx.t.Helper(); must(fx.t, err) }
 func ownsAll(mail.Login, mail.Domain) (bool, error) { return true, nil }

@@ -217,9 +217,6 @@ func verificationKey(login mail.Login, domain mail.Domain, local string) []byte 
 	return recordKey(login, kindVerification, string(domain)+"\x00"+local)
 }
 
-// maxSubaddressLookups limits the list lookups for an address with many plus signs.
-const maxSubaddressLookups = 4
-
 // Recipient returns the state of an address in an account's domain.
 func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out Recipient, err error) {
 	domain, local := to.Domain(), LocalPart(to)
@@ -227,15 +224,14 @@ func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out
 		return out, err
 	}
 	if out.Domain.List.Addresses > 0 {
-		if out.Listed, err = r.isListed(login, domain, local); err != nil {
-			return out, err
-		}
-		for stem, n := local, maxSubaddressLookups; n > 0 && !out.Listed && !out.BaseListed; n-- {
-			if stem = stem[:max(0, strings.LastIndexByte(stem, '+'))]; stem == "" {
-				break
-			}
-			if out.BaseListed, err = r.isListed(login, domain, stem); err != nil {
+		for candidate := range r.Delimiters.Candidates(to) {
+			listed, err := r.isListed(login, domain, candidate)
+			if err != nil {
 				return out, err
+			}
+			if listed {
+				out.Listed, out.BaseListed = candidate == local, candidate != local
+				break
 			}
 		}
 	}

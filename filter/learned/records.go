@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -150,7 +151,10 @@ func (w *writer) delete(key []byte, kind recordKind) error {
 }
 
 // Reader reads this package's records. It returns only storage errors, and treats an undecodable record as absent.
-type Reader struct{ R kv.Reader }
+type Reader struct {
+	R          kv.Reader
+	Delimiters directory.Delimiters // for Recipient
+}
 
 // Sizes returns the record counts.
 func (r Reader) Sizes() (Sizes, error) {

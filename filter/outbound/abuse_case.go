@@ -15,11 +15,15 @@ func (tx *transaction) checkAbuseCase(context.Context, mail.Address) error {
 	if tx.checker.deps.OutboundBlock == nil {
 		return nil
 	}
-	c, err := tx.checker.deps.OutboundBlock(tx.env.Client.Login, tx.env.Addr)
+	customer, err := tx.customer()
+	if err != nil {
+		return err
+	}
+	c, err := tx.checker.deps.OutboundBlock(customer, tx.env.Addr)
 	if err != nil || c == nil {
 		return err
 	}
-	if c.OtherAccount {
+	if c.OtherAccount || customer != tx.env.Client.Login {
 		return reject("relay_case", 450, mail.Status{4, 7, 1}, "sending from this address is suspended while its owner has an open abuse case; see the notification in the owner's mailbox", "")
 	}
 	reason := "your server is an open relay"

@@ -8,10 +8,19 @@ import (
 	"bsmtpd/mail"
 )
 
+// customer returns the account that is responsible for the message: the client's, or the owner of its mailbox.
+func (tx *transaction) customer() (mail.Login, error) {
+	return tx.checker.deps.Directory.Customer(tx.env.Client.Login)
+}
+
 // checkAccount rejects mail from disabled or deleted accounts, and defers it while a move is in the way.
 func (tx *transaction) checkAccount(context.Context) error {
-	if state, err := tx.checker.deps.Directory.MoveState(tx.env.Client.Login); err != nil || state.IsFrozen() {
-		return cmp.Or(err, state.TemporaryErr(tx.env.Client.Login))
+	customer, err := tx.customer()
+	if err != nil {
+		return err
+	}
+	if state, err := tx.checker.deps.Directory.MoveState(customer); err != nil || state.IsFrozen() {
+		return cmp.Or(err, state.TemporaryErr(customer))
 	}
 	a, err := tx.checker.deps.Directory.Account(tx.env.Client.Login)
 	switch {

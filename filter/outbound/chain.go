@@ -18,9 +18,10 @@ var mailSteps = []struct {
 	name string
 	run  func(*transaction, context.Context) error
 }{
-	{"account", (*transaction).checkAccount},   // rejects disabled accounts
-	{"limits", (*transaction).checkMailLimits}, // rejects unsafe servers
-	{"spf", (*transaction).checkSPF},           // the sender's domain must authorize the source IPs
+	{"account", (*transaction).checkAccount},       // rejects disabled accounts
+	{"limits", (*transaction).checkMailLimits},     // rejects unsafe servers
+	{"sender", (*transaction).checkEnvelopeSender}, // a mailbox user must not send as a colleague
+	{"spf", (*transaction).checkSPF},               // the sender's domain must authorize the source IPs
 }
 
 // rcptSteps run at RCPT for each remote recipient.

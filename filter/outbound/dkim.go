@@ -75,20 +75,20 @@ func (tx *transaction) addSignature(ctx context.Context) error {
 // maxParentDomains is the number of domain levels searched for a key, starting with the author's.
 const maxParentDomains = 5
 
-// signingKeys returns the account's keys for an author's domain, or else the provider's; nil if there are
+// signingKeys returns the keys for an author's domain, or else the provider's fallback keys; nil if there are
 // none. It skips keys whose domain is aligned with an author address that the account does not own.
 func (tx *transaction) signingKeys() (*relay.DKIM, error) {
-	domains := []mail.Domain{tx.submission.Author}
+	authors := []mail.Address{tx.authors.Primary}
 	for _, a := range tx.authors.Addresses {
-		if !slices.Contains(domains, a.Domain()) {
-			domains = append(domains, a.Domain())
+		if !slices.ContainsFunc(authors, func(b mail.Address) bool { return b.Domain() == a.Domain() }) {
+			authors = append(authors, a)
 		}
 	}
-	for _, d := range domains {
-		if tx.unowned.Aligned(d) {
+	for _, a := range authors {
+		if tx.unowned.Aligned(a.Domain()) {
 			continue
 		}
-		if keys, err := tx.accountKeys(d); keys != nil || err != nil {
+		if keys, err := tx.authorKeys(a); keys != nil || err != nil {
 			return keys, ignoreBroken(err)
 		}
 	}
@@ -99,11 +99,16 @@ func (tx *transaction) signingKeys() (*relay.DKIM, error) {
 	return nil, nil
 }
 
-// accountKeys returns the account's keys for d or for a parent domain, which also aligns under DMARC (RFC 7489
-// section 3.1.1). It returns nil if there are none.
-func (tx *transaction) accountKeys(d mail.Domain) (*relay.DKIM, error) {
+// authorKeys returns the keys that the client may use for an author's domain or for a parent domain, which also
+// aligns under DMARC (RFC 7489 section 3.1.1). It returns nil if there are none.
+func (tx *transaction) authorKeys(author mail.Address) (*relay.DKIM, error) {
+	holder, err := tx.checker.owners().KeyHolder(tx.env.Client.Login, author)
+	if ignoreBroken(err) != nil {
+		return nil, err
+	}
+	d := author.Domain()
 	for range maxParentDomains {
-		keys, err := tx.checker.deps.Relay.DKIM(tx.env.Client.Login, d)
+		keys, err := tx.checker.deps.Relay.DKIM(holder, d)
 		if keys != nil || err != nil {
 			return keys, err
 		}

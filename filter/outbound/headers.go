@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/ownership"
+	"bsmtpd/mail"
 )
 
 // readAuthors reads the message's author addresses and determines which of them the account does not own.
@@ -24,7 +25,9 @@ func (tx *transaction) readAuthors(context.Context) (err error) {
 	return err
 }
 
-func (c *Checker) owners() ownership.Resolver { return ownership.Resolver{Directory: c.deps.Directory} }
+func (c *Checker) owners() ownership.Resolver {
+	return ownership.Resolver{Directory: c.deps.Directory, ProviderNames: []mail.Domain{mail.Domain(strings.ToLower(c.deps.Hostname)), c.config.Load().Sign.Domain}}
+}
 
 // needsFrom reports whether a From header should be added: the message has none, is unsigned, and has a non-null
 // envelope sender.

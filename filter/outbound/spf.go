@@ -55,7 +55,10 @@ func (tx *transaction) checkSPF(ctx context.Context) error {
 	if mail.KindOf(err) == mail.Broken {
 		return nil
 	}
-	if err != nil || d == nil || d.Login != tx.env.Client.Login { // the customer cannot change another owner's record
+	if err != nil || d == nil {
+		return err
+	}
+	if customer, err := tx.customer(); err != nil || d.Login != customer { // the customer cannot change another owner's record
 		return err
 	}
 	sources = sources[:min(len(sources), maxSPFSources)]

@@ -19,7 +19,7 @@ const (
 
 // ReleaseRestriction returns the restriction on a message in an account's quarantine. headers must be the headers
 // that this system prepended, because those in the message itself can be forged. With several recipients, the
-// strictest domain applies.
+// strictest domain applies. A user mailbox has its owner's settings.
 func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers string, defaults Settings) (Restriction, error) {
 	switch s, _, _, found := CutSummary(headers); {
 	case !found || s.Verdict < Quarantine:
@@ -32,6 +32,9 @@ func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers 
 	setting, err := LookupSetting("release")
 	if err != nil {
 		return RestrictedUnknown, err
+	}
+	if login, err = (directory.Reader{R: r.R}).Customer(login); err != nil {
+		return restrictionForError(err)
 	}
 	account, err := r.Settings(Scope{Login: login})
 	if err != nil {

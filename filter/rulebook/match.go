@@ -13,6 +13,7 @@ import (
 // Mail holds the attributes of a message and one of its recipients that rules are matched against.
 type Mail struct {
 	ToAccount, FromAccount mail.Login // the receiving and sending customers; empty if there is none
+	ToOwner, FromOwner     mail.Login // their owners, if they are user mailboxes
 	From, To               mail.Address
 	Queue                  spool.QueueName
 	NextHop                string     // the host of the customer's route, or the remote domain
@@ -105,14 +106,21 @@ func (m *Matcher) MatchesEnvelope(msg *Mail) bool {
 
 func (m *Matcher) matchesAccount(msg *Mail) bool {
 	c := &m.Spec.When
-	matches := func(login mail.Login) bool { return login != "" && (c.Account == "" || c.Account == login) }
+	sent, received := m.coversAccount(msg.FromAccount, msg.FromOwner), m.coversAccount(msg.ToAccount, msg.ToOwner)
 	switch c.Direction {
 	case Sent:
-		return matches(msg.FromAccount)
+		return sent
 	case Received:
-		return matches(msg.ToAccount)
+		return received
 	}
-	return c.Account == "" || matches(msg.FromAccount) || matches(msg.ToAccount)
+	return c.Account == "" || sent || received
+}
+
+// coversAccount reports whether the rule applies to a customer's login. A rule that names an account also covers its
+// user mailboxes.
+func (m *Matcher) coversAccount(login, owner mail.Login) bool {
+	named := m.Spec.When.Account
+	return login != "" && (named == "" || named == login || named == owner)
 }
 
 func (m *Matcher) matchesDestination(msg *Mail) bool {
@@ -123,7 +131,7 @@ func (m *Matcher) matchesDestination(msg *Mail) bool {
 // Conditions on the sender are ignored.
 func (m *Matcher) TargetsRecipient(msg *Mail) bool {
 	c := &m.Spec.When
-	return c.Direction != Sent && c.Account+mail.Login(c.Domain+c.Recipient+c.Route) != "" && (c.Account == "" || c.Account == msg.ToAccount) && m.matchesDestination(msg) &&
+	return c.Direction != Sent && c.Account+mail.Login(c.Domain+c.Recipient+c.Route) != "" && (c.Account == "" || m.coversAccount(msg.ToAccount, msg.ToOwner)) && m.matchesDestination(msg) &&
 		(m.recipient.matches(string(msg.To)) || strings.HasSuffix(c.Recipient, "@"+string(msg.To.Domain())))
 }
 

@@ -55,7 +55,7 @@ func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail st
 		}
 		a.To = []mail.Address{to}
 		if d, err := s.srv.deps.Directory.Lookup(to); err == nil && (d.Kind == directory.Customer || d.Kind == directory.Mailbox) {
-			a.Login, a.Outbound = d.Account.Login, false
+			a.Login, a.Outbound = d.Holder().Login, false
 		}
 	}
 	s.recordAttempt(a, r, detail)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"slices"
 
@@ -25,6 +26,8 @@ type OutboundChecker interface {
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
 	// CheckRecipient may reject a remote recipient. env.To holds the remote recipients accepted so far.
 	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
+	// CheckAuthors may reject a message, whatever its recipients, for the addresses in its From and Sender headers.
+	CheckAuthors(env relay.Envelope, open func() io.Reader) error
 	// CheckMessage checks the complete message and returns how to send it, including the headers to add.
 	CheckMessage(ctx context.Context, env relay.Envelope, msg policy.Message) (relay.OutboundResult, error)
 }
@@ -196,6 +199,9 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 		return routedMessage{}, err
 	}
 	env := h.envelope(s, s.tx.env.From)
+	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
+		return routedMessage{}, err
+	}
 	if len(env.To) == 0 {
 		return h.mx.data(s)
 	}

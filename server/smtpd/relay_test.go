@@ -3,6 +3,7 @@ package smtpd
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/netip"
 	"strings"
 	"testing"
@@ -27,6 +28,7 @@ func (allowAllChecker) CheckSender(context.Context, relay.Envelope, int64) error
 func (allowAllChecker) CheckRecipient(context.Context, relay.Envelope, mail.Address) error {
 	return nil
 }
+func (allowAllChecker) CheckAuthors(relay.Envelope, func() io.Reader) error { return nil }
 func (allowAllChecker) CheckMessage(_ context.Context, env relay.Envelope, _ policy.Message) (relay.OutboundResult, error) {
 	return relay.OutboundResult{Submission: relay.Submission{Client: env.Client, Recipients: len(env.To)}}, nil
 }

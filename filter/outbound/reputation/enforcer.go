@@ -176,7 +176,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 			if m.Sender == nil {
 				continue
 			}
-			status, known := statuses[relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}]
+			status, known := e.senderStatus(statuses, m.Sender)
 			if known && e.sentByFormerAccount(&m) {
 				continue
 			}
@@ -206,6 +206,18 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 		}
 	}
 	return err
+}
+
+// senderStatus returns the status of a message's sender, and whether one is recorded. The status of an account's
+// password also covers its user mailboxes.
+func (e *Enforcer) senderStatus(statuses map[relay.Client]relay.Status, s *spool.Sender) (relay.Status, bool) {
+	status, known := statuses[relay.Client{Login: s.Login, Server: s.Server}]
+	if s.Server != "" {
+		return status, known
+	}
+	owner, _ := directory.Reader{R: e.deps.Relay.R}.Customer(s.Login) // a damaged record has no owner
+	ownerStatus, ownerKnown := statuses[relay.Client{Login: owner}]
+	return max(status, ownerStatus), known || ownerKnown
 }
 
 func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {

@@ -2,12 +2,14 @@ package reputation
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -15,7 +17,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// The password of jansen's account was stolen. Mail from others that the account merely forwards is unaffected.
+// The password of jansen's account was stolen, which also blocks its mailboxes. Mail from others
+// that the account merely forwards is unaffected.
 func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
@@ -32,9 +35,13 @@ func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
 	jansen := relay.Client{Login: "jansen"}
 	fx.update(func(tx kv.Tx) error {
 		_, err := relay.SetStatus{Client: jansen, Status: relay.Unsafe, By: "op"}.Apply(tx, fx.now())
-		return err
+		_, accountErr := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen"}}}}.Apply(tx, fx.now())
+		_, domainErr := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "x.example", Login: "jansen"}}}}.Apply(tx, fx.now())
+		anna := directory.Account{Login: "anna", Owner: "jansen", Quota: 1 << 20, MailAddresses: []mail.Address{"anna@x.example"}}
+		_, mailboxErr := directory.PutAccounts{Items: []directory.PutAccount{{Account: anna}}}.Apply(tx, fx.now())
+		return errors.Join(err, accountErr, domainErr, mailboxErr)
 	})
-	for _, sender := range []spool.Sender{{Login: "jansen"}, {Login: "jansen", Forwarded: true}} {
+	for _, sender := range []spool.Sender{{Login: "jansen"}, {Login: "jansen", Forwarded: true}, {Login: "anna"}} {
 		fx.update(func(tx kv.Tx) error {
 			c := spool.Enqueue{Envelope: mail.Envelope{From: "a@x.example"}, Size: 1, Targets: []spool.Target{{Queue: "out/world.example", To: []mail.Recipient{{Address: "b@world.example"}}}}}
 			_, err := newTxn(tx).EnqueueFiltered(spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{Sender: &sender}}}, []byte("x"))
@@ -51,7 +58,7 @@ func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
 	for m := range (spool.Reader{R: db}).Messages("out/world.example", 0, &err) {
 		held = append(held, m.Hold != nil)
 	}
-	if want := []bool{true, false}; err != nil || !slices.Equal(held, want) {
+	if want := []bool{true, false, true}; err != nil || !slices.Equal(held, want) {
 		t.Errorf("held are %v, want %v (%v)", held, want, err)
 	}
 }

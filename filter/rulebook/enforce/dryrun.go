@@ -124,7 +124,7 @@ func (e *Enforcer) matchEntry(r *rulebook.Matcher, entry *history.Entry) (rulebo
 	} else {
 		msg.ToAccount = entry.Login
 	}
-	if len(entry.To) == 0 {
+	if msg = e.withOwners(msg); len(entry.To) == 0 {
 		return msg, r.MatchesEnvelope(&msg)
 	}
 	for _, msg.To = range entry.To {

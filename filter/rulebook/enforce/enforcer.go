@@ -111,6 +111,20 @@ func (e *Enforcer) ruleSet() (*rulebook.RuleSet, error) {
 	return rs, nil
 }
 
+// withOwners returns msg with the owners of its accounts. An unreadable record has no owner.
+func (e *Enforcer) withOwners(msg rulebook.Mail) rulebook.Mail {
+	ownerOf := func(login mail.Login) mail.Login {
+		if login != "" {
+			if customer, _ := e.Cluster.Directory().Customer(login); customer != login {
+				return customer
+			}
+		}
+		return ""
+	}
+	msg.ToOwner, msg.FromOwner = ownerOf(msg.ToAccount), ownerOf(msg.FromAccount)
+	return msg
+}
+
 // nextHop returns the route's host for an account queue, or the domain for an outbound queue. Unreadable directory
 // records are treated as missing.
 func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
@@ -118,6 +132,9 @@ func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
 		return string(q.Domain())
 	}
 	dir := e.Cluster.Directory()
+	if d, _ := dir.Lookup(to); d.Route != nil && d.Account.Login == q.Login() {
+		return d.Route.Route.Host
+	}
 	acct, _ := dir.Account(q.Login())
 	dest, _ := dir.Lookup(to)
 	domain := dest.Domain.Via(dest.Route)

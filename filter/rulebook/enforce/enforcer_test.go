@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
@@ -20,7 +21,7 @@ import (
 
 const noon = mail.Time(1_800_000_000_000_000)
 
-// fakeNode is a Cluster that provides only rules.
+// fakeNode is a Cluster that provides only rules and accounts.
 type fakeNode struct {
 	Cluster
 	tx         kv.Tx
@@ -29,9 +30,10 @@ type fakeNode struct {
 	versionLag int // how far the common protocol version is below rulebook.MinProtocolVersion
 }
 
-func (n *fakeNode) Rulebook() rulebook.Reader { n.reads++; return rulebook.Reader{R: n.tx} }
-func (n *fakeNode) RulesVersion() uint64      { return n.version }
-func (n *fakeNode) Now() mail.Time            { return noon }
+func (n *fakeNode) Rulebook() rulebook.Reader   { n.reads++; return rulebook.Reader{R: n.tx} }
+func (n *fakeNode) Directory() directory.Reader { return directory.Reader{R: n.tx} }
+func (n *fakeNode) RulesVersion() uint64        { return n.version }
+func (n *fakeNode) Now() mail.Time              { return noon }
 
 func (n *fakeNode) CommonProtocol() (int, error) {
 	return rulebook.MinProtocolVersion - n.versionLag, nil

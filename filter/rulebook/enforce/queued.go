@@ -97,6 +97,7 @@ func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop
 	} else if m.Sender != nil {
 		msg.FromAccount = m.Sender.Login
 	}
+	msg = e.withOwners(msg)
 	for _, to := range m.To {
 		if msg.To = to.Address; withNextHop {
 			msg.NextHop = e.nextHop(m.Queue, msg.To)

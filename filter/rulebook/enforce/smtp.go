@@ -20,7 +20,7 @@ const (
 	maxSubjectLen  = 2 << 10          // bytes of a subject that are matched
 )
 
-// CheckRecipient applies refuse and limit rules to one recipient. The caller need not set ToAccount, NextHop or
+// CheckRecipient applies refuse and limit rules to one recipient. The caller need not set ToAccount, the owners, NextHop or
 // Subject in msg. A refusal is returned as a *policy.Rejection; any other error is an internal failure.
 func (e *Enforcer) CheckRecipient(ctx context.Context, msg rulebook.Mail) error {
 	rs, err := e.ruleSet()
@@ -34,6 +34,7 @@ func (e *Enforcer) checkRecipient(ctx context.Context, rs *rulebook.RuleSet, msg
 	if msg.ToAccount = msg.Queue.Login(); rs.NeedsRoute {
 		msg.NextHop = e.nextHop(msg.Queue, msg.To)
 	}
+	msg = e.withOwners(msg)
 	replyPrefix := fmt.Sprintf("<%s>: ", msg.To)
 	if err := e.checkRejectRules(ctx, rs, &msg, false, replyPrefix); err != nil {
 		return err
@@ -112,6 +113,7 @@ func (e *Enforcer) CheckMessage(ctx context.Context, cmd spool.EnqueueFiltered, 
 	}
 	msg := rulebook.Mail{FromAccount: arrival.Submitter, From: cmd.Enqueue.Envelope.From, Client: arrival.Client, Helo: arrival.Helo}
 	if rs.NeedsSubject {
+		msg = e.withOwners(msg)
 		readerAt, ok := data.(io.ReaderAt)
 		if !ok {
 			return rulebook.Screening{}, errors.New("message data cannot be reread; please report this bug")
@@ -190,11 +192,11 @@ func (e *Enforcer) expandTargets(msg rulebook.Mail, cmd spool.EnqueueFiltered, f
 			if withNextHop {
 				msg.NextHop = e.nextHop(t.Queue, msg.To)
 			}
-			byTarget[i] = append(byTarget[i], msg)
+			byTarget[i] = append(byTarget[i], e.withOwners(msg))
 			for _, fwd := range forwards {
 				if slices.Contains(fwd.To, to.Address) {
 					msg.ToAccount, msg.To = fwd.Login, fwd.From
-					byTarget[i] = append(byTarget[i], msg)
+					byTarget[i] = append(byTarget[i], e.withOwners(msg))
 				}
 			}
 		}
