@@ -15,18 +15,18 @@ const maxCacheEntries = 16384
 type domainCache struct {
 	dir     Directory
 	version func() uint64 // see Deps.DirectoryVersion
-	entries *lru.Cache[mail.Domain, directory.Destination]
+	entries *lru.Cache[mail.Address, directory.Destination]
 }
 
 var _ Directory = (*domainCache)(nil)
 
 func newDomainCache(dir Directory, version func() uint64) *domainCache {
-	return &domainCache{dir, version, lru.New[mail.Domain, directory.Destination](maxCacheEntries)}
+	return &domainCache{dir, version, lru.New[mail.Address, directory.Destination](maxCacheEntries)}
 }
 
 // Lookup implements Directory. The result is shared and must not be modified.
 func (c *domainCache) Lookup(addr mail.Address) (directory.Destination, error) {
-	return c.entries.Load(c.version(), addr.Domain(), func() (directory.Destination, bool, error) {
+	return c.entries.Load(c.version(), addr, func() (directory.Destination, bool, error) {
 		d, err := c.dir.Lookup(addr)
 		return d, d.Kind == directory.Customer, err // provider domains depend on the local part, and remote domains are unbounded
 	})

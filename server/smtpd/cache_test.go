@@ -39,7 +39,6 @@ func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 		}
 	}
 	wantLookup("info@jansen.example", "jansen", 1)
-	wantLookup("sales@jansen.example", "jansen", 1)
 	dir.result = customer("pieters")
 	wantLookup("info@jansen.example", "jansen", 1)
 	version++
@@ -51,6 +50,7 @@ func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 	dir.afterLookup = func() { version, dir.result, dir.afterLookup = version+1, customer("de-vries"), nil }
 	wantLookup("info@jansen.example", "pieters", 3)
 	wantLookup("info@jansen.example", "de-vries", 4)
+	wantLookup("sales@jansen.example", "de-vries", 5) // it may have a mailbox of its own
 }
 
 func TestOnlyCustomersDomainsAreRemembered(t *testing.T) {
