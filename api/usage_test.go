@@ -140,3 +140,30 @@ func TestUsageIsOneLineOfJSON(t *testing.T) {
 		t.Errorf("it says %s, %v", text, err)
 	}
 }
+
+func TestAMailboxIsBilledOnlyThroughItsOwner(t *testing.T) {
+	fx := newFixture(t)
+	fx.setDeps(func(d *Deps) { d.Relay = pricedRelay{} })
+	fx.setDate("2026-10-20")
+	fx.addAccount("jansen")
+	fx.setPlan("jansen", "paid")
+	fx.must(fx.admin.AddAccount(fx.ctx(), wire.Account{Login: "anna"}))
+	fx.chargeOutbound("anna", "", 7)
+	fx.setDate("2026-11-10")
+	anna := directory.Account{Login: "anna", Owner: "jansen", Quota: 1 << 20, MailAddresses: []mail.Address{"anna@jansen.example"}}
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		_, err := directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: anna, IfVersion: directory.AnyVersion}}}.Apply(txn.Tx, txn.Now)
+		return err
+	}))
+	fx.chargeOutbound("anna", "jansen.example", 100)
+	fx.setDate("2026-12-02")
+	const before = `anna 2026-10 free 0.00 EUR, 7 out, "" 0/1`
+	for account, want := range map[string]string{
+		"anna": before,
+		"":     before + "\njansen 2026-10 paid 10.00 EUR, 0 out\n" + `jansen 2026-11 paid 10.00 EUR, 100 out, "jansen.example" 0/1`,
+	} {
+		if got, err := fx.bills(wire.UsageFilter{From: "2026-10", To: "2026-11", Account: account}); got != want || err != nil {
+			t.Errorf("bills of %q: %v\n%s", account, err, got)
+		}
+	}
+}

@@ -76,10 +76,14 @@ func (p *PlanHistory) addChange(login mail.Login, rec *AuditRecord) {
 	p.changes[login] = append(changes, planChange{rec.At, before})
 }
 
-// parseAuditedPlan returns the plan in an account's audit JSON, or "" if text holds no account.
+// parseAuditedPlan returns the plan in an account's audit JSON, or "" if text holds no account. A user mailbox has no
+// plan of its own, so an account that becomes one is billed as if it had been removed.
 func parseAuditedPlan(text string) Plan {
-	var a struct{ Plan Plan }
-	if text == "" || json.Unmarshal([]byte(text), &a) != nil {
+	var a struct {
+		Plan  Plan
+		Owner mail.Login
+	}
+	if text == "" || json.Unmarshal([]byte(text), &a) != nil || a.Owner != "" {
 		return ""
 	}
 	return cmp.Or(a.Plan, PlanFree)
@@ -88,7 +92,7 @@ func parseAuditedPlan(text string) Plan {
 // PlanDuring returns the plan that an account had at the end of a period, or at its removal within the period. It
 // returns "" if the account did not exist then. current is the present account, or nil if it has been removed.
 func (p PlanHistory) PlanDuring(from, until mail.Time, login mail.Login, current *Account) (plan Plan) {
-	if current != nil && current.Created < until {
+	if current != nil && current.Created < until && !current.IsMailbox() {
 		plan = cmp.Or(current.Plan, PlanFree)
 	}
 	for _, c := range p.changes[login] {

@@ -15,12 +15,8 @@ func (tx *transaction) customer() (mail.Login, error) {
 
 // checkAccount rejects mail from disabled or deleted accounts, and defers it while a move is in the way.
 func (tx *transaction) checkAccount(context.Context) error {
-	customer, err := tx.customer()
-	if err != nil {
-		return err
-	}
-	if state, err := tx.checker.deps.Directory.MoveState(customer); err != nil || state.IsFrozen() {
-		return cmp.Or(err, state.TemporaryErr(customer))
+	if state, err := tx.checker.deps.Directory.MoveState(tx.env.Client.Login); err != nil || state.IsFrozen() {
+		return cmp.Or(err, state.TemporaryErr(tx.env.Client.Login))
 	}
 	a, err := tx.checker.deps.Directory.Account(tx.env.Client.Login)
 	switch {
