@@ -282,9 +282,14 @@ func (m *limitsModel) recordUsage(c *machine.EnqueueRelayed, out *spool.EnqueueR
 			l.usage[k] = u
 		}
 	}
+	counted := map[usageKey]bool{} // a message counts once, even if it goes to both the queue and the mailbox
 	for i, target := range c.Message.Enqueue.Targets {
 		if login := target.Queue.Login(); login != "" && !target.Queue.IsQuarantine() && out.Targets[i].Refusal == spool.Accepted {
 			k := usageKey{login, month, target.To[0].Address.Domain()} // all recipients of a target share one domain
+			if counted[k] {
+				continue
+			}
+			counted[k] = true
 			u := l.usage[k]
 			u.In = relay.Traffic{Messages: u.In.Messages + 1, Bytes: u.In.Bytes + size}
 			l.usage[k] = u
