@@ -37,8 +37,7 @@ const (
 var RecordKinds = record.Kinds{
 	QueueRecords, ProblemRecords, DigestRecords, AcceptedRecords, LifetimeRecords,
 	record.OfAccount(suspendPrefix, "<queue>", "suspensions", 1, record.Survives, record.Copied, record.NotRestored, record.Reported, record.Kept),
-	record.OfAccount(splitPrefix, "<queue>", "route states", routesProtocol, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("route states"), record.Dropped),
-	MessageRecords, TrashRecords,
+	SplitRecords, MessageRecords, TrashRecords,
 	record.OfAccount(legacyTrashPrefix, "<id><queue>", "removed messages", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Kept),
 	record.OfAccount(dsnPrefix, "<id><seq><queue>", "pending DSNs", 1, record.Expires, record.NotMoved, record.NotRestored, record.Reported, record.Converted),
 
@@ -65,6 +64,7 @@ var RecordKinds = record.Kinds{
 var (
 	QueueRecords    = record.OfAccount(queuePrefix, "<queue>", "queue holds", 1, record.CleanedUp, record.Copied, record.NotRestored, record.Reported, record.Kept)
 	ProblemRecords  = record.OfAccount(problemPrefix, "<queue>", "delivery problems", 2, record.CleanedUp, record.Copied, record.NotRestored, record.Harmless, record.Dropped)
+	SplitRecords    = record.OfAccount(splitPrefix, "<queue>", "route states", routesProtocol, record.CleanedUp, record.NotMoved, record.NotRestored, record.Expendable("route states"), record.Dropped)
 	DigestRecords   = record.OfAccount(digestPrefix, "<queue>", "digest positions", 4, record.CleanedUp, record.Frozen, record.NotRestored, record.Harmless, record.Dropped)
 	AcceptedRecords = record.OfAccount(acceptedPrefix, "<queue>\x00<kind><hash>", "accepted recipients", acceptedProtocol, record.CleanedUp, record.Copied, record.NotRestored, record.Harmless, record.Dropped)
 	LifetimeRecords = record.OfAccount(lifetimesPrefix, "<queue>\x00<domain>", "queue lifetimes", 13, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped)

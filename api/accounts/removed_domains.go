@@ -37,7 +37,7 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	if err := errors.Join(serr, lerr); err != nil {
 		return nil, err
 	}
-	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards,
+	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, DKIMKeys: sending.DKIMKeys, Forwards: sending.Forwards, AddressRoutes: len(d.AddressRoutes),
 		Recipients: learned.List.Addresses, FilterSettings: len(h.Settings.ownSettings(policy.Scope{Login: d.Login, Domain: d.Name}))}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().Mirror(d.Login, d.Name))
 	mailboxes, _ := node.Directory().DomainMailboxes(directory.AccountDomain{Login: d.Login, Name: d.Name}, false)
@@ -60,7 +60,7 @@ func (h *DomainHandler) mirrorCopies(m *catalog.Mirror, err error) (exists bool,
 
 func (h *DomainHandler) removedDomainToWire(d *directory.RemovedDomain) wire.RemovedDomain {
 	out := wire.RemovedDomain{Domain: d.Name, Account: d.Login, Removed: d.Removed.Std(), KeptUntil: d.Until.Std(),
-		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, Recipients: d.Recipients, FilterSettings: len(d.Filter)}
+		DKIMKeys: d.DKIMKeys, Forwards: d.Forwards, AddressRoutes: len(d.AddressRoutes), Recipients: d.Recipients, FilterSettings: len(d.Filter)}
 	out.Mirror, out.MirrorCopies = h.mirrorCopies(h.Mirror.Catalog().RetainedMirror(d.Login, d.Name))
 	mailboxes, _ := h.Node.Directory().DomainMailboxes(d.AccountDomain, true) // omitted like other unreadable data
 	out.Mailboxes = len(mailboxes)

@@ -23,6 +23,7 @@ type RemovedDomain struct {
 	Mirror         bool  `json:"mirror"`
 	MirrorCopies   int64 `json:"mirror_copies" doc:"each copy still expires at its usual time"`
 	Mailboxes      int   `json:"mailboxes,omitempty" doc:"user mailboxes with their address in the domain, including their mail"`
+	AddressRoutes  int   `json:"address_routes,omitempty" doc:"routes for single addresses"`
 }
 
 // Irreplaceable reports whether the data includes private keys, mirror copies or mailboxes.
@@ -46,6 +47,7 @@ func (d *RemovedDomain) Contents() string {
 	add(d.Mirror, "the mirror with "+count(d.MirrorCopies, "copy", "copies"))
 	add(d.DKIMKeys > 0, count(int64(d.DKIMKeys), "DKIM key", "DKIM keys"))
 	add(d.Forwards > 0, count(int64(d.Forwards), "forward", "forwards"))
+	add(d.AddressRoutes > 0, count(int64(d.AddressRoutes), "address route", "address routes"))
 	add(d.Recipients > 0, count(int64(d.Recipients), "listed recipient", "listed recipients"))
 	add(d.FilterSettings > 0, count(int64(d.FilterSettings), "filter setting", "filter settings"))
 	return strings.Join(parts, ", ")
