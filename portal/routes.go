@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/portal/customer"
 	"bsmtpd/portal/login"
+	"bsmtpd/portal/mailboxes"
 	"bsmtpd/portal/staff"
 	"bsmtpd/portal/web"
 	"bsmtpd/portal/webhooks"
@@ -20,6 +21,7 @@ func registerRoutes(site *web.Site, files assets) {
 	login.Register(site)
 	staff.Register(site)
 	customer.Register(site)
+	mailboxes.Register(site)
 	webhooks.Register(site)
 }
 

@@ -9,6 +9,7 @@
 //	login     logging in and out, and the user's own password, second factor and passkeys
 //	customer  pages for customers, their partners and quarantine users
 //	staff     pages for operators and the help desk
+//	mailboxes the pages that manage user mailboxes, for both customers and staff
 //	webhooks  event and webhook pages, for both customers and staff
 package portal
 

@@ -64,7 +64,7 @@ func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endp
 				file.WarnTo(p)(line, text)
 				clearMissing = false // an ignored column may be a misspelling of a missing one
 			}
-			imp := accountImporter{importer: h.newImporter(ctx, p, file.Name, !replace), seen: map[mail.Login]bool{}}
+			imp := accountImporter{importer: h.newImporter(ctx, p, file.Name, !replace), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
 			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
 				if err == nil && file.Conflicts.Found {
 					err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
@@ -76,7 +76,10 @@ func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endp
 					return ierr
 				}
 			}
-			return imp.commit()
+			if err := imp.commit(); err != nil {
+				return err
+			}
+			return imp.importMailboxes()
 		})
 	}
 }
@@ -112,7 +115,13 @@ func filterColumns() directory.ExtraColumns {
 	return directory.ExtraColumns{Names: append(original, added...), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
 }
 
-func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQuery) (*huma.StreamResponse, error) {
+func (h *ImportHandler) exportAccounts(ctx context.Context, in *ExportQuery) (*huma.StreamResponse, error) {
+	if err := in.authorize(endpoint.CallerOf(ctx)); err != nil {
+		return nil, err
+	}
+	if in.Passwords {
+		h.Log.Info("exporting password hashes", "by", endpoint.CallerOf(ctx).Name)
+	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		_, w := humago.Unwrap(hctx)
 		contentType := "text/csv; charset=utf-8"
@@ -123,7 +132,8 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQ
 		out := h.Streams.NewLineWriter(w)
 		records, err := directory.NewRecordWriter(out.Buf, directory.Format(in.Format), filterColumns().Names)
 		if err == nil {
-			err = h.export(endpoint.CallerOf(ctx), records)
+			records.Passwords = in.Passwords
+			err = h.export(endpoint.CallerOf(ctx), in, records)
 		}
 		if mail.KindOf(err) == mail.Broken {
 			h.Log.Error("account export skipped a corrupt record", "error", err)
@@ -142,7 +152,7 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQ
 	}}, nil
 }
 
-func (h *ImportHandler) export(c endpoint.Caller, w *directory.RecordWriter) error {
+func (h *ImportHandler) export(c endpoint.Caller, q *ExportQuery, w *directory.RecordWriter) error {
 	var err error
 	for a := range h.Accounts.VisibleAccounts(c, "", &err) {
 		domains, derr := h.Node.Directory().DomainsOf(a.Login)
@@ -156,7 +166,7 @@ func (h *ImportHandler) export(c endpoint.Caller, w *directory.RecordWriter) err
 			lifetimes := DomainLifetimes(h.Node, &d)
 			rec.Lifetimes[d.Name] = rawLifetimes(formatLifetime(lifetimes.DelayAfter), formatLifetime(lifetimes.MaxAge))
 		}
-		if werr := w.Write(rec); werr != nil {
+		if werr := h.writeRecord(w, q, rec); werr != nil {
 			return werr
 		}
 	}
@@ -166,7 +176,7 @@ func (h *ImportHandler) export(c endpoint.Caller, w *directory.RecordWriter) err
 // accountAssignments describes a record. An account may have a line for each of its domains if the
 // other columns are equal.
 func accountAssignments(rec *directory.Record) []endpoint.Assignment {
-	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter, rec.Passwords)}}
+	out := []endpoint.Assignment{{Key: "account " + string(rec.Account.Login), Value: fmt.Sprintf("%d %q %q %q %q", rec.Fields, directory.Differences(nil, &rec.Account), rec.Filter, rec.Passwords, rec.PasswordHash)}}
 	for i := range rec.Domains {
 		d := &rec.Domains[i]
 		out = append(out, domainAssignment(d, rec.DomainFilters[d.Name], rec.Lifetimes[d.Name], rec.DomainPasswords[d.Name]))
@@ -176,6 +186,9 @@ func accountAssignments(rec *directory.Record) []endpoint.Assignment {
 	}
 	for _, alias := range rec.Account.Aliases {
 		out = append(out, endpoint.Assignment{Key: "alias " + alias, Value: string(rec.Account.Login)})
+	}
+	for _, address := range rec.Account.MailAddresses {
+		out = append(out, endpoint.Assignment{Key: "address " + string(address), Value: string(rec.Account.Login)})
 	}
 	for _, name := range rec.Account.RADIUSNames {
 		out = append(out, endpoint.Assignment{Key: "RADIUS name " + name, Value: string(rec.Account.Login)})

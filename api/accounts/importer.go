@@ -120,11 +120,15 @@ func (imp *importer) abortError(noun string, err error) error {
 		Err: fmt.Errorf("the import stopped after %d %s: %w; it is safe to import the file again", imp.Done, noun, err)}
 }
 
-// accountImporter writes accounts with their domains.
+// accountImporter writes accounts with their domains, and then user mailboxes.
 type accountImporter struct {
 	importer
-	batch []directory.Record
-	seen  map[mail.Login]bool // logins in the current batch
+	handler *MailboxHandler
+	batch   []directory.Record
+	seen    map[mail.Login]bool // logins in the current batch
+
+	mailboxes  []directory.Record // set aside for importMailboxes
+	retryTaken bool               // set a mailbox aside again if its address is taken
 }
 
 func (imp *accountImporter) add(rec directory.Record, err error) error {
@@ -133,6 +137,14 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 		imp.Fail(err.Error())
 		return imp.SendIfDue()
 	}
+	if rec.IsMailbox() {
+		imp.mailboxes = append(imp.mailboxes, rec)
+		return imp.SendIfDue()
+	}
+	return imp.addToBatch(rec)
+}
+
+func (imp *accountImporter) addToBatch(rec directory.Record) error {
 	// Commit first if the account is already in the batch, so that this record is merged with the result of the
 	// earlier one.
 	if imp.seen[rec.Account.Login] {
@@ -147,7 +159,7 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 	return imp.commit()
 }
 
-// commit writes the accounts in the batch, and then the domains of the accounts that were accepted.
+// commit writes the accounts in the batch, and then the domains and passwords of those that were accepted.
 func (imp *accountImporter) commit() error {
 	batch := imp.batch
 	imp.batch = imp.batch[:0]
@@ -158,6 +170,9 @@ func (imp *accountImporter) commit() error {
 	accepted, err := imp.putAccounts(batch)
 	if err == nil {
 		err = imp.putDomains(accepted)
+	}
+	if err == nil {
+		err = imp.putPasswords(accepted)
 	}
 	if err != nil {
 		return imp.abortError("accounts", err)
@@ -173,20 +188,21 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 		var previous []*directory.Account
 		for _, rec := range batch {
 			imp.line = rec.Line
-			if err := imp.checkNames(rec.IsComplete(), rec.Domains...); err != nil {
+			if err := imp.checkRecord(&rec); err != nil {
 				imp.reject(err.Error())
 				continue
 			}
-			old, err := imp.target.Directory().Account(rec.Account.Login)
+			old, err := imp.target.Directory().StoredAccount(rec.Account.Login)
 			item := directory.PutAccount{Account: rec.Merge(old), IfVersion: versionOf(old)}
 			switch {
 			case rec.IsComplete(): // also overwrites a corrupt record
-				item.IfVersion = directory.AnyVersion
-			case mail.KindOf(err) == mail.Broken:
+				item.IfVersion, err = directory.AnyVersion, nil
+			case err != nil && mail.KindOf(err) != mail.Broken:
+				return accepted, err
+			}
+			if err = cmp.Or(err, imp.checkMailbox(&rec, old, &item.Account), imp.checkPassword(&rec, old)); err != nil {
 				imp.reject(err.Error())
 				continue
-			case err != nil:
-				return accepted, err
 			}
 			cmd.Items, recs, previous = append(cmd.Items, item), append(recs, rec), append(previous, old)
 		}
@@ -207,20 +223,30 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 				// Retry if a concurrent write changed the record after it was read.
 				if current, _ := imp.target.Directory().Account(recs[i].Account.Login); attemptsLeft > 1 && !recs[i].IsComplete() && versionOf(current) != versionOf(previous[i]) {
 					batch = append(batch, recs[i])
-					continue
+				} else if imp.retryTaken && mail.KindOf(err) == mail.Exists {
+					imp.mailboxes = append(imp.mailboxes, recs[i])
+				} else {
+					imp.reject(err.Error())
 				}
-				imp.reject(err.Error())
 				continue
 			}
 			change, err := imp.setFilter(policy.Scope{Login: recs[i].Account.Login}, recs[i].Filter)
 			if err != nil {
 				return accepted, err
 			}
-			imp.recordAccount(p, previous[i], &cmd.Items[i].Account, change)
+			imp.recordAccount(p, previous[i], &cmd.Items[i].Account, append(change, passwordChange(&recs[i])...))
 			accepted = append(accepted, recs[i])
 		}
 	}
 	return accepted, nil
+}
+
+// checkRecord checks the names in a record, and completes those of a user mailbox.
+func (imp *accountImporter) checkRecord(rec *directory.Record) error {
+	if rec.IsMailbox() {
+		return imp.resolveMailbox(rec)
+	}
+	return imp.checkNames(rec.IsComplete(), rec.Domains...)
 }
 
 func versionOf(a *directory.Account) uint64 {

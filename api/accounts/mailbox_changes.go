@@ -163,6 +163,9 @@ func (h *MailboxHandler) remove(ctx context.Context, in *struct {
 		return nil, mail.Fail(mail.Denied, "only an operator can purge a mailbox")
 	}
 	out, err := h.update(ctx, &in.MailboxPath, func(m *directory.Account) error {
+		if named, err := directory.ParseMailAddresses(mail.Address(in.Mailbox)); err == nil && named[0] != m.PrimaryAddress() {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is an alias of %s; to remove only the alias: bsmtpd mailbox set %[2]s --remove-alias %[1]s", named[0], m.PrimaryAddress()))
+		}
 		m.Removed = cmp.Or(m.Removed, h.Node.Now())
 		return nil
 	})

@@ -73,7 +73,30 @@ func (c *Client) UpdateDomains(ctx context.Context, file io.Reader, format, name
 
 // ExportAccounts writes all accounts and their domains to w. format is "csv" or "jsonl".
 func (c *Client) ExportAccounts(ctx context.Context, w io.Writer, format string) error {
-	return c.copyTo(ctx, w, "/export/accounts", url.Values{"format": {format}})
+	return c.ExportAccountsWith(ctx, w, format, ExportOptions{})
+}
+
+// ExportOptions selects what an account export includes besides accounts and domains.
+type ExportOptions struct {
+	Mailboxes bool // a record for each user mailbox
+	Passwords bool // password hashes; operators only
+}
+
+// ExportAccountsWith is like ExportAccounts, with options.
+func (c *Client) ExportAccountsWith(ctx context.Context, w io.Writer, format string, o ExportOptions) error {
+	q := url.Values{"format": {format}}
+	if o.Mailboxes {
+		q.Set("mailboxes", "true")
+	}
+	if o.Passwords {
+		q.Set("passwords", "true")
+	}
+	err := c.copyTo(ctx, w, "/export/accounts", q)
+	if o.Mailboxes && mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "unknown query parameter") { // an older server has no mailboxes
+		q.Del("mailboxes")
+		return c.copyTo(ctx, w, "/export/accounts", q)
+	}
+	return err
 }
 
 func (c *Client) copyTo(ctx context.Context, w io.Writer, path string, q url.Values) error {

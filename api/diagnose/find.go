@@ -229,7 +229,9 @@ func (f *finder) findEmail(text string) error {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	if dest.Account != nil {
+	if dest.User != nil {
+		f.addAccount(dest.Account.Login, fmt.Sprintf("has the mailbox %s (login %s); %s", dest.User.PrimaryAddress(), dest.User.Login, f.describeRecipient(dest, a)))
+	} else if dest.Account != nil {
 		f.addAccount(dest.Account.Login, f.describeRecipient(dest, a))
 	}
 	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}); err != nil {
@@ -255,6 +257,14 @@ func (f *finder) describeRecipient(dest directory.Destination, a mail.Address) s
 	return fmt.Sprintf("receives mail for %s", a)
 }
 
+// describeLogin returns the text for an account or user mailbox that was found by its login.
+func describeLogin(a *directory.Account) string {
+	if !a.IsMailbox() {
+		return ""
+	}
+	return fmt.Sprintf("is the mailbox %s of account %s", a.PrimaryAddress(), a.Owner)
+}
+
 func (f *finder) findDomain(d mail.Domain) error {
 	f.addSearched("a customer with the domain " + string(d))
 	record, err := f.dir.DomainFor(d)
@@ -267,7 +277,7 @@ func (f *finder) findDomain(d mail.Domain) error {
 	}
 	if login, err := mail.ParseLogin(string(d)); err == nil { // a login may contain dots
 		if a, err := f.dir.Account(login); err == nil && a != nil {
-			f.addAccount(login, "")
+			f.addAccount(login, describeLogin(a))
 			return nil
 		}
 	}
@@ -333,7 +343,7 @@ func (f *finder) findByPrefix(text string) error {
 		return err
 	}
 	if a != nil {
-		f.addAccount(login, "")
+		f.addAccount(login, describeLogin(a))
 		return nil
 	}
 	for a := range f.dir.Accounts(login, &err) {

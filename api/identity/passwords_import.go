@@ -151,6 +151,11 @@ func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, err
 			return nil, endpoint.Invalid(err)
 		}
 		d, err := dir.Lookup(a)
+		if err == nil && d.Kind == directory.Customer && d.User == nil { // a user's password must not become the owner's
+			if mailboxes, err := dir.MailboxLogins(d.Account.Login); err != nil || len(mailboxes) > 0 {
+				return nil, cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("there is no such mailbox; for the password of account %s, write its login", d.Account.Login)))
+			}
+		}
 		return endpoint.RequireFound(d.Holder(), err, "account", name)
 	}
 	login, err := endpoint.ParseLogin(name)

@@ -67,12 +67,13 @@ var importLimits = map[string]string{
 	"internal/lru": "",
 
 	// The portal reaches the server only through the API.
-	"portal":          "portal/customer portal/login portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
-	"portal/customer": "api/client api/wire mail portal/web",
-	"portal/login":    "api/client api/wire mail portal/web github.com/boombuler/barcode",
-	"portal/staff":    "api/client api/wire mail portal/web",
-	"portal/web":      "api/client api/wire internal/forwarded internal/i18n mail mail/idn",
-	"portal/webhooks": "api/client api/wire mail portal/web",
+	"portal":           "portal/customer portal/login portal/mailboxes portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
+	"portal/customer":  "api/client api/wire mail portal/web",
+	"portal/login":     "api/client api/wire mail portal/web github.com/boombuler/barcode",
+	"portal/staff":     "api/client api/wire mail portal/web",
+	"portal/web":       "api/client api/wire internal/forwarded internal/i18n mail mail/idn",
+	"portal/mailboxes": "api/wire mail portal/web",
+	"portal/webhooks":  "api/client api/wire mail portal/web",
 
 	// State packages import these.
 	"mail/idn":            "golang.org/x/net/idna golang.org/x/net/publicsuffix",
@@ -114,7 +115,7 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{apiPackages, "node/... api " + apiPackages, useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
-	{"portal/customer portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},
+	{"portal/customer portal/mailboxes portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},
 	{"portal/login", "portal node/...", useAnInterface},
 }
 

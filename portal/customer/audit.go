@@ -24,6 +24,9 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 		if name := auditActionKey(r.Action); req.HasText(name) {
 			l.Description = req.Text(name)
 		}
+		if key := mailboxActionKey(&r); key != "" {
+			l.Description = req.Text(key)
+		}
 		if actor, ok := customerLabel(req, r.By); ok {
 			l.Actor = actor
 		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "person" || kind == "oidc" {
@@ -43,6 +46,27 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 		out = append(out, l)
 	}
 	return out
+}
+
+// mailboxActionKey returns the catalog key for a record that adds, changes or removes a user mailbox, and "" for any
+// other.
+func mailboxActionKey(r *wire.AuditRecord) string {
+	var before, after struct {
+		Owner   string
+		Removed json.RawMessage
+	}
+	json.Unmarshal([]byte(r.Before), &before) // either may be empty
+	json.Unmarshal([]byte(r.After), &after)
+	verb, ok := strings.CutPrefix(r.Action, "account ")
+	switch {
+	case !ok || before.Owner == "" && after.Owner == "":
+		return ""
+	case verb == "set" && before.Removed == nil && after.Removed != nil:
+		verb = "removed"
+	case verb == "set" && before.Removed != nil && after.Removed == nil:
+		verb = "recovered"
+	}
+	return "trail.mailbox-" + verb
 }
 
 // auditActionKey returns the catalog key for an audit action.

@@ -84,6 +84,9 @@ func showAccount(req *web.Request) error {
 	if err != nil {
 		return err
 	}
+	if a.Owner != "" {
+		return req.Redirect(customerPath(a.Owner) + "/mailboxes/" + string(a.Login))
+	}
 	p := &accountPage{fixFrame: fixFrame{web.Frame{Title: string(a.Login), Current: "customers"}}, Account: a}
 	// Show the stored state immediately, then reload the page with live checks of DNS and the customer's server.
 	// The browser keeps the first page on screen meanwhile. Skip the reload if there is a note, which only the

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -62,7 +63,11 @@ func showAccountForm(req *web.Request) error {
 	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
 		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive, "networks", strings.Join(a.RelayNetworks, " "),
-		"radius", strings.Join(a.RADIUSNames, "\n"))}
+		"radius", strings.Join(a.RADIUSNames, "\n"), "send-as", strings.Join(a.SendAs, " "))}
+	if a.Allowance != nil {
+		p.Fields.Values.Set("mailboxes", strconv.Itoa(a.Allowance.Mailboxes))
+		p.Fields.Values.Set("space", mail.Size(a.Allowance.Space).Exact())
+	}
 	if a.FallbackRoute != nil {
 		p.Fields.Values.Set("fallback", *a.FallbackRoute)
 	}
@@ -89,20 +94,46 @@ func updateAccount(req *web.Request) error {
 	contact, locale, plan, access, inactive := mail.Address(req.Form("contact")), req.Form("locale"), req.Form("plan"), req.Form("access"), req.Form("inactive")
 	addresses, aliases, filtered := splitList(req.Form("address")), splitList(req.Form("alias")), req.Form("filtered") != ""
 	quota, err := parseQuota(req.Form("quota"))
+	patch := wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
+		Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
+		FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
+		FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))}
 	var put wire.Put
-	if err == nil {
-		put, err = req.API.SetAccount(req.Ctx, login, wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
-			Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota,
-			FallbackRoute: new(req.Form("fallback")), RelayNetworks: new(splitList(req.Form("networks"))),
-			FallbackRoutePassword: req.HTTP.PostFormValue("fallback-password"), RADIUSNames: new(splitLines(req.Form("radius")))})
+	if err = cmp.Or(err, patchMailboxFields(req, &patch)); err == nil {
+		put, err = req.API.SetAccount(req.Ctx, login, patch)
 	}
 	if err != nil {
-		return req.RenderFormError("account-change", p, &p.Fields, err, "radius", "radius name", "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
+		return req.RenderFormError("account-change", p, &p.Fields, err, "send-as", "send as", "space", "space", "mailboxes", "mailboxes",
+			"radius", "radius name", "fallback", "fallback", "networks", "relay network", "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
 	}
 	if put.Warning != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
 	}
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
+}
+
+// patchMailboxFields adds the posted allowance and sender addresses to patch. A form that was served by an older
+// node lacks them, and leaves them unchanged.
+func patchMailboxFields(req *web.Request, patch *wire.AccountPatch) error {
+	if !req.HTTP.PostForm.Has("mailboxes") {
+		return nil
+	}
+	patch.SendAs, patch.DefaultAllowance = new(splitList(req.Form("send-as"))), true
+	if text := req.Form("mailboxes"); text != "" {
+		n, err := strconv.Atoi(text)
+		if err != nil {
+			return mail.Fail(mail.Invalid, "mailboxes: enter a number")
+		}
+		patch.MaxMailboxes = &n
+	}
+	if text := req.Form("space"); text != "" {
+		size, err := mail.ParseQuota(text)
+		if err != nil {
+			return mail.Fail(mail.Invalid, "space: "+err.Error())
+		}
+		patch.MailboxSpace = new(int64(size))
+	}
+	return nil
 }
 
 // filterPage is the template data of the filter settings of an account or domain.

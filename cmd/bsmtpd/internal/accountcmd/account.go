@@ -2,6 +2,7 @@ package accountcmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -9,11 +10,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/mailboxcmd"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
 )
@@ -35,6 +36,7 @@ type accountFlags struct {
 	contact, locale, inactive                      string
 	active, filtered                               bool
 	routing                                        routingFlags
+	mailboxes                                      mailboxFlags
 }
 
 func (f *accountFlags) addTo(c *cobra.Command) {
@@ -70,16 +72,13 @@ func (f *accountFlags) check() error {
 			return cli.Usagef("--%s %s: use %s", c.flag, c.value, strings.Join(c.allowed, ", "))
 		}
 	}
-	if slices.Contains([]string{"no", "false", "0", "off", "nee"}, strings.ToLower(f.inactive)) {
-		return cli.Usagef("--inactive %s would disable the account with the reason %q; use --active to enable it", f.inactive, f.inactive)
-	}
 	if _, err := mail.ParseAddress(f.contact); f.contact != "" && err != nil {
 		return cli.Usagef("--contact: %v", err)
 	}
-	if err := cmp.Or(checkRoute(f.route), f.routing.check()); err != nil {
+	if err := cmp.Or(cli.CheckInactive(f.inactive), checkRoute(f.route), f.routing.check()); err != nil {
 		return err
 	}
-	_, err := parseQuota(f.quota)
+	_, err := cli.ParseQuota("--quota", f.quota)
 	return err
 }
 
@@ -99,10 +98,10 @@ func accountAdd(a *cli.App) *cobra.Command {
 			if err := f.check(); err != nil {
 				return err
 			}
-			quota, _ := parseQuota(f.quota)
+			quota, _ := cli.ParseQuota("--quota", f.quota)
 			account := wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
 				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
-				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks,
+				Aliases: f.aliases, Filtered: f.filtered, FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: f.routing.networks,
 				RADIUSNames: withoutEmpty(f.radiusNames)}
 			if account.RoutePassword, account.FallbackRoutePassword, err = f.routing.readPasswords(a); err != nil {
 				return err
@@ -152,6 +151,7 @@ mail, but then prints a warning. To test a route before saving it, use
 		Example: `  bsmtpd account set jansen --quota 1GiB
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
+  bsmtpd account set school --mailboxes 50 --mailbox-space 100GiB
   bsmtpd account set jansen --inactive "bill not paid"
   bsmtpd account set jansen --active`,
 		Args: cli.OneOrMoreArgs("LOGIN"),
@@ -169,7 +169,7 @@ mail, but then prints a warning. To test a route before saving it, use
 				return err
 			}
 			for _, arg := range args {
-				login, err := cli.ParseLogin(arg)
+				login, err := a.ResolveLogin(arg)
 				if err != nil {
 					return err
 				}
@@ -221,6 +221,7 @@ func (f *accountFlags) addSetFlags(c *cobra.Command) {
 	s.StringSliceVar(&f.routing.addNetworks, "add-relay-network", nil, "add a relay network")
 	s.StringSliceVar(&f.routing.removeNetworks, "remove-relay-network", nil, "remove a relay network")
 	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
+	f.mailboxes.addTo(c)
 	addFilterFlags(c)
 }
 
@@ -233,14 +234,14 @@ func withoutEmpty(values []string) []string {
 func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPatch, err error) {
 	patch = wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
 		AddAliases: f.addAliases, RemoveAliases: f.removeAliases,
-		RADIUSNames: ifChanged(c, "radius-name", withoutEmpty(f.radiusNames)), AddRADIUSNames: f.addRADIUSNames, RemoveRADIUSNames: f.removeRADIUSNames,
-		FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: ifChanged(c, "relay-network", f.routing.networks),
+		RADIUSNames: cli.IfChanged(c, "radius-name", withoutEmpty(f.radiusNames)), AddRADIUSNames: f.addRADIUSNames, RemoveRADIUSNames: f.removeRADIUSNames,
+		FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback), RelayNetworks: cli.IfChanged(c, "relay-network", f.routing.networks),
 		AddRelayNetworks: f.routing.addNetworks, RemoveRelayNetworks: f.routing.removeNetworks}
-	if err := f.check(); err != nil {
+	if err := cmp.Or(f.check(), f.mailboxes.patch(c, &patch)); err != nil {
 		return patch, err
 	}
 	changed := c.Flags().Changed
-	if !anyFlagChanged(c) {
+	if !cli.AnyFlagChanged(c) {
 		return patch, cli.Usagef("no changes specified; see \"%s --help\"", c.CommandPath())
 	}
 	if f.active && changed("inactive") {
@@ -272,7 +273,7 @@ func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPa
 		patch.Filtered = &f.filtered
 	}
 	if changed("quota") {
-		quota, err := parseQuota(f.quota)
+		quota, err := cli.ParseQuota("--quota", f.quota)
 		if err != nil {
 			return patch, err
 		}
@@ -280,13 +281,6 @@ func (f *accountFlags) patch(a *cli.App, c *cobra.Command) (patch wire.AccountPa
 	}
 	patch.RoutePassword, patch.FallbackRoutePassword, err = f.routing.readPasswords(a)
 	return patch, err
-}
-
-// anyFlagChanged reports whether any of the command's own flags was specified.
-func anyFlagChanged(c *cobra.Command) bool {
-	changed := false
-	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
-	return changed
 }
 
 func accountList(a *cli.App) *cobra.Command {
@@ -350,11 +344,13 @@ func accountShow(a *cli.App) *cobra.Command {
 				}
 				if a.JSON() {
 					err = a.PrintJSON(info)
+				} else if info.Owner != "" {
+					err = mailboxcmd.Show(c.Context(), a, cl, string(login))
 				} else {
 					if i > 0 {
 						fmt.Fprintln(a.Out)
 					}
-					err = showAccount(a, &info)
+					err = showAccount(c.Context(), a, cl, &info)
 					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // older servers lack this endpoint
 						if err = ferr; err == nil {
 							err = showFilterSettings(a, omitInactiveDefaults(&f))
@@ -370,7 +366,7 @@ func accountShow(a *cli.App) *cobra.Command {
 	}
 }
 
-func showAccount(a *cli.App, info *wire.AccountInfo) error {
+func showAccount(ctx context.Context, a *cli.App, cl *client.Client, info *wire.AccountInfo) error {
 	now := time.Now()
 	sheet := a.Sheet()
 	sheet.Line("login", string(info.Login))
@@ -391,6 +387,12 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	for _, name := range info.RADIUSNames {
 		sheet.Line("RADIUS name", name)
 	}
+	if len(info.SendAs) > 0 {
+		sheet.Line("may send as", strings.Join(info.SendAs, " "))
+	}
+	if info.LoginAddress != nil {
+		sheet.Line("login address", output.YesNo(*info.LoginAddress))
+	}
 	sheet.Line("aliases", strings.Join(info.Aliases, " "))
 	sheet.Line("contact", string(info.Contact))
 	sheet.Line("locale", info.Locale)
@@ -399,6 +401,9 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	sheet.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		sheet.Line("domain", formatDomainLine(a, &d))
+	}
+	if err := showMailboxes(ctx, cl, sheet, info); err != nil {
+		return err
 	}
 	sheet.Line("created", output.Since(now, info.Created))
 	sheet.Line("changed", output.Since(now, info.Changed))
@@ -446,20 +451,4 @@ To stop accepting mail without deleting anything, use
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c
-}
-
-// parseQuota parses --quota and returns it in bytes, or 0 if s is empty. Values below 10,000 bytes are probably
-// mistakes, so they get the stricter checks of mail.ParseQuota.
-func parseQuota(s string) (int64, error) {
-	n, err := mail.ParseSize(s)
-	if s == "" {
-		return 0, nil
-	}
-	if err != nil || n < 10_000 {
-		n, err = mail.ParseQuota(s)
-	}
-	if err != nil {
-		return 0, cli.Usagef("--quota: %v", err)
-	}
-	return int64(n), nil
 }

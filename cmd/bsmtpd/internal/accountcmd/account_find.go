@@ -18,8 +18,8 @@ func accountFind(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "find TEXT",
 		Short: "Search for accounts and show their status",
-		Long: `Search for accounts by email address, or by part of a login, contact, alias, domain or
-fixed IP address. The exit code is 3 if nothing matches.`,
+		Long: `Search for accounts by email address, or by part of a login, contact, alias, domain,
+mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 		Example: `  bsmtpd account find jansen
   bsmtpd account find kees@jansen.example`,
 		Args: cli.ExactArgs("TEXT"),

@@ -55,8 +55,8 @@ func domainAdd(a *cli.App) *cobra.Command {
 			if err := cmp.Or(checkRoute(route), kind.check(), routing.check()); err != nil {
 				return err
 			}
-			d := wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses, BackupMX: ifChanged(c, "backup-mx", routing.backupMX),
-				Subdomains: ifChanged(c, "subdomains", routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", routing.fallback)}
+			d := wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses, BackupMX: cli.IfChanged(c, "backup-mx", routing.backupMX),
+				Subdomains: cli.IfChanged(c, "subdomains", routing.subdomains), FallbackRoute: cli.IfChanged(c, "fallback-route", routing.fallback)}
 			if d.RoutePassword, d.FallbackRoutePassword, err = routing.readPasswords(a); err != nil {
 				return err
 			}
@@ -143,15 +143,15 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err != nil {
 		return err
 	}
-	if !anyFlagChanged(c) {
+	if !cli.AnyFlagChanged(c) {
 		return cli.Usagef("no changes specified: use --route, --account, --kind, --addresses, --delay-after, --max-age or a filter setting; see \"%s --help\"", c.CommandPath())
 	}
 	filter, filterOnly, err := parseFilterFlags(c)
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued, BackupMX: ifChanged(c, "backup-mx", f.routing.backupMX),
-		Subdomains: ifChanged(c, "subdomains", f.routing.subdomains), FallbackRoute: ifChanged(c, "fallback-route", f.routing.fallback)}
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued, BackupMX: cli.IfChanged(c, "backup-mx", f.routing.backupMX),
+		Subdomains: cli.IfChanged(c, "subdomains", f.routing.subdomains), FallbackRoute: cli.IfChanged(c, "fallback-route", f.routing.fallback)}
 	f.kind.patch(c, &patch)
 	if c.Flags().Changed("route") {
 		patch.Route = &f.route
@@ -316,6 +316,9 @@ func domainShow(a *cli.App) *cobra.Command {
 			}
 			sheet.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
 			sheet.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
+			if err := showDomainMailboxes(c.Context(), cl, sheet, &d); err != nil {
+				return err
+			}
 			sheet.Line("created", output.Since(now, d.Created))
 			sheet.Line("changed", output.Since(now, d.Changed))
 			if err := sheet.Flush(); err != nil {

@@ -56,16 +56,23 @@ each account in it to its exported state, but keeps any domains added since.
 
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, fallback_route,
-         relay_networks, radius_names, route_password, fallback_route_password, and the
+         relay_networks, radius_names, send_as, login_address, allowance (such as
+         "10 5GiB"), route_password, fallback_route_password, password_hash, and the
          account's filter settings (spam, greylist and so on). Separate RADIUS names with
-         commas, and other list items with spaces. Passwords are never exported, and an
-         empty cell keeps them. Semicolon and tab delimiters and UTF-16 are accepted, and
+         commas, and other list items with spaces. Route passwords are never exported,
+         and an empty cell keeps any password.
+         Semicolon and tab delimiters and UTF-16 are accepted, and
          title rows above the header are skipped. The quota column needs a unit, such as
          50MiB. The inactive column is yes, no or the reason for disabling the account.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
-         routes, relay networks and RADIUS names, so importing it does not clear them.
+         routes, relay networks, RADIUS names, send_as and allowances, so importing it
+         does not clear them.
+
+A user's mailbox is a record of its own, anywhere in the file. Write its address in the
+login column and any aliases in mail_addresses. An export has the mailbox's login there
+instead, its account in owner, and its address first in mail_addresses.
 
 In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
 domain keeps its kind.
@@ -226,7 +233,7 @@ func formatChange(c wire.Change) string {
 		parts = append(parts, "new")
 	}
 	for _, f := range c.Fields {
-		if c.New || strings.HasSuffix(f.Name, "route_password") { // a password has only the kind of change
+		if c.New || strings.HasSuffix(f.Name, "password") { // a password has only the kind of change
 			parts = append(parts, f.Name+" "+formatColumnValue(f.Name, f.New))
 			continue
 		}
@@ -269,9 +276,10 @@ func fileSize(a *cli.App, name string) int64 {
 
 func accountExport(a *cli.App) *cobra.Command {
 	var format string
+	var options client.ExportOptions
 	c := &cobra.Command{
 		Use:   "export [csv|jsonl]",
-		Short: "Export all accounts and their domains to standard output",
+		Short: "Export all accounts with their domains and mailboxes to standard output",
 		Example: `  bsmtpd account export csv > customers.csv
   bsmtpd account export jsonl | gzip > customers.jsonl.gz`,
 		Args: cli.OptionalArgs("csv|jsonl"),
@@ -286,10 +294,12 @@ func accountExport(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cl.ExportAccounts(c.Context(), a.Out, format)
+			return cl.ExportAccountsWith(c.Context(), a.Out, format, options)
 		},
 	}
 	c.Flags().StringVar(&format, "format", "csv", "csv or jsonl")
+	c.Flags().BoolVar(&options.Mailboxes, "mailboxes", true, "write a record for each user's mailbox; --mailboxes=false omits them")
+	c.Flags().BoolVar(&options.Passwords, "passwords", false, "include the password hashes of accounts and mailboxes")
 	return c
 }
 

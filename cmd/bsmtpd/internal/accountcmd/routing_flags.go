@@ -83,14 +83,6 @@ func (f *routingFlags) check() error {
 	return nil
 }
 
-// ifChanged returns value if the flag was specified, and nil otherwise.
-func ifChanged[T any](c *cobra.Command, flag string, value T) *T {
-	if !c.Flags().Changed(flag) {
-		return nil
-	}
-	return &value
-}
-
 // valueOf returns the value of an optional field, or the zero value if it is absent.
 func valueOf[T any](field *T) T { return *cmp.Or(field, new(T)) }
 

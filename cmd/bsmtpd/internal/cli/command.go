@@ -1,6 +1,9 @@
 package cli
 
-import "github.com/spf13/cobra"
+import (
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
 
 // Group returns a command that only contains subcommands.
 func Group(use, short, long string, subcommands ...*cobra.Command) *cobra.Command {
@@ -61,4 +64,19 @@ func (a *App) AddServerFlags(c *cobra.Command) {
 // AddOutputFlag adds --output to c and its subcommands.
 func (a *App) AddOutputFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVarP(&a.Output, "output", "o", "", "output format: table, json (JSON Lines) or csv")
+}
+
+// IfChanged returns value if the flag was specified, and nil otherwise.
+func IfChanged[T any](c *cobra.Command, flag string, value T) *T {
+	if !c.Flags().Changed(flag) {
+		return nil
+	}
+	return &value
+}
+
+// AnyFlagChanged reports whether any of the command's own flags was specified.
+func AnyFlagChanged(c *cobra.Command) bool {
+	changed := false
+	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
+	return changed
 }

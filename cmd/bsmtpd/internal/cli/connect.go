@@ -35,9 +35,9 @@ func (a *App) Client() (*client.Client, error) {
 	return cl, err
 }
 
-// AccountClient parses a login argument and returns it with an API client.
+// AccountClient resolves a login argument with ResolveLogin, and returns the login with an API client.
 func (a *App) AccountClient(arg string) (mail.Login, *client.Client, error) {
-	login, err := ParseLogin(arg)
+	login, err := a.ResolveLogin(arg)
 	if err != nil {
 		return "", nil, err
 	}

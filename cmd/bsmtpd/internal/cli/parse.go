@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"bsmtpd/mail"
@@ -46,4 +47,28 @@ func BareAddress(s string) string {
 		return strings.TrimSuffix(address, ">")
 	}
 	return s
+}
+
+// ParseQuota parses the value of a quota flag and returns it in bytes, or 0 if s is empty. Values below 10,000 bytes
+// are probably mistakes, so they get the stricter checks of mail.ParseQuota.
+func ParseQuota(flag, s string) (int64, error) {
+	n, err := mail.ParseSize(s)
+	if s == "" {
+		return 0, nil
+	}
+	if err != nil || n < 10_000 {
+		n, err = mail.ParseQuota(s)
+	}
+	if err != nil {
+		return 0, Usagef("%s: %v", flag, err)
+	}
+	return int64(n), nil
+}
+
+// CheckInactive rejects a value of --inactive that is meant as "no" but would be taken as a reason.
+func CheckInactive(reason string) error {
+	if slices.Contains([]string{"no", "false", "0", "off", "nee"}, strings.ToLower(reason)) {
+		return Usagef("--inactive %s would disable the account with the reason %q; use --active to enable it", reason, reason)
+	}
+	return nil
 }

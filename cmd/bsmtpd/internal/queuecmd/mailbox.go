@@ -1,6 +1,8 @@
 package queuecmd
 
 import (
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/wire"
@@ -11,8 +13,10 @@ import (
 
 // MailboxCommand returns "bsmtpd mailbox".
 func MailboxCommand(a *cli.App) *cobra.Command {
-	return cli.Group("mailbox", "Manage mail stored in customer mailboxes", "",
+	group := cli.Group("mailbox", "Manage users' mailboxes and the mail stored in mailboxes", "",
 		mailboxList(a), mailboxShow(a), mailboxRemove(a), mailboxcmd.ImportCommand(a), mailboxcmd.ExportCommand(a))
+	group.AddCommand(mailboxcmd.ManageCommands(a)...)
+	return group
 }
 
 func mailboxList(a *cli.App) *cobra.Command {
@@ -21,12 +25,17 @@ func mailboxList(a *cli.App) *cobra.Command {
 		Use:   "list [LOGIN]",
 		Short: "List the messages in one mailbox or in all mailboxes",
 		Example: `  bsmtpd mailbox list jansen
+  bsmtpd mailbox list anna@school.example
   bsmtpd mailbox list -o json`,
 		Args: cli.OptionalArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			f := FilterFlags{state: wire.StateMailbox}
 			if len(args) == 1 {
-				f.account = args[0]
+				login, err := a.ResolveLogin(args[0])
+				if err != nil {
+					return err
+				}
+				f.account = string(login)
 			}
 			n, err := listMessages(c.Context(), a, &f, idsOnly, 0)
 			if err == nil && n == 0 && !a.JSON() && !idsOnly {
@@ -42,15 +51,23 @@ func mailboxList(a *cli.App) *cobra.Command {
 func mailboxShow(a *cli.App) *cobra.Command {
 	var headersOnly bool
 	c := &cobra.Command{
-		Use:   "show ID",
-		Short: "Print a raw message",
+		Use:   "show ID|ADDRESS",
+		Short: "Print a raw message, or the settings of a user's mailbox",
 		Long: `Print a message from a mailbox or a queue exactly as it is stored. This requires an admin
 token. On a terminal, control characters are sanitized.`,
 		Example: `  bsmtpd mailbox show 000000000S002
   bsmtpd mailbox show --headers 000000000S002
-  bsmtpd mailbox show 000000000S002 > message.eml`,
+  bsmtpd mailbox show 000000000S002 > message.eml
+  bsmtpd mailbox show anna@school.example`,
 		Args: cli.ExactArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
+			if mailboxcmd.NamesMailbox(args[0]) {
+				cl, err := a.Client()
+				if err != nil {
+					return err
+				}
+				return mailboxcmd.Show(c.Context(), a, cl, args[0])
+			}
 			id, err := mail.ParseID(args[0])
 			if err != nil {
 				return cli.Usagef("%v", err)
@@ -68,15 +85,31 @@ token. On a terminal, control characters are sanitized.`,
 
 func mailboxRemove(a *cli.App) *cobra.Command {
 	var reason string
+	var purge, yes bool
 	c := &cobra.Command{
-		Use:     "remove ID...",
-		Short:   "Remove messages; \"bsmtpd queue requeue\" can restore them for 72 hours by default",
-		Example: "  bsmtpd mailbox remove 000000000S002",
+		Use:   "remove {ID|ADDRESS}...",
+		Short: "Remove messages or users' mailboxes",
+		Long: `Remove messages, or the mailboxes with the given addresses. For 72 hours by default,
+"bsmtpd queue requeue" can restore a message and "bsmtpd mailbox recover" a mailbox.`,
+		Example: "  bsmtpd mailbox remove 000000000S002\n  bsmtpd mailbox remove anna@school.example",
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return ActOnArgs(a, c, RemoveAction, wire.Action{Action: RemoveAction.Name, Reason: reason}, args)
+			if !purge && !slices.ContainsFunc(args, mailboxcmd.NamesMailbox) {
+				return ActOnArgs(a, c, RemoveAction, wire.Action{Action: RemoveAction.Name, Reason: reason}, args)
+			}
+			if reason != "" {
+				return cli.Usagef("--reason applies only to messages")
+			}
+			for _, arg := range args {
+				if err := mailboxcmd.Remove(a, c, arg, purge, yes); err != nil {
+					return err
+				}
+			}
+			return nil
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log, for messages")
+	c.Flags().BoolVar(&purge, "purge", false, "delete the mailbox and its mail at once, irreversibly")
+	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c
 }

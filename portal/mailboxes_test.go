@@ -1,0 +1,36 @@
+package portal_test
+
+import (
+	"testing"
+
+	"bsmtpd/test/tier"
+)
+
+func TestCustomersPartnersAndOperatorsManageMailboxes(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	fx := startNode(t, nil)
+	const list, anna = "/my/mailboxes", "/my/mailboxes/anna_jansen.example"
+	owner := fx.newBrowser().logIn("jansen", fx.addCustomer("jansen"))
+	owner.get(list).wantPage(list, "no mailboxes yet", "0 of 5")
+	owner.post(list, "name", "anna", "domain", "jansen.example", "quota", "1GiB").wantPage(list, "ask your provider for more", `value="anna"`)
+	owner.post(list, "name", "anna", "domain", "jansen.example", "aliases", "head").wantPage(list, "anna@jansen.example added", "will not be shown again")
+	owner.post(anna, "aliases", "head, office", "quota", "30 MiB", "locale", "en", "disabled", "<b>away").wantPage(list, "office@jansen.example", "30 MiB", "&lt;b&gt;away")
+	owner.post(anna+"/password", "secret", "short").wantPage(anna+"/password", "shorter than", "office@jansen.example")
+	owner.get(anna+"/remove").wantPage(anna+"/remove", "Remove anna@jansen.example?")
+	owner.post(anna+"/remove").wantPage(list, "Recoverable until")
+	owner.post(list, "name", "anna", "domain", "jansen.example", "quota", "").wantPage(list, "Recover it for the same user", `name="new"`)
+	owner.post(anna+"/recover").wantPage(list, "recovered")
+	owner.get("/my/trail").wantPage("/my/trail", "Mailbox added", "Mailbox removed", "Mailbox recovered")
+
+	partner := fx.newBrowser().logIn("acme", fx.addUser("acme", "partner"))
+	fx.must(nil, fx.admin.SetPartner(t.Context(), "jansen", "acme"))
+	partner.post("/as/jansen/mailboxes", "name", "bob", "domain", "jansen.example").wantPage("/as/jansen/mailboxes", "no password")
+
+	const staffList = "/customers/jansen/mailboxes"
+	operator := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
+	operator.post(staffList, "name", "cas@jansen.example", "quota", "1GiB", "secret", "a long password").wantPage(staffList, "cas@jansen.example added")
+	operator.get("/customers/cas_jansen.example").wantPage(staffList+"/cas_jansen.example", "Set password")
+	operator.post("/customers/jansen/change", "mailboxes", "40", "space", "8GiB")
+	owner.get(list).wantPage(list, "3 of 40", "of 8 GiB")
+}
