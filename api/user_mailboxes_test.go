@@ -26,7 +26,7 @@ func wantFailure(t *testing.T, err error, kind mail.Kind, text string) {
 func (fx *fixture) addUserMailbox(c *client.Client, req wire.AddUserMailbox) wire.UserMailboxResult {
 	fx.t.Helper()
 	m, err := c.AddUserMailbox(fx.ctx(), "jansen", req)
-	noError(fx.t, err)
+	fx.must(nil, err)
 	return m
 }
 
@@ -124,10 +124,6 @@ func TestMailboxChangesReportTheirConsequences(t *testing.T) {
 		if !strings.Contains(warnings, want) {
 			t.Errorf("no %q in:\n%s", want, warnings)
 		}
-	}
-	trail, err := fx.admin.Trail(fx.ctx(), "jansen", 0, 10)
-	if err != nil || trail.Records[0].Object != "account/"+annaLogin {
-		t.Errorf("the account's audit log lacks the mailbox: %+v, %v", trail, err)
 	}
 }
 

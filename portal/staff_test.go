@@ -142,11 +142,15 @@ func defaultResponses() map[string]any {
 	domain, account, quarantined := hostileValue[wire.Domain](), hostileValue[wire.AccountInfo](), hostileValue[wire.Quarantined]()
 	domain.Login, domain.Name, account.Login, quarantined.QueueID = "jansen", "jansen.example", "jansen", "00000000ABC00" // the API validates these names
 	// a pushed domain has the most page content
-	domain.Kind = ""
+	domain.Kind, account.Owner = "", ""
+	mailbox := hostileValue[wire.UserMailbox]()
+	mailbox.Removed = time.Time{}
 	watch := hostileValue[wire.DNSStatus]()
 	watch.Off = ""
 	return map[string]any{
 		"GET /history/stats": hostileValue[wire.FilterStats](),
+
+		"GET /accounts/*/mailboxes": hostileValue[wire.UserMailboxes](), "GET /accounts/*/mailboxes/anna": mailbox,
 
 		"GET /customers": hostileValue[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": hostileValue[wire.Explain](),
 		"GET /access": hostileLines[wire.Access](), "GET /access/summary": hostileValue[wire.AccessSummary](), "GET /accounts/*/access": hostileValue[wire.Access](), "GET /accounts/*/access/cases/1": hostileValue[wire.AccessCase](),
@@ -170,6 +174,7 @@ var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/custo
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/routing", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/senders/requests", "/customers/jansen/relay/decide?decision=refuse&address=%3Cscript%3Ealert(1)", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
+	"/customers/jansen/mailboxes", "/customers/jansen/mailboxes/anna", "/customers/jansen/mailboxes/anna/remove",
 	"/webhooks", "/customers/jansen/events", "/customers/jansen/events/webhooks/1",
 	"/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
 	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/cases/1/close-line", "/customers/jansen/port25/reopen-line", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",

@@ -28,7 +28,11 @@ func readAll(text string, f Format) string {
 }
 
 // formatRecord formats a record's account and domains for comparison.
-func formatRecord(r Record) string { return fmt.Sprintf("%+v %+v", r.Account, r.Domains) }
+func formatRecord(r Record) string {
+	allowance := getAllowance(&r)
+	r.Account.Allowance = nil // a pointer prints as its address
+	return fmt.Sprintf("%+v %+v%s", r.Account, r.Domains, allowance)
+}
 
 func TestImportReportsErrorsWithLineNumbers(t *testing.T) {
 	for _, c := range []struct {
@@ -134,6 +138,8 @@ func FuzzReadRecords(f *testing.F) {
 	f.Add("login,domains\nx,a.example=b:25\n", true)
 	f.Add("{\"login\":\"a\",\"quota\":\"1GiB\",\"domains\":[{\"domain\":\"x.example\"}]}\n", false)
 	f.Add("login,addresses,inactive\nx,\"1.2.3.4 ::1\",\"a\n\"\"b\"", true)
+	f.Add("login,mail_addresses,allowance,send_as,login_address\nA@x.example,b c@y.example,,*,\nx,,3 1GiB,y.example,no\n", true)
+	f.Add(`{"login":"a","owner":"x","mail_addresses":["a@x.example"],"login_address":true,"send_as":["@x.example"]}`, false)
 	f.Fuzz(func(t *testing.T, text string, asCSV bool) {
 		format := FormatJSONLines
 		if asCSV {
