@@ -8,7 +8,6 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/mail/idn"
 	"bsmtpd/portal/web"
 )
 
@@ -84,7 +83,7 @@ func updateRoute(req *web.Request) error {
 	switch {
 	case len(addresses) > 0:
 		_, name, _ := strings.Cut(addresses[0], "@")
-		if name = cmp.Or(idn.ToASCII(name), p.RouteDomain); name == "" {
+		if name = cmp.Or(name, p.RouteDomain); name == "" {
 			err = mail.Fail(mail.Invalid, "the address has no domain")
 			break
 		}
