@@ -93,7 +93,7 @@ func (n *store) Settings() machine.Settings {
 
 // Directory returns a reader for accounts and domains.
 func (n *store) Directory() directory.Reader {
-	return directory.Reader{R: n.db, ProviderDomains: n.opts.ProviderDomains, Delimiters: n.opts.Delimiters}
+	return directory.Reader{R: n.db, ProviderDomains: n.opts.ProviderDomains, Delimiters: n.opts.Delimiters, Servers: n.Relay()}
 }
 
 // DirectoryVersion returns a number that changes with every change to an account or domain. It changes after
@@ -114,7 +114,9 @@ func (n *store) Credentials() credentials.Reader { return credentials.Reader{R: 
 func (n *store) Users() users.Reader { return users.Reader{R: n.db} }
 
 // Learned returns a reader for the filter's learned data.
-func (n *store) Learned() learned.Reader { return learned.Reader{R: n.db} }
+func (n *store) Learned() learned.Reader {
+	return learned.Reader{R: n.db, Delimiters: n.opts.Delimiters}
+}
 
 // Membership returns a reader for the member records, join tokens and CA.
 func (n *store) Membership() membership.Reader { return membership.Reader{R: n.db} }

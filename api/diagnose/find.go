@@ -149,6 +149,9 @@ func (f *finder) addSearched(description string) { f.Looked = append(f.Looked, d
 func (f *finder) addHint(description string)     { f.Else = append(f.Else, description) }
 
 func (f *finder) addAccount(login mail.Login, reason string) {
+	if a, _ := f.dir.Account(login); a != nil && a.IsMailbox() {
+		login, reason = a.Owner, "has the mailbox "+string(a.PrimaryAddress())
+	}
 	if !slices.ContainsFunc(f.Hits, func(h wire.Hit) bool { return h.Kind == wire.HitAccount && h.Name == string(login) }) {
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitAccount, Name: string(login), Text: reason})
 	}
@@ -193,7 +196,7 @@ func (f *finder) addMessageHit(hit wire.Hit) {
 func (f *finder) searchHistory(description string, q *history.Query) error {
 	q.AllAccounts = q.Login == ""
 	f.addSearched(description)
-	if err := f.h.History.NarrowToAccount(q); err != nil {
+	if err := f.h.History.SelectLogins(q); err != nil {
 		return err
 	}
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
@@ -226,8 +229,10 @@ func (f *finder) findEmail(text string) error {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	if dest.Account != nil {
-		f.addAccount(dest.Account.Login, f.describeRecipient(dest.Account, a))
+	if dest.User != nil {
+		f.addAccount(dest.Account.Login, fmt.Sprintf("has the mailbox %s (login %s); %s", dest.User.PrimaryAddress(), dest.User.Login, f.describeRecipient(dest, a)))
+	} else if dest.Account != nil {
+		f.addAccount(dest.Account.Login, f.describeRecipient(dest, a))
 	}
 	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}); err != nil {
 		return err
@@ -242,11 +247,22 @@ func (f *finder) findEmail(text string) error {
 
 // describeRecipient returns the text for an account found by its email address, including the reason if mail for
 // that address is rejected.
-func (f *finder) describeRecipient(acct *directory.Account, a mail.Address) string {
-	if rejection, err := f.h.Explain.findRecipientRejection(acct, a); err == nil && rejection != nil {
+func (f *finder) describeRecipient(dest directory.Destination, a mail.Address) string {
+	if rejection, err := f.h.Explain.findRecipientRejection(dest.Account, a); err == nil && rejection != nil {
 		return rejection.finding + "; " + rejection.advice
 	}
+	if u := dest.User; u != nil {
+		return fmt.Sprintf("receives mail for %s in mailbox %s (user name %s)", a, u.PrimaryAddress(), u.Login)
+	}
 	return fmt.Sprintf("receives mail for %s", a)
+}
+
+// describeLogin returns the text for an account or user mailbox that was found by its login.
+func describeLogin(a *directory.Account) string {
+	if !a.IsMailbox() {
+		return ""
+	}
+	return fmt.Sprintf("is the mailbox %s of account %s", a.PrimaryAddress(), a.Owner)
 }
 
 func (f *finder) findDomain(d mail.Domain) error {
@@ -261,7 +277,7 @@ func (f *finder) findDomain(d mail.Domain) error {
 	}
 	if login, err := mail.ParseLogin(string(d)); err == nil { // a login may contain dots
 		if a, err := f.dir.Account(login); err == nil && a != nil {
-			f.addAccount(login, "")
+			f.addAccount(login, describeLogin(a))
 			return nil
 		}
 	}
@@ -327,7 +343,7 @@ func (f *finder) findByPrefix(text string) error {
 		return err
 	}
 	if a != nil {
-		f.addAccount(login, "")
+		f.addAccount(login, describeLogin(a))
 		return nil
 	}
 	for a := range f.dir.Accounts(login, &err) {

@@ -22,10 +22,12 @@ type RemovedDomain struct {
 	FilterSettings int   `json:"filter_settings"`
 	Mirror         bool  `json:"mirror"`
 	MirrorCopies   int64 `json:"mirror_copies" doc:"each copy still expires at its usual time"`
+	Mailboxes      int   `json:"mailboxes,omitempty" doc:"user mailboxes with their address in the domain, including their mail"`
+	AddressRoutes  int   `json:"address_routes,omitempty" doc:"routes for single addresses"`
 }
 
-// Irreplaceable reports whether the data includes private keys or mirror copies.
-func (d *RemovedDomain) Irreplaceable() bool { return d.DKIMKeys > 0 || d.Mirror }
+// Irreplaceable reports whether the data includes private keys, mirror copies or mailboxes.
+func (d *RemovedDomain) Irreplaceable() bool { return d.DKIMKeys > 0 || d.Mirror || d.Mailboxes > 0 }
 
 // Contents lists the data in English, for example "1 DKIM key, 2 forwards". It is empty if there is none.
 func (d *RemovedDomain) Contents() string {
@@ -41,9 +43,11 @@ func (d *RemovedDomain) Contents() string {
 			parts = append(parts, text)
 		}
 	}
+	add(d.Mailboxes > 0, count(int64(d.Mailboxes), "mailbox and its mail", "mailboxes and their mail"))
 	add(d.Mirror, "the mirror with "+count(d.MirrorCopies, "copy", "copies"))
 	add(d.DKIMKeys > 0, count(int64(d.DKIMKeys), "DKIM key", "DKIM keys"))
 	add(d.Forwards > 0, count(int64(d.Forwards), "forward", "forwards"))
+	add(d.AddressRoutes > 0, count(int64(d.AddressRoutes), "address route", "address routes"))
 	add(d.Recipients > 0, count(int64(d.Recipients), "listed recipient", "listed recipients"))
 	add(d.FilterSettings > 0, count(int64(d.FilterSettings), "filter setting", "filter settings"))
 	return strings.Join(parts, ", ")

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -92,6 +93,7 @@ type settingsRestore struct {
 	tx      *txn
 	login   mail.Login
 	by      string
+	fixed   []netip.Addr // the fixed addresses in the backup
 	omitted []string
 	err     error
 }
@@ -114,18 +116,23 @@ func (r *settingsRestore) try(part string, apply func(kv.Tx) error) bool {
 	return false
 }
 
-// checkAddress returns mail.Exists if an IP address is a fixed address or server of another account.
-func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
-	owner, err := directory.Reader{R: tx}.ByAddress(ip)
-	if err == nil && (owner == "" || owner == r.login) {
-		var client relay.Client
-		client, _, err = relay.Reader{R: tx}.ByAddress(ip)
-		owner = client.Login
+// checkClaim returns mail.Exists if another account has an IP address or network.
+func (r *settingsRestore) checkClaim(tx kv.Tx, c directory.Claim) error {
+	if r.tx.Since(directory.AddressOwnerVersion) || c.Kind == directory.RelayNetwork {
+		return relay.Directory(tx, r.tx.Protocol).CheckClaim(c, false, r.fixed)
 	}
-	if err == nil && owner != "" && owner != r.login {
-		err = mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", ip, owner))
+	claims, err := relay.Directory(tx, directory.AddressOwnerVersion).Claims(c.Range, directory.FixedAddress, directory.SendingServer)
+	for _, held := range claims {
+		if held.Login != r.login && !held.Reserved {
+			return mail.Fail(mail.Exists, fmt.Sprintf("%s now belongs to account %s", c.Range.Addr(), held.Login))
+		}
 	}
 	return err
+}
+
+// checkAddress is checkClaim for an address that was one of the account's fixed addresses.
+func (r *settingsRestore) checkAddress(tx kv.Tx, ip netip.Addr) error {
+	return r.checkClaim(tx, directory.AddressClaim(r.login, directory.FixedAddress, ip))
 }
 
 // dropTakenRoutes clears the routes to former addresses of the account that now belong to another one.
@@ -150,12 +157,29 @@ func (r *settingsRestore) withoutTaken(a directory.Account) directory.Account {
 		return taken("RADIUS name "+name, directory.Account{RADIUSNames: []string{name}})
 	})
 	a.RelayNetworks = slices.DeleteFunc(a.RelayNetworks, func(n netip.Prefix) bool {
-		return taken("relay network "+n.String(), directory.Account{RelayNetworks: []netip.Prefix{n}})
+		claim := directory.Claim{Login: r.login, Kind: directory.RelayNetwork, Range: n}
+		return !r.try(claim.String(), func(tx kv.Tx) error { return r.checkClaim(tx, claim) })
 	})
 	a.Addresses = slices.DeleteFunc(a.Addresses, func(ip netip.Addr) bool {
 		return !r.try("fixed address", func(tx kv.Tx) error { return r.checkAddress(tx, ip) })
 	})
 	return a
+}
+
+// checkMailbox returns a purged user mailbox without the aliases that it can no longer have. Its owner must exist, and
+// be the customer of the backup.
+func (r *settingsRestore) checkMailbox(m directory.Account, customer mail.Time) (directory.Account, error) {
+	dir := r.tx.directory()
+	owner, err := dir.Account(m.Owner)
+	if owner == nil {
+		return m, cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s of mailbox %s has been removed; restore the whole account", m.Owner, m.PrimaryAddress())))
+	}
+	if state, err := dir.RestoreState(owner); err != nil || state.Customer != customer {
+		return m, cmp.Or[error](err, mail.Fail(mail.Conflict, fmt.Sprintf("account %s of mailbox %s now belongs to another customer; nothing was restored", m.Owner, m.PrimaryAddress())))
+	}
+	m, omitted, err := dir.Recovered(m, false)
+	r.omitted = append(r.omitted, omitted...)
+	return m, err
 }
 
 // recreateAccount adds the account of c, and returns the settings that it has omitted.
@@ -169,8 +193,11 @@ func recreateAccount(tx *txn, c StartRestore) (omitted []string, err error) {
 	case b == nil || b.Account.Login != c.Login:
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has been removed; restore the whole account", c.Login))
 	}
-	r := settingsRestore{tx: tx, login: c.Login, by: c.By}
+	r := settingsRestore{tx: tx, login: c.Login, by: c.By, fixed: slices.Clone(b.Account.Addresses)}
 	a := r.withoutTaken(b.Account)
+	if a.IsMailbox() && r.err == nil {
+		a, r.err = r.checkMailbox(a, c.OwnerCustomer)
+	}
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -201,7 +228,7 @@ func (r *settingsRestore) restoreCredentials(b *AccountBackup) {
 			if err != nil || !server.Address().IsValid() {
 				return err
 			}
-			return r.checkAddress(tx, server.Address())
+			return r.checkClaim(tx, directory.AddressClaim(r.login, directory.SendingServer, server.Address()))
 		})
 	}
 	protected := b.TOTP == "" || r.try("2FA, and therefore the password", func(tx kv.Tx) error {
