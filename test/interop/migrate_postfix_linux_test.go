@@ -118,6 +118,9 @@ func TestPostfixMigrationGuide(t *testing.T) {
 	if uids := m.readMailbox(m.server.Addr("mailbox.pop3.listen"), "anna@box0.example", got); !slices.Equal(uids[:len(oldUIDs)], oldUIDs) {
 		t.Errorf("the UIDLs changed from %v to %v", oldUIDs, uids)
 	}
+	if owner, err := m.server.API.Account(t.Context(), "box0.example"); err != nil || owner.MailboxCount != 2 || owner.Messages > 0 {
+		t.Errorf("the account of box0.example has %d mailboxes and %d messages of its own: %v", owner.MailboxCount, owner.Messages, err)
+	}
 	if log, _ := os.ReadFile(m.postfix.dir + "/log"); regexp.MustCompile(`status=(bounced|expired|SOFTBOUNCE)`).Match(log) {
 		t.Error("Postfix bounced mail, or would have without soft_bounce")
 	}
@@ -161,9 +164,11 @@ func (m *migration) configureOldServer() {
 			m.users, m.destinations[user] = append(m.users, user), []string{user}
 		}
 		alias("team@"+d, users...)
+		alias("office@"+d, users[len(users)-1])
 		if i > 0 {
 			alias("anna@"+d, "anna@"+d, fmt.Sprintf("anna%d@remote.example", i))
 			m.destinations["team@"+d] = slices.Concat(m.destinations["anna@"+d], users[1:])
+			m.destinations["office@"+d] = m.destinations[users[len(users)-1]]
 		}
 	}
 	m.destinations["bert+tag@box0.example"] = []string{"bert@box0.example"}
@@ -337,21 +342,17 @@ func (m *migration) collectDeliveries() map[string]int {
 	return got
 }
 
-// readMailbox logs in with the user's old password, counts the messages in got and returns their UIDLs.
+// readMailbox logs in with the user's old user name and password, counts the messages in got and returns their UIDLs.
 func (m *migration) readMailbox(addr, user string, got map[string]int) []string {
 	m.t.Helper()
-	login := user
-	if addr != m.dovecot.POP3 {
-		login = strings.Replace(user, "@", "_", 1)
-	}
-	c := harness.DialPOP3(addr, login, harness.DovecotPassword, harness.Timeout)
+	c := harness.DialPOP3(addr, user, harness.DovecotPassword, harness.Timeout)
 	defer c.Close()
 	uids := c.UIDs()
 	for i := range uids {
 		got[user+" "+subjectHeader(c.Retrieve(i+1))]++
 	}
 	if c.Command("QUIT"); c.Err != nil {
-		m.t.Fatalf("%s: %v", login, c.Err)
+		m.t.Fatalf("%s: %v", user, c.Err)
 	}
 	return uids
 }

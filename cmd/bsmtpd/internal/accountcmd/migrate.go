@@ -35,7 +35,7 @@ func migratePostfix(a *cli.App) *cobra.Command {
 	var f migrateFlags
 	c := &cobra.Command{
 		Use:   "postfix",
-		Short: "Create accounts, domains, forwards and lists from a Postfix configuration",
+		Short: "Create accounts, domains, mailboxes and forwards from a Postfix configuration",
 		Long: `Read a Postfix configuration directory, which may be a copy from another host, and add
 its domains, routes, recipient lists, aliases, mailbox users, sender lists and relay
 networks to bsmtpd. Postfix's files are not changed, and no mail is moved. The whole
@@ -62,7 +62,7 @@ handed the mail over.`,
 	s.BoolVarP(&f.dryRun, "dry-run", "n", false, "show the plan without applying it")
 	s.StringVar(&f.queue, "queue", "", `file with the output of "postqueue -j", or - for standard input`)
 	s.StringArrayVar(&f.maildirs, "maildirs", nil, "path of each user's mailbox, with %u for the address, %n for its local part and %d for its domain (repeatable)")
-	s.StringVar(&f.headroom, "headroom", mail.Size(migrate.DefaultHeadroom).Exact(), "quota to leave for new mail in each account")
+	s.StringVar(&f.headroom, "headroom", mail.Size(migrate.DefaultHeadroom).Exact(), "quota to leave for new mail in each account and mailbox")
 	s.BoolVar(&f.overwrite, "overwrite", false, "replace values that differ from Postfix, and restore removed objects")
 	s.BoolVar(&f.printMailboxes, "print-mailboxes", false, "only print the login, address and path of each mailbox that was found")
 	s.StringVar(&f.printTransport, "print-transport", "", "only print a Postfix transport table that sends the migrated domains' mail to this `HOST[:PORT]`")

@@ -26,7 +26,7 @@ func ImportCommand(a *cli.App) *cobra.Command {
 	var o importOptions
 	c := &cobra.Command{
 		Use:   "import LOGIN",
-		Short: "Import a Maildir or mbox files into an account's mailbox",
+		Short: "Import a Maildir or mbox files into a mailbox",
 		Long: `Import a user's mail from another server, with its folders, flags and dates. Dovecot's UIDs
 and UIDLs are kept, so that mail clients do not download everything again. The files are only
 read, and the old server may keep running.
@@ -35,7 +35,7 @@ Repeat the command to resume it, or to pick up new mail, flag changes and moves 
 server. No message is imported twice. If a message cannot be read, the others are imported and
 the exit code is 1.`,
 		Example: `  bsmtpd mailbox import jansen --maildir /home/jansen/Maildir --dry-run
-  bsmtpd mailbox import jansen --maildir /home/jansen/Maildir
+  bsmtpd mailbox import anna@school.example --maildir /var/vmail/school.example/anna
   bsmtpd mailbox import jansen --mbox /var/mail/jansen --mbox /home/jansen/mail
   bsmtpd mailbox import jansen --maildir /home/anna/Maildir --merge --folder Anna`,
 		Args: cli.ExactArgs("LOGIN"),

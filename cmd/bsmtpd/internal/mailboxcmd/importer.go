@@ -99,7 +99,7 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 	p.count()
 	if p.source.Number == 0 && len(index.Sources) > 0 && !im.merge && !p.isOwnExport {
 		return nil, fmt.Errorf("account %s already has the mail of %s, and %s appears to belong to another user\n"+
-			"an account has one mailbox: import into an account of its own, or add --merge to combine the two",
+			"give that user a mailbox of their own with \"bsmtpd mailbox add\", or add --merge to combine the two",
 			im.login, index.Sources[0].Path, listing.Path)
 	}
 	if p.source.SharesUIDLs && !p.isOwnExport && !slices.ContainsFunc(index.Sources, func(s wire.ImportSource) bool { return s.SharesUIDLs }) {

@@ -41,7 +41,8 @@ func (p *planner) aliasEntries(d *Domain) []*postfix.Entry {
 	return entries
 }
 
-// planAliases plans the forwards of a domain: one for each alias, and one for each user with an account of their own.
+// planAliases plans the forwards of a domain: one for each alias, and one to the login of each user who does not own
+// the domain. planLayout removes those that user mailboxes make unnecessary.
 func (p *planner) planAliases(d *Domain) {
 	aliases := map[string]*postfix.Entry{}
 	for _, e := range p.aliasEntries(d) {
@@ -63,9 +64,6 @@ func (p *planner) planAliases(d *Domain) {
 	}
 	if catchAll != nil { // last, because the server would take it for a loop without the other forwards
 		d.Forwards = append(d.Forwards, *catchAll)
-	}
-	if d.Kind == directory.KindPush && len(d.Forwards) > 0 && p.cfg.Value("recipient_delimiter") != "" {
-		p.cfg.Notef(p.cfg.Position("recipient_delimiter"), "in relayed domains, mail for ALIAS+TAG goes to the customer's server instead of following the alias")
 	}
 }
 
@@ -114,7 +112,7 @@ func (p *planner) planCatchAllMailbox(d *Domain) *Forward {
 	case d.Login == "":
 		p.cfg.Problemf(m.source, "the mailbox of @%s is not translated, because the domain is in node.provider_domains", d.Name)
 		return nil
-	case m.Login == d.Login || len(p.server.ProviderDomains) == 0:
+	case m.Login == d.Login:
 		d.Kind = directory.KindCatchAll
 		return nil
 	}
@@ -172,10 +170,10 @@ func (p *planner) addForward(d *Domain, local string, at postfix.Position, targe
 func (p *planner) fallBack(d *Domain, local string, at postfix.Position, cause error, hasCatchAll bool) Forward {
 	f, login, fate := Forward{From: local + "@" + d.Name, Source: at}, d.Login, d.fate()
 	_, invalid := mail.ParseAddress(f.From)
-	canForward := invalid == nil && d.Login != "" && d.Kind != directory.KindPush && len(p.server.ProviderDomains) > 0
+	canForward := invalid == nil && d.Login != "" && d.Kind != directory.KindPush
 	m := d.users[local]
 	if m != nil && canForward {
-		login, fate = m.Login, fmt.Sprintf("its mail goes to the mailbox of account %s", m.Login)
+		login, fate = m.Login, fmt.Sprintf("its mail goes to the mailbox of %s", m.Login)
 	}
 	p.cfg.Problemf(at, "%s is not forwarded, because %v; %s", f.From, cause, fate)
 	switch {
@@ -208,7 +206,7 @@ func (p *planner) checkNamesakes(local string, f Forward) {
 // domain's MX records, and the mail would bounce.
 func (p *planner) checkDestination(address string) error {
 	_, domain, _ := postfix.SplitAddress(address)
-	if p.domainOf(address) != nil || p.server.domains[domain].Login != "" || slices.Contains(p.server.ProviderDomains, mail.Domain(domain)) {
+	if p.domainOf(address) != nil || p.server.loginAt(address) != "" || p.server.domains[domain].Login != "" || slices.Contains(p.server.ProviderDomains, mail.Domain(domain)) {
 		return nil
 	}
 	if p.isHostName(domain) {

@@ -27,6 +27,8 @@ type accountRecord struct {
 	Login   mail.Login     `json:"login"`
 	Quota   int64          `json:"quota,omitempty"`
 	Domains []domainRecord `json:"domains,omitempty"`
+
+	LoginAddress *bool `json:"login_address,omitempty"`
 }
 
 func (r *accountRecord) addDomain(d domainRecord) { r.Domains = append(r.Domains, d) }
@@ -38,6 +40,28 @@ type domainRecord struct {
 	Route      string   `json:"route,omitempty"`
 	Fallback   string   `json:"fallback_route,omitempty"`
 	Subdomains *bool    `json:"subdomains,omitempty"`
+}
+
+// mailboxRequest adds a user mailbox, or patches it if add is nil.
+type mailboxRequest struct {
+	*Account
+	login        mail.Login
+	add          *wire.AddUserMailbox
+	patch        wire.UserMailboxPatch
+	loginAddress bool // give the new mailbox its login address
+}
+
+func (r *mailboxRequest) put(ctx context.Context, cl *client.Client) (err error) {
+	if r.add == nil {
+		_, err = cl.SetUserMailbox(ctx, r.Owner, string(r.login), r.patch)
+	} else if _, err = cl.AddUserMailbox(ctx, r.Owner, *r.add); err == nil && r.loginAddress {
+		_, err = cl.SetAccount(ctx, r.login, wire.AccountPatch{LoginAddress: &r.loginAddress})
+	}
+	return err
+}
+
+func (f *Forward) put(ctx context.Context, cl *client.Client) error {
+	return cl.PutForward(ctx, f.From, wire.PutForward{To: convertAll[mail.Address](f.To), Keep: f.Keep})
 }
 
 type forwardRequest struct {
@@ -53,7 +77,7 @@ type recipientsRequest struct {
 // Apply makes the changes. What the server refuses becomes a problem in the plan's findings. After an error, another
 // run completes the rest.
 func (c *Changes) Apply(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{c.importAccounts, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks} {
+	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -68,7 +92,7 @@ func (c *Changes) Apply(ctx context.Context) error {
 
 // reportRefusal records the server's refusal of one change as a problem. It returns any other error.
 func (c *Changes) reportRefusal(err error, at postfix.Position, object, what string) error {
-	if err != nil && slices.Contains([]mail.Kind{mail.Invalid, mail.Conflict, mail.Limit, mail.NotFound}, mail.KindOf(err)) {
+	if err != nil && slices.Contains([]mail.Kind{mail.Invalid, mail.Conflict, mail.Limit, mail.NotFound, mail.Exists}, mail.KindOf(err)) {
 		c.plan.config.Problemf(at, "%s: %v", what, err)
 		c.refused[object] = true
 		return nil
@@ -119,7 +143,7 @@ func (c *Changes) runImport(lines []importLine, upload func(io.Reader, func(wire
 func (c *Changes) importAccounts(ctx context.Context) error {
 	var lines []importLine
 	for _, login := range slices.Sorted(maps.Keys(c.records)) {
-		l := importLine{c.records[login], c.plan.Accounts[login].Source, []string{"account " + string(login)}}
+		l := importLine{c.records[login], c.plan.Accounts[login].Source, []string{c.plan.Accounts[login].object(login)}}
 		for _, d := range c.records[login].Domains {
 			l.objects = append(l.objects, "domain "+d.Name)
 		}
@@ -141,16 +165,22 @@ func (c *Changes) importSenders(ctx context.Context) error {
 	})
 }
 
+func (c *Changes) putMailboxes(ctx context.Context) error {
+	for _, r := range c.mailboxes {
+		object := r.object(r.login)
+		if err := c.reportRefusal(r.put(ctx, c.server.client), r.Source, object, object+" is not applied, so its mail may be rejected"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // putForwards adds the forwards. If the server refuses one, its mailbox domain becomes a catch-all domain, so that
 // mail for the address is still accepted.
 func (c *Changes) putForwards(ctx context.Context) error {
 	widened := map[*Domain]bool{}
 	for _, f := range c.forwards {
-		put := wire.PutForward{Keep: f.Keep}
-		for _, to := range f.To {
-			put.To = append(put.To, mail.Address(to))
-		}
-		refusal := c.server.client.PutForward(ctx, f.From, put)
+		refusal := f.put(ctx, c.server.client)
 		if err := c.reportRefusal(refusal, f.Source, "forward "+f.From, f.From+" is not forwarded, and "+f.domain.fate()); err != nil {
 			return err
 		}
@@ -186,11 +216,19 @@ func (c *Changes) putRecipients(ctx context.Context) error {
 }
 
 func (c *Changes) grantNetworks(ctx context.Context) (err error) {
-	switch {
-	case c.networks != nil:
-		_, err = c.server.client.AddAccount(ctx, wire.Account{Login: NetworksLogin, Plan: string(directory.PlanPaid), RelayNetworks: c.networks})
-	case c.addNetworks != nil:
-		_, err = c.server.client.SetAccount(ctx, NetworksLogin, wire.AccountPatch{AddRelayNetworks: c.addNetworks})
+	for _, r := range c.networks {
+		if c.server.has(r.login) {
+			patch := wire.AccountPatch{AddRelayNetworks: r.networks}
+			if r.sendAs != nil {
+				patch.SendAs = &r.sendAs
+			}
+			_, err = c.server.client.SetAccount(ctx, r.login, patch)
+		} else {
+			_, err = c.server.client.AddAccount(ctx, wire.Account{Login: r.login, Plan: string(directory.PlanPaid), RelayNetworks: r.networks, SendAs: r.sendAs, LoginAddress: new(false)})
+		}
+		if err := c.reportRefusal(err, c.plan.config.Position("mynetworks"), "account "+string(r.login), "mynetworks is not applied"); err != nil {
+			return err
+		}
 	}
-	return c.reportRefusal(err, c.plan.config.Position("mynetworks"), "account "+string(NetworksLogin), "mynetworks is not applied")
+	return nil
 }

@@ -43,20 +43,24 @@ type Changes struct {
 	server    *Server
 	overwrite bool
 
-	records     map[mail.Login]*accountRecord
-	networks    []string // for a new account
-	addNetworks []string // for an existing account
-	forwards    []forwardRequest
-	recipients  []recipientsRequest
-	senders     []Sender
-	refused     map[string]bool // by Change.Object
+	records    map[mail.Login]*accountRecord
+	mailboxes  []mailboxRequest
+	routes     []routeRequest
+	networks   []networksRequest
+	forwards   []forwardRequest
+	recipients []recipientsRequest
+	senders    []Sender
+	refused    map[string]bool // by Change.Object
 }
 
 // Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
 // does not restore what an operator has removed.
 func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*Changes, error) {
 	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: map[mail.Login]*accountRecord{}, refused: map[string]bool{}}
-	for _, login := range slices.Sorted(maps.Keys(plan.Accounts)) {
+	accountsFirst := func(a, b mail.Login) int {
+		return cmp.Or(cmp.Compare(plan.Accounts[a].Owner, plan.Accounts[b].Owner), cmp.Compare(a, b))
+	}
+	for _, login := range slices.SortedFunc(maps.Keys(plan.Accounts), accountsFirst) {
 		if err := c.compareAccount(ctx, login); err != nil {
 			return nil, err
 		}
@@ -65,6 +69,7 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 		if d.Login != "" && !c.compareDomain(d) {
 			continue
 		}
+		c.compareAddressRoutes(d)
 		if err := c.compareForwards(ctx, d); err != nil {
 			return nil, err
 		}
@@ -74,7 +79,7 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 	}
 	c.compareSenders()
 	c.compareNetworks()
-	return c, nil
+	return c, c.reportUnreadMailboxes(ctx)
 }
 
 func (c *Changes) note(action Action, object string, at postfix.Position, format string, args ...any) {
@@ -110,40 +115,7 @@ func (c *Changes) record(login mail.Login) *accountRecord {
 
 // hasAccount reports whether an account exists or is being added.
 func (c *Changes) hasAccount(login mail.Login) bool {
-	_, exists := c.server.accounts[login]
-	return exists || c.records[login] != nil
-}
-
-// compareAccount adds an account, or raises its quota if the mail still to come would take over half the headroom.
-func (c *Changes) compareAccount(ctx context.Context, login mail.Login) error {
-	a, object := c.plan.Accounts[login], "account "+string(login)
-	contents := ""
-	if a.mailbox != nil {
-		contents += fmt.Sprintf(", mailbox of %s (%s)", a.mailbox.Address, mail.Size(a.MailboxBytes))
-	}
-	if a.QueuedBytes > 0 {
-		contents += fmt.Sprintf(", %s queued", mail.Size(a.QueuedBytes))
-	}
-	quota, pending := c.plan.quotaFor(a, 0)
-	if _, exists := c.server.accounts[login]; !exists {
-		if !c.wasRemoved("account/"+string(login), object, a.Source) {
-			c.record(login).Quota = quota
-			c.note(Add, object, a.Source, "quota %s%s", mail.Size(quota), contents)
-		}
-		return nil
-	}
-	if !pending {
-		return nil
-	}
-	info, err := c.server.client.Account(ctx, login)
-	if err != nil {
-		return err
-	}
-	if quota, pending = c.plan.quotaFor(a, info.UsedBytes); pending && info.QuotaBytes < quota-c.plan.headroom/2 {
-		c.record(login).Quota = quota
-		c.note(Update, object, a.Source, "quota %s → %s%s", mail.Size(info.QuotaBytes), mail.Size(quota), contents)
-	}
-	return nil
+	return c.server.has(login) || c.records[login] != nil
 }
 
 // compareDomain reports whether the domain will exist as planned, so that its forwards and recipients apply.
@@ -228,18 +200,14 @@ func without(list, other []string) []string {
 }
 
 func (c *Changes) compareForwards(ctx context.Context, d *Domain) error {
-	var existing map[string]wire.Forward
 	for _, f := range d.Forwards {
 		local, _, _ := postfix.SplitAddress(f.From)
 		login := cmp.Or(d.Login, mail.Login(local))
-		if existing == nil || d.Login == "" {
-			var err error
-			if existing, err = c.server.forwards(ctx, login); err != nil {
-				return err
-			}
+		if err := c.server.load(ctx, login); err != nil {
+			return err
 		}
 		if c.hasAccount(login) {
-			c.compareForward(d, f, existing[c.server.forwardKey(f.From)])
+			c.compareForward(d, f, c.server.forwards[c.server.forwardKey(f.From)])
 		}
 	}
 	return nil
@@ -248,11 +216,7 @@ func (c *Changes) compareForwards(ctx context.Context, d *Domain) error {
 // compareForward compares a forward with old, which is zero if the server has none.
 func (c *Changes) compareForward(d *Domain, f Forward, old wire.Forward) {
 	object := "forward " + f.From
-	var oldTo []string
-	for _, to := range old.To {
-		oldTo = append(oldTo, string(to))
-	}
-	has, wants, own := describeTargets(oldTo, old.Keep), describeTargets(f.To, f.Keep), describeTargets(f.Own, f.Keep)
+	has, wants, own := describeTargets(convertAll[string](old.To), old.Keep), describeTargets(f.To, f.Keep), describeTargets(f.Own, f.Keep)
 	if c.plan.Takeover && f.IncludesSelf && wants != own {
 		if has == wants {
 			c.plan.config.Notef(f.Source, "%s is already forwarded, so the other destinations will get a second copy of its queued mail", f.From)
@@ -264,6 +228,10 @@ func (c *Changes) compareForward(d *Domain, f Forward, old wire.Forward) {
 	switch {
 	case has == wants || wants == "":
 		return
+	case has == "" && c.isAlias(f.From):
+		if !c.mayReplace(object, f.Source, "goes", "to the mailbox of "+string(c.server.holders[f.From]), wants) {
+			return
+		}
 	case has == "":
 		if c.wasRemoved("forward/"+c.server.forwardKey(f.From), object, f.Source) {
 			return
@@ -275,6 +243,11 @@ func (c *Changes) compareForward(d *Domain, f Forward, old wire.Forward) {
 		return
 	}
 	c.forwards = append(c.forwards, forwardRequest{d, f})
+}
+
+// isAlias reports whether the server has an address as an alias of a user mailbox.
+func (c *Changes) isAlias(address string) bool {
+	return slices.Contains(c.server.mailboxes[c.server.holders[address]].Aliases, mail.Address(address))
 }
 
 // describeTargets returns the same text for equal forwards, and "" for none.
@@ -345,18 +318,4 @@ func (s Sender) list() string {
 		return wire.ListAllow
 	}
 	return wire.ListBlock
-}
-
-func (c *Changes) compareNetworks() {
-	object, at := "account "+string(NetworksLogin), c.plan.config.Position("mynetworks")
-	old, exists := c.server.accounts[NetworksLogin]
-	missing := without(c.plan.Networks, old.RelayNetworks)
-	switch {
-	case len(missing) == 0, !exists && c.wasRemoved("account/"+string(NetworksLogin), object, at):
-	case !exists:
-		c.note(Add, object, at, "plan paid, relay networks %s", strings.Join(missing, " "))
-		c.networks = missing
-	case c.mayReplace(object, at, "relay networks", strings.Join(old.RelayNetworks, " "), strings.Join(slices.Concat(old.RelayNetworks, missing), " ")):
-		c.addNetworks = missing
-	}
 }

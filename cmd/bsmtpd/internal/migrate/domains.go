@@ -115,7 +115,7 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		p.cfg.Notef(item.Position, "%s is not migrated as a domain, because it has no addresses", name)
 		return nil
 	}
-	d := &Domain{Name: name, Source: item.Position, Kind: directory.KindMailbox, class: c, users: map[string]*Mailbox{}}
+	d := &Domain{Name: name, Source: item.Position, Kind: directory.KindMailbox, class: c, users: map[string]*Mailbox{}, AddressRoutes: map[string]*AddressRoute{}}
 	if c == classAlias {
 		return d
 	}
@@ -210,8 +210,8 @@ func (p *planner) unknownRecipients(d *Domain) string {
 		return "Postfix has no list of its recipients"
 	case valid.Incomplete(d.Name), p.virtual.Incomplete(d.Name), p.canonical.Incomplete(d.Name), len(p.canonical.byDomain[d.Name]) > 0:
 		return "a table with its addresses is not translated"
-	case strings.Trim(p.cfg.Value("recipient_delimiter"), "+") != "":
-		return "bsmtpd supports only + as recipient_delimiter"
+	case strings.Trim(p.cfg.Value("recipient_delimiter"), directory.DelimiterCharacters) != "":
+		return "bsmtpd supports only the characters " + directory.DelimiterCharacters + " in recipient_delimiter"
 	case strings.EqualFold(p.cfg.Value("smtpd_reject_unlisted_recipient"), "no"):
 		return "smtpd_reject_unlisted_recipient is no"
 	}
@@ -226,7 +226,7 @@ func (p *planner) planRecipients(d *Domain) {
 		p.cfg.Problemf(d.Source, "%s may have more addresses, because %s; add an account for each", d.Name, why)
 	case d.Kind != directory.KindPush && why != "":
 		d.Kind = directory.KindCatchAll
-		p.cfg.Problemf(d.Source, "%s becomes a catch-all domain, because %s; mail for addresses without a forward goes to the mailbox of account %s", d.Name, why, d.Login)
+		p.cfg.Problemf(d.Source, "%s becomes a catch-all domain, because %s; mail for other addresses goes to the mailbox of account %s", d.Name, why, d.Login)
 	case d.Kind != directory.KindPush, len(valid.Maps) == 0, valid.Lookup("@"+d.Name) != nil, p.virtual.Lookup("@"+d.Name) != nil:
 	case why != "":
 		p.cfg.Notef(d.Source, "%s accepts every recipient, because %s", d.Name, why)

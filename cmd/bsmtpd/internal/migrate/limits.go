@@ -31,7 +31,7 @@ func (p *planner) checkExpansions() {
 	for _, d := range p.Domains {
 		for _, f := range d.Forwards {
 			seen := map[string]bool{}
-			if countRecipients(f.From, forwards, seen) > relay.MaxExpansionTargets || len(seen) > relay.MaxExpansionSteps {
+			if p.countRecipients(f.From, forwards, seen) > relay.MaxExpansionTargets || len(seen) > relay.MaxExpansionSteps {
 				p.cfg.Problemf(f.Source, "%s has more than %d recipients, and the rest would not get its mail; use a mailing list server for it", f.From, relay.MaxExpansionTargets)
 			}
 		}
@@ -40,12 +40,12 @@ func (p *planner) checkExpansions() {
 
 // countRecipients returns the number of final recipients of an address that are not in seen. It stops counting once
 // seen exceeds the server's limit.
-func countRecipients(address string, forwards map[string]*Forward, seen map[string]bool) (n int) {
+func (p *planner) countRecipients(address string, forwards map[string]*Forward, seen map[string]bool) (n int) {
 	if seen[address] || len(seen) > relay.MaxExpansionSteps {
 		return 0
 	}
 	seen[address] = true
-	f := forwardOf(address, forwards)
+	f := p.forwardOf(address, forwards)
 	if f == nil {
 		return 1
 	}
@@ -57,7 +57,7 @@ func countRecipients(address string, forwards map[string]*Forward, seen map[stri
 		if strings.HasPrefix(to, "@") {
 			to = local + to
 		}
-		n += countRecipients(to, forwards, seen)
+		n += p.countRecipients(to, forwards, seen)
 	}
 	return n
 }

@@ -41,14 +41,8 @@ func (x *localExpander) add(address string) {
 	x.to = append(x.to, address)
 }
 
-// addMailbox adds the address of an account's mailbox.
-func (x *localExpander) addMailbox(login mail.Login) {
-	if len(x.server.ProviderDomains) == 0 {
-		x.err = fmt.Errorf("account %s has no address until you set node.provider_domains", login)
-		return
-	}
-	x.add(x.server.mailboxAddress(login))
-}
+// addMailbox adds the destination that names a mailbox by its login.
+func (x *localExpander) addMailbox(login mail.Login) { x.add(x.server.mailboxAddress(login)) }
 
 // expand calls follow for each target of an alias, unless another branch has done so. It returns false if there is
 // no alias or it is already being followed.
@@ -72,7 +66,7 @@ func (x *localExpander) expand(e *postfix.Entry, follow func(target string)) boo
 
 // expandVirtual follows an address in mydestination; see virtual(5).
 func (x *localExpander) expandVirtual(name, domain string) {
-	base, _, _ := strings.Cut(name, "+")
+	base := x.base(name)
 	e := cmp.Or(x.virtual.Lookup(name+"@"+domain), x.virtual.Lookup(base+"@"+domain), x.virtual.Lookup(name), x.virtual.Lookup(base), x.virtual.Lookup("@"+domain))
 	if !x.expand(e, func(target string) { x.follow(target, name) }) {
 		x.expandLocal(name)
@@ -85,7 +79,9 @@ func (x *localExpander) expandLocal(name string) {
 		x.err = errCommandOrFile
 	}
 	aliases, tagged := x.cfg.Maps("alias_maps"), strings.TrimPrefix(name, `\`)
-	name, _, _ = strings.Cut(tagged, "+")
+	if name = x.base(tagged); name != tagged && x.localRecipients().Lookup(tagged) != nil && aliases.Lookup(tagged) == nil {
+		name = tagged // a Unix user's name may contain the delimiter
+	}
 	originIsLocal := x.isUnixDomain(x.origin) || x.isHostName(x.origin) // Postfix appends myorigin to a bare name
 	isAlias := x.expand(cmp.Or(aliases.Lookup(tagged), aliases.Lookup(name)), func(target string) {
 		if (strings.Contains(target, "@") || !originIsLocal) && !isCommandOrFile(target) {

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -22,8 +23,23 @@ type Mailbox struct {
 	configured string // the path according to Postfix; may be empty
 }
 
-// planOwner chooses the account that owns a domain, and an account for each of its users. An account has one mailbox
-// and one password, so users never share one unless they did before.
+// findUnixDomain chooses the domain of the Unix users' mailboxes from mydestination, preferring myorigin. There is
+// none if they are users of one of the provider's domains.
+func (p *planner) findUnixDomain() {
+	for _, d := range p.Domains {
+		switch {
+		case d.class != classLocal || d.Kind == directory.KindPush:
+		case slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)):
+			p.unixDomain = nil
+			return
+		case p.unixDomain == nil || d.Name == p.origin:
+			p.unixDomain = d
+		}
+	}
+}
+
+// planOwner chooses the account that owns a domain, and a login for each of its users. Users never share a mailbox
+// unless they did before. A domain's only user owns it, so that somebody reads the account's own mailbox.
 func (p *planner) planOwner(d *Domain) {
 	users := p.findUsers(d)
 	if slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)) {
@@ -34,16 +50,21 @@ func (p *planner) planOwner(d *Domain) {
 	switch {
 	case existing.Login != "":
 		d.Login = existing.Login
-	case len(users) == 1 && d.users[""] == nil && p.unknownRecipients(d) == "":
-		d.Login = loginFor(users[0].Address)
+	case p.unixDomain != nil && p.isUnixDomain(d.Name): // these domains have the same users
+		d.Login = cmp.Or(p.server.domains[p.unixDomain.Name].Login, directory.DefaultLogin(p.unixDomain.Name))
+	case len(users) == 1 && len(d.AddressRoutes) == 0 && d.users[""] == nil && p.unknownRecipients(d) == "" &&
+		p.deliversToItself(d, mail.Address(users[0].Address).Local(), p.virtual.Lookup("@"+d.Name)):
+		d.Login = directory.DefaultLogin(users[0].Address)
 	default:
-		d.Login = loginFor(d.Name)
+		d.Login = directory.DefaultLogin(d.Name)
 	}
 	p.account(d.Login, d.Source)
 	for _, m := range users {
 		local, _, _ := postfix.SplitAddress(m.Address)
-		if m.Login = loginFor(m.Address); m == d.users[""] || slices.Contains(existing.Addresses, local) {
+		if m.Login = directory.DefaultLogin(m.Address); m == d.users[""] || slices.Contains(existing.Addresses, local) && p.server.holders[m.Address] == "" {
 			m.Login = d.Login
+		} else if old := p.server.mailboxes[p.server.holders[m.Address]]; string(old.Address) == m.Address { // added by hand
+			m.Login = old.Login
 		}
 		p.addMailbox(m)
 	}
@@ -55,7 +76,7 @@ func (p *planner) planOwner(d *Domain) {
 // pathOf returns the mailbox path of an entry of virtual_mailbox_maps, or "" if Postfix does not deliver to it.
 func (p *planner) pathOf(e *postfix.Entry) string {
 	_, name, _ := postfix.SplitAddress(e.Key)
-	if d := p.domains[name]; d == nil || d.class != classMailbox || !d.usesPaths || e.Value == "" {
+	if d := p.domains[name]; d == nil || d.class != classMailbox || !d.usesPaths || e.Value == "" || d.AddressRoutes[e.Key] != nil {
 		return ""
 	}
 	return path.Clean(e.Value)
@@ -90,7 +111,8 @@ func (p *planner) shareMailboxes() {
 	}
 }
 
-// findUsers fills d.users and returns the domain's mailboxes. It leaves out addresses that share another's mailbox.
+// findUsers fills d.users and returns the domain's mailboxes. It leaves out addresses that share another's mailbox
+// or have a route.
 func (p *planner) findUsers(d *Domain) []*Mailbox {
 	if d.Kind == directory.KindPush || d.class == classAlias {
 		return nil
@@ -102,7 +124,7 @@ func (p *planner) findUsers(d *Domain) []*Mailbox {
 			p.cfg.Problemf(e.Position, "%v", err)
 			continue
 		}
-		if primary := p.primaries[p.pathOf(e)]; primary != nil && primary != e {
+		if primary := p.primaries[p.pathOf(e)]; primary != nil && primary != e || d.AddressRoutes[e.Key] != nil {
 			continue
 		}
 		m := &Mailbox{Address: e.Key, source: e.Position}
@@ -133,7 +155,7 @@ func (p *planner) providerLogin(d *Domain, local string, at postfix.Position) ma
 		p.cfg.Problemf(at, "%s@%s is not translated, because every address in node.provider_domains must be a login; remove %[2]s from that setting", local, d.Name)
 		return ""
 	}
-	p.account(login, at)
+	p.account(login, at).LoginAddress = true
 	p.noteExisting(login, local+"@"+d.Name, at)
 	return login
 }
@@ -153,12 +175,12 @@ func (p *planner) addMailbox(m *Mailbox) {
 	a.mailbox, p.Mailboxes = m, append(p.Mailboxes, m)
 }
 
-// unixUser returns the login for a Unix user of the old server, and plans its account.
+// unixUser returns the login for a Unix user of the old server, and plans their mailbox.
 func (p *planner) unixUser(name string, at postfix.Position) mail.Login {
-	login := loginFor(name)
+	login := directory.DefaultLogin(name)
 	if a := p.Accounts[login]; a == nil || a.mailbox == nil {
 		p.addMailbox(&Mailbox{Login: login, Address: name, source: at})
-		p.cfg.Notef(at, "Unix user %s becomes account %s; its .forward file is not read", name, login)
+		p.cfg.Notef(at, "Unix user %s gets the login %s; its .forward file is not read", name, login)
 		if _, exists := p.server.accounts[login]; exists && p.isFirstRun() && !slices.ContainsFunc(p.server.ProviderDomains, func(d mail.Domain) bool { return p.isUnixDomain(string(d)) }) {
 			p.cfg.Problemf(at, "account %s already exists, and would get the mail of Unix user %s; unless they are the same person, rename the user in the copied files", login, name)
 		} else {

@@ -29,14 +29,15 @@ far@box.example x@slow.example
 alias.example x
 @alias.example @mx.old.example`, `
 virtual:1: problem: anna@box.example is not forwarded, because anna#box.example@autoreply.example needs the transport at
-forward anna@box.example: to anna_box.example@provider.example$
+add mailbox anna@box.example
+!forward anna@box.example
 virtual:2: problem: boss@box.example is not forwarded
 forward boss@box.example: to box.example@provider.example$
 forward far@box.example: to x@slow.example
 virtual:6: problem: the alias @alias.example is not translated`},
 
-		{"the hostname is the mail domain", "myhostname = shop.example\n-- aliases\n-- passwd.byname.export\njan", "forward jan@shop.example"},
-		{"the hostname has MX records", "myhostname = shop.co.example\n-- aliases\n-- passwd.byname.export\njan", "forward jan@shop.co.example"},
+		{"the hostname is the mail domain", "myhostname = shop.example\n-- aliases\n-- passwd.byname.export\njan", "mailbox jan@shop.example"},
+		{"the hostname has MX records", "myhostname = shop.co.example\n-- aliases\n-- passwd.byname.export\njan", "mailbox jan@shop.co.example"},
 		{"the hostname is unknown", "myhostname = localhost.localdomain\nmydestination = $myhostname $mydomain", "problem: mydomain is not known"},
 		{"myorigin's file is missing", "myorigin = /etc/mailname", "problem: myorigin"},
 		{"the aliases are missing", "mydestination = old.example\n-- passwd.byname.export\njan", "problem: alias_maps\nkind catch-all"},
@@ -53,15 +54,15 @@ piet
 postmaster: root
 sales: jan
 sales+eu: piet`, `
-forward sales+eu@old.example: to piet@provider.example$
-forward root@old.example: to root@provider.example$`},
+login piet, quota 10MiB, aliases sales+eu@old.example$
+login root, quota 10MiB, aliases postmaster@old.example$`},
 
 		{"local aliases get myorigin", `myorigin = box.example
 virtual_mailbox_maps = inline:{box.example=x, admin@box.example=a, bert@box.example=b}
 virtual_alias_maps = inline:{abuse@box.example=root@localhost}
 -- aliases
 root: admin`, `
-forward abuse@box.example: to admin@box.example$
+login admin_box.example, quota 10MiB, aliases abuse@box.example$
 !Unix user`},
 
 		{"virtual users in mydestination", `mydestination = a.example b.example
@@ -82,13 +83,13 @@ virtual_mailbox_domains = box.example
 virtual_mailbox_maps = mysql:boxes
 -- boxes.export
 anna@box.example
-bert@box.example`, "forward bert@box.example: to bert_box.example@"},
+bert@box.example`, "mailbox bert@box.example"},
 
 		{"a mailbox with addresses in several domains", `virtual_mailbox_base = /old/mail
 virtual_mailbox_domains = a.example one.example
 virtual_mailbox_maps = inline:{@one.example=anna/, anna@one.example=anna/, bert@one.example=bert/, anna@a.example=anna/}`, `
-forward anna@a.example: to anna_one.example@provider.example$
-forward @one.example: to anna_one.example@provider.example$
+forward anna@a.example: to anna@one.example$
+forward @one.example: to anna@one.example$
 domain one.example: account one.example
 !anna_a.example`},
 
@@ -98,11 +99,6 @@ virtual_mailbox_maps = inline:{a.example=x, b.example=x, anna@a.example=x, anna@
 `, `
 problem: /old/home/anna would be the mailbox of both anna@a.example and anna@b.example
 !quota 13MiB`},
-
-		{"tagged addresses in a catch-all domain", `recipient_delimiter = +
-virtual_mailbox_maps = inline:{a.example=x, anna@a.example=a, @a.example=rest}`, `
-account a.example, kind box$
-forward @a.example: to a.example@provider.example$`},
 
 		{"one name in two of the provider's domains", `virtual_alias_maps = inline:{provider.example=x, provider2.example=x,
   info@provider.example=a@remote.example, info@provider2.example=b@remote.example,

@@ -9,8 +9,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// NetworksLogin is the account on whose behalf the clients in mynetworks send mail.
-const NetworksLogin mail.Login = "mynetworks"
+// The accounts on whose behalf the clients in mynetworks send mail. A wider network may hold customers, so only single
+// hosts may send as every hosted domain.
+const (
+	hostsLogin    mail.Login = "mynetworks"
+	networksLogin mail.Login = "mynetworks-wide"
+)
 
 // planNetworks translates mynetworks. It never grants more than Postfix did.
 func (p *planner) planNetworks() {
@@ -29,13 +33,13 @@ func (p *planner) planNetworks() {
 			return
 		}
 	}
-	var granted, excluded []netip.Prefix
+	var excluded []netip.Prefix
+	defer p.separateHosts()
 	for _, item := range p.cfg.List("mynetworks").Items {
 		network, ok := parseNetwork(item.Pattern)
 		switch {
 		case !ok && item.Excluded:
 			p.cfg.Problemf(item.Position, "mynetworks: this exclusion is not an IP address or network, so it and all later networks are not translated")
-			p.Networks = directory.FormatRelayNetworks(granted)
 			return
 		case item.Pattern == "": // already reported
 		case !ok:
@@ -45,15 +49,92 @@ func (p *planner) planNetworks() {
 		case network.Addr().IsLoopback() && (network.Addr().Is6() || network.Contains(netip.AddrFrom4([4]byte{127, 0, 0, 1}))):
 			p.cfg.Notef(item.Position, "mynetworks: loopback networks are not translated, because they mean the old server itself")
 		default:
-			more, err := directory.CheckRelayNetworks(slices.Concat(granted, subtract(network, excluded)))
+			granted := &p.Networks
+			if network.IsSingleIP() {
+				granted = &p.Hosts
+			}
+			more, err := directory.CheckRelayNetworks(slices.Concat(*granted, subtract(network, excluded)))
 			if err != nil {
 				p.cfg.Problemf(item.Position, "mynetworks: %s is not translated: %v", item.Pattern, err)
 				continue
 			}
-			granted = more
+			*granted = more
 		}
 	}
-	p.Networks = directory.FormatRelayNetworks(granted)
+}
+
+// separateHosts takes the single hosts out of the wider networks, because two accounts cannot share an address. A host
+// stays in its network if the rest would have too many parts.
+func (p *planner) separateHosts() {
+	p.Hosts = slices.DeleteFunc(p.Hosts, func(host netip.Prefix) bool {
+		var rest []netip.Prefix
+		for _, network := range p.Networks {
+			rest = append(rest, subtract(network, []netip.Prefix{host})...)
+		}
+		if len(rest) > directory.MaxRelayNetworks {
+			p.cfg.Problemf(p.cfg.Position("mynetworks"), "mynetworks: %s cannot be separated from its network, so it may not send as the hosted domains", host.Addr())
+			return true
+		}
+		p.Networks = rest
+		return false
+	})
+}
+
+// networksRequest adds relay networks to an account, and the account itself if it is new.
+type networksRequest struct {
+	login    mail.Login
+	networks []string
+	sendAs   []string // nil for no change
+}
+
+// compareNetworks adds the hosts and networks in mynetworks that may not relay yet.
+func (c *Changes) compareNetworks() {
+	at := c.plan.config.Position("mynetworks")
+	old := c.server.accounts[hostsLogin]
+	hosts := networksRequest{login: hostsLogin, networks: uncovered(c.plan.Hosts, old.RelayNetworks)}
+	switch current, _ := directory.ParseRelayNetworks(old.RelayNetworks); {
+	case len(c.plan.Hosts) == 0 || slices.Contains(old.SendAs, directory.SendAsAny):
+	case slices.ContainsFunc(current, func(n netip.Prefix) bool { return !n.IsSingleIP() }):
+		c.plan.config.Notef(at, "the single hosts in mynetworks may not send as the hosted domains, because account %s also has wider networks; move those to another account", hostsLogin)
+	case old.Login == "" || c.mayReplace("account "+string(hostsLogin), at, "send as", strings.Join(old.SendAs, " "), directory.SendAsAny):
+		hosts.sendAs = []string{directory.SendAsAny}
+	}
+	c.compareRelayAccount(hosts)
+
+	var taken []string // an operator may have given a network to its customer
+	for _, a := range c.server.accounts {
+		taken = append(taken, a.RelayNetworks...)
+	}
+	if wide := uncovered(c.plan.Networks, taken); c.compareRelayAccount(networksRequest{login: networksLogin, networks: wide}) {
+		c.plan.config.Problemf(at, "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
+			"in a copy of main.cf, list your own servers as single hosts", strings.Join(wide, " "), networksLogin)
+	}
+}
+
+// compareRelayAccount plans r, and reports whether it adds networks.
+func (c *Changes) compareRelayAccount(r networksRequest) bool {
+	object, at := "account "+string(r.login), c.plan.config.Position("mynetworks")
+	switch old, exists := c.server.accounts[r.login]; {
+	case !exists && (len(r.networks) == 0 || c.wasRemoved("account/"+string(r.login), object, at)):
+		return false
+	case !exists:
+		c.note(Add, object, at, "plan paid%s, relay networks %s", describeMailbox(nil, r.sendAs), strings.Join(r.networks, " "))
+	case len(r.networks) > 0 && !c.mayReplace(object, at, "relay networks", strings.Join(old.RelayNetworks, " "), strings.Join(slices.Concat(old.RelayNetworks, r.networks), " ")):
+		r.networks = nil
+	}
+	if len(r.networks)+len(r.sendAs) > 0 {
+		c.networks = append(c.networks, r)
+	}
+	return len(r.networks) > 0
+}
+
+// uncovered returns the parts of networks that are outside all of the stored relay networks.
+func uncovered(networks []netip.Prefix, stored []string) (out []string) {
+	covered, _ := directory.ParseRelayNetworks(stored) // the server has validated them
+	for _, network := range networks {
+		out = append(out, directory.FormatRelayNetworks(subtract(network, covered))...)
+	}
+	return out
 }
 
 // parseNetwork parses an address or network, in which an IPv6 address may be in brackets.

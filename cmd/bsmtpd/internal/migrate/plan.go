@@ -1,17 +1,17 @@
-// Package migrate translates a Postfix configuration to bsmtpd's accounts, domains, forwards and lists. [NewPlan]
-// translates it, [Compare] finds what the server lacks, and [Changes.Apply] adds that through the API.
+// Package migrate translates a Postfix configuration to bsmtpd's accounts, domains, mailboxes, forwards and lists.
+// [NewPlan] translates it, [Compare] finds what the server lacks, and [Changes.Apply] adds that through the API.
+// [PlanConversion] turns users with accounts of their own into user mailboxes.
 //
 // Where the translation is incomplete, the plan accepts more mail than Postfix did, never less. See
 // doc/howto/migrate-postfix.md.
 package migrate
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
@@ -35,7 +35,8 @@ type Plan struct {
 	Accounts  map[mail.Login]*Account
 	Mailboxes []*Mailbox
 	Senders   []Sender
-	Networks  []string // the networks that may relay
+	Hosts     []netip.Prefix // the single hosts in mynetworks
+	Networks  []netip.Prefix // its wider networks, without Hosts
 	Settings  []Setting
 
 	// Takeover is set while Postfix's queue has mail for the domains. Whatever could reject that mail or forward
@@ -49,10 +50,15 @@ type Plan struct {
 // Findings returns what was not translated or could not be applied.
 func (p *Plan) Findings() []postfix.Finding { return p.config.Findings() }
 
-// Account is an account that the plan needs, with the mail that it will receive from the old server.
+// Account is an account or user mailbox that the plan needs, with the mail that it will receive from the old server.
 type Account struct {
 	Source                    postfix.Position
 	QueuedBytes, MailboxBytes int64
+
+	Owner        mail.Login // set for a user mailbox
+	Addresses    []string   // the address and aliases of a user mailbox, or the address of a domain's only user
+	SendAs       []string
+	LoginAddress bool // its login must be an address at the provider's domains
 
 	mailbox *Mailbox // nil if the account only owns domains
 }
@@ -69,6 +75,7 @@ type Domain struct {
 	Addresses       []string // the local parts that a mailbox domain stores in its owner's mailbox
 	Recipients      []string // the recipient list of a push domain; nil to accept every address
 	Forwards        []Forward
+	AddressRoutes   map[string]*AddressRoute // by address
 
 	class     class
 	users     map[string]*Mailbox // by local part
@@ -99,6 +106,8 @@ type planner struct {
 	relayRecipients  addressMaps
 	canonical        addressMaps
 	origin, hostname string
+	delimiters       directory.Delimiters
+	unixDomain       *Domain // where the Unix users have their mailboxes; nil if they get accounts
 
 	domains    map[string]*Domain
 	primaries  map[string]*postfix.Entry // for each path in virtual_mailbox_maps, the address that names its account
@@ -106,12 +115,13 @@ type planner struct {
 	localUsers map[string]string         // by local part, the first full address in local_recipient_maps
 }
 
-// NewPlan translates a configuration. It uses server only to find the provider's domains and the accounts that
-// already own a domain.
+// NewPlan translates a configuration. It uses server to find the provider's domains, and to continue the layout of
+// the domains that already exist.
 func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Options) (*Plan, error) {
 	p := &planner{Plan: &Plan{Accounts: map[mail.Login]*Account{}, config: cfg, headroom: opts.Headroom},
 		cfg: cfg, opts: opts, server: server, router: newRouter(cfg, opts.DNS), domains: map[string]*Domain{},
 		namesakes: map[string]Forward{}, localUsers: map[string]string{}, origin: cfg.Origin(), hostname: postfix.Normalize(cfg.Value("myhostname"))}
+	p.delimiters = cmp.Or(directory.Delimiters(cfg.Value("recipient_delimiter")), directory.NoDelimiters)
 	p.virtual = readAddressMaps(cfg, "virtual_alias_maps")
 	p.mailboxMaps = readAddressMaps(cfg, "virtual_mailbox_maps")
 	p.relayRecipients = readAddressMaps(cfg, "relay_recipient_maps")
@@ -122,6 +132,13 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	}
 
 	p.findDomains(ctx)
+	for _, d := range p.Domains {
+		if err := server.load(ctx, server.domains[d.Name].Login); err != nil {
+			return nil, err
+		}
+	}
+	p.planAddressRoutes(ctx)
+	p.findUnixDomain()
 	p.findPrimaries()
 	for _, d := range p.Domains {
 		p.planOwner(d)
@@ -135,11 +152,12 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 		p.planRecipients(d)
 	}
 	p.planQueue()
+	p.checkExpansions()
+	p.planLayout()
 	for _, d := range p.Domains {
 		d.limitAddresses(cfg)
-		p.forwardCatchAll(d)
+		p.keepCatchAllForward(d)
 	}
-	p.checkExpansions()
 	p.reportUnusedEntries()
 	p.measureMailboxes()
 	p.planSenders()
@@ -177,22 +195,8 @@ func (p *planner) account(login mail.Login, source postfix.Position) *Account {
 	return p.Accounts[login]
 }
 
-// loginFor returns the login for a domain, address or Unix user: the name itself, with _ in place of @. A name
-// that is no valid login is shortened and gets a hash, so that it stays unique and the same in every run.
-func loginFor(name string) mail.Login {
-	if login, err := mail.ParseLogin(strings.Replace(name, "@", "_", 1)); err == nil {
-		return login
-	}
-	const maxPrefix = 48
-	prefix := strings.Map(func(r rune) rune {
-		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' {
-			return r
-		}
-		return '_'
-	}, name)
-	sum := sha256.Sum256([]byte(name))
-	return mail.Login(fmt.Sprintf("%.*s-%x", maxPrefix, prefix, sum[:6]))
-}
+// base returns a local part without its tag. Postfix splits it at the first recipient delimiter.
+func (p *planner) base(local string) string { return p.delimiters.Base(mail.Address(local + "@x")) }
 
 // limitAddresses makes a mailbox domain a catch-all domain if its address list is more than bsmtpd can store.
 func (d *Domain) limitAddresses(cfg *postfix.Config) {
@@ -209,15 +213,11 @@ func (d *Domain) limitAddresses(cfg *postfix.Config) {
 	}
 }
 
-// forwardCatchAll replaces a catch-all domain that has forwards with a mailbox domain that forwards all other
-// addresses to its owner. In a catch-all domain, the owner would also get the mail for a forwarded address with a +tag.
-func (p *planner) forwardCatchAll(d *Domain) {
-	owner := p.server.mailboxAddress(d.Login)
-	if d.Kind != directory.KindCatchAll || d.Login == "" || owner == "" || len(d.Forwards) == 0 || !strings.Contains(p.cfg.Value("recipient_delimiter"), "+") {
-		return
-	}
-	if d.Kind = directory.KindMailbox; !strings.HasPrefix(d.Forwards[len(d.Forwards)-1].From, "@") {
-		d.Forwards = append(d.Forwards, Forward{From: "@" + d.Name, Source: d.Source, To: []string{owner}})
+// keepCatchAllForward plans a catch-all domain as a mailbox domain that forwards all other addresses to its owner, if
+// the server already has it in that equivalent form.
+func (p *planner) keepCatchAllForward(d *Domain) {
+	if d.Kind == directory.KindCatchAll && p.server.domains[d.Name].Kind == string(directory.KindMailbox) && p.server.forwardsRestToOwner(d) {
+		d.Kind = directory.KindMailbox
 	}
 }
 

@@ -109,7 +109,7 @@ transport:3: problem: c.example has no route
 route one.example, fallback route two.example$
 transport:6: problem: f.example has no route, because its next hop is the old server
 g.example, kind push, route hub.example:587$
-transport:7: problem: the transport of boss@a.example
+add route boss@a.example: home.example$
 transport:8: note: the transport of remote.example
 configure delivery.smarthost: hub.example:587`},
 
@@ -151,7 +151,7 @@ virtual_alias_maps = mysql:/etc/postfix/aliases.cf`, `
 main.cf:8: problem: virtual_alias_maps: mysql:/etc/postfix/aliases.cf cannot be read
 a.example, kind push, route none
 account box.example, kind catch-all
-forward bert@box.example: to bert_box.example@provider.example`},
+mailbox bert@box.example: account box.example`},
 
 		{"mailboxes", `virtual_mailbox_domains = one.example two.example all.example provider.example
 virtual_mailbox_maps = hash:/etc/postfix/boxes
@@ -182,7 +182,7 @@ domain one.example: account anna_one.example, kind box, addresses anna shared$
 forward anna@one.example: to Anna@remote.example and keeps a copy
 !shared_one
 domain two.example: account two.example, kind box$
-forward bert@two.example: to bert@remote.example bert_two.example@provider.example$
+forward bert@two.example: to bert@remote.example and keeps a copy$
 forward @two.example: to carl@two.example
 domain all.example: account dirk_all.example, kind catch-all
 !forward @all.example
@@ -200,10 +200,10 @@ virtual_alias_maps = inline:{info@a.example=root, bugs@a.example=tracker@localho
 root: jan, piet
 piet: piet, piet@remote.example
 tracker: "|/usr/bin/track --to x@y"`, `
-forward info@a.example: to jan@provider.example piet@provider.example piet@remote.example
+forward info@a.example: to jan@old.example piet@old.example piet@remote.example
 problem: bugs@a.example is not forwarded, because bsmtpd does not deliver to commands
 account old.example, kind catch-all
-forward jan@old.example: to jan@provider.example
+mailbox jan@old.example: account old.example, login jan,
 problem: local_recipient_maps: unix:passwd.byname cannot be read
 !domain mx.old.example`},
 
@@ -220,8 +220,8 @@ jan
 -- aliases
 sales: jan`, `
 account old.example, kind box$
-forward jan@old.example: to jan@provider.example
-forward sales@old.example: to jan@provider.example
+login jan, quota 10MiB, aliases sales@old.example$
+!add forward
 !problem`},
 
 		{"a catch-all alias with exceptions in a relayed domain", `relay_domains = a.example
@@ -241,13 +241,13 @@ smtpd_sender_restrictions = inline:{spam.example=REJECT}
 {"queue_name":"deferred","message_size":60000000,"recipients":[{"address":"anna@a.example"},{"address":"gone@a.example"},{"address":"x@remote.example"}]}
 {"queue_name":"hold","message_size":5000000,"recipients":[{"address":"bert+x@box.example"},{"address":"gone@box.example"}]}`, `
 account a.example: quota 68MiB
-account bert_box.example: quota 15MiB
-account carl_box.example: quota 10MiB
+login bert_box.example, quota 15MiB
+login carl_box.example, quota 10MiB
 account box.example, kind box, addresses gone
 postpone recipients a.example
 postpone sender spam.example
 postpone forward bert@box.example
-add forward bert@box.example: to bert_box.example@provider.example$
+!add forward bert@box.example
 configure smtpd.max_message: 58MiB
 messages on hold: 1
 in other domains: 1`},
@@ -280,8 +280,8 @@ main.cf:6: note: blocked senders are not translated (1)
   [2001:db8::]/48 office.example 0.0.0.0/0 cidr:/etc/postfix/more !guest.example 10.0.0.0/8
 -- more
 198.51.100.7 OK`, `
-relay networks 192.0.2.0/26 192.0.2.128/25 198.51.100.7
-2001:db8::/48$
+mynetworks-wide: plan paid, relay networks 192.0.2.0/26 192.0.2.128/25 2001:db8::/48$
+relay networks 198.51.100.7/32$
 main.cf:4: problem: mynetworks: office.example
 main.cf:4: problem: mynetworks: 0.0.0.0/0
 !10.0.0.0/8
@@ -339,7 +339,7 @@ func report(plan *Plan, changes *Changes) string {
 	return b.String()
 }
 
-// Whatever the files contain, the server would accept the planned accounts and domains.
+// Whatever the files contain, the server would accept the planned accounts, mailboxes and domains.
 func FuzzPlan(f *testing.F) {
 	f.Add("relay_domains = /etc/postfix/t ${x:{.a.example}}\ntransport_maps = hash:/etc/postfix/t pcre:t\nmynetworks = !10.1.0.0/16 10.0.0.0/8\n-- t\na.example :[b]:25\n-- master.cf\ns unix - - n - - smtp -o a=b")
 	f.Add("virtual_mailbox_maps = inline:{a.example=x, {o'b@a.example = b/}}\nvirtual_alias_maps = hash:t\nsmtpd_sender_restrictions = hash:t\n-- t\n@a.example root,\n  @b.example\n-- aliases\nroot: root")
@@ -348,8 +348,12 @@ func FuzzPlan(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for login := range plan.Accounts {
-			if _, err := mail.ParseLogin(string(login)); err != nil {
+		for login, a := range plan.Accounts {
+			record := directory.Account{Login: login, Owner: a.Owner, Quota: 1, SendAs: a.SendAs}
+			if a.Owner != "" {
+				record.MailAddresses = convertAll[mail.Address](a.Addresses)
+			}
+			if _, err := directory.CheckAccount(record); err != nil {
 				t.Error(err)
 			}
 		}

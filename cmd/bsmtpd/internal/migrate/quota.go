@@ -67,10 +67,15 @@ func (p *planner) domainOf(address string) *Domain {
 	return p.parentWithSubdomains(name)
 }
 
+// baseOnServer is like base, but also applies the delimiters that only the server has.
+func (p *planner) baseOnServer(local string) string {
+	return p.server.delimiters.Base(mail.Address(p.base(local) + "@x"))
+}
+
 // forwardOf returns the forward for an address, or nil if there is none.
-func forwardOf(address string, forwards map[string]*Forward) *Forward {
+func (p *planner) forwardOf(address string, forwards map[string]*Forward) *Forward {
 	local, domain, _ := postfix.SplitAddress(address)
-	base, _, _ := strings.Cut(local, "+")
+	base := p.baseOnServer(local)
 	for _, name := range []string{local, base, ""} {
 		if f := forwards[name+"@"+domain]; f != nil {
 			return f
@@ -82,8 +87,8 @@ func forwardOf(address string, forwards map[string]*Forward) *Forward {
 // acceptQueued makes a mailbox domain accept a queued recipient that Postfix's tables no longer list.
 func (p *planner) acceptQueued(d *Domain, to string, at postfix.Position, forwards map[string]*Forward) {
 	local, _, _ := postfix.SplitAddress(to)
-	base, _, _ := strings.Cut(local, "+")
-	if d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || forwardOf(to, forwards) != nil {
+	base := p.baseOnServer(local)
+	if d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || d.AddressRoutes[base+"@"+d.Name] != nil || p.forwardOf(to, forwards) != nil {
 		return
 	}
 	p.cfg.Notef(postfix.Position{File: at.File}, "%s has queued mail but no mailbox; %s", to, d.fate())
@@ -97,7 +102,7 @@ func (p *planner) findAccounts(address string, forwards map[string]*Forward, log
 	}
 	seen[address] = true
 	local, _, _ := postfix.SplitAddress(address)
-	base, _, _ := strings.Cut(local, "+")
+	base := p.baseOnServer(local)
 	var login mail.Login
 	if address == p.server.mailboxAddress(mail.Login(local)) {
 		login = mail.Login(base)
@@ -106,7 +111,7 @@ func (p *planner) findAccounts(address string, forwards map[string]*Forward, log
 			login = mail.Login(base)
 		}
 	}
-	f := forwardOf(address, forwards)
+	f := p.forwardOf(address, forwards)
 	if p.Accounts[login] != nil && (f == nil || f.Keep) {
 		logins[login] = true
 	}

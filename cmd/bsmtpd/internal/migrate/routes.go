@@ -247,8 +247,8 @@ func (r *router) reportUnused(isMigrated func(domain string) bool) {
 	for e := range r.transports.All() {
 		_, domain, isAddress := postfix.SplitAddress(e.Key)
 		switch {
-		case isAddress && isMigrated(domain):
-			r.cfg.Problemf(e.Position, "the transport of %s is not translated, because routes apply to whole domains; forward the address to another domain", e.Key)
+		case isAddress && isMigrated(domain) && !r.used[e]:
+			r.cfg.Problemf(e.Position, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
 		case e.Key == "*":
 			r.cfg.Notef(e.Position, "* is translated only for migrated domains; for outbound mail, set delivery.smarthost")
 		case !r.used[e]:

@@ -1,11 +1,13 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
@@ -21,16 +23,34 @@ type Server struct {
 	domains  map[string]wire.Domain
 	senders  map[string]string // wire.ListBlock or wire.ListAllow by pattern, for the global lists
 	removed  map[string]bool   // the objects that the audit log shows as removed, such as "domain/example.com"
+
+	delimiters directory.Delimiters
+
+	// These are read for one account at a time; see load.
+	loaded    map[mail.Login]bool
+	forwards  map[string]wire.Forward // by forwardKey
+	mailboxes map[mail.Login]wire.UserMailbox
+	holders   map[string]mail.Login // by the addresses and aliases of the mailboxes that are not removed
+}
+
+// newServer reads only a server's settings.
+func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
+	status, err := cl.Status(ctx)
+	s := &Server{ProviderDomains: status.ProviderDomains, client: cl, accounts: map[mail.Login]wire.Account{},
+		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}, loaded: map[mail.Login]bool{},
+		forwards: map[string]wire.Forward{}, mailboxes: map[mail.Login]wire.UserMailbox{}, holders: map[string]mail.Login{}}
+	if status.RecipientDelimiter != nil {
+		s.delimiters = cmp.Or(directory.Delimiters(*status.RecipientDelimiter), directory.NoDelimiters)
+	}
+	return s, err
 }
 
 // ReadServer reads a server's accounts, domains and global lists.
 func ReadServer(ctx context.Context, cl *client.Client) (*Server, error) {
-	status, err := cl.Status(ctx)
+	s, err := newServer(ctx, cl)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{ProviderDomains: status.ProviderDomains, client: cl, accounts: map[mail.Login]wire.Account{},
-		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}}
 	for a, err := range cl.Accounts(ctx, client.Page{}) {
 		if err != nil {
 			return nil, err
@@ -75,12 +95,35 @@ func (s *Server) addRemoved(kind string, rec wire.AuditRecord) {
 	}
 }
 
-// mailboxAddress returns the address of an account's mailbox, or "" if the provider has no domain.
+// has reports whether a login is that of an account or of a loaded user mailbox.
+func (s *Server) has(login mail.Login) bool {
+	return s.accounts[login].Login != "" || s.mailboxes[login].Login != ""
+}
+
+// hasLoginAddress reports whether a login exists and is an address at the provider's domains.
+func (s *Server) hasLoginAddress(login mail.Login) bool {
+	a, isAccount := s.accounts[login]
+	return isAccount && (a.LoginAddress == nil || *a.LoginAddress) || s.mailboxes[login].LoginAddress
+}
+
+// noProviderDomain stands in for the provider's domain while a plan is made for a server that has none.
+const noProviderDomain = "provider.invalid"
+
+// mailboxAddress returns the destination that names a mailbox by its login.
 func (s *Server) mailboxAddress(login mail.Login) string {
 	if len(s.ProviderDomains) == 0 {
-		return ""
+		return string(login) + "@" + noProviderDomain
 	}
 	return string(login) + "@" + string(s.ProviderDomains[0])
+}
+
+// loginAt returns the login that a destination names, or "" if it is not at one of the provider's domains.
+func (s *Server) loginAt(address string) mail.Login {
+	local, _, _ := postfix.SplitAddress(address)
+	if login, err := mail.ParseLogin(strings.ToLower(local)); err == nil && s.forwardKey(address) == s.mailboxAddress(login) {
+		return login
+	}
+	return ""
 }
 
 // forwardKey returns the address under which the server lists a forward. A mailbox has only one forward for all of
@@ -93,19 +136,58 @@ func (s *Server) forwardKey(from string) string {
 	return from
 }
 
-// forwards returns an account's forwards by forwardKey.
-func (s *Server) forwards(ctx context.Context, login mail.Login) (map[string]wire.Forward, error) {
-	forwards := map[string]wire.Forward{}
-	if _, exists := s.accounts[login]; !exists {
-		return forwards, nil
+// forwardsRestToOwner reports whether a domain's "@domain" forward leads only to its account's own mailbox.
+func (s *Server) forwardsRestToOwner(d *Domain) bool {
+	return slices.Equal(s.forwards["@"+d.Name].To, []mail.Address{mail.Address(s.mailboxAddress(d.Login))})
+}
+
+// load reads the forwards and user mailboxes of an account, if it exists.
+func (s *Server) load(ctx context.Context, login mail.Login) error {
+	if _, exists := s.accounts[login]; !exists || s.loaded[login] || s.client == nil {
+		return nil
 	}
+	s.loaded[login] = true
 	for f, err := range s.client.Forwards(ctx, login, client.Page{}) {
 		if err != nil {
-			return nil, err
+			return err
 		}
-		forwards[s.forwardKey(string(f.From))] = f
+		s.forwards[s.forwardKey(string(f.From))] = f
 	}
-	return forwards, nil
+	list, err := s.client.UserMailboxes(ctx, login)
+	for _, m := range list.Mailboxes {
+		s.mailboxes[m.Login] = m
+		for _, address := range append(slices.Clone(m.Aliases), m.Address) {
+			if m.Removed.IsZero() {
+				s.holders[string(address)] = m.Login
+			}
+		}
+	}
+	return err
+}
+
+// otherOwner returns the account that has a user mailbox with a login for which has is false, or "" if there is none.
+func (s *Server) otherOwner(ctx context.Context, login mail.Login) (mail.Login, error) {
+	if s.client == nil {
+		return "", nil
+	}
+	info, err := s.client.Account(ctx, login)
+	if mail.KindOf(err) == mail.NotFound {
+		return "", nil
+	}
+	return info.Owner, err
+}
+
+// hasPassword reports whether somebody can log in to an account's own mailbox.
+func (s *Server) hasPassword(ctx context.Context, login mail.Login) (bool, error) {
+	if !s.has(login) || s.client == nil {
+		return false, nil
+	}
+	for p, err := range s.client.Passwords(ctx, login) {
+		if err != nil || p.Name == string(login) && p.For == "mail" && p.Revoked.IsZero() {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 // recipients returns the addresses on a domain's recipient list.

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 )
@@ -31,7 +32,8 @@ func (p *planner) planSettings() {
 	if hosts := p.cfg.Words("relayhost"); len(hosts) > 0 {
 		p.planSmarthost(hosts, set)
 	}
-	if len(p.Networks) > 0 {
+	p.planDelimiter(set)
+	if len(p.Hosts)+len(p.Networks) > 0 {
 		set("mynetworks", "relay.listen", "must include the port 25 address of smtpd.listen, if clients in mynetworks use that port")
 	}
 	size, _ := strconv.ParseInt(p.cfg.Value("message_size_limit"), 10, 64)
@@ -48,6 +50,19 @@ func (p *planner) planSettings() {
 		set("virtual_alias_maps", "relay.max_forwards", strconv.Itoa(relay.MaxForwards))
 	}
 	p.reportUnreadParameters()
+}
+
+// planDelimiter compares recipient_delimiter with the server's. A delimiter that the server lacks makes it reject
+// tagged addresses. An extra one only makes it accept more.
+func (p *planner) planDelimiter(set func(param, key, value string)) {
+	has, wants := p.server.delimiters.Setting(), p.delimiters.Setting()
+	switch {
+	case strings.Trim(wants, directory.DelimiterCharacters) != "": // see unknownRecipients
+	case strings.Trim(wants, has) != "":
+		set("recipient_delimiter", "node.recipient_delimiter", strconv.Quote(wants))
+	case strings.Trim(has, wants) != "" && len(p.Domains) > 0:
+		p.cfg.Notef(p.cfg.Position("recipient_delimiter"), "node.recipient_delimiter is %q and Postfix has %q, so bsmtpd accepts more tagged addresses", has, wants)
+	}
 }
 
 func (p *planner) planSmarthost(hosts []string, set func(param, key, value string)) {
@@ -82,7 +97,7 @@ func (p *planner) reportUnreadParameters() {
 		"maximal_queue_lifetime": `customers' mail does not expire unless you run "bsmtpd domain set --max-age"`,
 	}
 	installation := []string{"alias_database", "biff", "compatibility_level", "mail_owner", "setgid_group", "maillog_file", "maillog_file_prefixes",
-		"virtual_uid_maps", "virtual_gid_maps", "virtual_minimum_uid", "mynetworks", "mydomain", "recipient_delimiter", "parent_domain_matches_subdomains"}
+		"virtual_uid_maps", "virtual_gid_maps", "virtual_minimum_uid", "mynetworks", "mydomain", "parent_domain_matches_subdomains"}
 	for _, name := range p.cfg.Unread() {
 		at := p.cfg.Position(name)
 		switch {
