@@ -15,7 +15,7 @@ import (
 
 // ManageCommands returns the subcommands of "bsmtpd mailbox" that concern only user mailboxes.
 func ManageCommands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{addCommand(a), setCommand(a), passwordCommand(a), usersCommand(a), recoverCommand(a)}
+	return []*cobra.Command{addCommand(a), setCommand(a), passwordCommand(a), usersCommand(a), recoverCommand(a), convertCommand(a)}
 }
 
 // settingFlags are the flags that describe a user mailbox.
