@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/sending"
 	"bsmtpd/api/wire"

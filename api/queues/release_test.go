@@ -11,8 +11,8 @@ import (
 func TestReleaseToMailboxDomain(t *testing.T) {
 	for owner, want := range map[mail.Login]spool.QueueName{"jansen": "mailbox/jansen", "piet": "account/jansen"} {
 		d := directory.Destination{Kind: directory.Customer, Domain: &directory.Domain{Login: owner, Kind: directory.KindMailbox}}
-		if got := addTarget(nil, "jansen", "info@jansen.example", d); got[0].Queue != want {
-			t.Errorf("the domain is %s's, and it goes to %s", owner, got[0].Queue)
+		if got := ownQueue("jansen", nil, d); got != want {
+			t.Errorf("the domain is %s's, and it goes to %s", owner, got)
 		}
 	}
 }
