@@ -97,8 +97,8 @@ func TestMailForMailboxDomainsIsStoredInTheMailbox(t *testing.T) {
 	wantRejected(t, sendMessage(t, n, "nobody@box.example", 10), "550", "5.1.1")
 	wantRecipients(t, n, "mailbox/jansen", "Info+x@box.example any@all.example orders@all.example office@box.example")
 	wantRecipients(t, n, "account/jansen", "early@box.example lost@push.example")
-	if dest, _, err := n.noticeRouter().Resolve("nobody@box.example"); err != nil || dest.Queue != "mailbox/jansen" {
-		t.Errorf("a notification goes to %s, %v", dest.Queue, err)
+	if dest, err := n.noticeRouter().Resolve("nobody@box.example"); err != nil || dest.Queue() != "mailbox/jansen" {
+		t.Errorf("a notification goes to %s, %v", dest.Queue(), err)
 	}
 }
 
