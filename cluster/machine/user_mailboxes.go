@@ -122,7 +122,7 @@ func refuseMailbox(r kv.Reader, payload any) error {
 		login, what = c.Add.Login, "sending servers"
 	case policy.Put:
 		if len(c.Set) > 0 {
-			login, what = c.Scope.Login, "filter settings"
+			login, what = c.Scope.Login, "spam filter settings"
 		}
 	case events.SetEnabled:
 		if c.Enabled {
