@@ -87,9 +87,16 @@ func (r *Result) IsOwn(d directory.Destination) bool {
 	return r.Account != nil && d.Account != nil && d.Account.Login == r.Account.Login
 }
 
-// WithinAccount returns the result for a message that must not leave the customer, such as suspected spam.
+// WithinAccount returns the result for a message that must not leave the customer, such as suspected spam. If a target
+// is left out, the users who forward their mail get it in their mailboxes instead.
 func (r *Result) WithinAccount() Result {
-	return r.Only(func(t relay.Target) bool { return r.IsOwn(t.Destination) })
+	res := *r
+	isOwn := func(t relay.Target) bool { return r.IsOwn(t.Destination) }
+	if x := r.Expansion; x != nil && slices.ContainsFunc(x.Targets, func(t relay.Target) bool { return !isOwn(t) }) {
+		users := slices.DeleteFunc(slices.Clone(x.Users), func(t relay.Target) bool { return x.Includes(t.To) })
+		res.Expansion = &relay.Expansion{Via: x.Via, Targets: slices.Concat(x.Targets, users)}
+	}
+	return res.Only(isOwn)
 }
 
 // Loops reports whether a message with these Delivered-To addresses has already passed one of the forwards.

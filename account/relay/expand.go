@@ -13,6 +13,7 @@ import (
 type Expansion struct {
 	Via     []mail.Address // the forwarded addresses, normalized; used to detect loops
 	Targets []Target
+	Users   []Target // the user mailboxes whose own forwards were followed
 
 	loop mail.Address // an address that forwards back to itself, if any
 }
@@ -152,6 +153,9 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) e
 	defer func() { x.path = x.path[:len(x.path)-1] }()
 	if !slices.Contains(x.result.Via, NormalizeAddress(a)) {
 		x.result.Via = append(x.result.Via, NormalizeAddress(a))
+	}
+	if f.From == "" && d.User != nil {
+		x.result.Users = append(x.result.Users, Target{a, d})
 	}
 	keepCopy := f.KeepCopy
 	for _, to := range f.Targets(a) {

@@ -147,7 +147,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 	var info *forwardInfo
 	for i := range s.tx.to {
 		fwd := s.tx.forwards[s.tx.to[i].Address]
-		if fwd == nil || fwd.Returned && len(fwd.remoteQueues()) == 0 || outcomes[i].Verdict != policy.Accept {
+		if fwd == nil || fwd.Expansion == nil && len(fwd.remoteQueues()) == 0 || outcomes[i].Verdict != policy.Accept {
 			continue
 		}
 		var err error
@@ -171,7 +171,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 		case from.NoSender:
 			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(fwd.Holder().Login))
 			continue
-		case fwd.Returned:
+		case fwd.Expansion == nil: // an SRS bounce for a remote sender
 			fwd.approved, fwd.copy = true, spool.Copy{PrependHeaders: info.cancelIDs, From: from.From, OriginalFrom: from.Original}
 			fwd.notify = func(n mail.Notify) mail.Notify {
 				if from.From != "" {
@@ -249,7 +249,7 @@ func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, 
 // reach returns the targets that receive a message with the filter's verdict, and the verdict that applies there.
 // Suspected spam does not leave the customer.
 func (fwd *forwardPlan) reach(verdict policy.Verdict) (recipient.Result, policy.Verdict) {
-	if fwd.approved || fwd.Expansion == nil || fwd.Returned && len(fwd.remoteQueues()) == 0 {
+	if fwd.approved || fwd.Expansion == nil {
 		return fwd.Result, verdict
 	}
 	if verdict == policy.Tag && !fwd.Expansion.DeliversTo(fwd.Account.Login) {
