@@ -58,6 +58,7 @@ type fixture struct {
 	net *fakeNetwork
 
 	forwarded  []history.Forward // forwards of mail released from quarantine
+	auditErr   error             // the result of auditing a password export
 	hasOldNode bool              // simulates a node at an older protocol version
 }
 
@@ -77,6 +78,7 @@ func newFixture(t testing.TB) *fixture {
 		Host:    host.Host{Net: fx.net, DNS: fx.net, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: t.TempDir(), Name: "n1", Version: "test", Hostname: "mx1.provider.example",
 		PushSourceIPs: func() []netip.Addr { return fx.sources }, NotReady: func() []string { return fx.notReady }, Admit: func() error { return fx.admitErr },
+		AuditPasswordExport: func(context.Context, string) error { return fx.auditErr },
 	})
 	socket := httptest.NewServer(fx.server.admin)
 	fx.tcp = httptest.NewServer(fx.server.tcp)

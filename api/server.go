@@ -127,6 +127,9 @@ type Deps struct {
 
 	DMARCReports filtering.DMARCReporter // nil disables the endpoints for DMARC reports
 
+	// AuditPasswordExport records in the audit log that a caller exports password hashes.
+	AuditPasswordExport func(ctx context.Context, by string) error
+
 	KeepSubjects func() bool // the setting history.subjects; nil means off
 
 	DataDir  string // holds admin.sock and api-token; its mode must be 0700

@@ -86,6 +86,17 @@ func TestANewUserOfAnAddressGetsNoOldMail(t *testing.T) {
 	}
 }
 
+func TestPasswordsAreNotExportedWithoutAnAuditRecord(t *testing.T) {
+	fx := newFixture(t)
+	fx.addAccount("jansen")
+	fx.auditErr = mail.Fail(mail.Unavailable, "no quorum")
+	export := func(passwords bool) error {
+		return fx.admin.ExportAccountsWith(fx.ctx(), new(bytes.Buffer), "csv", client.ExportOptions{Passwords: passwords})
+	}
+	wantFailure(t, export(true), mail.Unavailable, "audit log")
+	noError(t, export(false))
+}
+
 func TestAPartnerGainsNoAccessThroughMailboxes(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/notice"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -74,4 +75,10 @@ func (a replicaAdapter) AsOf() wire.AsOf {
 func (n *Node) diskUsage() (diagnose.Disk, error) {
 	usage, err := n.diskSpace.Usage()
 	return diagnose.Disk(usage), err
+}
+
+// auditPasswordExport records an export of password hashes in the audit log. It is listed with the backups, which are
+// the other way in which hashes leave the cluster.
+func (n *Node) auditPasswordExport(ctx context.Context, by string) error {
+	return command.Do(ctx, n.cluster, machine.AuditBackup{By: by, Action: "password export", Description: "account export with password hashes"})
 }

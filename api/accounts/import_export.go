@@ -21,6 +21,9 @@ type ImportHandler struct {
 	Node Node
 	Log  *slog.Logger
 
+	// AuditPasswordExport records in the audit log that a caller exports password hashes.
+	AuditPasswordExport func(ctx context.Context, by string) error
+
 	Accounts *Handler
 	Settings *SettingsHandler
 	Streams  *endpoint.Streamer
@@ -120,7 +123,11 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *ExportQuery) (*h
 		return nil, err
 	}
 	if in.Passwords {
-		h.Log.Info("exporting password hashes", "by", endpoint.CallerOf(ctx).Name)
+		by := endpoint.CallerOf(ctx).Name
+		if err := h.AuditPasswordExport(ctx, by); err != nil {
+			return nil, fmt.Errorf("cannot export password hashes because the export cannot be recorded in the audit log: %w", err)
+		}
+		h.Log.Info("exporting password hashes", "by", by)
 	}
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		_, w := humago.Unwrap(hctx)
