@@ -79,7 +79,7 @@ func TestANewUserOfAnAddressGetsNoOldMail(t *testing.T) {
 	if second.Login != annaLogin+"-2" || second.Messages != 0 {
 		t.Errorf("%+v", second)
 	}
-	wantFailure(t, errOf(fx.admin.RecoverUserMailbox(ctx, "jansen", annaLogin)), mail.Exists, "already belongs")
+	wantFailure(t, errOf(fx.admin.RecoverUserMailbox(ctx, "jansen", annaLogin)), mail.Exists, "now belongs to the mailbox with the login "+annaLogin+"-2")
 	fx.must(fx.admin.RemoveUserMailbox(ctx, "jansen", annaAddress, false))
 	if m, err := fx.admin.RecoverUserMailbox(ctx, "jansen", annaLogin); err != nil || m.Messages != 1 || m.Disabled != "on leave" || !m.Removed.IsZero() {
 		t.Errorf("%+v, %v", m, err)
@@ -209,9 +209,9 @@ func TestMailboxesAreImportedByAddress(t *testing.T) {
 	fx.must(fx.admin.RemoveUserMailbox(fx.ctx(), "jansen", annaAddress, false))
 	fx.checkImport(update, "login,quota\nanna@jansen.example,1GiB\n", false, "1 0 0 1", "has been removed")
 
-	// The password of an address without a mailbox must not become the owner's.
-	p, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader("anna@jansen.example:{PLAIN}her password\nbob@jansen.example:{PLAIN}his password\n"), "f", false, nil)
-	if err != nil || p.Failed != 1 || fx.hashOf("jansen") != "" || fx.hashOf("bob_jansen.example") == "" {
+	// The password of an address without a mailbox must not become the owner's. A removed mailbox gets none.
+	p, err := fx.admin.ImportPasswords(fx.ctx(), strings.NewReader("anna@jansen.example:{PLAIN}her password\nbob@jansen.example:{PLAIN}his password\n"+annaLogin+":{PLAIN}her password\n"), "f", false, nil)
+	if err != nil || p.Failed != 2 || fx.hashOf("jansen") != "" || fx.hashOf("bob_jansen.example") == "" {
 		t.Errorf("%+v, %v", p, err)
 	}
 }

@@ -72,7 +72,7 @@ func (imp *accountImporter) checkMailbox(rec *directory.Record, old, a *director
 	if old != nil && !old.IsMailbox() { // it may belong to an unrelated customer
 		return fmt.Errorf("%s is an account, which an import does not turn into a mailbox; choose another login, or see: bsmtpd mailbox convert --help", a.Login)
 	}
-	if err := checkNotRemoved(a); err != nil {
+	if err := endpoint.CheckNotRemoved(a); err != nil {
 		return err
 	}
 	if a.Plan == directory.PlanPaid || a.Filtered || slices.ContainsFunc(slices.Collect(maps.Values(rec.Filter)), func(value string) bool { return value != "" }) {

@@ -49,7 +49,7 @@ func (h *MailboxHandler) add(ctx context.Context, in *struct {
 		}
 		out.Body.Secret, out.Body.HasPassword = secret.Generated, true
 	case !out.Body.HasPassword:
-		out.Body.Warnings = append(out.Body.Warnings, fmt.Sprintf("nobody can read the mail for %s until the customer or the provider sets its password", m.PrimaryAddress()))
+		out.Body.Warnings = append(out.Body.Warnings, fmt.Sprintf("the mail for %s cannot be read until the customer or the provider sets its password", m.PrimaryAddress()))
 	}
 	return out, nil
 }
@@ -121,7 +121,7 @@ func (h *MailboxHandler) patch(ctx context.Context, in *struct {
 }) (*mailboxResponse, error) {
 	p := &in.Body
 	return h.update(ctx, &in.MailboxPath, func(m *directory.Account) (err error) {
-		if err := checkNotRemoved(m); err != nil {
+		if err := endpoint.CheckNotRemoved(m); err != nil {
 			return err
 		}
 		if m.MailAddresses, err = patchAddresses(m.MailAddresses, p); err != nil {
@@ -179,8 +179,25 @@ func (h *MailboxHandler) remove(ctx context.Context, in *struct {
 func (h *MailboxHandler) recover(ctx context.Context, in *MailboxPath) (*mailboxResponse, error) {
 	return h.update(ctx, in, func(m *directory.Account) error {
 		m.Removed = 0
-		return nil
+		return checkAddressesFree(h.Node.Directory(), m)
 	})
+}
+
+// checkAddressesFree fails with the remedy if another mailbox has taken an address of m since m was removed.
+func checkAddressesFree(dir directory.Reader, m *directory.Account) error {
+	for _, address := range m.MailAddresses {
+		other, _ := dir.MailboxAt(m.Owner, address) // the command reports a damaged record
+		if other == nil || other.Removed != 0 || other.Login == m.Login {
+			continue
+		}
+		flags := "--remove-alias " + string(address)
+		if other.PrimaryAddress() == address {
+			flags = "--rename ADDRESS " + flags
+		}
+		return mail.Fail(mail.Exists, fmt.Sprintf("cannot recover the removed mailbox, because %s now belongs to the mailbox with the login %s; "+
+			"remove that mailbox, or free the address: bsmtpd mailbox set %[2]s %s; then: bsmtpd mailbox recover %s", address, other.Login, flags, m.Login))
+	}
+	return nil
 }
 
 // update applies change to a copy of a mailbox's record, and writes the result.

@@ -176,7 +176,7 @@ func (h *MailboxHandler) setPassword(ctx context.Context, in *struct {
 }) (*endpoint.Response[wire.NewPassword], error) {
 	_, m, err := h.lookup(&in.MailboxPath)
 	if err == nil {
-		err = checkNotRemoved(m)
+		err = endpoint.CheckNotRemoved(m)
 	}
 	if err != nil {
 		return nil, err
@@ -197,11 +197,4 @@ func (h *MailboxHandler) newSecret(ctx context.Context, m *directory.Account, re
 		return identity.Secret{}, mail.Fail(mail.Invalid, "the password must not be the same as the address")
 	}
 	return h.Passwords.NewSecret(ctx, relay.Client{Login: m.Login}, req)
-}
-
-func checkNotRemoved(m *directory.Account) error {
-	if m.Removed == 0 {
-		return nil
-	}
-	return mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login))
 }

@@ -48,6 +48,14 @@ func LookupAccount(dir directory.Reader, login string) (*directory.Account, erro
 	return RequireFound(acct, err, "account", parsed)
 }
 
+// CheckNotRemoved returns a mail.Invalid error if m is a removed user mailbox.
+func CheckNotRemoved(m *directory.Account) error {
+	if m.Removed == 0 {
+		return nil
+	}
+	return mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has been removed; recover it first: bsmtpd mailbox recover %s", m.PrimaryAddress(), m.Login))
+}
+
 // RequireFound passes on the result of a lookup, but turns a nil value without an error into mail.NotFound. kind
 // and name describe the object in the error text.
 func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {

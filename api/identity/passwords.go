@@ -82,8 +82,13 @@ func (h *PasswordHandler) setPassword(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if a, _ := h.Node.Directory().Account(login); in.Body.ATRN && a != nil && a.IsMailbox() { // the command reports a damaged account
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress()))
+	if a, _ := h.Node.Directory().Account(login); a != nil && a.IsMailbox() { // the command reports a damaged account
+		if in.Body.ATRN {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("mailbox %s has no queue to fetch with ATRN", a.PrimaryAddress()))
+		}
+		if err := endpoint.CheckNotRemoved(a); err != nil {
+			return nil, err
+		}
 	}
 	if err := h.verifyOldPassword(ctx, login, &in.Body); err != nil {
 		return nil, err

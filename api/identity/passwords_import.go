@@ -106,6 +106,9 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 	if err == nil {
 		err = imp.file.Conflicts.Check(line.Number, passwordAssignment(acct.Login, line.Number))
 	}
+	if err == nil && hashErr == nil {
+		err = endpoint.CheckNotRemoved(acct)
+	}
 	switch {
 	case errors.Is(hashErr, pwhash.ErrLocked) && (acct == nil || err == nil): // most entries of a shadow file are locked
 		if acct != nil {

@@ -2,6 +2,8 @@ package mailboxcmd
 
 import (
 	"cmp"
+	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -115,7 +117,7 @@ the password.`,
 			if err != nil {
 				return err
 			}
-			return printResult(a, result, "added to account "+string(owner)+" with a quota of "+output.Size(result.Quota))
+			return printResult(a, result, "added to account "+string(owner)+" with a quota of "+output.Size(result.Quota)+" and the login "+string(result.Login))
 		}),
 	}
 	f.addTo(c)
@@ -236,8 +238,10 @@ address, give the login that "bsmtpd mailbox users" shows.`,
 			if err != nil {
 				return err
 			}
-			if m.Removed.IsZero() {
-				return mail.Fail(mail.Invalid, "mailbox "+string(m.Address)+" has not been removed; for earlier mailboxes, see: bsmtpd mailbox users "+string(m.Account))
+			if m.Removed.IsZero() { // the server then explains how to free the address
+				if m, err = predecessor(c.Context(), cl, m); err != nil {
+					return err
+				}
 			}
 			result, err := cl.RecoverUserMailbox(c.Context(), m.Account, string(m.Login))
 			if err != nil {
@@ -246,6 +250,20 @@ address, give the login that "bsmtpd mailbox users" shows.`,
 			return printResult(a, result, "recovered with "+output.Plural(result.Messages, "message"))
 		}),
 	}
+}
+
+// predecessor returns the most recently removed mailbox whose address now belongs to m, or an error if there is none.
+func predecessor(ctx context.Context, cl *client.Client, m wire.UserMailbox) (last wire.UserMailbox, err error) {
+	list, err := cl.UserMailboxes(ctx, m.Account)
+	for _, other := range list.Mailboxes {
+		if other.Removed.After(last.Removed) && (other.Address == m.Address || slices.Contains(m.Aliases, other.Address)) {
+			last = other
+		}
+	}
+	if err == nil && last.Login == "" {
+		err = mail.Fail(mail.Invalid, "mailbox "+string(m.Address)+" has not been removed")
+	}
+	return last, err
 }
 
 // NamesMailbox reports whether an argument is the address or default login of a user mailbox, rather than a
