@@ -32,6 +32,9 @@ The domain's owner can then reset the users' passwords, and a mailbox cannot bec
 again. Only accounts that are named after their address, such as anna_school.example, and
 show no sign of being another customer are converted. The others are listed with the reason.
 
+A mailbox cannot log in through RADIUS. Use --dry-run to list the accounts without a local
+password, and set their passwords first.
+
 Mail keeps arriving during the conversion. If it is interrupted, repeat the command.`,
 		Example: `  bsmtpd mailbox convert school.example --dry-run
   bsmtpd mailbox convert school.example --include jan`,

@@ -18,12 +18,13 @@ import (
 const (
 	Convert Action = "convert"
 	Remove  Action = "remove"
+	Warn    Action = "warning"
 )
 
 // Step is one change of a conversion, or something that it leaves alone.
 type Step struct {
 	Change
-	Apply func(context.Context) error // nil for Keep
+	Apply func(context.Context) error // nil for Keep and Warn
 }
 
 // ConvertOptions select the accounts of a conversion.
@@ -70,6 +71,9 @@ func PlanConversion(ctx context.Context, cl *client.Client, name mail.Domain, op
 		return c.server.mailboxes[login].Disabled == "" && !c.hasRoute(address)
 	}
 	l.simplify()
+	if err := c.warnOfMissingPasswords(ctx); err != nil {
+		return nil, err
+	}
 	c.planMailboxes()
 	c.planForwards(before)
 	return c.steps, nil
@@ -229,6 +233,23 @@ func (c *converter) doubt(ctx context.Context, a *wire.AccountInfo, f *Forward) 
 
 func (c *converter) add(action Action, object, detail string, apply func(context.Context) error) {
 	c.steps = append(c.steps, Step{Change{Action: action, Object: object, Detail: detail}, apply})
+}
+
+// warnOfMissingPasswords adds a Warn step for each chosen account without a local password. Its user may log in
+// through RADIUS, which is never asked about a mailbox.
+func (c *converter) warnOfMissingPasswords(ctx context.Context) error {
+	for _, login := range slices.Sorted(maps.Keys(c.accounts)) {
+		if _, converted := c.server.mailboxes[login]; converted {
+			continue
+		}
+		switch has, err := c.server.hasPassword(ctx, login); {
+		case err != nil:
+			return err
+		case !has:
+			c.add(Warn, "account "+string(login), "it has no local password, and a mailbox cannot log in through RADIUS; to set one: bsmtpd account password "+string(login), nil)
+		}
+	}
+	return nil
 }
 
 // planMailboxes converts each chosen account in one request, and gives the existing mailboxes their new aliases.
