@@ -162,7 +162,8 @@ func TestMailboxUserCannotTrainOrSendAsOthers(t *testing.T) {
 	}
 	wantKind(t, errOf(her.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", IDs: []string{id}, Learn: true}, nil)), mail.Denied, "only the account owner")
 	wantKind(t, errOf(her.SetPassword(fx.ctx(), "ursula", "", wire.SetPassword{ATRN: true})), mail.Invalid, "no queue")
-	for from, own := range map[string]bool{"Head@jansen.example": true, "okapi@jansen.example": false, "info@jansen.example": false} {
+	fx.must(nil, fx.admin.PutForward(fx.ctx(), "ursula+club@jansen.example", wire.PutForward{To: []mail.Address{"okapi@jansen.example"}}))
+	for from, own := range map[string]bool{"Head@jansen.example": true, "ursula+x@jansen.example": true, "ursula+club@jansen.example": false, "okapi@jansen.example": false, "info@jansen.example": false} {
 		if _, err := her.SendDraft(fx.ctx(), "ursula", wire.DraftMessage{Draft: wire.Draft{From: from, To: "friend@else.example"}}); (err == nil) != own {
 			t.Errorf("sending as %s: %v", from, err)
 		}

@@ -78,6 +78,12 @@ func (h *Handler) draftFromMessage(ctx context.Context, mbox *mailbox.Mailbox, i
 	return d, err
 }
 
+// receivesAt reports whether an email address leads to an account or user mailbox.
+func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
+	dest, err := h.Node.Directory().Lookup(a)
+	return err == nil && dest.Account != nil && dest.Holder().Login == login
+}
+
 // reopenDraft returns msg, which must be in the Drafts folder, for editing.
 func (h *Handler) reopenDraft(mbox *mailbox.Mailbox, f folders.Folder, msg *wire.Letter) (d wire.DraftMessage, err error) {
 	if drafts, err := specialFolder(mbox, folders.Drafts); err != nil || drafts.ID != f.ID {

@@ -77,17 +77,8 @@ func (s *sendDeduper) once(key string, send func() (wire.LetterSent, error)) (wi
 	return call.result, call.err
 }
 
-// receivesAt reports whether an email address leads to an account or user mailbox.
-func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
-	dest, err := h.Node.Directory().Lookup(a)
-	return err == nil && dest.Account != nil && dest.Holder().Login == login
-}
-
 // maySendAs reports whether an account or user mailbox may use an address as the author of a message.
 func (h *Handler) maySendAs(login mail.Login, a mail.Address) (bool, error) {
-	if h.receivesAt(login, a) {
-		return true, nil
-	}
 	owner, _, err := ownership.Resolver{Directory: h.Node.Directory()}.Owner(login, a)
 	return err == nil && owner == ownership.Own, err
 }
