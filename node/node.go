@@ -182,6 +182,7 @@ func New(o Options) (*Node, error) {
 		return nil, err
 	}
 	n.objects.Attach(n.cluster)
+	n.traces.OwnerOf = n.ownerOf
 	if err := n.build(); err != nil {
 		return nil, errors.Join(err, n.cluster.Close())
 	}

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/command"
+	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
 )
 
@@ -20,6 +21,13 @@ var _ nodes.Tracer = clusterTracer{}
 
 func (n *Node) newTracer() clusterTracer {
 	return clusterTracer{smtptrace.Cluster{Local: n.traces, Client: n.cluster.Client(), Peers: n.cluster.PeerNames}, n.cluster}
+}
+
+// ownerOf returns the account that owns a user mailbox. It returns any other login unchanged, even if its record is
+// unreadable.
+func (n *Node) ownerOf(login mail.Login) mail.Login {
+	owner, _ := n.cluster.Directory().Customer(login)
+	return owner
 }
 
 // Audit implements nodes.Tracer.

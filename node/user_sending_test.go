@@ -42,6 +42,9 @@ func TestAMailboxUserSendsUnderTheOwnersAccount(t *testing.T) {
 	const anna, bram, remote = "anna@jansen.example", "bram@jansen.example", "a@else.example"
 	f := newHoldFixture(t)
 	f.addMailboxes("anna", "bram")
+	if owner := f.node.traces.OwnerOf("anna"); owner != "jansen" {
+		t.Errorf("anna's sessions are traced under %q", owner)
+	}
 	for _, to := range []mail.Address{remote, bram} {
 		f.submit("550 5.7.1 <bram@jansen.example>: not allowed as your envelope sender; send as anna@jansen.example", "anna", bram, anna, to)
 		f.submit("550 5.7.1 <jansen@provider.example>: not allowed as your From", "anna", anna, "jansen@provider.example", to)

@@ -27,6 +27,10 @@ const (
 
 // Registry tracks the SMTP sessions of one node. A nil Registry is empty and returns nil Sessions.
 type Registry struct {
+	// OwnerOf returns the account that owns a user mailbox, so that a trace of the account covers the user's sessions.
+	// It may be nil, and must be set before the first session opens. It must not use the Registry.
+	OwnerOf func(mail.Login) mail.Login
+
 	node    string
 	started time.Time
 	counts  [numCounters]atomic.Int64

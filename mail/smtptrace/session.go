@@ -44,6 +44,8 @@ type Session struct {
 type traceState struct {
 	afterData, dataRejected bool // the last command was DATA; DATA was rejected, but content may still follow
 
+	owner, ownerOf mail.Login // the cached result of Registry.OwnerOf, and its argument
+
 	viewers   *[]*Viewer // the viewer list from which matches was built
 	matches   []viewerMatch
 	backlog   []wire.TraceLine
@@ -83,12 +85,20 @@ func (s *Session) withTrace(fn func(*traceState)) {
 	for i := range t.matches {
 		v := &t.matches[i]
 		v.client = v.client || v.filter.Client.Contains(s.peer)
-		v.account = v.account || v.filter.Account == s.account
+		v.account = v.account || v.filter.Account == s.account || v.filter.Account == s.owner()
 		if !v.streaming && v.client && v.account && v.address {
 			v.streaming = true
 			s.replayBacklog(v.Viewer)
 		}
 	}
+}
+
+// owner returns the result of Registry.OwnerOf for the session's account. The caller holds s.mu, and s.trace is set.
+func (s *Session) owner() mail.Login {
+	if t := s.trace; t.ownerOf != s.account && s.registry.OwnerOf != nil {
+		t.owner, t.ownerOf = s.registry.OwnerOf(s.account), s.account
+	}
+	return s.trace.owner
 }
 
 // syncViewers updates t.matches to have exactly one entry per current viewer.

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/mail"
 )
 
 var client = netip.MustParseAddr("192.0.2.10")
@@ -70,6 +71,27 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 		s.RecordData(4000)
 	}); n != 0 {
 		t.Errorf("%v allocations while tracing is off", n)
+	}
+}
+
+func TestATraceOfAnAccountCoversItsUserMailboxes(t *testing.T) {
+	reg := New("n1")
+	reg.OwnerOf = func(login mail.Login) mail.Login { return map[mail.Login]mail.Login{"anna": "school"}[login] }
+	early := reg.OpenInbound("relay", client)
+	early.SetAccount("anna") // before the traces start
+	for account, want := range map[string]int{"school": 3, "anna": 3, "bram": 0} {
+		v := startViewer(t, reg, wire.TraceQuery{Account: account})
+		late := reg.OpenInbound("relay", client)
+		late.SetAccount("piet")
+		late.SetAccount("anna")
+		sessions := []*Session{early, late, reg.OpenOutbound("out/example.net", "anna"), reg.OpenOutbound("account/piet", "piet")}
+		for _, s := range sessions {
+			s.Note("marker")
+		}
+		if got := drain(v); strings.Count(got, "marker") != want {
+			t.Errorf("trace of %s:\n%s", account, got)
+		}
+		v.Close()
 	}
 }
 

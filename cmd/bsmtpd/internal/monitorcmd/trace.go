@@ -46,7 +46,7 @@ session matched.`,
 		},
 	}
 	c.Flags().StringVar(&q.Client, "client", "", "match this IP address or network of the remote client or server")
-	c.Flags().StringVar(&q.Account, "account", "", "match sessions in which this account sends, authenticates or receives mail")
+	c.Flags().StringVar(&q.Account, "account", "", "match sessions in which this account or one of its mailboxes sends, authenticates or receives mail")
 	c.Flags().StringVar(&q.Address, "address", "", "match this sender or recipient address or domain")
 	c.Flags().StringVar(&q.For, "for", "1h", "stop after this time (at most 24h)")
 	c.Flags().IntVar(&q.Sessions, "count", 0, "stop after this many sessions have ended")
