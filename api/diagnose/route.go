@@ -79,16 +79,23 @@ func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	})
 }
 
+// lookupDomain returns a domain and its account, or a mail.NotFound error.
+func (h *RouteHandler) lookupDomain(name string) (*directory.Domain, *directory.Account, error) {
+	d, err := endpoint.LookupDomain(h.Node.Directory(), name)
+	if err != nil {
+		return nil, nil, err
+	}
+	acct, err := h.Node.Directory().Account(d.Login)
+	acct, err = endpoint.RequireFound(acct, err, "account", d.Login)
+	return d, acct, err
+}
+
 func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.RouteOrder
 }) (*endpoint.Response[wire.RouteTrial], error) {
-	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	d, acct, err := h.lookupDomain(in.Domain)
 	if err != nil {
-		return nil, err
-	}
-	acct, err := h.Node.Directory().Account(d.Login)
-	if acct, err = endpoint.RequireFound(acct, err, "account", d.Login); err != nil {
 		return nil, err
 	}
 	old := *d
@@ -111,12 +118,8 @@ func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.AddressRouteOrder
 }) (*endpoint.Response[wire.RouteTrial], error) {
-	old, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
+	old, acct, err := h.lookupDomain(in.Domain)
 	if err != nil {
-		return nil, err
-	}
-	acct, err := h.Node.Directory().Account(old.Login)
-	if acct, err = endpoint.RequireFound(acct, err, "account", old.Login); err != nil {
 		return nil, err
 	}
 	d, req, c := *old, &in.Body.RouteOrder, endpoint.CallerOf(ctx)
