@@ -1,0 +1,231 @@
+package queues
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/lists"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/spool"
+)
+
+// Matcher is a parsed wire.Filter, restricted to the messages that the caller may see.
+type Matcher struct {
+	queues        []spool.QueueName // nil for all queues
+	domain        mail.Domain
+	sender        pattern
+	recipient     pattern
+	senderPattern lists.Pattern // empty for any sender
+	client        netip.Prefix  // the zero Prefix for any client
+	minAge        time.Duration
+	maxAge        time.Duration // 0 for no limit
+	minSize       int64
+	maxSize       int64 // 0 for no limit
+	State         string
+	rule          rulebook.ID // if nonzero, only messages held by this rule
+	now           mail.Time
+	arrivedBy     mail.Time    // latest arrival time; 0 for no limit
+	since, until  mail.Time    // range of arrival times; 0 for no limit
+	subject       string       // part of the subject, folded; empty for any subject
+	onlyRecipient mail.Address // if set, only messages with this recipient
+
+	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
+	undo        *wire.Deed
+	newestFirst bool // list each queue in reverse order of arrival
+
+	includeMailboxes bool // an action includes the mail stored in mailboxes; see namesMailbox
+	IncludeDeleted   bool // a search of the trash also returns what customers have deleted
+	hideFormer       bool // a search of the trash omits the mail of former accounts; see isFormer
+
+	isHidden func(*spool.Message) bool // reports whether the caller may not see a message; may be nil
+}
+
+// newMatcher parses f into a Matcher that matches only messages that the caller may see. It normalizes f.Account
+// and f.Queue.
+func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*Matcher, error) {
+	m := &Matcher{minSize: f.MinSize, maxSize: f.MaxSize, State: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now),
+		since: mail.At(f.Since), until: mail.At(f.Until)}
+	m.isHidden = func(msg *spool.Message) bool { return s.hidesQuarantined(c, msg) }
+	var err error
+	if c.Account != "" {
+		m.queues, m.hideFormer = queuesForState(c.Account, f.State), true
+	}
+	if m.onlyRecipient = c.Address; m.onlyRecipient != "" && f.State != wire.StateQuarantine {
+		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s can view only quarantined mail", c.Name))
+	}
+	if f.Account != "" {
+		login, err := endpoint.ParseLogin(string(f.Account))
+		if err != nil {
+			return nil, err
+		}
+		if !c.CanSee(login) {
+			return nil, c.NotFoundError()
+		}
+		f.Account = login // the input may contain uppercase characters
+		if m.queues, err = s.queuesOf(c, login, f.State); err != nil {
+			return nil, err
+		}
+	}
+	if f.Queue != "" {
+		q := spool.QueueName(strings.ToLower(f.Queue))
+		if !q.Valid() {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
+		}
+		if !c.CanSee(q.Login()) {
+			return nil, c.NotFoundError()
+		}
+		if f.Account != "" && q.Login() != f.Account && !slices.Contains(m.queues, q) {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("queue %s does not belong to account %s", q, f.Account))
+		}
+		f.Queue = string(q)
+		m.queues = []spool.QueueName{q}
+		if q.IsQuarantine() && m.State == "" {
+			m.State = wire.StateQuarantine
+		}
+	}
+	if f.Domain != "" {
+		if m.domain, err = endpoint.ParseDomain(f.Domain); err != nil {
+			return nil, err
+		}
+	}
+	m.sender, m.recipient = newPattern(f.Sender), newPattern(f.Recipient)
+	if f.Whom != "" {
+		if m.senderPattern, err = endpoint.ParseListPattern(f.Whom); err != nil {
+			return nil, err
+		}
+		if net, ok := m.senderPattern.Network(); ok {
+			m.senderPattern, m.client = "", net
+		}
+	}
+	if m.minAge, err = ParseAge(f.MinAge); err != nil {
+		return nil, endpoint.Invalid(fmt.Errorf("min_age: %w", err))
+	}
+	if m.maxAge, err = ParseAge(f.MaxAge); err != nil {
+		return nil, endpoint.Invalid(fmt.Errorf("max_age: %w", err))
+	}
+	switch f.State {
+	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned:
+	case wire.StateDeleted:
+		if !c.CanSeeDeleted() {
+			return nil, deletedDeniedError()
+		}
+	default:
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
+	}
+	if err := m.setSubject(c, f.Subject); err != nil {
+		return nil, err
+	}
+	return m, m.hideMailbox(c, f)
+}
+
+func (m *Matcher) matches(msg *spool.Message) bool {
+	age := m.now.Sub(msg.Arrived)
+	if m.minAge > 0 && age < m.minAge || m.maxAge > 0 && age > m.maxAge || msg.Size < m.minSize || m.maxSize > 0 && msg.Size > m.maxSize ||
+		m.arrivedBy > 0 && msg.Arrived > m.arrivedBy || !m.sender.match(msg.From) || m.senderPattern != "" && !m.senderPattern.Matches(msg.From) {
+		return false
+	}
+	if msg.Arrived < m.since || m.until != 0 && msg.Arrived > m.until {
+		return false
+	}
+	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
+		return false
+	}
+	if m.domain == "" && m.recipient.text == "" {
+		return true
+	}
+	for _, r := range msg.To {
+		if (m.domain == "" || r.Address.Domain() == m.domain) && m.recipient.match(r.Address) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasRecipient reports whether addr is a recipient of msg, ignoring case.
+func hasRecipient(msg *spool.Message, addr mail.Address) bool {
+	return slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return strings.EqualFold(string(r.Address), string(addr)) })
+}
+
+// CheckAccountExists returns mail.NotFound if a filter names a nonexistent account. A mistyped login would
+// otherwise appear to be an account without mail. Trash searches are exempt, because the trash may contain the mail
+// of removed accounts.
+func CheckAccountExists(dir directory.Reader, f *wire.Filter) error {
+	if f == nil || wire.InTrash(f.State) {
+		return nil
+	}
+	login := cmp.Or(f.Account, spool.QueueName(f.Queue).Login())
+	if login == "" {
+		return nil
+	}
+	if a, err := dir.Account(login); a != nil || err != nil { // an account with a corrupt record still exists
+		return nil
+	}
+	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+}
+
+// ParseAge parses a message age in a filter. It returns 0 for the empty string.
+func ParseAge(s string) (time.Duration, error) {
+	if s == "" {
+		return 0, nil
+	}
+	return mail.ParseDuration(s)
+}
+
+// pattern matches email addresses case-insensitively. It is an address, "@domain", the null sender, or a glob with
+// "*" wildcards.
+type pattern struct {
+	text  string // empty matches any address
+	parts []string
+}
+
+func newPattern(s string) pattern {
+	p := pattern{text: strings.ToLower(idn.AddressToASCII(endpoint.ExtractAddress(s)))}
+	if strings.Contains(p.text, "*") {
+		p.parts = strings.Split(p.text, "*")
+	}
+	return p
+}
+
+func (p pattern) match(a mail.Address) bool {
+	switch {
+	case p.text == "":
+		return true
+	case p.text == "<>" || strings.EqualFold(p.text, wire.NullSender):
+		return a.IsNull()
+	}
+	s := strings.ToLower(string(a))
+	switch {
+	case p.parts != nil:
+		return globMatch(p.parts, s)
+	case p.text[0] == '@':
+		return strings.HasSuffix(s, p.text)
+	}
+	return s == p.text
+}
+
+// globMatch reports whether s matches a glob that was split at each "*": s must contain the parts in order, start
+// with the first and end with the last.
+func globMatch(parts []string, s string) bool {
+	first, last := parts[0], parts[len(parts)-1]
+	if len(s) < len(first)+len(last) || !strings.HasPrefix(s, first) || !strings.HasSuffix(s, last) {
+		return false
+	}
+	s = s[len(first) : len(s)-len(last)]
+	for _, part := range parts[1 : len(parts)-1] {
+		i := strings.Index(s, part)
+		if i < 0 {
+			return false
+		}
+		s = s[i+len(part):]
+	}
+	return true
+}
