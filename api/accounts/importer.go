@@ -159,7 +159,7 @@ func (imp *accountImporter) addToBatch(rec directory.Record) error {
 	return imp.commit()
 }
 
-// commit writes the accounts in the batch, and then the domains and passwords of those that were accepted.
+// commit writes the accounts in the batch, and then the domains and passwords of the accepted accounts.
 func (imp *accountImporter) commit() error {
 	batch := imp.batch
 	imp.batch = imp.batch[:0]

@@ -41,7 +41,7 @@ func (e *outboundExplainer) checkSendAs() ([]wire.Check, error) {
 	return out, err
 }
 
-// splitSendAs describes the entries of the account's SendAs, and separates those that have no effect.
+// splitSendAs describes the entries of the account's SendAs, and separates the ineffective entries.
 func (e *outboundExplainer) splitSendAs() (granted, unused []string, err error) {
 	owners := ownership.Resolver{Directory: e.h.Node.Directory(), ProviderNames: []mail.Domain{mail.Domain(strings.ToLower(e.h.Addresses.Hostname))}}
 	for _, entry := range e.acct.SendAs {

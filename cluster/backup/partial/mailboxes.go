@@ -46,8 +46,8 @@ func (j *job) restoreMailboxes(ctx context.Context, budget memoryBudget) error {
 	return nil
 }
 
-// restoreWithOwner restores a user mailbox as part of its account. It skips one that was removed before the backup and
-// still is.
+// restoreWithOwner restores a user mailbox as part of its account. It skips a mailbox that is removed both in the
+// backup and in the cluster.
 func (j *job) restoreWithOwner(ctx context.Context) error {
 	if err := j.read(ctx); err != nil {
 		return err
@@ -100,7 +100,7 @@ func (j *job) readOwnerCustomer(ctx context.Context) (mail.Time, error) {
 }
 
 // resolveLogin returns the login of the user mailbox that has an address in a backup, and a login unchanged. A mailbox
-// in use precedes the one that was removed last.
+// in use precedes the most recently removed one.
 func resolveLogin(ctx context.Context, b *repository.Reader, name mail.Login) (mail.Login, error) {
 	if !strings.Contains(string(name), "@") {
 		return name, nil

@@ -106,7 +106,7 @@ type Result struct {
 	Domains, Folders int // created
 
 	Mailboxes       int // user mailboxes that were recreated or recovered
-	FailedMailboxes int // those that could not be; Notes says why
+	FailedMailboxes int // user mailboxes that could not be restored; Notes says why
 
 	Mailbox     Count // restored to folders
 	Held        Count // restored on hold

@@ -42,7 +42,7 @@ func (p *planner) aliasEntries(d *Domain) []*postfix.Entry {
 }
 
 // planAliases plans the forwards of a domain: one for each alias, and one to the login of each user who does not own
-// the domain. planLayout removes those that user mailboxes make unnecessary.
+// the domain. planLayout removes the forwards that user mailboxes make unnecessary.
 func (p *planner) planAliases(d *Domain) {
 	aliases := map[string]*postfix.Entry{}
 	for _, e := range p.aliasEntries(d) {

@@ -111,7 +111,7 @@ func (c *Changes) updateAccount(ctx context.Context, login mail.Login, a *Accoun
 }
 
 // updateMailbox adds the addresses that a user mailbox lacks, because their mail would be rejected. A sender address
-// comes with its forward, so that one that the owner has withdrawn stays withdrawn.
+// comes with its forward, so that a repeated run does not undo the owner's revocation.
 func (c *Changes) updateMailbox(login mail.Login, a *Account, old wire.UserMailbox) {
 	object := a.object(login)
 	aliases := slices.DeleteFunc(slices.Clone(a.Addresses), func(address string) bool { return c.server.holders[address] != "" })
@@ -137,7 +137,7 @@ func (c *Changes) updateMailbox(login mail.Login, a *Account, old wire.UserMailb
 	c.mailboxes = append(c.mailboxes, mailboxRequest{login: login, Account: a, patch: patch})
 }
 
-// reportUnreadMailboxes reports the accounts whose own mailbox will receive mail although nobody can log in to it.
+// reportUnreadMailboxes reports the accounts whose own mailbox will receive mail although it has no password.
 func (c *Changes) reportUnreadMailboxes(ctx context.Context) error {
 	held, mailFor := map[string]bool{}, map[mail.Login][]string{}
 	for _, a := range c.plan.Accounts {
@@ -166,9 +166,9 @@ func (c *Changes) reportUnreadMailboxes(ctx context.Context) error {
 		switch addresses := mailFor[d.Login]; {
 		case hasPassword:
 		case len(addresses) > 0:
-			c.plan.config.Notef(d.Source, "nobody reads the mailbox of account %s, which gets its notices and the mail for %s; run: bsmtpd account password %[1]s", d.Login, strings.Join(addresses, ", "))
+			c.plan.config.Notef(d.Source, "account %s has no password, but its mailbox gets its notices and the mail for %s; run: bsmtpd account password %[1]s", d.Login, strings.Join(addresses, ", "))
 		case c.server.accounts[d.Login].Contact == "":
-			c.plan.config.Notef(d.Source, "nobody reads the notices for account %s; run: bsmtpd account set %[1]s --contact ADDRESS", d.Login)
+			c.plan.config.Notef(d.Source, "account %s has no password or contact address, so its notices stay unread; run: bsmtpd account set %[1]s --contact ADDRESS", d.Login)
 		}
 	}
 	return nil

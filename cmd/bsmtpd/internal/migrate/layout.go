@@ -24,7 +24,7 @@ type layout struct {
 	holders  map[string]mail.Login // by the entries of Account.Addresses
 }
 
-// simplify rewrites the domains' forwards, removes those that are no longer needed, and completes the accounts.
+// simplify rewrites the domains' forwards, removes the unnecessary ones, and completes the accounts.
 func (l *layout) simplify() {
 	l.holders = map[string]mail.Login{}
 	for _, login := range slices.Sorted(maps.Keys(l.accounts)) {

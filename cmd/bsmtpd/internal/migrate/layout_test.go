@@ -43,8 +43,8 @@ n63@s.example, may send as n64@s.example$
 forward n64@s.example: to anna@s.example$`},
 
 		{"the account's own mailbox", school + "-- more\n@t.example rest/\n-- virtual\npostmaster@s.example anna@s.example", `
-nobody reads the mailbox of account s.example, which gets its notices and the mail for abuse@s.example;
-account t.example, which gets its notices and the mail for all other addresses in t.example;`},
+account s.example has no password, but its mailbox gets its notices and the mail for abuse@s.example;
+account t.example has no password, but its mailbox gets its notices and the mail for all other addresses in t.example;`},
 
 		{"a user on another server", school + "transport_maps = inline:{bram@s.example=smtp:[office.example]:26, carl@s.example=error:gone}\n-- more\n-- virtual\ninfo@s.example bram@s.example", `
 add route bram@s.example: office.example:26$

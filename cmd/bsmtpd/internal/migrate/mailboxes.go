@@ -39,7 +39,7 @@ func (p *planner) findUnixDomain() {
 }
 
 // planOwner chooses the account that owns a domain, and a login for each of its users. Users never share a mailbox
-// unless they did before. A domain's only user owns it, so that somebody reads the account's own mailbox.
+// unless they did before. A domain's only user owns it, so that the account's own mailbox is read.
 func (p *planner) planOwner(d *Domain) {
 	users := p.findUsers(d)
 	if slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)) {

@@ -106,7 +106,7 @@ func (s *Server) hasLoginAddress(login mail.Login) bool {
 	return isAccount && (a.LoginAddress == nil || *a.LoginAddress) || s.mailboxes[login].LoginAddress
 }
 
-// noProviderDomain stands in for the provider's domain while a plan is made for a server that has none.
+// noProviderDomain is a placeholder for the provider's domain while a plan is made for a server that has none.
 const noProviderDomain = "provider.invalid"
 
 // mailboxAddress returns the destination that names a mailbox by its login.
@@ -177,7 +177,7 @@ func (s *Server) otherOwner(ctx context.Context, login mail.Login) (mail.Login, 
 	return info.Owner, err
 }
 
-// hasPassword reports whether somebody can log in to an account's own mailbox.
+// hasPassword reports whether an account has a local password for its own mailbox.
 func (s *Server) hasPassword(ctx context.Context, login mail.Login) (bool, error) {
 	if !s.has(login) || s.client == nil {
 		return false, nil
