@@ -187,7 +187,7 @@ func TestStagesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	var documented []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z]+)` \\| (?:all|filtered) \\|").FindAllStringSubmatch(string(text), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z]+)` \\| `[a-z-]+` \\|").FindAllStringSubmatch(string(text), -1) {
 		documented = append(documented, row[1])
 	}
 	if want := stageNames(); !slices.Equal(documented, want) {
