@@ -424,3 +424,33 @@ func TestSubdomainsDoNotCaptureMailForLocalUsers(t *testing.T) {
 		t.Errorf("stored %+v", f.stored)
 	}
 }
+
+func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
+	f := newFixture(t, Config{})
+	tx := f.db.Begin()
+	_, err := relay.PutSRSKey{Secret: bytes.Repeat([]byte("k"), 32)}.Apply(tx, 1)
+	for _, login := range []mail.Login{"jansen", "bakker"} {
+		domain := mail.Domain(login + ".example")
+		_, accountErr := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: login}}}}.Apply(tx, 1)
+		_, domainErr := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: domain, Login: login}}}}.Apply(tx, 1)
+		_, _, forwardErr := relay.PutForward{Login: login, From: mail.Address("info@" + domain), To: []mail.Address{mail.Address(login + "@else.example")}, MaxForwards: 1}.Apply(tx, 1)
+		err = errors.Join(err, accountErr, domainErr, forwardErr)
+	}
+	if err := errors.Join(err, tx.Commit()); err != nil {
+		t.Fatal(err)
+	}
+	f.drop("a", "From: eva@world.example\n\nhi", "info@jansen.example", "info@bakker.example")
+	f.scan(t.Context())
+	f.start(Config{OutboundUsers: []string{"*"}}) // the server, which owns the file for the second recipient, has more permissions
+	f.scan(t.Context())
+	if len(f.stored) != 2 || f.remainingFiles() != "" {
+		t.Fatalf("stored %+v, and %q are left", f.stored, f.remainingFiles())
+	}
+	for i, login := range []string{"jansen", "bakker"} {
+		m := f.stored[i]
+		if to := m.Enqueue.Targets[0].To; len(to) != 1 || string(to[0].Address) != login+"@else.example" || len(m.Copies) != 1 ||
+			string(m.Copies[0].Sender.Login) != login || m.Copies[0].PrependHeaders != "Delivered-To: info@"+login+".example\r\n" {
+			t.Errorf("for %s: %+v", login, m)
+		}
+	}
+}

@@ -81,18 +81,26 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 			return err
 		}
 	}
-	for _, d := range res.Deliveries(rcpt) {
-		switch _, known := s.copies[d.Queue]; {
+	var forwarder mail.Login
+	if remoteCopy.Sender != nil {
+		forwarder = res.Holder().Login
+	}
+	deliveries := res.Deliveries(rcpt)
+	for _, d := range deliveries {
+		if c, known := s.copies[d.Queue]; known && c.forwarder != forwarder { // a queue holds one copy, with one sender
+			return &rejection{"another customer's forward leads to the same domain; this recipient is sent separately", false}
+		}
+	}
+	for _, d := range deliveries {
+		if _, known := s.copies[d.Queue]; !known && d.Queue.IsOutbound() {
+			s.copies[d.Queue] = outboundCopy{remoteCopy, forwarder}
+		}
+		switch {
 		case !d.Queue.IsOutbound():
-		case remoteCopy.Sender == nil:
-			if !slices.Contains(s.outbound, d.To.Address) {
-				s.outbound = append(s.outbound, d.To.Address)
-			}
-		case !known:
-			s.copies[d.Queue] = remoteCopy
-			fallthrough
-		default:
+		case forwarder != "":
 			d.To.Notify = sender.Notify(rcpt.Notify)
+		case !slices.Contains(s.outbound, d.To.Address):
+			s.outbound = append(s.outbound, d.To.Address)
 		}
 		s.targets, _ = d.AddTo(s.targets)
 	}
@@ -104,7 +112,7 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 }
 
 func (s *submission) maySendOutbound() bool {
-	return s.cfg.Account != "" || s.cfg.canSendOutbound(s.owner.UID, s.owner.User)
+	return s.cfg.Account != "" || !s.unprivileged && s.cfg.canSendOutbound(s.owner.UID, s.owner.User)
 }
 
 // checkRules applies operator rules to a recipient. Outbound mail is attributed to the configured account.

@@ -56,9 +56,11 @@ type submission struct {
 	owner *host.OwnedFile
 	name  string
 
+	unprivileged bool // see maildrop.Envelope
+
 	env       mail.Envelope
 	targets   []spool.Target
-	copies    map[spool.QueueName]spool.Copy // for the outbound queues that forwards lead to; see route
+	copies    map[spool.QueueName]outboundCopy
 	forwards  []history.Forward
 	outbound  []mail.Address // recipients at remote domains
 	data      []byte
@@ -68,10 +70,16 @@ type submission struct {
 	deferErr  error    // reason for the last entry in deferred
 }
 
+// outboundCopy is the copy of a submission in one outbound queue.
+type outboundCopy struct {
+	spool.Copy
+	forwarder mail.Login // whose forward leads there; empty if the submitter sends it
+}
+
 // store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
 // message is queued, so that a crash cannot lose them.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, copies: map[spool.QueueName]spool.Copy{}}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, unprivileged: env.Unprivileged, copies: map[spool.QueueName]outboundCopy{}}
 	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err
@@ -95,9 +103,9 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	if err != nil {
 		return toRejection(err)
 	}
-	if len(s.copies) > 0 {
+	if !s.maySendOutbound() && len(s.copies) > 0 {
 		for _, t := range s.targets {
-			m.Copies = append(m.Copies, s.copies[t.Queue])
+			m.Copies = append(m.Copies, s.copies[t.Queue].Copy)
 		}
 	}
 	if err := s.writeSplitFiles(env, data); err != nil {

@@ -31,6 +31,10 @@ type Envelope struct {
 	To          []string `json:"to"`
 	NotifyNever bool     `json:"quiet,omitempty"` // suppress all DSNs (sendmail -N never)
 	Size        int      `json:"size"`            // message length in bytes
+
+	// Unprivileged withdraws the owner's permission to send outbound mail. The server sets it in a file that it writes
+	// for a user without that permission.
+	Unprivileged bool `json:"unprivileged,omitempty"`
 }
 
 // version is the file format version.
