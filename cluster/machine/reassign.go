@@ -80,7 +80,7 @@ func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spo
 		if err != nil {
 			return out, nil, err
 		}
-		if len(msg.ReassignableRecipients(c.Domain, tx.HostedName)) == 0 {
+		if len(msg.ReassignableRecipients(c.Domain, tx.HostedName)) == 0 || !msg.Tracked && !tx.Since(23) {
 			continue
 		}
 		if out.NewIDs[i], err = reassignMessage(tx, &c, msg, to); err != nil {
@@ -118,6 +118,9 @@ func reassignMessage(tx *txn, c *spool.Reassign, msg spool.Message, to spool.Que
 	}
 	if err := tx.recordArrival(&arrival, &out, 0, out.ID); err != nil {
 		return 0, err
+	}
+	if !msg.Tracked {
+		return out.ID, nil
 	}
 	moved := history.Event{Kind: history.Forwarded, Text: "with the domain to another account, as message " + out.ID.String()}
 	for _, r := range a.Enqueue.Targets[0].To {

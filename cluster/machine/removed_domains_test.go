@@ -201,6 +201,19 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 	f.wantQueued("account/bb", "1@a.example", "2@a.example held")
 }
 
+func TestReassignMovesRestoredMailButNoNotice(t *testing.T) {
+	f := newDomainFixture(t, 23)
+	c := spool.Reassign{Domain: "a.example", From: "account/a", To: "bb"}
+	for from, to := range map[mail.Address]mail.Address{mail.Null: "notice@a.example", "eva@world.example": "restored@a.example"} {
+		untracked := cmd(spool.Enqueue{Envelope: mail.Envelope{From: from}, Targets: []spool.Target{{Queue: c.From, To: []mail.Recipient{{Address: to}}}}, Size: 3})
+		untracked.data = []byte("x\r\n")
+		c.IDs = append(c.IDs, f.run(untracked).(spool.EnqueueResult).ID)
+	}
+	f.run(assignDomain("bb"), c)
+	f.wantQueued("account/a", "notice@a.example")
+	f.wantQueued("account/bb", "restored@a.example")
+}
+
 func TestReassignLeavesASuspensionBehind(t *testing.T) {
 	f := newDomainFixture(t, 14)
 	id := f.enqueue(false, "1@a.example", "1@other.example")
