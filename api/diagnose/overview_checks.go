@@ -197,7 +197,12 @@ func (c *healthChecker) checkVersions() {
 func (c *healthChecker) checkSettings() {
 	settings := map[string]map[string][]string{} // node names, by setting and value
 	for _, m := range c.system.cluster.Members {
-		for name, value := range m.Rules {
+		rules := m.Rules
+		if len(rules) > 0 {
+			rules = map[string]string{"node.recipient_delimiter": "+"} // fixed before protocol version 23
+			maps.Copy(rules, m.Rules)
+		}
+		for name, value := range rules {
 			if settings[name] == nil {
 				settings[name] = map[string][]string{}
 			}
