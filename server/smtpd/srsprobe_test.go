@@ -1,10 +1,14 @@
 package smtpd
 
 import (
+	"context"
 	"net/netip"
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
 )
@@ -76,4 +80,50 @@ func TestSRSAddressDoesNotBlockAnUpstreamMX(t *testing.T) {
 	c.cmd("RCPT TO:<"+customerRcpt+">", "250")
 	c.cmd("DATA", "354")
 	c.cmd("x: y\r\n.", "250 2.0.0 queued")
+}
+
+// forwardedOrigin returns SRS bounces to an address of jansen that is forwarded to piet.
+type forwardedOrigin struct {
+	noopForwarder
+	dir Directory
+}
+
+func (forwardedOrigin) ReverseSRS(to mail.Address) (mail.Address, error) {
+	if strings.HasPrefix(string(to), "SRS0=") {
+		return customerRcpt, nil
+	}
+	return "", nil
+}
+
+func (f forwardedOrigin) Expand(to mail.Address, _ directory.Destination) (*relay.Expansion, error) {
+	d, err := f.dir.Lookup("books@piet.example")
+	return &relay.Expansion{Via: []mail.Address{to}, Targets: []relay.Target{{To: "books@piet.example", Destination: d}}}, err
+}
+
+// spoofedForwards fails the spoofing check of every forwarding target.
+type spoofedForwards struct{ noopFilter }
+
+func (f spoofedForwards) Begin(policy.Client) FilterTransaction { return f }
+
+func (spoofedForwards) CheckForward(context.Context, policy.Message, mail.Address, directory.Destination) (policy.Outcome, error) {
+	return policy.Outcome{Decision: policy.Decision{Verdict: policy.Quarantine}}, nil
+}
+
+func TestAnSRSAddressIsNoWayPastAnotherCustomersSpoofingCheck(t *testing.T) {
+	f := newFixture(t)
+	f.filter = spoofedForwards{}
+	f.beforeListen = func(s *Server) {
+		mx := s.listeners[0].handler.(mxHandler)
+		mx.forwarder = forwardedOrigin{dir: f}
+		s.listeners[0].handler = mx
+	}
+	c := f.serve().hello()
+	defer c.Close()
+	c.cmd("MAIL FROM:<>", "250")
+	c.cmd("RCPT TO:<SRS0=x@srs.example>", "250")
+	c.cmd("DATA", "354")
+	c.cmd("From: boss@piet.example\r\n.", "250")
+	if stored := f.stored(); len(stored) != 1 || len(stored[0].Targets) != 1 || stored[0].Targets[0].Queue != "quarantine/piet" {
+		t.Errorf("stored %+v", stored)
+	}
 }
