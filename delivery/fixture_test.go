@@ -522,6 +522,12 @@ func (d *memDirectory) MailboxLogins(mail.Login) ([]mail.Login, error) {
 	return slices.Collect(maps.Values(d.users)), nil
 }
 
+func (d *memDirectory) RetainedRoute(mail.Login, mail.Address) (*directory.Domain, *directory.AddressRoute, error) {
+	return nil, nil, nil
+}
+
+func (d *memDirectory) HasRetainedRoutes(mail.Login) (bool, error) { return false, nil }
+
 func (d *memDirectory) PushedUntil(*directory.Account, mail.Domain) (mail.Time, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

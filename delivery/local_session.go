@@ -30,7 +30,7 @@ func (sch *Scheduler) startSession(ctx context.Context, it planItem) *localSessi
 func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
 	cfg := sch.conf.Load()
 	deps := session.Deps{
-		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
+		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
 		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer,
 		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,

@@ -13,10 +13,10 @@ import (
 	"bsmtpd/spool"
 )
 
-func (f *fixture) Enqueue(_ context.Context, c spool.Enqueue, body io.Reader) (r spool.EnqueueResult, err error) {
+func (f *fixture) Enqueue(_ context.Context, c spool.EnqueueFiltered, body io.Reader) (r spool.EnqueueResult, err error) {
 	data, err := io.ReadAll(body)
 	if err == nil {
-		err = f.apply(c, func(tx *spool.Txn) (err error) { r, err = tx.Enqueue(c, data); return })
+		err = f.apply(c.Enqueue, func(tx *spool.Txn) (err error) { r, err = tx.EnqueueFiltered(c, data); return })
 	}
 	return r, err
 }
@@ -27,7 +27,7 @@ type flakyMailboxes struct {
 	calls atomic.Int64
 }
 
-func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
+func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	switch s.calls.Add(1) {
 	case 1:
 		return spool.EnqueueResult{}, mail.Fail(mail.Unavailable, "no leader")

@@ -63,6 +63,7 @@ type Deps struct {
 	Self         Self
 	Spool        Spool
 	Mailboxes    session.Mailboxes
+	Forwards     session.Forwards // may be nil
 	State        State
 	RemoteBodies session.RemoteBodies // nil if all bodies are local
 	Directory    session.Directory

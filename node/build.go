@@ -218,7 +218,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
 		Clustered: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), RemoteBodies: cl.ObjectCache(), Queue: cl, Sign: n.signNotice, Resolver: n.forward, Metrics: n.reg, Log: n.log, MailLog: b.mailLog,
 		Advice: func(host string, reply mail.Reply) string { return n.delivery.Advice(host, reply) }, Usage: cl.Spool().UsageBreakdown,
-		LoginRetired: cl.Directory().LoginRetired, Admit: cl.CheckIntake,
+		LoginRetired: cl.Directory().LoginRetired, FormerMailbox: cl.Directory().FormerMailbox, Admit: cl.CheckIntake,
 	})
 	n.problemNotifier = notice.NewProblemNotifier(notice.ProblemDeps{Clustered: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Commit: cl.NotifyProblems, Now: cl.Now, Log: n.log,
 		Recipients: n.noticeRouter().ForQueue})
@@ -236,7 +236,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.buildDMARCReporter(c)
 	n.tlsPolicies = resolver.New(tlsPolicyConfig(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.reportQueue().sendTLSReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.screened, State: cl.Spool(), RemoteBodies: cl.ObjectCache(),
+		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Identity: b.self}, Spool: cl, Mailboxes: b.screened, Forwards: n.forward, State: cl.Spool(), RemoteBodies: cl.ObjectCache(),
 		Directory: cl.Directory(), Settings: stateAdapter{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.IntakeStats()) },
 		Remote:         remote,

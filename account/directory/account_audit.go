@@ -109,13 +109,13 @@ func copyToOwner(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 		return nil
 	}
 	dir := Reader{R: tx}
-	m, err := dir.storedAccount(mail.Login(login))
+	m, err := dir.StoredAccount(mail.Login(login))
 	if m == nil && err == nil && rec.Action == "account remove" && json.Unmarshal([]byte(rec.Before), &m) != nil {
 		return nil
 	}
 	var owner *Account
 	if m != nil && m.IsMailbox() {
-		owner, err = dir.storedAccount(m.Owner)
+		owner, err = dir.StoredAccount(m.Owner)
 	}
 	if owner != nil {
 		return appendAccountAudit(tx, owner.Login, rec, limit)

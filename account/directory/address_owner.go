@@ -86,7 +86,7 @@ func (r Reader) fixedAddressClaims(index string, n netip.Prefix, err *error) ite
 }
 
 // networkClaims iterates over the relay networks that overlap n. index is as for fixedAddressClaims. The networks in
-// one index never overlap, so only the last one that starts before n can contain it.
+// one index never overlap, so only the last network that starts before n can contain it.
 func (r Reader) networkClaims(index string, n netip.Prefix, errp *error) iter.Seq[Claim] {
 	return func(yield func(Claim) bool) {
 		keys, start := kv.Prefix(index+relayNetworkPrefix), joinKey(index, string(relayNetworkKey(n)))

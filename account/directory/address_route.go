@@ -185,6 +185,32 @@ func (d *Domain) DropEmptyRoutes() {
 	d.AddressRoutes = slices.DeleteFunc(d.AddressRoutes, func(r AddressRoute) bool { return r.Route.Host == "" })
 }
 
+// RetainedRoute returns the route that an address had when its domain left an account, for as long as the domain's data
+// is retained. The account's queued mail still takes that route. The results are nil if there is none.
+func (r Reader) RetainedRoute(login mail.Login, addr mail.Address) (*Domain, *AddressRoute, error) {
+	removed, err := r.RemovedDomain(AccountDomain{login, addr.Domain()})
+	if removed == nil {
+		return nil, nil, err
+	}
+	d := &Domain{Name: removed.Name, Login: login, AddressRoutes: removed.AddressRoutes}
+	for local := range r.Delimiters.Candidates(addr) {
+		if route := d.AddressRoute(local); route != nil {
+			return d, route, nil
+		}
+	}
+	return nil, nil, nil
+}
+
+// HasRetainedRoutes reports whether RetainedRoute returns a route for any address.
+func (r Reader) HasRetainedRoutes(login mail.Login) (_ bool, err error) {
+	for d := range r.RemovedDomains(login, nil, &err) {
+		if len(d.AddressRoutes) > 0 {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
 // prepareAddressRoutes gives a domain that returns to its account the address routes that it had, unless it comes
 // with others, and rejects a new route for the address of a mailbox. old may be nil.
 func (r Reader) prepareAddressRoutes(d, old *Domain, now mail.Time) (PutResult, error) {
@@ -195,7 +221,7 @@ func (r Reader) prepareAddressRoutes(d, old *Domain, now mail.Time) (PutResult, 
 			return PutResult{}, err
 		}
 		if removed != nil && len(removed.AddressRoutes) > 0 && len(d.AddressRoutes) == 0 {
-			a, err := r.storedAccount(d.Login)
+			a, err := r.StoredAccount(d.Login)
 			if a != nil && removed.Restorable(a.Created, now) {
 				d.AddressRoutes = removed.AddressRoutes
 			}

@@ -44,7 +44,7 @@ type Destination struct {
 	Move MoveState
 
 	delimiters Delimiters
-	matched    string // the local part, with or without tags, that the directory knows; empty if there is none
+	matched    string // the local part, with or without tags, that is in the directory; empty if there is none
 }
 
 // Holder returns the record under whose login the address's mail, quarantine and history are stored: the user
@@ -86,7 +86,7 @@ func (d Destination) isListed(local string) bool {
 func (d Destination) IsKnown() bool { return d.User != nil || d.Route != nil }
 
 // Candidates yields the local parts that addr, the address that was looked up, may stand for, longest first. It
-// ends with the one that the directory knows.
+// ends with the local part that matched.
 func (d Destination) Candidates(addr mail.Address) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for local := range d.delimiters.Candidates(addr) {

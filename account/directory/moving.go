@@ -79,7 +79,7 @@ func (r Reader) MoveState(login mail.Login) (MoveState, error) {
 // MovesWith returns the account whose moves cover a login: the owner of a user mailbox that exists or is moving here,
 // and otherwise the login itself.
 func (r Reader) MovesWith(login mail.Login) (mail.Login, error) {
-	a, err := r.storedAccount(login)
+	a, err := r.StoredAccount(login)
 	if a != nil {
 		return a.Customer(), nil
 	}
@@ -296,7 +296,7 @@ func (r Reader) TakenNames(n *Names) (taken []string, err error) {
 
 // takenMailboxNames is TakenNames for one user mailbox of an account.
 func (r Reader) takenMailboxNames(owner mail.Login, m MailboxNames) (taken []string, err error) {
-	existing, err1 := r.storedAccount(m.Login)
+	existing, err1 := r.StoredAccount(m.Login)
 	state, err2 := r.ownMoveState(m.Login)
 	reservedFor, err3 := r.ReservedMailboxOwner(m.Login)
 	switch err := cmp.Or(err1, err2, err3); {

@@ -44,7 +44,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 	if err != nil {
 		return putFailure(mail.Invalid, "account %s: %v", item.Account.Login, err), nil
 	}
-	old, readErr := Reader{R: tx}.storedAccount(a.Login)
+	old, readErr := Reader{R: tx}.StoredAccount(a.Login)
 	if readErr != nil && !isUndecodable(readErr) {
 		return PutResult{}, readErr
 	}
@@ -87,7 +87,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, mailboxe
 
 // storeAccount replaces old, which may be nil, with a, updates the indexes and audits the change.
 func storeAccount(log *auditLog, old, a *Account) error {
-	if err := indexAccount(log.tx, old, a); err != nil {
+	if err := cmp.Or(indexAccount(log.tx, old, a), recordFormerAddresses(log.tx, log.now, old, a)); err != nil {
 		return err
 	}
 	if err := log.tx.Set(accountKey(a.Login), kv.Encode(*a)); err != nil {
@@ -281,7 +281,7 @@ func indexDomain(tx kv.Tx, old, d *Domain) (PutResult, error) {
 // Apply deletes the account, its index records and its presence. It returns mail.NotFound if the account does not
 // exist, and mail.Conflict if it still has domains.
 func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
-	old, err := Reader{R: tx}.storedAccount(c.Login)
+	old, err := Reader{R: tx}.StoredAccount(c.Login)
 	if err != nil {
 		return err
 	}

@@ -25,15 +25,15 @@ type Reader struct {
 // Account returns an account or user mailbox, or nil if it does not exist. A user mailbox has its owner's Plan and
 // Filtered, and is inactive if its owner is.
 func (r Reader) Account(login mail.Login) (*Account, error) {
-	a, err := r.storedAccount(login)
+	a, err := r.StoredAccount(login)
 	if err = cmp.Or(err, r.resolveOwner(a)); err != nil {
 		return nil, err
 	}
 	return a, nil
 }
 
-// storedAccount is like Account, but a user mailbox inherits nothing.
-func (r Reader) storedAccount(login mail.Login) (*Account, error) {
+// StoredAccount is like Account, but a user mailbox inherits nothing.
+func (r Reader) StoredAccount(login mail.Login) (*Account, error) {
 	a, err := accountTable.Get(r.R, accountKey(login))
 	return a, wrapAccountError(login, err)
 }

@@ -3,32 +3,33 @@ package directory
 import "bsmtpd/internal/record"
 
 const (
-	accountPrefix      = "A/" // Account
-	domainPrefix       = "D/" // Domain
-	domainIndexPrefix  = "d/"
-	restorePrefix      = "Ao/" // RestoreState
-	retiredPrefix      = "Ar/" // empty; see RetireLogin
-	addressPrefix      = "a/"
-	relayNetworkPrefix = "an/"
-	radiusNamePrefix   = "ar/"
-	mailboxIndexPrefix = "Au/" // the login of a user mailbox
-	mailAddressPrefix  = "au/" // the login of a user mailbox
-	removalIndexPrefix = "Aw/" // the login of a removed user mailbox
-	localPartPrefix    = "l/"
-	auditPrefix        = "z/"  // AuditRecord
-	copiedRangeKey     = "zr"  // copiedRange
-	movedAuditPrefix   = "zm/" // AuditRecord from another cluster
-	accountAuditPrefix = "za/" // AuditRecord
-	auditCountPrefix   = "zc/" // the number of copies, 8 bytes
-	removedPrefix      = "Dr/" // RemovedDomain
-	retainedPrefix     = "Ds/" // see recordTag
-	expiryPrefix       = "Dx/" // empty
-	moveStatePrefix    = "Am/" // one byte: the MoveState; absent for NotMoving
-	reservedPrefix     = "Av/" // login for which the name is reserved
-	presencePrefix     = "P/"  // Presence
-	addressUsePrefix   = "Pa/" // addressUse
-	serverPrefix       = "p/"  // accessServer
-	announcementPrefix = "An/" // Announcement
+	accountPrefix       = "A/" // Account
+	domainPrefix        = "D/" // Domain
+	domainIndexPrefix   = "d/"
+	restorePrefix       = "Ao/" // RestoreState
+	retiredPrefix       = "Ar/" // empty; see RetireLogin
+	addressPrefix       = "a/"
+	relayNetworkPrefix  = "an/"
+	radiusNamePrefix    = "ar/"
+	mailboxIndexPrefix  = "Au/" // the login of a user mailbox
+	mailAddressPrefix   = "au/" // the login of a user mailbox
+	removalIndexPrefix  = "Aw/" // the login of a removed user mailbox
+	formerAddressPrefix = "Af/" // formerAddress
+	localPartPrefix     = "l/"
+	auditPrefix         = "z/"  // AuditRecord
+	copiedRangeKey      = "zr"  // copiedRange
+	movedAuditPrefix    = "zm/" // AuditRecord from another cluster
+	accountAuditPrefix  = "za/" // AuditRecord
+	auditCountPrefix    = "zc/" // the number of copies, 8 bytes
+	removedPrefix       = "Dr/" // RemovedDomain
+	retainedPrefix      = "Ds/" // see recordTag
+	expiryPrefix        = "Dx/" // empty
+	moveStatePrefix     = "Am/" // one byte: the MoveState; absent for NotMoving
+	reservedPrefix      = "Av/" // login for which the name is reserved
+	presencePrefix      = "P/"  // Presence
+	addressUsePrefix    = "Pa/" // addressUse
+	serverPrefix        = "p/"  // accessServer
+	announcementPrefix  = "An/" // Announcement
 )
 
 const userMailboxes = "user mailboxes (list them with bsmtpd mailbox users LOGIN, export their mail, and run bsmtpd mailbox remove ADDRESS --purge)"
@@ -60,6 +61,7 @@ var RecordKinds = record.Kinds{
 	MailboxIndexRecords,
 	record.OfAccount(removalIndexPrefix, "<time><mailbox>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
 	record.OfAccount(mailAddressPrefix, "<login>\x00<address>", userMailboxes, UserMailboxVersion, record.CleanedUp, record.Reindexed, record.NotRestored, record.Harmless, record.Refused),
+	record.OfAccount(formerAddressPrefix, "<address>", "former mailbox addresses", UserMailboxVersion, record.Survives, record.NotMoved, record.NotRestored, record.Expendable("former mailbox addresses"), record.Dropped),
 
 	// The provider's audit log, and each account's copy of its part (account_audit.go).
 	record.OfCluster(auditPrefix, "<seq:8>", "audit log", 1, record.Expendable("audit log"), record.Kept),

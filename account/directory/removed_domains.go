@@ -46,6 +46,10 @@ type RemovedDomain struct {
 	Mirror     bool              `cbor:"8,keyasint,omitempty"` // the domain had a mirror, which account/mirror/catalog retains
 
 	AddressRoutes []AddressRoute `cbor:"20,keyasint,omitempty"`
+
+	// Kind and Addresses are those of a domain with user mailboxes.
+	Kind      DomainKind `cbor:"21,keyasint,omitempty"`
+	Addresses []string   `cbor:"22,keyasint,omitempty"`
 }
 
 // Restorable reports whether the data may be restored to the account that was created at the given time.

@@ -254,7 +254,7 @@ func (r Reader) CheckMailboxes(report func(fault string)) (mailboxes int, err er
 			continue
 		}
 		mailboxes++
-		if owner, err := r.storedAccount(m.Owner); err == nil && (owner == nil || owner.IsMailbox()) {
+		if owner, err := r.StoredAccount(m.Owner); err == nil && (owner == nil || owner.IsMailbox()) {
 			report(fmt.Sprintf("mailbox %s belongs to account %s, which does not exist", m.Login, m.Owner))
 		}
 		for _, key := range mailboxIndexKeys(&m) {

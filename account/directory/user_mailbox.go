@@ -51,7 +51,7 @@ func (a *Account) PrimaryAddress() mail.Address {
 
 // Customer returns the owner of a user mailbox, and any other login unchanged.
 func (r Reader) Customer(login mail.Login) (mail.Login, error) {
-	a, err := r.storedAccount(login)
+	a, err := r.StoredAccount(login)
 	if a == nil {
 		return login, err
 	}
@@ -74,7 +74,7 @@ func (r Reader) resolveOwner(a *Account) error {
 	if a == nil || !a.IsMailbox() {
 		return nil
 	}
-	owner, err := r.storedAccount(a.Owner)
+	owner, err := r.StoredAccount(a.Owner)
 	a.inherit(owner)
 	return err
 }

@@ -71,9 +71,6 @@ func SendAsToASCII(list []string) (out []string) {
 	return out
 }
 
-// StoredAccount is like Account, but a user mailbox inherits nothing from its owner.
-func (r Reader) StoredAccount(login mail.Login) (*Account, error) { return r.storedAccount(login) }
-
 // MailboxAt returns the user mailbox of an account that has an address or alias, as it is stored. If there is none,
 // it returns the mailbox with that address that was removed last, or nil.
 func (r Reader) MailboxAt(owner mail.Login, address mail.Address) (found *Account, err error) {
@@ -91,5 +88,5 @@ func (r Reader) MailboxAt(owner mail.Login, address mail.Address) (found *Accoun
 			return nil, err
 		}
 	}
-	return r.storedAccount(login)
+	return r.StoredAccount(login)
 }

@@ -38,7 +38,7 @@ func (c *mailboxChecker) prepare(old, a *Account, now mail.Time) (PutResult, err
 		delete(c.totals, a.Login)
 		return PutResult{}, nil
 	}
-	owner, err := c.dir.storedAccount(a.Owner)
+	owner, err := c.dir.StoredAccount(a.Owner)
 	switch {
 	case isUndecodable(err):
 		return putFailure(mail.Broken, "%v", err), nil

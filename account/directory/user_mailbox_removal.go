@@ -17,7 +17,7 @@ func removalIndexBound(t mail.Time) []byte {
 }
 
 // MailboxesRemovedUntil returns up to limit user mailboxes that were removed at or before a time, oldest first. It
-// skips those that are frozen by a move.
+// skips mailboxes that a move has frozen.
 func (r Reader) MailboxesRemovedUntil(cutoff mail.Time, limit int) (logins []mail.Login, err error) {
 	for _, login := range r.R.Scan([]byte(removalIndexPrefix), removalIndexBound(max(cutoff, 0)+1), &err) {
 		if len(logins) == limit {
@@ -30,13 +30,13 @@ func (r Reader) MailboxesRemovedUntil(cutoff mail.Time, limit int) (logins []mai
 	return logins, err
 }
 
-// DomainMailboxes returns the user mailboxes of an account whose address is in a domain: those in use or, if removed
-// is set, those that were removed with the domain. It skips undecodable records.
+// DomainMailboxes returns the user mailboxes of an account whose address is in a domain. If removed is set, it
+// returns the mailboxes that were removed with the domain instead of the active ones. It skips undecodable records.
 func (r Reader) DomainMailboxes(d AccountDomain, removed bool) (mailboxes []Account, err error) {
 	logins, err := r.MailboxLogins(d.Login)
 	for i := 0; err == nil && i < len(logins); i++ {
 		var m *Account
-		m, err = r.storedAccount(logins[i])
+		m, err = r.StoredAccount(logins[i])
 		if m != nil && m.PrimaryAddress().Domain() == d.Name && (m.Removed != 0) == removed && m.RemovedWithDomain == removed {
 			mailboxes = append(mailboxes, *m)
 		}

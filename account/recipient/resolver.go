@@ -20,7 +20,7 @@ type Directory interface {
 	Lookup(mail.Address) (directory.Destination, error)
 }
 
-// Forwards knows the customers' forwards and this cluster's SRS addresses. forward.Forwarder implements it.
+// Forwards expands the customers' forwards and reverses this cluster's SRS addresses. forward.Forwarder implements it.
 type Forwards interface {
 	// Expand returns the forwarding targets of an address, or nil if it is not forwarded. d is the address's
 	// destination.

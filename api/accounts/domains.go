@@ -91,6 +91,7 @@ func (h *DomainHandler) getDomain(_ context.Context, in *endpoint.DomainPath) (*
 }
 
 func (h *DomainHandler) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) (*endpoint.Response[wire.Put], error) {
+	h.restoreKind(&in.Body)
 	d, err := domainFromWire(&in.Body, nil)
 	if err != nil {
 		return nil, err
@@ -141,6 +142,7 @@ func (h *DomainHandler) inheritKind(w *wire.Domain) (version uint64, err error) 
 	}
 	old, err := endpoint.LookupDomain(h.Node.Directory(), string(w.Name))
 	if mail.KindOf(err) == mail.NotFound {
+		h.restoreKind(w)
 		return directory.AnyVersion, nil
 	}
 	if err != nil {

@@ -256,14 +256,6 @@ func (h *MailboxHandler) write(ctx context.Context, owner, old, m *directory.Acc
 	return &mailboxResponse{Body: out}, err
 }
 
-// activeAddresses returns the addresses that lead to a mailbox.
-func activeAddresses(m *directory.Account) []mail.Address {
-	if m.Removed != 0 {
-		return nil
-	}
-	return m.MailAddresses
-}
-
 // checkMayChange keeps the mail of a mailbox away from partners, as for the account's own mailbox. Login links go to
 // the contact address. The mail for an address that leaves a mailbox may go to the queue, which partners can read.
 // A session that is not recent cannot redirect login links either.
@@ -271,7 +263,7 @@ func (h *MailboxHandler) checkMayChange(c endpoint.Caller, old, m *directory.Acc
 	if c.Partner != "" && m.Contact != old.Contact {
 		return mail.Fail(mail.Denied, "only the customer can set the contact address of a mailbox, not a partner")
 	}
-	before, after := activeAddresses(old), activeAddresses(m)
+	before, after := old.ActiveAddresses(), m.ActiveAddresses()
 	if c.Partner != "" && len(addAndRemove(before, nil, after)) > 0 {
 		info, err := h.toWire(old)
 		if err != nil {

@@ -14,8 +14,8 @@ import (
 // write, and ignores unreadable records.
 func (h *MailboxHandler) warnings(owner, old, m *directory.Account) (out []string) {
 	dir := h.Node.Directory()
-	added := addAndRemove(activeAddresses(m), nil, activeAddresses(old))
-	dropped := addAndRemove(activeAddresses(old), nil, activeAddresses(m))
+	added := addAndRemove(m.ActiveAddresses(), nil, old.ActiveAddresses())
+	dropped := addAndRemove(old.ActiveAddresses(), nil, m.ActiveAddresses())
 	forwarded := map[mail.Address]bool{}
 	for f := range h.Node.Relay().Forwards(owner.Login, new(error)) {
 		forwarded[f.From] = true

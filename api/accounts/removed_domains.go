@@ -110,13 +110,33 @@ func (h *DomainHandler) purgeDomain(ctx context.Context, in *struct {
 	return nil, err
 }
 
+// restorable returns the retained data that giving a domain to an account will restore, or nil if there is none.
+func (h *DomainHandler) restorable(login mail.Login, name mail.Domain) *directory.RemovedDomain {
+	dir := h.Node.Directory()
+	removed, _ := dir.RemovedDomain(directory.AccountDomain{Login: login, Name: name})
+	account, _ := dir.Account(login)
+	if account == nil || !removed.Restorable(account.Created, h.Node.Now()) {
+		return nil
+	}
+	return removed
+}
+
 // restoreNotice describes the retained data that writing d will restore. It is empty if there is none.
 func (h *DomainHandler) restoreNotice(d *directory.Domain) string {
-	dir := h.Node.Directory()
-	removed, _ := dir.RemovedDomain(directory.AccountDomain{Login: d.Login, Name: d.Name})
-	account, _ := dir.Account(d.Login)
-	if account == nil || !removed.Restorable(account.Created, h.Node.Now()) {
+	removed := h.restorable(d.Login, d.Name)
+	if removed == nil {
 		return ""
 	}
 	return "restored: " + new(h.removedDomainToWire(removed)).Contents()
+}
+
+// restoreKind gives a new domain without a kind the kind and address list that it had with its user mailboxes.
+func (h *DomainHandler) restoreKind(w *wire.Domain) {
+	login, _ := endpoint.ParseLogin(string(w.Login)) // the write reports invalid names
+	name, _ := endpoint.ParseDomain(string(w.Name))
+	if removed := h.restorable(login, name); removed != nil && w.Kind == "" {
+		if w.Kind = string(removed.Kind); w.Addresses == nil {
+			w.Addresses = removed.Addresses
+		}
+	}
 }

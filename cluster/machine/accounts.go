@@ -257,7 +257,7 @@ func detachDomain(tx *txn, d *directory.Domain, by string) error {
 		lost := directory.AccountDomain{Login: d.Login, Name: d.Name}
 		mailboxes, err := removeDomainMailboxes(tx, lost, by)
 		if err == nil {
-			err = retainDomain(tx, lost, d.AddressRoutes, mailboxes)
+			err = retainDomain(tx, d, mailboxes)
 		}
 		if err != nil {
 			return err

@@ -76,7 +76,7 @@ func MessageCommand(m intake.Message, protocol int) any {
 		return m.Mail.Enqueue
 	case m.Source == intake.Report:
 		return relayed
-	case m.Source == intake.Rerouted:
+	case m.Source == intake.Rerouted && len(m.Mail.Copies) == 0: // a forwarded one is stored like new mail
 		return Screened[spool.Enqueue]{m.Mail.Enqueue, m.Rules}
 	case m.Source == intake.Mirror:
 		return Screened[Resend]{Resend{*m.Resent, m.Mail}, m.Rules}

@@ -19,7 +19,8 @@ import (
 
 // retainDomain saves a domain's data before detachDomain deletes the active records.
 // mailboxes is the number of user mailboxes that were removed with it.
-func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.AddressRoute, mailboxes int) error {
+func retainDomain(tx *txn, domain *directory.Domain, mailboxes int) error {
+	d := directory.AccountDomain{Login: domain.Login, Name: domain.Name}
 	previous, err := directory.Reader{R: tx.Tx}.RemovedDomain(d)
 	if err == nil && previous != nil {
 		err = purgeRetained(&tx.Txn, *previous)
@@ -59,11 +60,14 @@ func retainDomain(tx *txn, d directory.AccountDomain, routes []directory.Address
 		return err
 	}
 	mirror, err := catalog.Retain(tx.Tx, d.Login, d.Name)
-	if err != nil || !mirror && len(filter)+len(relayData.Records)+mailboxes+len(recipients)+len(routes) == 0 {
+	if err != nil || !mirror && len(filter)+len(relayData.Records)+mailboxes+len(recipients)+len(domain.AddressRoutes) == 0 {
 		return err
 	}
 	removed := directory.RemovedDomain{AccountDomain: d, AccountCreated: created, Removed: tx.Now, Until: tx.Now.Add(tx.Settings.TrashRetention),
-		Filter: filter, DKIMKeys: relayData.DKIMKeys, Forwards: relayData.Forwards, Recipients: len(recipients), Mirror: mirror, AddressRoutes: routes}
+		Filter: filter, DKIMKeys: relayData.DKIMKeys, Forwards: relayData.Forwards, Recipients: len(recipients), Mirror: mirror, AddressRoutes: domain.AddressRoutes}
+	if mailboxes > 0 {
+		removed.Kind, removed.Addresses = domain.Kind, domain.Addresses
+	}
 	return removed.Retain(tx.Tx, directory.RetainedData{Records: relayData.Records, Recipients: recipients})
 }
 

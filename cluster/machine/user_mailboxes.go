@@ -53,8 +53,12 @@ func deleteMailboxes(tx *txn, c directory.RemoveAccount) (done bool, err error) 
 	for _, login := range logins {
 		err := checkNoMail(tx, login)
 		if m, _ := dir.Account(login); m != nil && mail.KindOf(err) == mail.Conflict {
-			err = mail.Fail(mail.Conflict, fmt.Sprintf("the removed mailbox %s of account %s still holds mail; wait until spool.trash_life has passed, or destroy the mail with "+
-				`"bsmtpd domain purge %s" or "bsmtpd mailbox remove %s --purge"`, m.PrimaryAddress(), c.Login, m.PrimaryAddress().Domain(), login))
+			purge := fmt.Sprintf("mailbox remove %s --purge", login)
+			if m.RemovedWithDomain {
+				purge = "domain purge " + string(m.PrimaryAddress().Domain())
+			}
+			err = mail.Fail(mail.Conflict, fmt.Sprintf("the removed mailbox %s of account %s still holds mail; wait until spool.trash_life has passed, "+
+				`or destroy the mail with "bsmtpd %s"`, m.PrimaryAddress(), c.Login, purge))
 		}
 		if err != nil {
 			return false, err

@@ -168,7 +168,7 @@ func TestAccountRemovalCoversOnlyEmptyMailboxes(t *testing.T) {
 	f.wantError(remove, mail.Conflict, "still has domains")
 	f.do(cmd(directory.RemoveDomain{Name: "a.example"}))
 	f.do(cmd(directory.RemoveDomain{Name: "b.example"}))
-	f.wantError(remove, mail.Conflict, "bsmtpd mailbox remove anna --purge")
+	f.wantError(remove, mail.Conflict, "bsmtpd domain purge a.example")
 	f.do(cmd(directory.RemoveAccount{Login: "anna", Purge: true}))
 	f.do(remove)
 	f.do(remove)

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/recipient"
 	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
@@ -133,6 +134,9 @@ type Deps struct {
 	// LoginRetired reports whether an account with this login was ever removed. It is needed only for accounts
 	// that have moved here.
 	LoginRetired func(mail.Login) (bool, error)
+
+	// FormerMailbox is directory.Reader.FormerMailbox.
+	FormerMailbox func(sender mail.Address, current directory.Destination, since mail.Time) (m *directory.Account, found bool, err error)
 
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
 	Sign func(ctx context.Context, msg []byte) string

@@ -64,8 +64,12 @@ func newFixture(t *testing.T) *fixture {
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
 	f.server = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:  host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
-		Spool: f, Queue: f, Resolver: f, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
+		Spool: f, Queue: f, Resolver: f, FormerMailbox: noFormerMailbox, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
 	return f
+}
+
+func noFormerMailbox(mail.Address, directory.Destination, mail.Time) (*directory.Account, bool, error) {
+	return nil, false, nil
 }
 
 // admit fails while enqueueErr has an error for "*", which stands for all mail.

@@ -153,6 +153,14 @@ func (s *Service) resolve(dsn *spool.PendingDSN) (res recipient.Result, reason s
 	case res.Returned:
 		dsn.From = res.Address
 	}
+	switch m, found, err := s.deps.FormerMailbox(res.Address, res.Destination, dsn.Arrived); {
+	case err != nil:
+		return res, "", err
+	case found && m == nil:
+		return res, "the sender's mailbox has been purged since the message arrived", nil
+	case found: // even a removed mailbox, which may be recovered
+		return recipient.Result{Address: res.Address, Destination: directory.Destination{Kind: directory.Mailbox, Account: m}}, "", nil
+	}
 	switch res.Kind {
 	case directory.NoSuchMailbox: // unless the account is about to arrive
 		return res, "mailbox " + string(res.Address) + " does not exist", res.Move.Err("")

@@ -49,37 +49,65 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, local
 	if err != nil || res.Account == nil || res.Account.Login != login && res.Holder().Login != login { // the address has changed hands
 		return nil, nil, record, err
 	}
-	if deliveredTo := f.DeliveredTo(data); slices.Contains(deliveredTo, relay.NormalizeAddress(r.Address)) { // its forward has been expanded before
-		res.Expansion = nil
-	}
-	authors := ownership.ReadAuthors(data.Open())
-	if res.Expansion != nil && slices.ContainsFunc(res.Expansion.Targets, func(t relay.Target) bool { return !res.IsOwn(t.Destination) && maySpoof(authors, t) }) {
-		res = res.WithinAccount()
-	}
-	remoteCopy, sender, err := f.PrepareUnverified(&res, msg.From, false, data)
+	remoteCopy, sender, err := f.prepareStored(&res, msg, data)
 	if err != nil || res.Expansion == nil && res.Holder().Login == login {
 		return nil, nil, record, err
 	}
-	for _, d := range res.Deliveries(mail.Recipient{Original: r.Original, Notify: r.Notify}) {
-		c := spool.Copy{}.WithQueueIDOf(msg)
-		switch {
-		case d.Queue.IsOutbound():
-			c, d.To.Notify = remoteCopy.WithQueueIDOf(msg), sender.Notify(r.Notify)
-		case res.IsOwn(d.Destination):
-			c = localCopy
-		}
-		if targets, _ = d.AddTo(targets); len(targets) > len(copies) {
-			copies = append(copies, c)
-		}
-	}
+	targets, copies = storedTargets(&res, r, sender, remoteCopy.WithQueueIDOf(msg), localCopy, spool.Copy{}.WithQueueIDOf(msg))
 	if res.Expansion != nil {
 		record = res.Record()
 	}
 	return targets, copies, record, nil
 }
 
+// RerouteTargets returns the targets for one recipient of an outbound message whose domain has since become a
+// customer's, or none if the address is not forwarded.
+func (f *Forwarder) RerouteTargets(msg *spool.Message, r *spool.Recipient, data policy.Message) ([]spool.Target, []spool.Copy, error) {
+	res, err := f.Resolve(r.Address)
+	if err != nil || res.Expansion == nil {
+		return nil, nil, err
+	}
+	remoteCopy, sender, err := f.prepareStored(&res, msg, data)
+	if err != nil {
+		return nil, nil, err
+	}
+	remoteCopy.TLS = msg.TLS
+	targets, copies := storedTargets(&res, r, sender, remoteCopy, spool.Copy{}, spool.Copy{})
+	return targets, copies, nil
+}
+
+// prepareStored is PrepareUnverified for a message that is already in the spool.
+func (f *Forwarder) prepareStored(res *recipient.Result, msg *spool.Message, data policy.Message) (spool.Copy, relay.ForwardSender, error) {
+	if slices.Contains(f.DeliveredTo(data), relay.NormalizeAddress(res.Address)) { // its forward has been expanded before
+		res.Expansion = nil
+	}
+	authors := ownership.ReadAuthors(data.Open())
+	if res.Expansion != nil && slices.ContainsFunc(res.Expansion.Targets, func(t relay.Target) bool { return !res.IsOwn(t.Destination) && maySpoof(authors, t) }) {
+		*res = res.WithinAccount()
+	}
+	return f.PrepareUnverified(res, msg.From, false, data)
+}
+
+// storedTargets returns the targets of a stored message's recipient, each with the copy for remote domains, for the
+// customer's own queues or for other customers.
+func storedTargets(res *recipient.Result, r *spool.Recipient, sender relay.ForwardSender, remote, own, other spool.Copy) (targets []spool.Target, copies []spool.Copy) {
+	for _, d := range res.Deliveries(mail.Recipient{Original: r.Original, Notify: r.Notify}) {
+		c := other
+		switch {
+		case d.Queue.IsOutbound():
+			c, d.To.Notify = remote, sender.Notify(r.Notify)
+		case res.IsOwn(d.Destination):
+			c = own
+		}
+		if targets, _ = d.AddTo(targets); len(targets) > len(copies) {
+			copies = append(copies, c)
+		}
+	}
+	return targets, copies
+}
+
 // maySpoof reports whether a message could fail the spoofing check of another customer at the end of a forward. The
-// check itself cannot run, because a quarantined message has lost its SPF result.
+// check itself cannot run, because a stored message has lost its SPF result.
 func maySpoof(authors ownership.Authors, target relay.Target) bool {
 	if a := target.Destination.Account; a == nil || !a.Filtered {
 		return false

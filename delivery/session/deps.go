@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
@@ -44,6 +45,7 @@ type Deps struct {
 	Node          string // this node's name in the cluster
 	Spool         Spool
 	Mailboxes     Mailboxes
+	Forwards      Forwards
 	State         State
 	RemoteBodies  RemoteBodies
 	Directory     Directory
@@ -93,9 +95,17 @@ type State interface {
 	ActiveSuspension(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
 }
 
-// Mailboxes stores queued mail whose recipient has since been given a mailbox here.
+// Mailboxes stores queued mail whose recipient has since been given a mailbox or a forward here.
 type Mailboxes interface {
-	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
+	Enqueue(ctx context.Context, m spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error)
+}
+
+// Forwards expands the recipients of outbound mail whose domain has since become a customer's. forward.Forwarder
+// implements it.
+type Forwards interface {
+	Resolve(to mail.Address) (recipient.Result, error)
+	// RerouteTargets returns no targets if the recipient is not forwarded. header is the start of the message.
+	RerouteTargets(m *spool.Message, r *spool.Recipient, header policy.Message) ([]spool.Target, []spool.Copy, error)
 }
 
 // RecipientCache records which recipients a customer's server accepts. It is used only for accounts with filtering

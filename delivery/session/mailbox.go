@@ -1,30 +1,44 @@
 package session
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
 
-// Queued mail is moved to a mailbox if its recipient has since been given one, has lost its route in a mailbox domain,
-// or is in a remote domain that has become a mailbox domain here. The move takes two commands: one stores the copy and
-// one settles the original. As with an SMTP push, a crash between the two steps or a lost response to the first causes
-// a duplicate.
+// Queued mail is stored again if its recipient has since been given a mailbox, has lost its route in a mailbox domain,
+// or is in a remote domain that is now hosted here and leads to a mailbox or a forward. That takes two commands: one
+// stores the copy and one settles the original. As with an SMTP push, a crash between the two steps or a lost response
+// to the first causes a duplicate.
 
-// deliverToMailbox stores the feeder's jobs in their recipients' mailboxes, and records a synthetic SMTP reply for
-// each. Failures are always temporary, because a full mailbox may have space later. If a recipient no longer has a
-// mailbox, the remaining jobs are left to the next session.
+var mailboxFull = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
+
+// deliverToMailbox stores the feeder's jobs for their recipients' mailboxes and forwards, and records a synthetic SMTP
+// reply for each. Failures are always temporary, because a full mailbox may have space later. If a recipient no
+// longer has either, the remaining jobs are left to the next session.
 func (w *worker) deliverToMailbox() {
 	s, quotaLeft := w.s, map[mail.Login]int64{}
 	for s.status.startTimer(s.cfg.SessionLimit, s.control); w.awaitJob(); s.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
 		byHolder := map[mail.Login][]spool.Recipient{}
+		var forwarded []spool.Recipient
 		for _, r := range j.to {
+			switch isForwarded, err := s.plan.router.isForwarded(r.Address); {
+			case err != nil:
+				return
+			case isForwarded:
+				forwarded = append(forwarded, r)
+				continue
+			}
 			dest, err := s.deps.Directory.Lookup(r.Address)
 			if err != nil || !dest.InMailbox() || dest.Account == nil || s.queue.IsAccount() && dest.Account.Login != s.queue.Login() {
 				return
@@ -34,6 +48,11 @@ func (w *worker) deliverToMailbox() {
 		for _, login := range slices.Sorted(maps.Keys(byHolder)) {
 			s.moveToMailbox(&job{msg: j.msg, to: byHolder[login]}, login, quotaLeft)
 		}
+		for _, r := range forwarded {
+			one := &job{msg: j.msg, to: []spool.Recipient{r}}
+			res, err := s.storeForwarded(one)
+			s.recordStored(one, res, err)
+		}
 		w.finishJob(j)
 	}
 }
@@ -41,42 +60,74 @@ func (w *worker) deliverToMailbox() {
 // moveToMailbox stores j in the mailbox of login and records the result. quotaLeft holds the free space of the
 // mailboxes that have refused a message, which avoids replicating a large body that the quota would then reject.
 func (s *Session) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Login]int64) {
-	reply := mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
-	if left, isKnown := quotaLeft[login]; !isKnown || j.msg.Size <= left {
-		switch res, err := s.storeInMailbox(j, login); {
-		case body.IsRemoteError(err):
-			s.results.deferRemote(j, err)
-			return
-		case err != nil:
-			s.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
-			reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
-			if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
-				s.control.halt()
-			}
-		case res.ID != 0 && s.queue.IsOutbound():
-			reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is now hosted locally; stored as %s", res.ID)}
-		case res.ID != 0:
-			reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
-		default:
-			quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
-		}
+	if left, isKnown := quotaLeft[login]; isKnown && j.msg.Size > left {
+		s.results.recordAll(j, mailboxFull)
+		return
 	}
-	s.results.recordAll(j, reply)
-}
-
-// storeInMailbox copies the message of j to the mailbox of login. Canceling the session does not interrupt it,
-// because the outcome would then be unknown.
-func (s *Session) storeInMailbox(j *job, login mail.Login) (spool.EnqueueResult, error) {
 	m := j.msg
 	m.To = j.to
-	c := spool.Enqueue{Envelope: m.Envelope(), Size: m.Size}
-	c.Targets, c.Envelope.To = []spool.Target{{Queue: spool.MailboxQueue(login), To: c.Envelope.To}}, nil
-	data, err := s.deps.State.Open(&m)
+	res, err := s.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, nil)
+	if err == nil && res.ID == 0 {
+		quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
+	}
+	s.recordStored(j, res, err)
+}
+
+// storeForwarded stores j, which has one recipient, for the targets of that recipient's forward.
+func (s *Session) storeForwarded(j *job) (spool.EnqueueResult, error) {
+	data, err := s.deps.State.Open(&j.msg)
+	if err != nil {
+		return spool.EnqueueResult{}, err
+	}
+	header, err := io.ReadAll(io.LimitReader(data, mimeparse.MaxHeaderBytes))
+	if data.Close(); err != nil {
+		return spool.EnqueueResult{}, err
+	}
+	targets, copies, err := s.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size})
+	switch {
+	case err != nil:
+		return spool.EnqueueResult{}, err
+	case len(targets) == 0:
+		return spool.EnqueueResult{}, fmt.Errorf("the forward of %s has just been removed", j.to[0].Address)
+	}
+	return s.store(&j.msg, targets, copies)
+}
+
+// store stores m as a new message. Canceling the session does not interrupt it, because the outcome would then be
+// unknown.
+func (s *Session) store(m *spool.Message, targets []spool.Target, copies []spool.Copy) (spool.EnqueueResult, error) {
+	c := spool.Enqueue{Envelope: m.Envelope(), Targets: targets, Size: m.Size}
+	c.Envelope.To = nil
+	for _, t := range targets {
+		c.Envelope.UTF8 = c.Envelope.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
+	}
+	data, err := s.deps.State.Open(m)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.control.ctx), reportRetryBudget)
 	defer cancel()
-	return s.deps.Mailboxes.Enqueue(ctx, c, data)
+	return s.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies}, data)
+}
+
+// recordStored records the result of storing j.
+func (s *Session) recordStored(j *job, res spool.EnqueueResult, err error) {
+	reply := mailboxFull
+	switch {
+	case body.IsRemoteError(err):
+		s.results.deferRemote(j, err)
+		return
+	case err != nil:
+		s.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
+		reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
+		if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
+			s.control.halt()
+		}
+	case res.ID != 0 && s.queue.IsOutbound():
+		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is now hosted locally; stored as %s", res.ID)}
+	case res.ID != 0:
+		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
+	}
+	s.results.recordAll(j, reply)
 }

@@ -2,6 +2,7 @@ package session
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/mail/smtpclient"
@@ -29,6 +31,8 @@ type Directory interface {
 	MailboxLogins(owner mail.Login) ([]mail.Login, error)
 	Lookup(addr mail.Address) (directory.Destination, error)
 	PushedUntil(a *directory.Account, name mail.Domain) (mail.Time, error)
+	RetainedRoute(login mail.Login, addr mail.Address) (*directory.Domain, *directory.AddressRoute, error)
+	HasRetainedRoutes(login mail.Login) (bool, error)
 	RouteChangedSince(login mail.Login, since mail.Time) (bool, error)
 }
 
@@ -41,7 +45,7 @@ type accountRoute struct {
 	byCustomer bool
 	ofAddress  bool   // it is an address's own route
 	id         uint64 // see directory.RouteID
-	inMailbox  bool   // the mail is stored in a mailbox instead; the other fields are zero
+	inMailbox  bool   // the mail is stored in a mailbox or forwarded instead; the other fields are zero
 }
 
 // routeOf returns the route of a domain, or its address route r. d and r may be nil.
@@ -65,6 +69,7 @@ type routeCache struct {
 	dir            Directory
 	account        *directory.Account
 	isOutbound     bool         // the mail was queued before its domain was hosted
+	forwards       Forwards     // nil unless isOutbound; the forwards of other mail were expanded when it arrived
 	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
 	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
 	refineOnce     sync.Once
@@ -99,7 +104,7 @@ func (r *routeCache) survey() (isSplit, hasMailboxes bool) {
 		return false, false
 	}
 	names, err := r.dir.DomainNames(r.account.Login, maxSurveyedDomains+1)
-	if err != nil || len(names) > maxSurveyedDomains {
+	if retained, retainedErr := r.dir.HasRetainedRoutes(r.account.Login); err != nil || retainedErr != nil || retained || len(names) > maxSurveyedDomains {
 		return true, true
 	}
 	var first *accountRoute
@@ -140,8 +145,12 @@ func (r *routeCache) lookup(to mail.Address, arrived mail.Time) (_ accountRoute,
 }
 
 // resolve looks up an address in the directory. A domain that was deleted or moved to another account uses this
-// account's route, because the mail was accepted for this account. The caller must hold r.mu.
+// account's route or the address's former route, because the mail was accepted for this account. The caller must hold
+// r.mu.
 func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
+	if isForwarded, err := r.isForwarded(to); isForwarded || err != nil {
+		return addressRouting{pushedUntil: math.MinInt64}, err
+	}
 	dest, err := r.dir.Lookup(to)
 	d := dest.Domain
 	isForeign := d == nil || r.account != nil && d.Login != r.account.Login
@@ -150,8 +159,11 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 		return addressRouting{}, err
 	case r.isOutbound && (isForeign || dest.InMailbox()): // deliverToMailbox leaves a foreign address to the next session
 		return addressRouting{pushedUntil: math.MinInt64}, nil
+	case isForeign && r.account == nil:
+		return addressRouting{routeOf(nil, nil, nil), math.MaxInt64}, nil
 	case isForeign:
-		return addressRouting{routeOf(r.account, nil, nil), math.MaxInt64}, nil
+		former, route, err := r.dir.RetainedRoute(r.account.Login, to)
+		return addressRouting{routeOf(r.account, former, route), math.MaxInt64}, err
 	case dest.User != nil:
 		return addressRouting{pushedUntil: math.MinInt64}, nil
 	}
@@ -169,6 +181,18 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 	}
 	routing.pushedUntil = until
 	return routing, nil
+}
+
+// isForwarded reports whether a recipient of outbound mail now has a forward here.
+func (r *routeCache) isForwarded(to mail.Address) (bool, error) {
+	if r.forwards == nil {
+		return false, nil
+	}
+	res, err := r.forwards.Resolve(to)
+	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
+		return false, nil
+	}
+	return res.Expansion != nil, err
 }
 
 // changedAt returns the time of the last change to the account's route or to any domain looked up so far.

@@ -236,7 +236,7 @@ func (s *Session) planRoutes() (err error) {
 		return nil // target repeats the lookup and reports the error
 	}
 	if s.plan.router, err = newRouteCache(s.deps.Directory, d.Login); err == nil {
-		s.plan.router.isOutbound, s.feedback.hosted = true, true
+		s.plan.router.isOutbound, s.plan.router.forwards, s.feedback.hosted = true, s.deps.Forwards, true
 	}
 	return err
 }

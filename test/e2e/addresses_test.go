@@ -10,10 +10,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 )
 
@@ -66,7 +68,15 @@ func (c *sinkCounts) listen(t *testing.T, name string) string {
 	return l.Addr().String()
 }
 
-func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
+// school is a server with the domain school.example, and with sinks for its routes and for outbound mail.
+type school struct {
+	*harness.Server
+	sinks     *sinkCounts
+	api       *client.Client
+	pickupDir string
+}
+
+func startSchool(t *testing.T) *school {
 	sinks, pickupDir := &sinkCounts{counts: map[string]int{}}, filepath.Join(t.TempDir(), "pickup")
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.provider_domains": []string{"provider.example"}, "node.recipient_delimiter": "+-", "relay.srs_domain": "srs.example",
@@ -75,42 +85,92 @@ func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
 		"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "relay.pickup.dir": pickupDir, "relay.pickup.world": []string{"*"},
 	}))
 	s.Start()
-	for _, command := range []string{
-		"account add school --plan paid --address 127.0.0.1 --route " + sinks.listen(t, "office"),
+	sc := &school{s, sinks, client.Socket(host.System().Net, filepath.Join(s.Data, "admin.sock")), pickupDir}
+	sc.run("account add jansen --plan paid",
+		"account add school --plan paid --address 127.0.0.1 --route "+sinks.listen(t, "office"),
 		"relay server add school 127.0.0.1",
 		"domain add school.example --account school --subdomains",
 		"mailbox add anna@school.example --no-password --alias a.smit",
-		"domain route add bob@school.example --force --to " + sinks.listen(t, "cloud"),
+		"domain route add bob@school.example --force --to "+sinks.listen(t, "cloud"),
 		"forward add team@school.example --to anna@school.example --to eva@world.example",
 		"forward add loop@school.example --to loop+again@school.example",
-	} {
+	)
+	return sc
+}
+
+func (s *school) run(commands ...string) {
+	for _, command := range commands {
 		s.CLI(strings.Fields(command)...)
 	}
+}
+
+// await waits until the sinks and the given mailboxes hold the wanted numbers of messages.
+func (s *school) await(t *testing.T, what string, want map[string]int, mailboxes ...string) {
+	t.Helper()
+	harness.Retry(t, what, func() error {
+		s.sinks.mu.Lock()
+		got := maps.Clone(s.sinks.counts)
+		s.sinks.mu.Unlock()
+		for _, login := range mailboxes {
+			if n := strings.Count(s.CLI("mailbox", "list", login, "-o", "json"), `"mailbox"`); n > 0 {
+				got[login] = n
+			}
+		}
+		if !maps.Equal(got, want) {
+			return fmt.Errorf("got %v, want %v", got, want)
+		}
+		return nil
+	})
+}
+
+// sendByWebmail sends a message from the mailbox with the given login.
+func (s *school) sendByWebmail(t *testing.T, login mail.Login, from, to string) error {
+	_, err := s.api.SendLetter(t.Context(), login, wire.Draft{From: from, To: to, Subject: "Hello", Text: "Hello."})
+	return err
+}
+
+func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
+	s := startSchool(t)
 	text := func(from string) string { return "From: " + from + "\r\nSubject: Hello\r\n\r\nHello.\r\n" }
-	bySMTP := func(addr, from, to string) error {
-		return smtp.SendMail(addr, nil, from, []string{to}, []byte(text(from)))
+	bySMTP := func(addr, from, to, text string) error {
+		return smtp.SendMail(addr, nil, from, []string{to}, []byte(text))
 	}
-	api := client.Socket(host.System().Net, filepath.Join(s.Data, "admin.sock"))
 	sendmail := filepath.Join(t.TempDir(), "sendmail")
 	if err := os.Symlink(harness.Program(t), sendmail); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("BSMTPD_RELAY_PICKUP_DIR", pickupDir)
-	s.CLI("account", "add", "jansen", "--plan", "paid")
+	t.Setenv("BSMTPD_RELAY_PICKUP_DIR", s.pickupDir)
 
-	want := map[string]int{}
+	want, contacts := map[string]int{}, 0
 	for _, way := range []struct {
-		name string
-		send func(to string) error
+		name   string
+		send   func(to string) error
+		finish func()
 	}{
-		{"MX", func(to string) error { return bySMTP(s.SMTP(), "", to) }},
-		{"submission", func(to string) error { return bySMTP(s.Addr("relay.listen"), "office@school.example", to) }},
-		{"webmail", func(to string) error {
-			_, err := api.SendLetter(t.Context(), "jansen", wire.Draft{From: "jansen@provider.example", To: to, Subject: "Hello", Text: "Hello."})
-			return err
+		{"MX", func(to string) error { return bySMTP(s.SMTP(), "", to, text("")) }, nil},
+		{"submission", func(to string) error {
+			return bySMTP(s.Addr("relay.listen"), "office@school.example", to, text("office@school.example"))
+		}, nil},
+		{"webmail", func(to string) error { return s.sendByWebmail(t, "jansen", "jansen@provider.example", to) }, nil},
+		{"sendmail", func(to string) error { return harness.Run(t, text("root"), sendmail, to).Err() }, nil},
+		{"DSN", func(to string) error { return harness.Run(t, text(to), sendmail, "-f", to, "typo@world.example").Err() }, nil},
+		{"notice", func(to string) error {
+			contacts++
+			s.run(fmt.Sprintf("account add contact%d --route office.example --contact %s", contacts, to))
+			return nil
+		}, func() {
+			s.run("delivery announce 192.0.2.9 --force --from " + time.Now().AddDate(0, 1, 0).Format(time.DateOnly))
+			s.Restart() // announcements are sent at the start, and then once a minute
 		}},
-		{"sendmail", func(to string) error { return harness.Run(t, text("root"), sendmail, to).Err() }},
-		{"DSN", func(to string) error { return harness.Run(t, text(to), sendmail, "-f", to, "typo@world.example").Err() }},
+		{"release from quarantine", func(to string) error {
+			s.run("account set school --filtered --certain-spam quarantine --recipients off --greylist off")
+			return bySMTP(s.SMTP(), "", to, text("eva@world.example")+harness.GTUBE+"\r\n")
+		}, func() {
+			if n := strings.Count(s.CLI("quarantine", "list", "-o", "json"), "\n"); n != len(destinationsOf) {
+				t.Fatalf("%d of %d messages are in quarantine", n, len(destinationsOf))
+			}
+			s.run("quarantine release ALL")
+		}},
 	} {
 		for to, destinations := range destinationsOf {
 			if err := way.send(to); err != nil {
@@ -120,17 +180,51 @@ func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
 				want[d]++
 			}
 		}
-		harness.Retry(t, "mail by "+way.name+" arrives", func() error {
-			sinks.mu.Lock()
-			got := maps.Clone(sinks.counts)
-			sinks.mu.Unlock()
-			for _, login := range []string{"anna_school.example", "school"} {
-				got[login] = strings.Count(s.CLI("mailbox", "list", login, "-o", "json"), `"mailbox"`)
-			}
-			if !maps.Equal(got, want) {
-				return fmt.Errorf("got %v, want %v", got, want)
-			}
-			return nil
-		})
+		if way.finish != nil {
+			way.finish()
+		}
+		s.await(t, "mail by "+way.name+" arrives", want, "anna_school.example", "school")
 	}
+}
+
+func TestQueuedMailFollowsTheAddressesOfANewlyHostedDomain(t *testing.T) {
+	s := startSchool(t)
+	s.run("delivery suspend out/club.example")
+	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "board@club.example, cas@club.example, other@club.example"); err != nil {
+		t.Fatal(err)
+	}
+	s.run("domain add club.example --account school", "mailbox add cas@club.example --no-password",
+		"forward add board@club.example --to anna@school.example --to eva@world.example", "delivery resume out/club.example")
+	s.await(t, "the queued mail arrives", map[string]int{"anna_school.example": 1, "smarthost:eva@world.example": 1, "cas_club.example": 1, "office:other@club.example": 1},
+		"anna_school.example", "cas_club.example", "school")
+}
+
+func TestALateBounceDoesNotReachTheNextUserOfAnAddress(t *testing.T) {
+	s := startSchool(t)
+	s.run("delivery suspend out/world.example")
+	for _, user := range []string{"cas", "dirk", "els"} {
+		address := user + "@school.example"
+		s.run("mailbox add --no-password " + address)
+		if err := s.sendByWebmail(t, mail.Login(user+"_school.example"), address, "typo@world.example"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.run("mailbox remove cas@school.example", "mailbox set anna@school.example --add-alias cas",
+		"mailbox remove dirk@school.example --purge", "mailbox add dirk@school.example --no-password",
+		"mailbox remove els@school.example", "mailbox recover els@school.example", "delivery resume out/world.example")
+	if err := s.Process().WaitForLog("the sender's mailbox has been purged"); err != nil {
+		t.Fatal(err)
+	}
+	s.await(t, "each bounce joins the copy in Sent", map[string]int{"cas_school.example": 2, "els_school.example": 2},
+		"anna_school.example", "cas_school.example", "dirk_school.example", "els_school.example", "school")
+}
+
+func TestQueuedMailKeepsItsAddressRouteWhenTheDomainLeaves(t *testing.T) {
+	s := startSchool(t)
+	s.run("delivery suspend account/school")
+	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "bob+tag@school.example, other@school.example"); err != nil {
+		t.Fatal(err)
+	}
+	s.run("domain set school.example --account jansen", "delivery resume account/school")
+	s.await(t, "the queued mail arrives", map[string]int{"cloud:bob+tag@school.example": 1, "office:other@school.example": 1})
 }

@@ -54,8 +54,8 @@ copies of its mail) are deactivated, and destroyed after spool.trash_life (72 ho
 default). To restore them before then, add the domain to the same account again with
 "bsmtpd domain add". To destroy them sooner, use "bsmtpd domain purge".
 
-Adding the domain again does not restore its route, kind, mailbox addresses or queue
-lifetime. Look up their old values with
+Adding the domain again does not restore its route or queue lifetime, and restores its kind
+and address list only if it had mailboxes. Look up the old values with
 "bsmtpd audit list --object domain/DOMAIN --values".
 
 If DNS monitoring is enabled, the customer is notified a few minutes after the removal.`,
