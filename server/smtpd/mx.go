@@ -187,7 +187,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 	return res.Queue(), d, h.checkQuota(s, to, &res)
 }
 
-// checkQuota rejects a recipient whose account or mailbox has no room for the message.
+// checkQuota rejects a recipient whose account or mailbox would exceed its quota.
 func (h mxHandler) checkQuota(s *session, to mail.Address, res *recipient.Result) error {
 	a := res.Holder()
 	if res.Move == directory.MovedAway {

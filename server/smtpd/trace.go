@@ -35,7 +35,6 @@ func (s *session) traceAddress(recipient bool) {
 		return
 	}
 	if d, err := s.srv.deps.Directory.Lookup(a); err == nil && d.Account != nil {
-		s.trace.SetAccount(d.Account.Login) // a trace of the owner covers its user mailboxes
 		s.trace.SetAccount(d.Holder().Login)
 	}
 }
