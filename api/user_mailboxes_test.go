@@ -215,16 +215,3 @@ func TestMailboxesAreImportedByAddress(t *testing.T) {
 		t.Errorf("%+v, %v", p, err)
 	}
 }
-
-func TestADomainReturnsWithTheKindOfItsMailboxes(t *testing.T) {
-	fx := newFixture(t)
-	fx.addAccount("jansen")
-	ctx, club := fx.ctx(), wire.Domain{Name: "club.example", Login: "jansen", Kind: "box", Addresses: []string{"info"}}
-	fx.must(fx.admin.AddDomain(ctx, club))
-	fx.addUserMailbox(fx.admin, wire.AddUserMailbox{Address: "cas@club.example"})
-	fx.must(nil, fx.admin.RemoveDomain(ctx, club.Name))
-	fx.must(fx.admin.AddDomain(ctx, wire.Domain{Name: club.Name, Login: club.Login}))
-	if d, err := fx.admin.Domain(ctx, club.Name); err != nil || d.Kind != club.Kind || !slices.Equal(d.Addresses, club.Addresses) {
-		t.Errorf("%+v, %v", d, err)
-	}
-}

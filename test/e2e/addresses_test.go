@@ -7,6 +7,7 @@ import (
 	"net/smtp"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -227,4 +228,13 @@ func TestQueuedMailKeepsItsAddressRouteWhenTheDomainLeaves(t *testing.T) {
 	}
 	s.run("domain set school.example --account jansen", "delivery resume account/school")
 	s.await(t, "the queued mail arrives", map[string]int{"cloud:bob+tag@school.example": 1, "office:other@school.example": 1})
+}
+
+func TestAMailboxDomainReturnsWithItsKindAndAddresses(t *testing.T) {
+	s := startSchool(t)
+	s.run("domain add club.example --account school --kind mailbox --addresses info", "mailbox add cas@club.example --no-password",
+		"domain remove club.example", "domain add club.example --account school")
+	if d, err := s.api.Domain(t.Context(), "club.example"); err != nil || d.Kind != "box" || !slices.Equal(d.Addresses, []string{"info"}) {
+		t.Errorf("%+v, %v", d, err)
+	}
 }
