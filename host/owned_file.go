@@ -14,6 +14,8 @@ type OwnedFile struct {
 	io.ReadCloser
 	UID  int    // the owner, who wrote the file
 	User string // the owner's user name; empty if UID has none
+
+	IsOwn bool // the owner is the user of this process
 }
 
 // OpenOwned implements FS. It rejects a file with several hard links, because a user other than the owner may have
@@ -31,7 +33,7 @@ func (f systemFS) OpenOwned(name string) (*OwnedFile, error) {
 		}
 		return nil, err
 	}
-	d := &OwnedFile{ReadCloser: r, UID: int(st.Uid)}
+	d := &OwnedFile{ReadCloser: r, UID: int(st.Uid), IsOwn: int(st.Uid) == os.Geteuid()}
 	if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
 		d.User = u.Username
 	}
@@ -44,5 +46,5 @@ func (m memFS) OpenOwned(name string) (*OwnedFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &OwnedFile{ReadCloser: r, User: "root"}, nil
+	return &OwnedFile{ReadCloser: r, User: "root", IsOwn: true}, nil
 }

@@ -28,7 +28,7 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	if c.bounces >= maxBouncesPerHour || env.NotifyNever || len(bounceName) > maxNameBytes {
 		return nil
 	}
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, unprivileged: env.Unprivileged}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
 	postmaster := mail.Address("postmaster@" + c.deps.Hostname)
 	from, err := s.sender(&env)
 	if err != nil {

@@ -233,6 +233,9 @@ func (c *Collector) processFile(ctx context.Context, name string) (err error) {
 	if err != nil {
 		return c.rejectFile(name, err.Error())
 	}
+	if u := env.Submitter; u != nil && f.IsOwn {
+		f.UID, f.User = u.UID, u.Name
+	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	err = c.store(ctx, name, f, env, msg)

@@ -50,6 +50,15 @@ type faultyFS struct {
 	storedCount func() int
 }
 
+// OpenOwned reports that the user www owns www.mail, and that the server runs as root.
+func (s *faultyFS) OpenOwned(name string) (*host.OwnedFile, error) {
+	f, err := s.FS.OpenOwned(name)
+	if err == nil && name == "/drop/www.mail" {
+		f.UID, f.User, f.IsOwn = 33, "www", false
+	}
+	return f, err
+}
+
 func (s *faultyFS) Rename(from, to string) error {
 	if s.failRename && s.storedCount() > 0 {
 		return errors.New("the power is gone")
@@ -426,7 +435,8 @@ func TestSubdomainsDoNotCaptureMailForLocalUsers(t *testing.T) {
 }
 
 func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
-	f := newFixture(t, Config{})
+	c := Config{OutboundUsers: []string{"root"}}
+	f := newFixture(t, c)
 	tx := f.db.Begin()
 	_, err := relay.PutSRSKey{Secret: bytes.Repeat([]byte("k"), 32)}.Apply(tx, 1)
 	for _, login := range []mail.Login{"jansen", "bakker"} {
@@ -439,9 +449,9 @@ func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
 	if err := errors.Join(err, tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	f.drop("a", "From: eva@world.example\n\nhi", "info@jansen.example", "info@bakker.example")
+	f.drop("www", "From: eva@world.example\n\nhi", "info@jansen.example", "info@bakker.example")
 	f.scan(t.Context())
-	f.start(Config{OutboundUsers: []string{"*"}}) // the server, which owns the file for the second recipient, has more permissions
+	f.start(c) // root, who owns the file for the second recipient, would send to the target directly
 	f.scan(t.Context())
 	if len(f.stored) != 2 || f.remainingFiles() != "" {
 		t.Fatalf("stored %+v, and %q are left", f.stored, f.remainingFiles())
@@ -452,5 +462,17 @@ func TestTwoCustomersForwardsDoNotShareACopy(t *testing.T) {
 			string(m.Copies[0].Sender.Login) != login || m.Copies[0].PrependHeaders != "Delivered-To: info@"+login+".example\r\n" {
 			t.Errorf("for %s: %+v", login, m)
 		}
+	}
+}
+
+func TestAUserCannotNameAnotherSubmitter(t *testing.T) {
+	f := newFixture(t, Config{OutboundUsers: []string{"root"}})
+	file, err := maildrop.Encode(maildrop.Envelope{To: []string{"info@else.example"}, Submitter: &maildrop.User{Name: "root"}}, []byte("hi"))
+	if err := errors.Join(err, host.WriteFile(f.fs, "/drop/www.mail", file)); err != nil {
+		t.Fatal(err)
+	}
+	f.scan(t.Context())
+	if to := f.recipients(); len(to) > 0 || !strings.Contains(f.remainingFiles(), refusedSuffix) {
+		t.Errorf("it went to %v, and %q are left", to, f.remainingFiles())
 	}
 }

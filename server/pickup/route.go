@@ -112,7 +112,7 @@ func (s *submission) route(res recipient.Result, rcpt mail.Recipient, data []byt
 }
 
 func (s *submission) maySendOutbound() bool {
-	return s.cfg.Account != "" || !s.unprivileged && s.cfg.canSendOutbound(s.owner.UID, s.owner.User)
+	return s.cfg.Account != "" || s.cfg.canSendOutbound(s.owner.UID, s.owner.User)
 }
 
 // checkRules applies operator rules to a recipient. Outbound mail is attributed to the configured account.

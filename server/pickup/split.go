@@ -54,8 +54,8 @@ func (s *submission) dropRecipient(to mail.Address, rej *rejection) {
 
 // writeSplitFiles writes the files for the rejected and the deferred recipients.
 func (s *submission) writeSplitFiles(env maildrop.Envelope, data []byte) error {
-	from := string(s.env.From) // the server owns the new files, so the sender and their permission must be explicit
-	env.From, env.Unprivileged = &from, !s.maySendOutbound()
+	from := string(s.env.From) // the server owns the new files, so the sender and the user must be explicit
+	env.From, env.Submitter = &from, &maildrop.User{UID: s.owner.UID, Name: s.owner.User}
 	for name, to := range map[string][]string{rejectedName(s.name): s.rejected, s.name + deferredSuffix: s.deferred} {
 		if len(to) == 0 {
 			if err := s.removeIfExists(name); err != nil {

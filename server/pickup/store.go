@@ -56,8 +56,6 @@ type submission struct {
 	owner *host.OwnedFile
 	name  string
 
-	unprivileged bool // see maildrop.Envelope
-
 	env       mail.Envelope
 	targets   []spool.Target
 	copies    map[spool.QueueName]outboundCopy
@@ -79,7 +77,7 @@ type outboundCopy struct {
 // store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
 // message is queued, so that a crash cannot lose them.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
-	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, unprivileged: env.Unprivileged, copies: map[spool.QueueName]outboundCopy{}}
+	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name, copies: map[spool.QueueName]outboundCopy{}}
 	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err

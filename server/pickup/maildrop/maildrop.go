@@ -32,9 +32,14 @@ type Envelope struct {
 	NotifyNever bool     `json:"quiet,omitempty"` // suppress all DSNs (sendmail -N never)
 	Size        int      `json:"size"`            // message length in bytes
 
-	// Unprivileged withdraws the owner's permission to send outbound mail. The server sets it in a file that it writes
-	// for a user without that permission.
-	Unprivileged bool `json:"unprivileged,omitempty"`
+	// Submitter is the user on whose behalf the server has written the file. It is ignored in other users' files.
+	Submitter *User `json:"submitter,omitempty"`
+}
+
+// User is a local user.
+type User struct {
+	UID  int    `json:"uid"`
+	Name string `json:"name,omitempty"`
 }
 
 // version is the file format version.
