@@ -37,6 +37,8 @@ func (q *nullQueue) StoreMessage(_ context.Context, msg intake.Message, r io.Rea
 	return spool.EnqueueResult{ID: mail.NewID(q.n.Add(1), 0), Targets: make([]spool.TargetResult, 1)}, nil
 }
 
+func (*nullQueue) Customer(login mail.Login) (mail.Login, error) { return login, nil }
+
 func (q *nullQueue) Lookup(mail.Address) (directory.Destination, error) {
 	return directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen"}}, nil
 }

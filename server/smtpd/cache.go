@@ -2,6 +2,7 @@ package smtpd
 
 import (
 	"bsmtpd/account/directory"
+	"bsmtpd/account/recipient"
 	"bsmtpd/account/relay"
 	"bsmtpd/internal/lru"
 	"bsmtpd/mail"
@@ -11,16 +12,16 @@ import (
 // messages tend to need the same records.
 const maxCacheEntries = 16384
 
-// addressCache is a Directory that caches lookups of addresses in customers' domains.
+// addressCache is a recipient.Directory that caches lookups of addresses in customers' domains.
 type addressCache struct {
-	dir     Directory
+	dir     recipient.Directory
 	version func() uint64 // see Deps.DirectoryVersion
 	entries *lru.Cache[mail.Address, directory.Destination]
 }
 
-var _ Directory = (*addressCache)(nil)
+var _ recipient.Directory = (*addressCache)(nil)
 
-func newAddressCache(dir Directory, version func() uint64) *addressCache {
+func newAddressCache(dir recipient.Directory, version func() uint64) *addressCache {
 	return &addressCache{dir, version, lru.New[mail.Address, directory.Destination](maxCacheEntries)}
 }
 

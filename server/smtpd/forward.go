@@ -50,6 +50,10 @@ func (noopForwarder) SubmissionSender(mail.Address, mail.Login, bool, policy.Mes
 type forwardPlan struct {
 	recipient.Result
 
+	// isSubmitters is set if the forward belongs to transaction.senderAccount. Its remote targets then get the same copy
+	// as the submitter's direct recipients.
+	isSubmitters bool
+
 	approved bool // the message passed the filter and the loop check, and will be forwarded
 	copy     spool.Copy
 	notify   func(mail.Notify) mail.Notify
@@ -63,6 +67,14 @@ func (fwd *forwardPlan) login() mail.Login {
 		return ""
 	}
 	return fwd.Holder().Login
+}
+
+// party returns the login that determines the envelope sender of the remote copies, or "" for the client's own.
+func (fwd *forwardPlan) party() mail.Login {
+	if fwd.isSubmitters {
+		return ""
+	}
+	return fwd.login()
 }
 
 // remoteQueues returns the outbound queues that the recipient's mail goes to.
@@ -80,13 +92,14 @@ func (fwd *forwardPlan) remoteQueues() (queues []spool.QueueName) {
 func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
+		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount
 		n := len(res.Expansion.Targets)
 		for _, other := range t.forwards {
 			if other.Expansion != nil {
 				n += len(other.Expansion.Targets)
 			}
 		}
-		if n+len(t.to) > spool.MaxRecipients || slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.login()) }) {
+		if n+len(t.to) > spool.MaxRecipients || slices.ContainsFunc(fwd.remoteQueues(), func(q spool.QueueName) bool { return t.hasSenderConflict(q, fwd.party()) }) {
 			return needsSeparateTransaction()
 		}
 	}
@@ -102,12 +115,11 @@ func needsSeparateTransaction() *rejection {
 }
 
 // hasSenderConflict reports whether the transaction already uses the outbound queue q on behalf of a party other
-// than login. login is the forwarding account, or empty for direct submission. Each queue holds one copy, which can
-// have only one envelope sender.
+// than login. See forwardPlan.party. Each queue holds one copy, which can have only one envelope sender.
 func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) bool {
 	for i, to := range t.to {
 		fwd := t.forwards[to.Address]
-		if fwd == nil && login != "" && t.queues[i] == q || fwd != nil && fwd.login() != login && slices.Contains(fwd.remoteQueues(), q) {
+		if fwd == nil && login != "" && t.queues[i] == q || fwd != nil && fwd.party() != login && slices.Contains(fwd.remoteQueues(), q) {
 			return true
 		}
 	}

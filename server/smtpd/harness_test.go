@@ -222,6 +222,8 @@ func (f *fixture) StoreMessage(ctx context.Context, msg intake.Message, body io.
 	return spool.EnqueueResult{ID: id, Targets: make([]spool.TargetResult, len(m.Targets))}, nil
 }
 
+func (f *fixture) Customer(login mail.Login) (mail.Login, error) { return login, nil }
+
 // Lookup implements Directory: customer.example and the international domain
 // are jansen's, piet.example is piet's, gone.example is inactive, provider.example
 // has mailboxes for jansen and full.

@@ -14,8 +14,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// Directory looks up a recipient address. directory.Reader implements it.
-type Directory = recipient.Directory
+// Directory looks up recipients and submitters. directory.Reader implements it.
+type Directory interface {
+	recipient.Directory
+	// Customer returns the owner of a user mailbox, and any other login unchanged.
+	Customer(mail.Login) (mail.Login, error)
+}
 
 // UsageReader returns an account's storage usage. quota.Reader implements it.
 type UsageReader interface {
@@ -27,7 +31,7 @@ var _ UsageReader = quota.Reader{}
 // mxHandler is the policy of the MX listener. It accepts mail from any client, but only for domains in the
 // directory.
 type mxHandler struct {
-	dir     Directory
+	dir     recipient.Directory
 	usage   UsageReader
 	limits  func() directory.Limits
 	barrier func(context.Context) error // see Deps

@@ -92,6 +92,9 @@ func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
 	case submitter == nil:
 		return h.mailUnregistered(s)
 	}
+	if s.tx.senderAccount, err = senderAccount(s.srv.deps.Directory, submitter.Login, env.From); err != nil {
+		return asTemporary(err)
+	}
 	s.submitter.Store(submitter)
 	s.trace.SetAccount(submitter.Login)
 	// Mail between customers passes through the inbound filter, which identifies the sender by account instead of
@@ -196,7 +199,7 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
 		return routedMessage{}, err
 	}
-	if len(env.To) == 0 {
+	if len(env.To) == 0 && !s.tx.hasOwnRemoteForward() {
 		return h.mx.data(s)
 	}
 	var result relay.OutboundResult
@@ -219,19 +222,11 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err != nil {
 		return routed, err
 	}
-	routed.submission = &result.Submission
-	for i := range routed.targets {
-		if routed.targets[i].Queue.IsOutbound() && routed.copies[i].Sender == nil { // forwarded copies already have a Sender
-			routed.copies[i].PrependHeaders, routed.copies[i].TLS = result.PrependHeaders, s.tx.tlsRequirement(result.TLS)
-			routed.copies[i].From, routed.copies[i].OriginalFrom = sender.From, sender.Original
-			routed.copies[i].Sender = &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}
-			for j := range routed.targets[i].To {
-				if sender.SuppressDSN {
-					routed.targets[i].To[j].Notify = mail.NotifyNever
-				}
-			}
-		}
+	if len(env.To) > 0 { // the targets of forwards do not count against the sending limits
+		routed.submission = &result.Submission
 	}
+	s.tx.setSubmittedCopies(&routed, spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From, OriginalFrom: sender.Original,
+		Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
 	return routed, nil
 }
 

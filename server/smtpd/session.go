@@ -99,6 +99,7 @@ type transaction struct {
 	filterReasons   map[mail.Login]string         // why the filter refused the message, by account; nil unless it did
 	rcptLimitLogged bool                          // a "too many recipients" reply has been logged
 	submitter       *relay.Client                 // nil for an external sender
+	senderAccount   mail.Login                    // see senderAccount
 	tls             mail.TLS                      // set by the REQUIRETLS parameter
 	forwards        map[mail.Address]*forwardPlan // forwarded recipients and SRS bounces
 	srsProbe        mail.Address                  // the sole recipient of a message that will be rejected; see acceptSRSProbe
