@@ -282,6 +282,8 @@ func (c *converter) planForwards(before []Forward) {
 			c.add(Remove, "forward "+old.From, has, func(ctx context.Context) error { return c.server.client.RemoveForward(ctx, old.From) })
 		} else if has != wants {
 			c.add(Update, "forward "+old.From, has+" → "+wants, func(ctx context.Context) error { return f.put(ctx, c.server.client) })
+		} else if strings.HasPrefix(old.From, "@") && len(f.To) == 1 && c.server.loginAt(f.To[0]) == c.owner.Login {
+			c.add(Warn, "forward "+old.From, "mail for unknown addresses goes to the account's own mailbox; to reject it: bsmtpd forward remove "+old.From, nil)
 		}
 	}
 }

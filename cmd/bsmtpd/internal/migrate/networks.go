@@ -95,7 +95,8 @@ func (c *Changes) compareNetworks() {
 	switch current, _ := directory.ParseRelayNetworks(old.RelayNetworks); {
 	case len(c.plan.Hosts) == 0 || slices.Contains(old.SendAs, directory.SendAsAny):
 	case slices.ContainsFunc(current, func(n netip.Prefix) bool { return !n.IsSingleIP() }):
-		c.plan.config.Notef(at, "the single hosts in mynetworks may not send as the hosted domains, because account %s also has wider networks; move those to another account", hostsLogin)
+		c.plan.config.Notef(at, "the single hosts in mynetworks may not send as the hosted domains, because account %s also has wider networks; "+
+			"remove each with \"bsmtpd account set %[1]s --remove-relay-network NETWORK\", and repeat this command with --overwrite", hostsLogin)
 	case old.Login == "" || c.mayReplace("account "+string(hostsLogin), at, "send as", strings.Join(old.SendAs, " "), directory.SendAsAny):
 		hosts.sendAs = []string{directory.SendAsAny}
 	}
