@@ -14,7 +14,7 @@ const (
 	mailboxIndexPrefix  = "Au/" // the login of a user mailbox
 	mailAddressPrefix   = "au/" // the login of a user mailbox
 	removalIndexPrefix  = "Aw/" // the login of a removed user mailbox
-	formerAddressPrefix = "Af/" // formerAddress
+	formerAddressPrefix = "Af/" // []formerHolder
 	localPartPrefix     = "l/"
 	auditPrefix         = "z/"  // AuditRecord
 	copiedRangeKey      = "zr"  // copiedRange

@@ -136,7 +136,7 @@ type Deps struct {
 	LoginRetired func(mail.Login) (bool, error)
 
 	// FormerMailbox is directory.Reader.FormerMailbox.
-	FormerMailbox func(sender mail.Address, current directory.Destination, since mail.Time) (m *directory.Account, found bool, err error)
+	FormerMailbox func(sender mail.Address, current directory.Destination, sent mail.Time) (m *directory.Account, found bool, err error)
 
 	// Sign returns the DKIM-Signature headers for a DSN, or "" if there is no key. It may be nil.
 	Sign func(ctx context.Context, msg []byte) string

@@ -32,10 +32,7 @@ func (w *worker) deliverToMailbox() {
 		byHolder := map[mail.Login][]spool.Recipient{}
 		var forwarded []spool.Recipient
 		for _, r := range j.to {
-			switch isForwarded, err := s.plan.router.isForwarded(r.Address); {
-			case err != nil:
-				return
-			case isForwarded:
+			if s.plan.router.isForwarded(r.Address) {
 				forwarded = append(forwarded, r)
 				continue
 			}
@@ -85,10 +82,10 @@ func (s *Session) storeForwarded(j *job) (spool.EnqueueResult, error) {
 	}
 	targets, copies, err := s.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size})
 	switch {
-	case err != nil:
-		return spool.EnqueueResult{}, err
+	case err != nil: // not wrapped, because mail.Unavailable would end the session
+		return spool.EnqueueResult{}, fmt.Errorf("expand the forward of %s: %v", j.to[0].Address, err)
 	case len(targets) == 0:
-		return spool.EnqueueResult{}, fmt.Errorf("the forward of %s has just been removed", j.to[0].Address)
+		return spool.EnqueueResult{}, fmt.Errorf("the account of %s is being moved, or its forward has just been removed", j.to[0].Address)
 	}
 	return s.store(&j.msg, targets, copies)
 }
@@ -108,7 +105,7 @@ func (s *Session) store(m *spool.Message, targets []spool.Target, copies []spool
 	defer data.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.control.ctx), reportRetryBudget)
 	defer cancel()
-	return s.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies}, data)
+	return s.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies, AllOrNone: len(targets) > 1}, data)
 }
 
 // recordStored records the result of storing j.

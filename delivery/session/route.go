@@ -148,8 +148,8 @@ func (r *routeCache) lookup(to mail.Address, arrived mail.Time) (_ accountRoute,
 // account's route or the address's former route, because the mail was accepted for this account. The caller must hold
 // r.mu.
 func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
-	if isForwarded, err := r.isForwarded(to); isForwarded || err != nil {
-		return addressRouting{pushedUntil: math.MinInt64}, err
+	if r.isForwarded(to) {
+		return addressRouting{pushedUntil: math.MinInt64}, nil
 	}
 	dest, err := r.dir.Lookup(to)
 	d := dest.Domain
@@ -183,16 +183,17 @@ func (r *routeCache) resolve(to mail.Address) (addressRouting, error) {
 	return routing, nil
 }
 
-// isForwarded reports whether a recipient of outbound mail now has a forward here.
-func (r *routeCache) isForwarded(to mail.Address) (bool, error) {
+// isForwarded reports whether a recipient of outbound mail now has a forward here. It also returns true if that cannot
+// be determined now, so that storeForwarded defers this recipient alone.
+func (r *routeCache) isForwarded(to mail.Address) bool {
 	if r.forwards == nil {
-		return false, nil
+		return false
 	}
 	res, err := r.forwards.Resolve(to)
 	if errors.As(err, new(*policy.Rejection)) { // an invalid SRS address
-		return false, nil
+		return false
 	}
-	return res.Expansion != nil, err
+	return err != nil || res.Expansion != nil || res.Move == directory.MoveClosed
 }
 
 // changedAt returns the time of the last change to the account's route or to any domain looked up so far.

@@ -38,6 +38,7 @@ var destinationsOf = map[string][]string{
 type sinkCounts struct {
 	mu     sync.Mutex
 	counts map[string]int
+	last   map[string]harness.ReceivedMessage
 }
 
 // listen starts a sink that rejects only the local part typo, and returns its address.
@@ -58,7 +59,9 @@ func (c *sinkCounts) listen(t *testing.T, name string) string {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			for _, to := range m.To {
-				c.counts[name+":"+to[strings.IndexByte(to, '<')+1:strings.IndexByte(to, '>')]]++
+				key := name + ":" + to[strings.IndexByte(to, '<')+1:strings.IndexByte(to, '>')]
+				c.counts[key]++
+				c.last[key] = m
 			}
 		}}
 	go func() {
@@ -78,7 +81,7 @@ type school struct {
 }
 
 func startSchool(t *testing.T) *school {
-	sinks, pickupDir := &sinkCounts{counts: map[string]int{}}, filepath.Join(t.TempDir(), "pickup")
+	sinks, pickupDir := &sinkCounts{counts: map[string]int{}, last: map[string]harness.ReceivedMessage{}}, filepath.Join(t.TempDir(), "pickup")
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.provider_domains": []string{"provider.example"}, "node.recipient_delimiter": "+-", "relay.srs_domain": "srs.example",
 		"delivery.smarthost": sinks.listen(t, "smarthost"), "delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"},
@@ -200,23 +203,42 @@ func TestQueuedMailFollowsTheAddressesOfANewlyHostedDomain(t *testing.T) {
 		"anna_school.example", "cas_club.example", "school")
 }
 
+func TestQueuedMailForANewForwardWaitsForAFullMailbox(t *testing.T) {
+	s := startSchool(t)
+	s.run("delivery suspend out/club.example")
+	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "team@club.example"); err != nil {
+		t.Fatal(err)
+	}
+	s.run("domain add club.example --account school", "forward add team@club.example --to team@school.example",
+		"mailbox set anna@school.example --quota 100B", "delivery resume out/club.example")
+	harness.Retry(t, "the message is deferred", func() error {
+		if list := s.CLI("queue", "list", "-o", "json"); !strings.Contains(list, "mailbox is full") {
+			return fmt.Errorf("queued: %s", list)
+		}
+		return nil
+	})
+	s.run("mailbox set anna@school.example --quota 1MiB", "queue retry out/club.example")
+	s.await(t, "it arrives", map[string]int{"anna_school.example": 1, "smarthost:eva@world.example": 1}, "anna_school.example", "school")
+}
+
 func TestALateBounceDoesNotReachTheNextUserOfAnAddress(t *testing.T) {
 	s := startSchool(t)
 	s.run("delivery suspend out/world.example")
-	for _, user := range []string{"cas", "dirk", "els"} {
+	for _, user := range []string{"cas", "dirk", "els", "fien"} {
 		address := user + "@school.example"
 		s.run("mailbox add --no-password " + address)
 		if err := s.sendByWebmail(t, mail.Login(user+"_school.example"), address, "typo@world.example"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.run("mailbox remove cas@school.example", "mailbox set anna@school.example --add-alias cas",
-		"mailbox remove dirk@school.example --purge", "mailbox add dirk@school.example --no-password",
+	s.run("mailbox remove cas@school.example", "mailbox set anna@school.example --add-alias cas", "mailbox set anna@school.example --remove-alias cas",
+		"mailbox remove fien@school.example --purge", // she moves to the office server
+		"mailbox remove dirk@school.example --purge", "mailbox add dirk@school.example --no-password --alias cas",
 		"mailbox remove els@school.example", "mailbox recover els@school.example", "delivery resume out/world.example")
 	if err := s.Process().WaitForLog("the sender's mailbox has been purged"); err != nil {
 		t.Fatal(err)
 	}
-	s.await(t, "each bounce joins the copy in Sent", map[string]int{"cas_school.example": 2, "els_school.example": 2},
+	s.await(t, "each bounce joins the copy in Sent", map[string]int{"cas_school.example": 2, "els_school.example": 2, "office:fien@school.example": 1},
 		"anna_school.example", "cas_school.example", "dirk_school.example", "els_school.example", "school")
 }
 
@@ -236,5 +258,36 @@ func TestAMailboxDomainReturnsWithItsKindAndAddresses(t *testing.T) {
 		"domain remove club.example", "domain add club.example --account school")
 	if d, err := s.api.Domain(t.Context(), "club.example"); err != nil || d.Kind != "box" || !slices.Equal(d.Addresses, []string{"info"}) {
 		t.Errorf("%+v, %v", d, err)
+	}
+}
+
+func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
+	s := startSchool(t)
+	s.run("dkim add school.example", "dkim activate school.example bsmtp1 --force", "mailbox add cas@school.example --no-password",
+		"forward add cas@school.example --to cas@world.example")
+	want := map[string]int{}
+	for _, c := range []struct {
+		to     string
+		remote []string
+	}{
+		{"cas@school.example", []string{"cas"}},
+		{"cas@school.example, team@school.example", []string{"cas", "eva"}},
+		{"cas@school.example, parent@world.example", []string{"cas", "parent"}},
+		{"parent@world.example, cas@school.example", []string{"cas", "parent"}},
+	} {
+		if err := s.sendByWebmail(t, "anna_school.example", "anna@school.example", c.to); err != nil {
+			t.Fatalf("to %s: %v", c.to, err)
+		}
+		for _, local := range c.remote {
+			want["smarthost:"+local+"@world.example"]++
+		}
+		s.await(t, "mail to "+c.to+" arrives", want)
+		s.sinks.mu.Lock()
+		m := s.sinks.last["smarthost:cas@world.example"]
+		s.sinks.mu.Unlock()
+		if body := string(m.Body); !strings.Contains(m.From, "<anna@school.example>") || !strings.Contains(body, "d=school.example") ||
+			strings.Contains(body, "Delivered-To:") != (len(c.remote) == 1) {
+			t.Errorf("to %s: %s\n%s", c.to, m.From, body)
+		}
 	}
 }
