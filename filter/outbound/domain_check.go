@@ -28,9 +28,12 @@ func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) err
 		return reject("relay", 554, mail.Status{5, 1, 2}, fmt.Sprintf("<%s>: address literals are not allowed in outbound mail; use a domain name", to), "")
 	}
 	status, known := tx.checker.domainStatus(ctx, domain)
-	switch {
-	case !known || status == domainOK:
+	if !known || status == domainOK {
 		return nil
+	}
+	switch d, err := tx.checker.deps.Directory.Lookup(to); {
+	case err != nil || d.Kind != directory.Unknown: // the customer's own forward
+		return err
 	case status == domainNullMX: // RFC 7505 section 4.1
 		return reject("null_mx", 556, mail.Status{5, 1, 10}, fmt.Sprintf("<%s>: domain %s does not accept mail (null MX)", to, domain), "")
 	}

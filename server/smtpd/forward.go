@@ -50,8 +50,8 @@ func (noopForwarder) SubmissionSender(mail.Address, mail.Login, bool, policy.Mes
 type forwardPlan struct {
 	recipient.Result
 
-	// isSubmitters is set if the forward belongs to transaction.senderAccount. Its remote targets then get the same copy
-	// as the submitter's direct recipients.
+	// isSubmitters is set if the forward belongs to transaction.senderAccount and has remote targets. These then get
+	// the same copy as the submitter's direct recipients.
 	isSubmitters bool
 
 	approved bool // the message passed the filter and the loop check, and will be forwarded
@@ -92,7 +92,7 @@ func (fwd *forwardPlan) remoteQueues() (queues []spool.QueueName) {
 func (t *transaction) planForward(to mail.Address, res recipient.Result) error {
 	fwd := &forwardPlan{Result: res}
 	if res.Expansion != nil {
-		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount
+		fwd.isSubmitters = !res.Returned && res.Account.Login == t.senderAccount && res.Expansion.HasRemoteTarget()
 		n := len(res.Expansion.Targets)
 		for _, other := range t.forwards {
 			if other.Expansion != nil {
@@ -148,9 +148,13 @@ func (t *transaction) isFiltered(i int) bool {
 	return !t.queues[i].IsOutbound()
 }
 
-// isRemote reports whether recipient i is a remote address given directly by a submitting customer.
+// isRemote reports whether recipient i makes a submitting customer's message outbound mail: it is a remote address, or
+// their own forward to one.
 func (t *transaction) isRemote(i int) bool {
-	return t.queues[i].IsOutbound() && t.forwards[t.to[i].Address] == nil
+	if fwd := t.forwards[t.to[i].Address]; fwd != nil {
+		return fwd.isSubmitters
+	}
+	return t.queues[i].IsOutbound()
 }
 
 // prepareForwards sets the envelope sender and added headers for forwards and outbound SRS bounces. Only mail that

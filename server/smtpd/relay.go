@@ -152,7 +152,11 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 	case s.tx.tls == mail.TLSRequired:
 		return "", requireTLSUnsupported(to)
 	default:
-		return h.mx.rcpt(s, to)
+		queue, err := h.mx.rcpt(s, to)
+		if fwd := s.tx.forwards[to]; err == nil && fwd != nil && fwd.isSubmitters {
+			err = asTemporary(h.outbound.CheckRecipient(s.srv.checkCtx, h.envelope(s, s.tx.env.From), to))
+		}
+		return queue, err
 	}
 	if s.tx.hasSenderConflict(spool.OutboundQueue(to.Domain()), "") {
 		return "", needsSeparateTransaction()
@@ -199,7 +203,7 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err := h.outbound.CheckAuthors(env, func() io.Reader { return s.tx.body.reader() }); err != nil {
 		return routedMessage{}, err
 	}
-	if len(env.To) == 0 && !s.tx.hasOwnRemoteForward() {
+	if len(env.To) == 0 {
 		return h.mx.data(s)
 	}
 	var result relay.OutboundResult
@@ -222,9 +226,7 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	if err != nil {
 		return routed, err
 	}
-	if len(env.To) > 0 { // the targets of forwards do not count against the sending limits
-		routed.submission = &result.Submission
-	}
+	routed.submission = &result.Submission
 	s.tx.setSubmittedCopies(&routed, spool.Copy{PrependHeaders: result.PrependHeaders, TLS: s.tx.tlsRequirement(result.TLS), From: sender.From, OriginalFrom: sender.Original,
 		Sender: &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}}, sender.SuppressDSN)
 	return routed, nil

@@ -7,9 +7,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// A message that a customer submits to one of their own forwards, such as a group address, leaves like their other mail:
-// with their envelope sender and DKIM signature. It can therefore share an outbound queue with direct recipients. That
-// matters because a mail client, unlike a server, does not repeat a recipient in a separate transaction.
+// A message that a customer submits to one of their own forwards, such as a group address, is their outbound mail. It
+// passes the outbound checks, in which the forward counts as one recipient, and leaves with their envelope sender and DKIM
+// signature. It can therefore share an outbound queue with direct recipients. That matters because a mail client, unlike
+// a server, does not repeat a recipient in a separate transaction.
 
 // senderAccount returns the account of a submitter if the envelope sender is one of its addresses, and otherwise "".
 // Mail from other senders, which a customer's server may pass on, needs SRS like any forwarded mail.
@@ -26,16 +27,6 @@ func senderAccount(dir Directory, submitter mail.Login, from mail.Address) (mail
 		return "", err
 	}
 	return account, err
-}
-
-// hasOwnRemoteForward reports whether a recipient is a forward of the submitting customer with a remote target.
-func (t *transaction) hasOwnRemoteForward() bool {
-	for _, fwd := range t.forwards {
-		if fwd.isSubmitters && fwd.Expansion.HasRemoteTarget() {
-			return true
-		}
-	}
-	return false
 }
 
 // ownRecipientsIn returns the submitting customer's forwards that lead to the outbound queue q, and reports whether q
@@ -60,13 +51,9 @@ func (t *transaction) setSubmittedCopies(routed *routedMessage, submitted spool.
 		}
 		c := submitted
 		switch forwards, hasDirect := t.ownRecipientsIn(target.Queue); {
-		case hasDirect:
-		case len(forwards) == 1: // in a shared copy, Delivered-To would reveal a Bcc recipient
+		case !hasDirect && len(forwards) == 1: // in a shared copy, Delivered-To would reveal a Bcc recipient
 			c.PrependHeaders = forwards[0].Expansion.DeliveredToHeaders() + c.PrependHeaders
-			fallthrough
-		case len(forwards) > 1:
-			c.Sender = forwards[0].Sender()
-		case routed.copies[i].Sender != nil:
+		case !hasDirect && len(forwards) == 0 && routed.copies[i].Sender != nil:
 			continue
 		}
 		routed.copies[i] = c

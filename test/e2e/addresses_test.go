@@ -290,4 +290,7 @@ func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
 			t.Errorf("to %s: %s\n%s", c.to, m.From, body)
 		}
 	}
+	if usage := s.CLI("usage", "show", "school", "-o", "json"); !strings.Contains(usage, `"messages_out":4`) {
+		t.Errorf("not all messages were charged: %s", usage)
+	}
 }
