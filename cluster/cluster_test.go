@@ -51,20 +51,36 @@ func (tc *testCluster) options(tn *testNode) (host.Host, Options) {
 		h.FS = tn.slow
 	}
 	opts := Options{Dir: dir, Node: tn.name, Listen: tn.address, Settings: machine.DefaultSettings(), Registry: metric.New(), ElectionTimeout: time.Second, ApplyTimeout: time.Minute,
-		Log: slog.New(slog.NewTextHandler(testWriter{tc.t, tn.name}, nil)), Version: "test"}
+		Log: slog.New(slog.NewTextHandler(newTestWriter(tc.t, tn.name), nil)), Version: "test"}
 	if tc.tweak != nil {
 		tc.tweak(&opts)
 	}
 	return h, opts
 }
 
+// testWriter writes a node's log to the test log until the test ends. A crashed node still logs after that, and the
+// race detector reports any call of t.Log that is not ordered before the end of the test.
 type testWriter struct {
-	t    testing.TB
 	name string
+
+	mu sync.Mutex
+	t  testing.TB // nil after the test has ended
 }
 
-func (w testWriter) Write(b []byte) (int, error) {
-	if w.t.Context().Err() == nil {
+func newTestWriter(t testing.TB, name string) *testWriter {
+	w := &testWriter{name: name, t: t}
+	t.Cleanup(func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.t = nil
+	})
+	return w
+}
+
+func (w *testWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.t != nil {
 		w.t.Log(w.name, strings.TrimSpace(string(b)))
 	}
 	return len(b), nil
