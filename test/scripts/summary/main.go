@@ -40,7 +40,7 @@ func main() {
 type results struct {
 	Passed    int
 	Failed    []string
-	Why       map[string][]string `json:",omitempty"` // the first log lines of each failed test
+	Why       map[string][]string `json:",omitempty"` // the first log lines of each failed test, or a package's race report
 	Skipped   []string            // "package.Test: reason"
 	OtherTier int                 `json:",omitempty"` // tests that were skipped because of their tier; not in Skipped
 	Packages  int
@@ -64,12 +64,14 @@ type reader struct {
 	out     io.Writer
 	output  map[string][]string // output of the tests that are still running
 	failing map[string]bool     // packages with a failed test
+	races   map[string][]string // the first report of the race detector in each package
 }
 
 // readEvents reads the output of "go test -json". It prints one line per package and the output of failed tests,
 // and saves the results in file.
 func readEvents(in io.Reader, out io.Writer, file string) error {
-	r := &reader{results: results{Why: map[string][]string{}}, out: out, output: map[string][]string{}, failing: map[string]bool{}}
+	r := &reader{results: results{Why: map[string][]string{}}, out: out,
+		output: map[string][]string{}, failing: map[string]bool{}, races: map[string][]string{}}
 	scanner := bufio.NewScanner(in)
 	scanner.Buffer(nil, 16<<20)
 	for scanner.Scan() {
@@ -95,6 +97,7 @@ func (r *reader) handleEvent(e event) {
 	switch e.Action {
 	case "output":
 		r.output[name] = append(r.output[name], e.Output)
+		r.recordRace(e)
 	case "build-output":
 		fmt.Fprint(r.out, e.Output)
 	case "pass", "fail", "skip":
@@ -104,6 +107,22 @@ func (r *reader) handleEvent(e event) {
 			r.testEnd(e, name)
 		}
 		delete(r.output, name)
+	}
+}
+
+// maxRaceLines limits how much of a race report is kept.
+const maxRaceLines = 80
+
+// recordRace keeps the first race report of a package. A race that is detected between two tests fails the package
+// but no test, and its report appears in the output of a test that passes.
+func (r *reader) recordRace(e event) {
+	report := r.races[e.Package]
+	line := strings.TrimSuffix(e.Output, "\n")
+	switch {
+	case len(report) == 0 && line != "WARNING: DATA RACE":
+	case len(report) == maxRaceLines || len(report) > 0 && strings.HasPrefix(report[len(report)-1], "======"):
+	default:
+		r.races[e.Package] = append(report, line)
 	}
 }
 
@@ -130,10 +149,13 @@ func (r *reader) packageEnd(e event, name string) {
 	r.Seconds += e.Elapsed
 	switch {
 	case e.Action == "fail":
-		// A package can fail without a failed test if it does not build, times out or crashes. Its output shows the
-		// cause.
+		// A package can fail without a failed test if it does not build, times out, crashes or has a data race. Its
+		// output or the race report shows the cause.
 		if !r.failing[e.Package] {
 			r.Failed = append(r.Failed, name)
+			if report := r.races[e.Package]; report != nil {
+				r.Why[name] = report
+			}
 		}
 		fmt.Fprint(r.out, strings.Join(r.output[name], ""))
 		for test, lines := range r.output { // tests that were still running when the process died

@@ -105,3 +105,31 @@ func TestATestOfALaterTierIsNotReportedAsSkipped(t *testing.T) {
 		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
 	}
 }
+
+func TestARaceBetweenTwoTestsIsReported(t *testing.T) {
+	const events = `{"Action":"output","Package":"m/a","Test":"TestGood","Output":"before\n"}
+{"Action":"output","Package":"m/a","Test":"TestGood","Output":"WARNING: DATA RACE\n"}
+{"Action":"pass","Package":"m/a","Test":"TestGood"}
+{"Action":"output","Package":"m/b","Test":"TestOther","Output":"another package\n"}
+{"Action":"output","Package":"m/a","Test":"TestNext","Output":"  m/a.logLate()\n"}
+{"Action":"output","Package":"m/a","Test":"TestNext","Output":"==================\n"}
+{"Action":"output","Package":"m/a","Test":"TestNext","Output":"after\n"}
+{"Action":"pass","Package":"m/a","Test":"TestNext"}
+{"Action":"fail","Package":"m/a"}
+`
+	file := filepath.Join(t.TempDir(), "tests")
+	var out bytes.Buffer
+	if err := readEvents(strings.NewReader(events), &out, file); err != nil {
+		t.Fatal(err)
+	}
+	failed, err := printTotals(&out, file, os.DevNull)
+	const want = `FAILED: m/a
+    WARNING: DATA RACE
+      m/a.logLate()
+    ==================
+2 passed, 1 failed, 0 skipped
+`
+	if !failed || err != nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
+	}
+}
