@@ -163,15 +163,17 @@ func (p *Process) Addr(key string) string {
 }
 
 // Memory returns the current and the peak resident memory in bytes. It needs /proc.
-func (p *Process) Memory() (current, peak int64, err error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+func (p *Process) Memory() (current, peak int64, err error) { return memoryOf(p.PID()) }
+
+func memoryOf(pid int) (current, peak int64, err error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, 0, err
 	}
 	for key, kib := range map[string]*int64{"VmRSS:": &current, "VmHWM:": &peak} {
 		_, value, _ := strings.Cut(string(status), key)
 		if _, err := fmt.Sscan(value, kib); err != nil {
-			return 0, 0, fmt.Errorf("no %s in the status of process %d: %w", key, p.PID(), err)
+			return 0, 0, fmt.Errorf("no %s in the status of process %d: %w", key, pid, err)
 		}
 	}
 	return current << 10, peak << 10, nil
