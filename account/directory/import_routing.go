@@ -25,7 +25,7 @@ func optionalColumns() []column {
 			},
 			func(dst, old *Account) { dst.RelayNetworks = old.RelayNetworks }},
 		{"radius_names", func(r *Record) string { return formatRADIUSNames(r.Account.RADIUSNames) },
-			func(r *Record, s string) (err error) { r.Account.RADIUSNames, err = parseRADIUSNames(s); return err },
+			func(r *Record, s string) (err error) { r.Account.RADIUSNames, err = ParseRADIUSNames(s); return err },
 			func(dst, old *Account) { dst.RADIUSNames = old.RADIUSNames }},
 	}, mailboxColumns()...)
 }

@@ -129,7 +129,7 @@ func (r Reader) checkRealm(login mail.Login, name string) (conflict string, err 
 		"add their full name first: bsmtpd account set %[2]s --add-radius-name %s@REALM", name, owner, user), nil
 }
 
-// formatRADIUSNames formats names for parseRADIUSNames.
+// formatRADIUSNames formats names for ParseRADIUSNames.
 func formatRADIUSNames(names []string) string {
 	var items []string
 	for _, name := range names {
@@ -141,9 +141,9 @@ func formatRADIUSNames(names []string) string {
 	return strings.Join(items, ", ")
 }
 
-// parseRADIUSNames splits a list at commas, semicolons and line breaks outside double quotes. An unquoted space is
+// ParseRADIUSNames splits a list at commas, semicolons and line breaks outside double quotes. An unquoted space is
 // an error, because it could separate two names or be part of one.
-func parseRADIUSNames(list string) (names []string, err error) {
+func ParseRADIUSNames(list string) (names []string, err error) {
 	parts := strings.Split(list, `"`)
 	if len(parts)%2 == 0 {
 		return nil, errors.New("a double quote is not closed")

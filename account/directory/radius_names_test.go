@@ -97,14 +97,14 @@ func FuzzRADIUSNameList(f *testing.F) {
 		f.Add(list)
 	}
 	f.Fuzz(func(t *testing.T, list string) {
-		names, err := parseRADIUSNames(list)
+		names, err := ParseRADIUSNames(list)
 		if err == nil {
 			names, err = checkRADIUSNames(names)
 		}
 		if err != nil {
 			return
 		}
-		again, err := parseRADIUSNames(formatRADIUSNames(names))
+		again, err := ParseRADIUSNames(formatRADIUSNames(names))
 		if err == nil {
 			again, err = checkRADIUSNames(again)
 		}
