@@ -221,7 +221,7 @@ func (s *Server) connectResources() {
 	}
 	r.status = diagnose.StatusHandler{
 		Node: d.Node, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
-		Sandbox: d.Sandbox, Encryption: d.Encryption, Leader: d.Leader, Started: s.started,
+		Sandbox: d.Sandbox, Encryption: d.Encryption, Setup: d.Setup, Leader: d.Leader, Started: s.started,
 		TokenWarnings: s.formerTokenWarnings, UnmatchedLogins: d.UnmatchedLogins, Rulebook: &r.rules, Settings: &r.settings,
 	}
 	r.find = diagnose.FindHandler{

@@ -46,7 +46,7 @@ func (c *Config) smarthosts() (rules session.SmarthostRules, err error) {
 		rule, err := entry.parse(fmt.Sprintf("smarthost_rules[%d]", i), c.OutboundPort)
 		rules, errs = append(rules, rule), append(errs, err)
 	}
-	route, err := c.defaultSmarthost()
+	route, err := c.DefaultSmarthost()
 	if c.Smarthost != "" {
 		rules = append(rules, session.SmarthostRule{Key: "smarthost", NextHop: session.NextHop{Route: route, Err: err}})
 	}
@@ -59,8 +59,8 @@ func (c *Config) smarthosts() (rules session.SmarthostRules, err error) {
 	return rules, errors.Join(append(errs, err)...)
 }
 
-// defaultSmarthost combines Smarthost with the settings for its login and TLS policy.
-func (c *Config) defaultSmarthost() (r nexthop.Route, err error) {
+// DefaultSmarthost combines Smarthost with the settings for its login and TLS policy.
+func (c *Config) DefaultSmarthost() (r nexthop.Route, err error) {
 	if r, err = parseSmarthost(c.Smarthost, c.OutboundPort); err != nil {
 		return r, fmt.Errorf("smarthost: %w", err)
 	}

@@ -273,7 +273,7 @@ func TestSmarthostSettingsFormOneRoute(t *testing.T) {
 		if c.user != "" {
 			cfg.SmarthostPassword = "secret"
 		}
-		if r, err := cfg.defaultSmarthost(); err != nil || r.String()+" "+string(r.Policy()) != c.want || r.Password != cfg.SmarthostPassword {
+		if r, err := cfg.DefaultSmarthost(); err != nil || r.String()+" "+string(r.Policy()) != c.want || r.Password != cfg.SmarthostPassword {
 			t.Errorf("%+v: got %s %s, %v", c, r, r.Policy(), err)
 		}
 	}

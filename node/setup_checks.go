@@ -16,7 +16,8 @@ import (
 func (n *Node) describeSetup() diagnose.Setup {
 	c, listeners := n.appliedConfig.Load(), n.smtpd.Addrs("smtpd")
 	s := diagnose.Setup{Trial: true, Public: config.PublicMXListener(c, addrStrings(listeners)) != "",
-		Smarthost: n.hasSmarthost(), CheckDNS: c.Node.CheckDNS, MaxBackupAge: c.Node.MaxBackupAge}
+		Smarthost: n.hasSmarthost(), CheckDNS: c.Node.CheckDNS, MaxBackupAge: c.Node.MaxBackupAge, MaxForwards: c.Relay.MaxForwards}
+	s.DefaultRoute, _ = c.Delivery.DefaultSmarthost()       // the configuration is valid
 	s.Postmaster, _ = mail.ParseAddress(c.SMTPD.Postmaster) // empty if it is not set
 	for _, listener := range listeners {
 		addrPort, _ := netip.ParseAddrPort(listener.String())

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Setup describes how a node is exposed and configured, for the checks of the provider's own setup.
@@ -18,7 +19,9 @@ type Setup struct {
 	Addrs  []netip.Addr // the public addresses that the MX listener is bound to; empty for a wildcard
 
 	Postmaster   mail.Address
-	Smarthost    bool
+	Smarthost    bool          // all outbound mail goes through smarthosts
+	DefaultRoute nexthop.Route // delivery.smarthost
+	MaxForwards  int
 	CheckDNS     bool
 	MaxBackupAge time.Duration // 0 disables the check
 }

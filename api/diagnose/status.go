@@ -24,6 +24,7 @@ type StatusHandler struct {
 	Warnings      func() []string
 	Sandbox       func() *wire.Confinement // may be nil
 	Encryption    func() *wire.Encryption  // may be nil
+	Setup         func() Setup             // may be nil
 	Leader        func() string
 	Started       time.Time
 	TokenWarnings func() []string
@@ -45,6 +46,10 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	out.ProviderDomains = h.Node.Directory().ProviderDomains
 	if setting := h.Node.Directory().Delimiters.Setting(); setting != "+" {
 		out.RecipientDelimiter = &setting
+	}
+	if h.Setup != nil {
+		setup := h.Setup()
+		out.Smarthost, out.MaxForwards = setup.DefaultRoute.String(), setup.MaxForwards
 	}
 	out.UnmatchedLogins = h.UnmatchedLogins.get(ctx)
 	if h.Encryption != nil {

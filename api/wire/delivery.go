@@ -136,6 +136,8 @@ type Status struct {
 	ProviderDomains []mail.Domain `json:"provider_domains,omitempty" doc:"the domains at which every login is an email address (node.provider_domains)"`
 
 	RecipientDelimiter *string `json:"recipient_delimiter,omitempty" doc:"node.recipient_delimiter; absent if it is the default, +"`
+	Smarthost          string  `json:"smarthost,omitempty" doc:"delivery.smarthost as a route, with its TLS policy"`
+	MaxForwards        int     `json:"max_forwards,omitempty" doc:"relay.max_forwards"`
 
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 

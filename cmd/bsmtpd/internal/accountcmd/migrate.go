@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/migrate"
+	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
@@ -24,11 +26,13 @@ func MigrateCommand(a *cli.App) *cobra.Command {
 
 // migrateFlags are the flags of "bsmtpd migrate postfix".
 type migrateFlags struct {
-	from, queue, headroom string
-	maildirs              []string
-	dryRun, overwrite     bool
-	printMailboxes        bool
-	printTransport        string
+	from, queue, headroom  string
+	accounts, mailboxRoute string
+	maildirs, accept       []string
+	dryRun, overwrite      bool
+	printMailboxes         bool
+	printAccounts          bool
+	printTransport         string
 }
 
 func migratePostfix(a *cli.App) *cobra.Command {
@@ -42,8 +46,10 @@ networks to bsmtpd. Postfix's files are not changed, and no mail is moved. The w
 procedure is in doc/howto/migrate-postfix.md.
 
 Everything that cannot be translated is listed with its file and line. A problem can
-misdirect mail, and makes the exit code 1. A note cannot. In place of an SQL, LDAP or
-regular expression table FILE, the command reads FILE.export if it exists.
+affect routing, TLS, recipients or relaying, and makes the exit code 1 unless you accept
+it by the name in brackets. Nothing weakens TLS or lets more clients relay without that.
+In place of an SQL, LDAP or regular expression table FILE, the command reads FILE.export
+if it exists.
 
 The command can be repeated. It adds what is missing and removes nothing. Values that
 differ and objects that you removed are listed and kept, unless you give --overwrite.
@@ -52,6 +58,7 @@ With --queue, the quotas also hold Postfix's queued mail, and whatever could rej
 duplicate that mail is postponed. Run the command again without --queue after Postfix has
 handed the mail over.`,
 		Example: `  bsmtpd migrate postfix --from old/postfix --dry-run
+  bsmtpd migrate postfix --from old/postfix --accept always_bcc --accounts accounts.csv
   postqueue -j > queue.json
   bsmtpd migrate postfix --from old/postfix --queue queue.json --maildirs /var/vmail/%d/%n`,
 		Args: cli.ExactArgs(),
@@ -63,6 +70,10 @@ handed the mail over.`,
 	s.StringVar(&f.queue, "queue", "", `file with the output of "postqueue -j", or - for standard input`)
 	s.StringArrayVar(&f.maildirs, "maildirs", nil, "path of each user's mailbox, with %u for the address, %n for its local part and %d for its domain (repeatable)")
 	s.StringVar(&f.headroom, "headroom", mail.Size(migrate.DefaultHeadroom).Exact(), "quota to leave for new mail in each account and mailbox")
+	s.StringArrayVar(&f.accept, "accept", nil, "accept the problems with this `NAME`, or with this part before the colon (repeatable, or separated by commas)")
+	s.StringVar(&f.accounts, "accounts", "", "CSV `FILE` with the columns domain, account and radius_names; delivery at login needs these names")
+	s.StringVar(&f.mailboxRoute, "mailbox-route", "", "leave the mailboxes in Dovecot, and deliver their mail to this `ROUTE`, such as lmtp://10.0.0.5")
+	s.BoolVar(&f.printAccounts, "print-accounts", false, "only print a table to edit for --accounts")
 	s.BoolVar(&f.overwrite, "overwrite", false, "replace values that differ from Postfix, and restore removed objects")
 	s.BoolVar(&f.printMailboxes, "print-mailboxes", false, "only print the login, address and path of each mailbox that was found")
 	s.StringVar(&f.printTransport, "print-transport", "", "only print a Postfix transport table that sends the migrated domains' mail to this `HOST[:PORT]`")
@@ -71,18 +82,30 @@ handed the mail over.`,
 
 func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 	takeover, err := nexthop.Parse(f.printTransport)
-	if err != nil || takeover.TLS != "" || takeover.IsExtended() || f.printTransport != "" && f.printMailboxes {
-		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT, and omit --print-mailboxes", nexthop.Redact(f.printTransport))
+	if err != nil || takeover.TLS != "" || takeover.IsExtended() {
+		return cli.Usagef("--print-transport %s: specify bsmtpd's HOST or HOST:PORT", nexthop.Redact(f.printTransport))
+	}
+	if f.printTransport != "" && (f.printMailboxes || f.printAccounts) || f.printMailboxes && f.printAccounts {
+		return cli.Usagef("specify only one of --print-accounts, --print-mailboxes and --print-transport")
 	}
 	opts, err := f.options(a)
 	if err != nil {
 		return err
 	}
+	if f.queue != "" {
+		in, err := a.Open(f.queue)
+		if err != nil {
+			return err
+		}
+		defer in.Close()
+		opts.Queue = postfix.ReadQueue(in, f.queue)
+	}
 	cfg, err := postfix.Load(a.Host.FS, f.from)
 	if err != nil {
 		return err
 	}
-	server, err := readServer(ctx, a, f.dryRun)
+	cfg.Accept(strings.FieldsFunc(strings.Join(f.accept, ","), func(r rune) bool { return r == ',' || r == ' ' }))
+	server, err := readServer(ctx, a, f.dryRun || f.printAccounts)
 	if err != nil {
 		return err
 	}
@@ -90,6 +113,8 @@ func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 	switch {
 	case err != nil:
 		return err
+	case f.printAccounts:
+		return printAccountTable(a, plan)
 	case f.printMailboxes:
 		return printMailboxes(a, plan)
 	case f.printTransport != "":
@@ -105,6 +130,9 @@ func runMigration(ctx context.Context, a *cli.App, f *migrateFlags) error {
 			return fmt.Errorf("the migration is incomplete: %w; run the command again", err)
 		}
 	}
+	for _, name := range cfg.UnusedAcceptances() {
+		a.Note("--accept %s matches no problem", output.Sanitize(name))
+	}
 	return printMigration(a, plan, changes.List, f.dryRun)
 }
 
@@ -114,15 +142,19 @@ func (f *migrateFlags) options(a *cli.App) (migrate.Options, error) {
 	if err != nil || headroom <= 0 || int64(headroom) > directory.MaxQuota {
 		return opts, cli.Usagef("--headroom %s: specify a size such as 500MiB", f.headroom)
 	}
-	if opts.Headroom = int64(headroom); f.queue == "" {
+	opts.Headroom = int64(headroom)
+	if opts.MailboxRoute, err = nexthop.Parse(f.mailboxRoute); err != nil {
+		return opts, cli.Usagef("--mailbox-route: %v", err)
+	}
+	if f.accounts == "" {
 		return opts, nil
 	}
-	in, err := a.Open(f.queue)
+	in, err := a.Open(f.accounts)
 	if err != nil {
 		return opts, err
 	}
 	defer in.Close()
-	opts.Queue, err = postfix.ReadQueue(in, f.queue)
+	opts.Accounts, err = migrate.ReadAccountTable(in, f.accounts, func(line int, text string) { a.Note("%s:%d: %s", f.accounts, line, output.Sanitize(text)) })
 	return opts, err
 }
 

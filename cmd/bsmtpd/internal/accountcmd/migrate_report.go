@@ -1,6 +1,7 @@
 package accountcmd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -8,27 +9,31 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/migrate"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail/nexthop"
 )
 
 // The types of reportLine in addition to the values of migrate.Action.
 const (
-	lineSetting = "configure"
-	lineNote    = "note"
-	lineProblem = "problem"
+	lineSetting  = "configure"
+	lineNote     = "note"
+	lineProblem  = "problem"
+	lineAccepted = "accepted"
 )
 
 // reportLine is a line of the output of "bsmtpd migrate postfix".
 type reportLine struct {
 	Type   string `json:"type"`
-	Object string `json:"object,omitempty"`
+	Object string `json:"object,omitempty"` // for a problem, its name
 	Text   string `json:"text"`
 	postfix.Position
 }
 
 func (l reportLine) String() string {
 	switch l.Type {
-	case lineNote, lineProblem:
+	case lineProblem, lineAccepted:
+		return fmt.Sprintf("%s: %s: %s [%s]", l.Position, l.Type, l.Text, l.Object)
+	case lineNote:
 		return fmt.Sprintf("%s: %s: %s", l.Position, l.Type, l.Text)
 	case lineSetting:
 		return fmt.Sprintf("%s %s: %s (%s)", l.Type, l.Object, l.Text, l.Position)
@@ -46,9 +51,12 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 		lines = append(lines, reportLine{lineSetting, s.Key, s.Value, s.Source})
 	}
 	for _, f := range plan.Findings() {
-		if f.Problem {
-			problems = append(problems, reportLine{lineProblem, "", f.Text, f.Position})
-		} else {
+		switch {
+		case f.Accepted:
+			lines = append(lines, reportLine{lineAccepted, f.Name, f.Text, f.Position})
+		case f.Name != "":
+			problems = append(problems, reportLine{lineProblem, f.Name, f.Text, f.Position})
+		default:
 			lines = append(lines, reportLine{lineNote, "", f.Text, f.Position})
 		}
 	}
@@ -77,7 +85,7 @@ func printMigration(a *cli.App, plan *migrate.Plan, changes []migrate.Change, dr
 		a.Note("after Postfix has handed over its queue, run this command again without --queue")
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%s; do not change the MX records until you have resolved each one", output.Plural(int64(len(problems)), "problem"))
+		return fmt.Errorf("%s; do not change the MX records until you have resolved each one, or accepted it with --accept NAME", output.Plural(int64(len(problems)), "problem"))
 	}
 	return nil
 }
@@ -113,6 +121,18 @@ func printMailboxes(a *cli.App, plan *migrate.Plan) error {
 		}
 	}
 	return nil
+}
+
+// printAccountTable prints the customers' domains with their accounts, as a start for --accounts.
+func printAccountTable(a *cli.App, plan *migrate.Plan) error {
+	w := textfile.NewWriter(a.Out)
+	err := w.Write(migrate.AccountColumns)
+	for _, d := range plan.Domains {
+		if d.Login != "" && err == nil {
+			err = w.Write([]string{d.Name, string(d.Login), ""})
+		}
+	}
+	return cmp.Or(err, w.Flush())
 }
 
 // printTransport prints a transport(5) table that routes the migrated domains to bsmtpd.

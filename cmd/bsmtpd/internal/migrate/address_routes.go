@@ -4,22 +4,22 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // AddressRoute is the planned route of a single address.
 type AddressRoute struct {
-	Route  string
+	Route  nexthop.Route
 	Source postfix.Position
 }
 
-// planAddressRoutes translates the entries of transport_maps that send one address of a migrated domain to an SMTP
-// server. router.reportUnused reports the others.
+// planAddressRoutes translates the entries of transport_maps that send one address of a migrated domain to an SMTP or
+// LMTP server. reportTransport reports the others.
 func (p *planner) planAddressRoutes(ctx context.Context) {
 	for e := range p.router.transports.All() {
 		_, name, _ := postfix.SplitAddress(e.Key)
@@ -28,19 +28,40 @@ func (p *planner) planAddressRoutes(ctx context.Context) {
 			p.virtual.Lookup("@"+name) != nil && p.virtual.Lookup(e.Key) == nil { // the catch-all alias takes its mail
 			continue
 		}
-		t := transport{source: e.Position, uncertain: p.router.transports.Shadowed(e.Key)}
-		if t.name, t.nexthop, _ = strings.Cut(e.Value, ":"); t.name == "" && d.Kind == directory.KindPush {
-			t.name = p.router.transport(name, d.class).name
-		}
-		t.nexthop, t.service = strings.Join(postfix.SplitList(t.nexthop), " "), p.cfg.Service(t.name)
-		hosts, err := p.router.hosts(ctx, name, t)
-		if err != nil || t.nexthop == "" {
+		t := p.router.parseTransport(e.Value, e.Position, p.router.defaultTransport(d.class))
+		if t.uncertain = p.router.transports.Shadowed(e.Key); !t.uncertain && t.equal(p.router.transport(name, d.class)) {
+			p.router.used[e] = true
 			continue
 		}
-		if len(hosts) > 1 {
-			p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", strings.Join(hosts[1:], ", "))
+		hops, err := p.router.hops(ctx, name, t)
+		if err != nil {
+			continue
 		}
-		p.router.used[e], d.AddressRoutes[e.Key] = true, &AddressRoute{hosts[0], e.Position}
+		if len(hops) > 1 {
+			p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", joinHops(hops[1:]))
+		}
+		if p.router.used[e] = true; p.router.isUsable(e.Key, hops[0]) {
+			d.AddressRoutes[e.Key] = &AddressRoute{hops[0].Route, e.Position}
+		} else { // its mail would take the domain's route
+			d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
+		}
+	}
+	for _, d := range p.Domains {
+		p.checkAddressRouteLimits(d)
+	}
+}
+
+// checkAddressRouteLimits reports a domain with more routes for single addresses than bsmtpd stores, and leaves it
+// without a route, because the remaining addresses would take that.
+func (p *planner) checkAddressRouteLimits(d *Domain) {
+	routes := map[nexthop.Route]bool{}
+	for _, r := range d.AddressRoutes {
+		routes[r.Route] = true
+	}
+	if (len(routes) > directory.MaxAddressRoutes || len(d.AddressRoutes) > directory.MaxRoutedAddresses) &&
+		!p.cfg.Problemf(d.Source, "route:"+d.Name, "%s has %d routes for %d single addresses, but the limits are %d and %d; unless you accept this problem, the domain has no route",
+			d.Name, len(routes), len(d.AddressRoutes), directory.MaxAddressRoutes, directory.MaxRoutedAddresses) {
+		d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
 	}
 }
 
@@ -55,14 +76,14 @@ func (c *Changes) compareAddressRoutes(d *Domain) {
 			}
 		}
 		if _, exists := c.server.forwards[address]; exists && !slices.ContainsFunc(d.Forwards, func(f Forward) bool { return f.From == address }) {
-			c.plan.config.Problemf(r.Source, "%s is forwarded, so its route has no effect; run: bsmtpd forward remove %[1]s", address)
+			c.plan.config.Problemf(r.Source, "transport:"+address, "%s is forwarded, so its route has no effect; run: bsmtpd forward remove %[1]s", address)
 		}
 		switch {
-		case has == r.Route:
+		case has == r.Route.String():
 			continue
 		case has == "":
 			c.note(Add, object, r.Source, "%s", r.Route)
-		case !c.mayReplace(object, r.Source, "route", has, r.Route):
+		case !c.mayReplaceRoute(object, address, r.Source, has, r.Route):
 			continue
 		}
 		c.routes = append(c.routes, routeRequest{mail.Address(address), r})
@@ -76,7 +97,7 @@ type routeRequest struct {
 
 func (c *Changes) putAddressRoutes(ctx context.Context) error {
 	for _, r := range c.routes {
-		_, err := c.server.client.SetDomain(ctx, r.address.Domain(), wire.DomainPatch{SetAddressRoutes: []wire.AddressRoute{{Addresses: []string{r.address.Local()}, Route: r.Route}}})
+		_, err := c.server.client.SetDomain(ctx, r.address.Domain(), wire.DomainPatch{SetAddressRoutes: []wire.AddressRoute{{Addresses: []string{r.address.Local()}, Route: r.Route.String(), RoutePassword: r.Route.Password}}})
 		if err := c.reportRefusal(err, r.Source, "route "+string(r.address), "the transport of "+string(r.address)+" is not applied"); err != nil {
 			return err
 		}

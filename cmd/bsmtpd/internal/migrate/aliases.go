@@ -28,24 +28,11 @@ type Forward struct {
 	Own          []string
 }
 
-// aliasEntries returns the virtual aliases of a domain. Keys without a domain apply to myorigin and mydestination.
-func (p *planner) aliasEntries(d *Domain) []*postfix.Entry {
-	entries := slices.Clone(p.virtual.byDomain[d.Name])
-	if d.Name == p.origin || p.classes[classLocal].Match(d.Name, false) != nil {
-		for _, e := range p.virtual.byDomain[""] {
-			if p.domains[e.Key] == nil && p.virtual.Lookup(e.Key+"@"+d.Name) == nil {
-				entries = append(entries, e)
-			}
-		}
-	}
-	return entries
-}
-
 // planAliases plans the forwards of a domain: one for each alias, and one to the login of each user who does not own
 // the domain. planLayout removes the forwards that user mailboxes make unnecessary.
 func (p *planner) planAliases(d *Domain) {
 	aliases := map[string]*postfix.Entry{}
-	for _, e := range p.aliasEntries(d) {
+	for _, e := range p.virtual.byDomain[d.Name] {
 		local, _, _ := postfix.SplitAddress(e.Key)
 		aliases[local] = e
 	}
@@ -54,6 +41,7 @@ func (p *planner) planAliases(d *Domain) {
 		if e := aliases[local]; local != "" && e != nil {
 			p.addForward(d, local, e.Position, postfix.SplitAddresses(e.Value), catchAll != nil)
 		} else if local != "" {
+			p.checkShadowed(d, local, d.users[local].source)
 			p.addForward(d, local, d.users[local].source, []string{local + "@" + d.Name}, catchAll != nil)
 		}
 	}
@@ -89,18 +77,20 @@ func (p *planner) planCatchAll(d *Domain, aliases map[string]*postfix.Entry) *Fo
 		err = p.checkRelayedCatchAll(d, f, aliases)
 	}
 	if err != nil {
-		p.cfg.Problemf(e.Position, "the alias @%s is not translated, because %v; %s", d.Name, err, d.fate())
+		p.cfg.Problemf(e.Position, "alias:@"+d.Name, "the alias @%s is not translated, because %v; %s", d.Name, err, d.fate())
 		if d.Kind != directory.KindPush {
 			d.Kind = directory.KindCatchAll
 		}
 		return nil
 	}
-	for _, local := range slices.Sorted(maps.Keys(d.users)) {
-		if aliases[local] == nil && !slices.Contains(f.To, local+"@"+d.Name) {
-			p.cfg.Notef(d.users[local].source, "%s@%s now gets its own mail; in Postfix, the alias @%[2]s took it", local, d.Name)
-		}
-	}
 	return &f
+}
+
+// checkShadowed reports an address without an alias of its own whose mail Postfix gives to the "@domain" alias.
+func (p *planner) checkShadowed(d *Domain, local string, at postfix.Position) {
+	if e := p.virtual.Lookup("@" + d.Name); e != nil && !p.deliversToItself(d, local, e) {
+		p.cfg.Problemf(at, "mailbox:"+local+"@"+d.Name, "%s@%s now gets its own mail; in Postfix, the alias @%[2]s took it", local, d.Name)
+	}
 }
 
 // planCatchAllMailbox returns the forward for a catch-all mailbox that belongs to a user, or nil if none is needed.
@@ -110,7 +100,7 @@ func (p *planner) planCatchAllMailbox(d *Domain) *Forward {
 	case m == nil:
 		return nil
 	case d.Login == "":
-		p.cfg.Problemf(m.source, "the mailbox of @%s is not translated, because the domain is in node.provider_domains", d.Name)
+		p.cfg.Problemf(m.source, "mailbox:@"+d.Name, "the mailbox of @%s is not translated, because the domain is in node.provider_domains", d.Name)
 		return nil
 	case m.Login == d.Login:
 		d.Kind = directory.KindCatchAll
@@ -175,7 +165,7 @@ func (p *planner) fallBack(d *Domain, local string, at postfix.Position, cause e
 	if m != nil && canForward {
 		login, fate = m.Login, fmt.Sprintf("its mail goes to the mailbox of %s", m.Login)
 	}
-	p.cfg.Problemf(at, "%s is not forwarded, because %v; %s", f.From, cause, fate)
+	p.cfg.Problemf(at, "alias:"+f.From, "%s is not forwarded, because %v; %s", f.From, cause, fate)
 	switch {
 	case canForward && (login != d.Login || hasCatchAll):
 		f.To = []string{p.server.mailboxAddress(login)}
@@ -198,7 +188,7 @@ func (p *planner) checkNamesakes(local string, f Forward) {
 	if !ok {
 		p.namesakes[local] = f
 	} else if describeTargets(first.To, first.Keep) != describeTargets(f.To, f.Keep) {
-		p.cfg.Problemf(f.Source, "%s and %s have different destinations, but are both addresses of account %s; remove one of the domains from node.provider_domains", first.From, f.From, local)
+		p.cfg.Problemf(f.Source, "alias:"+f.From, "%s and %s have different destinations, but are both addresses of account %s; remove one of the domains from node.provider_domains", first.From, f.From, local)
 	}
 }
 
@@ -212,16 +202,27 @@ func (p *planner) checkDestination(address string) error {
 	if p.isHostName(domain) {
 		return fmt.Errorf("%s is the old server's own name", domain)
 	}
-	if e := p.router.override(address); e != nil {
-		return fmt.Errorf("%s needs the transport at %s (in the copied files, add its domain to relay_domains, or remove the destination or the transport)", address, e.Position)
+	if !strings.Contains(domain, ".") || strings.HasSuffix(domain, ".localdomain") {
+		return fmt.Errorf("%s is not a complete domain name", domain)
 	}
-	return nil
+	return p.checkOutbound(address)
 }
 
-// qualify normalizes the domain of an alias target, and appends myorigin if it has none.
+// completeDomain appends mydomain to a name without a dot, if Postfix does.
+func (p *planner) completeDomain(domain string) string {
+	if !strings.ContainsAny(domain, ".[") && p.cfg.Bool("append_dot_mydomain") {
+		domain += "." + p.cfg.Value("mydomain")
+	}
+	return postfix.Normalize(domain)
+}
+
+// qualify completes and normalizes the domain of an alias target, which is myorigin if it has none.
 func (p *planner) qualify(target string) string {
-	local, domain, _ := postfix.SplitAddress(target)
-	domain = postfix.Normalize(cmp.Or(domain, p.origin))
+	local, domain, ok := postfix.SplitAddress(target)
+	if i := strings.LastIndexByte(target, '%'); !ok && i > 0 && !isCommandOrFile(target) { // allow_percent_hack
+		local, domain = target[:i], target[i+1:]
+	}
+	domain = p.completeDomain(cmp.Or(domain, p.origin))
 	if p.domains[domain] != nil || p.isUnixDomain(domain) {
 		local = strings.ToLower(local)
 	}
@@ -231,7 +232,7 @@ func (p *planner) qualify(target string) string {
 // isUnixDomain reports whether Postfix delivers a domain's mail to its Unix users.
 func (p *planner) isUnixDomain(domain string) bool {
 	d := p.domains[domain]
-	return domain == postfix.UnknownHost || p.classes[classLocal].Match(domain, false) != nil && (d == nil || d.Kind != directory.KindPush && d.class == classLocal)
+	return domain == postfix.UnknownHost || p.classes[classLocal].Match(domain) != nil && (d == nil || d.Kind != directory.KindPush && d.class == classLocal)
 }
 
 // translateAlias returns the forward from an address, or from "@domain" if local is empty, to its targets. To is
@@ -244,7 +245,7 @@ func (p *planner) translateAlias(d *Domain, local string, at postfix.Position, t
 	if len(targets) == 0 {
 		return f, errors.New("it has no destination")
 	}
-	x := localExpander{planner: p, at: at, seen: map[*postfix.Entry]bool{}}
+	x := localExpander{planner: p, domain: d, from: f.From, at: at, seen: map[*postfix.Entry]bool{}}
 	for _, target := range targets {
 		if strings.HasPrefix(target, "@") && local != "" {
 			target = local + target
@@ -257,7 +258,7 @@ func (p *planner) translateAlias(d *Domain, local string, at postfix.Position, t
 			x.expandVirtual(name, domain)
 		case to != f.From:
 			x.add(to)
-		case d.class == classLocal && d.Kind != directory.KindPush && local != "":
+		case d.hasUnixUsers() && local != "":
 			x.expandLocal(local)
 		case m != nil && (m.Login != d.Login || hasCatchAll):
 			x.addMailbox(m.Login)
@@ -273,25 +274,28 @@ func (p *planner) translateAlias(d *Domain, local string, at postfix.Position, t
 		f.Keep = f.Keep || slices.ContainsFunc(x.to, isOwn)
 		x.to, f.Own = slices.DeleteFunc(x.to, isOwn), slices.DeleteFunc(f.Own, isOwn)
 	}
-	f.To = x.to
+	f.To, f.Keep = x.to, f.Keep || x.keep
 	return f, x.err
 }
 
 // planLocalNames forwards the names in alias_maps and the known Unix users in a domain of mydestination.
 func (p *planner) planLocalNames(d *Domain) {
-	if d.class != classLocal || d.Kind == directory.KindPush {
+	if !d.hasUnixUsers() {
 		return
 	}
-	names := map[string]postfix.Position{}
-	for e := range slices.Concat(p.cfg.Maps("alias_maps"), p.localRecipients()).All() {
-		if local, domain, _ := postfix.SplitAddress(e.Key); local == "" {
+	names, tables := map[string]postfix.Position{}, p.cfg.Maps("alias_maps")
+	if d.Kind != directory.KindPush {
+		tables = slices.Concat(tables, p.localRecipients())
+	}
+	for e := range tables.All() {
+		if local, domain, _ := postfix.SplitAddress(e.Key); local == "" && d.Kind != directory.KindPush {
 			d.Kind = directory.KindCatchAll
-		} else if domain == "" || domain == d.Name {
+		} else if local != "" && (domain == "" || domain == d.Name) {
 			names[local] = e.Position
 			if other := p.localUsers[local]; domain != "" && other == "" {
 				p.localUsers[local] = e.Key
 			} else if domain != "" && other != e.Key {
-				p.cfg.Problemf(e.Position, "%s and %s both become Unix user %s; if they are different people, move their domains to virtual_mailbox_domains in a copy of main.cf", other, e.Key, local)
+				p.cfg.Problemf(e.Position, "mailbox:"+e.Key, "%s and %s both become Unix user %s; if they are different people, move their domains to virtual_mailbox_domains in a copy of main.cf", other, e.Key, local)
 			}
 		}
 	}
@@ -300,7 +304,8 @@ func (p *planner) planLocalNames(d *Domain) {
 		d.Forwards, catchAll = d.Forwards[:n], []Forward{d.Forwards[n]}
 	}
 	add := func(name string, at postfix.Position) {
-		if p.virtual.Lookup(name+"@"+d.Name) == nil && p.virtual.Lookup(name) == nil {
+		if p.virtual.Lookup(name+"@"+d.Name) == nil {
+			p.checkShadowed(d, name, at)
 			p.addForward(d, name, at, []string{name + "@" + d.Name}, catchAll != nil)
 		}
 	}

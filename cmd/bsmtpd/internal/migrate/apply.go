@@ -17,6 +17,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // importName is the file name of a generated import, which starts each of the server's error messages.
@@ -40,6 +41,16 @@ type domainRecord struct {
 	Route      string   `json:"route,omitempty"`
 	Fallback   string   `json:"fallback_route,omitempty"`
 	Subdomains *bool    `json:"subdomains,omitempty"`
+	BackupMX   bool     `json:"backup_mx,omitempty"`
+	directory.RoutePasswords
+}
+
+func (r *domainRecord) setRoute(route nexthop.Route) {
+	r.Route, r.RoutePasswords.Route = route.String(), route.Password
+}
+
+func (r *domainRecord) setFallback(route nexthop.Route) {
+	r.Fallback, r.RoutePasswords.Fallback = route.String(), route.Password
 }
 
 // mailboxRequest adds a user mailbox, or patches it if add is nil.
@@ -77,7 +88,7 @@ type recipientsRequest struct {
 // Apply makes the changes. What the server refuses becomes a problem in the plan's findings. After an error, another
 // run completes the rest.
 func (c *Changes) Apply(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks} {
+	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks, c.putRADIUSNames} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -93,7 +104,7 @@ func (c *Changes) Apply(ctx context.Context) error {
 // reportRefusal records the server's refusal of one change as a problem. It returns any other error.
 func (c *Changes) reportRefusal(err error, at postfix.Position, object, what string) error {
 	if err != nil && slices.Contains([]mail.Kind{mail.Invalid, mail.Conflict, mail.Limit, mail.NotFound, mail.Exists}, mail.KindOf(err)) {
-		c.plan.config.Problemf(at, "%s: %v", what, err)
+		c.plan.config.Problemf(at, "refused:"+object[strings.IndexByte(object, ' ')+1:], "%s: %v", what, err)
 		c.refused[object] = true
 		return nil
 	}
@@ -122,7 +133,9 @@ func (c *Changes) runImport(lines []importLine, upload func(io.Reader, func(wire
 	last, err := upload(&file, func(p wire.Progress) { messages = append(messages, p.Errors...) })
 	whole, report := postfix.Position{File: lines[0].source.File}, c.plan.config.Notef // without failures, they are warnings
 	if last.Failed > 0 {
-		report = c.plan.config.Problemf
+		report = func(at postfix.Position, format string, args ...any) {
+			c.plan.config.Problemf(at, "refused:import", format, args...)
+		}
 		report(whole, "the server refused %d of %d records", last.Failed, len(lines))
 	}
 	for _, text := range messages {
@@ -191,7 +204,7 @@ func (c *Changes) putForwards(ctx context.Context) error {
 		widened[d] = true
 		_, err := c.server.client.SetDomain(ctx, mail.Domain(d.Name), wire.DomainPatch{Kind: &kind})
 		if err == nil {
-			c.note(Update, "domain "+d.Name, f.Source, "kind box → catch-all, because a forward was refused")
+			c.note(Update, "domain "+d.Name, f.Source, "kind mailbox → catch-all, because a forward was refused")
 		}
 		if err := c.reportRefusal(err, d.Source, "domain "+d.Name, d.Name+" does not accept that address"); err != nil {
 			return err

@@ -10,9 +10,11 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Action is what a run does about a difference between the plan and the server.
@@ -43,14 +45,15 @@ type Changes struct {
 	server    *Server
 	overwrite bool
 
-	records    map[mail.Login]*accountRecord
-	mailboxes  []mailboxRequest
-	routes     []routeRequest
-	networks   []networksRequest
-	forwards   []forwardRequest
-	recipients []recipientsRequest
-	senders    []Sender
-	refused    map[string]bool // by Change.Object
+	records     map[mail.Login]*accountRecord
+	mailboxes   []mailboxRequest
+	routes      []routeRequest
+	radiusNames []mail.Login
+	networks    []networksRequest
+	forwards    []forwardRequest
+	recipients  []recipientsRequest
+	senders     []Sender
+	refused     map[string]bool // by Change.Object
 }
 
 // Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
@@ -64,6 +67,7 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 		if err := c.compareAccount(ctx, login); err != nil {
 			return nil, err
 		}
+		c.compareRADIUSNames(login)
 	}
 	for _, d := range plan.Domains {
 		if d.Login != "" && !c.compareDomain(d) {
@@ -106,6 +110,14 @@ func (c *Changes) mayReplace(object string, at postfix.Position, name, has, want
 	return c.overwrite
 }
 
+// mayReplaceRoute is like mayReplace for the route of a domain or address. A kept route with weaker TLS is a problem.
+func (c *Changes) mayReplaceRoute(object, subject string, at postfix.Position, has string, wants nexthop.Route) bool {
+	if old, _ := nexthop.Parse(has); !c.overwrite && isWeaker(old, wants) {
+		c.plan.config.Problemf(at, "tls:"+subject, "the existing route of %s has weaker TLS than in Postfix; change it to %s, or add --overwrite", subject, wants)
+	}
+	return c.mayReplace(object, at, "route", has, wants.String())
+}
+
 func (c *Changes) record(login mail.Login) *accountRecord {
 	if c.records[login] == nil {
 		c.records[login] = &accountRecord{Login: login}
@@ -118,11 +130,18 @@ func (c *Changes) hasAccount(login mail.Login) bool {
 	return c.server.has(login) || c.records[login] != nil
 }
 
+// noRoute is a host name that never resolves. It makes the mail of a domain without a route wait, where the account's
+// route would otherwise apply.
+const noRoute = "no-route.invalid"
+
 // compareDomain reports whether the domain will exist as planned, so that its forwards and recipients apply.
 func (c *Changes) compareDomain(d *Domain) bool {
 	object := "domain " + d.Name
 	old, exists := c.server.domains[d.Name]
 	oldKind, _ := directory.ParseKind(old.Kind)
+	if d.Kind == directory.KindPush && d.Route.Host == "" && c.server.defaultRoute(d.Login) != "" && (!exists || oldKind != d.Kind) {
+		d.Route.Host = noRoute
+	}
 	switch {
 	case !exists && c.wasRemoved("domain/"+d.Name, object, d.Source), !c.hasAccount(d.Login):
 		return false
@@ -131,10 +150,12 @@ func (c *Changes) compareDomain(d *Domain) bool {
 	case oldKind == d.Kind:
 		c.updateDomain(d, old)
 		return true
-	case !c.mayReplace(object, d.Source, "kind", oldKind.String(), d.Kind.String()):
+	case !c.mayReplace(object, d.Source, "kind", kindName(oldKind), kindName(d.Kind)):
 		return oldKind != directory.KindPush && d.Kind != directory.KindPush
 	}
-	rec := domainRecord{Name: d.Name, Kind: d.Kind.String(), Addresses: d.Addresses, Route: d.Route, Fallback: d.Fallback}
+	rec := domainRecord{Name: d.Name, Kind: d.Kind.String(), Addresses: d.Addresses, BackupMX: d.BackupMX}
+	rec.setRoute(d.Route)
+	rec.setFallback(d.Fallback)
 	if d.Subdomains {
 		rec.Subdomains = &d.Subdomains
 	}
@@ -142,13 +163,18 @@ func (c *Changes) compareDomain(d *Domain) bool {
 	return true
 }
 
+func kindName(k directory.DomainKind) string { return cli.DomainKindNames.Name(k.String()) }
+
 func (d *Domain) describe() string {
-	parts := []string{"account " + string(d.Login), "kind " + d.Kind.String()}
+	parts := []string{"account " + string(d.Login), "kind " + kindName(d.Kind)}
 	if d.Kind == directory.KindPush {
-		parts = append(parts, "route "+cmp.Or(d.Route, "none"))
+		parts = append(parts, "route "+cmp.Or(d.Route.String(), "none"))
 	}
-	if d.Fallback != "" {
-		parts = append(parts, "fallback route "+d.Fallback)
+	if d.Fallback.Host != "" {
+		parts = append(parts, "fallback route "+d.Fallback.String())
+	}
+	if d.BackupMX {
+		parts = append(parts, "backup MX")
 	}
 	if d.Subdomains {
 		parts = append(parts, "with subdomains")
@@ -162,25 +188,21 @@ func (d *Domain) describe() string {
 // updateDomain compares a domain that exists with the planned kind.
 func (c *Changes) updateDomain(d *Domain, old wire.Domain) {
 	object, rec, changed := "domain "+d.Name, domainRecord{Name: d.Name}, false
-	owner := c.server.accounts[old.Login]
-	route := cmp.Or(old.Route, owner.Route)
-	if route == "" && len(owner.Addresses) > 0 {
-		route = owner.Addresses[0]
-	}
-	switch {
-	case d.Route == "" || d.Route == route:
-	case route == "":
+	switch route := cmp.Or(old.Route, c.server.defaultRoute(old.Login)); {
+	case d.Route.Host == "" || d.Route.String() == route:
+	case route == "" || route == noRoute:
 		c.note(Update, object, d.Source, "route none → %s", d.Route)
-		rec.Route, rec.Fallback, changed = d.Route, d.Fallback, true
-	case c.mayReplace(object, d.Source, "route", route, d.Route):
-		rec.Route, changed = d.Route, true
+		rec.setRoute(d.Route)
+		rec.setFallback(d.Fallback)
+	case c.mayReplaceRoute(object, d.Name, d.Source, route, d.Route):
+		rec.setRoute(d.Route)
 	}
 	fallback := ""
 	if old.FallbackRoute != nil {
 		fallback = *old.FallbackRoute
 	}
-	if d.Fallback != "" && d.Fallback != fallback && rec.Fallback == "" && c.mayReplace(object, d.Source, "fallback route", fallback, d.Fallback) {
-		rec.Fallback, changed = d.Fallback, true
+	if wants := d.Fallback.String(); wants != "" && wants != fallback && rec.Fallback == "" && c.mayReplace(object, d.Source, "fallback route", fallback, wants) {
+		rec.setFallback(d.Fallback)
 	}
 	if d.Subdomains && (old.Subdomains == nil || !*old.Subdomains) && c.mayReplace(object, d.Source, "subdomains", "no", "yes") {
 		rec.Subdomains, changed = &d.Subdomains, true
@@ -189,7 +211,7 @@ func (c *Changes) updateDomain(d *Domain, old wire.Domain) {
 		c.note(Update, object, d.Source, "add addresses %s", strings.Join(missing, " "))
 		rec.Kind, rec.Addresses, changed = d.Kind.String(), append(missing, old.Addresses...), true
 	}
-	if changed {
+	if changed || rec.Route+rec.Fallback != "" {
 		c.record(d.Login).addDomain(rec)
 	}
 }

@@ -22,7 +22,7 @@ func (c *Changes) compareAccount(ctx context.Context, login mail.Login) error {
 		return nil
 	}
 	if owner, err := c.server.otherOwner(ctx, login); owner != "" || err != nil {
-		c.plan.config.Problemf(a.Source, "%s is not added, because a mailbox of account %s has the login %s; rename the user in the copied files", object, owner, login)
+		c.plan.config.Problemf(a.Source, "account:"+string(login), "%s is not added, because a mailbox of account %s has the login %s; rename the user in the copied files", object, owner, login)
 		return err
 	}
 	quota, _ := c.plan.quotaFor(a, 0)

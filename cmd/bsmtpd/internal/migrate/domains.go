@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // anySubdomain is prepended to a domain to look up what applies to subdomains that have no entry of their own.
@@ -18,8 +20,11 @@ const anySubdomain = "*."
 // becomes a domain of its own if a table names it.
 func (p *planner) findDomains(ctx context.Context) {
 	names := map[string]bool{}
-	for _, list := range p.classes {
+	for i, list := range p.classes {
 		for _, item := range list.Items {
+			if strings.HasPrefix(item.Pattern, ".") && (class(i) != classRelay || p.cfg.MatchesSubdomains("relay_domains")) {
+				p.cfg.Notef(item.Position, "%s is not translated, because it matches no domain in this list; see parent_domain_matches_subdomains", item.Pattern)
+			}
 			names[strings.TrimPrefix(item.Pattern, ".")] = true
 		}
 	}
@@ -42,7 +47,7 @@ func (p *planner) findDomains(ctx context.Context) {
 	slices.SortFunc(p.Domains, func(a, b *Domain) int { return strings.Compare(a.Name, b.Name) })
 	for _, item := range p.classes[classRelay].Items {
 		if parent := p.parentWithSubdomains(item.Pattern); item.Excluded && parent != nil {
-			p.cfg.Notef(item.Position, "!%s is not translated: bsmtpd accepts all subdomains of %s", item.Pattern, parent.Name)
+			p.cfg.Problemf(item.Position, "domain:"+item.Pattern, "!%s is not translated: bsmtpd accepts all subdomains of %s", item.Pattern, parent.Name)
 		}
 	}
 }
@@ -57,7 +62,11 @@ func parentsFirst(a, b string) int {
 // classify returns the address class of a domain and the item that lists it. item is nil for a remote domain.
 func (p *planner) classify(name string) (c class, item *postfix.ListItem) {
 	for i, list := range p.classes {
-		if item := list.Match(name, class(i) == classRelay && p.cfg.MatchesSubdomains("relay_domains")); item != nil {
+		patterns := []string{name}
+		if class(i) == classRelay {
+			patterns = domainKeys(name, p.cfg.MatchesSubdomains("relay_domains"))
+		}
+		if item := list.Match(patterns...); item != nil {
 			return class(i), item
 		}
 	}
@@ -77,7 +86,7 @@ func (p *planner) isMailDomain(ctx context.Context) bool {
 	if strings.Count(p.hostname, ".") == 1 || p.hostname == postfix.Normalize(p.cfg.Value("mydomain")) && strings.Contains(p.hostname, ".") {
 		return true
 	}
-	records, _ := p.router.lookupMX(ctx, p.hostname)
+	records, _ := p.router.dns.mx(ctx, p.hostname)
 	return len(records) > 0
 }
 
@@ -90,17 +99,17 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		if c, item = p.classify(lookupName); item == nil || c != classRelay {
 			return nil
 		}
-		p.cfg.Notef(item.Position, "bsmtpd also accepts mail for %s itself, not only for its subdomains", name)
+		p.cfg.Problemf(item.Position, "domain:"+name, "bsmtpd also accepts mail for %s itself, not only for its subdomains", name)
 	}
 	if name == "localdomain" && p.hostname == postfix.UnknownHost && !p.cfg.IsSet("mydomain") {
-		p.cfg.Problemf(item.Position, `mydomain is not known; in a copy of main.cf, add the output of "postconf myhostname mydomain"`)
+		p.cfg.Problemf(item.Position, "mydomain", `mydomain is not known; in a copy of main.cf, add the output of "postconf myhostname mydomain"`)
 		return nil
 	}
 	if _, err := directory.CheckDomain(directory.Domain{Name: mail.Domain(name), Login: "x"}); err != nil && !p.isHostName(name) {
-		if c == classAlias && len(p.virtual.byDomain[name]) == 0 { // a local part, as below
+		if p.mayBeLocalPart(name, c) {
 			return nil
 		}
-		p.cfg.Problemf(item.Position, "%v", err)
+		p.cfg.Problemf(item.Position, "domain:"+name, "%v", err)
 		return nil
 	}
 	switch {
@@ -111,38 +120,59 @@ func (p *planner) newDomain(ctx context.Context, name string) *Domain {
 		return nil
 	case !strings.Contains(name, "."): // a local part in virtual_alias_maps, which is also the default list of domains
 		return nil
-	case c == classAlias && name != p.origin && len(p.virtual.byDomain[name]) == 0 && !p.virtual.Incomplete(name): // possibly such a local part too
+	case p.mayBeLocalPart(name, c) && name != p.origin && !p.virtual.Incomplete(name):
 		p.cfg.Notef(item.Position, "%s is not migrated as a domain, because it has no addresses", name)
 		return nil
 	}
 	d := &Domain{Name: name, Source: item.Position, Kind: directory.KindMailbox, class: c, users: map[string]*Mailbox{}, AddressRoutes: map[string]*AddressRoute{}}
-	if c == classAlias {
-		return d
-	}
-	t := p.router.transport(lookupName, c)
-	switch command := t.service.Command; {
-	case command == "error" && t.name != "retry", command == "discard":
-		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", name, t.name)
+	if c != classAlias && !p.planDelivery(ctx, d, lookupName, item.Pattern != name) {
 		return nil
-	case command == "lmtp", command == "virtual", command == "local", command == "pipe" && c != classRelay:
-		if c == classLocal && command != "local" && len(p.mailboxMaps.byDomain[name]) > 0 { // its users are not Unix users
-			d.class = classMailbox
+	}
+	return d
+}
+
+// mayBeLocalPart reports whether a listed name has no addresses, so that it may be a key without a domain in a table
+// that lists both.
+func (p *planner) mayBeLocalPart(name string, c class) bool {
+	return len(p.virtual.byDomain[name]) == 0 &&
+		(c == classAlias || c == classMailbox && len(p.mailboxMaps.byDomain[name]) == 0 && p.mailboxMaps.Lookup(name) != nil && !p.mailboxMaps.Incomplete(name))
+}
+
+// planDelivery sets the kind and route of a domain from the transport for lookupName. isImplied is set if the domain only
+// matches its parent's entry. It returns false if the domain is not migrated.
+func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string, isImplied bool) bool {
+	t := p.router.transport(lookupName, d.class)
+	if d.usesLocal = t.service.Command == "local"; d.usesLocal {
+		t = p.router.mailboxTransport(t)
+	}
+	stored := p.router.storesMail(t) && (t.service.Command != "pipe" || d.class != classRelay)
+	if stored && d.class == classLocal && !d.usesLocal && len(p.mailboxMaps.byDomain[d.Name]) > 0 { // its users are not Unix users
+		d.class = classMailbox
+	}
+	d.usesPaths = t.service.Command == "virtual" && !t.uncertain && p.cfg.Value("virtual_mailbox_base") != ""
+	switch command := t.service.Command; {
+	case command == "error" && t.service.Name != "retry", command == "discard":
+		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", d.Name, t.service.Name)
+		return false
+	case stored && p.opts.MailboxRoute.Host == "":
+		if command == "lmtp" || command == "pipe" {
+			p.cfg.Notef(t.source, "the mailboxes behind transport %s move to bsmtpd; to leave them in Dovecot, add --mailbox-route lmtp://HOST", t.service.Name)
 		}
-		d.usesPaths = command == "virtual" && !t.uncertain && p.cfg.Value("virtual_mailbox_base") != ""
-		return d
+		return true
+	case slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)):
+		p.cfg.Problemf(d.Source, "domain:"+d.Name, "%s is relayed, but it is in node.provider_domains, which has only mailboxes; remove it from that setting", d.Name)
+		return false
 	}
 	d.Kind = directory.KindPush
-	if slices.Contains(p.server.ProviderDomains, mail.Domain(name)) {
-		p.cfg.Problemf(d.Source, "%s is relayed, but it is in node.provider_domains, which has only mailboxes; remove it from that setting", name)
-		return nil
-	}
-	if parent := p.parentDomain(name); parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && item.Pattern != name {
+	if parent := p.parentDomain(d.Name); stored {
+		d.Route = p.opts.MailboxRoute
+	} else if parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && isImplied && !newSMTPClient(t).policy(d.Name).isMandatory() {
 		d.Route, d.Fallback = parent.Route, parent.Fallback
 	} else {
-		d.Route, d.Fallback = p.router.routes(ctx, name, t, d.Source)
+		p.router.planRoutes(ctx, d, t)
 	}
 	p.planSubdomains(d, t)
-	return d
+	return true
 }
 
 // planSubdomains makes a push domain accept the subdomains that Postfix relays. t is the domain's transport.
@@ -155,12 +185,20 @@ func (p *planner) planSubdomains(d *Domain, t transport) {
 		return // Postfix rejects every address in a subdomain that the recipient maps do not name
 	}
 	d.Subdomains = true
-	switch sub := p.router.transport(anySubdomain+d.Name, c); {
-	case sub.name == t.name && sub.nexthop == t.nexthop:
+	sub := p.router.transport(anySubdomain+d.Name, c)
+	if sub.service.Command == "smtp" && d.Route.Host != "" {
+		spec, _, _ := strings.Cut(cmp.Or(sub.nexthop, anySubdomain+d.Name), " ")
+		if policy := newSMTPClient(sub).policy(spec); policy.isMandatory() && !requiresTLS(d.Route) && !p.cfg.Problemf(policy.Position, "tls:."+d.Name,
+			"subdomains of %s require TLS, but would use its route %s; the domain's mail waits unless you set a route or accept this problem", d.Name, d.Route) {
+			d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
+		}
+	}
+	switch {
+	case sub.equal(t):
 	case sub.usesOwnMX() || !sub.specific:
 		p.cfg.Notef(p.cfg.Position("relay_domains"), "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route")
 	default:
-		p.cfg.Problemf(sub.source, "subdomains of %s cannot have another route than the domain; add each of them as a domain", d.Name)
+		p.cfg.Problemf(sub.source, "route:."+d.Name, "subdomains of %s cannot have another route than the domain; add each of them as a domain", d.Name)
 	}
 }
 
@@ -190,6 +228,9 @@ func (p *planner) recipientMaps(d *Domain) addressMaps {
 	case classRelay:
 		return p.relayRecipients
 	}
+	if d.class == classLocal && d.Kind == directory.KindPush {
+		return p.localMaps
+	}
 	return addressMaps{}
 }
 
@@ -204,7 +245,7 @@ func (p *planner) localRecipients() postfix.Maps {
 func (p *planner) unknownRecipients(d *Domain) string {
 	valid := p.recipientMaps(d)
 	switch {
-	case d.class == classLocal && (d.Kind == directory.KindPush || len(p.localRecipients()) == 0 || p.localRecipients().Incomplete(d.Name)):
+	case d.class == classLocal && (len(p.localRecipients()) == 0 || p.localRecipients().Incomplete(d.Name)):
 		return "its Unix users are unknown"
 	case len(valid.Maps) == 0 && d.class != classAlias && d.class != classLocal:
 		return "Postfix has no list of its recipients"
@@ -212,10 +253,18 @@ func (p *planner) unknownRecipients(d *Domain) string {
 		return "a table with its addresses is not translated"
 	case strings.Trim(p.cfg.Value("recipient_delimiter"), directory.DelimiterCharacters) != "":
 		return "bsmtpd supports only the characters " + directory.DelimiterCharacters + " in recipient_delimiter"
-	case strings.EqualFold(p.cfg.Value("smtpd_reject_unlisted_recipient"), "no"):
+	case p.acceptsUnlisted() && !d.usesPaths && d.class != classAlias:
 		return "smtpd_reject_unlisted_recipient is no"
 	}
 	return ""
+}
+
+// acceptsUnlisted reports whether Postfix accepts recipients that its tables do not list. The delivery agent then
+// decides.
+func (p *planner) acceptsUnlisted() bool {
+	return !p.cfg.Bool("smtpd_reject_unlisted_recipient") && !slices.ContainsFunc(restrictionLists(), func(param string) bool {
+		return slices.ContainsFunc(p.restrictions[param], func(r restriction) bool { return r.name == "reject_unlisted_recipient" })
+	})
 }
 
 // planRecipients restricts a domain to the recipients that Postfix accepts, if all of them are known.
@@ -223,15 +272,15 @@ func (p *planner) planRecipients(d *Domain) {
 	valid, why := p.recipientMaps(d), p.unknownRecipients(d)
 	switch {
 	case d.Kind != directory.KindPush && why != "" && d.Login == "":
-		p.cfg.Problemf(d.Source, "%s may have more addresses, because %s; add an account for each", d.Name, why)
+		p.cfg.Problemf(d.Source, "recipients:"+d.Name, "%s may have more addresses, because %s; add an account for each", d.Name, why)
 	case d.Kind != directory.KindPush && why != "":
 		d.Kind = directory.KindCatchAll
-		p.cfg.Problemf(d.Source, "%s becomes a catch-all domain, because %s; mail for other addresses goes to the mailbox of account %s", d.Name, why, d.Login)
-	case d.Kind != directory.KindPush, len(valid.Maps) == 0, valid.Lookup("@"+d.Name) != nil, p.virtual.Lookup("@"+d.Name) != nil:
+		p.cfg.Problemf(d.Source, "recipients:"+d.Name, "%s becomes a catch-all domain, because %s; mail for other addresses goes to the mailbox of account %s", d.Name, why, d.Login)
+	case d.Kind != directory.KindPush, len(valid.Maps) == 0, p.acceptsUnlisted(), valid.Lookup("@"+d.Name) != nil, p.virtual.Lookup("@"+d.Name) != nil:
 	case why != "":
-		p.cfg.Notef(d.Source, "%s accepts every recipient, because %s", d.Name, why)
+		p.cfg.Problemf(d.Source, "recipients:"+d.Name, "%s accepts every recipient, because %s", d.Name, why)
 	default:
-		d.Recipients = p.listRecipients(d, slices.Concat(valid.byDomain[d.Name], p.aliasEntries(d)))
+		d.Recipients = p.listRecipients(d, slices.Concat(valid.byDomain[d.Name], p.virtual.byDomain[d.Name]))
 	}
 }
 
@@ -242,13 +291,13 @@ func (p *planner) listRecipients(d *Domain, entries []*postfix.Entry) []string {
 		local, _, _ := postfix.SplitAddress(e.Key)
 		address, err := mail.ParseAddress(local + "@" + d.Name)
 		if err != nil {
-			p.cfg.Problemf(e.Position, "%v; %s accepts every recipient", err, d.Name)
+			p.cfg.Problemf(e.Position, "recipients:"+d.Name, "%v; %s accepts every recipient", err, d.Name)
 			return nil
 		}
 		list = append(list, strings.ToLower(string(address)))
 	}
 	if list == nil {
-		p.cfg.Notef(d.Source, "Postfix lists no recipient of %s; bsmtpd accepts every recipient", d.Name)
+		p.cfg.Problemf(d.Source, "recipients:"+d.Name, "Postfix lists no recipient of %s; bsmtpd accepts every recipient", d.Name)
 	}
 	slices.Sort(list)
 	return slices.Compact(list)

@@ -215,7 +215,7 @@ func (p *planner) needLoginAddress(d *Domain, f *Forward, to string) bool {
 		p.Accounts[login].LoginAddress = true
 		return true
 	}
-	p.cfg.Problemf(f.Source, "%s is not forwarded to %s, which has no address until you set node.provider_domains; %s", f.From, login, d.fate())
+	p.cfg.Problemf(f.Source, "alias:"+f.From, "%s is not forwarded to %s, which has no address until you set node.provider_domains; %s", f.From, login, d.fate())
 	if f.Keep = true; d.Kind == directory.KindMailbox {
 		d.Kind = directory.KindCatchAll
 	}

@@ -62,7 +62,7 @@ jan-piet
 sales: jan-eu`, `
 mailbox jan@b.example: account b.example, login jan, quota 10MiB, aliases jan@a.example sales@a.example sales@b.example$
 mailbox jan-piet@b.example
-domain a.example: account b.example, kind box$
+domain a.example: account b.example, kind mailbox$
 configure node.recipient_delimiter: "-"
 !problem`},
 

@@ -1,24 +1,45 @@
 package migrate
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
 )
 
-// checkForwardCounts reports the accounts that need more forwards than relay.max_forwards can allow. It returns the
-// highest number that an account needs.
+// checkAccountLimits reports the accounts that need more domains or mailboxes than the server allows.
+func (p *planner) checkAccountLimits() {
+	domains, mailboxes := map[mail.Login]int{}, map[mail.Login]int{}
+	for _, d := range p.Domains {
+		domains[d.Login]++
+	}
+	for _, a := range p.Accounts {
+		mailboxes[a.Owner]++
+	}
+	for _, login := range slices.Sorted(maps.Keys(p.Accounts)) {
+		if domains[login] > directory.MaxDomains || mailboxes[login] > directory.MaxMailboxes {
+			p.cfg.Problemf(p.Accounts[login].Source, "account:"+string(login), "account %s needs %d domains and %d mailboxes, but the limits are %d and %d, so mail for the rest is rejected",
+				login, domains[login], mailboxes[login], directory.MaxDomains, directory.MaxMailboxes)
+		}
+	}
+}
+
+// checkForwardCounts reports the accounts that need more forwards than relay.max_forwards allows, or can allow if the
+// setting is unknown. It returns the highest number that an account needs.
 func (p *planner) checkForwardCounts() (highest int) {
-	counts := map[mail.Login]int{}
+	counts, limit := map[mail.Login]int{}, cmp.Or(p.server.maxForwards, relay.MaxForwards)
 	for _, d := range p.Domains {
 		if d.Login == "" || len(d.Forwards) == 0 {
 			continue
 		}
 		counts[d.Login] += len(d.Forwards)
-		if highest = max(highest, counts[d.Login]); counts[d.Login] > relay.MaxForwards {
-			p.cfg.Problemf(d.Source, "account %s needs %d forwards with %s, but the limit is %d; for the remaining addresses, %s", d.Login, counts[d.Login], d.Name, relay.MaxForwards, d.fate())
+		if highest = max(highest, counts[d.Login]); counts[d.Login] > limit {
+			p.cfg.Problemf(d.Source, "account:"+string(d.Login), "account %s needs %d forwards with %s, but the limit (relay.max_forwards) is %d; for the remaining addresses, %s", d.Login, counts[d.Login], d.Name, limit, d.fate())
 		}
 	}
 	return highest
@@ -32,7 +53,7 @@ func (p *planner) checkExpansions() {
 		for _, f := range d.Forwards {
 			seen := map[string]bool{}
 			if p.countRecipients(f.From, forwards, seen) > relay.MaxExpansionTargets || len(seen) > relay.MaxExpansionSteps {
-				p.cfg.Problemf(f.Source, "%s has more than %d recipients, and the rest would not get its mail; use a mailing list server for it", f.From, relay.MaxExpansionTargets)
+				p.cfg.Problemf(f.Source, "alias:"+f.From, "%s has more than %d recipients, and the rest would not get its mail; use a mailing list server for it", f.From, relay.MaxExpansionTargets)
 			}
 		}
 	}

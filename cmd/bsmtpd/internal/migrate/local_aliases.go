@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
@@ -19,11 +20,14 @@ const maxLocalSteps = 1000
 // such as root, through virtual_alias_maps and alias_maps to a Unix user or another domain.
 type localExpander struct {
 	*planner
-	at   postfix.Position
-	seen map[*postfix.Entry]bool // the aliases already followed
-	path []*postfix.Entry        // the aliases being followed; an alias that includes itself reaches its Unix user
-	to   []string
-	err  error
+	domain *Domain
+	from   string // the forwarded address
+	at     postfix.Position
+	seen   map[*postfix.Entry]bool // the aliases already followed
+	path   []*postfix.Entry        // the aliases being followed; an alias that includes itself reaches its Unix user
+	to     []string
+	keep   bool // the user of a push domain gets a copy
+	err    error
 }
 
 func (x *localExpander) add(address string) {
@@ -84,14 +88,38 @@ func (x *localExpander) expandLocal(name string) {
 	}
 	originIsLocal := x.isUnixDomain(x.origin) || x.isHostName(x.origin) // Postfix appends myorigin to a bare name
 	isAlias := x.expand(cmp.Or(aliases.Lookup(tagged), aliases.Lookup(name)), func(target string) {
-		if (strings.Contains(target, "@") || !originIsLocal) && !isCommandOrFile(target) {
+		if (strings.ContainsAny(target, "@%") || !originIsLocal) && !isCommandOrFile(target) {
 			x.follow(strings.TrimPrefix(target, `\`), name)
 		} else {
 			x.expandLocal(strings.ToLower(target))
 		}
 	})
 	if !isAlias && x.err == nil {
+		x.addUser(name)
+	}
+}
+
+// addUser adds the destination for a Unix user, whose mailbox may be on another server.
+func (x *localExpander) addUser(name string) {
+	if x.router.storesMail(x.router.mailboxTransport(x.router.defaultTransport(classLocal))) && x.opts.MailboxRoute.Host == "" || x.domain.Kind != directory.KindPush && x.domain.hasUnixUsers() {
 		x.addMailbox(x.unixUser(name, x.at))
+		return
+	}
+	d := x.unixDomain
+	if x.domain.hasUnixUsers() {
+		d = x.domain
+	}
+	if d == nil {
+		x.err = fmt.Errorf("the user %s has a mailbox on another server, and no address in a migrated domain", name)
+		return
+	}
+	switch to := name + "@" + d.Name; {
+	case to == x.from:
+		x.keep = true
+	case !x.deliversToItself(d, name, cmp.Or(x.virtual.Lookup(to), x.virtual.Lookup("@"+d.Name))):
+		x.err = fmt.Errorf("the user %s has a mailbox on another server, but %s is an alias", name, to)
+	default:
+		x.add(to)
 	}
 }
 

@@ -28,7 +28,7 @@ type Mailbox struct {
 func (p *planner) findUnixDomain() {
 	for _, d := range p.Domains {
 		switch {
-		case d.class != classLocal || d.Kind == directory.KindPush:
+		case !d.hasUnixUsers():
 		case slices.Contains(p.server.ProviderDomains, mail.Domain(d.Name)):
 			p.unixDomain = nil
 			return
@@ -50,8 +50,10 @@ func (p *planner) planOwner(d *Domain) {
 	switch {
 	case existing.Login != "":
 		d.Login = existing.Login
+	case p.opts.Accounts[d.Name].Login != "":
+		d.Login = p.opts.Accounts[d.Name].Login
 	case p.unixDomain != nil && p.isUnixDomain(d.Name): // these domains have the same users
-		d.Login = cmp.Or(p.server.domains[p.unixDomain.Name].Login, directory.DefaultLogin(p.unixDomain.Name))
+		d.Login = cmp.Or(p.server.domains[p.unixDomain.Name].Login, p.opts.Accounts[p.unixDomain.Name].Login, directory.DefaultLogin(p.unixDomain.Name))
 	case len(users) == 1 && len(d.AddressRoutes) == 0 && d.users[""] == nil && p.unknownRecipients(d) == "" &&
 		p.deliversToItself(d, mail.Address(users[0].Address).Local(), p.virtual.Lookup("@"+d.Name)):
 		d.Login = directory.DefaultLogin(users[0].Address)
@@ -105,6 +107,10 @@ func (p *planner) shareMailboxes() {
 		}
 		local, domain, _ := postfix.SplitAddress(e.Key)
 		primaryLocal, primaryDomain, _ := postfix.SplitAddress(primary.Key)
+		if p.domains[domain].Kind == directory.KindPush {
+			p.cfg.Problemf(e.Position, "mailbox:"+e.Key, "%s shares the mailbox of %s; unless the server at %s knows both addresses, add a forward", e.Key, primary.Key, p.domains[domain].Route)
+			continue
+		}
 		if m := p.domains[primaryDomain].users[primaryLocal]; m != nil {
 			p.domains[domain].users[local] = m
 		}
@@ -121,7 +127,7 @@ func (p *planner) findUsers(d *Domain) []*Mailbox {
 	for _, e := range p.recipientMaps(d).byDomain[d.Name] {
 		local, _, _ := postfix.SplitAddress(e.Key)
 		if _, err := mail.ParseAddress(e.Key); err != nil && local != "" {
-			p.cfg.Problemf(e.Position, "%v", err)
+			p.cfg.Problemf(e.Position, "mailbox:"+e.Key, "%v", err)
 			continue
 		}
 		if primary := p.primaries[p.pathOf(e)]; primary != nil && primary != e || d.AddressRoutes[e.Key] != nil {
@@ -152,7 +158,7 @@ func (p *planner) planProviderUsers(d *Domain, users []*Mailbox) {
 func (p *planner) providerLogin(d *Domain, local string, at postfix.Position) mail.Login {
 	login, err := mail.ParseLogin(local)
 	if err != nil {
-		p.cfg.Problemf(at, "%s@%s is not translated, because every address in node.provider_domains must be a login; remove %[2]s from that setting", local, d.Name)
+		p.cfg.Problemf(at, "mailbox:"+local+"@"+d.Name, "%s@%s is not translated, because every address in node.provider_domains must be a login; remove %[2]s from that setting", local, d.Name)
 		return ""
 	}
 	p.account(login, at).LoginAddress = true
@@ -170,7 +176,7 @@ func (p *planner) noteExisting(login mail.Login, name string, at postfix.Positio
 func (p *planner) addMailbox(m *Mailbox) {
 	a := p.account(m.Login, m.source)
 	if a.mailbox != nil {
-		p.cfg.Problemf(m.source, "%s and %s both go to the mailbox of account %s", a.mailbox.Address, m.Address, m.Login)
+		p.cfg.Problemf(m.source, "mailbox:"+m.Address, "%s and %s both go to the mailbox of account %s", a.mailbox.Address, m.Address, m.Login)
 	}
 	a.mailbox, p.Mailboxes = m, append(p.Mailboxes, m)
 }
@@ -182,7 +188,7 @@ func (p *planner) unixUser(name string, at postfix.Position) mail.Login {
 		p.addMailbox(&Mailbox{Login: login, Address: name, source: at})
 		p.cfg.Notef(at, "Unix user %s gets the login %s; its .forward file is not read", name, login)
 		if _, exists := p.server.accounts[login]; exists && p.isFirstRun() && !slices.ContainsFunc(p.server.ProviderDomains, func(d mail.Domain) bool { return p.isUnixDomain(string(d)) }) {
-			p.cfg.Problemf(at, "account %s already exists, and would get the mail of Unix user %s; unless they are the same person, rename the user in the copied files", login, name)
+			p.cfg.Problemf(at, "account:"+string(login), "account %s already exists, and would get the mail of Unix user %s; unless they are the same person, rename the user in the copied files", login, name)
 		} else {
 			p.noteExisting(login, "Unix user "+name, at)
 		}

@@ -16,38 +16,70 @@ const (
 	networksLogin mail.Login = "mynetworks-wide"
 )
 
-// planNetworks translates mynetworks. It never grants more than Postfix did.
+// planNetworks translates mynetworks. It grants no more than Postfix did, unless the operator accepts that.
 func (p *planner) planNetworks() {
+	at, listenersAgree := p.cfg.Position("mynetworks"), p.checkListeners()
 	if !p.cfg.IsSet("mynetworks") {
-		if style := p.cfg.Value("mynetworks_style"); style != "host" {
-			p.cfg.Notef(p.cfg.Position("mynetworks_style"), `mynetworks is not set, so Postfix relays for its own %s; in a copy of main.cf, add the output of "postconf mynetworks"`, style)
+		const text = `mynetworks is not set, so Postfix relays for its own %s; in a copy of main.cf, add the output of "postconf mynetworks"`
+		if style := p.cfg.Value("mynetworks_style"); style != "host" && p.cfg.IsSet("mynetworks_style") {
+			p.cfg.Problemf(p.cfg.Position("mynetworks_style"), "mynetworks_style", text, style)
+		} else if style != "host" {
+			p.cfg.Notef(at, text, style)
 		}
 		return
 	}
-	for _, param := range []string{"smtpd_relay_restrictions", "smtpd_recipient_restrictions"} {
-		words := p.cfg.Words(param)
-		if i := slices.IndexFunc(words, func(w string) bool {
-			return w == "permit_mynetworks" || w == "reject" || strings.HasSuffix(w, "_unauth_destination")
-		}); i >= 0 && words[i] != "permit_mynetworks" {
-			p.cfg.Notef(p.cfg.Position("mynetworks"), "mynetworks is not translated, because %s does not let it relay", param)
-			return
+	checks, refusing := p.clientChecks()
+	if refusing != "" {
+		p.cfg.Notef(at, "mynetworks is not translated, because %s does not let it relay", refusing)
+		return
+	}
+	p.readNetworks()
+	for _, r := range checks {
+		p.applyClientCheck(r)
+	}
+	if len(p.Hosts)+len(p.Networks) > 0 && (!listenersAgree || p.outbound.isWithheld()) {
+		p.cfg.Notef(at, "mynetworks is left out until the problems that concern relay networks are resolved")
+		p.Hosts, p.Networks = nil, nil
+	}
+	p.separateHosts()
+}
+
+// checkListeners reports the options of port 25 that change who may relay. It returns false if one is not accepted.
+func (p *planner) checkListeners() (ok bool) {
+	ok = true
+	for _, s := range p.cfg.Services() {
+		for _, name := range s.Names() {
+			if roleOf(s) == mxListener && decidesRelaying(name) && s.Value(name) != p.cfg.Value(name) {
+				ok = p.cfg.Problemf(s.Position(name), "relay:"+name, "%s is translated only from main.cf, not as an option of listener %s; "+
+					"move it there in the copied files, or accept this problem to get the relay networks of main.cf", name, s.Name) && ok
+			}
 		}
 	}
+	return ok
+}
+
+// readNetworks sets Hosts and Networks to the clients that match mynetworks.
+func (p *planner) readNetworks() {
 	var excluded []netip.Prefix
-	defer p.separateHosts()
 	for _, item := range p.cfg.List("mynetworks").Items {
 		network, ok := parseNetwork(item.Pattern)
+		name := problemName("mynetworks", item.Pattern)
 		switch {
 		case !ok && item.Excluded:
-			p.cfg.Problemf(item.Position, "mynetworks: this exclusion is not an IP address or network, so it and all later networks are not translated")
+			p.cfg.Problemf(item.Position, name, "mynetworks: this exclusion is not an IP address or network, so it and all later networks are not translated")
 			return
 		case item.Pattern == "": // already reported
 		case !ok:
-			p.cfg.Problemf(item.Position, "mynetworks: %s is not translated; relay permission needs an IP address or network", item.Pattern)
+			p.cfg.Problemf(item.Position, name, "mynetworks: %s is not translated; relay permission needs an IP address or network", item.Pattern)
+		case item.Table != nil && item.Table.Type != "cidr" && item.Pattern != network.Addr().String():
+			p.cfg.Notef(item.Position, "mynetworks: %s is not translated, because Postfix looks up only the client's own address in this table", item.Pattern)
+		case network.Addr().IsLoopback() && !item.Excluded && (network.Addr().Is6() || network.Contains(netip.AddrFrom4([4]byte{127, 0, 0, 1}))):
+			p.cfg.Notef(item.Position, "mynetworks: loopback networks are not translated, because they mean the old server itself")
+		case item.Table == nil && (network != network.Masked() || strings.Contains(item.Pattern, ":") && item.Pattern[0] != '['):
+			p.cfg.Problemf(item.Position, name, "mynetworks: Postfix fails at %s, which has host bits set or lacks brackets, so it and all later networks are not translated", item.Pattern)
+			return
 		case item.Excluded:
 			excluded = append(excluded, network)
-		case network.Addr().IsLoopback() && (network.Addr().Is6() || network.Contains(netip.AddrFrom4([4]byte{127, 0, 0, 1}))):
-			p.cfg.Notef(item.Position, "mynetworks: loopback networks are not translated, because they mean the old server itself")
 		default:
 			granted := &p.Networks
 			if network.IsSingleIP() {
@@ -55,12 +87,22 @@ func (p *planner) planNetworks() {
 			}
 			more, err := directory.CheckRelayNetworks(slices.Concat(*granted, subtract(network, excluded)))
 			if err != nil {
-				p.cfg.Problemf(item.Position, "mynetworks: %s is not translated: %v", item.Pattern, err)
+				p.cfg.Problemf(item.Position, name, "mynetworks: %s is not translated: %v", item.Pattern, err)
 				continue
 			}
 			*granted = more
 		}
 	}
+}
+
+// applyClientCheck leaves out the networks with clients that a table may refuse before permit_mynetworks.
+func (p *planner) applyClientCheck(r restriction) {
+	refused := refusedClients(p.cfg.Peek(r.argument))
+	isWithheld := func(network netip.Prefix) bool {
+		return slices.ContainsFunc(refused, network.Overlaps) && !p.cfg.Problemf(r.Position, "relay:"+network.String(),
+			"check_client_access may refuse clients in %s, so that network may relay only if you accept this problem; in a copy of main.cf, exclude them in mynetworks with !", network)
+	}
+	p.Hosts, p.Networks = slices.DeleteFunc(p.Hosts, isWithheld), slices.DeleteFunc(p.Networks, isWithheld)
 }
 
 // separateHosts takes the single hosts out of the wider networks, because two accounts cannot share an address. A host
@@ -72,7 +114,7 @@ func (p *planner) separateHosts() {
 			rest = append(rest, subtract(network, []netip.Prefix{host})...)
 		}
 		if len(rest) > directory.MaxRelayNetworks {
-			p.cfg.Problemf(p.cfg.Position("mynetworks"), "mynetworks: %s cannot be separated from its network, so it may not send as the hosted domains", host.Addr())
+			p.cfg.Problemf(p.cfg.Position("mynetworks"), "mynetworks:"+host.Addr().String(), "mynetworks: %s cannot be separated from its network, so it may not send as the hosted domains", host.Addr())
 			return true
 		}
 		p.Networks = rest
@@ -107,7 +149,7 @@ func (c *Changes) compareNetworks() {
 		taken = append(taken, a.RelayNetworks...)
 	}
 	if wide := uncovered(c.plan.Networks, taken); c.compareRelayAccount(networksRequest{login: networksLogin, networks: wide}) {
-		c.plan.config.Problemf(at, "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
+		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
 			"in a copy of main.cf, list your own servers as single hosts", strings.Join(wide, " "), networksLogin)
 	}
 }

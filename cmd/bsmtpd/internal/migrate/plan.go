@@ -9,7 +9,8 @@ package migrate
 import (
 	"cmp"
 	"context"
-	"maps"
+	"iter"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -17,6 +18,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Options are the inputs of a plan other than the Postfix configuration.
@@ -24,9 +26,12 @@ type Options struct {
 	FS  host.FS
 	DNS host.DNS // finds the servers that Postfix reached through MX records
 
-	Queue    []postfix.QueuedMessage
-	Maildirs []string // patterns for the mailboxes' paths, with Dovecot's %u, %n and %d
-	Headroom int64    // bytes of each quota that are left for new mail
+	Queue    iter.Seq2[postfix.QueuedMessage, error] // nil if there is no listing
+	Maildirs []string                                // patterns for the mailboxes' paths, with Dovecot's %u, %n and %d
+	Headroom int64                                   // bytes of each quota that are left for new mail
+
+	Accounts     AccountTable
+	MailboxRoute nexthop.Route // if set, the mailboxes stay on this server, and their domains become push domains
 }
 
 // Plan is the bsmtpd equivalent of a Postfix configuration.
@@ -58,7 +63,8 @@ type Account struct {
 	Owner        mail.Login // set for a user mailbox
 	Addresses    []string   // the address and aliases of a user mailbox, or the address of a domain's only user
 	SendAs       []string
-	LoginAddress bool // its login must be an address at the provider's domains
+	LoginAddress bool     // its login must be an address at the provider's domains
+	RADIUSNames  []string // those that the server lacks
 
 	mailbox *Mailbox // nil if the account only owns domains
 }
@@ -70,8 +76,9 @@ type Domain struct {
 	Login  mail.Login // empty for one of the provider's domains, which has no record of its own
 
 	Kind            directory.DomainKind
-	Route, Fallback string
+	Route, Fallback nexthop.Route
 	Subdomains      bool
+	BackupMX        bool
 	Addresses       []string // the local parts that a mailbox domain stores in its owner's mailbox
 	Recipients      []string // the recipient list of a push domain; nil to accept every address
 	Forwards        []Forward
@@ -80,6 +87,12 @@ type Domain struct {
 	class     class
 	users     map[string]*Mailbox // by local part
 	usesPaths bool                // virtual(8) delivers its mail, to the paths in virtual_mailbox_maps
+	usesLocal bool                // local(8) gets its mail, and applies alias_maps
+}
+
+// hasUnixUsers reports whether a domain's addresses are the names in alias_maps and the Unix users.
+func (d *Domain) hasUnixUsers() bool {
+	return d.class == classLocal && (d.Kind != directory.KindPush || d.usesLocal)
 }
 
 // class is a Postfix address class.
@@ -90,6 +103,7 @@ const (
 	classAlias
 	classMailbox
 	classRelay
+	classRemote
 )
 
 // planner holds the state of NewPlan.
@@ -100,14 +114,20 @@ type planner struct {
 	server *Server
 	router *router
 
+	outbound     outbound
+	restrictions map[string][]restriction // by parameter
+
 	classes          [classRelay + 1]*postfix.List
 	virtual          addressMaps
 	mailboxMaps      addressMaps
 	relayRecipients  addressMaps
 	canonical        addressMaps
+	localMaps        addressMaps // local_recipient_maps, if a push domain needs it
 	origin, hostname string
 	delimiters       directory.Delimiters
-	unixDomain       *Domain // where the Unix users have their mailboxes; nil if they get accounts
+	unixDomain       *Domain // where the Unix users have their addresses; nil if they get accounts
+
+	largestMessage int64 // in the queue
 
 	domains    map[string]*Domain
 	primaries  map[string]*postfix.Entry // for each path in virtual_mailbox_maps, the address that names its account
@@ -118,26 +138,17 @@ type planner struct {
 // NewPlan translates a configuration. It uses server to find the provider's domains, and to continue the layout of
 // the domains that already exist.
 func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Options) (*Plan, error) {
-	p := &planner{Plan: &Plan{Accounts: map[mail.Login]*Account{}, config: cfg, headroom: opts.Headroom},
-		cfg: cfg, opts: opts, server: server, router: newRouter(cfg, opts.DNS), domains: map[string]*Domain{},
-		namesakes: map[string]Forward{}, localUsers: map[string]string{}, origin: cfg.Origin(), hostname: postfix.Normalize(cfg.Value("myhostname"))}
-	p.delimiters = cmp.Or(directory.Delimiters(cfg.Value("recipient_delimiter")), directory.NoDelimiters)
-	p.virtual = readAddressMaps(cfg, "virtual_alias_maps")
-	p.mailboxMaps = readAddressMaps(cfg, "virtual_mailbox_maps")
-	p.relayRecipients = readAddressMaps(cfg, "relay_recipient_maps")
-	p.canonical = readAddressMaps(cfg, "canonical_maps", "recipient_canonical_maps")
-	// The lists come second, because they default to those tables, and a finding names the parameter that was read first.
-	for i, name := range []string{"mydestination", "virtual_alias_domains", "virtual_mailbox_domains", "relay_domains"} {
-		p.classes[i] = cfg.List(name)
-	}
-
+	p := newPlanner(cfg, server, opts)
 	p.findDomains(ctx)
 	for _, d := range p.Domains {
-		if err := server.load(ctx, server.domains[d.Name].Login); err != nil {
+		if err := server.load(ctx, cmp.Or(server.domains[d.Name].Login, opts.Accounts[d.Name].Login)); err != nil {
 			return nil, err
 		}
 	}
+	p.completeKeys()
 	p.planAddressRoutes(ctx)
+	p.planOutbound(ctx)
+	p.router.findBackupMX(ctx, p.newPushDomains())
 	p.findUnixDomain()
 	p.findPrimaries()
 	for _, d := range p.Domains {
@@ -151,40 +162,53 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 		p.planLocalNames(d)
 		p.planRecipients(d)
 	}
-	p.planQueue()
+	if err := p.planQueue(); err != nil {
+		return nil, err
+	}
 	p.checkExpansions()
 	p.planLayout()
 	for _, d := range p.Domains {
 		d.limitAddresses(cfg)
 		p.keepCatchAllForward(d)
 	}
+	p.checkAccountLimits()
 	p.reportUnusedEntries()
 	p.measureMailboxes()
 	p.planSenders()
 	p.planNetworks()
+	p.reportRestrictions()
 	p.planSettings()
-	if err := ctx.Err(); err != nil {
+	p.reportParameters()
+	if err := cmp.Or(ctx.Err(), cfg.Err(), p.planAccountTable()); err != nil {
 		return nil, err
 	}
-	return p.Plan, cfg.Err()
+	return p.Plan, nil
 }
 
-// addressMaps are tables whose keys are addresses or "@domain".
-type addressMaps struct {
-	postfix.Maps
-	byDomain map[string][]*postfix.Entry // keys without a domain are under ""
+// newPlanner reads the tables and lists that every plan needs.
+func newPlanner(cfg *postfix.Config, server *Server, opts Options) *planner {
+	p := &planner{Plan: &Plan{Accounts: map[mail.Login]*Account{}, config: cfg, headroom: opts.Headroom},
+		cfg: cfg, opts: opts, server: server, router: newRouter(cfg, &resolver{dns: opts.DNS, records: map[string][]*net.MX{}}),
+		domains: map[string]*Domain{}, restrictions: map[string][]restriction{}, namesakes: map[string]Forward{}, localUsers: map[string]string{}}
+	p.origin, p.hostname = p.completeDomain(cfg.Origin()), p.router.self
+	p.delimiters = cmp.Or(directory.Delimiters(cfg.Value("recipient_delimiter")), directory.NoDelimiters)
+	p.virtual = readAddressMaps(cfg, "virtual_alias_maps")
+	p.mailboxMaps = readAddressMaps(cfg, "virtual_mailbox_maps")
+	p.relayRecipients = readAddressMaps(cfg, "relay_recipient_maps")
+	p.canonical = readAddressMaps(cfg, "canonical_maps", "recipient_canonical_maps")
+	// The lists come second, because they default to those tables, and a finding names the parameter that was read first.
+	for i, name := range []string{"mydestination", "virtual_alias_domains", "virtual_mailbox_domains", "relay_domains"} {
+		p.classes[i] = cfg.List(name)
+	}
+	for _, param := range restrictionLists() {
+		p.restrictions[param] = readRestrictions(cfg, param)
+	}
+	return p
 }
 
-func readAddressMaps(cfg *postfix.Config, params ...string) addressMaps {
-	m := addressMaps{byDomain: map[string][]*postfix.Entry{}}
-	for _, name := range params {
-		m.Maps = append(m.Maps, cfg.Maps(name)...)
-	}
-	for e := range m.All() {
-		_, domain, _ := postfix.SplitAddress(e.Key)
-		m.byDomain[domain] = append(m.byDomain[domain], e)
-	}
-	return m
+// newPushDomains returns the push domains that the server does not have yet.
+func (p *planner) newPushDomains() []*Domain {
+	return slices.DeleteFunc(slices.Clone(p.Domains), func(d *Domain) bool { return d.Kind != directory.KindPush || p.server.domains[d.Name].Login != "" })
 }
 
 // account returns the planned account with the given login, which it adds if necessary.
@@ -204,7 +228,7 @@ func (d *Domain) limitAddresses(cfg *postfix.Config) {
 	d.Addresses = slices.Compact(d.Addresses)
 	if d.Kind == directory.KindMailbox && d.Login != "" {
 		if _, err := directory.CheckDomain(directory.Domain{Name: mail.Domain(d.Name), Login: d.Login, Kind: d.Kind, Addresses: d.Addresses}); err != nil {
-			cfg.Notef(d.Source, "%v; it becomes a catch-all domain", err)
+			cfg.Problemf(d.Source, "domain:"+d.Name, "%v; it becomes a catch-all domain", err)
 			d.Kind = directory.KindCatchAll
 		}
 	}
@@ -219,21 +243,4 @@ func (p *planner) keepCatchAllForward(d *Domain) {
 	if d.Kind == directory.KindCatchAll && p.server.domains[d.Name].Kind == string(directory.KindMailbox) && p.server.forwardsRestToOwner(d) {
 		d.Kind = directory.KindMailbox
 	}
-}
-
-// reportUnusedEntries reports the table entries that belong to no migrated domain.
-func (p *planner) reportUnusedEntries() {
-	for _, m := range []addressMaps{p.virtual, p.mailboxMaps, p.relayRecipients} {
-		for _, domain := range slices.Sorted(maps.Keys(m.byDomain)) {
-			if domain == "" || p.domains[domain] != nil {
-				continue
-			}
-			entries := m.byDomain[domain]
-			p.cfg.Notef(entries[0].Position, "entries for %s are not translated (%d), because it is not a migrated domain", domain, len(entries))
-		}
-	}
-	for e := range p.canonical.All() {
-		p.cfg.Problemf(e.Position, "address rewriting of %s is not translated; add a forward if the address receives mail", e.Key)
-	}
-	p.router.reportUnused(func(domain string) bool { return p.domains[domain] != nil })
 }

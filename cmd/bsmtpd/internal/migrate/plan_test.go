@@ -31,7 +31,7 @@ func (m memFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 func (m memFS) Stat(name string) (vfs.FileInfo, error) { return m.mem.Stat(name) }
 func (m memFS) List(name string) ([]string, error)     { return m.mem.List(name) }
 
-// zone answers MX queries.
+// zone answers MX and TLSA queries.
 type zone struct{ host.DNS }
 
 func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
@@ -46,11 +46,26 @@ func (zone) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
 	return nil, false, host.NotFoundError(name, host.ErrNoRecord)
 }
 
+func (zone) TLSA(_ context.Context, name string) ([]host.TLSA, bool, error) {
+	if name == "_25._tcp.dane.example" {
+		return make([]host.TLSA, 1), true, nil
+	}
+	return nil, false, host.NotFoundError(name, host.ErrNoRecord)
+}
+
+func (zone) CNAME(_ context.Context, name string) (string, bool, error) { return name, false, nil }
+
 // planFiles plans a configuration for a server with only the existing accounts. text is main.cf, followed by other
-// files that each start with a line "-- NAME". The file "queue" is the queue listing.
+// files that each start with a line "-- NAME". The files queue, accept, accounts and mailbox-route stand for those
+// flags, and smarthost for the server's setting.
 func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Changes, error) {
 	t.Helper()
 	files, opts := memFS{mem: vfs.NewMem()}, Options{DNS: zone{}, Headroom: 10 << 20, Maildirs: []string{"/old/home/%n"}}
+	server := &Server{ProviderDomains: []mail.Domain{"provider.example", "provider2.example"}, accounts: map[mail.Login]wire.Account{}}
+	for _, login := range existing {
+		server.accounts[login] = wire.Account{Login: login, Addresses: []string{"192.0.2.99"}}
+	}
+	var accepted []string
 	for part := range strings.SplitSeq("main.cf\ncompatibility_level = 3.6\nmyhostname = mx.old.example\n"+text, "\n-- ") {
 		name, content, _ := strings.Cut(part, "\n")
 		name = path.Join("/old", name)
@@ -61,8 +76,21 @@ func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Chang
 			f.Write([]byte(content))
 			f.Close()
 		}
-		if name == "/old/queue" {
-			opts.Queue, _ = postfix.ReadQueue(strings.NewReader(content), name)
+		var err error
+		switch path.Base(name) {
+		case "queue":
+			opts.Queue = postfix.ReadQueue(strings.NewReader(content), name)
+		case "accept":
+			accepted = strings.Fields(content)
+		case "accounts":
+			opts.Accounts, err = ReadAccountTable(strings.NewReader(content), name, nil)
+		case "mailbox-route":
+			opts.MailboxRoute, err = nexthop.Parse(content)
+		case "smarthost":
+			server.smarthost, err = nexthop.Parse(content)
+		}
+		if err != nil {
+			return nil, nil, err
 		}
 	}
 	cfg, err := postfix.Load(files, "/old")
@@ -70,10 +98,7 @@ func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Chang
 		return nil, nil, err
 	}
 	opts.FS = files
-	server := &Server{ProviderDomains: []mail.Domain{"provider.example", "provider2.example"}, accounts: map[mail.Login]wire.Account{}}
-	for _, login := range existing {
-		server.accounts[login] = wire.Account{Login: login}
-	}
+	cfg.Accept(accepted)
 	plan, err := NewPlan(t.Context(), cfg, server, opts)
 	if err != nil {
 		return nil, nil, err
@@ -110,16 +135,17 @@ route one.example, fallback route two.example$
 transport:6: problem: f.example has no route, because its next hop is the old server
 g.example, kind push, route hub.example:587$
 add route boss@a.example: home.example$
-transport:8: note: the transport of remote.example
+transport:8: problem: the transport of remote.example
+{route: "other.example", domains: [remote.example]}
 configure delivery.smarthost: hub.example:587`},
 
 		{"MX lookups", `relay_domains = backup.example moved.example a.example b.example c.example
 transport_maps = inline:{a.example=smtp:filter.example:26, b.example=smtp:host.example, c.example=smtp:down.example}`, `
-backup.example, kind push, route primary.example, with subdomains
+backup.example, kind push, route primary.example, backup MX, with subdomains
 moved.example, kind push, route none
 a.example, kind push, route mx1.provider.example:26
 b.example, kind push, route host.example
-note: the MX records of down.example could not be read`},
+problem: c.example has no route, because the MX records of down.example could not be read`},
 
 		{"subdomains", `relay_domains = .only.example both.example .both.example split.example .split.example exact.example
 parent_domain_matches_subdomains =
@@ -178,10 +204,10 @@ list@alias.example a@r.example b@r.example c@r.example d@r.example e@r.example f
 -- mail/a/.Sent/cur/2,S=1,W=4000000:2,S
 `, `
 account anna_one.example: quota 17MiB, mailbox of anna@one.example
-domain one.example: account anna_one.example, kind box, addresses anna shared$
+domain one.example: account anna_one.example, kind mailbox, addresses anna shared$
 forward anna@one.example: to Anna@remote.example and keeps a copy
 !shared_one
-domain two.example: account two.example, kind box$
+domain two.example: account two.example, kind mailbox$
 forward bert@two.example: to bert@remote.example and keeps a copy$
 forward @two.example: to carl@two.example
 domain all.example: account dirk_all.example, kind catch-all
@@ -219,7 +245,7 @@ forward john.doe@a.example: to j@remote.example
 jan
 -- aliases
 sales: jan`, `
-account old.example, kind box$
+account old.example, kind mailbox$
 login jan, quota 10MiB, aliases sales@old.example$
 !add forward
 !problem`},
@@ -243,7 +269,7 @@ smtpd_sender_restrictions = inline:{spam.example=REJECT}
 account a.example: quota 68MiB
 login bert_box.example, quota 15MiB
 login carl_box.example, quota 10MiB
-account box.example, kind box, addresses gone
+account box.example, kind mailbox, addresses gone
 postpone recipients a.example
 postpone sender spam.example
 postpone forward bert@box.example
@@ -296,8 +322,9 @@ smtp_sasl_password_maps = static:user:secret
 ldapsource_bind_pw = secret
 always_bcc = archive@remote.example
 queue_directory = /var/spool/postfix`, `
-configure delivery.smarthost_user
-main.cf:6: note: ldapsource_bind_pw is not translated
+configure delivery.smarthost: user@hub.example/require$
+configure delivery.smarthost_password_file
+main.cf:6: note: ldapsource_bind_pw is unknown
 main.cf:7: problem: always_bcc
 !secret
 !queue_directory`},
@@ -334,7 +361,11 @@ func report(plan *Plan, changes *Changes) string {
 		fmt.Fprintf(&b, "configure %s: %s\n", s.Key, s.Value)
 	}
 	for _, f := range plan.Findings() {
-		fmt.Fprintf(&b, "%s: %s: %s\n", f.Position, map[bool]string{true: "problem", false: "note"}[f.Problem], f.Text)
+		if f.Name == "" {
+			fmt.Fprintf(&b, "%s: note: %s\n", f.Position, f.Text)
+		} else {
+			fmt.Fprintf(&b, "%s: %s: %s [%s]\n", f.Position, map[bool]string{false: "problem", true: "accepted"}[f.Accepted], f.Text, f.Name)
+		}
 	}
 	return b.String()
 }
@@ -343,6 +374,8 @@ func report(plan *Plan, changes *Changes) string {
 func FuzzPlan(f *testing.F) {
 	f.Add("relay_domains = /etc/postfix/t ${x:{.a.example}}\ntransport_maps = hash:/etc/postfix/t pcre:t\nmynetworks = !10.1.0.0/16 10.0.0.0/8\n-- t\na.example :[b]:25\n-- master.cf\ns unix - - n - - smtp -o a=b")
 	f.Add("virtual_mailbox_maps = inline:{a.example=x, {o'b@a.example = b/}}\nvirtual_alias_maps = hash:t\nsmtpd_sender_restrictions = hash:t\n-- t\n@a.example root,\n  @b.example\n-- aliases\nroot: root")
+	f.Add("relay_domains = a.example\nrelay_transport = s:[h]\nsmtp_tls_policy_maps = inline:{{[h] = secure match=.h:hostname}}\nsmtp_sasl_password_maps = static:u:p\n" +
+		"smtpd_client_restrictions = inline:{10.1=REJECT}\nmynetworks = 10.0.0.0/8\n-- master.cf\ns unix - - n - - smtp -o smtp_sasl_auth_enable=yes\n-- accounts\ndomain;account;radius_names\na.example;a;b,c")
 	f.Fuzz(func(t *testing.T, text string) {
 		plan, _, err := planFiles(t, text)
 		if err != nil {
@@ -358,11 +391,8 @@ func FuzzPlan(f *testing.F) {
 			}
 		}
 		for _, d := range plan.Domains {
-			route, err := nexthop.Parse(d.Route)
-			if err == nil && d.Login != "" {
-				_, err = directory.CheckDomain(directory.Domain{Name: mail.Domain(d.Name), Login: d.Login, Kind: d.Kind, Addresses: d.Addresses, Route: route})
-			}
-			if err != nil {
+			record := directory.Domain{Name: mail.Domain(d.Name), Login: d.Login, Kind: d.Kind, Addresses: d.Addresses, Route: d.Route}
+			if _, err := directory.CheckDomain(record); err != nil && d.Login != "" {
 				t.Error(err)
 			}
 		}

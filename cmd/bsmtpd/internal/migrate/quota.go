@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,16 +18,24 @@ const DefaultHeadroom = 1 << 30
 const headerBytes = 2 << 10
 
 // planQueue adds each queued message to the accounts that will receive it.
-func (p *planner) planQueue() {
+func (p *planner) planQueue() error {
+	if p.opts.Queue == nil {
+		return nil
+	}
 	var held, remote int
+	var listing postfix.Position
 	forwards := p.forwardsByAddress()
-	for _, m := range p.opts.Queue {
+	for m, err := range p.opts.Queue {
+		if err != nil {
+			return err
+		}
+		listing.File, p.largestMessage = m.File, max(p.largestMessage, m.Size+headerBytes)
 		logins, hasRemote := map[mail.Login]bool{}, false
 		for _, to := range m.Recipients {
 			d := p.domainOf(to)
 			if hasRemote = hasRemote || d == nil; d != nil {
 				p.Takeover = true
-				p.acceptQueued(d, to, m.Position, forwards)
+				p.acceptQueued(d, to, listing, forwards)
 				p.findAccounts(to, forwards, logins, map[string]bool{})
 			}
 		}
@@ -41,11 +50,12 @@ func (p *planner) planQueue() {
 		}
 	}
 	if held > 0 {
-		p.cfg.Notef(postfix.Position{File: p.opts.Queue[0].File}, "messages on hold: %d; Postfix hands them over only after postsuper -H", held)
+		p.cfg.Notef(listing, "messages on hold: %d; Postfix hands them over only after postsuper -H", held)
 	}
 	if remote > 0 {
-		p.cfg.Notef(postfix.Position{File: p.opts.Queue[0].File}, "messages with recipients in other domains: %d; keep Postfix running until it has delivered them", remote)
+		p.cfg.Notef(listing, "messages with recipients in other domains: %d; keep Postfix running until it has delivered them", remote)
 	}
+	return nil
 }
 
 func (p *planner) forwardsByAddress() map[string]*Forward {
@@ -88,10 +98,11 @@ func (p *planner) forwardOf(address string, forwards map[string]*Forward) *Forwa
 func (p *planner) acceptQueued(d *Domain, to string, at postfix.Position, forwards map[string]*Forward) {
 	local, _, _ := postfix.SplitAddress(to)
 	base := p.baseOnServer(local)
-	if d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || d.AddressRoutes[base+"@"+d.Name] != nil || p.forwardOf(to, forwards) != nil {
+	if d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || d.AddressRoutes[base+"@"+d.Name] != nil || p.forwardOf(to, forwards) != nil ||
+		slices.Contains(d.Addresses, local) || len(d.Addresses) > directory.MaxMailboxAddresses { // see limitAddresses
 		return
 	}
-	p.cfg.Notef(postfix.Position{File: at.File}, "%s has queued mail but no mailbox; %s", to, d.fate())
+	p.cfg.Notef(at, "%s has queued mail but no mailbox; %s", to, d.fate())
 	d.Addresses = append(d.Addresses, local)
 }
 
@@ -135,6 +146,10 @@ func (p *planner) measureMailboxes() {
 	byPath := map[string][]*Mailbox{}
 	for _, m := range p.Mailboxes {
 		local, domain, _ := postfix.SplitAddress(m.Address)
+		if strings.Contains(m.Address, "/") || strings.HasPrefix(local, ".") {
+			p.cfg.Problemf(m.source, "mailbox:"+m.Address, "%s could name another user's folder in a path, so its mailbox is not listed for import; import it yourself", m.Address)
+			continue
+		}
 		var candidates []string
 		for _, pattern := range p.opts.Maildirs {
 			if local != "" {
@@ -154,7 +169,7 @@ func (p *planner) measureMailboxes() {
 	}
 	for _, m := range p.Mailboxes {
 		if users := byPath[path.Clean(m.Path)]; len(users) > 1 { // importing it would give one user's mail to another
-			p.cfg.Problemf(users[1].source, "%s would be the mailbox of both %s and %s, so it is not listed for import; correct --maildirs, or make one address an alias", m.Path, users[0].Address, users[1].Address)
+			p.cfg.Problemf(users[1].source, "mailbox:"+users[1].Address, "%s would be the mailbox of both %s and %s, so it is not listed for import; correct --maildirs, or make one address an alias", m.Path, users[0].Address, users[1].Address)
 			m.Path, m.Bytes = "", 0
 			continue
 		}

@@ -3,7 +3,6 @@ package migrate
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
@@ -25,16 +24,7 @@ const maxReasonRunes = 120
 // permanentReject matches the access(5) actions that never deliver a message, and captures their text.
 var permanentReject = regexp.MustCompile(`^(?i:(?:REJECT|DISCARD)(?:\s+|$)|5\d\d\s+)(.*)`)
 
-// permits matches the access(5) actions that accept a message. An all-numerical result is one.
-var permits = regexp.MustCompile(`^(?i:OK|PERMIT|RELAY)(\s|$)|^\d+$`)
-
-// restrictionLists are the parameters that can check a sender, in the order in which Postfix applies them.
-func restrictionLists() []string {
-	return []string{"smtpd_client_restrictions", "smtpd_helo_restrictions", "smtpd_sender_restrictions", "smtpd_relay_restrictions",
-		"smtpd_recipient_restrictions", "smtpd_data_restrictions", "smtpd_end_of_data_restrictions"}
-}
-
-// planSenders translates the tables of check_sender_access, and reports the other restrictions.
+// planSenders translates the tables of check_sender_access.
 func (p *planner) planSenders() {
 	s := senderPlanner{planner: p, planned: map[string]int{}, hosted: map[string]bool{}}
 	for name := range p.domains {
@@ -70,44 +60,18 @@ func (s *senderPlanner) addHosted(name string) {
 
 func (s *senderPlanner) planRestrictions(param string) {
 	s.exceptions, s.exempting = map[string]postfix.Position{}, ""
-	words := s.cfg.Words(param)
-	for i := 0; i < len(words); i++ {
-		word, at := words[i], s.cfg.WordPosition(param, words[i])
-		warnOnly := i > 0 && words[i-1] == "warn_if_reject"
-		table := ""
-		switch {
-		case strings.HasPrefix(word, "check_") && i+1 < len(words), strings.Contains(word, "_rbl") || strings.Contains(word, "_rhsbl") || strings.Contains(word, "swl_"):
-			if i++; i < len(words) {
-				table, at = words[i], s.cfg.WordPosition(param, words[i])
-			}
-		case strings.Contains(word, ":") && param == "smtpd_sender_restrictions":
-			word, table = "check_sender_access", word
-		case strings.Contains(word, ":"):
-			word = "check_access"
-		}
-		switch {
-		case word == "permit" || word == "reject":
-			return
-		case warnOnly, slices.Contains([]string{"warn_if_reject", "permit_mynetworks", "permit_sasl_authenticated", "reject_unauth_destination",
-			"defer_unauth_destination", "reject_unlisted_recipient", "reject_unauth_pipelining"}, word):
-		case word == "check_sender_access" && table != "":
-			s.planTable(s.cfg.Table(param, table), table, at)
-		case word == "permit_mx_backup":
-			s.cfg.Problemf(at, "permit_mx_backup accepts domains that no table lists; in a copy of main.cf, add them to relay_domains and remove it")
-		case word == "reject_rbl_client": // the zone may contain an access key
-			s.cfg.Notef(at, "%s is not translated; list the zone in filter.ask.dnsbl", word)
-		default:
-			s.cfg.Notef(at, "%s: %s is not translated", param, word)
-			if strings.HasSuffix(word, "_access") && (table == "" || s.cfg.MayPermit(table, permits)) {
-				s.exempting = word
-			}
+	for _, r := range s.restrictions[param] {
+		if r.name == "check_sender_access" && r.argument != "" {
+			s.planTable(s.cfg.Table(param, r.argument), r.Position)
+		} else if r.isAccessTable() && mayPermit(s.cfg.Peek(r.argument)) {
+			s.exempting = r.name
 		}
 	}
 }
 
 // planTable translates one sender table. A bsmtpd allowlist entry applies only to authenticated mail, so it cannot
 // replace an exception. A block with an exception is therefore left out.
-func (s *senderPlanner) planTable(t *postfix.Table, spec string, at postfix.Position) {
+func (s *senderPlanner) planTable(t *postfix.Table, at postfix.Position) {
 	if t.Static != nil {
 		s.cfg.Notef(at, "the static sender table is not translated")
 	}
@@ -132,7 +96,7 @@ func (s *senderPlanner) planTable(t *postfix.Table, spec string, at postfix.Posi
 		s.cfg.Notef(at, "blocked senders are not translated (%d), because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block import %s",
 			withheld, s.exempting, t.Entries[0].File)
 	}
-	if (t.Unreadable || t.Static != nil) && s.cfg.MayPermit(spec, permits) {
+	if (t.Unreadable || t.Static != nil) && mayPermit(t) {
 		s.exempting = "check_sender_access"
 	}
 }

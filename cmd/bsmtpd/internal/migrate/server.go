@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // Server is what a bsmtpd server already has. The zero value, apart from ProviderDomains, is an empty server.
@@ -24,7 +25,9 @@ type Server struct {
 	senders  map[string]string // wire.ListBlock or wire.ListAllow by pattern, for the global lists
 	removed  map[string]bool   // the objects that the audit log shows as removed, such as "domain/example.com"
 
-	delimiters directory.Delimiters
+	delimiters  directory.Delimiters
+	smarthost   nexthop.Route
+	maxForwards int // 0 if it is unknown
 
 	// These are read for one account at a time; see load.
 	loaded    map[mail.Login]bool
@@ -39,6 +42,8 @@ func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
 	s := &Server{ProviderDomains: status.ProviderDomains, client: cl, accounts: map[mail.Login]wire.Account{},
 		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}, loaded: map[mail.Login]bool{},
 		forwards: map[string]wire.Forward{}, mailboxes: map[mail.Login]wire.UserMailbox{}, holders: map[string]mail.Login{}}
+	s.maxForwards = status.MaxForwards
+	s.smarthost, _ = nexthop.Parse(status.Smarthost) // the server has formatted it
 	if status.RecipientDelimiter != nil {
 		s.delimiters = cmp.Or(directory.Delimiters(*status.RecipientDelimiter), directory.NoDelimiters)
 	}
@@ -98,6 +103,15 @@ func (s *Server) addRemoved(kind string, rec wire.AuditRecord) {
 // has reports whether a login is that of an account or of a loaded user mailbox.
 func (s *Server) has(login mail.Login) bool {
 	return s.accounts[login].Login != "" || s.mailboxes[login].Login != ""
+}
+
+// defaultRoute returns the route of an account's domains that have none of their own, or "" if there is none.
+func (s *Server) defaultRoute(login mail.Login) string {
+	a := s.accounts[login]
+	if a.Route == "" && len(a.Addresses) > 0 {
+		return a.Addresses[0]
+	}
+	return a.Route
 }
 
 // hasLoginAddress reports whether a login exists and is an address at the provider's domains.

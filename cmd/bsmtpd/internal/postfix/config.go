@@ -2,8 +2,8 @@
 // output of "postqueue -j". It follows postconf(5) and keeps the file and line of everything that it returns.
 // Package migrate translates the result.
 //
-// Messages of this package never quote a line of main.cf, and it never opens the client configuration of an SQL or
-// LDAP table, because both can contain passwords.
+// Messages of this package never quote a line of main.cf or a table's values, and it never opens the client
+// configuration of an SQL or LDAP table, because all of these can contain passwords.
 package postfix
 
 import (
@@ -44,6 +44,15 @@ func defaults() map[string]string {
 		"smtp_fallback_relay":              "$fallback_relay",
 		"smtpd_reject_unlisted_recipient":  "yes",
 		"message_size_limit":               "10240000",
+		"append_dot_mydomain":              "${{$compatibility_level} <level {1} ? {yes} : {no}}",
+		"default_transport":                "smtp",
+		"smtpd_relay_restrictions":         "${{$compatibility_level} <level {1} ? {} : {permit_mynetworks, permit_sasl_authenticated, defer_unauth_destination}}",
+		"smtp_tcp_port":                    "smtp",
+		"lmtp_tcp_port":                    "24",
+		"smtp_tls_fingerprint_digest":      "${{$compatibility_level} <level {3.6} ? {md5} : {sha256}}",
+		"lmtp_tls_fingerprint_digest":      "${{$compatibility_level} <level {3.6} ? {md5} : {sha256}}",
+		"smtp_sasl_security_options":       "noplaintext, noanonymous",
+		"lmtp_sasl_security_options":       "noplaintext, noanonymous",
 	}
 }
 
@@ -61,46 +70,45 @@ func (p Position) String() string {
 	return fmt.Sprintf("%s:%d", p.File, p.Line)
 }
 
-// Finding is something in the configuration that was not translated, or not exactly.
-type Finding struct {
-	Position
-	Text string
-
-	// Problem is set if mail could go to the wrong place until the operator acts. Otherwise the finding is a note.
-	Problem bool
-}
-
 // Config is a Postfix configuration directory. It reads tables on first use.
 type Config struct {
+	*shared
+	overrides map[string]parameter // the -o options, if this is the configuration of a Service
+	expanded  map[string]string    // the parameters that have been read
+	expanding map[string]bool
+}
+
+// shared is the state that the configurations of all services have in common.
+type shared struct {
 	fs       host.FS
 	dir      string
 	params   map[string]parameter
 	defaults map[string]string
-	services map[string]Service
+	services []Service
 
-	expanded      map[string]string // the parameters that have been read
-	expanding     map[string]bool
 	expandedBytes int
 	tables        map[string]*Table
 	originals     map[string]string // for each file that has been read, its name on the old server
 
-	findings []Finding
-	reported map[Finding]bool
-	err      error
+	report
+	err error
 }
 
-// parameter is an assignment in main.cf.
+// parameter is an assignment in main.cf or master.cf.
 type parameter struct {
+	Position
 	value string
-	line  int
 	words map[string]int // the line of each word, if the assignment has continuation lines
+}
+
+func (s *shared) newConfig(overrides map[string]parameter) *Config {
+	return &Config{s, overrides, map[string]string{}, map[string]bool{}}
 }
 
 // Load reads main.cf and master.cf from dir, which may be a copy from another host.
 func Load(files host.FS, dir string) (*Config, error) {
-	c := &Config{fs: files, dir: path.Clean(dir), params: map[string]parameter{}, defaults: defaults(),
-		expanded: map[string]string{}, expanding: map[string]bool{}, tables: map[string]*Table{},
-		originals: map[string]string{}, reported: map[Finding]bool{}}
+	c := (&shared{fs: files, dir: path.Clean(dir), params: map[string]parameter{}, defaults: defaults(),
+		tables: map[string]*Table{}, originals: map[string]string{}}).newConfig(nil)
 	lines, err := readLines(files, c.mainFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist; specify the directory that contains main.cf", c.mainFile())
@@ -113,7 +121,7 @@ func Load(files host.FS, dir string) (*Config, error) {
 		if name = strings.TrimSpace(name); !ok || name == "" || strings.ContainsAny(name, " \t") {
 			return nil, fmt.Errorf("%s: expected NAME = VALUE; a continuation line must start with white space", Position{c.mainFile(), l.number})
 		}
-		c.params[name] = parameter{value: strings.TrimSpace(value), line: l.number, words: l.wordLines()} // the last assignment applies
+		c.params[name] = parameter{Position{c.mainFile(), l.number}, strings.TrimSpace(value), l.wordLines()} // the last assignment applies
 	}
 	c.defaults["myhostname"], c.defaults["mydomain"] = UnknownHost, "localdomain"
 	if c.IsSet("myhostname") && !c.IsSet("mydomain") {
@@ -132,16 +140,31 @@ func (c *Config) mainFile() string { return path.Join(c.dir, "main.cf") }
 // Err returns the first error in expanding a parameter. After an error, values are incomplete and must not be used.
 func (c *Config) Err() error { return c.err }
 
-// IsSet reports whether main.cf assigns the parameter.
-func (c *Config) IsSet(name string) bool { return c.params[name].line > 0 }
+// assignment returns the assignment that applies to a parameter. It has no line if the default applies.
+func (c *Config) assignment(name string) parameter {
+	if p, ok := c.overrides[name]; ok {
+		return p
+	}
+	if p, ok := c.params[name]; ok {
+		return p
+	}
+	return parameter{Position: Position{File: c.mainFile()}, value: c.defaults[name]}
+}
 
-// Position returns where main.cf assigns the parameter.
-func (c *Config) Position(name string) Position { return Position{c.mainFile(), c.params[name].line} }
+// IsSet reports whether the parameter is assigned.
+func (c *Config) IsSet(name string) bool { return c.assignment(name).Line > 0 }
+
+// Position returns where the parameter is assigned.
+func (c *Config) Position(name string) Position { return c.assignment(name).Position }
 
 // WordPosition is like Position, but returns the continuation line that contains word, if there is one.
 func (c *Config) WordPosition(name, word string) Position {
-	return Position{c.mainFile(), cmp.Or(c.params[name].words[word], c.params[name].line)}
+	p := c.assignment(name)
+	return Position{p.File, cmp.Or(p.words[word], p.Line)}
 }
+
+// Bool reports whether a parameter is yes.
+func (c *Config) Bool(name string) bool { return strings.EqualFold(c.Value(name), "yes") }
 
 // Words returns the items of a parameter that is a list.
 func (c *Config) Words(name string) []string { return SplitList(c.Value(name)) }
@@ -155,10 +178,10 @@ func (c *Config) MatchesSubdomains(feature string) bool {
 func (c *Config) Origin() string {
 	origin := c.Value("myorigin")
 	if strings.HasPrefix(origin, "/") {
-		file := c.resolve(origin, c.Position("myorigin"))
+		file := c.resolve("myorigin", origin, c.Position("myorigin"))
 		lines, _ := readLines(c.fs, file)
 		if len(lines) == 0 {
-			c.Problemf(c.Position("myorigin"), "myorigin: %s is missing or empty, so aliases without a domain are not translated correctly; copy %s there", file, origin)
+			c.Problemf(c.Position("myorigin"), "myorigin", "myorigin: %s is missing or empty, so aliases without a domain are not translated correctly; copy %s there", file, origin)
 			return UnknownHost
 		}
 		origin = lines[0].text
@@ -166,56 +189,48 @@ func (c *Config) Origin() string {
 	return Normalize(origin)
 }
 
-// Unread returns the parameters with a value in main.cf that have not been read, in the order of the file.
-func (c *Config) Unread() []string {
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(c.params)), func(name string) bool {
-		_, read := c.expanded[name]
-		return read || c.params[name].value == ""
-	})
-	slices.SortFunc(names, func(a, b string) int { return c.params[a].line - c.params[b].line })
+// Names returns the parameters that main.cf assigns, or for a service's configuration those that it overrides.
+func (c *Config) Names() []string {
+	if c.overrides != nil {
+		return slices.Sorted(maps.Keys(c.overrides))
+	}
+	return slices.Sorted(maps.Keys(c.params))
+}
+
+// Referenced returns the names that follow a $ in main.cf or in an option in master.cf.
+func (c *Config) Referenced() map[string]bool {
+	names := map[string]bool{}
+	add := func(params map[string]parameter) {
+		for _, p := range params {
+			for _, rest := range strings.Split(p.value, "$")[1:] {
+				name, _ := cutName(strings.TrimLeft(rest, "{( "))
+				names[name] = true
+			}
+		}
+	}
+	add(c.params)
+	for _, s := range c.services {
+		add(s.overrides)
+	}
 	return names
 }
 
-// Problemf records a Finding that the operator must resolve.
-func (c *Config) Problemf(at Position, format string, args ...any) {
-	c.report(Finding{at, fmt.Sprintf(format, args...), true})
-}
-
-// Notef records a Finding that does not misdirect mail.
-func (c *Config) Notef(at Position, format string, args ...any) {
-	c.report(Finding{at, fmt.Sprintf(format, args...), false})
-}
-
-func (c *Config) report(f Finding) {
-	if !c.reported[f] {
-		c.reported[f] = true
-		c.findings = append(c.findings, f)
-	}
-}
-
-// Findings returns the findings so far, sorted by file and line.
-func (c *Config) Findings() []Finding {
-	return slices.SortedStableFunc(slices.Values(c.findings), func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line)
-	})
-}
-
-// resolve returns where a file that the configuration names is on this host. at is the place that names it.
-func (c *Config) resolve(name string, at Position) string {
+// resolve returns where a file that a parameter names is on this host. at is the place that names it.
+func (c *Config) resolve(param, name string, at Position) string {
 	name = path.Clean(name)
 	file := c.locate(name)
 	original := file
 	if file == "" {
 		file, original = path.Join(c.dir, path.Base(name)), name
 		if !c.exists(file) && c.exists(name) {
-			c.Problemf(at, "%s was read from this host, where it may differ from the old server's; copy that file to %s", name, file)
+			c.Problemf(at, param, "%s was read from this host, where it may differ from the old server's; copy that file to %s", name, file)
 			return name
 		}
 	}
 	if other := c.originals[file]; other == "" {
 		c.originals[file] = original
 	} else if other != original {
-		c.Problemf(at, "%s and %s are both read from %s; copy one of them under another name, and change it in the copy of main.cf", original, other, file)
+		c.Problemf(at, param, "%s and %s are both read from %s; copy one of them under another name, and change it in the copy of main.cf", original, other, file)
 	}
 	return file
 }

@@ -12,7 +12,7 @@ import (
 // Limits on expanding parameters. Without them, a few lines that refer to each other could fill the memory.
 const (
 	maxNesting       = 100
-	maxExpandedBytes = 64 << 20 // for all parameters together
+	maxExpandedBytes = 4 << 20 // for all references together
 )
 
 // Value returns a parameter's value, or its default, with references to other parameters expanded. See Err.
@@ -22,14 +22,10 @@ func (c *Config) value(name string, depth int) string {
 	if v, ok := c.expanded[name]; ok || c.err != nil {
 		return v
 	}
-	raw := c.defaults[name]
-	if c.IsSet(name) {
-		raw = c.params[name].value
-	}
 	v, err := "", errors.New("the parameter refers to itself")
 	if !c.expanding[name] {
 		c.expanding[name] = true
-		v, err = c.expand(raw, depth+1)
+		v, err = c.expand(c.assignment(name).value, depth+1)
 	}
 	if err != nil && c.err == nil {
 		c.err = fmt.Errorf("%s: %s: %w", c.Position(name), name, err)

@@ -1,9 +1,9 @@
 package postfix
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"bsmtpd/host"
@@ -30,14 +30,17 @@ func readLines(files host.FS, name string) ([]logicalLine, error) {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", name)
+	} else if info.Size() > maxFileBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxFileBytes>>20)
 	}
-	data, err := host.ReadFile(files, name, maxFileBytes)
+	file, err := files.Open(name)
 	if err != nil {
 		return nil, err
 	}
+	defer file.Close()
 	var lines []logicalLine
 	var previous textfile.Line
-	for l, err := range textfile.Lines(textfile.NewDecoder(bytes.NewReader(data)), maxLineBytes) {
+	for l, err := range textfile.Lines(textfile.NewDecoder(io.LimitReader(file, maxFileBytes)), maxLineBytes) {
 		if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
 			return nil, fmt.Errorf("%s: %w", Position{name, lineErr.Line}, lineErr.Err)
 		}

@@ -9,6 +9,7 @@ type ListItem struct {
 	Position
 	Pattern  string // normalized; empty for a static table, which matches everything, or an unreadable one
 	Excluded bool   // written with a leading !
+	Table    *Table // the table of which Pattern is a key, or nil
 }
 
 // List is a parameter that lists patterns, files of patterns and tables. The first matching item applies.
@@ -43,20 +44,20 @@ func (r *listReader) add(word string, at Position, excluded bool) {
 	case word == "" || r.read[word] || strings.HasSuffix(word, "/"+TakeoverTable):
 	case word[0] == '/':
 		r.read[word] = true
-		r.addFile(r.c.resolve(word, at), at, excluded)
+		r.addFile(r.c.resolve(r.param, word, at), at, excluded)
 	case word[0] != '[' && strings.Contains(word, ":") && strings.Trim(word, "0123456789abcdefABCDEF:./") != "":
 		r.read[word] = true
 		r.addTable(r.c.Table(r.param, word), at, excluded)
 	default:
-		r.list.append(ListItem{at, Normalize(word), excluded})
+		r.list.append(ListItem{at, Normalize(word), excluded, nil})
 	}
 }
 
 func (r *listReader) addFile(file string, at Position, excluded bool) {
 	lines, err := readLines(r.c.fs, file)
 	if err != nil {
-		r.c.Problemf(at, "%s: %v", r.param, err)
-		r.list.append(ListItem{at, "", excluded})
+		r.c.Problemf(at, r.param, "%s: %v", r.param, err)
+		r.list.append(ListItem{at, "", excluded, nil})
 	}
 	for _, l := range lines {
 		if l.parts == nil {
@@ -76,35 +77,30 @@ func (r *listReader) addLine(text string, at Position, excluded bool) {
 
 func (r *listReader) addTable(t *Table, at Position, excluded bool) {
 	if t.Static != nil && r.list.matchesAll < 0 {
-		r.c.Problemf(at, "%s: a static table matches everything; in a copy of main.cf, list the entries instead", r.param)
+		r.c.Problemf(at, r.param, "%s: a static table matches everything; in a copy of main.cf, list the entries instead", r.param)
 		r.list.matchesAll = len(r.list.Items)
 	}
 	if t.Static != nil || t.Unreadable {
-		r.list.append(ListItem{at, "", excluded})
+		r.list.append(ListItem{at, "", excluded, nil})
 	}
 	for _, e := range t.Entries {
 		if !strings.Contains(e.Key, "@") { // the same table often lists addresses too
-			r.list.append(ListItem{e.Position, e.Key, excluded})
+			r.list.append(ListItem{e.Position, e.Key, excluded, t})
 		}
 	}
 }
 
 func (l *List) append(item ListItem) {
-	if _, ok := l.first[item.Pattern]; !ok && item.Pattern != "" {
+	if i, ok := l.first[item.Pattern]; ok && l.Items[i].Table == item.Table {
+		return
+	} else if !ok && item.Pattern != "" {
 		l.first[item.Pattern] = len(l.Items)
 	}
 	l.Items = append(l.Items, item)
 }
 
-// Match returns the item that includes a domain, or nil if there is none or the domain is excluded. The pattern
-// ".example.com" matches subdomains, and so does "example.com" if subdomains is set.
-func (l *List) Match(domain string, subdomains bool) *ListItem {
-	patterns := []string{domain}
-	for _, parent := range Parents(domain) {
-		if patterns = append(patterns, "."+parent); subdomains {
-			patterns = append(patterns, parent)
-		}
-	}
+// Match returns the first item that has one of the patterns, or nil if there is none or it is an exclusion.
+func (l *List) Match(patterns ...string) *ListItem {
 	best := l.matchesAll
 	for _, p := range patterns {
 		if i, ok := l.first[p]; ok && (best < 0 || i < best) {

@@ -16,6 +16,9 @@ import (
 func writeFiles(t testing.TB, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
+	if _, ok := files["master.cf"]; !ok {
+		files["master.cf"] = ""
+	}
 	for name, text := range files {
 		name = filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
@@ -75,7 +78,7 @@ func TestErrorsNameTheLineButNotItsText(t *testing.T) {
 		"x = secret $y\ny = $x":   `main.cf:1: x: .* itself`,
 		"\nx = ${secret":          `main.cf:2: x: expected text between`,
 		"x = ${{a} ~ {b}?secret}": `main.cf:1: x: unknown comparison`,
-		doubling:                  `exceed 64 MiB`,
+		doubling:                  `exceed 4 MiB`,
 	} {
 		c, err := Load(host.System().FS, writeFiles(t, map[string]string{"main.cf": text}))
 		if err == nil {
@@ -143,27 +146,84 @@ func TestFirstItemOfListDecides(t *testing.T) {
 		"table":   "e.example OK\ninfo@f.example OK\n",
 	})
 	list := c.List("list")
-	for subdomains, want := range map[bool]string{false: "a b x.d e", true: "a x.a b x.d e"} {
-		var got []string
-		for _, name := range strings.Fields("a x.a no.a x.no.a b c d x.d e f") {
-			if list.Match(name+".example", subdomains) != nil {
-				got = append(got, name)
-			}
-		}
-		if !slices.Equal(got, strings.Fields(want)) || findings(c) != "" {
-			t.Errorf("with subdomains %t: %v, want %s\n%s", subdomains, got, want, findings(c))
+	var got []string
+	for _, patterns := range []string{"a", "x.a a", "no.a a", "b", "c", "d", "x.d .d", "e", "f"} {
+		if list.Match(strings.Fields(strings.ReplaceAll(patterns+" ", " ", ".example "))...) != nil {
+			got = append(got, patterns)
 		}
 	}
+	if want := []string{"a", "x.a a", "b", "x.d .d", "e"}; !slices.Equal(got, want) || findings(c) != "" {
+		t.Errorf("%q, want %q\n%s", got, want, findings(c))
+	}
+}
+
+func TestServiceOptionsOverrideMainCf(t *testing.T) {
+	c := load(t, map[string]string{
+		"main.cf": "a = main\nb = $a\nc = main",
+		"master.cf": "one unix - - n - - smtp -v -o a=x,y\n  # comment\n  -o { c = p  q } -od=$c\n" +
+			"two unix - n n - - pipe\n  flags=R argv=/bin/deliver -o a=argument\none inet n - n - - smtpd",
+	})
+	one := c.Transport("one")
+	if got := fmt.Sprint(one.Command, one.Names(), one.Words("b"), one.Value("d"), one.Position("c").Line); got != "smtp[a c d] [x y]p  q3" {
+		t.Error(got)
+	}
+	if c.Value("b") != "main" || c.Transport("none").Command != "" || c.Transport("relay").Command != "smtp" {
+		t.Error("an option applies to main.cf, or the standard transports are wrong")
+	}
+	if two := c.Transport("two"); len(two.Names()) > 0 || len(two.Args) != 4 {
+		t.Errorf("the options %q and the arguments %q", two.Names(), two.Args)
+	}
+}
+
+func FuzzMasterCf(f *testing.F) {
+	f.Add("one unix - - n - - smtp -o a=x\n  -o { c = {p} q } {\n\t-o")
+	f.Fuzz(func(t *testing.T, text string) {
+		c, err := Load(host.System().FS, writeFiles(t, map[string]string{"main.cf": "", "master.cf": text}))
+		if err != nil {
+			return
+		}
+		for _, s := range c.Services() {
+			for _, name := range s.Names() {
+				if at := s.Position(name); at.Line < s.At.Line || at.Line > len(text) {
+					t.Errorf("option %q is at %s", name, at)
+				}
+			}
+		}
+	})
+}
+
+func TestProblemsAreAcceptedByNameOrGroup(t *testing.T) {
+	var r report
+	r.Accept([]string{"TLS", "alias:a@example.com", "tl"})
+	for name, want := range map[string]bool{"tls": true, "tls:example.com": true, "alias:A@example.com": true, "alias:b@example.com": false, "alias": false} {
+		if r.Problemf(Position{}, name, "text") != want {
+			t.Errorf("%s: want %t", name, want)
+		}
+	}
+	if got := r.UnusedAcceptances(); !slices.Equal(got, []string{"tl"}) {
+		t.Errorf("unused: %q", got)
+	}
+}
+
+// readQueue returns the messages of a listing before its first error.
+func readQueue(text string) (queue []QueuedMessage, err error) {
+	for m, err := range ReadQueue(strings.NewReader(text), "queue") {
+		if err != nil {
+			return queue, err
+		}
+		queue = append(queue, m)
+	}
+	return queue, nil
 }
 
 const queueLine = `{"queue_name": "hold", "queue_id": "A1", "message_size": 321, "sender": "MAILER-DAEMON", "recipients": [{"address": "Anna@A.Example"}]}`
 
 func TestQueueListing(t *testing.T) {
-	q, err := ReadQueue(strings.NewReader(queueLine+"\r\n\r\n"), "queue")
+	q, err := readQueue(queueLine + "\r\n\r\n")
 	if err != nil || len(q) != 1 || !q[0].Held || q[0].Size != 321 || !slices.Equal(q[0].Recipients, []string{"anna@a.example"}) {
 		t.Errorf("%+v, %v", q, err)
 	}
-	if _, err := ReadQueue(strings.NewReader(queueLine+"\n-Queue ID- --Size--\n"), "queue"); err == nil || !strings.HasPrefix(err.Error(), "queue:2: ") {
+	if _, err := readQueue(queueLine + "\n-Queue ID- --Size--\n"); err == nil || !strings.HasPrefix(err.Error(), "queue:2: ") {
 		t.Errorf("mailq output: %v", err)
 	}
 }
@@ -171,7 +231,7 @@ func TestQueueListing(t *testing.T) {
 func FuzzReadQueue(f *testing.F) {
 	f.Add(queueLine)
 	f.Fuzz(func(t *testing.T, text string) {
-		q, _ := ReadQueue(strings.NewReader(text), "queue")
+		q, _ := readQueue(text)
 		for _, m := range q {
 			if m.Size < 0 || m.Line < 1 {
 				t.Errorf("%+v", m)

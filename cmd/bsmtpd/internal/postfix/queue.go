@@ -5,14 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 
 	"bsmtpd/internal/textfile"
 )
 
 // Limits on a queue listing.
 const (
-	maxListingLineBytes = 64 << 20
-	maxQueuedMessages   = 10_000_000
+	maxListingLineBytes = 16 << 20
 	maxMessageBytes     = 1 << 36
 )
 
@@ -24,32 +24,38 @@ type QueuedMessage struct {
 	Recipients []string // those not yet delivered, normalized; virtual aliases are already expanded
 }
 
-// ReadQueue reads the output of "postqueue -j". name identifies the file in positions and errors.
-func ReadQueue(r io.Reader, name string) ([]QueuedMessage, error) {
-	var queue []QueuedMessage
-	for line, err := range textfile.Lines(textfile.NewDecoder(r), maxListingLineBytes) {
-		if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
-			return nil, fmt.Errorf("%s: %w", Position{name, lineErr.Line}, lineErr.Err)
+// ReadQueue yields the messages in the output of "postqueue -j", and ends after an error. name identifies the file in
+// positions and errors.
+func ReadQueue(r io.Reader, name string) iter.Seq2[QueuedMessage, error] {
+	return func(yield func(QueuedMessage, error) bool) {
+		for line, err := range textfile.Lines(textfile.NewDecoder(r), maxListingLineBytes) {
+			if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
+				yield(QueuedMessage{}, fmt.Errorf("%s: %w", Position{name, lineErr.Line}, lineErr.Err))
+				return
+			}
+			if m, err := parseQueuedMessage(line.Text, Position{name, line.Number}); !yield(m, err) || err != nil {
+				return
+			}
 		}
-		var j struct {
-			Queue      string `json:"queue_name"`
-			Size       int64  `json:"message_size"`
-			Recipients []struct {
-				Address string `json:"address"`
-			} `json:"recipients"`
-		}
-		at := Position{name, line.Number}
-		if json.Unmarshal([]byte(line.Text), &j) != nil || j.Queue == "" || j.Size < 0 || j.Size > maxMessageBytes {
-			return nil, fmt.Errorf(`%s: expected one message as "postqueue -j" lists it`, at)
-		}
-		if len(queue) == maxQueuedMessages {
-			return nil, fmt.Errorf("%s: more than %d messages", at, maxQueuedMessages)
-		}
-		m := QueuedMessage{Position: at, Held: j.Queue == "hold", Size: j.Size}
-		for _, r := range j.Recipients {
+	}
+}
+
+func parseQueuedMessage(text string, at Position) (QueuedMessage, error) {
+	var j struct {
+		Queue      string `json:"queue_name"`
+		Size       int64  `json:"message_size"`
+		Recipients []struct {
+			Address string `json:"address"`
+		} `json:"recipients"`
+	}
+	if json.Unmarshal([]byte(text), &j) != nil || j.Queue == "" || j.Size < 0 || j.Size > maxMessageBytes {
+		return QueuedMessage{}, fmt.Errorf(`%s: expected one message as "postqueue -j" lists it`, at)
+	}
+	m := QueuedMessage{Position: at, Held: j.Queue == "hold", Size: j.Size}
+	for _, r := range j.Recipients {
+		if r.Address != "" {
 			m.Recipients = append(m.Recipients, Normalize(r.Address))
 		}
-		queue = append(queue, m)
 	}
-	return queue, nil
+	return m, nil
 }

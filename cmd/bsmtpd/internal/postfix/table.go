@@ -29,6 +29,7 @@ type Entry struct {
 type Table struct {
 	Entries []Entry
 	index   map[string]int
+	Type    string // such as hash or cidr
 
 	// Static is the result for every key, if the table has the type static.
 	Static *Entry
@@ -41,6 +42,15 @@ type Table struct {
 	scope    map[string]bool // the only domains that Patterns can match; nil if they can match any
 }
 
+// NewTable returns a table of entries with distinct keys.
+func NewTable(entries []Entry) *Table {
+	t := &Table{Entries: entries, index: map[string]int{}}
+	for i, e := range entries {
+		t.index[e.Key] = i
+	}
+	return t
+}
+
 // Maps is a list of tables that are searched in order.
 type Maps []*Table
 
@@ -48,8 +58,11 @@ type Maps []*Table
 func (c *Config) Maps(name string) Maps {
 	var m Maps
 	for _, spec := range c.Words(name) {
-		if path.Base(spec) != TakeoverTable {
-			m = append(m, c.Table(name, spec))
+		if path.Base(spec) == TakeoverTable {
+			continue
+		}
+		if t := c.Table(name, spec); !slices.Contains(m, t) {
+			m = append(m, t)
 		}
 	}
 	return m
@@ -106,10 +119,10 @@ func (c *Config) Table(param, spec string) *Table {
 	at := c.WordPosition(param, spec)
 	spec = strings.TrimPrefix(spec, "proxy:")
 	if c.tables[spec] == nil {
-		t := &Table{index: map[string]int{}}
+		t := NewTable(nil)
 		if err := c.fill(t, param, spec, at); err != nil {
 			t.Unreadable = true
-			c.Problemf(at, "%s: %v", param, err)
+			c.Problemf(at, param, "%s: %v", param, err)
 		}
 		c.tables[spec] = t
 	}
@@ -119,9 +132,9 @@ func (c *Config) Table(param, spec string) *Table {
 // fill reads a table's entries into t.
 func (c *Config) fill(t *Table, param, spec string, at Position) error {
 	kind, name, ok := strings.Cut(spec, ":")
-	switch {
+	switch t.Type = kind; {
 	case !ok:
-		return fmt.Errorf("%q is not a table; expected TYPE:NAME", spec)
+		return errors.New("a word is not a table; expected TYPE:NAME")
 	case kind == "static":
 		t.Static = &Entry{Position: at, Value: strings.Trim(name, "{} \t")}
 		return nil
@@ -139,7 +152,7 @@ func (c *Config) fill(t *Table, param, spec string, at Position) error {
 		return fmt.Errorf("this %s table cannot be translated; in a copy of main.cf, replace it with a texthash table", kind)
 	}
 	if kind == "cidr" || slices.Contains([]string{"hash", "btree", "lmdb", "cdb", "dbm", "sdbm", "texthash"}, kind) {
-		file := c.resolve(name, at)
+		file := c.resolve(param, name, at)
 		err := c.readTable(t, file, param == "alias_maps")
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -149,7 +162,7 @@ func (c *Config) fill(t *Table, param, spec string, at Position) error {
 		}
 		return fmt.Errorf("%s does not exist; copy the table's text file there, or recreate it with: postmap -s %s", file, spec)
 	}
-	file := c.resolve(name, at)
+	file := c.resolve(param, name, at)
 	if export := file + exportSuffix; c.exists(export) {
 		return c.readExport(t, export)
 	}
@@ -191,7 +204,11 @@ func (c *Config) readTable(t *Table, file string, isAliases bool) error {
 		if isAliases {
 			l.text = strings.Replace(l.text, ":", " ", 1)
 		}
-		c.add(t, parseEntry(file, l))
+		e := parseEntry(file, l)
+		if t.Type == "cidr" && (e.Key == "if" || strings.HasPrefix(e.Key, "!")) {
+			return fmt.Errorf("%s: conditions and negations in a cidr table are not translated, nor are the lines after them", e.Position)
+		}
+		c.add(t, e)
 	}
 	return err
 }
@@ -231,6 +248,9 @@ func parseEntry(file string, l logicalLine) Entry {
 // singleDomainPattern matches a rule without alternatives whose pattern ends in a literal domain.
 var singleDomainPattern = regexp.MustCompile(`^/[^|/]*@((?:[A-Za-z0-9-]|\\\.)+)\$/i?\s`)
 
+// patternResult captures the result of a rule whose pattern is between slashes, and may contain white space.
+var patternResult = regexp.MustCompile(`^/(?:[^/\\]|\\.)*/\w*\s+(.*)`)
+
 // readPatterns reports each rule of a regexp or pcre table, and notes which domains the rules can match.
 func (c *Config) readPatterns(t *Table, param, file string) error {
 	lines, err := readLines(c.fs, file)
@@ -242,24 +262,34 @@ func (c *Config) readPatterns(t *Table, param, file string) error {
 		if l.text == "endif" || strings.HasPrefix(l.text, "if ") {
 			continue
 		}
-		e := parseEntry(file, l)
+		e := Entry{Position: Position{file, l.number}}
+		if m := patternResult.FindStringSubmatch(l.text); m != nil && l.text[0] == '/' {
+			e.Value = m[1]
+		} else {
+			e = parseEntry(file, l)
+		}
 		t.Patterns, t.Unreadable = append(t.Patterns, e), true
 		if m := singleDomainPattern.FindStringSubmatch(l.text); m == nil {
 			t.scope = nil
 		} else if t.scope != nil {
 			t.scope[Normalize(strings.ReplaceAll(m[1], `\`, ""))] = true
 		}
-		c.Problemf(e.Position, "%s: regular expressions cannot be translated; list the addresses or domains that this one matches in %s%s", param, file, exportSuffix)
+		c.Problemf(e.Position, param, "%s: regular expressions cannot be translated; list the addresses or domains that this one matches in %s%s", param, file, exportSuffix)
 	}
 	return nil
 }
 
-// MayPermit reports whether an access table may have a result that matches permit. It reports no findings.
-func (c *Config) MayPermit(spec string, permit *regexp.Regexp) bool {
-	quiet := *c
-	quiet.findings, quiet.reported, quiet.tables = nil, map[Finding]bool{}, map[string]*Table{}
-	t := quiet.Table("", spec)
-	return t.Static != nil || t.Unreadable && t.Patterns == nil || slices.ContainsFunc(slices.Concat(t.Entries, t.Patterns), func(e Entry) bool {
-		return permit.MatchString(e.Value)
-	})
+// Peek is like Table, but reports no findings. It is for tables that are not translated.
+func (c *Config) Peek(spec string) *Table {
+	quiet := *c.shared
+	quiet.report, quiet.tables, quiet.originals = report{}, map[string]*Table{}, map[string]string{}
+	return quiet.newConfig(c.overrides).Table("", spec)
+}
+
+// Results returns the entries and rules of a table. complete is false if it may have others.
+func (t *Table) Results() (results []Entry, complete bool) {
+	if t.Static != nil {
+		return []Entry{*t.Static}, true
+	}
+	return slices.Concat(t.Entries, t.Patterns), !t.Unreadable || t.Patterns != nil
 }

@@ -1,0 +1,165 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+)
+
+// AccountColumns are the columns of an AccountTable.
+var AccountColumns = []string{"domain", "account", "radius_names"}
+
+// Limits on an AccountTable.
+const (
+	maxAccountRowBytes   = 64 << 10
+	maxAccountTableBytes = 32 << 20
+	maxAccountRows       = 500_000
+)
+
+// AccountTable is the operator's choice of an account for each domain, by domain.
+type AccountTable map[string]AccountRow
+
+// AccountRow is a row of an AccountTable.
+type AccountRow struct {
+	postfix.Position
+	Login       mail.Login
+	RADIUSNames []string
+}
+
+// ReadAccountTable reads a CSV file with AccountColumns. name identifies the file in positions and errors.
+func ReadAccountTable(r io.Reader, name string, warn textfile.WarnFunc) (AccountTable, error) {
+	limited := &io.LimitedReader{R: r, N: maxAccountTableBytes + 1}
+	table, err := readAccountRows(limited, name, warn)
+	switch lineErr := new(textfile.Error); {
+	case limited.N == 0:
+		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxAccountTableBytes>>20)
+	case errors.As(err, &lineErr):
+		return nil, fmt.Errorf("%s: %w", postfix.Position{File: name, Line: lineErr.Line}, lineErr.Err)
+	case err != nil:
+		return nil, fmt.Errorf("%s is empty; it needs the columns %s", name, strings.Join(AccountColumns, ", "))
+	}
+	return table, nil
+}
+
+func readAccountRows(r io.Reader, name string, warn textfile.WarnFunc) (AccountTable, error) {
+	in, err := textfile.NewReader(r, maxAccountRowBytes, textfile.MatchColumns(AccountColumns[:1]))
+	if err != nil {
+		return nil, err
+	}
+	columns, err := in.Match(textfile.Schema{Names: AccountColumns, Similar: map[string]string{"login": "account"}}, warn)
+	table := AccountTable{}
+	for err == nil {
+		var line int
+		var cells []string
+		if line, cells, err = in.Read(); errors.Is(err, io.EOF) {
+			return table, nil
+		}
+		var values [3]string
+		for i, cell := range cells {
+			if columns[i] >= 0 {
+				values[columns[i]] = cell
+			}
+		}
+		if err == nil {
+			if err = table.add(postfix.Position{File: name, Line: line}, values[0], values[1], values[2]); err != nil {
+				err = &textfile.Error{Line: line, Err: err}
+			}
+		}
+	}
+	return nil, err
+}
+
+func (t AccountTable) add(at postfix.Position, domain, login, names string) (err error) {
+	row, domain := AccountRow{Position: at}, postfix.Normalize(domain)
+	if _, err := mail.ParseDomain(domain); err != nil {
+		return err
+	}
+	if login == "" {
+		return fmt.Errorf("%s has no account", domain)
+	}
+	if row.Login, err = mail.ParseLogin(strings.ToLower(login)); err != nil {
+		return err
+	}
+	if row.RADIUSNames, err = directory.ParseRADIUSNames(names); err != nil {
+		return err
+	}
+	account, err := directory.CheckAccount(directory.Account{Login: row.Login, RADIUSNames: row.RADIUSNames})
+	switch first, isListed := t[domain]; {
+	case err != nil:
+		return err
+	case isListed && first.Login != row.Login:
+		return fmt.Errorf("line %d gives %s to account %s", first.Line, domain, first.Login)
+	case len(t) == maxAccountRows:
+		return fmt.Errorf("the table has more than %d domains", maxAccountRows)
+	default:
+		row.RADIUSNames = append(first.RADIUSNames, account.RADIUSNames...)
+	}
+	t[domain] = row
+	return nil
+}
+
+// planAccountTable gives the accounts their RADIUS names, and reports the rows that do not apply.
+func (p *planner) planAccountTable() error {
+	owners := map[string]mail.Login{}
+	for login, a := range p.server.accounts {
+		for _, name := range append(slices.Clone(a.RADIUSNames), string(login)) {
+			owners[name] = login
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.opts.Accounts)) {
+		row, d := p.opts.Accounts[name], p.domains[name]
+		switch {
+		case d == nil || d.Login == "":
+			p.cfg.Problemf(row.Position, "domain:"+name, "%s is not a migrated domain of a customer, so this row has no effect", name)
+			continue
+		case d.Login != row.Login:
+			p.cfg.Problemf(row.Position, "domain:"+name, "%s already belongs to account %s; to move it, see \"bsmtpd domain set --account\"", name, d.Login)
+			continue
+		case p.Accounts[row.Login].Owner != "" || row.Login == hostsLogin || row.Login == networksLogin:
+			return fmt.Errorf("%s: %s is the login of a mailbox or of the relay networks; choose another account", row.Position, row.Login)
+		}
+		for _, user := range row.RADIUSNames {
+			switch other := owners[user]; {
+			case other == "" && (p.Accounts[mail.Login(user)] == nil || user == string(row.Login)):
+				owners[user], p.Accounts[row.Login].RADIUSNames = row.Login, append(p.Accounts[row.Login].RADIUSNames, user)
+			case other != row.Login:
+				p.cfg.Problemf(row.Position, "account:"+string(row.Login), "the RADIUS name %s belongs to another account, so it is not added to %s", user, row.Login)
+			}
+		}
+	}
+	unnamed := slices.DeleteFunc(p.newPushDomains(), func(d *Domain) bool { return p.opts.Accounts[d.Name].Login != "" })
+	if len(unnamed) > 0 {
+		p.cfg.Notef(unnamed[0].Source, "push domains whose account is named after the domain: %d, such as %s; for delivery at login, name the accounts with --accounts", len(unnamed), unnamed[0].Name)
+	}
+	return nil
+}
+
+// compareRADIUSNames adds the names that an account lacks.
+func (c *Changes) compareRADIUSNames(login mail.Login) {
+	if a := c.plan.Accounts[login]; len(a.RADIUSNames) > 0 && c.hasAccount(login) {
+		c.note(Add, "radius-names "+string(login), a.Source, "%s", strings.Join(a.RADIUSNames, ", "))
+		c.radiusNames = append(c.radiusNames, login)
+	}
+}
+
+// putRADIUSNames is separate from the import of the accounts, so that a refused name does not keep out their domains.
+func (c *Changes) putRADIUSNames(ctx context.Context) error {
+	for _, login := range c.radiusNames {
+		a := c.plan.Accounts[login]
+		_, err := c.server.client.SetAccount(ctx, login, wire.AccountPatch{AddRADIUSNames: a.RADIUSNames})
+		if err := c.reportRefusal(err, a.Source, "radius-names "+string(login), "the RADIUS names of "+string(login)+" are not added"); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/cmd/bsmtpd/internal/postfix"
+	"bsmtpd/mail/nexthop"
+)
+
+// outbound is what the plan knows about Postfix's delivery to domains that are not migrated. In bsmtpd, that is a matter
+// of the configuration file, which the command cannot change. Relay networks and forwards therefore wait until the
+// operator has dealt with each problem that would let their mail leave on weaker terms.
+type outbound struct {
+	transport   transport
+	withheld    string                    // the problem that concerns all outbound mail, if any
+	withheldTLS map[*postfix.Entry]string // the problems that concern the mail for an entry of a table
+	unreachable map[*postfix.Entry]bool   // the transports that bsmtpd cannot replace, or not yet
+}
+
+// anyRemoteDomain stands for the domains that have no entries of their own.
+const anyRemoteDomain = "*.invalid"
+
+// untilAccepted ends the text of a problem that withholds outbound mail.
+const untilAccepted = "relay networks and forwards that need it are left out"
+
+// planOutbound plans the smarthost, and reports the transports and TLS policies of remote domains.
+func (p *planner) planOutbound(ctx context.Context) {
+	o := &p.outbound
+	*o = outbound{transport: p.router.transport(anyRemoteDomain, classRemote), withheldTLS: map[*postfix.Entry]string{}, unreachable: map[*postfix.Entry]bool{}}
+	t := o.transport
+	h, err := p.outboundHop(ctx, t, anyRemoteDomain)
+	problem := func(at postfix.Position, name, format string, args ...any) {
+		if !p.cfg.Problemf(at, name, format+"; until then, "+untilAccepted, args...) {
+			o.withheld = name
+		}
+	}
+	switch {
+	case err != nil:
+		problem(t.source, "route:outbound", "the transport of outbound mail is not translated, because %v; set delivery.smarthost if you need one, and accept this problem", err)
+	case h.gap != nil:
+		problem(h.gap.Position, h.gap.group+":outbound", "the delivery of outbound mail is not exact, because %s; configure it, and accept this problem", h.gap.reason)
+	case t.nexthop == "" && requiresTLS(h.Route):
+		problem(newSMTPClient(t).policy(anyRemoteDomain).Position, "tls:outbound", "bsmtpd cannot require TLS from all MX hosts; see delivery.always_tls and delivery.smarthost, and accept this problem")
+	case t.nexthop == "" && h.Route.WithPort().Port != nexthop.PortSMTP:
+		p.Settings = append(p.Settings, Setting{"delivery.outbound_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
+	case isWeaker(p.server.smarthost, h.Route):
+		problem(t.source, "tls:outbound", "outbound mail requires TLS; set delivery.smarthost to %s, reload bsmtpd and repeat this command", h)
+	}
+	if err == nil && t.nexthop != "" {
+		p.planSmarthost(h.Route, t)
+	}
+	for e := range p.router.transports.All() {
+		if !p.router.used[e] && e.Key != "*" {
+			p.reportTransport(ctx, e, h)
+		}
+	}
+	if c := newSMTPClient(t); err == nil && t.nexthop == "" {
+		for e := range c.Maps("smtp_tls_policy_maps").All() {
+			if !p.router.used[e] && !strings.ContainsAny(e.Key, "[:") && !p.isHosted(e.Key) && c.policy(e.Key).isMandatory() {
+				p.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
+			}
+		}
+	}
+}
+
+// outboundHop returns the first next hop of a transport for a remote domain. If the transport uses the domain's MX
+// records, only the options of the route are meaningful.
+func (p *planner) outboundHop(ctx context.Context, t transport, domain string) (hop, error) {
+	if t.service.Command != "smtp" {
+		return hop{}, fmt.Errorf("transport %q is not an SMTP client in master.cf", t.service.Name)
+	}
+	c := newSMTPClient(t)
+	if t.nexthop == "" {
+		route, _, err := c.parseNexthop("mx.invalid")
+		return c.newHop(route, domain, route.Host), err
+	}
+	t.uncertain = false // the table has its own problem
+	hops, err := p.router.hops(ctx, "", t)
+	if err != nil {
+		return hop{}, err
+	}
+	if len(hops) > 1 || c.value("fallback_relay") != "" {
+		p.cfg.Notef(t.source, "a smarthost has no fallback, so only %s is used", hops[0])
+	}
+	return hops[0], nil
+}
+
+func (p *planner) planSmarthost(route nexthop.Route, t transport) {
+	if p.server.smarthost.WithPort() == route.WithPort().WithoutPassword() {
+		return
+	}
+	p.Settings = append(p.Settings, Setting{"delivery.smarthost", route.String(), t.source})
+	if route.User != "" {
+		p.Settings = append(p.Settings, Setting{"delivery.smarthost_password_file", "a file with that user's password", newSMTPClient(t).at("sasl_password_maps")})
+	}
+}
+
+// isHosted reports whether a key of a table is a domain, or a pattern for subdomains, that Postfix accepts mail for.
+func (p *planner) isHosted(key string) bool {
+	if parent, ok := strings.CutPrefix(key, "."); ok {
+		key = anySubdomain + parent
+	}
+	_, item := p.classify(key)
+	return item != nil
+}
+
+// reportTransport reports an entry of transport_maps that no migrated domain uses. usual is the default next hop.
+func (p *planner) reportTransport(ctx context.Context, e *postfix.Entry, usual hop) {
+	o, name := &p.outbound, "transport:"+e.Key
+	_, domain, isAddress := postfix.SplitAddress(e.Key)
+	if !isAddress {
+		domain = e.Key
+	}
+	t := p.router.parseTransport(e.Value, e.Position, p.router.defaultTransport(classRemote))
+	if p.isHosted(domain) {
+		if isAddress && t.service.Command != "local" {
+			p.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
+		} else {
+			p.cfg.Notef(e.Position, "the transport of %s is not translated, because no migrated domain uses it", e.Key)
+		}
+		return
+	}
+	h, err := p.outboundHop(ctx, t, domain)
+	route := h.String()
+	if t.nexthop == "" {
+		route = "direct"
+	}
+	switch {
+	case err == nil && h.Route == usual.Route && (h.gap == nil) == (usual.gap == nil): // as for a transport that only limits the rate
+	case err != nil || isAddress:
+		o.unreachable[e] = true
+		p.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because %v", e.Key, cmp.Or(err, errors.New("its domain is not migrated")))
+	case t.nexthop == "" && (requiresTLS(h.Route) || h.gap != nil):
+		p.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
+	case requiresTLS(h.Route) || h.gap != nil:
+		p.withholdTLS(e, "mail to %s requires TLS; add {route: %q, domains: [%s]} to delivery.smarthost_rules", e.Key, route, strings.TrimPrefix(e.Key, "."))
+	default:
+		o.unreachable[e] = !p.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because the domain is not migrated; "+
+			"add {route: %q, domains: [%s]} to delivery.smarthost_rules, and accept this problem", e.Key, route, strings.TrimPrefix(e.Key, "."))
+	}
+}
+
+// withholdTLS reports an entry that requires TLS for a remote domain.
+func (p *planner) withholdTLS(e *postfix.Entry, format string, args ...any) {
+	if name := "tls:" + e.Key; !p.cfg.Problemf(e.Position, name, format+", and accept this problem; until then, "+untilAccepted, args...) {
+		p.outbound.withheldTLS[e] = name
+	}
+}
+
+// checkOutbound returns an error if bsmtpd would not deliver to a remote address as Postfix does.
+func (p *planner) checkOutbound(address string) error {
+	_, domain, _ := postfix.SplitAddress(address)
+	o := &p.outbound
+	e := lookupFirst(p.router.transports, slices.Concat([]string{postfix.Normalize(address)}, p.router.keys(domain)))
+	if o.unreachable[e] || e != nil && p.router.used[e] && e.Key != "*" && !p.router.parseTransport(e.Value, e.Position, o.transport).usesOwnMX() {
+		return fmt.Errorf("%s needs the transport at %s (in the copied files, add its domain to relay_domains, or remove the destination or the transport)", address, e.Position)
+	}
+	policy := lookupFirst(o.transport.service.Maps("smtp_tls_policy_maps"), policyKeys(domain))
+	if name := cmp.Or(o.withheldTLS[e], o.withheldTLS[policy], o.withheld); name != "" {
+		return fmt.Errorf("mail to %s depends on the problem %s", address, name)
+	}
+	return nil
+}
+
+// isWithheld reports whether any outbound mail would leave on weaker terms than from Postfix.
+func (o *outbound) isWithheld() bool { return o.withheld != "" || len(o.withheldTLS) > 0 }
