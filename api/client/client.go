@@ -126,12 +126,14 @@ func isLoopback(name string) bool {
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // send sends a request and returns the response, whose body the caller must close. in is the request body: nil, an
-// io.Reader that is sent unchanged, or a value to encode as JSON.
+// io.Reader or a BodyFunc whose data is sent unchanged, or a value to encode as JSON.
 func (c *Client) send(ctx context.Context, method, path string, query url.Values, in any) (*http.Response, error) {
 	var body io.Reader
 	contentType := ""
 	switch v := in.(type) {
 	case nil:
+	case BodyFunc:
+		contentType = "application/octet-stream"
 	case io.Reader:
 		body, contentType = v, "application/octet-stream"
 	default:
@@ -167,6 +169,12 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 	}
 	if c.account != "" {
 		req.Header.Set(wire.ForHeader, string(c.account))
+	}
+	if open, ok := in.(BodyFunc); ok {
+		if req.Body, err = open(); err != nil {
+			return nil, err
+		}
+		req.GetBody = open
 	}
 	return c.doWithRetry(req)
 }

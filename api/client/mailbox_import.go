@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -24,13 +25,21 @@ type MessageImport struct {
 // ImportMessage stores a message from another server in a folder. It fails with mail.Exists if a message with the
 // same digest and copy number has been imported before.
 func (c *Client) ImportMessage(ctx context.Context, login mail.Login, m MessageImport, data []byte) (wire.StoredMessage, error) {
+	return c.ImportMessageFrom(ctx, login, m, int64(len(data)), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
+}
+
+// BodyFunc opens the body of a request. It is called again if the request is retried.
+type BodyFunc func() (io.ReadCloser, error)
+
+// ImportMessageFrom is like ImportMessage, but streams a message of size bytes.
+func (c *Client) ImportMessageFrom(ctx context.Context, login mail.Login, m MessageImport, size int64, open BodyFunc) (wire.StoredMessage, error) {
 	r := &m.Record
 	q := url.Values{"sha256": {r.SHA256}, "folder_name": {r.Folder}}
-	for name, n := range map[string]any{"size": len(data), "copy": r.Copy, "source": r.Source, "name_crc": r.NameCRC,
+	for name, n := range map[string]any{"size": size, "copy": r.Copy, "source": r.Source, "name_crc": r.NameCRC,
 		"uid_validity": m.UIDValidity, "uid": m.UID, "date": m.Date.Unix()} {
 		q.Set(name, fmt.Sprint(n))
 	}
 	add(q, "flags", strings.Join(r.Flags, " "))
 	add(q, "uidl", r.UIDL)
-	return call[wire.StoredMessage](ctx, c, http.MethodPost, folderPath(login, m.Folder)+"/import", q, bytes.NewReader(data))
+	return call[wire.StoredMessage](ctx, c, http.MethodPost, folderPath(login, m.Folder)+"/import", q, open)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -33,6 +34,21 @@ func TestRateLimitedRequestIsRepeatedWithItsBody(t *testing.T) {
 		t.Errorf("the client waited only %s", waited)
 	}
 	if got := s.takeRequests(); len(got) != 2 || !strings.Contains(got[1].body, "alice") {
+		t.Errorf("requests: %v", got)
+	}
+}
+
+func TestRateLimitedUploadIsOpenedAgain(t *testing.T) {
+	var calls atomic.Int32
+	c, s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if calls.Add(1) == 1 {
+			rateLimited("1")(w, r)
+			return
+		}
+		io.WriteString(w, "{}")
+	})
+	check(t, errorOf(c.ImportMessage(t.Context(), "alice", client.MessageImport{}, []byte("message"))))
+	if got := s.takeRequests(); len(got) != 2 || got[1].body != "message" {
 		t.Errorf("requests: %v", got)
 	}
 }
