@@ -19,6 +19,7 @@ type importOptions struct {
 	maildir, parent, uidlFormat         string
 	mbox                                []string
 	merge, dryRun, reimport, reuseXUIDL bool
+	guessXUIDL                          bool // --reuse-xuidl is not specified
 }
 
 // ImportCommand returns "bsmtpd mailbox import".
@@ -29,7 +30,8 @@ func ImportCommand(a *cli.App) *cobra.Command {
 		Short: "Import a Maildir or mbox files into a mailbox",
 		Long: `Import a user's mail from another server, with its folders, flags and dates. Dovecot's UIDs
 and UIDLs are kept, so that mail clients do not download everything again. The files are only
-read, and the old server may keep running.
+read, and the old server may keep running. Start with --dry-run: it warns about UIDs and UIDLs
+that cannot be kept, and a repeated import does not restore them.
 
 Repeat the command to resume it, or to pick up new mail, flag changes and moves from the old
 server. No message is imported twice. If a message cannot be read, the others are imported and
@@ -40,7 +42,7 @@ the exit code is 1.`,
   bsmtpd mailbox import jansen --maildir /home/anna/Maildir --merge --folder Anna`,
 		Args: cli.ExactArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if !c.Flags().Changed("reuse-xuidl") {
+			if o.guessXUIDL = !c.Flags().Changed("reuse-xuidl"); o.guessXUIDL {
 				o.reuseXUIDL = len(o.mbox) > 0
 			}
 			return o.run(c.Context(), a, args[0])
@@ -51,7 +53,7 @@ the exit code is 1.`,
 	f.StringArrayVar(&o.mbox, "mbox", nil, "`PATH` of the inbox file or of the directory of folders; repeat it to give both")
 	f.BoolVar(&o.merge, "merge", false, "import even if the account already has another user's imported mail")
 	f.StringVar(&o.parent, "folder", "", "import the inbox as folder `NAME`, and the other folders below it")
-	f.BoolVar(&o.dryRun, "dry-run", false, "read the files and check the quota, but import nothing")
+	f.BoolVar(&o.dryRun, "dry-run", false, "report the result, warnings and exceeded limits, but import nothing")
 	f.BoolVar(&o.reimport, "reimport", false, "also import messages that were imported before and then deleted here")
 	f.StringVar(&o.uidlFormat, "uidl-format", mailfile.DefaultUIDLFormat, "Dovecot's pop3_uidl_format")
 	f.BoolVar(&o.reuseXUIDL, "reuse-xuidl", false, "take UIDLs from X-UIDL headers, like Dovecot's pop3_reuse_xuidl (default true for --mbox)")
@@ -63,7 +65,7 @@ func (o *importOptions) openSource() (mailfile.Source, error) {
 	if err != nil {
 		return nil, cli.Usagef("--uidl-format: %v", err)
 	}
-	opts := mailfile.Options{UIDLFormat: format, ReuseXUIDL: o.reuseXUIDL}
+	opts := mailfile.Options{UIDLFormat: format, ReuseXUIDL: o.reuseXUIDL, GuessXUIDL: o.guessXUIDL}
 	switch {
 	case (o.maildir == "") == (len(o.mbox) == 0):
 		return nil, cli.Usagef("specify either --maildir or --mbox")

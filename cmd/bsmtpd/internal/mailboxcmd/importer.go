@@ -1,6 +1,7 @@
 package mailboxcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,7 @@ func (im *importer) run(ctx context.Context) error {
 		switch {
 		case im.dryRun:
 			im.result.Imported, im.result.Bytes, im.result.Updated = p.uploads, p.bytes, p.updates
+			im.result.NewUIDs = p.newUIDs
 			return nil
 		case p.isOwnExport || pass > 1 && p.uploads+p.updates == 0:
 			return nil
@@ -91,6 +93,7 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 	if p.source.Number = im.sourceNumber; im.sourceNumber == 0 {
 		p.source.Number = p.identify(index.Sources, records)
 	}
+	p.merges = p.source.Number != 1 && len(index.Sources) > 0
 	p.source.SharesUIDLs = p.sharesUIDLs(index.Sources, records)
 	p.match(records, im.reimport)
 	if err := im.matchUnrecorded(ctx, p, index.Folders); err != nil {
@@ -107,6 +110,9 @@ func (im *importer) prepare(ctx context.Context) (*plan, error) {
 	}
 	for _, text := range listing.Warnings {
 		im.warn(text)
+	}
+	if err := im.warnAboutLostIDs(ctx, p, index.Folders); err != nil {
+		return nil, err
 	}
 	return p, p.checkLimits(im.login, &index)
 }
@@ -153,12 +159,12 @@ func (im *importer) importFolder(ctx context.Context, f *plannedFolder, progress
 		return err
 	}
 	if !target.KeepsUIDs && request.UIDValidity != 0 && f.uploads > 0 {
-		im.warn(fmt.Sprintf("folder %q cannot keep its UIDVALIDITY because of the mail that the mailbox already has; IMAP clients will download it again", f.Name))
+		im.warnLostValidity(f)
 	}
 	for _, m := range f.messages {
 		switch m.action {
 		case upload:
-			err = im.upload(ctx, f, target.ID, m)
+			err = im.upload(ctx, f, target, m)
 			progress()
 		case update:
 			err = im.client.UpdateImportedMessage(ctx, im.login, wire.UpdateImportedMessage{SHA256: m.digest, Copy: m.copyNumber, Folder: target.ID,
@@ -184,26 +190,23 @@ const (
 )
 
 // upload sends one message. It leaves a message that has moved to the next pass.
-func (im *importer) upload(ctx context.Context, f *plannedFolder, folderID int64, m *plannedMessage) error {
-	data, err := m.Read()
-	if errors.Is(err, mailfile.ErrGone) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	stored, err := im.client.ImportMessage(ctx, im.login, client.MessageImport{
+func (im *importer) upload(ctx context.Context, f *plannedFolder, target wire.ImportedFolder, m *plannedMessage) error {
+	stored, err := im.client.ImportMessageFrom(ctx, im.login, client.MessageImport{
 		Record: wire.ImportedMessage{SHA256: m.digest, Copy: m.copyNumber, Source: im.sourceNumber, Folder: f.Name, NameCRC: nameCRC(m.Message), Flags: m.Flags.Names(), UIDL: m.UIDL},
-		Folder: folderID, UIDValidity: f.UIDValidity, UID: m.UID, Date: time.Unix(min(max(m.Date.Unix(), minDate), maxDate), 0),
-	}, data)
+		Folder: target.ID, UIDValidity: f.UIDValidity, UID: m.UID, Date: time.Unix(min(max(m.Date.Unix(), minDate), maxDate), 0),
+	}, m.Size, m.Open)
 	switch {
 	case mail.KindOf(err) == mail.Exists: // a concurrent or interrupted command has stored it
 		im.result.Present++
-	case err != nil:
-		return err
+	case err != nil: // the server checks the digest, so it also rejects a message that has changed since the scan
+		readErr := m.Verify()
+		if errors.Is(readErr, mailfile.ErrGone) {
+			return nil
+		}
+		return cmp.Or(readErr, err)
 	default:
 		im.result.Imported, im.result.Bytes = im.result.Imported+1, im.result.Bytes+m.Size
-		if m.UID != 0 && stored.UID != m.UID {
+		if m.UID != 0 && (stored.UID != m.UID || !target.KeepsUIDs) {
 			im.result.NewUIDs++
 		}
 	}
@@ -221,6 +224,9 @@ func (p *plan) checkLimits(login mail.Login, index *wire.MailboxIndex) error {
 	}
 	if len(names) > folders.MaxFolders {
 		return fmt.Errorf("the mailbox would have %d folders, and the limit is %d; merge or remove some in %s first", len(names), folders.MaxFolders, p.listing.Path)
+	}
+	if p.source.Number == 0 && !p.isOwnExport && len(index.Sources) >= folders.MaxImportSources {
+		return fmt.Errorf("account %s has reached the limit of %d import sources; import %s into another mailbox", login, folders.MaxImportSources, p.listing.Path)
 	}
 	if total := index.UsedBytes + p.bytes; p.uploads > 0 && total > index.QuotaBytes {
 		suggestedMiB := (total+total/2)>>20 + 20 // leaves room for new mail

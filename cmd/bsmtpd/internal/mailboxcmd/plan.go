@@ -6,11 +6,13 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"slices"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/mailfile"
+	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
 )
 
@@ -25,6 +27,12 @@ type plan struct {
 	folders []*plannedFolder
 	totals
 	isOwnExport bool // the source is an export of this mailbox, and has nothing new
+	merges      bool // the source is not the mailbox's first
+	newUIDs     int  // uploads that are expected not to keep their UID
+
+	// joined holds the records of several mbox messages that an earlier release may have imported as one, and the first
+	// of those messages.
+	joined map[*wire.ImportedMessage]*plannedMessage
 }
 
 type totals struct {
@@ -45,6 +53,7 @@ type plannedMessage struct {
 	copyNumber uint32
 	action     action
 	id         string // the queue ID of the imported message, if there is one
+	lostUIDL   bool   // the message has or gets another UIDL than in the source
 }
 
 type action int
@@ -69,7 +78,35 @@ func newPlan(listing *mailfile.Listing, parent string, records []wire.ImportedMe
 		}
 		p.folders = append(p.folders, planned)
 	}
+	p.findJoined(records)
 	return p
+}
+
+// findJoined sets p.joined. Such a record has the folder and From_ line of a message that starts a run, but the two
+// have no counterpart with the same digest. All messages of the run are uploaded, even if the joined one was deleted,
+// because its reader may never have seen them.
+func (p *plan) findJoined(records []wire.ImportedMessage) {
+	type key struct {
+		folder  string
+		nameCRC uint32
+	}
+	recorded, unmatched := map[string]bool{}, map[string]bool{}
+	for _, r := range records {
+		recorded[r.SHA256], unmatched[r.SHA256] = true, true
+	}
+	runs := map[key][]*plannedMessage{}
+	p.each(func(f *plannedFolder, m *plannedMessage) {
+		if delete(unmatched, m.digest); m.StartsRun && !recorded[m.digest] {
+			k := key{f.Name, nameCRC(m.Message)}
+			runs[k] = append(runs[k], m)
+		}
+	})
+	p.joined = map[*wire.ImportedMessage]*plannedMessage{}
+	for i, r := range records {
+		if k := (key{r.Folder, r.NameCRC}); unmatched[r.SHA256] && len(runs[k]) > 0 {
+			p.joined[&records[i]], runs[k] = runs[k][0], runs[k][1:]
+		}
+	}
 }
 
 // hadWildcardsReplaced reports whether an earlier release has imported the listing's messages, and replaced * and % in
@@ -120,11 +157,13 @@ func (p *plan) identify(known []wire.ImportSource, records []wire.ImportedMessag
 		files[file{m.digest, nameCRC(m.Message)}], digests[m.digest], uidls[m.UIDL] = true, true, true
 	})
 	recorded, shared, reusesUIDL := map[int]int{}, map[int]int{}, map[int]bool{}
-	for _, r := range records {
-		if recorded[r.Source]++; files[file{r.SHA256, r.NameCRC}] {
+	for i, r := range records {
+		// A From_ line is weak evidence, so it counts only for the same path.
+		joined := p.joined[&records[i]] != nil && slices.ContainsFunc(known, func(s wire.ImportSource) bool { return s.Number == r.Source && s.Path == p.source.Path })
+		if recorded[r.Source]++; joined || files[file{r.SHA256, r.NameCRC}] {
 			shared[r.Source]++
 		}
-		if r.UIDL != "" && uidls[r.UIDL] && !digests[r.SHA256] {
+		if !joined && r.UIDL != "" && uidls[r.UIDL] && !digests[r.SHA256] {
 			reusesUIDL[r.Source] = true
 		}
 	}
@@ -202,6 +241,7 @@ func (p *plan) match(records []wire.ImportedMessage, reimport bool) {
 
 func (m *plannedMessage) pairWith(r *wire.ImportedMessage, folder string, ownSource bool) {
 	flags, _ := folders.ParseFlags(r.Flags) // the server has validated them
+	m.lostUIDL = !r.Deleted && m.UIDL != "" && m.UIDL != r.UIDL
 	switch m.copyNumber, m.id = r.Copy, r.ID; {
 	case r.Deleted:
 		m.action = keepDeleted
@@ -223,8 +263,8 @@ func (p *plan) numberUploads(records []wire.ImportedMessage) {
 		if m.action != upload {
 			return
 		}
-		if m.copyNumber = nextCopy[m.digest]; usedUIDLs[m.UIDL] {
-			m.UIDL = ""
+		if m.copyNumber = nextCopy[m.digest]; m.UIDL != "" && usedUIDLs[m.UIDL] {
+			m.UIDL, m.lostUIDL = "", true
 		}
 		nextCopy[m.digest], usedUIDLs[m.UIDL] = m.copyNumber+1, true
 	})
@@ -269,19 +309,34 @@ func (im *importer) matchUnrecorded(ctx context.Context, p *plan, existing []wir
 		for _, m := range f.messages {
 			e, ok := stored[m.UID]
 			if ok && m.action == upload && !pairedIDs[e.ID] {
-				data, err := download(ctx, im.client, client.Place{Login: im.login, Folder: existing[i].ID, UID: int64(e.UID)})
+				same, err := im.hasDigest(ctx, client.Place{Login: im.login, Folder: existing[i].ID, UID: int64(e.UID)}, m.SHA256)
 				if err != nil {
 					return fmt.Errorf("compare %s with the mailbox: %w", m.Location, err)
 				}
-				if data != nil && (sha256.Sum256(data) == m.SHA256 || mailfile.MboxDigest(data) == m.SHA256) {
-					m.action, m.id, f.isOwnExport = keep, e.ID, true
+				if same {
+					m.action, m.id, m.lostUIDL, f.isOwnExport = keep, e.ID, false, true
 				}
 			}
 			if m.action == upload && usedUIDLs[m.UIDL] {
-				m.UIDL = ""
+				m.UIDL, m.lostUIDL = "", true
 			}
 			f.isOwnExport = f.isOwnExport || ok && m.id == e.ID && p.source.Number == 0
 		}
 	}
 	return nil
+}
+
+// hasDigest reports whether a stored message exists and has a digest, either as it is or after an export to mbox.
+func (im *importer) hasDigest(ctx context.Context, place client.Place, want [sha256.Size]byte) (bool, error) {
+	body, err := im.client.LetterSource(ctx, place)
+	if mail.KindOf(err) == mail.NotFound {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer body.Close()
+	plain := sha256.New()
+	exported, err := mailfile.MboxDigest(io.TeeReader(body, plain))
+	return exported == want || [sha256.Size]byte(plain.Sum(nil)) == want, err
 }

@@ -3,17 +3,11 @@ package mailfile
 import (
 	"bufio"
 	"bytes"
-	"compress/bzip2"
-	"compress/gzip"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
 	"strings"
-
-	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
@@ -21,88 +15,135 @@ import (
 
 var errTooLarge = fmt.Errorf("the message exceeds the size limit of %s", mail.Size(folders.MaxImportBytes))
 
-// compression returns the name of the format of a compressed or encrypted file that starts with head, or "".
-func compression(head []byte) string {
-	for _, f := range [...]struct{ name, magic string }{
-		{"gzip", "\x1f\x8b"}, {"zstd", "\x28\xb5\x2f\xfd"}, {"xz", "\xfd7zXZ\x00"},
-		{"lz4", "Dovecot-LZ4\r*\x9b\xc5"}, {"mail_crypt", "CRYPTED\x03\x07"},
-	} {
-		if bytes.HasPrefix(head, []byte(f.magic)) {
-			return f.name
-		}
-	}
-	if len(head) >= 10 && string(head[:3]) == "BZh" && string(head[4:10]) == "1AY&SY" {
-		return "bzip2"
-	}
-	return ""
+// messageReader streams a stored message as Dovecot and bsmtpd serve it: with CRLF for a bare LF, and 0x80 for NUL.
+// It returns errTooLarge when the result exceeds folders.MaxImportBytes. Its output for a given file must never change,
+// because a repeated import recognizes a message by its digest.
+type messageReader struct {
+	io.Closer // may be nil
+	in        *bufio.Reader
+
+	dropState bool // remove the header fields for which isMboxField is true
+	unquote   bool // remove one ">" before "From " (mboxrd)
+
+	// fields holds the start of the first Date, Subject and mbox header fields that have been read, by lowercase name.
+	fields    map[string][]byte
+	recording string // the key of the current field in fields, if any
+	dropping  bool   // the current field is removed
+
+	inBody, midLine bool
+	heldQuote       bool // the ">" at the start of the line has been read but not written
+
+	out  bytes.Buffer
+	size int64 // of all output
+	last byte  // of the output
+	err  error
 }
 
-// magicBytes is enough of a file for compression.
-const magicBytes = 16
-
-// readMessageFile reads a Maildir file of the given size, and decompresses it if Dovecot's zlib plugin wrote it.
-func readMessageFile(file io.Reader, size int64) (_ []byte, err error) {
-	if size > folders.MaxImportBytes {
-		return nil, errTooLarge
-	}
-	buffered := bufio.NewReader(file)
-	head, _ := buffered.Peek(magicBytes) // an error recurs below
-	var r io.Reader = buffered
-	format := compression(head)
-	switch format {
-	case "":
-	case "gzip":
-		r, err = gzip.NewReader(r)
-	case "bzip2":
-		r = bzip2.NewReader(r)
-	case "xz":
-		r, err = xz.NewReader(r)
-	case "zstd":
-		var d *zstd.Decoder
-		if d, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1)); err == nil {
-			defer d.Close()
-		}
-		r = d
-	default:
-		return nil, fmt.Errorf("the file is in Dovecot's %s format; make a plain copy of the mailbox with \"doveadm backup\"", format)
-	}
-	data := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
-	if err == nil {
-		_, err = data.ReadFrom(io.LimitReader(r, folders.MaxImportBytes+1))
-	}
-	if err != nil && format != "" {
-		return nil, errors.New("cannot decompress the " + format + " data: " + err.Error())
-	}
-	if err != nil {
-		return nil, err
-	}
-	return normalize(data.Bytes())
+func newMessageReader(r io.Reader, c io.Closer) *messageReader {
+	return &messageReader{Closer: c, in: bufio.NewReaderSize(r, maxLineBytes), fields: map[string][]byte{}}
 }
 
-// normalize converts bare LF to CRLF and NUL to 0x80, as Dovecot and bsmtpd do when they serve a message.
-func normalize(data []byte) ([]byte, error) {
-	size := len(data) + bytes.Count(data, []byte("\n")) - bytes.Count(data, []byte("\r\n"))
-	if size > folders.MaxImportBytes {
-		return nil, errTooLarge
-	}
-	out := make([]byte, 0, size)
-	for line := range bytes.Lines(data) {
-		if text, ok := bytes.CutSuffix(line, []byte("\n")); ok && !bytes.HasSuffix(text, []byte("\r")) {
-			out = append(append(out, text...), "\r\n"...)
-		} else {
-			out = append(out, line...)
+func (r *messageReader) Read(p []byte) (int, error) {
+	for r.err == nil && r.out.Len() < len(p) {
+		if r.err = r.step(); r.size > folders.MaxImportBytes {
+			r.err = errTooLarge
 		}
 	}
-	for rest := out; ; {
-		i := bytes.IndexByte(rest, 0)
-		if i < 0 {
-			return out, nil
+	if r.out.Len() == 0 {
+		return 0, r.err
+	}
+	return r.out.Read(p)
+}
+
+// step converts the next line, or the next part of a long line.
+func (r *messageReader) step() error {
+	if !r.midLine || r.heldQuote {
+		head, err := r.in.Peek(maxFieldNameBytes)
+		if len(head) == 0 && !r.heldQuote || err != nil && err != io.EOF {
+			return err
 		}
-		rest[i], rest = 0x80, rest[i+1:]
+		if !r.midLine && !r.inBody {
+			r.startHeaderLine(head)
+		}
+		if quotes := len(head) - len(bytes.TrimLeft(head, ">")); r.unquote && quotes > 0 {
+			if r.heldQuote {
+				r.write(head[:1])
+			}
+			r.write(head[1:quotes])
+			r.midLine, r.heldQuote = true, true
+			_, err := r.in.Discard(quotes)
+			return err
+		}
+		if r.heldQuote && !bytes.HasPrefix(head, []byte("From ")) {
+			r.write([]byte(">"))
+		}
+		r.heldQuote = false
+	}
+	part, err := r.in.ReadSlice('\n')
+	if r.recording != "" {
+		field := r.fields[r.recording]
+		r.fields[r.recording] = append(field, part[:min(len(part), maxLineBytes-len(field))]...)
+	}
+	if !r.dropping {
+		r.write(part)
+	}
+	if r.midLine = err == bufio.ErrBufferFull; r.midLine {
+		return nil
+	}
+	return err
+}
+
+// startHeaderLine decides what happens to the header line that starts with head.
+func (r *messageReader) startHeaderLine(head []byte) {
+	if isContinuation(head) {
+		return
+	}
+	r.inBody = head[0] == '\n' || bytes.HasPrefix(head, []byte("\r\n"))
+	name := fieldName(head)
+	r.recording, r.dropping = "", r.dropState && isMboxField(name)
+	if r.fields[name] == nil && (isMboxField(name) || name == "date" || name == "subject") {
+		r.recording = name
 	}
 }
 
-// toLF is the inverse of normalize for line endings. It keeps a CRLF that follows a CR, which would otherwise be
+// write adds a part of one line to the output.
+func (r *messageReader) write(part []byte) {
+	start := r.out.Len()
+	text, ended := bytes.CutSuffix(part, []byte("\n"))
+	if r.out.Write(text); len(text) > 0 {
+		r.last = text[len(text)-1]
+	}
+	if ended {
+		if r.last != '\r' {
+			r.out.WriteByte('\r')
+		}
+		r.out.WriteByte('\n')
+		r.last = '\n'
+	}
+	added := r.out.Bytes()[start:]
+	if r.size += int64(len(added)); bytes.IndexByte(added, 0) >= 0 {
+		for i, c := range added {
+			if c == 0 {
+				added[i] = 0x80
+			}
+		}
+	}
+}
+
+// field returns the value of a header field in r.fields, or "".
+func (r *messageReader) field(name string) string { return fieldValue(r.fields[name]) }
+
+// describe reads the whole message and closes it.
+func (r *messageReader) describe() (c content, err error) {
+	defer r.Close()
+	digest := sha256.New()
+	c.Size, err = io.CopyBuffer(digest, r, make([]byte, maxLineBytes))
+	c.xuidl = r.field("x-uidl")
+	digest.Sum(c.SHA256[:0])
+	return c, err
+}
+
+// toLF converts line endings to LF. It keeps a CRLF that follows a CR, which would otherwise be
 // lost.
 func toLF(data []byte) []byte {
 	out := make([]byte, 0, len(data))
@@ -116,17 +157,6 @@ func toLF(data []byte) []byte {
 	return out
 }
 
-// describe returns the size, digest and X-UIDL header of a normalized message.
-func describe(data []byte) content {
-	c := content{Size: int64(len(data)), SHA256: sha256.Sum256(data)}
-	for name, field := range headerFields(data) {
-		if name == "x-uidl" && c.xuidl == "" {
-			c.xuidl = fieldValue(field)
-		}
-	}
-	return c
-}
-
 func isBlank(line []byte) bool { return string(line) == "\n" || string(line) == "\r\n" }
 
 // headerFields yields the lowercase name and the raw text of each header field, including its continuation lines.
@@ -137,14 +167,13 @@ func headerFields(data []byte) iter.Seq2[string, []byte] {
 		flush := func() bool {
 			field := data[start:end]
 			start = end
-			name, _, _ := bytes.Cut(field[:min(len(field), maxFieldNameBytes)], []byte(":"))
-			return len(field) == 0 || yield(strings.ToLower(string(name)), field)
+			return len(field) == 0 || yield(fieldName(field), field)
 		}
 		for line := range bytes.Lines(data) {
 			if isBlank(line) {
 				break
 			}
-			if line[0] != ' ' && line[0] != '\t' && !flush() {
+			if !isContinuation(line) && !flush() {
 				return
 			}
 			end += len(line)
@@ -155,6 +184,14 @@ func headerFields(data []byte) iter.Seq2[string, []byte] {
 
 // maxFieldNameBytes is longer than every header name that this package looks for.
 const maxFieldNameBytes = 32
+
+func isContinuation(line []byte) bool { return len(line) > 0 && (line[0] == ' ' || line[0] == '\t') }
+
+// fieldName returns the lowercase name of a header field.
+func fieldName(field []byte) string {
+	name, _, _ := bytes.Cut(field[:min(len(field), maxFieldNameBytes)], []byte(":"))
+	return strings.ToLower(string(name))
+}
 
 func fieldValue(field []byte) string {
 	_, value, _ := bytes.Cut(field, []byte(":"))

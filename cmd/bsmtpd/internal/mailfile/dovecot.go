@@ -3,13 +3,11 @@ package mailfile
 import (
 	"bufio"
 	"cmp"
-	"crypto/md5"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -23,8 +21,10 @@ const (
 	subscriptionsFile = "subscriptions" // with a leading dot among mbox files
 
 	subscriptionsV2 = "V\t2" // the first line of a file that separates levels by tabs
-	maxLineBytes    = 64 << 10
 )
+
+// assignUIDsAdvice says how to make Dovecot write the UIDs of all messages to its files.
+const assignUIDsAdvice = `run "doveadm mailbox status -u USER uidnext '*'" on the old server before the first import`
 
 // readLines calls fn for each line of a control file, without its line ending. A missing file has no lines.
 func readLines(root *os.Root, name string, fn func(line string) error) error {
@@ -38,12 +38,16 @@ func readLines(root *os.Root, name string, fn func(line string) error) error {
 	defer file.Close()
 	lines, n := bufio.NewScanner(file), 1
 	for lines.Buffer(nil, maxLineBytes); err == nil && lines.Scan(); n++ {
-		if line := strings.TrimPrefix(lines.Text(), "\ufeff"); strings.TrimSpace(line) != "" {
+		if line := strings.TrimPrefix(lines.Text(), "\ufeff"); strings.Contains(strings.TrimSpace(line), "\r") {
+			err = errBareCR
+		} else if strings.TrimSpace(line) != "" {
 			err = fn(line)
 		}
 	}
 	if err == nil && lines.Err() != nil {
-		err, n = lines.Err(), n+1
+		if err, n = lines.Err(), n+1; err == bufio.ErrTooLong {
+			err = fmt.Errorf("the line exceeds the limit of %d bytes", maxLineBytes)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("%s:%d: %w", filepath.Join(root.Name(), name), n-1, err)
@@ -57,12 +61,15 @@ type uidList struct {
 	guid           string
 	records        map[string]uidRecord // by the unique part of the file name
 
+	files map[string]string // the folder's files by unique name; the records of others are skipped
+
 	version string
 	last    uint32
 }
 
 type uidRecord struct {
 	uid        uint32
+	order      uint32 // the position in POP3 listings; 0 if it has none
 	uidl, guid string
 }
 
@@ -94,12 +101,17 @@ func (u *uidList) addLine(line string) error {
 	for _, field := range fields[1:] {
 		switch field[0] {
 		case 'P':
-			r.uidl = field[1:]
+			r.uidl = cmp.Or(field[1:], uniqueName(name)) // Dovecot omits a UIDL that equals the file name
+		case 'O':
+			r.order = parseUint32(field[1:])
 		case 'G':
 			r.guid = field[1:]
 		}
 	}
-	u.records[uniqueName(name)], u.last, u.next = r, r.uid, max(u.next, r.uid+1) // the header's next UID may be outdated
+	if u.files[uniqueName(name)] != "" {
+		u.records[uniqueName(name)] = r
+	}
+	u.last, u.next = r.uid, max(u.next, r.uid+1) // the header's next UID may be outdated
 	return nil
 }
 
@@ -146,12 +158,17 @@ func readKeywords(root *os.Root, dir string) (keywords [maxKeywordLetters]string
 // Without the file, all folders are subscribed, so that clients show them.
 func (l *Listing) subscribe(root *os.Root, name, separator string, list []*Folder) {
 	_, err := root.Stat(name)
-	all, listed := err != nil, map[string]bool{folders.InboxName: true}
+	all, listed := err != nil, map[string]bool{}
+	for _, f := range list {
+		listed[f.Name] = f.Name == folders.InboxName
+	}
 	if err := readLines(root, name, func(line string) error {
 		if line == subscriptionsV2 {
 			separator = "\t"
-		} else {
-			listed[decodeLevels(strings.Split(line, separator))] = true
+		} else if folder := decodeLevels(strings.Split(line, separator)); !listed[folder] {
+			if _, exists := listed[folder]; exists {
+				listed[folder] = true
+			}
 		}
 		return nil
 	}); err != nil {
@@ -161,93 +178,4 @@ func (l *Listing) subscribe(root *os.Root, name, separator string, list []*Folde
 	for _, f := range list {
 		f.Subscribed = all || listed[f.Name]
 	}
-}
-
-// DefaultUIDLFormat is the default of Dovecot's setting pop3_uidl_format.
-const DefaultUIDLFormat = "%08Xu%08Xv"
-
-// UIDLFormat is a parsed value of Dovecot's setting pop3_uidl_format. The zero value yields no UIDLs.
-type UIDLFormat struct{ parts []uidlPart }
-
-// uidlPart is literal text followed by an optional variable.
-type uidlPart struct {
-	text      string
-	variable  byte // 'u', 'v', 'f', 'g' or 0
-	width     int
-	modifiers string
-}
-
-// ParseUIDLFormat parses a pop3_uidl_format. It supports the variables %u, %v, %f and %g, zero padding, and the
-// modifiers X, M, L and U. It also accepts the syntax of Dovecot 2.4 for the default format.
-func ParseUIDLFormat(format string) (UIDLFormat, error) {
-	if strings.ReplaceAll(format, " ", "") == "%{uid|hex(8)}%{uidvalidity|hex(8)}" {
-		format = DefaultUIDLFormat
-	}
-	var out UIDLFormat
-	variable, unique := regexp.MustCompile(`^(0[0-9]{1,2})?([XMLU]{0,4})([uvfg])`), false
-	for rest := format; rest != ""; {
-		text, spec, found := strings.Cut(rest, "%")
-		part := uidlPart{text: text}
-		if rest = spec; found {
-			m := variable.FindStringSubmatch(spec)
-			if m == nil {
-				return UIDLFormat{}, fmt.Errorf("%.20q is not supported; use %%u, %%v, %%f or %%g, as in %s", "%"+spec, DefaultUIDLFormat)
-			}
-			part.width, _ = strconv.Atoi(m[1])
-			part.modifiers, part.variable, rest = m[2], m[3][0], spec[len(m[0]):]
-			unique = unique || part.variable != 'v'
-		}
-		out.parts = append(out.parts, part)
-	}
-	if !unique {
-		return UIDLFormat{}, fmt.Errorf("%q gives all messages the same UIDL; it needs %%u, %%f or %%g", format)
-	}
-	return out, nil
-}
-
-// expand returns the UIDL of a message, or "" if the format needs a value that the message does not have.
-func (f UIDLFormat) expand(uidValidity uint32, m *Message, guid string) string {
-	var out strings.Builder
-	for _, p := range f.parts {
-		var value string
-		switch out.WriteString(p.text); p.variable {
-		case 0:
-			continue
-		case 'u':
-			value = strconv.FormatUint(uint64(m.UID), 10)
-		case 'v':
-			value = strconv.FormatUint(uint64(uidValidity), 10)
-		case 'f':
-			value = m.Name
-		case 'g':
-			value = cmp.Or(guid, m.Name)
-		}
-		if value == "0" {
-			return ""
-		}
-		for _, modifier := range p.modifiers {
-			switch modifier {
-			case 'X':
-				value = strconv.FormatUint(uint64(parseUint32(value)), 16)
-			case 'M':
-				value = fmt.Sprintf("%x", md5.Sum([]byte(value)))
-			case 'L':
-				value = strings.ToLower(value)
-			case 'U':
-				value = strings.ToUpper(value)
-			}
-		}
-		out.WriteString(strings.Repeat("0", max(0, p.width-len(value))) + value)
-	}
-	return out.String()
-}
-
-// needsFileName reports whether the format uses a variable that only a Maildir provides.
-func (f UIDLFormat) needsFileName() bool {
-	for _, p := range f.parts {
-		if p.variable == 'f' || p.variable == 'g' {
-			return true
-		}
-	}
-	return false
 }

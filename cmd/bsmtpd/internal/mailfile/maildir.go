@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -27,12 +28,7 @@ const maxRelistings = 5
 type maildir struct {
 	root  *os.Root
 	opts  Options
-	known map[string]scannedFile // by folder directory and unique name; message files never change
-}
-
-type scannedFile struct {
-	content
-	date time.Time
+	known map[string]*Message // by folder directory and unique name; message files never change
 }
 
 // OpenMaildir opens the Maildir at dir.
@@ -45,7 +41,7 @@ func OpenMaildir(dir string, opts Options) (Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the Maildir %s: %w", dir, withoutPath(err))
 	}
-	d := &maildir{root: root, opts: opts, known: map[string]scannedFile{}}
+	d := &maildir{root: root, opts: opts, known: map[string]*Message{}}
 	if !d.isFolder(".") {
 		defer root.Close()
 		if d.isFolder("Maildir") {
@@ -81,20 +77,20 @@ func (d *maildir) Scan(ctx context.Context, onMessage func()) (*Listing, error) 
 
 // scanChildren scans the folders below dir, whose name has the given levels.
 func (d *maildir) scanChildren(l *Listing, dir string, levels []string, progress scanProgress) {
-	entries, err := fs.ReadDir(d.root.FS(), dir)
+	entries, err := readDir(d.root, dir)
 	if err != nil {
 		l.problemf("%s: %v", d.location(dir), withoutPath(err))
 	}
 	for _, e := range entries {
-		child, childLevels := path.Join(dir, e.Name()), append(slices.Clip(levels), e.Name())
-		if rest, ok := strings.CutPrefix(e.Name(), "."); ok && dir == "." {
+		child, childLevels := path.Join(dir, e.name), append(slices.Clip(levels), e.name)
+		if rest, ok := strings.CutPrefix(e.name, "."); ok && dir == "." {
 			childLevels = strings.Split(rest, ".")
 		}
 		switch {
-		case slices.Contains([]string{"cur", "new", "tmp"}, e.Name()):
-		case e.Type()&fs.ModeSymlink != 0:
+		case slices.Contains([]string{"cur", "new", "tmp"}, e.name):
+		case e.kind&fs.ModeSymlink != 0:
 			l.skipLink(d.root, child)
-		case e.IsDir():
+		case e.kind.IsDir():
 			if d.isFolder(child) {
 				d.scanFolder(l, child, decodeLevels(childLevels), progress)
 			}
@@ -125,22 +121,18 @@ type maildirFolder struct {
 func (f *maildirFolder) list() error {
 	f.files, f.shadowed = map[string]string{}, map[string]string{}
 	for _, sub := range []string{"new", "cur", "new", "cur"} {
-		dir, err := f.root.OpenRoot(path.Join(f.dir, sub))
+		entries, err := readDir(f.root, path.Join(f.dir, sub))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		entries, err := fs.ReadDir(dir.FS(), ".")
-		if dir.Close(); err != nil {
-			return err
-		}
 		for _, e := range entries {
-			if strings.HasPrefix(e.Name(), ".") {
+			if strings.HasPrefix(e.name, ".") {
 				continue
 			}
-			unique, file := uniqueName(e.Name()), path.Join(f.dir, sub, e.Name())
+			unique, file := uniqueName(e.name), path.Join(f.dir, sub, e.name)
 			if other := f.files[unique]; other != "" {
 				f.shadowed[other] = unique
 			}
@@ -151,17 +143,29 @@ func (f *maildirFolder) list() error {
 	return nil
 }
 
-// read returns a message and its modification time, even if its file has been renamed since it was listed.
-func (f *maildirFolder) read(name string) ([]byte, time.Time, error) {
+// openMessageFile returns the message in a Maildir file, and its modification time.
+func openMessageFile(root *os.Root, name string) (*messageReader, time.Time, error) {
+	file, info, err := openRegular(root, name)
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	var r io.Reader
+	if err = errTooLarge; info.Size() <= folders.MaxImportBytes {
+		r, err = decompress(io.NewSectionReader(file, 0, info.Size()))
+	}
+	if err != nil {
+		file.Close()
+		return nil, time.Time{}, err
+	}
+	return newMessageReader(r, file), info.ModTime(), nil
+}
+
+// open returns a message and its modification time, even if its file has been renamed since it was listed.
+func (f *maildirFolder) open(name string) (*messageReader, time.Time, error) {
 	for attempt := 0; f.files[name] != ""; attempt++ {
-		file, info, err := openRegular(f.root, f.files[name])
-		if err == nil {
-			defer file.Close()
-			data, err := readMessageFile(file, info.Size())
-			return data, info.ModTime(), err
-		}
+		r, date, err := openMessageFile(f.root, f.files[name])
 		if !errors.Is(err, fs.ErrNotExist) {
-			return nil, time.Time{}, err
+			return r, date, err
 		}
 		if attempt == maxRelistings {
 			return nil, time.Time{}, errors.New("the file is listed but cannot be found")
@@ -179,9 +183,10 @@ func (d *maildir) scanFolder(l *Listing, dir, name string, progress scanProgress
 		l.problemf("%s: %v", d.location(dir), err)
 		return
 	}
-	var uids uidList // read after the files, so that it covers as many as possible
-	if err := readLines(d.root, path.Join(dir, uidListFile), uids.addLine); err != nil {
-		l.warnf("%v; the rest of this file is ignored, so clients will download its messages again", err)
+	uids := uidList{files: files.files} // read after the files, so that it covers as many as possible
+	uidsErr := readLines(d.root, path.Join(dir, uidListFile), uids.addLine)
+	if uidsErr != nil {
+		l.warnf("%v; the rest of this file is ignored, so clients will download its messages again; restore it from a backup before the first import", uidsErr)
 	}
 	keywords, err := readKeywords(d.root, dir)
 	if err != nil {
@@ -200,33 +205,48 @@ func (d *maildir) scanFolder(l *Listing, dir, name string, progress scanProgress
 		if m == nil {
 			continue
 		}
-		record := uids.records[unique]
-		m.UID = record.uid
-		l.setUIDL(f, m, d.opts, record.uidl, record.guid)
+		// No client has seen a message in new that has no UID.
+		if m.UID = uids.records[unique].uid; m.UID == 0 && uids.validity != 0 && uidsErr == nil && path.Base(path.Dir(listed[unique])) == "cur" {
+			l.warnf("%s: %s does not list the message, so clients that have it will download it again; %s", m.Location, uidListFile, assignUIDsAdvice)
+		}
 		l.setFlags(m, path.Base(cmp.Or(files.files[unique], listed[unique])), &keywords)
 		f.Messages = append(f.Messages, m)
 	}
 	slices.SortStableFunc(f.Messages, func(a, b *Message) int {
 		return cmp.Or(cmp.Compare(a.UID-1, b.UID-1), a.Date.Compare(b.Date)) // UID 0 wraps around and sorts last
 	})
+	if uids.validity == 0 && uidsErr == nil && len(f.Messages) > 0 {
+		d.warnNoUIDList(l, dir)
+	}
+	l.setUIDLs(f, d.opts, uids.records)
 	for _, file := range slices.Sorted(maps.Keys(shadowed)) {
 		d.checkShadowed(l, file, dir+"/"+shadowed[file])
 	}
 }
 
+// warnNoUIDList reports a folder that has messages but no dovecot-uidlist.
+func (d *maildir) warnNoUIDList(l *Listing, dir string) {
+	advice := "if Dovecot keeps its control files elsewhere (CONTROL= in mail_location), copy them here before the first import"
+	for _, name := range []string{"courierimapuiddb", "courierpop3dsizelist"} {
+		if _, err := d.root.Lstat(path.Join(dir, name)); err == nil {
+			advice = "convert Courier's control files with Dovecot's courier-dovecot-migrate.pl before the first import"
+		}
+	}
+	l.warnf("%s: %s is missing or empty, so UIDs and saved UIDLs cannot be kept, and clients will download all messages again; %s", d.location(dir), uidListFile, advice)
+}
+
 // checkShadowed reports a file that has the same unique name as the message d.known[key], but another content.
 func (d *maildir) checkShadowed(l *Listing, name, key string) {
-	var data []byte
-	file, info, err := openRegular(d.root, name)
+	var other content
+	r, _, err := openMessageFile(d.root, name)
 	if err == nil {
-		defer file.Close()
-		data, err = readMessageFile(file, info.Size())
+		other, err = r.describe()
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // it has been renamed
 	case err != nil:
 		l.problemf("%s: %v", d.location(name), withoutPath(err))
-	case len(data) > 0 && describe(data).SHA256 != d.known[key].SHA256:
+	case other.Size > 0 && (d.known[key] == nil || other.SHA256 != d.known[key].SHA256):
 		l.problemf("%s: another message has the same file name up to the colon; rename this file", d.location(name))
 	}
 }
@@ -234,31 +254,30 @@ func (d *maildir) checkShadowed(l *Listing, name, key string) {
 // scanMessage returns the message with a unique name, or nil if it is gone, empty or unreadable.
 func (d *maildir) scanMessage(l *Listing, files *maildirFolder, unique, file string, progress scanProgress) *Message {
 	key := files.dir + "/" + unique
-	scanned, ok := d.known[key]
-	if !ok {
-		data, date, err := files.read(unique)
-		if err != nil {
-			if !errors.Is(err, fs.ErrNotExist) {
-				l.problemf("%s: %v", d.location(file), withoutPath(err))
-			}
-			return nil
-		}
-		if len(data) == 0 {
-			l.warnf("%s: skipped an empty file", d.location(file))
-			return nil
-		}
-		scanned = scannedFile{describe(data), date}
-		d.known[key] = scanned
-		progress.onMessage()
-	}
-	return &Message{Name: unique, Location: d.location(file), Date: scanned.date, content: scanned.content, load: func() ([]byte, error) {
-		delete(d.known, key)
-		data, _, err := files.read(unique)
-		if err == nil {
-			d.known[key] = scannedFile{describe(data), scanned.date}
-		}
-		return data, withoutPath(err)
+	m := &Message{Name: unique, Location: d.location(file), open: func() (*messageReader, error) {
+		r, _, err := files.open(unique)
+		return r, err
 	}}
+	if known := d.known[key]; known != nil && !known.changed {
+		m.content, m.Date, d.known[key] = known.content, known.Date, m
+		return m
+	}
+	r, date, err := files.open(unique)
+	if m.Date = date; err == nil {
+		m.content, err = r.describe()
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		l.problemf("%s: %v", m.Location, withoutPath(err))
+	case m.Size == 0:
+		l.warnf("%s: skipped an empty file", m.Location)
+	default:
+		d.known[key] = m
+		progress.onMessage()
+		return m
+	}
+	return nil
 }
 
 // setFlags sets the flags and keywords that a file name encodes.
@@ -266,9 +285,13 @@ func (l *Listing) setFlags(m *Message, file string, keywords *[maxKeywordLetters
 	_, letters, _ := strings.Cut(file, ":2,")
 	letters, _, _ = strings.Cut(letters, ",")
 	for _, c := range []byte(letters) {
-		if i := strings.IndexByte(maildirFlags, c); i >= 0 {
+		switch i := strings.IndexByte(maildirFlags, c); {
+		case i >= 0:
 			m.Flags.Flags |= 1 << i
-		} else if c >= 'a' && c <= 'z' && keywords[c-'a'] != "" {
+		case c < 'a' || c > 'z':
+		case keywords[c-'a'] == "":
+			l.warnf("%s: dropped the keyword %q, which %s does not define; copy that file into the folder, and repeat the command", m.Location, c, keywordsFile)
+		default:
 			l.addKeyword(m, keywords[c-'a'])
 		}
 	}

@@ -11,10 +11,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -29,6 +31,15 @@ type Source interface {
 	Close() error
 }
 
+// Limits on the memory of a scan.
+const (
+	maxFolderMessages  = 1_000_000
+	maxLineBytes       = 4096 // a line of a control file, and the part of a header field or From_ line that is examined
+	maxSimilarWarnings = 10   // further warnings of one kind are only counted
+)
+
+var errTooManyMessages = fmt.Errorf("the folder exceeds the limit of %d messages; split it on the old server", maxFolderMessages)
+
 // scanProgress holds the arguments of Source.Scan.
 type scanProgress struct {
 	ctx       context.Context
@@ -39,6 +50,7 @@ type scanProgress struct {
 type Options struct {
 	UIDLFormat UIDLFormat
 	ReuseXUIDL bool // prefer a message's X-UIDL header, like Dovecot's pop3_reuse_xuidl
+	GuessXUIDL bool // ReuseXUIDL is only a default, so warn if it decides a UIDL
 }
 
 // Listing is the content of a Source at one time.
@@ -49,6 +61,13 @@ type Listing struct {
 
 	Problems []string // each describes mail that cannot be read
 	Warnings []string // each describes something that is changed or ignored without losing mail
+
+	similar map[string]*warningCount // by format string
+}
+
+type warningCount struct {
+	n       int
+	summary int // the index in Listing.Warnings of the one that counts the omitted warnings
 }
 
 // Folder is a folder of a Source or a Writer.
@@ -69,33 +88,54 @@ type Message struct {
 	// A Source also sets these fields.
 	Name     string // the unique part of its Maildir file name, or its From_ line
 	Location string // for error messages
+
+	// StartsRun reports that the From_ line of this message has the form of RFC 4155, or is the first, and that of the
+	// next message does not. Earlier releases imported such a run of messages as one.
+	StartsRun bool
+
 	content
-	load func() ([]byte, error)
+	open    func() (*messageReader, error)
+	changed bool // Verify has failed
 }
 
-// content describes the data that Message.Read returns.
+// content describes the data that Message.Open returns.
 type content struct {
 	Size   int64
 	SHA256 [sha256.Size]byte
 	xuidl  string
 }
 
-// The errors of Message.Read that mean that the Source has changed since it was scanned.
+// The errors of Message.Verify that mean that the Source has changed since it was scanned.
 var (
 	ErrGone    = errors.New("the message has been moved or deleted")
 	ErrChanged = errors.New("the file has been rewritten")
 )
 
-// Read returns the message as bsmtpd serves it: with CRLF line endings, and with 0x80 in place of NUL.
-func (m *Message) Read() ([]byte, error) {
-	data, err := m.load()
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, ErrGone
+// Open returns the message as bsmtpd serves it: with CRLF line endings, and with 0x80 in place of NUL. If the Source
+// has changed, the data may not match m.SHA256.
+func (m *Message) Open() (io.ReadCloser, error) {
+	r, err := m.open()
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && sha256.Sum256(data) != m.SHA256 {
-		return nil, ErrChanged
+	return r, nil
+}
+
+// Verify reads the message, and returns an error unless it is still as it was scanned.
+func (m *Message) Verify() error {
+	var now content
+	r, err := m.open()
+	if err == nil {
+		now, err = r.describe()
 	}
-	return data, err
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = ErrGone
+	case err == nil && now.SHA256 != m.SHA256:
+		err = ErrChanged
+	}
+	m.changed = err != nil
+	return withoutPath(err)
 }
 
 // dropMoved removes the first occurrence of a message that was listed twice because it was moved during the scan.
@@ -111,7 +151,7 @@ func (l *Listing) dropMoved(ctx context.Context) {
 			if lastFolder[m.SHA256] == f || ctx.Err() != nil {
 				return false
 			}
-			_, err := m.Read()
+			err := m.Verify()
 			return err == ErrGone || err == ErrChanged
 		})
 	}
@@ -122,7 +162,18 @@ func (l *Listing) problemf(format string, args ...any) {
 }
 
 func (l *Listing) warnf(format string, args ...any) {
-	l.Warnings = append(l.Warnings, fmt.Sprintf(format, args...))
+	if l.similar == nil {
+		l.similar = map[string]*warningCount{}
+	}
+	if l.similar[format] == nil {
+		l.similar[format] = &warningCount{}
+	}
+	count, text := l.similar[format], fmt.Sprintf(format, args...)
+	if count.n++; count.n <= maxSimilarWarnings {
+		count.summary, l.Warnings = len(l.Warnings), append(l.Warnings, text)
+	} else {
+		l.Warnings[count.summary] = fmt.Sprintf("%s (and %d more like this)", text, count.n-maxSimilarWarnings)
+	}
 }
 
 // addKeyword adds a keyword to m, or warns if bsmtpd cannot store it.
@@ -134,26 +185,43 @@ func (l *Listing) addKeyword(m *Message, keyword string) {
 	case len(m.Flags.Keywords) == folders.MaxKeywords:
 		l.warnf("%s: dropped the keyword %q; a message is limited to %d keywords", m.Location, keyword, folders.MaxKeywords)
 	default:
-		m.Flags.Keywords = append(m.Flags.Keywords, keyword)
+		m.Flags.Keywords = append(m.Flags.Keywords, strings.Clone(keyword))
 	}
 }
 
-// setUIDL sets the UIDL of an inbox message as Dovecot does. saved is the one from dovecot-uidlist, if any.
-func (l *Listing) setUIDL(f *Folder, m *Message, opts Options, saved, guid string) {
-	switch {
-	case f.Name != folders.InboxName: // POP3 serves only the inbox
-		return
-	case saved != "":
-		m.UIDL = saved
-	case opts.ReuseXUIDL && m.xuidl != "":
-		m.UIDL = m.xuidl
-	default:
-		m.UIDL = opts.UIDLFormat.expand(f.UIDValidity, m, guid)
+// readDir returns the entries of a directory, sorted by name, or errTooManyMessages.
+func readDir(root *os.Root, name string) (entries []dirEntry, err error) {
+	sub, err := root.OpenRoot(name) // unlike Open, it does not block on a named pipe
+	if err != nil {
+		return nil, err
 	}
-	if m.UIDL != "" && !folders.IsUIDL(m.UIDL) {
-		l.warnf("%s: the UIDL %.80q is invalid, so POP3 clients will download this message again", m.Location, m.UIDL)
-		m.UIDL = ""
+	defer sub.Close()
+	dir, err := sub.Open(".")
+	if err != nil {
+		return nil, err
 	}
+	defer dir.Close()
+	for err == nil {
+		var batch []fs.DirEntry
+		batch, err = dir.ReadDir(1024)
+		for _, e := range batch {
+			entries = append(entries, dirEntry{name: e.Name(), kind: e.Type()})
+		}
+		if len(entries) > maxFolderMessages {
+			return nil, errTooManyMessages
+		}
+	}
+	if err == io.EOF {
+		err = nil
+	}
+	slices.SortFunc(entries, func(a, b dirEntry) int { return strings.Compare(a.name, b.name) })
+	return entries, err
+}
+
+// dirEntry is the part of an fs.DirEntry that a scan needs.
+type dirEntry struct {
+	name string
+	kind fs.FileMode
 }
 
 // openRegular opens a regular file for reading. It does not block on a named pipe.

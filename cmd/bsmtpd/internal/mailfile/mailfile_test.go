@@ -38,6 +38,15 @@ func writeTree(t *testing.T, files ...string) string {
 	return dir
 }
 
+func readMessage(t *testing.T, m *Message) []byte {
+	t.Helper()
+	r, err := m.Open()
+	must(t, err)
+	data, err := io.ReadAll(r)
+	must(t, err, r.Close(), m.Verify())
+	return data
+}
+
 func scan(t *testing.T, dir string, mbox bool) *Listing {
 	t.Helper()
 	format, _ := ParseUIDLFormat(DefaultUIDLFormat)
@@ -60,9 +69,7 @@ func wantListing(t *testing.T, l *Listing, want ...string) {
 	for _, f := range l.Folders {
 		got = append(got, fmt.Sprintf("%s %d/%d %t", f.Name, f.UIDValidity, f.UIDNext, f.Subscribed))
 		for _, m := range f.Messages {
-			data, err := m.Read()
-			must(t, err)
-			got = append(got, fmt.Sprintf("%d %s %v %q", m.UID, m.UIDL, m.Flags.Names(), data))
+			got = append(got, fmt.Sprintf("%d %s %v %q", m.UID, m.UIDL, m.Flags.Names(), readMessage(t, m)))
 		}
 	}
 	if !slices.Equal(got, want) {
@@ -90,7 +97,7 @@ func TestMaildirIsReadWithDovecotsFiles(t *testing.T) {
 		"INBOX 255/9 true", `3 00000003000000ff [\Flagged \Deleted \Draft] "b\r\n"`, `7 kept [\Seen \Answered work] "a\r\nb\r\n\x80"`, `0  [] "c\r\n"`,
 		"100% 0/0 false", `0  [] "4"`, "Café/A&B 77/5 true", `4  [] "1"`, "R&D 0/0 false", `0  [] "2"`,
 		"Waiting (imported) 0/0 false", `0  [] "3"`, "Nested/Deep 0/0 false", `0  [] "5"`)
-	wantReports(t, l.Warnings, "bad(word", "empty file", "Waiting")
+	wantReports(t, l.Warnings, "bad(word", "empty file", ".100%: dovecot-uidlist is missing", ".R&D", ".Waiting", "Deep", "Waiting")
 	wantReports(t, l.Problems)
 }
 
@@ -122,10 +129,10 @@ func TestMessageIsFoundAfterARename(t *testing.T) {
 	messages := scan(t, dir, false).Folders[0].Messages
 	slices.SortFunc(messages, func(a, b *Message) int { return strings.Compare(a.Name, b.Name) })
 	must(t, os.Rename(dir+"/new/a", dir+"/cur/a:2,S"), os.Remove(dir+"/cur/b:2,"))
-	if data, err := messages[0].Read(); string(data) != "a" || err != nil {
-		t.Errorf("the renamed message: %q, %v", data, err)
+	if data := readMessage(t, messages[0]); string(data) != "a" {
+		t.Errorf("the renamed message: %q", data)
 	}
-	if _, err := messages[1].Read(); err != ErrGone {
+	if err := messages[1].Verify(); err != ErrGone {
 		t.Errorf("the deleted message: %v", err)
 	}
 }
@@ -155,14 +162,14 @@ func TestMboxIsSplitAndDecoded(t *testing.T) {
 		`4 00000004000000ff [\Seen \Answered \Flagged work more] "A: 1\r\n\r\nFrom quoted\r\n\r\nFrom here on, no date\r\n"`,
 		fmt.Sprintf(`6 kept [] %q`, strings.ReplaceAll("\n\n"+from, "\n", "\r\n")), `0  [] "\r\nwrong length\r\nFrom - \r\n"`,
 		"A/B 0/0 true", `0  [\Seen] "\r\nb\r\n"`, `0  [] "C: 3"`)
-	wantReports(t, l.Warnings, "notes.txt")
+	wantReports(t, l.Warnings, "B: the file has no X-IMAPbase", "message 3: X-UID is missing", "notes.txt")
 	wantReports(t, l.Problems, "old.gz")
 	first := l.Folders[0].Messages[0]
 	if want := time.Date(2001, 11, 29, 20, 33, 52, 0, time.UTC); !first.Date.Equal(want) {
 		t.Errorf("date %v; want %v", first.Date, want)
 	}
 	must(t, os.WriteFile(dir+"/inbox", []byte(from+"B: 2\n"+sampleMbox), 0o600))
-	if _, err := first.Read(); err != ErrChanged {
+	if err := first.Verify(); err != ErrChanged {
 		t.Errorf("after the file was rewritten: %v", err)
 	}
 }
@@ -199,7 +206,9 @@ func TestExportStaysInItsDirectoryAndIsReadBack(t *testing.T) {
 func TestUIDLFormats(t *testing.T) {
 	for format, want := range map[string]string{
 		"%v.%u": "255.26", "%08Xv%08Xu": "000000ff0000001a", "UID%u-%v": "UID26-255", "%f": "name", "%g": "guid",
-		"%Mf": "b068931cc450442b63f5b3d276ea4297", "%{uid | hex(8)}%{uidvalidity | hex(8)}": "0000001a000000ff", "%m": "", "%v": "", "%": "",
+		"%Mf": "b068931cc450442b63f5b3d276ea4297", "%{uid | hex(8)}%{uidvalidity | hex(8)}": "0000001a000000ff", "%m": "", "%{md5}": "", "%{uid | reverse}": "",
+		"%{uid | hex(8)}.%{uidvalidity}": "0000001a.255", "%{filename | md5}": "b068931cc450442b63f5b3d276ea4297", "%{guid}": "guid",
+		"%v": "", "%": "",
 	} {
 		f, err := ParseUIDLFormat(format)
 		if got := f.expand(255, &Message{UID: 26, Name: "name"}, "guid"); got != want || (err != nil) != (want == "") {
@@ -208,26 +217,59 @@ func TestUIDLFormats(t *testing.T) {
 	}
 }
 
-// Any file splits into ordered messages, and any message survives being written to an mbox file.
+// decodeInMemory defines the content of a message, on which the digests of earlier imports depend.
+func decodeInMemory(raw []byte, mbox bool) (out []byte) {
+	if mbox {
+		raw = withoutState(raw)
+	}
+	for line := range bytes.Lines(raw) {
+		if mbox && line[0] == '>' && isQuotedFrom(line) {
+			line = line[1:]
+		}
+		if out = append(out, line...); bytes.HasSuffix(line, []byte("\n")) && !bytes.HasSuffix(line, []byte("\r\n")) {
+			out = append(out[:len(out)-1], "\r\n"...)
+		}
+	}
+	return bytes.ReplaceAll(out, []byte{0}, []byte{0x80})
+}
+
+// Any file splits into ordered messages, streaming does not change a message, and any message survives being written
+// to an mbox file.
 func FuzzMbox(f *testing.F) {
-	f.Add([]byte(sampleMbox))
+	long := strings.Repeat(">", maxLineBytes-1)
+	for _, seed := range []string{sampleMbox, " a\nStatus: R\n b\n>From c\n\nStatus: d\r", ">", long + "\r\n" + long + ">>From a\n" + long + "From", "X-UID: " + long + "\nA: \x00",
+		"From a\nTo: b\n\nFrom c 1.2.3\nTo: d\n"} {
+		f.Add([]byte(seed))
+	}
+	split := func(data []byte) ([]mboxSpan, error) {
+		return splitMbox(bytes.NewReader(data), int64(len(data)), func(int, []byte, bool) {})
+	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		spans, _ := splitMbox(bytes.NewReader(data), int64(len(data)))
+		spans, _ := split(data)
 		end := int64(0)
 		for _, s := range spans {
-			if s.start < end || s.end < s.start || s.end > int64(len(data)) {
+			if s.from < end || s.start < s.from || s.end < s.start || s.end > int64(len(data)) {
 				t.Fatalf("spans %+v of %d bytes", spans, len(data))
 			}
+			fromLineDate(s.fromLine(bytes.NewReader(data)))
 			end = s.end
 		}
-		message, _ := normalize(data)
+		for _, mbox := range []bool{false, true} {
+			r := newMessageReader(bytes.NewReader(data), nil)
+			r.dropState, r.unquote = mbox, mbox
+			if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, decodeInMemory(data, mbox)) {
+				t.Fatalf("mbox %t: %q is read as %q, %v", mbox, data, got, err)
+			}
+		}
+		message := decodeInMemory(data, false)
 		file := encodeMboxMessage(&Message{}, "", message)
-		spans, err := splitMbox(bytes.NewReader(append(file, file...)), 2*int64(len(file)))
+		spans, err := split(append(file, file...))
 		if len(spans) != 2 || err != nil {
 			t.Fatalf("two copies of %q split into %+v, %v", file, spans, err)
 		}
-		if got, _, _ := decodeMboxMessage(file[spans[0].start:spans[0].end]); sha256.Sum256(got) != MboxDigest(message) {
-			t.Fatalf("%q is read back as %q", file, got)
+		got := decodeInMemory(file[spans[0].start:spans[0].end], true)
+		if digest, err := MboxDigest(bytes.NewReader(message)); digest != sha256.Sum256(got) || err != nil {
+			t.Fatalf("%q is read back as %q, which has another digest; %v", file, got, err)
 		}
 	})
 }
@@ -236,7 +278,8 @@ func FuzzControlFiles(f *testing.F) {
 	f.Add("3 V1 N2\n1 Px :a\n")
 	f.Add("Caf&AOk-/%08Xu")
 	f.Fuzz(func(t *testing.T, text string) {
-		var uids uidList
+		checkXZWindow(strings.NewReader(text))
+		uids := uidList{files: map[string]string{"a": "cur/a"}}
 		for line := range strings.Lines(text) {
 			if uids.addLine(line) != nil {
 				break

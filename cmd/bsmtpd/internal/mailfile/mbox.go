@@ -1,13 +1,13 @@
 package mailfile
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	netmail "net/mail"
 	"os"
 	"path"
 	"path/filepath"
@@ -117,23 +117,23 @@ func (s *mboxSet) Scan(ctx context.Context, onMessage func()) (*Listing, error) 
 
 // scanDir scans the files in and below dir, whose name has the given levels.
 func (s *mboxSet) scanDir(l *Listing, dir string, levels []string, progress scanProgress) {
-	entries, err := fs.ReadDir(s.dir.FS(), dir)
+	entries, err := readDir(s.dir, dir)
 	if err != nil {
 		l.problemf("%s: %v", filepath.Join(s.dir.Name(), dir), withoutPath(err))
 	}
 	for _, e := range entries {
-		name := path.Join(dir, e.Name())
+		name := path.Join(dir, e.name)
 		location := filepath.Join(s.dir.Name(), name)
 		switch {
 		case location == l.Path: // the inbox
-		case e.Name() == ".imap" || e.Name() == "."+subscriptionsFile || path.Ext(name) == summarySuffix:
-		case e.Type()&fs.ModeSymlink != 0:
+		case e.name == ".imap" || e.name == "."+subscriptionsFile || path.Ext(name) == summarySuffix:
+		case e.kind&fs.ModeSymlink != 0:
 			l.skipLink(s.dir, name)
-		case e.IsDir():
-			s.scanDir(l, name, append(slices.Clip(levels), strings.TrimSuffix(e.Name(), childrenSuffix)), progress)
+		case e.kind.IsDir():
+			s.scanDir(l, name, append(slices.Clip(levels), strings.TrimSuffix(e.name, childrenSuffix)), progress)
 		case path.Ext(name) == lockSuffix && !s.startsWithFrom(name):
 		default:
-			folder := decodeLevels(append(slices.Clip(levels), strings.TrimSuffix(e.Name(), mboxSuffix)))
+			folder := decodeLevels(append(slices.Clip(levels), strings.TrimSuffix(e.name, mboxSuffix)))
 			if err := s.scanFile(l, s.dir, name, folder, progress); errors.Is(err, errNotMbox) {
 				l.warnf("%s: skipped: %v", location, err)
 			} else if err != nil {
@@ -145,8 +145,14 @@ func (s *mboxSet) scanDir(l *Listing, dir string, levels []string, progress scan
 
 // startsWithFrom distinguishes a folder whose name ends in lockSuffix from a lock file.
 func (s *mboxSet) startsWithFrom(name string) bool {
-	head, _ := readRange(s.dir, name, 0, int64(len("From ")))
-	return string(head) == "From "
+	file, _, err := openUnlinked(s.dir, name)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	head := make([]byte, len("From "))
+	n, _ := file.ReadAt(head, 0)
+	return string(head[:n]) == "From "
 }
 
 // scanFile adds the folder in an mbox file to l.
@@ -157,6 +163,8 @@ func (s *mboxSet) scanFile(l *Listing, root *os.Root, name, folder string, progr
 		err := s.tryScanFile(&part, f, root, name, progress)
 		if err == nil {
 			l.Folders, l.Problems, l.Warnings = append(l.Folders, f), append(l.Problems, part.Problems...), append(l.Warnings, part.Warnings...)
+			l.warnMissingUIDs(f, filepath.Join(root.Name(), name))
+			l.setUIDLs(f, s.opts, nil)
 		}
 		if err != errMboxBusy {
 			return withoutPath(err)
@@ -164,6 +172,18 @@ func (s *mboxSet) scanFile(l *Listing, root *os.Root, name, folder string, progr
 		time.Sleep(mboxRetryDelay)
 	}
 	return errMboxBusy
+}
+
+// warnMissingUIDs reports the messages of an mbox file that have no UID. They are the last ones.
+func (l *Listing) warnMissingUIDs(f *Folder, location string) {
+	switch i := slices.IndexFunc(f.Messages, func(m *Message) bool { return m.UID == 0 }); {
+	case i < 0:
+	case f.UIDValidity == 0:
+		l.warnf("%s: the file has no X-IMAPbase header, so UIDs and the UIDLs derived from them cannot be kept, and clients will download all messages again; if Dovecot serves it, %s",
+			location, assignUIDsAdvice)
+	default:
+		l.warnf("%s: X-UID is missing or invalid, so clients that have this or a later message will download it again; %s", f.Messages[i].Location, assignUIDsAdvice)
+	}
 }
 
 func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string, progress scanProgress) error {
@@ -176,13 +196,22 @@ func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string,
 	if n, _ := file.ReadAt(head, 0); compression(head[:n]) != "" {
 		return fmt.Errorf("the file is in %s format; decompress a copy of it first", compression(head[:n]))
 	}
-	if lock, err := root.Lstat(name + lockSuffix); err == nil && lock.Size() < lineBufferBytes {
+	if lock, err := root.Lstat(name + lockSuffix); err == nil && lock.Size() < maxLineBytes {
 		return errMboxBusy
 	}
-	spans, err := splitMbox(file, before.Size())
+	location := func(i int) string { return fmt.Sprintf("%s, message %d", filepath.Join(root.Name(), name), i+1) }
+	spans, err := splitMbox(file, before.Size(), func(i int, line []byte, split bool) {
+		if split {
+			l.warnf("%s: the line %.80q is taken for the start of the message, but may be text; if so, prefix it with \">\" before the first import", location(i), line)
+		} else {
+			l.warnf("%s: the line %.80q is taken for text; if it starts a message, replace it with \"From - Thu Jan  1 00:00:00 2026\" before the first import", location(i), line)
+		}
+	})
 	for i := 0; err == nil && i < len(spans) && progress.ctx.Err() == nil; i++ {
-		m := &Message{Location: fmt.Sprintf("%s, message %d", filepath.Join(root.Name(), name), i+1), Date: before.ModTime()}
-		s.scanMessage(l, f, m, i == 0, spans[i], func() ([]byte, error) { return readRange(root, name, spans[i].start, spans[i].end) })
+		span := spans[i]
+		m := &Message{Location: location(i), Date: before.ModTime(), StartsRun: span.standard && i+1 < len(spans) && !spans[i+1].standard}
+		m.Name, m.open = span.fromLine(file), func() (*messageReader, error) { return openMboxMessage(root, name, span) }
+		l.scanMboxMessage(f, m, i == 0)
 		progress.onMessage()
 	}
 	if after, serr := root.Stat(name); serr != nil || after.Size() != before.Size() || !after.ModTime().Equal(before.ModTime()) {
@@ -191,62 +220,53 @@ func (s *mboxSet) tryScanFile(l *Listing, f *Folder, root *os.Root, name string,
 	return err
 }
 
-// readRange returns the bytes of a file from start to end, or fewer if the file is shorter.
-func readRange(root *os.Root, name string, start, end int64) ([]byte, error) {
-	if end-start > folders.MaxImportBytes {
+// openMboxMessage opens a message of an mbox file. It always removes one level of quoting (mboxrd), so that a message
+// stays the same when Dovecot adds a Content-Length header to it.
+func openMboxMessage(root *os.Root, name string, span mboxSpan) (*messageReader, error) {
+	if span.end-span.start > folders.MaxImportBytes {
 		return nil, errTooLarge
 	}
 	file, _, err := openUnlinked(root, name)
 	if err != nil {
-		return nil, withoutPath(err)
+		return nil, err
 	}
-	defer file.Close()
-	raw := make([]byte, end-start)
-	n, err := file.ReadAt(raw, start)
-	if err == io.EOF {
-		err = nil
-	}
-	return raw[:n], withoutPath(err)
+	r := newMessageReader(io.NewSectionReader(file, span.start, span.end-span.start), file)
+	r.dropState, r.unquote = true, true
+	return r, nil
 }
 
-// scanMessage completes m and adds it to f, unless it is empty, unreadable or the pseudo message.
-func (s *mboxSet) scanMessage(l *Listing, f *Folder, m *Message, first bool, span mboxSpan, readRaw func() ([]byte, error)) {
-	decode := func() ([]byte, map[string]string, error) {
-		raw, err := readRaw()
-		if err != nil {
-			return nil, nil, err
-		}
-		return decodeMboxMessage(raw)
+// scanMboxMessage completes m and adds it to f, unless it is empty, unreadable or the pseudo message.
+func (l *Listing) scanMboxMessage(f *Folder, m *Message, first bool) {
+	r, err := m.open()
+	if err == nil {
+		m.content, err = r.describe()
 	}
-	data, state, err := decode()
 	if err != nil {
-		l.problemf("%s: %v", m.Location, err)
+		l.problemf("%s: %v", m.Location, withoutPath(err))
 		return
 	}
-	if base := strings.Fields(cmp.Or(state["x-imapbase"], state["x-imap"])); first && len(base) >= 2 && parseUint32(base[0]) != 0 {
+	if base := strings.Fields(cmp.Or(r.field("x-imapbase"), r.field("x-imap"))); first && len(base) >= 2 && parseUint32(base[0]) != 0 {
 		f.UIDValidity, f.UIDNext = parseUint32(base[0]), min(parseUint32(base[1]), uint32(folders.MaxUID)-1)+1
 	}
-	if state["x-imap"] != "" && first && bytes.Contains(data, []byte("Subject: "+internalSubject)) {
+	if r.field("x-imap") != "" && first && strings.HasPrefix(r.field("subject"), internalSubject) {
 		return
 	}
-	if len(data) == 0 {
+	if m.Size == 0 {
 		l.warnf("%s: skipped an empty message", m.Location)
 		return
 	}
-	m.Name, m.content = span.fromLine, describe(data)
-	m.xuidl, m.load = state["x-uidl"], func() ([]byte, error) {
-		data, _, err := decode()
-		return data, err
-	}
-	if date, ok := fromLineDate(span.fromLine); ok {
+	if date, ok := fromLineDate(m.Name); ok {
+		m.Date = date
+	} else if date, err := netmail.ParseDate(r.field("date")); err == nil {
 		m.Date = date
 	}
-	// A sender can forge X-UID. Like Dovecot, accept only a UID that has been assigned and continues the sequence.
-	if uid, n := parseUint32(state["x-uid"]), len(f.Messages); uid < f.UIDNext && (n == 0 || f.Messages[n-1].UID != 0 && uid > f.Messages[n-1].UID) {
-		m.UID = uid
+	// A sender can forge X-UID. Like Dovecot, accept only a UID that continues the sequence, and has been assigned or
+	// is the next.
+	uid, n := parseUint32(r.field("x-uid")), len(f.Messages)
+	if uid > 0 && uid <= f.UIDNext && uid < uint32(folders.MaxUID) && (n == 0 || f.Messages[n-1].UID != 0 && uid > f.Messages[n-1].UID) {
+		m.UID, f.UIDNext = uid, max(f.UIDNext, uid+1)
 	}
-	l.setUIDL(f, m, s.opts, "", "")
-	l.setMboxFlags(m, state)
+	l.setMboxFlags(m, r.field)
 	f.Messages = append(f.Messages, m)
 }
 
@@ -254,16 +274,16 @@ func (s *mboxSet) scanMessage(l *Listing, f *Folder, m *Message, first bool, spa
 // the Status header, and the others are in X-Status.
 const statusFlags = "RAFDT"
 
-func (l *Listing) setMboxFlags(m *Message, state map[string]string) {
+func (l *Listing) setMboxFlags(m *Message, field func(name string) string) {
 	for i, header := range []string{"status", "x-status", "x-status", "x-status", "x-status"} {
-		if strings.IndexByte(state[header], statusFlags[i]) >= 0 {
+		if strings.IndexByte(field(header), statusFlags[i]) >= 0 {
 			m.Flags.Flags |= 1 << i
 		}
 	}
-	if bits, err := strconv.ParseUint(state["x-mozilla-status"], 16, 16); err == nil {
+	if bits, err := strconv.ParseUint(field("x-mozilla-status"), 16, 16); err == nil {
 		m.Flags.Flags |= folders.Flags(bits) & (folders.Seen | folders.Answered | folders.Flagged | folders.Deleted) // the same bits
 	}
-	for keyword := range strings.FieldsSeq(strings.ReplaceAll(state["x-keywords"], ",", " ") + " " + state["x-mozilla-keys"]) {
+	for keyword := range strings.FieldsSeq(strings.ReplaceAll(field("x-keywords"), ",", " ") + " " + field("x-mozilla-keys")) {
 		l.addKeyword(m, keyword)
 	}
 }

@@ -6,10 +6,8 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // An mbox file (RFC 4155) is a sequence of messages that each start with a From_ line. Postfix quotes body lines
@@ -17,8 +15,16 @@ import (
 
 // mboxSpan locates a message in an mbox file, without its From_ line and the blank line that follows it.
 type mboxSpan struct {
-	fromLine   string
+	from       int64 // the offset of the From_ line
 	start, end int64
+	standard   bool // see boundary; always true for the first message
+}
+
+// fromLine returns the start of the message's From_ line. A read error recurs when the message is read.
+func (s mboxSpan) fromLine(file io.ReaderAt) string {
+	line := make([]byte, min(s.start-s.from, maxLineBytes))
+	n, _ := file.ReadAt(line, s.from)
+	return strings.TrimSpace(strings.TrimPrefix(string(line[:n]), "\ufeff"))
 }
 
 var (
@@ -32,15 +38,14 @@ type lineReader struct {
 	file   io.ReaderAt
 	size   int64
 	r      *bufio.Reader
+	start  int64 // of the current line
 	offset int64 // of the next line
 	line   []byte
 }
 
-const lineBufferBytes = 4096
-
 func (r *lineReader) seek(offset int64) {
 	if r.r == nil {
-		r.r = bufio.NewReaderSize(nil, lineBufferBytes)
+		r.r = bufio.NewReaderSize(nil, maxLineBytes)
 	}
 	r.r.Reset(io.NewSectionReader(r.file, offset, r.size-offset))
 	r.offset = offset
@@ -49,7 +54,7 @@ func (r *lineReader) seek(offset int64) {
 // next returns the next line, which is empty at the end of the file.
 func (r *lineReader) next() ([]byte, error) {
 	part, err := r.r.ReadSlice('\n')
-	r.line = append(r.line[:0], part...)
+	r.start, r.line = r.offset, append(r.line[:0], part...)
 	for r.offset += int64(len(part)); err == bufio.ErrBufferFull; r.offset += int64(len(part)) {
 		part, err = r.r.ReadSlice('\n')
 	}
@@ -59,17 +64,27 @@ func (r *lineReader) next() ([]byte, error) {
 	return r.line, err
 }
 
-// splitMbox returns the messages of an mbox file.
-func splitMbox(file io.ReaderAt, size int64) (spans []mboxSpan, err error) {
-	r := &lineReader{file: file, size: size}
-	r.seek(0)
-	line, err := r.next()
+// splitter finds the messages of an mbox file.
+type splitter struct {
+	lineReader
+	undated   bool // the first From_ line has no date
+	spans     []mboxSpan
+	ambiguous func(message int, line []byte, split bool)
+	lookahead [maxLineBytes]byte
+}
+
+// splitMbox returns the messages of an mbox file. It calls ambiguous for each line that may or may not start a message,
+// with the index of the message to which it has assigned the line.
+func splitMbox(file io.ReaderAt, size int64, ambiguous func(message int, line []byte, split bool)) ([]mboxSpan, error) {
+	s := &splitter{lineReader: lineReader{file: file, size: size}, ambiguous: ambiguous}
+	s.seek(0)
+	line, err := s.next()
 	for line = bytes.TrimPrefix(line, []byte("\ufeff")); err == nil && isBlank(line); {
-		line, err = r.next()
+		line, err = s.next()
 	}
 	if err == nil && len(line) > 0 && !bytes.HasPrefix(line, []byte("From ")) {
 		for err == nil && len(line) > 0 {
-			if line, err = r.next(); isFromLine(line, false) {
+			if line, err = s.next(); s.classifyLine(line, true).split {
 				return nil, errDamagedMbox
 			}
 		}
@@ -78,98 +93,74 @@ func splitMbox(file io.ReaderAt, size int64) (spans []mboxSpan, err error) {
 	if bytes.ContainsRune(bytes.TrimSpace(line), '\r') {
 		return nil, errBareCR
 	}
-	for err == nil && len(line) > 0 {
-		span := mboxSpan{fromLine: strings.TrimSpace(string(line)), start: r.offset}
-		span.end, line, err = r.skipMessage()
-		spans = append(spans, span)
+	s.undated = !datedPattern.Match(line)
+	for next := (boundary{split: len(line) > 0, standard: true}); err == nil && next.split; {
+		if len(s.spans) == maxFolderMessages {
+			return nil, errTooManyMessages
+		}
+		span := mboxSpan{from: s.start, start: s.offset, standard: next.standard}
+		span.end, next, err = s.skipMessage()
+		s.spans = append(s.spans, span)
 	}
-	return spans, err
+	return s.spans, err
 }
 
-// skipMessage reads a message. It returns where the message ends, and the next From_ line if there is one.
-func (r *lineReader) skipMessage() (end int64, fromLine []byte, err error) {
+// peek returns up to maxLineBytes of the file from offset. A read error recurs when the lines are read.
+func (s *splitter) peek(offset int64) []byte {
+	n, _ := s.file.ReadAt(s.lookahead[:min(maxLineBytes, s.size-offset)], offset)
+	return s.lookahead[:n]
+}
+
+// classifyLine examines the current line.
+func (s *splitter) classifyLine(line []byte, afterBlank bool) boundary {
+	if !bytes.HasPrefix(line, []byte("From ")) {
+		return boundary{}
+	}
+	return classify(s.peek(s.start), afterBlank, s.undated)
+}
+
+// skipMessage reads a message and the next From_ line, if there is one. It returns where the message ends.
+func (s *splitter) skipMessage() (end int64, next boundary, err error) {
 	inHeader, length, afterBlank := true, int64(-1), false
-	for end = r.offset; ; {
-		line, err := r.next()
-		if err != nil || len(line) == 0 || isFromLine(line, afterBlank) {
-			return end, line, err
+	for end = s.offset; ; {
+		line, err := s.next()
+		if next = s.classifyLine(line, afterBlank); next.ambiguous {
+			message := len(s.spans)
+			if next.split {
+				message++
+			}
+			s.ambiguous(message, bytes.TrimSpace(line), next.split)
+		}
+		if err != nil || len(line) == 0 || next.split {
+			return end, next, err
 		}
 		if afterBlank = isBlank(line); afterBlank {
-			end = r.offset - int64(len(line)) // the last blank line is a separator
+			end = s.start // the last blank line is a separator
 		} else {
-			end = r.offset
+			end = s.offset
 		}
-		const lengthField = "content-length:"
-		if inHeader && len(line) > len(lengthField) && strings.EqualFold(string(line[:len(lengthField)]), lengthField) {
+		if inHeader && fieldName(line) == "content-length" {
 			if length, err = strconv.ParseInt(fieldValue(line), 10, 64); err != nil {
 				length = -1
 			}
 		}
 		if inHeader && afterBlank {
-			if inHeader = false; length >= 0 && length <= r.size-r.offset && r.endsMessage(r.offset+length) {
-				end = r.offset + length
-				r.seek(end)
-				if _, err = r.next(); err == nil {
-					line, err = r.next()
-				}
-				return end, line, err
+			if inHeader = false; length >= 0 && length <= s.size-s.offset && s.endsMessage(s.offset+length) {
+				end = s.offset + length
+				s.seek(end)
 			}
 		}
 	}
 }
 
 // endsMessage reports whether offset is followed by a line ending and then a From_ line or the end of the file.
-func (r *lineReader) endsMessage(offset int64) bool {
-	buf := make([]byte, min(lineBufferBytes, r.size-offset))
-	if n, _ := r.file.ReadAt(buf, offset); n < len(buf) {
-		return false
+func (s *splitter) endsMessage(offset int64) bool {
+	text := s.peek(offset)
+	rest, ok := bytes.CutPrefix(bytes.TrimPrefix(text, []byte("\r")), []byte("\n"))
+	if offset += int64(len(text) - len(rest)); !ok || offset == s.size {
+		return offset == s.size && (ok || len(text) == 0)
 	}
-	rest, ok := bytes.CutPrefix(bytes.TrimPrefix(buf, []byte("\r")), []byte("\n"))
-	line, _, _ := bytes.Cut(rest, []byte("\n"))
-	return len(buf) == 0 || ok && (len(rest) == 0 || isFromLine(line, true))
-}
-
-// isFromLine reports whether line starts a message. Dovecot and Postfix always write a date. Some mail clients
-// write only "From " or "From -", which is accepted after a blank line.
-func isFromLine(line []byte, afterBlank bool) bool {
-	rest, ok := bytes.CutPrefix(line, []byte("From "))
-	if !ok {
-		return false
-	}
-	if _, ok := fromLineDate(string(line)); ok {
-		return true
-	}
-	sender := string(bytes.TrimSpace(rest))
-	return afterBlank && (sender == "" || sender == "-" || sender == "MAILER-DAEMON")
-}
-
-// fromLineDate parses the date at the end of a From_ line: "Thu Nov 29 22:33:52 2001", with optional seconds and an
-// optional zone before or after the year. Without a numeric zone, it is local time.
-func fromLineDate(line string) (time.Time, bool) {
-	fields := strings.Fields(line)
-	i := slices.IndexFunc(fields, func(s string) bool {
-		_, err := time.Parse("Mon", s)
-		return err == nil
-	})
-	if i < 0 || len(fields) < i+5 {
-		return time.Time{}, false
-	}
-	clock, year, zone := fields[i+3], "", time.Local
-	if strings.Count(clock, ":") == 1 {
-		clock += ":00"
-	}
-	for _, field := range fields[i+4:] {
-		if t, err := time.Parse("-0700", field); err == nil {
-			_, offset := t.Zone()
-			zone = time.FixedZone("", offset)
-		} else if field == "UTC" || field == "GMT" {
-			zone = time.UTC
-		} else if year == "" && parseUint32(field) != 0 {
-			year = field
-		}
-	}
-	t, err := time.ParseInLocation("Jan 2 15:04:05 2006", strings.Join([]string{fields[i+1], fields[i+2], clock, year}, " "), zone)
-	return t, err == nil
+	return bytes.HasPrefix(rest, []byte("From ")) && classify(s.peek(offset), true, s.undated).split
 }
 
 // isQuotedFrom reports whether line starts with "From " after any number of ">".
@@ -188,31 +179,13 @@ func isMboxField(name string) bool {
 	return false
 }
 
-// splitState removes the mbox header fields from a message. It returns the first value of each, by lowercase name.
-func splitState(raw []byte) (message []byte, state map[string]string) {
-	message, state = make([]byte, 0, len(raw)), map[string]string{}
-	headerBytes := 0
+// withoutState returns a message without its mbox header fields.
+func withoutState(raw []byte) []byte {
+	message, headerBytes := make([]byte, 0, len(raw)), 0
 	for name, field := range headerFields(raw) {
 		if headerBytes += len(field); !isMboxField(name) {
 			message = append(message, field...)
-		} else if _, ok := state[name]; !ok {
-			state[name] = fieldValue(field)
 		}
 	}
-	return append(message, raw[headerBytes:]...), state
-}
-
-// decodeMboxMessage returns the normalized message and its state, given its raw text. It always removes one level
-// of quoting (mboxrd), so that a message stays the same when Dovecot adds a Content-Length header to it.
-func decodeMboxMessage(raw []byte) ([]byte, map[string]string, error) {
-	message, state := splitState(raw)
-	out := make([]byte, 0, len(message))
-	for line := range bytes.Lines(message) {
-		if line[0] == '>' && isQuotedFrom(line) {
-			line = line[1:]
-		}
-		out = append(out, line...)
-	}
-	out, err := normalize(out)
-	return out, state, err
+	return append(message, raw[headerBytes:]...)
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -242,8 +243,8 @@ func encodeMboxMessage(m *Message, base string, data []byte) []byte {
 			fmt.Fprintf(out, "%s: %s\n", field[0], field[1])
 		}
 	}
-	message, _ := splitState(toLF(data))
-	if len(message) > 0 && (message[0] == ' ' || message[0] == '\t') { // not a header; it must not continue Status
+	message := withoutState(toLF(data))
+	if isContinuation(message) { // not a header; it must not continue Status
 		out.WriteByte('\n')
 	}
 	for line := range bytes.Lines(message) {
@@ -258,9 +259,22 @@ func encodeMboxMessage(m *Message, base string, data []byte) []byte {
 }
 
 // MboxDigest returns the Message.SHA256 that a message has after it is written to an mbox file and read again.
-func MboxDigest(data []byte) [sha256.Size]byte {
-	file := encodeMboxMessage(&Message{}, "", data)
-	_, raw, _ := bytes.Cut(file[:len(file)-1], []byte("\n"))
-	message, _, _ := decodeMboxMessage(raw)
-	return sha256.Sum256(message)
+func MboxDigest(message io.Reader) ([sha256.Size]byte, error) {
+	r, digest := newMessageReader(message, nil), sha256.New()
+	r.dropState = true
+	head, err := r.in.Peek(1)
+	if isContinuation(head) {
+		r.write([]byte("\n"))
+	}
+	if err == nil {
+		_, err = io.Copy(digest, r)
+	}
+	if r.size > 0 && r.last != '\n' {
+		r.write([]byte("\n"))
+		digest.Write(r.out.Bytes())
+	}
+	if err == io.EOF {
+		err = nil
+	}
+	return [sha256.Size]byte(digest.Sum(nil)), err
 }
