@@ -70,8 +70,7 @@ func startsWithHeader(text []byte, truncated bool) bool {
 }
 
 func isWeekday(word string) bool {
-	_, err := time.Parse("Mon", word)
-	return err == nil
+	return len(word) == 3 && slices.Contains([]string{"mon", "tue", "wed", "thu", "fri", "sat", "sun"}, strings.ToLower(word))
 }
 
 // fromLineDate parses the date at the end of a From_ line, if it is in the notation of RFC 4155, RFC 5322 or ISO 8601.
