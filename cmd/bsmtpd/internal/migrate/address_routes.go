@@ -33,22 +33,29 @@ func (p *planner) planAddressRoutes(ctx context.Context) {
 			p.router.used[e] = true
 			continue
 		}
-		hops, err := p.router.hops(ctx, name, t)
-		if err != nil {
-			continue
-		}
-		if len(hops) > 1 {
-			p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", joinHops(hops[1:]))
-		}
-		if p.router.used[e] = true; p.router.isUsable(e.Key, hops[0]) {
-			d.AddressRoutes[e.Key] = &AddressRoute{hops[0].Route, e.Position}
-		} else { // its mail would take the domain's route
-			d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
+		if t.service.Command == "smtp" || t.service.Command == "lmtp" && !p.router.staysOnHost(t) {
+			p.router.used[e], d.AddressRoutes[e.Key] = true, &AddressRoute{p.addressRoute(ctx, e, t), e.Position}
 		}
 	}
 	for _, d := range p.Domains {
 		p.checkAddressRouteLimits(d)
 	}
+}
+
+// addressRoute returns the route for the entry of an address, whose transport is t.
+func (p *planner) addressRoute(ctx context.Context, e *postfix.Entry, t transport) nexthop.Route {
+	hops, err := p.router.hops(ctx, string(mail.Address(e.Key).Domain()), t)
+	if err != nil {
+		p.cfg.Problemf(e.Position, "route:"+e.Key, "%s has no route, because %v; its mail waits until you run: bsmtpd domain route add %[1]s --to HOST", e.Key, err)
+		return waitingRoute
+	}
+	if len(hops) > 1 {
+		p.cfg.Notef(e.Position, "the route of a single address has no fallback; not used: %s", joinHops(hops[1:]))
+	}
+	if !p.router.isUsable(e.Key, hops[0]) {
+		return waitingRoute
+	}
+	return hops[0].Route
 }
 
 // checkAddressRouteLimits reports a domain with more routes for single addresses than bsmtpd stores, and leaves it
@@ -61,7 +68,7 @@ func (p *planner) checkAddressRouteLimits(d *Domain) {
 	if (len(routes) > directory.MaxAddressRoutes || len(d.AddressRoutes) > directory.MaxRoutedAddresses) &&
 		!p.cfg.Problemf(d.Source, "route:"+d.Name, "%s has %d routes for %d single addresses, but the limits are %d and %d; unless you accept this problem, the domain has no route",
 			d.Name, len(routes), len(d.AddressRoutes), directory.MaxAddressRoutes, directory.MaxRoutedAddresses) {
-		d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
+		d.withholdRoute()
 	}
 }
 
@@ -78,15 +85,12 @@ func (c *Changes) compareAddressRoutes(d *Domain) {
 		if _, exists := c.server.forwards[address]; exists && !slices.ContainsFunc(d.Forwards, func(f Forward) bool { return f.From == address }) {
 			c.plan.config.Problemf(r.Source, "transport:"+address, "%s is forwarded, so its route has no effect; run: bsmtpd forward remove %[1]s", address)
 		}
-		switch {
-		case has == r.Route.String():
-			continue
-		case has == "":
+		if has == "" {
 			c.note(Add, object, r.Source, "%s", r.Route)
-		case !c.mayReplaceRoute(object, address, r.Source, has, r.Route):
-			continue
 		}
-		c.routes = append(c.routes, routeRequest{mail.Address(address), r})
+		if has == "" || c.replacesRoute(object, address, r.Source, has, r.Route) {
+			c.routes = append(c.routes, routeRequest{mail.Address(address), r})
+		}
 	}
 }
 

@@ -305,7 +305,9 @@ func (p *planner) planLocalNames(d *Domain) {
 	}
 	add := func(name string, at postfix.Position) {
 		if p.virtual.Lookup(name+"@"+d.Name) == nil {
-			p.checkShadowed(d, name, at)
+			if e := p.virtual.Lookup("@" + d.Name); e != nil && !p.deliversToItself(d, name, e) {
+				p.cfg.Problemf(e.Position, "alias:@"+d.Name, "the Unix users and local aliases of %s now get their own mail; in Postfix, the alias @%[1]s took it", d.Name)
+			}
 			p.addForward(d, name, at, []string{name + "@" + d.Name}, catchAll != nil)
 		}
 	}

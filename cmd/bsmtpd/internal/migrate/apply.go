@@ -32,6 +32,16 @@ type accountRecord struct {
 	LoginAddress *bool `json:"login_address,omitempty"`
 }
 
+type accountRecords map[mail.Login]*accountRecord
+
+// of returns the record of an account, which it adds if necessary.
+func (r accountRecords) of(login mail.Login) *accountRecord {
+	if r[login] == nil {
+		r[login] = &accountRecord{Login: login}
+	}
+	return r[login]
+}
+
 func (r *accountRecord) addDomain(d domainRecord) { r.Domains = append(r.Domains, d) }
 
 type domainRecord struct {
@@ -45,12 +55,10 @@ type domainRecord struct {
 	directory.RoutePasswords
 }
 
-func (r *domainRecord) setRoute(route nexthop.Route) {
-	r.Route, r.RoutePasswords.Route = route.String(), route.Password
-}
-
-func (r *domainRecord) setFallback(route nexthop.Route) {
-	r.Fallback, r.RoutePasswords.Fallback = route.String(), route.Password
+// domainRouteRequest sets those of a domain's routes that are not zero.
+type domainRouteRequest struct {
+	*Domain
+	route, fallback nexthop.Route
 }
 
 // mailboxRequest adds a user mailbox, or patches it if add is nil.
@@ -88,7 +96,8 @@ type recipientsRequest struct {
 // Apply makes the changes. What the server refuses becomes a problem in the plan's findings. After an error, another
 // run completes the rest.
 func (c *Changes) Apply(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients, c.importSenders, c.grantNetworks, c.putRADIUSNames} {
+	for _, step := range []func(context.Context) error{c.importAccounts, c.putMailboxes, c.putAddressRoutes, c.putForwards, c.putRecipients,
+		c.importRoutes, c.importSenders, c.grantNetworks, c.putRADIUSNames} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -153,11 +162,29 @@ func (c *Changes) runImport(lines []importLine, upload func(io.Reader, func(wire
 	return err
 }
 
-func (c *Changes) importAccounts(ctx context.Context) error {
+func (c *Changes) importAccounts(ctx context.Context) error { return c.updateAccounts(ctx, c.records) }
+
+// importRoutes gives the domains their routes. It comes after the routes and forwards of single addresses, whose mail
+// would otherwise take the domain's route in the meantime.
+func (c *Changes) importRoutes(ctx context.Context) error {
+	records := accountRecords{}
+	isRefused := func(address string) bool { return c.refused["route "+address] }
+	for _, r := range c.domainRoutes {
+		if c.refused["domain "+r.Name] || slices.ContainsFunc(slices.Collect(maps.Keys(r.AddressRoutes)), isRefused) &&
+			!c.plan.config.Problemf(r.Source, "route:"+r.Name, "%s does not get its route unless you accept this problem, because the route of one of its addresses was refused", r.Name) {
+			continue
+		}
+		records.of(r.Login).addDomain(domainRecord{Name: r.Name, Route: r.route.String(), Fallback: r.fallback.String(),
+			RoutePasswords: directory.RoutePasswords{Route: r.route.Password, Fallback: r.fallback.Password}})
+	}
+	return c.updateAccounts(ctx, records)
+}
+
+func (c *Changes) updateAccounts(ctx context.Context, records accountRecords) error {
 	var lines []importLine
-	for _, login := range slices.Sorted(maps.Keys(c.records)) {
-		l := importLine{c.records[login], c.plan.Accounts[login].Source, []string{c.plan.Accounts[login].object(login)}}
-		for _, d := range c.records[login].Domains {
+	for _, login := range slices.Sorted(maps.Keys(records)) {
+		l := importLine{records[login], c.plan.Accounts[login].Source, []string{c.plan.Accounts[login].object(login)}}
+		for _, d := range records[login].Domains {
 			l.objects = append(l.objects, "domain "+d.Name)
 		}
 		lines = append(lines, l)

@@ -8,13 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 )
 
 // Action is what a run does about a difference between the plan and the server.
@@ -45,21 +42,22 @@ type Changes struct {
 	server    *Server
 	overwrite bool
 
-	records     map[mail.Login]*accountRecord
-	mailboxes   []mailboxRequest
-	routes      []routeRequest
-	radiusNames []mail.Login
-	networks    []networksRequest
-	forwards    []forwardRequest
-	recipients  []recipientsRequest
-	senders     []Sender
-	refused     map[string]bool // by Change.Object
+	records      accountRecords
+	mailboxes    []mailboxRequest
+	routes       []routeRequest
+	domainRoutes []domainRouteRequest
+	radiusNames  []mail.Login
+	networks     []networksRequest
+	forwards     []forwardRequest
+	recipients   []recipientsRequest
+	senders      []Sender
+	refused      map[string]bool // by Change.Object
 }
 
 // Compare finds what the server lacks. It removes nothing. Unless overwrite is set, it keeps values that differ and
 // does not restore what an operator has removed.
 func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*Changes, error) {
-	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: map[mail.Login]*accountRecord{}, refused: map[string]bool{}}
+	c := &Changes{plan: plan, server: server, overwrite: overwrite, records: accountRecords{}, refused: map[string]bool{}}
 	accountsFirst := func(a, b mail.Login) int {
 		return cmp.Or(cmp.Compare(plan.Accounts[a].Owner, plan.Accounts[b].Owner), cmp.Compare(a, b))
 	}
@@ -81,6 +79,7 @@ func Compare(ctx context.Context, plan *Plan, server *Server, overwrite bool) (*
 			return nil, err
 		}
 	}
+	c.reportMailboxesInPushDomains()
 	c.compareSenders()
 	c.compareNetworks()
 	return c, c.reportUnreadMailboxes(ctx)
@@ -110,115 +109,9 @@ func (c *Changes) mayReplace(object string, at postfix.Position, name, has, want
 	return c.overwrite
 }
 
-// mayReplaceRoute is like mayReplace for the route of a domain or address. A kept route with weaker TLS is a problem.
-func (c *Changes) mayReplaceRoute(object, subject string, at postfix.Position, has string, wants nexthop.Route) bool {
-	if old, _ := nexthop.Parse(has); !c.overwrite && isWeaker(old, wants) {
-		c.plan.config.Problemf(at, "tls:"+subject, "the existing route of %s has weaker TLS than in Postfix; change it to %s, or add --overwrite", subject, wants)
-	}
-	return c.mayReplace(object, at, "route", has, wants.String())
-}
-
-func (c *Changes) record(login mail.Login) *accountRecord {
-	if c.records[login] == nil {
-		c.records[login] = &accountRecord{Login: login}
-	}
-	return c.records[login]
-}
-
 // hasAccount reports whether an account exists or is being added.
 func (c *Changes) hasAccount(login mail.Login) bool {
 	return c.server.has(login) || c.records[login] != nil
-}
-
-// noRoute is a host name that never resolves. It makes the mail of a domain without a route wait, where the account's
-// route would otherwise apply.
-const noRoute = "no-route.invalid"
-
-// compareDomain reports whether the domain will exist as planned, so that its forwards and recipients apply.
-func (c *Changes) compareDomain(d *Domain) bool {
-	object := "domain " + d.Name
-	old, exists := c.server.domains[d.Name]
-	oldKind, _ := directory.ParseKind(old.Kind)
-	if d.Kind == directory.KindPush && d.Route.Host == "" && c.server.defaultRoute(d.Login) != "" && (!exists || oldKind != d.Kind) {
-		d.Route.Host = noRoute
-	}
-	switch {
-	case !exists && c.wasRemoved("domain/"+d.Name, object, d.Source), !c.hasAccount(d.Login):
-		return false
-	case !exists:
-		c.note(Add, object, d.Source, "%s", d.describe())
-	case oldKind == d.Kind:
-		c.updateDomain(d, old)
-		return true
-	case !c.mayReplace(object, d.Source, "kind", kindName(oldKind), kindName(d.Kind)):
-		return oldKind != directory.KindPush && d.Kind != directory.KindPush
-	}
-	rec := domainRecord{Name: d.Name, Kind: d.Kind.String(), Addresses: d.Addresses, BackupMX: d.BackupMX}
-	rec.setRoute(d.Route)
-	rec.setFallback(d.Fallback)
-	if d.Subdomains {
-		rec.Subdomains = &d.Subdomains
-	}
-	c.record(d.Login).addDomain(rec)
-	return true
-}
-
-func kindName(k directory.DomainKind) string { return cli.DomainKindNames.Name(k.String()) }
-
-func (d *Domain) describe() string {
-	parts := []string{"account " + string(d.Login), "kind " + kindName(d.Kind)}
-	if d.Kind == directory.KindPush {
-		parts = append(parts, "route "+cmp.Or(d.Route.String(), "none"))
-	}
-	if d.Fallback.Host != "" {
-		parts = append(parts, "fallback route "+d.Fallback.String())
-	}
-	if d.BackupMX {
-		parts = append(parts, "backup MX")
-	}
-	if d.Subdomains {
-		parts = append(parts, "with subdomains")
-	}
-	if len(d.Addresses) > 0 {
-		parts = append(parts, "addresses "+strings.Join(d.Addresses, " "))
-	}
-	return strings.Join(parts, ", ")
-}
-
-// updateDomain compares a domain that exists with the planned kind.
-func (c *Changes) updateDomain(d *Domain, old wire.Domain) {
-	object, rec, changed := "domain "+d.Name, domainRecord{Name: d.Name}, false
-	switch route := cmp.Or(old.Route, c.server.defaultRoute(old.Login)); {
-	case d.Route.Host == "" || d.Route.String() == route:
-	case route == "" || route == noRoute:
-		c.note(Update, object, d.Source, "route none → %s", d.Route)
-		rec.setRoute(d.Route)
-		rec.setFallback(d.Fallback)
-	case c.mayReplaceRoute(object, d.Name, d.Source, route, d.Route):
-		rec.setRoute(d.Route)
-	}
-	fallback := ""
-	if old.FallbackRoute != nil {
-		fallback = *old.FallbackRoute
-	}
-	if wants := d.Fallback.String(); wants != "" && wants != fallback && rec.Fallback == "" && c.mayReplace(object, d.Source, "fallback route", fallback, wants) {
-		rec.setFallback(d.Fallback)
-	}
-	if d.Subdomains && (old.Subdomains == nil || !*old.Subdomains) && c.mayReplace(object, d.Source, "subdomains", "no", "yes") {
-		rec.Subdomains, changed = &d.Subdomains, true
-	}
-	if missing := without(d.Addresses, old.Addresses); len(missing) > 0 {
-		c.note(Update, object, d.Source, "add addresses %s", strings.Join(missing, " "))
-		rec.Kind, rec.Addresses, changed = d.Kind.String(), append(missing, old.Addresses...), true
-	}
-	if changed || rec.Route+rec.Fallback != "" {
-		c.record(d.Login).addDomain(rec)
-	}
-}
-
-// without returns the items of a short list that are not in other.
-func without(list, other []string) []string {
-	return slices.DeleteFunc(slices.Clone(list), func(s string) bool { return slices.Contains(other, s) })
 }
 
 func (c *Changes) compareForwards(ctx context.Context, d *Domain) error {
@@ -340,4 +233,9 @@ func (s Sender) list() string {
 		return wire.ListAllow
 	}
 	return wire.ListBlock
+}
+
+// without returns the items of a short list that are not in other.
+func without(list, other []string) []string {
+	return slices.DeleteFunc(slices.Clone(list), func(s string) bool { return slices.Contains(other, s) })
 }

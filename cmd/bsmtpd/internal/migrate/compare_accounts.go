@@ -29,7 +29,7 @@ func (c *Changes) compareAccount(ctx context.Context, login mail.Login) error {
 	detail := fmt.Sprintf("quota %s%s", mail.Size(quota), a.contents())
 	switch {
 	case a.Owner == "":
-		c.record(login).Quota, c.record(login).LoginAddress = quota, &a.LoginAddress
+		c.records.of(login).Quota, c.records.of(login).LoginAddress = quota, &a.LoginAddress
 	case !c.hasAccount(a.Owner):
 		return nil
 	default:
@@ -93,7 +93,7 @@ func (c *Changes) updateAccount(ctx context.Context, login mail.Login, a *Accoun
 		c.updateMailbox(login, a, old)
 	}
 	if a.LoginAddress && !c.server.hasLoginAddress(login) {
-		c.record(login).LoginAddress = &a.LoginAddress
+		c.records.of(login).LoginAddress = &a.LoginAddress
 		c.note(Update, object, a.Source, "add address %s", c.server.mailboxAddress(login))
 	}
 	if _, pending := c.plan.quotaFor(a, 0); !pending {
@@ -104,7 +104,7 @@ func (c *Changes) updateAccount(ctx context.Context, login mail.Login, a *Accoun
 		return err
 	}
 	if quota, pending := c.plan.quotaFor(a, info.UsedBytes); pending && info.QuotaBytes < quota-c.plan.headroom/2 {
-		c.record(login).Quota = quota
+		c.records.of(login).Quota = quota
 		c.note(Update, object, a.Source, "quota %s → %s%s", mail.Size(info.QuotaBytes), mail.Size(quota), a.contents())
 	}
 	return nil

@@ -10,7 +10,6 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
-	"bsmtpd/mail/nexthop"
 )
 
 // anySubdomain is prepended to a domain to look up what applies to subdomains that have no entry of their own.
@@ -38,8 +37,16 @@ func (p *planner) findDomains(ctx context.Context) {
 			names[strings.TrimPrefix(e.Key, ".")] = true
 		}
 	}
+	for e := range p.router.defaultTransport(classRelay).service.Maps("smtp_tls_policy_maps").All() {
+		if name := strings.TrimPrefix(e.Key, "."); !names[name] && !strings.ContainsAny(name, "[:") {
+			names[name] = false
+		}
+	}
 	delete(names, "")
 	for _, name := range slices.SortedFunc(maps.Keys(names), parentsFirst) {
+		if !names[name] && p.parentWithSubdomains(name) == nil { // a TLS policy matters only where the parent's route would apply
+			continue
+		}
 		if d := p.newDomain(ctx, name); d != nil {
 			p.domains[name], p.Domains = d, append(p.Domains, d)
 		}
@@ -154,7 +161,7 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 	case command == "error" && t.service.Name != "retry", command == "discard":
 		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", d.Name, t.service.Name)
 		return false
-	case stored && p.opts.MailboxRoute.Host == "":
+	case stored && p.opts.MailboxRoute.Host == "" && !p.server.pushesByLMTP(d.Name):
 		if command == "lmtp" || command == "pipe" {
 			p.cfg.Notef(t.source, "the mailboxes behind transport %s move to bsmtpd; to leave them in Dovecot, add --mailbox-route lmtp://HOST", t.service.Name)
 		}
@@ -166,7 +173,10 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 	d.Kind = directory.KindPush
 	if parent := p.parentDomain(d.Name); stored {
 		d.Route = p.opts.MailboxRoute
-	} else if parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && isImplied && !newSMTPClient(t).policy(d.Name).isMandatory() {
+		if e := p.mailboxMaps.Lookup("@" + d.Name); e != nil && d.usesPaths {
+			p.cfg.Problemf(e.Position, "mailbox:@"+d.Name, "@%s has a catch-all mailbox; unless the server at its route has one too, add a forward for each address", d.Name)
+		}
+	} else if parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && !t.specific && isImplied && !newSMTPClient(t).policy(d.Name).isMandatory() {
 		d.Route, d.Fallback = parent.Route, parent.Fallback
 	} else {
 		p.router.planRoutes(ctx, d, t)
@@ -190,12 +200,12 @@ func (p *planner) planSubdomains(d *Domain, t transport) {
 		spec, _, _ := strings.Cut(cmp.Or(sub.nexthop, anySubdomain+d.Name), " ")
 		if policy := newSMTPClient(sub).policy(spec); policy.isMandatory() && !requiresTLS(d.Route) && !p.cfg.Problemf(policy.Position, "tls:."+d.Name,
 			"subdomains of %s require TLS, but would use its route %s; the domain's mail waits unless you set a route or accept this problem", d.Name, d.Route) {
-			d.Route, d.Fallback = nexthop.Route{}, nexthop.Route{}
+			d.withholdRoute()
 		}
 	}
 	switch {
 	case sub.equal(t):
-	case sub.usesOwnMX() || !sub.specific:
+	case !sub.specific:
 		p.cfg.Notef(p.cfg.Position("relay_domains"), "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route")
 	default:
 		p.cfg.Problemf(sub.source, "route:."+d.Name, "subdomains of %s cannot have another route than the domain; add each of them as a domain", d.Name)

@@ -101,13 +101,14 @@ func (x *localExpander) expandLocal(name string) {
 
 // addUser adds the destination for a Unix user, whose mailbox may be on another server.
 func (x *localExpander) addUser(name string) {
-	if x.router.storesMail(x.router.mailboxTransport(x.router.defaultTransport(classLocal))) && x.opts.MailboxRoute.Host == "" || x.domain.Kind != directory.KindPush && x.domain.hasUnixUsers() {
-		x.addMailbox(x.unixUser(name, x.at))
-		return
-	}
 	d := x.unixDomain
 	if x.domain.hasUnixUsers() {
 		d = x.domain
+	}
+	if d != nil && d.Kind != directory.KindPush ||
+		d == nil && x.opts.MailboxRoute.Host == "" && x.router.storesMail(x.router.mailboxTransport(x.router.defaultTransport(classLocal))) {
+		x.addMailbox(x.unixUser(name, x.at))
+		return
 	}
 	if d == nil {
 		x.err = fmt.Errorf("the user %s has a mailbox on another server, and no address in a migrated domain", name)

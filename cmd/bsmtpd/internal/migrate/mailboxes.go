@@ -108,7 +108,7 @@ func (p *planner) shareMailboxes() {
 		local, domain, _ := postfix.SplitAddress(e.Key)
 		primaryLocal, primaryDomain, _ := postfix.SplitAddress(primary.Key)
 		if p.domains[domain].Kind == directory.KindPush {
-			p.cfg.Problemf(e.Position, "mailbox:"+e.Key, "%s shares the mailbox of %s; unless the server at %s knows both addresses, add a forward", e.Key, primary.Key, p.domains[domain].Route)
+			p.cfg.Problemf(e.Position, "mailbox:"+e.Key, "%s shares the mailbox of %s; unless the server at its route knows both addresses, add a forward", e.Key, primary.Key)
 			continue
 		}
 		if m := p.domains[primaryDomain].users[primaryLocal]; m != nil {

@@ -18,7 +18,7 @@ const (
 
 // planNetworks translates mynetworks. It grants no more than Postfix did, unless the operator accepts that.
 func (p *planner) planNetworks() {
-	at, listenersAgree := p.cfg.Position("mynetworks"), p.checkListeners()
+	at := p.cfg.Position("mynetworks")
 	if !p.cfg.IsSet("mynetworks") {
 		const text = `mynetworks is not set, so Postfix relays for its own %s; in a copy of main.cf, add the output of "postconf mynetworks"`
 		if style := p.cfg.Value("mynetworks_style"); style != "host" && p.cfg.IsSet("mynetworks_style") {
@@ -37,16 +37,17 @@ func (p *planner) planNetworks() {
 	for _, r := range checks {
 		p.applyClientCheck(r)
 	}
-	if len(p.Hosts)+len(p.Networks) > 0 && (!listenersAgree || p.outbound.isWithheld()) {
+	if hasNetworks := len(p.Hosts)+len(p.Networks) > 0; hasNetworks && (!p.checkListeners() || p.outbound.isWithheld()) {
 		p.cfg.Notef(at, "mynetworks is left out until the problems that concern relay networks are resolved")
 		p.Hosts, p.Networks = nil, nil
 	}
 	p.separateHosts()
 }
 
-// checkListeners reports the options of port 25 that change who may relay. It returns false if one is not accepted.
+// checkListeners reports the settings of port 25 that change who may relay. It returns false if one is not accepted.
 func (p *planner) checkListeners() (ok bool) {
-	ok = true
+	ok = !slices.Contains([]string{"loopback-only", "localhost"}, p.cfg.Value("inet_interfaces")) ||
+		p.cfg.Problemf(p.cfg.Position("inet_interfaces"), "relay:inet_interfaces", "other hosts cannot connect to Postfix, so mynetworks may relay only if you accept this problem")
 	for _, s := range p.cfg.Services() {
 		for _, name := range s.Names() {
 			if roleOf(s) == mxListener && decidesRelaying(name) && s.Value(name) != p.cfg.Value(name) {
@@ -73,8 +74,8 @@ func (p *planner) readNetworks() {
 			p.cfg.Problemf(item.Position, name, "mynetworks: %s is not translated; relay permission needs an IP address or network", item.Pattern)
 		case item.Table != nil && item.Table.Type != "cidr" && item.Pattern != network.Addr().String():
 			p.cfg.Notef(item.Position, "mynetworks: %s is not translated, because Postfix looks up only the client's own address in this table", item.Pattern)
-		case network.Addr().IsLoopback() && !item.Excluded && (network.Addr().Is6() || network.Contains(netip.AddrFrom4([4]byte{127, 0, 0, 1}))):
-			p.cfg.Notef(item.Position, "mynetworks: loopback networks are not translated, because they mean the old server itself")
+		case !item.Excluded && (network.Addr().IsLinkLocalUnicast() || network.Addr().IsLoopback() && (network.Addr().Is6() || network.Contains(netip.AddrFrom4([4]byte{127, 0, 0, 1})))):
+			p.cfg.Notef(item.Position, "mynetworks: loopback and link-local networks are not translated, because they mean the old server itself and its links")
 		case item.Table == nil && (network != network.Masked() || strings.Contains(item.Pattern, ":") && item.Pattern[0] != '['):
 			p.cfg.Problemf(item.Position, name, "mynetworks: Postfix fails at %s, which has host bits set or lacks brackets, so it and all later networks are not translated", item.Pattern)
 			return
@@ -97,10 +98,10 @@ func (p *planner) readNetworks() {
 
 // applyClientCheck leaves out the networks with clients that a table may refuse before permit_mynetworks.
 func (p *planner) applyClientCheck(r restriction) {
-	refused := refusedClients(p.cfg.Peek(r.argument))
+	refused := p.refusedClients(r)
 	isWithheld := func(network netip.Prefix) bool {
 		return slices.ContainsFunc(refused, network.Overlaps) && !p.cfg.Problemf(r.Position, "relay:"+network.String(),
-			"check_client_access may refuse clients in %s, so that network may relay only if you accept this problem; in a copy of main.cf, exclude them in mynetworks with !", network)
+			"%s may refuse clients in %s, so that network may relay only if you accept this problem; in a copy of main.cf, exclude such clients in mynetworks with !", r.name, network)
 	}
 	p.Hosts, p.Networks = slices.DeleteFunc(p.Hosts, isWithheld), slices.DeleteFunc(p.Networks, isWithheld)
 }
@@ -143,6 +144,7 @@ func (c *Changes) compareNetworks() {
 		hosts.sendAs = []string{directory.SendAsAny}
 	}
 	c.compareRelayAccount(hosts)
+	c.reportExtraNetworks()
 
 	var taken []string // an operator may have given a network to its customer
 	for _, a := range c.server.accounts {
@@ -151,6 +153,20 @@ func (c *Changes) compareNetworks() {
 	if wide := uncovered(c.plan.Networks, taken); c.compareRelayAccount(networksRequest{login: networksLogin, networks: wide}) {
 		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
 			"in a copy of main.cf, list your own servers as single hosts", strings.Join(wide, " "), networksLogin)
+	}
+}
+
+// reportExtraNetworks reports the networks that an earlier run has allowed to relay, and this plan does not.
+func (c *Changes) reportExtraNetworks() {
+	planned := directory.FormatRelayNetworks(slices.Concat(c.plan.Hosts, c.plan.Networks))
+	for _, login := range []mail.Login{hostsLogin, networksLogin} {
+		stored, _ := directory.ParseRelayNetworks(c.server.accounts[login].RelayNetworks) // the server has validated them
+		for _, network := range stored {
+			if c.plan.config.IsSet("mynetworks") && len(uncovered([]netip.Prefix{network}, planned)) > 0 {
+				c.plan.config.Problemf(c.plan.config.Position("mynetworks"), "relay:"+network.String(),
+					"%s may relay in bsmtpd, but is not part of this plan; to remove it, run: bsmtpd account set %s --remove-relay-network %[1]s", network, login)
+			}
+		}
 	}
 }
 
@@ -173,7 +189,12 @@ func (c *Changes) compareRelayAccount(r networksRequest) bool {
 
 // uncovered returns the parts of networks that are outside all of the stored relay networks.
 func uncovered(networks []netip.Prefix, stored []string) (out []string) {
-	covered, _ := directory.ParseRelayNetworks(stored) // the server has validated them
+	var covered []netip.Prefix
+	for _, text := range stored {
+		if network, ok := parseNetwork(text); ok {
+			covered = append(covered, network)
+		}
+	}
 	for _, network := range networks {
 		out = append(out, directory.FormatRelayNetworks(subtract(network, covered))...)
 	}

@@ -34,25 +34,11 @@ func (p *planner) planOutbound(ctx context.Context) {
 	*o = outbound{transport: p.router.transport(anyRemoteDomain, classRemote), withheldTLS: map[*postfix.Entry]string{}, unreachable: map[*postfix.Entry]bool{}}
 	t := o.transport
 	h, err := p.outboundHop(ctx, t, anyRemoteDomain)
-	problem := func(at postfix.Position, name, format string, args ...any) {
-		if !p.cfg.Problemf(at, name, format+"; until then, "+untilAccepted, args...) {
-			o.withheld = name
-		}
-	}
-	switch {
-	case err != nil:
-		problem(t.source, "route:outbound", "the transport of outbound mail is not translated, because %v; set delivery.smarthost if you need one, and accept this problem", err)
-	case h.gap != nil:
-		problem(h.gap.Position, h.gap.group+":outbound", "the delivery of outbound mail is not exact, because %s; configure it, and accept this problem", h.gap.reason)
-	case t.nexthop == "" && requiresTLS(h.Route):
-		problem(newSMTPClient(t).policy(anyRemoteDomain).Position, "tls:outbound", "bsmtpd cannot require TLS from all MX hosts; see delivery.always_tls and delivery.smarthost, and accept this problem")
-	case t.nexthop == "" && h.Route.WithPort().Port != nexthop.PortSMTP:
-		p.Settings = append(p.Settings, Setting{"delivery.outbound_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
-	case isWeaker(p.server.smarthost, h.Route):
-		problem(t.source, "tls:outbound", "outbound mail requires TLS; set delivery.smarthost to %s, reload bsmtpd and repeat this command", h)
-	}
+	p.checkDefaultHop(h, err)
 	if err == nil && t.nexthop != "" {
-		p.planSmarthost(h.Route, t)
+		p.planSmarthost(h, t)
+	} else if err == nil && h.WithPort().Port != nexthop.PortSMTP {
+		p.Settings = append(p.Settings, Setting{"delivery.out_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
 	}
 	for e := range p.router.transports.All() {
 		if !p.router.used[e] && e.Key != "*" {
@@ -66,6 +52,53 @@ func (p *planner) planOutbound(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// checkDefaultHop reports how the server's outbound mail differs from the result of outboundHop for the default transport.
+func (p *planner) checkDefaultHop(h hop, err error) {
+	t := p.outbound.transport
+	problem := func(at postfix.Position, name, format string, args ...any) {
+		if !p.cfg.Problemf(at, name, format+"; until then, "+untilAccepted, args...) {
+			p.outbound.withheld = name
+		}
+	}
+	if t.service.Command == "error" || t.service.Command == "discard" {
+		problem(t.source, "route:outbound", "Postfix sends no outbound mail, but bsmtpd does; accept this problem to allow it")
+		return
+	}
+	if err != nil {
+		problem(t.source, "route:outbound", "the transport of outbound mail is not translated, because %v; set delivery.smarthost if you need one, and accept this problem", err)
+		return
+	}
+	if h.gap != nil {
+		problem(h.gap.Position, h.gap.group+":outbound", "the delivery of outbound mail is not exact, because %s; see the settings in the section delivery, and accept this problem", h.gap.reason)
+	}
+	switch policy := newSMTPClient(t).policy(anyRemoteDomain); {
+	case t.nexthop == "" && policy.level == "dane":
+		p.cfg.Notef(policy.Position, "bsmtpd uses DANE only with a validating resolver on its own host; see delivery.resolver")
+	case !isWeaker(p.server.smarthost, h.Route):
+	case t.nexthop == "":
+		problem(policy.Position, "tls:outbound", "bsmtpd cannot require TLS from all MX hosts; see delivery.always_tls and delivery.smarthost, and accept this problem")
+	default:
+		problem(t.source, "tls:outbound", "outbound mail requires TLS; set delivery.smarthost to %s, reload bsmtpd and repeat this command", h)
+	}
+	for _, param := range []string{"transport_maps", "sender_dependent_default_transport_maps", "sender_dependent_relayhost_maps"} {
+		isUntranslated := p.cfg.Value(param) != ""
+		if param == "transport_maps" {
+			isUntranslated = slices.ContainsFunc(p.router.transports, func(t *postfix.Table) bool { return t.Unreadable })
+		}
+		if isUntranslated && !requiresTLS(p.server.smarthost) && p.mayRequireTLS() {
+			problem(p.cfg.Position(param), "tls:outbound", "%s is not translated, and may select a transport that requires TLS; see delivery.smarthost_rules, and accept this problem", param)
+		}
+	}
+}
+
+// mayRequireTLS reports whether any SMTP transport may require TLS.
+func (p *planner) mayRequireTLS() bool {
+	return slices.ContainsFunc(p.cfg.Services(), func(s postfix.Service) bool {
+		c := newSMTPClient(transport{service: s})
+		return s.Command == "smtp" && (c.value("tls_policy_maps")+c.value("tls_per_site") != "" || c.policy(anyRemoteDomain).isMandatory())
+	})
 }
 
 // outboundHop returns the first next hop of a transport for a remote domain. If the transport uses the domain's MX
@@ -90,7 +123,7 @@ func (p *planner) outboundHop(ctx context.Context, t transport, domain string) (
 	return hops[0], nil
 }
 
-func (p *planner) planSmarthost(route nexthop.Route, t transport) {
+func (p *planner) planSmarthost(route hop, t transport) {
 	if p.server.smarthost.WithPort() == route.WithPort().WithoutPassword() {
 		return
 	}
@@ -118,7 +151,7 @@ func (p *planner) reportTransport(ctx context.Context, e *postfix.Entry, usual h
 	}
 	t := p.router.parseTransport(e.Value, e.Position, p.router.defaultTransport(classRemote))
 	if p.isHosted(domain) {
-		if isAddress && t.service.Command != "local" {
+		if d := p.domains[domain]; isAddress && (t.service.Command != "local" || d != nil && !d.usesLocal) {
 			p.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
 		} else {
 			p.cfg.Notef(e.Position, "the transport of %s is not translated, because no migrated domain uses it", e.Key)

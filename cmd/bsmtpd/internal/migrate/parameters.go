@@ -40,13 +40,13 @@ var parameterClasses = []parameterClass{
 	{treatment: translated, names: `myhostname mydomain myorigin mydestination append_dot_mydomain compatibility_level parent_domain_matches_subdomains
 		relay_domains relay_recipient_maps relayhost transport_maps local_transport mailbox_transport virtual_transport relay_transport default_transport
 		virtual_maps virtual_alias_domains virtual_alias_maps virtual_mailbox_domains virtual_mailbox_maps virtual_mailbox_base alias_maps
-		local_recipient_maps canonical_maps recipient_canonical_maps recipient_delimiter mynetworks mynetworks_style smtpd_restriction_classes
+		local_recipient_maps canonical_maps recipient_canonical_maps recipient_delimiter propagate_unmatched_extensions mynetworks mynetworks_style smtpd_restriction_classes
 		smtpd_reject_unlisted_recipient smtpd_client_restrictions smtpd_helo_restrictions smtpd_sender_restrictions smtpd_relay_restrictions
 		smtpd_recipient_restrictions smtpd_data_restrictions smtpd_end_of_data_restrictions`},
 	{treatment: routeOption, names: `disable_dns_lookups fallback_relay smtp_fallback_relay smtp_tcp_port smtp_dns_support_level smtp_use_tls smtp_enforce_tls
 		smtp_tls_enforce_peername smtp_tls_security_level smtp_tls_wrappermode smtp_tls_policy_maps smtp_tls_per_site smtp_tls_*_cert_match
 		smtp_tls_fingerprint_digest smtp_tls_mandatory_protocols smtp_tls_CAfile smtp_tls_CApath smtp_tls_trust_anchor_file
-		smtp_sasl_auth_enable smtp_sasl_password_maps smtp_sasl_password_result_delimiter smtp_sasl_security_options`},
+		smtp_sasl_auth_enable smtp_sasl_password_maps smtp_sasl_password_result_delimiter smtp_sasl_security_options smtp_sasl_mechanism_filter`},
 
 	{significant, "always_bcc", "", `use "bsmtpd mirror"`},
 	{significant, "recipient_bcc_maps", "", "add forwards with --keep"},
@@ -56,37 +56,43 @@ var parameterClasses = []parameterClass{
 	{significant, "mailbox_command", "", "bsmtpd does not deliver to commands"},
 	{significant, "best_mx_transport", "", "add those domains to relay_domains in a copy of main.cf"},
 	{significant, "sender_dependent_relayhost_maps sender_dependent_default_transport_maps", "", "list the senders in delivery.smarthost_rules"},
-	{significant, "smtp_sender_dependent_authentication", "no", "list the senders and their logins in delivery.smarthost_rules"},
+	{significant, "smtp_sender_dependent_authentication sender_based_routing", "no", "list the senders and their logins in delivery.smarthost_rules"},
 	{significant, "smtp_generic_maps", "", "bsmtpd does not rewrite the recipients of outbound mail"},
 	{significant, "masquerade_classes", `((envelope_sender|header_\w+)[ ,]*)*`, "bsmtpd does not rewrite recipients; add forwards"},
 	{significant, "relocated_maps", "", "bsmtpd does not reject these addresses with their new location"},
-	{significant, "content_filter smtpd_proxy_filter", "", "mail no longer passes through that server; " + useFilter},
+	{significant, "content_filter smtpd_proxy_filter default_filter_nexthop", "", "mail no longer passes through that server; " + useFilter},
 	{significant, "receive_override_options", `((no_milters|no_header_body_checks)[ ,]*)*`, "bsmtpd always applies aliases and recipient lists"},
 	{significant, "append_at_myorigin resolve_dequoted_address", "yes", "addresses are resolved as by default"},
 	{significant, "allow_untrusted_routing resolve_null_domain resolve_numeric_domain", "no", "addresses are resolved as by default"},
-	{significant, "known_tcp_ports", "lmtp=24, smtp=25, smtps=submissions=465, submission=587", "use port numbers in a copy of main.cf"},
+	{significant, "known_tcp_ports", "((lmtp=24|smtp=25|smtps=submissions=465|submission=587)[ ,]*)+", "use port numbers in a copy of main.cf"},
 	{significant, "unknown_local_recipient_reject_code unknown_relay_recipient_reject_code unknown_virtual_*_reject_code", `5\d\d`, "bsmtpd rejects unknown recipients permanently"},
-	{significant, "smtpd_tls_security_level", "none|may", inboundTLS},
-	{significant, "smtpd_enforce_tls smtpd_tls_wrappermode", "no", inboundTLS},
+	{significant, "smtpd_tls_security_level postscreen_tls_security_level", "none|may", inboundTLS},
+	{significant, "smtpd_enforce_tls postscreen_enforce_tls smtpd_tls_wrappermode", "no", inboundTLS},
 	{significant, "smtpd_tls_req_ccert", "no", "bsmtpd does not ask clients for certificates"},
-	{significant, "smtpd_command_filter", "", "bsmtpd does not rewrite SMTP commands"},
+	{significant, "smtpd_command_filter postscreen_command_filter", "", "bsmtpd does not rewrite SMTP commands"},
+	{significant, "qmqpd_authorized_clients", "", "bsmtpd has no QMQP; let those clients relay by SMTP"},
+	{significant, "rewrite_service_name", "rewrite", "only the default address resolver is read"},
 	{significant, "multi_instance_directories", "", "run this command for each instance"},
 
 	{advised, "header_checks body_checks mime_header_checks nested_header_checks", "", `see "bsmtpd rule add"`},
-	{advised, "smtp_*_checks milter_header_checks sender_canonical_maps masquerade_domains", "", "bsmtpd rewrites only the sender of forwarded mail (relay.srs_domain)"},
+	{advised, "smtp_*_checks milter_header_checks", "", "bsmtpd does not remove or change headers"},
+	{advised, "forward_path", "", "the users' .forward files are not read"},
+	{advised, "proxy_interfaces", "", "a backup MX is recognized by myhostname only"},
+	{advised, "smtp_tls_servername", "", "bsmtpd sends the name of the route's host"},
+	{advised, "smtpd_sasl_exceptions_networks", "", "bsmtpd offers authentication to all clients"},
+	{advised, "sender_canonical_maps masquerade_domains", "", "bsmtpd rewrites only the sender of forwarded mail (relay.srs_domain)"},
 	{advised, "smtpd_milters non_smtpd_milters smtpd_milter_maps", "", `see filter.milters and "bsmtpd dkim import"`},
 	{advised, "smtpd_tls_cert_file smtpd_tls_chain_files smtpd_tls_eccert_file tls_server_sni_maps", "", "see smtpd.tls_cert"},
-	{advised, "smtp_tls_cert_file smtp_tls_chain_files smtp_tls_eccert_file", "", "if a server asks for it, see delivery.client_certificates"},
+	{advised, "smtp_tls_cert_file smtp_tls_chain_files smtp_tls_eccert_file smtp_tls_dcert_file", "", "if a server asks for it, see delivery.client_certificates"},
 	{advised, "smtpd_sasl_auth_enable", "no", `see "bsmtpd account password --import"`},
 	{advised, "smtpd_sender_login_maps", "", "users may send as their own addresses and aliases; for others, see --send-as"},
-	{advised, "postscreen_dnsbl_sites postscreen_access_list", "", `see filter.ask.dnsbl and "bsmtpd block add"`},
+	{advised, "postscreen_dnsbl_sites postscreen_access_list maps_rbl_domains smtpd_dns_reply_filter", "", `see filter.ask.dnsbl and "bsmtpd block add"`},
 	{advised, "smtpd_upstream_proxy_protocol postscreen_upstream_proxy_protocol smtpd_authorized_x*_hosts", "", "see smtpd.proxies and filter.upstream_mx"},
 	{advised, "maximal_queue_lifetime", "", `customers' mail does not expire unless you run "bsmtpd domain set --max-age"`},
 	{advised, "defer_transports", "", "bsmtpd delivers mail without waiting for ETRN"},
 	{advised, "smtp_bind_address smtp_bind_address6", "", "see delivery.source_addresses"},
 	{advised, "smtp_host_lookup", "dns", "add the routes' host names from /etc/hosts to the new server"},
 	{advised, "smtp_reply_filter smtp_dns_reply_filter *_delivery_status_filter", "", "see delivery.replies"},
-	{advised, "propagate_unmatched_extensions", "", "a forward drops the tag of an address"},
 
 	{treatment: irrelevant, names: `*_directory *_path *_limit *_limits *_limit_exceptions *_timeout *_deadline *_time *_delay *_interval *_ttl *_lifetime *_code *_reason
 		*_action *_feedback *_delivery_slot* *_recipient_refill_* *_service_name *_notice_recipient *_expansion_filter *_lock *_lock_attempts *_lookup_key
@@ -104,7 +110,10 @@ var parameterClasses = []parameterClass{
 		initial_destination_concurrency internal_mail_filter_classes local_header_rewrite_clients local_login_sender_maps master_service_disable
 		notify_classes owner_request_special permit_mx_backup_networks prepend_delivered_header relay_clientcerts remote_header_rewrite_domain
 		respectful_logging setgid_group show_user_unknown_table_name soft_bounce swap_bangpath undisclosed_recipients_header
-		virtual_gid_maps virtual_minimum_uid virtual_uid_maps`},
+		virtual_gid_maps virtual_minimum_uid virtual_uid_maps *_initial_destination_concurrency *_prefix_length *verp_* *_compatibility *_debug
+		alternate_config_directories cleanup_replace_stray_cr_lf daemon_table_open_error_is_fatal detect_8bit_encoding_header dns_ncache_ttl_fix_enable
+		dont_remove frozen_delivered_to info_log_address_format lmtp_cache_connection lmtp_discard_lhlo_* local_command_shell process_* reset_owner_alias
+		send_cyrus_sasl_authzid sendmail_fix_line_endings service_name smtpd_hide_client_session stress tcp_windowsize`},
 }
 
 func classifyParameter(name string) parameterClass {
@@ -137,10 +146,10 @@ func (p *planner) reportParameters() {
 		role := roleOf(s)
 		if role == internalListener && len(s.Names()) > 0 {
 			p.cfg.Notef(s.At, "listener %s is only for programs on the old server, and is not translated", s.Name)
-			continue
-		}
-		if role == submissionListener {
+		} else if role == submissionListener {
 			p.cfg.Notef(s.At, "listener %s is not translated; see relay.listen and relay.listen_tls", s.Name)
+		}
+		if role == submissionListener || role == mxListener {
 			p.reportRelayPermissions(s.Config)
 		}
 		for _, name := range s.Names() {
@@ -154,8 +163,14 @@ func (p *planner) reportOption(s postfix.Service, role role, name string) {
 	c := classifyParameter(name)
 	switch {
 	case c.treatment != unclassified && s.Value(name) == p.cfg.Value(name):
+	case role == internalListener && name != "content_filter":
+	case role != otherService && slices.Contains(restrictionLists(), name):
+		list := readRestrictions(s.Config, name)
+		if role == submissionListener { // it rejects clients without a login, as bsmtpd's relay does
+			list = slices.DeleteFunc(list, func(r restriction) bool { return !r.isAccessTable() })
+		}
+		p.reportRestrictionList(name, list)
 	case role == submissionListener && submissionOption.MatchString(name):
-	case role == mxListener && decidesRelaying(name): // see checkListeners
 	case c.treatment == translated && name != "myhostname":
 		p.cfg.Problemf(s.Position(name), name+":"+s.Name, "%s is translated only from main.cf, not as an option of service %s", name, s.Name)
 	default:
@@ -164,7 +179,7 @@ func (p *planner) reportOption(s postfix.Service, role role, name string) {
 }
 
 // submissionOption matches the options with which a listener requires a login over TLS, as bsmtpd's relay does.
-var submissionOption = regexp.MustCompile(`^smtpd_(\w+_restrictions|reject_unlisted_recipient|tls_security_level|enforce_tls|tls_wrappermode)$`)
+var submissionOption = regexp.MustCompile(`^smtpd_(reject_unlisted_recipient|tls_security_level|enforce_tls|tls_wrappermode)$`)
 
 // decidesRelaying reports whether a parameter decides which clients may relay.
 func decidesRelaying(name string) bool {
@@ -178,7 +193,7 @@ func (p *planner) reportParameter(cfg *postfix.Config, name, problem string, c p
 		p.cfg.Notef(at, "%s is unknown, and is not translated", name)
 	case advised, significant:
 		value := cfg.Value(name)
-		if value == "" || regexp.MustCompile(`^(?i:`+c.harmless+`)$`).MatchString(value) {
+		if value == "" || regexp.MustCompile(`^(?i:`+c.harmless+`)$`).MatchString(value) || strings.HasSuffix(name, "_maps") && areEmpty(cfg, name) {
 			return
 		}
 		if advice := p.localAdvice(cfg, name); advice != "" {
@@ -191,10 +206,18 @@ func (p *planner) reportParameter(cfg *postfix.Config, name, problem string, c p
 		p.cfg.Notef(at, "%s is not translated; %s", name, c.advice)
 		if strings.HasSuffix(name, "_checks") {
 			for _, spec := range cfg.Words(name) {
-				p.reportRerouting(name, cfg.Peek(spec))
+				p.reportResults(name, name, spec)
 			}
 		}
 	}
+}
+
+// areEmpty reports whether the tables that a parameter lists are known to have no entries.
+func areEmpty(cfg *postfix.Config, name string) bool {
+	return !slices.ContainsFunc(cfg.Words(name), func(spec string) bool {
+		results, complete := cfg.Peek(spec).Results()
+		return len(results) > 0 || !complete
+	})
 }
 
 // localAdvice returns the advice for a significant parameter whose value only connects Postfix to a filter or delivery

@@ -92,6 +92,11 @@ recipients:2: problem
 headers:2: problem: the action FILTER
 !headers:3`},
 
+		{"an empty table", "relocated_maps = hash:relocated\n-- relocated\n# none", "!problem"},
+		{"a filter that discards", "content_filter = discard:", "[content_filter]"},
+		{"a class that requires TLS", "smtpd_restriction_classes = tls\ntls = reject_plaintext_session\nsmtpd_sender_restrictions = inline:{bank.example=tls}", "[check_sender_access:bank.example]"},
+		{"a policy server for relaying", "mynetworks = 192.0.2.7\nsmtpd_relay_restrictions = check_policy_service inet:127.0.0.1:1, permit_mynetworks, reject_unauth_destination", "!add account\n[relay:192.0.2.7/32]"},
+		{"a client that must log in", "mynetworks = 192.0.2.7\nsmtpd_client_restrictions = inline:{{192.0.2.7 = permit_sasl_authenticated reject}}", "!add account"},
 		{"a table that permits relaying", "smtpd_relay_restrictions = check_client_access inline:{192.0.2.7=OK}, reject_unauth_destination", "[check_client_access]"},
 		{"a table that the other list overrules", "smtpd_recipient_restrictions = check_client_access inline:{192.0.2.7=OK}, reject_unauth_destination", "!problem"},
 		{"a closed server", relay + "smtpd_restriction_classes = closed\nclosed = permit_mynetworks, reject\nsmtpd_client_restrictions = closed", "[smtpd_client_restrictions]\n!unknown"},
@@ -101,6 +106,7 @@ headers:2: problem: the action FILTER
 192.0.2.1 OK
 192.0.2.2/32 OK
 198.51.100.0/24 OK
+192.0.2.9
 -- networks
 192.0.2.3/32 OK
 if 192.0.2.4/32
@@ -126,7 +132,7 @@ func TestIncompleteNames(t *testing.T) {
 			"to anna@mail.old.example$\nto bert@remote.example$"},
 		{"a destination that stays incomplete", "virtual_alias_maps = inline:{a.example=x, anna@a.example=anna@mail}", "[alias:anna@a.example]"},
 		{"a Unix user behind a catch-all alias", "mydestination = a.example\nvirtual_alias_maps = inline:{@a.example=jan@a.example}\n-- aliases\n-- passwd.byname.export\njan\npiet",
-			"[mailbox:piet@a.example]\n![mailbox:jan@"},
+			"problem: the Unix users and local aliases of a.example"},
 		{"an address that is a path", "virtual_mailbox_maps = inline:{a.example=x, anna@a.example=x, x/../anna/.sent@a.example=x}\n-- home/anna/.sent/new/1,W=3000000\n",
 			"[mailbox:x/../anna/.sent@a.example]\n!quota 13MiB"},
 	} {

@@ -90,6 +90,13 @@ type Domain struct {
 	usesLocal bool                // local(8) gets its mail, and applies alias_maps
 }
 
+// withholdRoute makes the mail of a push domain wait.
+func (d *Domain) withholdRoute() {
+	if d.Kind == directory.KindPush {
+		d.Route, d.Fallback = waitingRoute, nexthop.Route{}
+	}
+}
+
 // hasUnixUsers reports whether a domain's addresses are the names in alias_maps and the Unix users.
 func (d *Domain) hasUnixUsers() bool {
 	return d.class == classLocal && (d.Kind != directory.KindPush || d.usesLocal)

@@ -63,7 +63,7 @@ func planFiles(t *testing.T, text string, existing ...mail.Login) (*Plan, *Chang
 	files, opts := memFS{mem: vfs.NewMem()}, Options{DNS: zone{}, Headroom: 10 << 20, Maildirs: []string{"/old/home/%n"}}
 	server := &Server{ProviderDomains: []mail.Domain{"provider.example", "provider2.example"}, accounts: map[mail.Login]wire.Account{}}
 	for _, login := range existing {
-		server.accounts[login] = wire.Account{Login: login, Addresses: []string{"192.0.2.99"}}
+		server.accounts[login] = wire.Account{Login: login}
 	}
 	var accepted []string
 	for part := range strings.SplitSeq("main.cf\ncompatibility_level = 3.6\nmyhostname = mx.old.example\n"+text, "\n-- ") {

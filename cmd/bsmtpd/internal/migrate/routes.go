@@ -27,8 +27,12 @@ func newRouter(cfg *postfix.Config, dns *resolver) *router {
 	return &router{cfg: cfg, self: postfix.Normalize(cfg.Value("myhostname")), dns: dns, transports: cfg.Maps("transport_maps"), used: map[*postfix.Entry]bool{}}
 }
 
-// planRoutes sets a domain's route and fallback route. If there is no certain route, it reports a problem and sets
-// none: the mail then waits in the queue, whereas a wrong server could bounce it.
+// waitingRoute makes mail wait, because its host name never resolves. It stands for a route that is withheld, and keeps
+// the mail from taking the route of its domain or account instead.
+var waitingRoute = nexthop.Route{Host: "no-route.invalid", TLS: nexthop.TLSRequire}
+
+// planRoutes sets a domain's route and fallback route. If there is no certain route, it reports a problem, and the
+// mail waits in the queue, whereas a wrong server could bounce it.
 func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 	if t.source.Line == 0 {
 		t.source = d.Source
@@ -53,6 +57,7 @@ func (r *router) planRoutes(ctx context.Context, d *Domain, t transport) {
 	if len(hops) > 2 {
 		r.cfg.Notef(t.source, "%s has only one fallback route; not used: %s", d.Name, joinHops(hops[2:]))
 	}
+	d.Route = waitingRoute
 	if hops = append(hops, hop{}); r.isUsable(d.Name, hops[0]) && r.isUsable(d.Name, hops[1]) {
 		d.Route, d.Fallback = hops[0].Route, hops[1].Route
 	}
@@ -69,7 +74,7 @@ func joinHops(hops []hop) string {
 // isUsable reports whether the route for a domain or address is exact, or the operator has accepted it.
 func (r *router) isUsable(subject string, h hop) bool {
 	return h.gap == nil || r.cfg.Problemf(h.gap.Position, h.gap.group+":"+subject,
-		"the route of %s is not exact, because %s; the domain's mail waits unless you set a route, or accept this problem to use %s", subject, h.gap.reason, h)
+		"the route of %s is not exact, because %s; its mail waits unless you set a route, or accept this problem to use %s", subject, h.gap.reason, h)
 }
 
 // hops returns the servers that a transport delivers to, in order. There is at least one unless it fails.
@@ -142,6 +147,8 @@ func (r *router) mxHosts(ctx context.Context, name string, isMigrated bool) (hos
 	switch {
 	case isListed && len(better) == 0:
 		return nil, fmt.Errorf("the old server is the best MX host of %s", name)
+	case isMigrated && r.self == postfix.UnknownHost:
+		return nil, errors.New("it has no next hop, and the copy of main.cf lacks myhostname, which shows whether the old server is a backup MX")
 	case !isListed && isMigrated: // the records may already lead to bsmtpd, which would be a loop
 		return nil, fmt.Errorf("it has no next hop, and its MX records do not show the old server (%s) as a backup MX", r.self)
 	case err != nil:

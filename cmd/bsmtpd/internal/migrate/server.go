@@ -114,6 +114,13 @@ func (s *Server) defaultRoute(login mail.Login) string {
 	return a.Route
 }
 
+// pushesByLMTP reports whether a domain's mailboxes have been left on another server.
+func (s *Server) pushesByLMTP(domain string) bool {
+	route, _ := nexthop.Parse(s.domains[domain].Route)
+	kind, _ := directory.ParseKind(s.domains[domain].Kind)
+	return route.LMTP && kind == directory.KindPush
+}
+
 // hasLoginAddress reports whether a login exists and is an address at the provider's domains.
 func (s *Server) hasLoginAddress(login mail.Login) bool {
 	a, isAccount := s.accounts[login]

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -49,6 +50,9 @@ func (p *planner) planSettings() {
 // tagged addresses. An extra one only makes it accept more.
 func (p *planner) planDelimiter(set func(param, key, value string)) {
 	has, wants := p.server.delimiters.Setting(), p.delimiters.Setting()
+	if wants != "" && p.cfg.Value("propagate_unmatched_extensions") != "" && slices.ContainsFunc(p.Domains, func(d *Domain) bool { return len(d.Forwards) > 0 }) {
+		p.cfg.Notef(p.cfg.Position("propagate_unmatched_extensions"), "propagate_unmatched_extensions is not translated: a forward does not copy an address's tag to its destinations")
+	}
 	switch {
 	case strings.Trim(wants, directory.DelimiterCharacters) != "": // see unknownRecipients
 	case strings.Trim(wants, has) != "":

@@ -31,6 +31,14 @@ type hop struct {
 	gap *gap // nil if the route is exact
 }
 
+// String formats the route, and hides a user name that is also the password, as some services' tokens are.
+func (h hop) String() string {
+	if h.User != "" && h.User == h.Password {
+		h.User = "TOKEN"
+	}
+	return h.Route.String()
+}
+
 // gap is a TLS policy or login that a route cannot express.
 type gap struct {
 	postfix.Position
@@ -220,7 +228,8 @@ func (c smtpClient) setLogin(route *nexthop.Route, key string) (reason string) {
 	if route.Policy() == nexthop.TLSOpportunistic || route.Policy() == nexthop.TLSRequire && route.Pins == "" { // a login would imply /verify
 		login.TLS = route.Policy()
 	}
-	if !requiresTLS(*route) && strings.Contains(c.value("sasl_security_options"), "noplaintext") {
+	mechanisms := postfix.SplitList(strings.ToLower(cmp.Or(c.value("sasl_mechanism_filter"), "plain")))
+	if !requiresTLS(*route) && (strings.Contains(c.value("sasl_security_options"), "noplaintext") || !slices.Contains(mechanisms, "plain") && !slices.Contains(mechanisms, "login")) {
 		login.TLS = nexthop.TLSRequire // bsmtpd has only plaintext mechanisms
 	}
 	if _, err := login.Canonical(); err != nil || login.User == "" || login.Password == "" {

@@ -53,14 +53,24 @@ has TLSA records`},
 		{"the fallback's policy", relay + "relay_transport = relay:[hub]\nsmtp_fallback_relay = [spare]\nsmtp_tls_policy_maps = inline:{[spare]=dane-only}", "!route hub\n[tls:a.example]"},
 
 		{"an address's policy", relay + `relay_transport = relay:[hub]
-transport_maps = inline:{boss@a.example=:[x], boss@b.example=lmtp:inet:y:2424, anna@c.example=:}
+transport_maps = inline:{boss@a.example=:[x], boss@b.example=lmtp:inet:y:2424, anna@c.example=:, boss@c.example=smtp:, boss@d.example=local:}
 smtp_tls_policy_maps = inline:{[x]=dane-only}`, `
-a.example, kind push, route none
+a.example, kind push, route hub$
+add route boss@a.example: no-route.invalid/require$
 [tls:boss@a.example]
+add route boss@c.example: no-route.invalid/require$
+[route:boss@c.example]
+[transport:boss@d.example]
 add route boss@b.example: lmtp://y:2424$
 !anna@c.example`},
 
 		{"the policy of subdomains", "relay_domains = a.example\ntransport_maps = inline:{a.example=:[a]}\nsmtp_tls_policy_maps = inline:{.a.example=encrypt}", "route none\n[tls:.a.example]"},
+
+		{"the policy of one subdomain", "relay_domains = a.example\ntransport_maps = inline:{a.example=:[a]}\nsmtp_tls_policy_maps = inline:{hr.a.example=encrypt}", "hr.a.example, kind push, route none"},
+		{"a subdomain that uses its MX records", "relay_domains = a.example\ntransport_maps = inline:{a.example=:[a], hr.a.example=smtp:}", "[route:hr.a.example]"},
+		{"a login that was never sent in plaintext", "relay_domains = a.example\nrelayhost = [hub]\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = static:secret:secret\n" +
+			"smtp_sasl_security_options =\nsmtp_sasl_mechanism_filter = cram-md5", "smarthost: TOKEN@hub/require$"},
+		{"a mistyped table of passwords", "relayhost = [hub]\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = apikey:secret", "[login:outbound]\n!secret"},
 
 		{"logins", relay + `transport_maps = inline:{a.example=:[a]:587, b.example=plain:[b], c.example=:[c], d.example=:[d]}
 smtp_sasl_auth_enable = yes
@@ -97,9 +107,9 @@ forward abuse@box.example: to anna@corp.example$
 
 		{"mailboxes in Dovecot", "virtual_transport = lmtp:unix:private/dovecot-lmtp\nvirtual_mailbox_maps = inline:{box.example=x, bert@box.example=x}", "kind mailbox\n--mailbox-route"},
 		{"mailboxes that stay in Dovecot", `virtual_mailbox_base = /mail
-virtual_mailbox_maps = inline:{box.example=x, bert@box.example=b/, desk@box.example=b/}
+virtual_mailbox_maps = inline:{box.example=x, bert@box.example=b/, desk@box.example=b/, all.example=x, @all.example=c/}
 -- mailbox-route
-lmtp://store`, "kind push, route lmtp://store$\nrecipients box.example: 2\n[mailbox:desk@box.example]\n!add mailbox"},
+lmtp://store`, "kind push, route lmtp://store$\nrecipients box.example: 2\n[mailbox:desk@box.example]\n[mailbox:@all.example]\n!add mailbox"},
 
 		{"a program that stores no mail", `virtual_transport = lists
 virtual_mailbox_maps = inline:{box.example=x, bert@box.example=x}
@@ -123,12 +133,10 @@ func TestOutboundMailWaitsForItsTLSPolicy(t *testing.T) {
 		{"one transport", "transport_maps = inline:{bank.example=secure:[bank], shop.example=smtp:}\n-- master.cf\nsecure unix - - n - - smtp -o smtp_tls_security_level=encrypt",
 			"{route: \"bank/require\", domains: [bank.example]}\n!to x@bank.example$\nto x@shop.example\n!add account mynetworks\n!transport:shop"},
 		{"an accepted transport", "transport_maps = inline:{bank.example=:[bank]}\n-- accept\ntransport", "!problem:" + all},
+		{"an accepted login", hub + "\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = hash:gone\n-- accept\nlogin", "[tls:outbound]" + none},
+		{"an unreadable transport table", "transport_maps = mysql:t.cf\n-- master.cf\nsecure unix - - n - - smtp -o smtp_tls_security_level=encrypt", "[tls:outbound]" + none},
 		{"no outbound mail", "default_transport = error", "[route:outbound]" + none},
 	} {
 		t.Run(c.name, func(t *testing.T) { checkPlan(t, base+c.files, c.want) })
 	}
-}
-
-func TestDomainWithoutRouteDoesNotUseItsAccounts(t *testing.T) {
-	checkPlan(t, "relay_domains = a.example\nrelay_transport = relay:[a]\nsmtp_tls_policy_maps = inline:{[a]=dane-only}", "route no-route.invalid", "a.example")
 }

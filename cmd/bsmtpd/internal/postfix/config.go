@@ -27,6 +27,7 @@ func defaults() map[string]string {
 	return map[string]string{
 		"compatibility_level":              "0",
 		"config_directory":                 "/etc/postfix",
+		"data_directory":                   "/var/lib/postfix",
 		"default_database_type":            "hash",
 		"myorigin":                         "$myhostname",
 		"mydestination":                    "$myhostname, localhost.$mydomain, localhost",
@@ -45,6 +46,7 @@ func defaults() map[string]string {
 		"smtpd_reject_unlisted_recipient":  "yes",
 		"message_size_limit":               "10240000",
 		"append_dot_mydomain":              "${{$compatibility_level} <level {1} ? {yes} : {no}}",
+		"propagate_unmatched_extensions":   "canonical, virtual",
 		"default_transport":                "smtp",
 		"smtpd_relay_restrictions":         "${{$compatibility_level} <level {1} ? {} : {permit_mynetworks, permit_sasl_authenticated, defer_unauth_destination}}",
 		"smtp_tcp_port":                    "smtp",

@@ -56,7 +56,7 @@ func (r *listReader) add(word string, at Position, excluded bool) {
 func (r *listReader) addFile(file string, at Position, excluded bool) {
 	lines, err := readLines(r.c.fs, file)
 	if err != nil {
-		r.c.Problemf(at, r.param, "%s: %v", r.param, err)
+		r.c.Problemf(at, r.param, "%s: %v", r.param, adviseCopy(err, file))
 		r.list.append(ListItem{at, "", excluded, nil})
 	}
 	for _, l := range lines {

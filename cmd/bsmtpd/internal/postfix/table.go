@@ -129,12 +129,18 @@ func (c *Config) Table(param, spec string) *Table {
 	return c.tables[spec]
 }
 
+// errNotATable does not quote the word, which may be part of a password.
+var errNotATable = errors.New("an item is not a table of a known type; expected TYPE:NAME")
+
+// databaseTypes are the types of tables that only Postfix can query; see postconf(1).
+const databaseTypes = "environ fail internal ldap memcache mongodb mysql netinfo nis nisplus pgsql socketmap sqlite tcp unix"
+
 // fill reads a table's entries into t.
 func (c *Config) fill(t *Table, param, spec string, at Position) error {
 	kind, name, ok := strings.Cut(spec, ":")
 	switch t.Type = kind; {
 	case !ok:
-		return errors.New("a word is not a table; expected TYPE:NAME")
+		return errNotATable
 	case kind == "static":
 		t.Static = &Entry{Position: at, Value: strings.Trim(name, "{} \t")}
 		return nil
@@ -167,9 +173,20 @@ func (c *Config) fill(t *Table, param, spec string, at Position) error {
 		return c.readExport(t, export)
 	}
 	if kind == "regexp" || kind == "pcre" {
-		return c.readPatterns(t, param, file)
+		return adviseCopy(c.readPatterns(t, param, file), file)
+	}
+	if !slices.Contains(strings.Fields(databaseTypes), kind) || strings.Contains(name, "@") {
+		return errNotATable
 	}
 	return fmt.Errorf("%s cannot be read; %s", spec, exportAdvice(kind, file))
+}
+
+// adviseCopy rewords the error for a missing file.
+func adviseCopy(err error, file string) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s does not exist; copy the old server's file there", file)
+	}
+	return err
 }
 
 // exportAdvice explains how to export a table that is not a file.
@@ -182,6 +199,8 @@ func exportAdvice(kind, file string) string {
 		return fmt.Sprintf("export it with the columns and conditions of its query: %s > %s%s", command, file, exportSuffix)
 	case kind == "unix":
 		return fmt.Sprintf("export the users with: getent passwd | awk -F: '$3 == 0 || $3 >= 1000 { print $1 }' > %s%s", file, exportSuffix)
+	case kind == "tcp" || kind == "socketmap":
+		return fmt.Sprintf("write its entries to %s%s as lines of KEY VALUE, or only a line with # if it provides SRS or MTA-STS, which bsmtpd has itself", file, exportSuffix)
 	case kind == "ldap":
 		return fmt.Sprintf(`list its keys with "ldapsearch -LLL -b SEARCH_BASE FILTER ATTRIBUTE", one per line, and export it with: postmap -q - ldap:NAME < KEYS > %s%s`, file, exportSuffix)
 	}
@@ -207,6 +226,10 @@ func (c *Config) readTable(t *Table, file string, isAliases bool) error {
 		e := parseEntry(file, l)
 		if t.Type == "cidr" && (e.Key == "if" || strings.HasPrefix(e.Key, "!")) {
 			return fmt.Errorf("%s: conditions and negations in a cidr table are not translated, nor are the lines after them", e.Position)
+		}
+		if e.Value == "" {
+			c.Notef(e.Position, "the line is ignored, as in Postfix, because it has no value")
+			continue
 		}
 		c.add(t, e)
 	}
