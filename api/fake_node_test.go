@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/cluster/dryrun"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -365,3 +366,11 @@ func (l fakeLDAP) Configure(_ context.Context, c sources.Configure) error {
 
 func (fakeLDAP) CountRequest(mail.Login) error                         { return nil }
 func (fakeLDAP) Sync(context.Context, sources.Key, string, bool) error { return nil }
+
+// NewDryRun implements endpoint.Node.
+func (fx *fixture) NewDryRun() (command.Proposer, directory.Reader, error) {
+	run, err := dryrun.New(fx.store, fx.Now)
+	dir := fx.Directory()
+	dir.R = run.State()
+	return run, dir, err
+}

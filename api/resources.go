@@ -24,6 +24,7 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/tracking"
 	"bsmtpd/api/webmail"
+	"bsmtpd/internal/spill"
 	"bsmtpd/mail"
 )
 
@@ -90,6 +91,10 @@ func (s *Server) connectResources() {
 		Log: s.log, MaxImport: func() mail.Size { return s.config().MaxImport },
 		ReadTimeout:  func() time.Duration { return s.config().ReadTimeout },
 		WriteTimeout: func() time.Duration { return s.config().WriteTimeout },
+		Node:         d.Node, ImportSlots: make(chan struct{}, endpoint.MaxLargeImports),
+		NewBuffer: func() *spill.Buffer {
+			return &spill.Buffer{Host: d.Host, Dir: d.Host.FS.PathJoin(d.DataDir, "tmp"), CheckSpace: d.CheckSpace}
+		},
 	}
 	r.addresses = topology.Addresses{
 		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, SourceIPPool: d.SourceIPPool, ClientCert: d.ClientCert,

@@ -80,6 +80,7 @@ type Node interface {
 	accounts.Node
 	diagnose.Node
 	domaindns.Node
+	endpoint.Node
 	filtering.Node
 	identity.Node
 	mirrors.Node
@@ -177,6 +178,8 @@ type Deps struct {
 	UnmatchedLogins diagnose.UnmatchedLoginsFunc
 	// Admit returns an error if the node cannot accept any new mail now. If it is nil, mail is always admitted.
 	Admit func() error
+	// CheckSpace returns an error if the data directory is low on disk space. It may be nil.
+	CheckSpace func() error
 	// Encryption returns the status of encryption at rest, and RotateKey rotates its key. They are nil if there is
 	// no encryption.
 	Encryption func() *wire.Encryption

@@ -6,6 +6,7 @@
 // Code that needs no Node is in a sub-package:
 //
 //	machine          the state machine: applies commands identically on every replica
+//	dryrun           applies commands to a private view of the state
 //	schema           the list of record kinds that the state packages declare
 //	traffic          per-minute message counts for the last day
 //

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cluster/consensus/raftlog"
 	"bsmtpd/cluster/consensus/snapshots"
 	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/dryrun"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/traffic"
@@ -23,6 +24,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -106,6 +108,14 @@ func (n *store) Policy() policy.Reader { return policy.Reader{R: n.db} }
 
 // Relay returns a reader for customers' outbound mail settings and limits.
 func (n *store) Relay() relay.Reader { return relay.Reader{R: n.db} }
+
+// NewDryRun returns a Proposer that only simulates commands, and the directory as those commands change it.
+func (n *Node) NewDryRun() (command.Proposer, directory.Reader, error) {
+	run, err := dryrun.New(n.db, n.Now)
+	dir := n.Directory()
+	dir.R, dir.Servers = run.State(), relay.Reader{R: run.State()}
+	return run, dir, err
+}
 
 // Credentials returns a reader for customers' credentials.
 func (n *store) Credentials() credentials.Reader { return credentials.Reader{R: n.db} }

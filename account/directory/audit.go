@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -13,6 +14,11 @@ import (
 
 // MaxAuditRecords is the capacity of the audit log. When it is full, each new record replaces the oldest.
 const MaxAuditRecords = 1_000_000
+
+// IsAuditKey reports whether a key belongs to the audit log or to an account's copy of it.
+func IsAuditKey(key []byte) bool {
+	return bytes.HasPrefix(key, []byte(auditPrefix)) || bytes.HasPrefix(key, []byte(accountAuditPrefix)) || bytes.HasPrefix(key, []byte(auditCountPrefix))
+}
 
 // AuditRecord describes one action by a user or program.
 type AuditRecord struct {

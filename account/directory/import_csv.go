@@ -19,7 +19,7 @@ import (
 
 // column describes one column of the account CSV format. List items are separated by spaces. A domain with its own
 // route is written "domain=route". A domain that is not pushed is followed by its kind and addresses, as in
-// "domain(box:info:sales)". See also cutDomainRouting.
+// "domain(mailbox:info:sales)". See also cutDomainRouting.
 type column struct {
 	name    string
 	get     func(*Record) string
@@ -166,6 +166,9 @@ func parseDomains(r *Record, s string) error {
 				continue
 			}
 		}
+		if len(r.Domains) == MaxDomains {
+			return errTooManyDomains
+		}
 		item, kindSpec, hasKind := strings.Cut(item, "(")
 		name, d, present, err := cutDomainRouting(item)
 		if err != nil {
@@ -176,10 +179,10 @@ func parseDomains(r *Record, s string) error {
 		}
 		kindSpec, closed := strings.CutSuffix(kindSpec, ")")
 		if hasKind && !closed {
-			return fmt.Errorf("domain %s: write its kind and addresses without spaces or commas, for example (box:info:sales)", name)
+			return fmt.Errorf("domain %s: write its kind and addresses without spaces or commas, for example (mailbox:info:sales)", name)
 		}
 		parts := strings.Split(kindSpec, ":")
-		d.Name, d.Kind, d.Addresses = mail.Domain(name), DomainKind(parts[0]), parts[1:]
+		d.Name, d.Kind, d.Addresses = mail.Domain(name), importedKind(parts[0]), parts[1:]
 		r.addDomain(d, present|(fieldKind|fieldAddresses).when(hasKind))
 	}
 	return nil

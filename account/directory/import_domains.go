@@ -200,7 +200,7 @@ func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err erro
 	if rec.Domain.Route, err = nexthop.Parse(row[2]); err != nil {
 		return rec, fmt.Errorf("column route: %w", err)
 	}
-	if rec.Domain.Kind, err = ParseKind(row[3]); err != nil {
+	if rec.Domain.Kind, err = ParseKind(string(importedKind(row[3]))); err != nil {
 		return rec, fmt.Errorf("column kind: %w", err)
 	}
 	var known bool

@@ -99,7 +99,7 @@ func (j *domainJSON) domain() (Domain, Fields) {
 	}
 	d.Subdomains, d.BackupMX = j.Subdomains != nil && *j.Subdomains, j.BackupMX != nil && *j.BackupMX
 	if j.Kind != nil {
-		d.Kind = *j.Kind
+		d.Kind = importedKind(string(*j.Kind))
 	} else if len(j.Addresses) > 0 {
 		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
 	}
@@ -199,7 +199,7 @@ func readJSONLines[T any](r io.Reader, name string, parse func(line []byte) (T, 
 		}
 		if err := lines.Err(); err != nil {
 			if errors.Is(err, bufio.ErrTooLong) {
-				err = fmt.Errorf("the line is longer than %s", mail.Size(MaxRecordBytes))
+				err = &textfile.TooLongError{What: "line", Limit: MaxRecordBytes}
 			}
 			var zero T
 			yield(zero, &LineError{File: name, Line: n + 1, Err: err, Fatal: true})
@@ -276,6 +276,12 @@ func (l *lineCounter) lineAt(offset int64) int {
 
 // parseJSON parses one account. extra lists the possible keys of its filter object.
 func parseJSON(line []byte, extra []string) (Record, error) {
+	if len(line) > MaxDomains { // a decoded domain is far larger than its text, so count them first
+		var count struct{ Domains []struct{} }
+		if _ = json.Unmarshal(line, &count); len(count.Domains) > MaxDomains { // unmarshalStrict reports errors
+			return Record{}, errTooManyDomains
+		}
+	}
 	var j recordJSON
 	if err := unmarshalStrict(line, &j); err != nil {
 		return Record{}, err

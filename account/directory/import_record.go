@@ -17,6 +17,7 @@ type Record struct {
 	Account Account
 	Domains []Domain
 	Position
+	Index int // how many records precede it in the file; for the caller to set
 
 	// Fields is the set of columns present in the file. Merge leaves the others unchanged.
 	Fields Fields
@@ -138,9 +139,6 @@ func canonicalize(rec Record) (Record, error) {
 		return rec, err
 	}
 	a := &rec.Account
-	if len(rec.Domains) > MaxDomains {
-		return rec, fmt.Errorf("account %s: too many domains: %d (limit %d)", a.Login, len(rec.Domains), MaxDomains)
-	}
 	for i, d := range rec.Domains {
 		d.Login, d.Name = a.Login, mail.Domain(idn.ToASCII(string(d.Name)))
 		if rec.Domains[i], err = CheckDomain(d); err != nil {
@@ -148,6 +146,17 @@ func canonicalize(rec Record) (Record, error) {
 		}
 	}
 	return rec, nil
+}
+
+// errTooManyDomains rejects a record before its domains are held in memory.
+var errTooManyDomains = fmt.Errorf("too many domains for one account (limit %d)", MaxDomains)
+
+// importedKind converts "mailbox", the manual's name for KindMailbox. It leaves other text to ParseKind.
+func importedKind(s string) DomainKind {
+	if normalizeEnum(s) == "mailbox" {
+		return KindMailbox
+	}
+	return DomainKind(s)
 }
 
 // reasonPrefix escapes a reason in the inactive column that would otherwise be parsed as a keyword.

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
 )
 
@@ -142,33 +141,6 @@ func TestDomainListOutputOverridesRoute(t *testing.T) {
 				t.Errorf("%s: route %q, want %q; %v", text, d.Route, want, err)
 			}
 		}
-	}
-}
-
-func TestDryRunReturnsResultsWithoutWriting(t *testing.T) {
-	fx := openFixture(t)
-	if p := fx.putAccounts(PutAccount{Account{Login: "jansen", Aliases: []string{"info"}}, AnyVersion})[0]; p.Err() != nil {
-		t.Fatal(p.Err())
-	}
-	rows := dumpRecords(t, fx.store)
-	dryRun := NewDryRun(Reader{R: fx.store})
-	for _, c := range []struct {
-		account Account
-		want    mail.Kind
-	}{
-		{Account{Login: "piet", Aliases: []string{"sales"}}, 0},
-		{Account{Login: "klaas", Aliases: []string{"sales"}}, mail.Exists}, // conflicts with the previous dry-run write
-		{Account{Login: "klaas", Aliases: []string{"info"}}, mail.Exists},
-		{Account{Login: "jansen"}, 0},
-		{Account{Login: "klaas", Aliases: []string{"info"}}, 0},
-	} {
-		p, err := dryRun.PutAccounts(PutAccounts{Items: []PutAccount{{c.account, AnyVersion}}, By: "test"}, 1)
-		if err != nil || mail.KindOf(p[0].Err()) != mail.KindOf(mail.Fail(c.want, "")) && (c.want != 0 || p[0].Err() != nil) {
-			t.Errorf("%+v: %+v, %v", c.account, p, err)
-		}
-	}
-	if after := dumpRecords(t, fx.store); after != rows {
-		t.Errorf("rows before\n%s\nand after\n%s", rows, after)
 	}
 }
 

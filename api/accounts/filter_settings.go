@@ -229,7 +229,7 @@ func (h *SettingsHandler) domainToWire(d *directory.Domain) wire.Domain {
 
 // diffFilter returns the imported filter settings that differ from the stored ones.
 func (imp *importer) diffFilter(scope policy.Scope, settings policy.Settings) (out []wire.Field) {
-	if len(settings) == 0 || imp.dryRunFilters[scope] {
+	if len(settings) == 0 {
 		return nil
 	}
 	settings, _ = settings.Canonical()              // already validated
@@ -249,9 +249,6 @@ func (imp *importer) setFilter(scope policy.Scope, settings policy.Settings) ([]
 		return nil, nil
 	}
 	diff := imp.diffFilter(scope, settings)
-	if imp.DryRun && len(diff) > 0 {
-		imp.dryRunFilters[scope] = true
-	}
 	if len(diff) == 0 {
 		return nil, nil
 	}
@@ -261,12 +258,9 @@ func (imp *importer) setFilter(scope policy.Scope, settings policy.Settings) ([]
 	for _, f := range diff {
 		changed[f.Name] = f.New
 	}
-	imp.noteNoEffect(imp.settingsNoEffect(imp.target.Directory(), scope, changed))
+	imp.noteNoEffect(imp.settingsNoEffect(imp.node.Directory(), scope, changed))
 	if changed[policy.KeyRecipients] == policy.Listed && imp.lacksList(scope) {
 		imp.noteNoEffect("recipients=listed has no effect for a domain without a list (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
-	}
-	if imp.DryRun {
-		return diff, nil
 	}
 	_, err := command.Propose(imp.ctx, imp.node, policy.Put{Scope: scope, Set: changed, By: endpoint.CallerOf(imp.ctx).Name})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.NotFound || kind == mail.Invalid) {

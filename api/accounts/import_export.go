@@ -53,53 +53,70 @@ func (h *ImportHandler) Register(a huma.API) {
 func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 		return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-			columns := filterColumns()
-			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
-				if err != nil {
-					continue
-				}
-				if err := file.Conflicts.Add(rec.Line, accountAssignments(&rec)...); err != nil {
-					return err
-				}
-			}
-			clearMissing := replace
-			columns.Warn = func(line int, text string) {
-				file.WarnTo(p)(line, text)
-				clearMissing = false // an ignored column may be a misspelling of a missing one
-			}
-			imp := accountImporter{importer: h.newImporter(ctx, p, file.Name, !replace), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
-			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
-				if err == nil && file.Conflicts.Found {
-					err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
-				}
-				if clearMissing {
-					rec.Fields = directory.AllFields()
-				}
-				if ierr := imp.add(rec, err); ierr != nil {
-					return ierr
-				}
-			}
-			if err := imp.commit(); err != nil {
-				return err
-			}
-			return imp.importMailboxes()
+			return h.applyAccounts(ctx, p, file, directory.Format(in.Format), replace)
 		})
 	}
+}
+
+func (h *ImportHandler) applyAccounts(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, format directory.Format, replace bool) error {
+	columns := filterColumns()
+	for rec, err := range directory.ReadRecords(file.Open(), file.Name, format, columns) {
+		if err == nil {
+			err = file.Conflicts.Add(rec.Line, accountAssignments(&rec)...)
+		} else {
+			err = file.CheckLength(err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	clearMissing := replace
+	columns.Warn = func(line int, text string) {
+		file.WarnTo(p)(line, text)
+		clearMissing = false // an ignored column may be a misspelling of a missing one
+	}
+	records := func(yield func(directory.Record, error) bool) {
+		index := 0
+		for rec, err := range directory.ReadRecords(file.Open(), file.Name, format, columns) {
+			if err == nil && file.Conflicts.Found {
+				err = file.CheckRecord(rec.Line, accountAssignments(&rec)...)
+			}
+			if clearMissing {
+				rec.Fields = directory.AllFields()
+			}
+			if rec.Index, index = index, index+1; !yield(rec, err) {
+				return
+			}
+		}
+	}
+	imp := accountImporter{importer: h.newImporter(ctx, p, file, !replace), handler: h.Accounts.Mailboxes, seen: map[mail.Login]bool{}}
+	for rec, err := range records {
+		if err := imp.add(rec, err); err != nil {
+			return err
+		}
+	}
+	if err := imp.commit(); err != nil {
+		return err
+	}
+	columns.Warn = nil // the warnings have been sent
+	return imp.importMailboxes(records)
 }
 
 func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 	return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
 		columns := filterColumns()
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
-			if err != nil {
-				continue
+			if err == nil {
+				err = file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords))
+			} else {
+				err = file.CheckLength(err)
 			}
-			if err := file.Conflicts.Add(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords)); err != nil {
+			if err != nil {
 				return err
 			}
 		}
 		columns.Warn = file.WarnTo(p)
-		imp := domainImporter{importer: h.newImporter(ctx, p, file.Name, true), seen: map[mail.Domain]bool{}}
+		imp := domainImporter{importer: h.newImporter(ctx, p, file, true), seen: map[mail.Domain]bool{}}
 		for rec, err := range directory.ReadDomains(file.Open(), file.Name, directory.Format(in.Format), columns) {
 			if err == nil && file.Conflicts.Found {
 				err = file.CheckRecord(rec.Line, domainAssignment(&rec.Domain, rec.Extra, rec.Lifetimes, rec.Passwords))

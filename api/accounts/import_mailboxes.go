@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
+	"math/big"
 	"slices"
 
 	"bsmtpd/account/auth/credentials"
@@ -19,15 +21,23 @@ import (
 
 // This file imports and exports user mailboxes and password hashes.
 
-// importMailboxes writes the records that add has set aside. It runs last, when all domains exist. A record whose
+// importMailboxes writes the records that add has deferred. It runs last, when all domains exist. A record whose
 // address is taken is tried once more, because another record may have freed the address.
-func (imp *accountImporter) importMailboxes() error {
+func (imp *accountImporter) importMailboxes(records iter.Seq2[directory.Record, error]) error {
 	for _, imp.retryTaken = range []bool{true, false} {
-		records := imp.mailboxes
-		imp.mailboxes = nil
-		for _, rec := range records {
-			if err := imp.addToBatch(rec); err != nil {
-				return err
+		pending := new(big.Int).Set(&imp.deferred)
+		imp.deferred.SetInt64(0)
+		if pending.Sign() == 0 {
+			break
+		}
+		for rec, err := range records {
+			switch lineErr := new(directory.LineError); {
+			case errors.As(err, &lineErr) && lineErr.Fatal && rec.Index < pending.BitLen(): // it was readable before
+				return imp.abortError("accounts", err)
+			case pending.Bit(rec.Index) == 1:
+				if err := imp.addToBatch(rec); err != nil {
+					return err
+				}
 			}
 		}
 		if err := imp.commit(); err != nil {
@@ -39,7 +49,7 @@ func (imp *accountImporter) importMailboxes() error {
 
 // resolveMailbox fills in the login and owner of a user mailbox if its record omits them.
 func (imp *accountImporter) resolveMailbox(rec *directory.Record) error {
-	dir, a := imp.target.Directory(), &rec.Account
+	dir, a := imp.node.Directory(), &rec.Account
 	if a.Owner == "" {
 		d, err := dir.Domain(a.PrimaryAddress().Domain())
 		if d == nil {
@@ -79,7 +89,7 @@ func (imp *accountImporter) checkMailbox(rec *directory.Record, old, a *director
 		imp.noteNoEffect(fmt.Sprintf("the plan and filter settings have no effect for mailbox %s, because those of account %s apply", a.PrimaryAddress(), a.Owner))
 	}
 	rec.Filter, a.Plan, a.Filtered = nil, directory.PlanFree, false // as they are stored
-	imp.handler.fillQuota(imp.ctx, imp.target.Directory(), a)
+	imp.handler.fillQuota(imp.ctx, imp.node.Directory(), a)
 	return nil
 }
 
@@ -113,16 +123,16 @@ func passwordChange(rec *directory.Record) []wire.Field {
 // putPasswords stores the password hashes of records that have been written.
 func (imp *accountImporter) putPasswords(recs []directory.Record) error {
 	recs = slices.DeleteFunc(slices.Clone(recs), func(rec directory.Record) bool { return rec.PasswordHash == "" })
-	if imp.DryRun || len(recs) == 0 {
+	if len(recs) == 0 {
 		return nil
 	}
 	cmd := credentials.Put{By: endpoint.CallerOf(imp.ctx).Name}
 	for _, rec := range recs {
-		secret, err := imp.handler.Passwords.NewSecret(imp.ctx, relay.Client{Login: rec.Account.Login}, &wire.SetPassword{Hash: rec.PasswordHash})
+		hash, err := imp.handler.Passwords.ImportHash(imp.ctx, rec.PasswordHash, imp.DryRun)
 		if err != nil {
 			return err
 		}
-		cmd.Items = append(cmd.Items, secret.Item)
+		cmd.Items = append(cmd.Items, credentials.Item{Login: rec.Account.Login, Hash: hash})
 	}
 	results, err := command.Propose(imp.ctx, imp.node, cmd)
 	for i := range results {

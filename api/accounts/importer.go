@@ -4,59 +4,61 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/big"
 	"slices"
 	"strconv"
 	"strings"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/mail/nexthop"
+	"bsmtpd/spool"
 )
 
-// importTarget is the destination of an importer's writes: the node or a dryRunTarget.
-type importTarget interface {
-	command.Proposer
-	Directory() directory.Reader
+// targetNode is a Node that proposes to an import's target and reads from it.
+type targetNode struct {
+	Node
+	target endpoint.Target
 }
-
-// dryRunTarget is an importTarget that simulates changes without committing them.
-type dryRunTarget struct {
-	node Node
-	dir  *directory.DryRun
-}
-
-func (t dryRunTarget) Directory() directory.Reader { return t.dir.Reader }
 
 // ProposeCommand implements command.Proposer.
-func (t dryRunTarget) ProposeCommand(_ context.Context, req command.Request) (any, error) {
-	switch cmd := req.Command().(type) {
-	case directory.PutAccounts:
-		return t.dir.PutAccounts(cmd, t.node.Now())
-	case directory.PutDomains:
-		return t.dir.PutDomains(cmd, t.node.Now())
-	}
-	return nil, req.Unsupported()
+func (n targetNode) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	return n.target.ProposeCommand(ctx, req)
+}
+
+func (n targetNode) Directory() directory.Reader { return n.target.Directory }
+func (n targetNode) Policy() policy.Reader       { return policy.Reader{R: n.target.Directory.R} }
+func (n targetNode) Credentials() credentials.Reader {
+	return credentials.Reader{R: n.target.Directory.R}
+}
+
+func (n targetNode) Spool() spool.Reader {
+	r := n.Node.Spool()
+	r.R = n.target.Directory.R
+	return r
+}
+
+func (n targetNode) Learned() learned.Reader {
+	r := n.Node.Learned()
+	r.R = n.target.Directory.R
+	return r
 }
 
 // importer writes records in batches.
 type importer struct {
 	*endpoint.Reporter
-	target        importTarget
-	node          Node
+	node          Node // a targetNode
 	ctx           context.Context
 	reportChanges bool // report each change to the client
 
 	filters   map[mail.Domain]policy.Settings        // imported filter settings of the domains being written
 	lifetimes map[mail.Domain]directory.RawLifetimes // imported lifetimes of the domains being written
-
-	// The objects that a dry run would have changed so far. A later line for the same object has the same values,
-	// so it is not a further change.
-	dryRunFilters   map[policy.Scope]bool
-	dryRunLifetimes map[mail.Domain]bool
 
 	checkReachable func(context.Context, mail.Address) error // see Handler.checkReachable
 	contactLookups int                                       // number of contact addresses checked in DNS
@@ -65,8 +67,9 @@ type importer struct {
 	noEffectLine     int                                                          // the last line that noteNoEffect counted
 
 	file        string
-	line        int                 // line number of the current record
-	domainLines map[mail.Domain]int // line numbers of the domains being written
+	batchIsFull func(records, maxRecords int) bool // see endpoint.ImportedFile
+	line        int                                // line number of the current record
+	domainLines map[mail.Domain]int                // line numbers of the domains being written
 }
 
 // reject counts the current record as failed and reports text with its file name and line number.
@@ -82,14 +85,12 @@ func (imp *importer) warn(text string) {
 }
 
 // newImporter returns an importer for one file. If reportChanges is true, a dry run reports each change.
-func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file string, reportChanges bool) importer {
-	imp := importer{Reporter: p, file: file, checkReachable: h.Accounts.checkReachable, domainLines: map[mail.Domain]int{}, target: h.Node, node: h.Node, filters: map[mail.Domain]policy.Settings{}, lifetimes: map[mail.Domain]directory.RawLifetimes{}, ctx: ctx, reportChanges: reportChanges && p.DryRun}
-	imp.settingsNoEffect = h.Settings.settingsNoEffect
-	if p.DryRun {
-		imp.target = dryRunTarget{h.Node, directory.NewDryRun(h.Node.Directory())}
-		imp.dryRunFilters, imp.dryRunLifetimes = map[policy.Scope]bool{}, map[mail.Domain]bool{}
-	}
-	return imp
+func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, reportChanges bool) importer {
+	settings := *h.Settings
+	settings.Node = targetNode{h.Node, file.Target}
+	return importer{Reporter: p, node: settings.Node, ctx: ctx, reportChanges: reportChanges && p.DryRun, file: file.Name, batchIsFull: file.BatchIsFull,
+		checkReachable: h.Accounts.checkReachable, settingsNoEffect: settings.settingsNoEffect,
+		filters: map[mail.Domain]policy.Settings{}, lifetimes: map[mail.Domain]directory.RawLifetimes{}, domainLines: map[mail.Domain]int{}}
 }
 
 // checkNames refuses a new domain without a dot, which is usually free text such as "none". It only warns if the
@@ -102,7 +103,7 @@ func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) e
 		if strings.Contains(string(d.Name), ".") {
 			continue
 		}
-		if old, err := imp.target.Directory().Domain(d.Name); old != nil || err != nil {
+		if old, err := imp.node.Directory().Domain(d.Name); old != nil || err != nil {
 			continue
 		}
 		if !mayBeExport {
@@ -127,8 +128,9 @@ type accountImporter struct {
 	batch   []directory.Record
 	seen    map[mail.Login]bool // logins in the current batch
 
-	mailboxes  []directory.Record // set aside for importMailboxes
-	retryTaken bool               // set a mailbox aside again if its address is taken
+	// Records are set aside by their Index and read again, because they may not fit in memory.
+	deferred   big.Int // a bit for each record that is left to importMailboxes
+	retryTaken bool    // defer a mailbox again if its address is taken
 }
 
 func (imp *accountImporter) add(rec directory.Record, err error) error {
@@ -138,7 +140,7 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 		return imp.SendIfDue()
 	}
 	if rec.IsMailbox() {
-		imp.mailboxes = append(imp.mailboxes, rec)
+		imp.deferred.SetBit(&imp.deferred, rec.Index, 1)
 		return imp.SendIfDue()
 	}
 	return imp.addToBatch(rec)
@@ -153,7 +155,7 @@ func (imp *accountImporter) addToBatch(rec directory.Record) error {
 		}
 	}
 	imp.seen[rec.Account.Login] = true
-	if imp.batch = append(imp.batch, rec); len(imp.batch) < directory.MaxBatch {
+	if imp.batch = append(imp.batch, rec); !imp.batchIsFull(len(imp.batch), directory.MaxBatch) {
 		return nil
 	}
 	return imp.commit()
@@ -192,7 +194,7 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 				imp.reject(err.Error())
 				continue
 			}
-			old, err := imp.target.Directory().StoredAccount(rec.Account.Login)
+			old, err := imp.node.Directory().StoredAccount(rec.Account.Login)
 			item := directory.PutAccount{Account: rec.Merge(old), IfVersion: versionOf(old)}
 			switch {
 			case rec.IsComplete(): // also overwrites a corrupt record
@@ -209,7 +211,7 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 		if len(recs) == 0 {
 			break
 		}
-		results, err := command.Propose(imp.ctx, imp.target, cmd)
+		results, err := command.Propose(imp.ctx, imp.node, cmd)
 		if err == nil && len(results) != len(recs) {
 			err = fmt.Errorf("the node returned %d results for %d items", len(results), len(recs))
 		}
@@ -221,10 +223,10 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 			imp.line = recs[i].Line
 			if err := p.Err(); err != nil {
 				// Retry if a concurrent write changed the record after it was read.
-				if current, _ := imp.target.Directory().Account(recs[i].Account.Login); attemptsLeft > 1 && !recs[i].IsComplete() && versionOf(current) != versionOf(previous[i]) {
+				if current, _ := imp.node.Directory().Account(recs[i].Account.Login); attemptsLeft > 1 && !recs[i].IsComplete() && versionOf(current) != versionOf(previous[i]) {
 					batch = append(batch, recs[i])
 				} else if imp.retryTaken && mail.KindOf(err) == mail.Exists {
-					imp.mailboxes = append(imp.mailboxes, recs[i])
+					imp.deferred.SetBit(&imp.deferred, recs[i].Index, 1)
 				} else {
 					imp.reject(err.Error())
 				}
@@ -281,7 +283,7 @@ func (imp *importer) recordAccount(p directory.PutResult, old, current *director
 
 // putDomains writes the domains of the records.
 func (imp *accountImporter) putDomains(recs []directory.Record) error {
-	provider := imp.target.Directory().ProviderDomains
+	provider := imp.node.Directory().ProviderDomains
 	var items []directory.PutDomain
 	for _, rec := range recs {
 		imp.line = rec.Line
@@ -290,7 +292,7 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 				imp.reject(fmt.Sprintf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login))
 				continue
 			}
-			old, err := imp.target.Directory().Domain(d.Name)
+			old, err := imp.node.Directory().Domain(d.Name)
 			if err != nil && mail.KindOf(err) != mail.Broken {
 				return err
 			}
@@ -312,13 +314,13 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []directory.PutResult, err error) {
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
-		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains reports any error
+		previous[i], _ = imp.node.Directory().Domain(item.Domain.Name) // PutDomains reports any error
 		warnings[i] = joinNotes(dropFormerRoute(&items[i].Domain, previous[i]), dropFormerFallback(&items[i].Domain, previous[i]),
-			dropFormerAddressRoutes(&items[i].Domain, previous[i]), lostMailboxesWarning(imp.target.Directory(), &items[i].Domain, previous[i]))
+			dropFormerAddressRoutes(&items[i].Domain, previous[i]), lostMailboxesWarning(imp.node.Directory(), &items[i].Domain, previous[i]))
 	}
 	var results []directory.PutResult
 	for batch := range directory.DomainBatches(items) {
-		more, err := command.Propose(imp.ctx, imp.target, directory.PutDomains{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
+		more, err := command.Propose(imp.ctx, imp.node, directory.PutDomains{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
 		if err == nil && len(more) != len(batch) {
 			err = fmt.Errorf("the node returned %d results for %d items", len(more), len(batch))
 		}
@@ -333,11 +335,13 @@ func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []direc
 		delete(imp.domainLines, d.Name)
 		if err := p.Err(); err != nil {
 			imp.reject(err.Error())
+			delete(imp.filters, d.Name)
+			delete(imp.lifetimes, d.Name)
 			continue
 		}
 		accepted = append(accepted, p)
 		_ = d.CompleteRoutes(old, directory.RouteUnstated) // repeats what the command has done
-		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.target.Directory(), &d), addressPasswordWarning(&d)))
+		imp.warn(joinNotes(warnings[i], passwordWarning("domain", string(d.Name), d.Route, d.FallbackRoute), domainFallbackWarning(imp.node.Directory(), &d), addressPasswordWarning(&d)))
 		filter, err := imp.setFilter(policy.Scope{Login: d.Login, Domain: d.Name}, imp.filters[d.Name])
 		if err != nil {
 			return accepted, err
@@ -422,14 +426,14 @@ func (imp *domainImporter) add(rec directory.DomainRecord, err error) error {
 		}
 	}
 	imp.seen[rec.Domain.Name] = true
-	if imp.batch = append(imp.batch, rec); len(imp.batch) < directory.MaxBatch {
+	if imp.batch = append(imp.batch, rec); !imp.batchIsFull(len(imp.batch), directory.MaxBatch) {
 		return nil
 	}
 	return imp.commit()
 }
 
 func (imp *domainImporter) commit() error {
-	dir := imp.target.Directory()
+	dir := imp.node.Directory()
 	var items []directory.PutDomain
 	for _, rec := range imp.batch {
 		imp.line = rec.Line

@@ -153,10 +153,10 @@ func rawLifetimes(delayAfter, maxAge string) (raw directory.RawLifetimes) {
 
 // importLifetimes stores the imported lifetimes of a domain that has already been written, and returns the changes.
 func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetimes) (changed []wire.Field, err error) {
-	if raw == (directory.RawLifetimes{}) || imp.dryRunLifetimes[name] {
+	if raw == (directory.RawLifetimes{}) {
 		return nil, nil
 	}
-	d, err := imp.target.Directory().Domain(name)
+	d, err := imp.node.Directory().Domain(name)
 	if err != nil || d == nil {
 		return nil, err
 	}
@@ -164,7 +164,7 @@ func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetime
 	if err == nil {
 		err = c.checkConfirmed(0)
 	}
-	if err == nil && !imp.DryRun {
+	if err == nil {
 		err = c.Write(imp.ctx, imp.node)
 	}
 	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.Conflict {
@@ -182,14 +182,11 @@ func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetime
 	if len(changed) > 0 {
 		imp.noteNoEffect(lifetimesNoEffect(d, c.new))
 	}
-	if imp.DryRun && len(changed) > 0 {
-		imp.dryRunLifetimes[name] = true
-	}
 	return changed, err
 }
 
 // hasSameLifetimes reports whether the imported lifetimes would leave a domain unchanged.
 func (imp *importer) hasSameLifetimes(d *directory.Domain, raw directory.RawLifetimes) bool {
 	c, err := PlanLifetimes(imp.node, d, raw, imp.node.Now())
-	return err == nil && c.new == c.old || imp.dryRunLifetimes[d.Name]
+	return err == nil && c.new == c.old
 }

@@ -212,7 +212,7 @@ func (imp *importer) noteNoEffect(note string) {
 func (imp *importer) lacksList(scope policy.Scope) bool {
 	domains := []directory.Domain{{Name: scope.Domain}}
 	if scope.Domain == "" {
-		domains, _ = imp.target.Directory().DomainsOf(scope.Login)
+		domains, _ = imp.node.Directory().DomainsOf(scope.Login)
 	}
 	return len(domains) == 0 || slices.ContainsFunc(domains, func(d directory.Domain) bool {
 		state, err := imp.node.Learned().Domain(scope.Login, d.Name, imp.node.Now())

@@ -145,7 +145,7 @@ func (h *RecipientHandler) putRecipients(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.RecipientsList
 }) (*endpoint.Response[wire.RecipientsChanged], error) {
-	return h.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, learned.ChangeRecipients{Replace: true})
+	return h.changeRecipients(ctx, in.Domain, in.Body.DryRun, in.Body.Addresses, nil, nil, learned.ChangeRecipients{Replace: true})
 }
 
 func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
@@ -153,10 +153,10 @@ func (h *RecipientHandler) patchRecipients(ctx context.Context, in *struct {
 	Body wire.RecipientsPatch
 }) (*endpoint.Response[wire.RecipientsChanged], error) {
 	b := &in.Body
-	return h.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, learned.ChangeRecipients{ForgetAll: b.ResetAll})
+	return h.changeRecipients(ctx, in.Domain, false, b.Add, b.Remove, b.Reset, learned.ChangeRecipients{ForgetAll: b.ResetAll})
 }
 
-func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
+func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, dryRun bool, add, remove, forget []string, c learned.ChangeRecipients) (*endpoint.Response[wire.RecipientsChanged], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), domain)
 	if err != nil {
 		return nil, err
@@ -180,7 +180,11 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 		}
 	}
 	c.By, c.Domain = endpoint.CallerOf(ctx).Name, d.Name
-	result, err := command.Propose(ctx, h.Node, c)
+	target, err := h.Streams.NewTarget(dryRun)
+	if err != nil {
+		return nil, err
+	}
+	result, err := command.Propose(ctx, target, c)
 	if err != nil {
 		return nil, err
 	}

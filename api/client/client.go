@@ -125,6 +125,12 @@ func isLoopback(name string) bool {
 // Close closes the client's idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
+// SizedReader is a file to upload whose size is known. The server can then refuse an oversized file before it is sent.
+type SizedReader struct {
+	io.Reader
+	Size int64 // bytes that Reader returns; 0 if unknown
+}
+
 // send sends a request and returns the response, whose body the caller must close. in is the request body: nil, an
 // io.Reader or a BodyFunc whose data is sent unchanged, or a value to encode as JSON.
 func (c *Client) send(ctx context.Context, method, path string, query url.Values, in any) (*http.Response, error) {
@@ -160,6 +166,9 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 	req, err := http.NewRequestWithContext(ctx, method, target, body)
 	if err != nil {
 		return nil, &mail.Error{Kind: mail.Invalid, Err: err}
+	}
+	if sized, ok := in.(SizedReader); ok {
+		req.ContentLength = sized.Size
 	}
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
@@ -308,6 +317,9 @@ func callWithProgress(ctx context.Context, c *Client, path string, query url.Val
 		}
 		if last = p; onProgress != nil {
 			onProgress(p)
+		}
+		if _, isUpload := in.(io.Reader); isUpload && p.Final { // stop sending a file that was refused
+			break
 		}
 	}
 	if !last.Final {

@@ -1,66 +1,12 @@
 package endpoint
 
 import (
-	"bytes"
-	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
-
-	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 )
-
-// Limits of one import, in addition to api.max_import.
-const (
-	maxImportKeys          = 2_000_000 // distinct accounts, domains, IP addresses, aliases and list entries
-	maxCustomerImportKeys  = 50_000    // for customers and partners
-	maxCustomerImportBytes = 8 << 20   // for customers and partners
-)
-
-// ImportedFile is a file that was received completely. Importers read it twice: first to find
-// conflicting lines, then to apply the others.
-type ImportedFile struct {
-	Name      string
-	data      []byte
-	Conflicts conflictDetector
-}
-
-// Open returns a new reader positioned at the start of the file.
-func (f *ImportedFile) Open() io.Reader { return bytes.NewReader(f.data) }
-
-// WarnTo returns a function that reports ignored input to the client.
-func (f *ImportedFile) WarnTo(p *Reporter) textfile.WarnFunc {
-	return func(line int, text string) { p.Warn(fmt.Sprintf("%s:%d: %s", f.Name, line, text)) }
-}
-
-// ImportBuffered receives the whole request body before it calls apply, so an incomplete upload changes nothing.
-func (s *Streamer) ImportBuffered(ctx context.Context, in *ImportQuery, apply func(*Reporter, *ImportedFile) error) (*huma.StreamResponse, error) {
-	c := CallerOf(ctx)
-	return s.ImportFile(in, func(p *Reporter, body io.Reader, name string) (err error) {
-		file := &ImportedFile{Name: name, Conflicts: conflictDetector{limit: maxImportKeys, Keys: map[string]firstUse{}}}
-		if c.Account != "" || c.Partner != "" {
-			body, file.Conflicts.limit = http.MaxBytesReader(nil, io.NopCloser(body), maxCustomerImportBytes), maxCustomerImportKeys
-		}
-		file.data, err = io.ReadAll(body)
-		if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
-			p.Fail(fmt.Sprintf("%s: the file is too large, so nothing was imported; split it into parts of at most %s", name, mail.Size(tooLarge.Limit)))
-			return nil
-		}
-		if err != nil {
-			return Invalid(fmt.Errorf("the upload is incomplete, so nothing was imported: %w", err))
-		}
-		if err := reauthorize(ctx); err != nil {
-			return err
-		}
-		return apply(p, file)
-	})
-}
 
 // Assignment is the value that one line of an imported file assigns to one object.
 type Assignment struct {
@@ -68,47 +14,68 @@ type Assignment struct {
 	Value string // lines conflict if they have the same key and different values
 }
 
+// digest replaces a key or value in a conflictDetector, so that memory does not depend on the length of the lines.
+func digest(text string) [16]byte {
+	sum := sha256.Sum256([]byte(text))
+	return [16]byte(sum[:])
+}
+
+func (a Assignment) valueDigest() [7]byte {
+	sum := digest(a.Value)
+	return [7]byte(sum[:])
+}
+
 // conflictDetector finds lines of one file that contradict each other.
 type conflictDetector struct {
 	limit int
-	Keys  map[string]firstUse
+	keys  map[[16]byte]firstUse
 	Found bool // there is at least one conflict
 }
 
 // firstUse records the first line with a key, and the first later line that contradicts it.
 type firstUse struct {
-	valueHash          [sha256.Size]byte
-	line, conflictLine int // conflictLine is 0 if there is no conflict
+	line, conflictLine uint32 // conflictLine is 0 if there is no conflict
+	value              [7]byte
+	imported           bool // see MarkImported
 }
 
 // Add records a line's assignments during the first pass.
 func (c *conflictDetector) Add(line int, assignments ...Assignment) error {
 	for _, a := range assignments {
-		value := sha256.Sum256([]byte(a.Value))
-		first, seen := c.Keys[a.Key]
+		key, value := digest(a.Key), a.valueDigest()
+		first, seen := c.keys[key]
 		switch {
-		case !seen && len(c.Keys) >= c.limit:
+		case !seen && len(c.keys) >= c.limit:
 			return mail.Fail(mail.Limit, fmt.Sprintf("the file has more than %d accounts, domains, addresses, aliases or entries, so nothing was imported; split it", c.limit))
 		case !seen:
-			c.Keys[a.Key] = firstUse{valueHash: value, line: line}
-		case first.conflictLine == 0 && first.valueHash != value:
-			first.conflictLine, c.Found = line, true
-			c.Keys[a.Key] = first
+			c.keys[key] = firstUse{value: value, line: uint32(line)}
+		case first.conflictLine == 0 && first.value != value:
+			first.conflictLine, c.Found = uint32(line), true
+			c.keys[key] = first
 		}
 	}
 	return nil
 }
 
+// MarkImported records during the second pass that a line with this key is imported. It reports whether an earlier one
+// was.
+func (c *conflictDetector) MarkImported(key string) (repeated bool) {
+	first := c.keys[digest(key)]
+	repeated, first.imported = first.imported, true
+	c.keys[digest(key)] = first
+	return repeated
+}
+
 // Check returns an error that names the other line if any line of the file contradicts these assignments.
 func (c *conflictDetector) Check(line int, assignments ...Assignment) error {
 	for _, a := range assignments {
-		first := c.Keys[a.Key]
+		first := c.keys[digest(a.Key)]
 		if first.conflictLine == 0 {
 			continue
 		}
-		other := first.line
-		if first.valueHash == sha256.Sum256([]byte(a.Value)) {
-			other = first.conflictLine
+		other := int(first.line)
+		if first.value == a.valueDigest() {
+			other = int(first.conflictLine)
 		}
 		if other == line {
 			return fmt.Errorf("%s appears twice in this line with different values; keep one", a.Key)

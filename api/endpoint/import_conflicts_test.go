@@ -8,7 +8,7 @@ import (
 )
 
 func TestConflictDetectionIsBounded(t *testing.T) {
-	c := conflictDetector{limit: 1, Keys: map[string]firstUse{}}
+	c := conflictDetector{limit: 1, keys: map[[16]byte]firstUse{}}
 	if err := c.Add(1, Assignment{Key: "a"}, Assignment{Key: "a"}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"strings"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -10,6 +11,9 @@ import (
 
 // progressInterval is how often progress is sent to the client.
 const progressInterval = 200 * time.Millisecond
+
+// maxWarningBytes limits the text of a warning, which may quote a very long value from a file.
+const maxWarningBytes = 2 << 10
 
 // Reporter streams the progress of a long-running operation to the client.
 type Reporter struct {
@@ -52,6 +56,9 @@ func (p *Reporter) Fail(text string) {
 func (p *Reporter) Warn(text string) {
 	if len(p.Errors) == wire.MaxProgressErrors && p.SendErr == nil {
 		p.SendErr = p.Send()
+	}
+	if len(text) > maxWarningBytes { // the line number is at the start, and the reason often at the end
+		text = strings.ToValidUTF8(text[:maxWarningBytes/2]+"…"+text[len(text)-maxWarningBytes/2:], "")
 	}
 	if p.SendErr == nil {
 		p.Errors = append(p.Errors, text)

@@ -14,6 +14,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/spill"
 	"bsmtpd/mail"
 )
 
@@ -32,6 +33,10 @@ type Streamer struct {
 	MaxImport    func() mail.Size
 	ReadTimeout  func() time.Duration
 	WriteTimeout func() time.Duration
+
+	Node        Node
+	NewBuffer   func() *spill.Buffer // holds one imported file
+	ImportSlots chan struct{}        // semaphore with capacity MaxLargeImports
 }
 
 // Stream returns a response of JSON lines, which f writes by calling emit. An error from emit means that the client

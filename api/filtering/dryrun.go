@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"net/netip"
 	"strings"
 	"time"
@@ -112,9 +111,8 @@ func (h *SampleHandler) dryRunFilter(ctx context.Context, in *DryRunQuery) (*hum
 	if err != nil {
 		return nil, err
 	}
-	return &huma.StreamResponse{Body: func(hctx huma.Context) {
-		file := h.Streams.UploadReader(hctx)
-		h.Streams.Stream(func(emit func(any) error) error {
+	return h.Streams.Upload(h.Streams.MaxImport(), func(file io.Reader) *huma.StreamResponse {
+		return h.Streams.Stream(func(emit func(any) error) error {
 			return h.forEachMessage(ctx, file, func(msg policy.Message) error {
 				ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 				defer cancel()
@@ -124,8 +122,8 @@ func (h *SampleHandler) dryRunFilter(ctx context.Context, in *DryRunQuery) (*hum
 				}
 				return emit(dryRunToWire(&result))
 			})
-		}).Body(hctx)
-	}}, nil
+		})
+	}), nil
 }
 
 // forEachMessage calls fn for each message in an uploaded file, such as a saved message or an mbox (see
@@ -139,8 +137,8 @@ func (h *SampleHandler) forEachMessage(ctx context.Context, file io.Reader, fn f
 	}
 	for b, err := range textfile.Messages(file, maxSampleBytes) {
 		if err != nil {
-			var tooLarge *http.MaxBytesError
-			if errors.Is(err, textfile.ErrNotMessage) || errors.As(err, &tooLarge) {
+			tooLong := new(textfile.TooLongError)
+			if errors.Is(err, textfile.ErrNotMessage) || errors.Is(err, endpoint.ErrTooLarge) || errors.As(err, &tooLong) {
 				err = endpoint.Invalid(err)
 			}
 			return err

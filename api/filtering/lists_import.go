@@ -31,19 +31,15 @@ func (h *ListHandler) importEntries(ctx context.Context, in *ListImportQuery) (*
 	}
 	defaults := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
 	return h.Streams.ImportBuffered(ctx, &endpoint.ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
-		imp := &entryImporter{Reporter: p, h: h, ctx: ctx, file: file, force: in.Force, reasons: map[string]*string{}}
-		if in.DryRun {
-			imp.dryRun = lists.NewDryRun(h.Node.Lists())
-		}
+		imp := &entryImporter{Reporter: p, h: h, ctx: ctx, file: file, force: in.Force, reasons: map[string]string{}}
 		for line, err := range lists.ReadFile(file.Open(), defaults, nil) {
+			if err := file.CheckLength(err); err != nil {
+				return err
+			}
 			if err != nil || imp.setOwner(&line.Entry) != nil {
 				continue
 			}
-			a := entryAssignment(&line.Entry)
-			if _, repeated := file.Conflicts.Keys[a.Key]; repeated {
-				imp.reasons[a.Key] = nil
-			}
-			if err := file.Conflicts.Add(line.Number, a); err != nil {
+			if err := file.Conflicts.Add(line.Number, entryAssignment(&line.Entry)); err != nil {
 				return err
 			}
 		}
@@ -67,15 +63,12 @@ func (h *ListHandler) importEntries(ctx context.Context, in *ListImportQuery) (*
 // entryImporter writes entries in batches.
 type entryImporter struct {
 	*endpoint.Reporter
-	h      *ListHandler
-	ctx    context.Context
-	file   *endpoint.ImportedFile
-	dryRun *lists.DryRun // nil in a real run
-	force  bool
-	batch  []lists.Line
-
-	// reasons has the first reason of each entry that the file repeats, or nil until that line is imported.
-	reasons map[string]*string
+	h       *ListHandler
+	ctx     context.Context
+	file    *endpoint.ImportedFile
+	force   bool
+	batch   []lists.Line
+	reasons map[string]string // of the entries in batch
 }
 
 // entryAssignment describes an entry. Lines that differ only in their reasons do not conflict.
@@ -114,41 +107,41 @@ func (imp *entryImporter) add(line lists.Line) error {
 	if err != nil {
 		return imp.reject(line.Number, fmt.Errorf("%s: %w", line.Pattern, err))
 	}
-	line.Reason = imp.firstReason(entryAssignment(&line.Entry).Key, line.Reason)
-	if imp.batch = append(imp.batch, line); len(imp.batch) < lists.MaxBatch {
+	line.Reason = imp.firstReason(&line.Entry)
+	if imp.batch = append(imp.batch, line); !imp.file.BatchIsFull(len(imp.batch), lists.MaxBatch) {
 		return nil
 	}
 	return imp.commit()
 }
 
 // firstReason returns the reason of the first line for an entry, so that later lines change nothing, as in postmap(1).
-func (imp *entryImporter) firstReason(key, reason string) string {
-	first, repeated := imp.reasons[key]
-	if first != nil {
-		return *first
+func (imp *entryImporter) firstReason(e *lists.Entry) string {
+	key := entryAssignment(e).Key
+	reason, inBatch := imp.reasons[key]
+	if inBatch {
+		return reason
 	}
-	if repeated {
-		imp.reasons[key] = &reason
+	if reason = e.Reason; imp.file.Conflicts.MarkImported(key) {
+		if stored, _ := (lists.Reader{R: imp.file.Target.Directory.R}).Entry(e.Key()); stored != nil { // the command reports an error
+			reason = stored.Reason
+		}
 	}
+	imp.reasons[key] = reason
 	return reason
 }
 
-func (imp *entryImporter) commit() (err error) {
+func (imp *entryImporter) commit() error {
 	batch := imp.batch
 	imp.batch = nil
+	clear(imp.reasons)
 	if len(batch) == 0 {
 		return imp.SendIfDue()
 	}
-	node, put := imp.h.Node, lists.Put{By: endpoint.CallerOf(imp.ctx).Name}
+	put := lists.Put{By: endpoint.CallerOf(imp.ctx).Name}
 	for _, line := range batch {
 		put.Items = append(put.Items, lists.Item{Entry: line.Entry})
 	}
-	var results []lists.PutResult
-	if imp.dryRun != nil {
-		results, err = imp.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
-	} else {
-		results, err = command.Propose(imp.ctx, node, put)
-	}
+	results, err := command.Propose(imp.ctx, imp.file.Target, put)
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", imp.Done, err)}
 	}

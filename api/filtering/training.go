@@ -48,7 +48,7 @@ func (h *SampleHandler) trainFromUpload(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return h.Streams.ImportFile(&endpoint.ImportQuery{Name: in.Name}, func(p *endpoint.Reporter, file io.Reader, name string) error {
+	return h.Streams.ImportFile(&endpoint.ImportQuery{Name: in.Name}, h.Streams.MaxImport(), func(p *endpoint.Reporter, file io.Reader, name string) error {
 		training.Message = name
 		return h.forEachMessage(ctx, file, func(msg policy.Message) error {
 			p.Seen++

@@ -154,7 +154,7 @@ func (h *PasswordHandler) NewSecret(ctx context.Context, client relay.Client, re
 		s.Generated = h.Hasher.GenerateSecret()
 		s.Item.ATRNSecret = credentials.Cleartext(s.Generated)
 	case req.Hash != "":
-		s.Item.Hash, err = h.importHash(ctx, req.Hash)
+		s.Item.Hash, err = h.ImportHash(ctx, req.Hash, false)
 	case req.Password != "":
 		if err = validatePassword(client.Login, req.Password); err == nil {
 			s.Item.Hash, err = h.Hasher.HashPassword(ctx, req.Password, req.Scram, false)
@@ -187,17 +187,20 @@ func validatePassword(login mail.Login, password string) error {
 	return nil
 }
 
-// importHash converts a password hash from another system to the form in which it is initially stored. A cleartext
-// password is hashed.
+// ImportHash converts a password hash from another system to the form in which it is initially stored. A cleartext
+// password is hashed, except in a dry run, which gets a placeholder because hashing is slow.
 //
 // Only operators may supply a hash, because it determines the cost of each login and bypasses the password rules.
-func (h *PasswordHandler) importHash(ctx context.Context, text string) (pwhash.Hash, error) {
+func (h *PasswordHandler) ImportHash(ctx context.Context, text string, dryRun bool) (pwhash.Hash, error) {
 	if c := endpoint.CallerOf(ctx); c.Account != "" || c.Partner != "" {
 		return "", mail.Fail(mail.Denied, "hash: only an operator may supply a password hash; send the password itself")
 	}
 	hash, password, err := pwhash.Import(text)
 	if err != nil {
 		return "", endpoint.Invalid(err)
+	}
+	if password != "" && dryRun {
+		return "*", nil
 	}
 	if password != "" {
 		return h.Hasher.HashPassword(ctx, password, false, false)

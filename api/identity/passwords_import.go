@@ -45,7 +45,7 @@ func (h *PasswordHandler) importPasswords(ctx context.Context, in *PasswordImpor
 			if err != nil {
 				imp.Fail(fmt.Sprintf("%s:%d: %v", file.Name, line.Number, err))
 			}
-			if len(imp.batch) == credentials.MaxBatch {
+			if file.BatchIsFull(len(imp.batch), credentials.MaxBatch) {
 				err = imp.commit()
 			} else {
 				err = imp.SendIfDue()
@@ -135,11 +135,9 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 		imp.warned = true
 		imp.file.WarnTo(imp.Reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions")
 	}
-	h := pwhash.Hash("")
-	if !imp.DryRun {
-		if h, err = imp.h.importHash(imp.ctx, line.Hash); err != nil {
-			return err
-		}
+	h, err := imp.h.ImportHash(imp.ctx, line.Hash, imp.DryRun)
+	if err != nil {
+		return err
 	}
 	imp.batch, imp.lines = append(imp.batch, credentials.Item{Login: acct.Login, Hash: h}), append(imp.lines, line.Number)
 	return nil
@@ -175,19 +173,7 @@ func (imp *passwordImporter) commit() error {
 	if len(batch) == 0 {
 		return imp.SendIfDue()
 	}
-	if imp.DryRun {
-		for i := range batch {
-			old, err := imp.h.Node.Credentials().Secret(batch[i].Client())
-			if err != nil && mail.KindOf(err) != mail.Broken {
-				return err
-			}
-			if imp.Done++; old == nil && err == nil {
-				imp.Created++
-			}
-		}
-		return imp.SendIfDue()
-	}
-	results, err := command.Propose(imp.ctx, imp.h.Node, credentials.Put{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
+	results, err := command.Propose(imp.ctx, imp.file.Target, credentials.Put{Items: batch, By: endpoint.CallerOf(imp.ctx).Name})
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", imp.Done, err)}
 	}

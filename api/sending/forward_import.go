@@ -54,7 +54,7 @@ func (h *ForwardHandler) importForwards(ctx context.Context, in *ForwardImportQu
 func isServerFailure(err error) bool {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.NotFound, mail.Conflict, mail.Limit:
-		return false
+		return errors.Is(err, command.ErrDryRunTooLarge)
 	}
 	return err != nil
 }
@@ -68,7 +68,7 @@ func (h *ForwardHandler) findConflicts(ctx context.Context, file *endpoint.Impor
 			}
 			continue
 		}
-		_, _, updated, err := h.planRow(ctx, row)
+		_, _, updated, err := h.planRow(ctx, file.Target, row)
 		if isServerFailure(err) {
 			return err
 		}
@@ -90,11 +90,11 @@ func forwardAssignment(f *relay.Forward) endpoint.Assignment {
 }
 
 // planRow returns a row's command, the forward that it replaces (nil if there is none) and the new forward.
-func (h *ForwardHandler) planRow(ctx context.Context, row forwardRow) (c relay.PutForward, old, updated *relay.Forward, err error) {
+func (h *ForwardHandler) planRow(ctx context.Context, target endpoint.Target, row forwardRow) (c relay.PutForward, old, updated *relay.Forward, err error) {
 	if c, err = h.putCommand(ctx, row.from, row.PutForward); err != nil {
 		return c, nil, nil, err
 	}
-	old, updated, err = c.Plan(h.Node.Relay().R, h.Node.Now())
+	old, updated, err = c.Plan(target.Directory.R, h.Node.Now())
 	if err == nil && old != nil && !row.hasKeep && old.KeepCopy {
 		c.KeepCopy, updated.KeepCopy = true, true
 	}
@@ -102,7 +102,7 @@ func (h *ForwardHandler) planRow(ctx context.Context, row forwardRow) (c relay.P
 }
 
 func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, file *endpoint.ImportedFile, row forwardRow) error {
-	c, old, updated, err := h.planRow(ctx, row)
+	c, old, updated, err := h.planRow(ctx, file.Target, row)
 	if err != nil {
 		return err
 	}
@@ -110,15 +110,12 @@ func (h *ForwardHandler) importRow(ctx context.Context, p *endpoint.Reporter, fi
 		return endpoint.Invalid(err)
 	}
 	change := wire.Change{Object: "forward/" + string(c.From), New: old == nil, Fields: changedFields(old, updated)}
-	switch {
-	case len(change.Fields) == 0:
+	if len(change.Fields) == 0 {
 		p.Unchanged++
-	case p.DryRun:
+	} else if err := command.Do(ctx, file.Target, c); err != nil {
+		return err
+	} else if p.DryRun {
 		p.Changes = append(p.Changes, change)
-	default:
-		if err := command.Do(ctx, h.Node, c); err != nil {
-			return err
-		}
 	}
 	if p.Done++; change.New {
 		p.Created++

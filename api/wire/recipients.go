@@ -46,6 +46,7 @@ type RecipientsPatch struct {
 // RecipientsList is a request to replace a domain's recipient list.
 type RecipientsList struct {
 	Addresses []string `json:"addresses" doc:"addresses or local parts; empty for no list"`
+	DryRun    bool     `json:"dry_run,omitempty" doc:"report the result without changing the list"`
 }
 
 // RecipientsChanged is the response to RecipientsPatch and RecipientsList.

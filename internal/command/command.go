@@ -7,8 +7,12 @@ package command
 
 import (
 	"context"
+	"errors"
 	"fmt"
 )
+
+// ErrDryRunTooLarge means that a Proposer that only simulates commands cannot hold any more changes.
+var ErrDryRunTooLarge = errors.New("the dry run has reached its memory limit")
 
 // WithResult is a command whose result has type R. The method only declares that type and is never called.
 type WithResult[R any] interface{ Result() R }

@@ -3,17 +3,25 @@ package kv
 import (
 	"bytes"
 	"iter"
+	"maps"
+	"slices"
 	"sort"
 	"strings"
 )
 
 // Overlay is a Tx that buffers writes on top of another Tx. Apply passes them on, and Discard drops them. A command
-// that fails halfway thus leaves nothing behind, while earlier commands in the same batch are kept.
+// that fails halfway thus leaves nothing behind, while earlier commands in the same batch are kept. It is not safe
+// for concurrent use, even by readers.
 type Overlay struct {
 	base   Tx
 	writes map[string][]byte // a nil value is a deletion
 	key    []byte            // buffer for Apply
+	index  keyIndex          // the keys of writes; nil until a range of a large overlay is read
 }
+
+// maxUnindexedWrites is the number of writes up to which a read of a range examines them all. Most commands stay below
+// it, and do not pay for an index.
+const maxUnindexedWrites = 256
 
 var _ Tx = (*Overlay)(nil)
 
@@ -25,13 +33,27 @@ func (o *Overlay) Set(key, value []byte) error {
 	if value == nil {
 		value = []byte{}
 	}
-	o.writes[string(key)] = value
+	o.write(string(key), value)
 	return nil
+}
+
+func (o *Overlay) write(key string, value []byte) {
+	before := len(o.writes)
+	if o.writes[key] = value; o.index != nil && len(o.writes) > before {
+		o.index = o.index.insert(key)
+	}
+}
+
+// Buffered returns the value that the overlay holds for a key, which is nil for a deletion. The caller must not modify
+// it. ok is false if the key has not been written.
+func (o *Overlay) Buffered(key []byte) (value []byte, ok bool) {
+	value, ok = o.writes[string(key)]
+	return value, ok
 }
 
 // Delete implements Tx.
 func (o *Overlay) Delete(key []byte) error {
-	o.writes[string(key)] = nil
+	o.write(string(key), nil)
 	return nil
 }
 
@@ -53,7 +75,10 @@ func (o *Overlay) Apply() error {
 }
 
 // Discard drops the buffered changes. The overlay can be used again.
-func (o *Overlay) Discard() { clear(o.writes) }
+func (o *Overlay) Discard() {
+	clear(o.writes)
+	o.index = nil
+}
 
 // Get implements Reader.
 func (o *Overlay) Get(key []byte) ([]byte, error) {
@@ -74,9 +99,25 @@ func (o *Overlay) WrittenKeys(prefix string) (keys []string) {
 	return keys
 }
 
+// useIndex reports whether the overlay is large enough for an index, and builds it if necessary.
+func (o *Overlay) useIndex() bool {
+	if o.index == nil && len(o.writes) > maxUnindexedWrites {
+		o.index = newKeyIndex(slices.Sorted(maps.Keys(o.writes)))
+	}
+	return o.index != nil
+}
+
 // sortedKeys returns the keys in [lower, upper) that the overlay has set or deleted, in order.
-func (o *Overlay) sortedKeys(lower, upper []byte) []string {
-	keys := make([]string, 0, len(o.writes))
+func (o *Overlay) sortedKeys(lower, upper []byte) (keys []string) {
+	if o.useIndex() {
+		for k := range o.index.from(string(lower)) {
+			if k >= string(upper) {
+				break
+			}
+			keys = append(keys, k)
+		}
+		return keys
+	}
 	for k := range o.writes { // order does not matter: sorted below
 		if k >= string(lower) && k < string(upper) {
 			keys = append(keys, k)
@@ -120,15 +161,27 @@ func (o *Overlay) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte
 	}
 }
 
-// Last implements Reader.
-func (o *Overlay) Last(lower, upper []byte) ([]byte, []byte, error) {
-	var lastKey string
-	found := false
+// lastKey returns the greatest key in [lower, upper) that the overlay has set.
+func (o *Overlay) lastKey(lower, upper []byte) (lastKey string, found bool) {
+	if o.useIndex() {
+		for k := range o.index.below(string(upper)) {
+			if k < string(lower) || o.writes[k] != nil {
+				return k, k >= string(lower)
+			}
+		}
+		return "", false
+	}
 	for k, v := range o.writes { // order does not matter: the greatest key is selected
 		if v != nil && k >= string(lower) && k < string(upper) && k >= lastKey {
 			lastKey, found = k, true
 		}
 	}
+	return lastKey, found
+}
+
+// Last implements Reader.
+func (o *Overlay) Last(lower, upper []byte) ([]byte, []byte, error) {
+	lastKey, found := o.lastKey(lower, upper)
 	k, v, err := o.base.Last(lower, upper)
 	for err == nil && k != nil && o.isDeleted(k) {
 		k, v, err = o.base.Last(lower, k)

@@ -49,6 +49,8 @@ func rejectBinary(prefix []byte) error {
 		{"PK\x03\x04", "the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\""},
 		{"\xd0\xcf\x11\xe0", "the file is a legacy Excel workbook; save the sheet as \"CSV UTF-8\""},
 		{"\x1f\x8b\x08", "the file is compressed; decompress it first: zcat FILE | bsmtpd … -"},
+		{"\x28\xb5\x2f\xfd", "the file is compressed; decompress it first: zstdcat FILE | bsmtpd … -"},
+		{"\xfd7zX", "the file is compressed; decompress it first: xzcat FILE | bsmtpd … -"},
 		{"%PDF", "the file is a PDF; save the table as \"CSV UTF-8\""},
 	} {
 		if bytes.HasPrefix(prefix, []byte(format.magic)) {

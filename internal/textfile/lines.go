@@ -3,7 +3,6 @@ package textfile
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"iter"
 	"strings"
@@ -41,7 +40,7 @@ func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 		}
 		err := scanner.Err()
 		if errors.Is(err, bufio.ErrTooLong) {
-			err = fmt.Errorf("the line is longer than %d bytes", maxBytes)
+			err = &TooLongError{"line", maxBytes}
 		}
 		if err != nil {
 			yield(Line{}, &Error{Line: number + 1, Err: err, Fatal: true})

@@ -163,7 +163,7 @@ func (m *mboxReader) next() ([]byte, error) {
 			prevBlank = len(line) == 0
 		}
 		if len(out) > m.maxBytes {
-			return nil, fmt.Errorf("the message is larger than %d bytes", m.maxBytes)
+			return nil, &TooLongError{"message", m.maxBytes}
 		}
 		if err == io.EOF {
 			return out, nil

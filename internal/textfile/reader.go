@@ -19,6 +19,7 @@ type Reader struct {
 	limiter      *RecordLimiter
 	names        []string // column names; "" for an unnamed column
 	skippedLines int      // lines skipped before the input of csv
+	lastLine     int      // where the last record starts
 
 	hasTitles  bool            // text above the header row was skipped
 	knownNames map[string]bool // folded column names, to recognize a second header row
@@ -144,6 +145,7 @@ func (t *Reader) Read() (line int, cells []string, err error) {
 		}
 		line, _ := t.csv.FieldPos(0)
 		line += t.skippedLines
+		t.lastLine = line
 		if cells, err = t.parseCells(fields); err != nil {
 			return 0, nil, &Error{Line: line, Err: err}
 		}
@@ -223,10 +225,27 @@ func checkCell(s string) error {
 func (t *Reader) wrapError(err error) *Error {
 	var p *csv.ParseError
 	if !errors.As(err, &p) {
-		return &Error{Line: 0, Err: err, Fatal: true}
+		return &Error{Line: max(t.lastLine, t.HeaderLine()) + 1, Err: err, Fatal: true}
 	}
 	isQuoteErr := errors.Is(p.Err, csv.ErrQuote) || errors.Is(p.Err, csv.ErrBareQuote)
 	return &Error{Line: t.skippedLines + p.Line, Err: p.Err, Fatal: !isQuoteErr}
+}
+
+// TooLongError means that a line, record or message exceeds its size limit. The rest of the input cannot be read.
+type TooLongError struct {
+	What  string // such as "line"
+	Limit int    // bytes
+}
+
+// Error implements error.
+func (e *TooLongError) Error() string {
+	switch {
+	case e.Limit%(1<<20) == 0:
+		return fmt.Sprintf("the %s is longer than %dMiB", e.What, e.Limit>>20)
+	case e.Limit%(1<<10) == 0:
+		return fmt.Sprintf("the %s is longer than %dKiB", e.What, e.Limit>>10)
+	}
+	return fmt.Sprintf("the %s is longer than %d bytes", e.What, e.Limit)
 }
 
 // RecordLimiter is a reader that limits the bytes read for one record. Without it, an unclosed quote would make a
@@ -247,7 +266,7 @@ func (l *RecordLimiter) Reset() { l.remaining = l.limit }
 // Read implements io.Reader. It fails once the current record has reached the limit.
 func (l *RecordLimiter) Read(p []byte) (int, error) {
 	if l.remaining <= 0 {
-		return 0, fmt.Errorf("the record is longer than %dMiB; check for an unclosed quote", l.limit>>20)
+		return 0, fmt.Errorf("%w; check for an unclosed quote", &TooLongError{"record", l.limit})
 	}
 	n, err := l.r.Read(p[:min(len(p), l.remaining)])
 	l.remaining -= n

@@ -2,6 +2,7 @@ package accountcmd
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/spill"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -77,9 +79,9 @@ instead, its account in owner, and its address first in mail_addresses.
 In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
 domain keeps its kind.
 
-  a.example(push)            deliver mail to the customer's server
-  a.example(catch-all)       store all mail in the account's mailbox
-  a.example(box:info:sales)  store mail for info@ and sales@ in the mailbox
+  a.example(push)                deliver mail to the customer's server
+  a.example(catch-all)           store all mail in the account's mailbox
+  a.example(mailbox:info:sales)  store mail for info@ and sales@ in the mailbox
 
 --dry-run shows the changes to each account and domain without applying them.`,
 		example: `  bsmtpd account import customers.csv --dry-run
@@ -97,7 +99,7 @@ is accepted too. The columns are:
   domain       the domain name
   account      the account that owns the domain
   route        the server that the domain's mail is delivered to
-  kind         push, catch-all, or box for a mailbox domain
+  kind         push, catch-all or mailbox (which an export writes as box)
   addresses    the addresses of a mailbox domain, separated by spaces
   delay_after  time until a delay warning
   max_age      queue lifetime
@@ -170,10 +172,10 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 		return err
 	}
 	defer in.Close()
+	total := a.FileSize(name)
 	if name == "-" {
 		name = "stdin"
 	}
-	total := fileSize(a, name)
 	cl, err := a.Client()
 	if err != nil {
 		return err
@@ -182,20 +184,17 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 	meter := a.Meter(spec.noun + "s")
 	defer meter.Stop()
 	var last wire.Progress
-	var changes []wire.Change
-	_, err = spec.upload(cl, c.Context(), body, format, name, dryRun, func(p wire.Progress) {
+	changes := changeList{app: a, buffer: a.NewBuffer()}
+	defer changes.buffer.Close()
+	_, err = spec.upload(cl, c.Context(), client.SizedReader{Reader: body, Size: total}, format, name, dryRun, func(p wire.Progress) {
 		if len(p.Errors)+len(p.Changes) > 0 {
 			meter.Stop()
 		}
 		for _, text := range p.Errors {
 			a.Note("bsmtpd: %s", output.Sanitize(text))
 		}
-		if a.JSON() {
-			changes = append(changes, p.Changes...)
-		} else {
-			for _, ch := range p.Changes {
-				fmt.Fprintln(a.Out, idn.Display(output.Sanitize(formatChange(ch))))
-			}
+		for _, ch := range p.Changes {
+			changes.add(ch)
 		}
 		last = p
 		meter.ShowFraction(p.Done, body.n.Load(), total)
@@ -211,8 +210,8 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	last.Errors, last.Changes = nil, changes
-	if err := a.PrintResult(last, "%s", cli.ImportSummary(spec.noun, last)); err != nil {
+	last.Errors, last.Changes = nil, nil
+	if err := changes.printResult(spec.noun, last); err != nil {
 		return err
 	}
 	if last.NoEffectCount > 1 {
@@ -223,6 +222,42 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 		return fmt.Errorf("%s: %s not imported", name, output.Plural(last.Failed, "record"))
 	}
 	return nil
+}
+
+// changeList prints the changes that a dry run reports. With -o json, it saves them for the one result object.
+type changeList struct {
+	app    *cli.App
+	buffer *spill.Buffer // JSON objects, separated by commas
+	count  int
+	err    error
+}
+
+func (l *changeList) add(c wire.Change) {
+	if !l.app.JSON() {
+		fmt.Fprintln(l.app.Out, idn.Display(output.Sanitize(formatChange(c))))
+		return
+	}
+	text, _ := json.Marshal(c) // cannot fail
+	if l.count++; l.count > 1 {
+		text = append([]byte(","), text...)
+	}
+	if l.err == nil {
+		_, l.err = l.buffer.Write(text)
+	}
+}
+
+// printResult prints the totals of an import, with the saved changes.
+func (l *changeList) printResult(noun string, totals wire.Progress) error {
+	switch {
+	case l.err != nil:
+		return l.err
+	case l.count == 0:
+		return l.app.PrintResult(totals, "%s", cli.ImportSummary(noun, totals))
+	}
+	text, _ := json.Marshal(totals) // cannot fail
+	fmt.Fprintf(l.app.Out, `%s,"changes":[`, text[:len(text)-len("}")])
+	_, err := io.Copy(l.app.Out, io.MultiReader(l.buffer.Open(), strings.NewReader("]}\n")))
+	return err
 }
 
 // formatChange describes an import's changes to one account, domain or forward.
@@ -248,6 +283,8 @@ func formatColumnValue(column, value string) string {
 		return formatQuota(n)
 	}
 	switch {
+	case column == "kind":
+		return cli.DomainKindNames.Name(value)
 	case value == "" && column == "inactive":
 		return "no"
 	case value == "" && isFilterSetting(column):
@@ -263,15 +300,6 @@ func formatColumnValue(column, value string) string {
 func isFilterSetting(column string) bool {
 	_, err := policy.LookupSetting(column)
 	return err == nil
-}
-
-// fileSize returns the size of a file, or 0 if it is unknown, as for standard input.
-func fileSize(a *cli.App, name string) int64 {
-	i, err := a.Host.FS.Stat(name)
-	if err != nil {
-		return 0
-	}
-	return i.Size()
 }
 
 func accountExport(a *cli.App) *cobra.Command {

@@ -306,7 +306,9 @@ the list is not changed.`,
 				return err
 			}
 			defer in.Close()
-			parsed, err := parseRecipients(in, name)
+			buffer := a.NewBuffer()
+			defer buffer.Close()
+			parsed, err := parseRecipients(in, buffer, name)
 			for _, text := range parsed.notes {
 				a.Note("%s: %s", args[1], output.Sanitize(text))
 			}
@@ -326,7 +328,7 @@ the list is not changed.`,
 				return fmt.Errorf("%s contains no addresses in %s; the list was not changed", args[1], name)
 			}
 			if dryRun {
-				return previewRecipients(c.Context(), a, name, parsed.addresses)
+				return previewRecipients(c.Context(), a, name, &parsed)
 			}
 			return replaceRecipients(a, c, args[0], parsed.addresses)
 		},

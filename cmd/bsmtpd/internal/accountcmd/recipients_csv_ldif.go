@@ -1,17 +1,19 @@
 package accountcmd
 
 import (
+	"bufio"
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
+	"bsmtpd/internal/spill"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail/idn"
 )
@@ -34,8 +36,8 @@ func isRecipientHeader(names []string) bool {
 }
 
 // hasRecipientHeader reports whether a header row precedes the first address.
-func hasRecipientHeader(text string) bool {
-	for line := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
+func hasRecipientHeader(text io.Reader) bool {
+	for line := range textfile.Lines(text, maxRecipientLine) {
 		if strings.Contains(line.Text, "@") {
 			break
 		}
@@ -56,14 +58,15 @@ const (
 )
 
 // readTable reads CSV. Addresses count in every column except passwords and remarks.
-func (p *recipientParser) readTable(text string) {
-	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
+func (p *recipientParser) readTable(text *spill.Buffer) {
+	t, err := textfile.NewReader(text.Open(), maxRecipientLine, isRecipientHeader)
 	if err != nil {
 		p.reject(1, err)
 		return
 	}
 	t.HideValues()
-	kinds, withAt := make([]columnKind, len(t.Names())), columnsWithAt(text)
+	p.isTable = true
+	kinds, withAt := make([]columnKind, len(t.Names())), p.columnsWithAt(text.Open())
 	exchange := slices.Contains(t.Names(), "primarysmtpaddress") || slices.Contains(t.Names(), "emailaddresses")
 	for i, name := range t.Names() {
 		nickname := exchange && name == "alias" // Exchange's Alias is not an address
@@ -80,13 +83,13 @@ func (p *recipientParser) readTable(text string) {
 			t.Ignore(i) // display names need not be UTF-8
 		}
 	}
-	eachTableRow(t, func(line int, cells []string, err error) {
-		before := len(p.addresses) + p.otherDomains
+	p.eachTableRow(t, func(line int, cells []string, err error) {
+		before := p.found
 		if err == nil {
 			err = p.addRow(t.Names(), kinds, cells)
 		}
 		p.reject(line, err)
-		if err == nil && before == len(p.addresses)+p.otherDomains {
+		if err == nil && before == p.found {
 			if p.noAddress++; p.firstNoAddress == 0 {
 				p.firstNoAddress = line
 			}
@@ -94,9 +97,9 @@ func (p *recipientParser) readTable(text string) {
 	})
 }
 
-// eachTableRow calls fn with each row or error, up to the end of the table or a fatal error.
-func eachTableRow(t *textfile.Reader, fn func(line int, cells []string, err error)) {
-	for {
+// eachTableRow calls fn with each row or error, up to the end of the table, a fatal error or a full list.
+func (p *recipientParser) eachTableRow(t *textfile.Reader, fn func(line int, cells []string, err error)) {
+	for !p.isFull() {
 		line, cells, err := t.Read()
 		if errors.Is(err, io.EOF) {
 			return
@@ -109,8 +112,8 @@ func eachTableRow(t *textfile.Reader, fn func(line int, cells []string, err erro
 }
 
 // columnsWithAt returns the indexes of the columns in which any cell has an @. It leaves errors to readTable.
-func columnsWithAt(text string) map[int]bool {
-	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
+func (p *recipientParser) columnsWithAt(text io.Reader) map[int]bool {
+	t, err := textfile.NewReader(text, maxRecipientLine, isRecipientHeader)
 	if err != nil {
 		return nil
 	}
@@ -118,7 +121,7 @@ func columnsWithAt(text string) map[int]bool {
 		t.Ignore(i)
 	}
 	found := map[int]bool{}
-	eachTableRow(t, func(_ int, cells []string, _ error) {
+	p.eachTableRow(t, func(_ int, cells []string, _ error) {
 		for i, cell := range cells {
 			if strings.Contains(cell, "@") {
 				found[i] = true
@@ -130,7 +133,7 @@ func columnsWithAt(text string) map[int]bool {
 
 // addRow records the addresses in a table row. It stops at the first cell that is not understood.
 func (p *recipientParser) addRow(names []string, kinds []columnKind, cells []string) error {
-	before := len(p.addresses)
+	p.row = nil
 	for i, cell := range cells {
 		var err error
 		switch {
@@ -147,7 +150,7 @@ func (p *recipientParser) addRow(names []string, kinds []columnKind, cells []str
 	for i, cell := range cells {
 		// A cell may repeat the local part of one of the row's addresses.
 		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(p.domain)) }
-		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasIncompleteAddress(cell) && !slices.ContainsFunc(p.addresses[before:], repeats) {
+		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasIncompleteAddress(cell) && !slices.ContainsFunc(p.row, repeats) {
 			return fmt.Errorf("column %q has no complete address; add the domain to each address, or clear the cell", names[i])
 		}
 	}
@@ -162,34 +165,35 @@ func (p *recipientParser) mentionsDomain(text string) bool {
 }
 
 // readLDIF reads the mail attributes of an LDAP export (RFC 2849).
-func (p *recipientParser) readLDIF(text string) {
-	for line, attribute := range unfoldLDIF(text) {
-		p.reject(line, p.addAttribute(attribute))
-	}
-}
-
-// unfoldLDIF returns the logical lines of LDIF with their line numbers, without comments.
-func unfoldLDIF(text string) iter.Seq2[int, string] {
-	return func(yield func(int, string) bool) {
-		var logical strings.Builder
-		number, start := 0, 0
-		for line := range strings.SplitSeq(text+"\n", "\n") {
+// It keeps only the start of a long attribute, such as a photo.
+func (p *recipientParser) readLDIF(text io.Reader) {
+	in := bufio.NewReader(text)
+	var logical []byte // the unfolded line
+	for number, start, midLine := 0, 0, false; !p.isFull(); {
+		part, err := in.ReadSlice('\n')
+		if err != nil && err != io.EOF && err != bufio.ErrBufferFull {
+			p.reject(number+1, err)
+			return
+		}
+		if !midLine || len(part) == 0 {
 			number++
-			if rest, folded := strings.CutPrefix(line, " "); folded {
-				logical.WriteString(rest)
-				continue
+			var folded bool
+			if part, folded = bytes.CutPrefix(part, []byte(" ")); !folded {
+				if s := textfile.Trim(string(logical)); s != "" && s[0] != '#' {
+					p.reject(start, p.addAttribute(s, len(logical) > maxRecipientLine))
+				}
+				if logical, start = logical[:0], number; len(part) == 0 {
+					return
+				}
 			}
-			if s := textfile.Trim(logical.String()); s != "" && s[0] != '#' && !yield(start, s) {
-				return
-			}
-			logical.Reset()
-			logical.WriteString(line)
-			start = number
+		}
+		if midLine = err == bufio.ErrBufferFull; len(logical) <= maxRecipientLine {
+			logical = append(logical, bytes.TrimSuffix(part, []byte("\n"))...)
 		}
 	}
 }
 
-func (p *recipientParser) addAttribute(line string) error {
+func (p *recipientParser) addAttribute(line string, truncated bool) error {
 	name, value, ok := strings.Cut(line, ":")
 	name, _, _ = strings.Cut(strings.ToLower(name), ";") // strip the attribute options
 	switch {
@@ -199,6 +203,8 @@ func (p *recipientParser) addAttribute(line string) error {
 		return errors.New("the LDAP search failed or reached a limit, so addresses are missing; export again")
 	case name != "uid" && !addressField.MatchString(name) || strings.Contains(name, "pass"):
 		return nil
+	case truncated:
+		return &textfile.TooLongError{What: "attribute", Limit: maxRecipientLine}
 	case strings.HasPrefix(value, "<"):
 		return errors.New("values in other files are not supported; export the value itself")
 	case strings.HasPrefix(value, ":"):

@@ -4,11 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
+	"bsmtpd/filter/learned"
+	"bsmtpd/internal/spill"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -19,12 +22,18 @@ const (
 	maxRecipientFile   = 256 << 20 // bytes
 	maxRecipientLine   = 1 << 20   // bytes
 	maxRecipientErrors = 100       // lines that are reported
+	maxTableDomains    = 500_000   // domains in the keys of a Postfix table that are remembered; see scanList
+	maxDomainBytes     = 255       // RFC 5321 section 4.5.3.1.2
 )
 
 // recipientParser collects one domain's recipients from a file, along with any problems.
 type recipientParser struct {
 	domain         mail.Domain
-	addresses      []string
+	addresses      []string        // the first spelling of each
+	listed         map[string]bool // their local parts, as the list stores them
+	found          int             // addresses at any domain, including repeated ones
+	row            []string        // the addresses in the current row of a table
+	isTable        bool
 	otherDomains   int // addresses at other domains
 	noAddress      int // lines without an address
 	firstNoAddress int // number of the first line without an address
@@ -37,21 +46,28 @@ type recipientParser struct {
 // parseRecipients reads a domain's addresses from a list, a Postfix table, a Dovecot passwd-file, LDIF or CSV.
 // It returns an error if any line is not understood: the result replaces the recipient list, so mail for
 // an overlooked address would bounce.
-func parseRecipients(in io.Reader, domain mail.Domain) (recipientParser, error) {
-	p := recipientParser{domain: domain}
-	data, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), maxRecipientFile+1))
+// The input is read several times, from buffer, which must be empty.
+func parseRecipients(in io.Reader, buffer *spill.Buffer, domain mail.Domain) (recipientParser, error) {
+	p := recipientParser{domain: domain, listed: map[string]bool{}}
+	size, err := io.Copy(buffer, io.LimitReader(textfile.NewDecoder(in), maxRecipientFile+1))
 	if err != nil {
 		return p, err
 	}
-	switch text := string(data); {
-	case len(text) > maxRecipientFile:
+	start, err := io.ReadAll(io.LimitReader(buffer.Open(), spill.MemoryBytes))
+	switch {
+	case err != nil:
+		return p, err
+	case size > maxRecipientFile:
 		return p, fmt.Errorf("the file is larger than %s; export only the addresses", mail.Size(maxRecipientFile))
-	case textfile.IsLDIF(text):
-		p.readLDIF(text)
-	case hasRecipientHeader(text):
-		p.readTable(text)
+	case textfile.IsLDIF(string(start)):
+		p.readLDIF(buffer.Open())
+	case hasRecipientHeader(buffer.Open()):
+		p.readTable(buffer)
 	default:
-		p.readList(text)
+		p.readList(buffer)
+	}
+	if p.isFull() {
+		return p, fmt.Errorf("the file has more than %d addresses in %s, which is the limit; without a list, recipients are verified by callout", learned.MaxListSize, domain)
 	}
 	return p, p.err
 }
@@ -85,16 +101,27 @@ func (p *recipientParser) add(word string) error {
 		return errors.New("an address has an invalid or incomplete domain; correct it") // not quoted: it may be a password
 	case d != p.domain:
 		p.otherDomains++
+		p.found++
 		return nil
 	case local == "" || local == "*":
 		return fmt.Errorf("%q is a catch-all, which a recipient list does not support; list each address, or use no list", word)
 	}
 	a, err := mail.ParseAddress(idn.AddressToASCII(word))
-	if err == nil {
-		p.addresses = append(p.addresses, string(a))
+	if err != nil {
+		return err
 	}
-	return err
+	if p.found++; p.isTable {
+		p.row = append(p.row, string(a))
+	}
+	if local := learned.LocalPart(a); !p.listed[local] && !p.isFull() {
+		p.listed[strings.Clone(local)] = true // a substring would keep its whole line in memory
+		p.addresses = append(p.addresses, strings.Clone(string(a)))
+	}
+	return nil
 }
+
+// isFull reports whether the file has more addresses than a list can hold, so that reading should stop.
+func (p *recipientParser) isFull() bool { return len(p.addresses) > learned.MaxListSize }
 
 // otherProxyAddress matches the entries of Exchange's proxyAddresses that are not for SMTP.
 var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}"]*`)
@@ -148,25 +175,52 @@ func (p *recipientParser) addCell(cell string) error {
 	return err
 }
 
-// readList reads lines of addresses, lines of local parts, a Postfix table or PowerShell's screen output.
-func (p *recipientParser) readList(text string) {
-	var lines []textfile.Line
-	hasAddresses := false
-	domains := map[string]bool{string(p.domain): true} // domains that occur in the table's keys
-	for line, err := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
-		p.reject(0, err)
-		entry := stripComment(line.Text)
-		if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && p.mentionsDomain(comment) {
-			p.reject(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
-			continue
-		}
-		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSepDirective(line.Text) {
-			lines = append(lines, line)
-			hasAddresses = hasAddresses || strings.Contains(line.Text, "@")
-			if _, domain, ok := strings.Cut(tableKey(line.Text), "@"); ok {
-				domains[domain] = true
+// listEntries iterates over the lines of a list that have content, without their comments.
+func (p *recipientParser) listEntries(text io.Reader) iter.Seq2[textfile.Line, error] {
+	return func(yield func(textfile.Line, error) bool) {
+		for line, err := range textfile.Lines(text, maxRecipientLine) {
+			entry := stripComment(line.Text)
+			if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && p.mentionsDomain(comment) {
+				err = errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row")
+			}
+			line.Text = entry
+			if (err != nil || strings.Trim(entry, ",;|\" \t") != "" && !textfile.IsSepDirective(entry)) && !yield(line, err) {
+				return
 			}
 		}
+	}
+}
+
+// scanList makes the first pass over a list. It returns the first two entries, whether any entry has an @, and the
+// domains that occur in the keys of a table. Beyond maxTableDomains, the line that declares a domain is rejected.
+func (p *recipientParser) scanList(text io.Reader) (first []textfile.Line, hasAddresses bool, domains map[string]bool, err error) {
+	domains = map[string]bool{string(p.domain): true}
+	for line, err := range p.listEntries(text) {
+		if lineErr := new(textfile.Error); errors.As(err, &lineErr) {
+			return nil, false, nil, err
+		}
+		if err != nil { // the second pass reports it
+			continue
+		}
+		if len(first) < 2 {
+			first = append(first, line)
+		}
+		if !strings.Contains(line.Text, "@") {
+			continue
+		}
+		hasAddresses = true
+		if _, domain, ok := strings.Cut(tableKey(line.Text), "@"); ok && !domains[domain] && len(domain) <= maxDomainBytes && len(domains) < maxTableDomains {
+			domains[strings.Clone(domain)] = true
+		}
+	}
+	return first, hasAddresses, domains, nil
+}
+
+// readList reads lines of addresses, lines of local parts, a Postfix table or PowerShell's screen output.
+func (p *recipientParser) readList(text *spill.Buffer) {
+	lines, hasAddresses, domains, err := p.scanList(text.Open())
+	if p.reject(0, err); err != nil {
+		return
 	}
 	heading := ""
 	if len(lines) > 1 && isListHeading(lines[0].Text, hasAddresses && isUnderline(lines[1].Text)) {
@@ -179,8 +233,12 @@ func (p *recipientParser) readList(text string) {
 	}
 	oneColumn := isListHeading(heading, false)
 	inEntry := false // an indented line continues a Postfix table entry
-	for _, line := range lines {
+	for line, err := range p.listEntries(text.Open()) {
 		switch words := splitAddressTokens(line.Text); {
+		case p.isFull():
+			return
+		case err != nil:
+			p.reject(line.Number, err)
 		case strings.EqualFold(line.Text, heading) || isUnderline(line.Text):
 		case !line.Indented && domains[tableKey(line.Text)] && !strings.Contains(line.Text, "@"): // declares a virtual alias domain; see virtual(5)
 		case !hasAddresses && len(words) == 1 && words[0] == strings.Trim(line.Text, "\"',; \t"):

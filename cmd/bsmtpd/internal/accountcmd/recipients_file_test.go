@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/internal/spill"
+
 	"bsmtpd/mail"
 )
 
 func TestExcelSepLineIsIgnored(t *testing.T) {
-	found, err := parseRecipients(strings.NewReader("sep=,\r\nname,address\r\nAnna,anna@jansen.example\r\n"), "jansen.example")
+	found, err := parseRecipients(strings.NewReader("sep=,\r\nname,address\r\nAnna,anna@jansen.example\r\n"), new(spill.Buffer), "jansen.example")
 	if err != nil || strings.Join(found.addresses, " ") != "anna@jansen.example" {
 		t.Errorf("found %q, %v", found.addresses, err)
 	}
@@ -17,7 +19,7 @@ func TestExcelSepLineIsIgnored(t *testing.T) {
 
 func TestQuotesAndInvisibleCharactersAreTrimmed(t *testing.T) {
 	const file = "'piet@bücher.example'\u00a0\r\no'brien@bücher.example;\u200eanna@xn--bcher-kva.example\r\nklaas@bücher.example\u00a0\r\n"
-	found, err := parseRecipients(strings.NewReader(file), "xn--bcher-kva.example")
+	found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "xn--bcher-kva.example")
 	if got, want := strings.ReplaceAll(strings.Join(found.addresses, " "), "@xn--bcher-kva.example", ""), "piet o'brien anna klaas"; err != nil || got != want {
 		t.Errorf("found %q, %v, want %q", got, err, want)
 	}
@@ -27,12 +29,12 @@ func TestQuotesAndInvisibleCharactersAreTrimmed(t *testing.T) {
 // become recipients.
 func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 	const table = "\r\nEmailAddresses\r\n--------------\r\n{SMTP:klaas@jansen.example, smtp:k@jansen.example}\r\n{SMTP:joop@jansen.example, X500:/o=x/cn=joop}\r\n"
-	found, err := parseRecipients(strings.NewReader(table), "jansen.example")
+	found, err := parseRecipients(strings.NewReader(table), new(spill.Buffer), "jansen.example")
 	if got := strings.Join(found.addresses, " "); err != nil || got != "klaas@jansen.example k@jansen.example joop@jansen.example" || found.otherDomains != 0 {
 		t.Errorf("found %q, %+v, %v", got, found, err)
 	}
 	for _, line := range []string{"{SMTP:klaas@jansen.example, smtp:k@jans...}", "{SMTP:klaas@jansen.example, smtp...}", "Klaas  klaas@jansen.exam…"} {
-		if _, err := parseRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3: the line is truncated") {
+		if _, err := parseRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), new(spill.Buffer), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3: the line is truncated") {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -40,7 +42,7 @@ func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 
 // A list may contain separator lines. The entry above one must not be mistaken for a heading.
 func TestSeparatorLineDropsNoRecipient(t *testing.T) {
-	found, err := parseRecipients(strings.NewReader("info\nverkoop\n-----\nanna\n"), "jansen.example")
+	found, err := parseRecipients(strings.NewReader("info\nverkoop\n-----\nanna\n"), new(spill.Buffer), "jansen.example")
 	if got := strings.Join(found.addresses, " "); err != nil || got != "info@jansen.example verkoop@jansen.example anna@jansen.example" {
 		t.Errorf("found %q, %v", got, err)
 	}
@@ -56,7 +58,7 @@ func FuzzRecipients(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		found, err := parseRecipients(strings.NewReader(s), "jansen.example")
+		found, err := parseRecipients(strings.NewReader(s), new(spill.Buffer), "jansen.example")
 		if err != nil {
 			return
 		}
@@ -79,7 +81,7 @@ func TestRecipientFormats(t *testing.T) {
 			"proxyAddresses: sip:phone@jansen.example\nproxyAddresses: smtp:a@jansen.example\n\nresult: 0 Success\n", "anna bob a"},
 		"table": {"Name;Email;RecipientType;Password;Remarks\nM\xfcller;anna@jansen.example;User;p@ss!;was old@jansen.example\nName;Email;RecipientType;Password;Remarks\nRoom;;Room;;\n", "anna"},
 	} {
-		found, err := parseRecipients(strings.NewReader(c.file), "jansen.example")
+		found, err := parseRecipients(strings.NewReader(c.file), new(spill.Buffer), "jansen.example")
 		if got := strings.ReplaceAll(strings.Join(found.addresses, " "), "@jansen.example", ""); err != nil || got != c.want {
 			t.Errorf("%s: found %q, %v; want %q", name, got, err, c.want)
 		}
@@ -107,7 +109,7 @@ func TestUnclearRecipientLinesFailTheImport(t *testing.T) {
 		"dn: uid=a\nmail: " + good + "\nresult: 4 Size limit\n":    "line 4: the LDAP search failed",
 		"dn: uid=a\nchangetype: modify\nmail: " + good:             "line 2: the line is not an attribute",
 	} {
-		if _, err := parseRecipients(strings.NewReader(file), "jansen.example"); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+		if _, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "jansen.example"); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v; want %s", file, err, want)
 		}
 	}
@@ -124,7 +126,7 @@ func TestEachUnclearRecipientRowIsReportedOnce(t *testing.T) {
 		"dn: uid=j\nmail: jan smit@j.example\n":                        {"line 2: found an incomplete address"},
 		"mail\ninfo\nsales\n":                                          {`line 1: "mail" may be`},
 	} {
-		found, err := parseRecipients(strings.NewReader(file), "j.example")
+		found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "j.example")
 		if err == nil || !slices.EqualFunc(found.notes, want, strings.HasPrefix) {
 			t.Errorf("%q: %q, %v; want %q", file, found.notes, err, want)
 		}
@@ -143,7 +145,7 @@ func TestRecipientCellsMayHaveDisplayNamesAndProxyAddresses(t *testing.T) {
 		"Alias,EmailAddresses\nasmit,X400:C=US;A= ;P=First Org; SMTP:a@j.example X500:/o=First Org/ou=Group (FYD)/cn=a smtp:b@j.example\n",
 		"PrimarySmtpAddress,EmailAddressPolicyEnabled,HasEmail\na@j.example,True,True\nb@j.example,False,True\n",
 	} {
-		found, err := parseRecipients(strings.NewReader(file), "j.example")
+		found, err := parseRecipients(strings.NewReader(file), new(spill.Buffer), "j.example")
 		if got := strings.Join(found.addresses, " "); err != nil || got != "a@j.example b@j.example" {
 			t.Errorf("%q: found %q, %v", file, got, err)
 		}

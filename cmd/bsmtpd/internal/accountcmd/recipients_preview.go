@@ -2,9 +2,9 @@ package accountcmd
 
 import (
 	"context"
-	"fmt"
+	"errors"
+	"strings"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -13,38 +13,26 @@ import (
 	"bsmtpd/mail"
 )
 
-// previewRecipients reports what replacing a domain's recipient list would do. It only reads, because an
-// older server would ignore a dry-run parameter and replace the list.
-func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, addresses []string) error {
+// previewRecipients reports what replacing a domain's recipient list would do. An older server rejects the request,
+// because it does not know the field dry_run.
+func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, parsed *recipientParser) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	d, err := cl.Domain(ctx, domain)
+	result, err := cl.PutRecipients(ctx, domain, wire.RecipientsList{Addresses: parsed.addresses, DryRun: true})
+	if mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "body.dry_run") {
+		return errors.New("the running server is an older version that does not support this dry run; restart it first")
+	}
 	if err != nil {
 		return err
 	}
-	listed := map[string]bool{}
-	for _, address := range addresses {
-		listed[learned.LocalPart(mail.Address(address))] = true
-	}
-	switch {
-	case d.Kind == string(directory.KindMailbox):
-		return fmt.Errorf("%s is a mailbox domain and has no recipient list; to add an address: bsmtpd domain set %[1]s --add-address NAME", domain)
-	case len(listed) > learned.MaxListSize:
-		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxListSize)
-	}
-	result := wire.RecipientsChanged{Added: len(listed), Listed: len(listed)}
+	defer warnNoEffect(a, result.NoEffect)
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
 		if err != nil {
 			return err
 		}
-		switch result.Removed++; {
-		case listed[learned.LocalPart(r.Address)]:
-		case r.LDAP:
-			result.Added++
-			result.Listed++
-		default:
+		if !parsed.listed[learned.LocalPart(r.Address)] && !r.LDAP {
 			a.Note("%s would be removed from the list", output.Sanitize(string(r.Address)))
 		}
 	}

@@ -2,12 +2,14 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"io"
 	"slices"
 	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/spill"
 )
 
 // Environment variables that the commands read.
@@ -61,6 +63,19 @@ func (a *App) Getenv(name string) string {
 		}
 	}
 	return ""
+}
+
+// FileSize returns the size of the file that Open opens, or 0 if it is unknown, as for standard input or a pipe.
+func (a *App) FileSize(name string) int64 {
+	if info, err := a.Host.FS.Stat(name); name != "-" && err == nil && info.Mode().IsRegular() {
+		return info.Size()
+	}
+	return 0
+}
+
+// NewBuffer returns a buffer for data that may not fit in memory. /tmp is not the default, because it often is memory.
+func (a *App) NewBuffer() *spill.Buffer {
+	return &spill.Buffer{Host: a.Host, Dir: cmp.Or(a.Getenv("TMPDIR"), "/var/tmp")}
 }
 
 // Open opens the named file, or standard input if name is "-".

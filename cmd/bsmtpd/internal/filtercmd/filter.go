@@ -80,7 +80,7 @@ func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q cl
 		return err
 	}
 	defer in.Close()
-	for t, err := range cl.TryFilter(c.Context(), in, q) {
+	for t, err := range cl.TryFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, q) {
 		if err != nil {
 			return err
 		}
@@ -279,7 +279,7 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, f
 		if err != nil {
 			return errors.Join(err, partialTrainingError(a, total))
 		}
-		p, err := cl.TeachFilter(c.Context(), in, name, req, func(p wire.Progress) {
+		p, err := cl.TeachFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, name, req, func(p wire.Progress) {
 			for _, text := range p.Errors {
 				a.Note("%s: %s", output.Sanitize(name), output.Sanitize(text))
 			}

@@ -365,7 +365,7 @@ action, or after a #, is stored as the entry's reason.`,
 			if err != nil {
 				return err
 			}
-			last, err := cl.ImportEntries(c.Context(), in, args[0], filter, p, func(p wire.Progress) {
+			last, err := cl.ImportEntries(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(args[0])}, args[0], filter, p, func(p wire.Progress) {
 				for _, text := range p.Errors {
 					a.Note("bsmtpd: %s", output.Sanitize(text))
 				}
