@@ -3,6 +3,7 @@ package accounts
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/big"
 	"slices"
@@ -117,6 +118,9 @@ func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) e
 // abortError returns the error for an import that cannot continue. The records imported so far are kept, and the
 // same file can be imported again.
 func (imp *importer) abortError(noun string, err error) error {
+	if errors.Is(err, command.ErrDryRunTooLarge) { // it would stop there again
+		return err
+	}
 	return &mail.Error{Kind: mail.KindOf(err),
 		Err: fmt.Errorf("the import stopped after %d %s: %w; it is safe to import the file again", imp.Done, noun, err)}
 }

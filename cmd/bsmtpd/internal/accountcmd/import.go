@@ -205,6 +205,8 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
 	case err != nil && c.Context().Err() != nil:
 		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, spec.noun))
+	case err != nil && last.Done > 0 && dryRun:
+		return fmt.Errorf("%s: after %s: %w", name, output.Plural(last.Done, spec.noun), err)
 	case err != nil && last.Done > 0:
 		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, output.Plural(last.Done, spec.noun), err)
 	case err != nil:
