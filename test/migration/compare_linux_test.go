@@ -1,0 +1,180 @@
+package migration
+
+import (
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// difference is a probe that the servers treat differently.
+type difference struct {
+	probe
+	postfix, bsmtpd outcome
+	missing, extra  []delivery // the deliveries that only Postfix made, and only bsmtpd
+}
+
+// compare returns the difference between two outcomes of a probe. A probe that Postfix bounces counts as rejected.
+func compare(p probe, postfix, bsmtpd outcome) (d difference, differs bool) {
+	d = difference{p, postfix, bsmtpd, without(postfix.deliveries, bsmtpd.deliveries), without(bsmtpd.deliveries, postfix.deliveries)}
+	return d, !postfix.undecided && (len(d.missing)+len(d.extra) > 0 || bsmtpd.accepted() && !postfix.accepted())
+}
+
+func without(all, others []delivery) []delivery {
+	return slices.DeleteFunc(slices.Clone(all), func(d delivery) bool { return slices.Contains(others, d) })
+}
+
+func domainOf(address string) string {
+	_, domain, _ := strings.Cut(address, "@")
+	return domain
+}
+
+func isRemote(address string) bool { return slices.Contains(remoteDomains, domainOf(address)) }
+
+// danger returns why no problem can excuse the difference, or "" if one can.
+func (d difference) danger() string {
+	if isRemote(d.recipient) && d.bsmtpd.accepted() && !d.postfix.accepted() {
+		return "bsmtpd relays for a client that Postfix refuses"
+	}
+	for _, got := range d.extra {
+		sameRecipient := func(want delivery) bool { return want.recipient == got.recipient }
+		if got.hop != inMailbox && got.hop != inQueue && slices.ContainsFunc(d.missing, sameRecipient) &&
+			!slices.ContainsFunc(d.postfix.deliveries, func(want delivery) bool { return sameRecipient(want) && want.tls <= got.tls }) {
+			return "bsmtpd weakens TLS"
+		}
+	}
+	return ""
+}
+
+// isDeliberate reports whether the manual describes the difference as intended.
+func (d difference) isDeliberate() bool {
+	switch {
+	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
+	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
+	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
+	case len(d.missing) > 0 && slices.Equal(withVerifiedLogins(d.missing), withVerifiedLogins(d.extra)) && // a password needs a valid certificate
+		!slices.ContainsFunc(d.extra, func(got delivery) bool { return got.tls != verified }):
+	default:
+		return false
+	}
+	return true
+}
+
+func withVerifiedLogins(deliveries []delivery) (sorted []string) {
+	for _, d := range deliveries {
+		if d.login {
+			d.tls = verified
+		}
+		sorted = append(sorted, d.String())
+	}
+	slices.Sort(sorted)
+	return sorted
+}
+
+// problem is a problem line of the migration, reduced to what it is about.
+type problem struct {
+	names    []string       // addresses, local parts and domains
+	networks []netip.Prefix // clients
+	outbound bool           // it is about all mail for remote domains
+}
+
+var (
+	problemLine   = regexp.MustCompile(`(?m)^(\S+?)(?::(\d+))?: problem: (.*)$`)
+	mailName      = regexp.MustCompile(`[\w+.@-]*\.example\b`)
+	networkName   = regexp.MustCompile(`\d+\.\d+\.\d+\.\d+(/\d+)?`)
+	tableFile     = regexp.MustCompile(configDir + `/(\w+)`)
+	outboundParam = regexp.MustCompile(`^(relayhost|smtp_tls_\w+|smtp_sasl_\w+|\*) `)
+)
+
+// parseProblems returns the problems in a report. A problem is about the names in its text and the key of the table
+// entry that it points at. If there are none, it is about the keys of the tables on its line of main.cf.
+func parseProblems(report string, c *config) (problems []problem) {
+	for _, m := range problemLine.FindAllStringSubmatch(report, -1) {
+		file, source := filepath.Base(m[1]), ""
+		if number, _ := strconv.Atoi(m[2]); number > 0 && c.files[file] != "" {
+			source = strings.Split(c.files[file], "\n")[number-1]
+		}
+		p := problem{names: mailName.FindAllString(m[3], -1), outbound: outboundParam.MatchString(source)}
+		if !strings.HasSuffix(file, ".cf") {
+			p.names = append(p.names, keys(source)...)
+		}
+		if table := tableFile.FindStringSubmatch(source); table != nil && len(p.names) == 0 {
+			p.names = keys(c.files[table[1]])
+		}
+		for _, text := range networkName.FindAllStringSubmatch(m[3], -1) {
+			if text[1] == "" {
+				text[0] += "/32"
+			}
+			if network, err := netip.ParsePrefix(text[0]); err == nil {
+				p.networks = append(p.networks, network)
+			}
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// keys returns the keys of a table's lines.
+func keys(table string) (keys []string) {
+	for line := range strings.Lines(table) {
+		key, _, _ := strings.Cut(line, " ")
+		keys = append(keys, strings.TrimSuffix(key, ":"))
+	}
+	return keys
+}
+
+// concerns reports whether the problem can be the cause of a difference.
+func (p problem) concerns(d difference, c *config) bool {
+	changed := slices.Concat(d.missing, d.extra)
+	if d.postfix.accepted() != d.bsmtpd.accepted() {
+		if slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(netip.MustParseAddr(d.client)) }) ||
+			d.sender != defaultSender && p.mentions(d.sender) {
+			return true
+		}
+	} else if p.outbound && !slices.ContainsFunc(changed, func(x delivery) bool { return !isRemote(x.recipient) }) {
+		return true
+	}
+	return slices.ContainsFunc(c.reachable(strings.ToLower(d.recipient)), p.mentions)
+}
+
+// mentions reports whether the problem names an address, its local part, its domain or a parent domain.
+func (p problem) mentions(address string) bool {
+	return slices.ContainsFunc(lookupKeys(address), func(key string) bool { return slices.Contains(p.names, key) })
+}
+
+// lookupKeys returns every key under which some table could list an address.
+func lookupKeys(address string) []string {
+	local, domain, _ := strings.Cut(address, "@")
+	base := strings.TrimSuffix(strings.TrimSuffix(local, "+tag"), "-tag")
+	_, parent, _ := strings.Cut(domain, ".")
+	return []string{address, base + "@" + domain, base, base + "@", "@" + domain, domain, parent, "." + parent}
+}
+
+// reachable returns an address and every address that aliases could lead its mail through. It errs toward too many.
+func (c *config) reachable(address string) []string {
+	found := []string{address}
+	add := func(a string) {
+		if !slices.Contains(found, a) {
+			found = append(found, a)
+		}
+	}
+	for i := 0; i < len(found); i++ {
+		from, _, _ := strings.Cut(found[i], "@")
+		for _, key := range lookupKeys(found[i]) {
+			for _, target := range c.aliases[key] {
+				switch local, domain, _ := strings.Cut(target, "@"); {
+				case local == "":
+					add(from + target)
+				case strings.Contains(domain, "."):
+					add(target)
+				default:
+					add(local + "@" + c.origin)
+					add(local + "@" + oldHostname)
+				}
+			}
+		}
+	}
+	return found
+}
