@@ -54,23 +54,10 @@ func (d difference) isDeliberate() bool {
 	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
-	case len(d.missing) > 0 && slices.Equal(withVerifiedLogins(d.missing), withVerifiedLogins(d.extra)) && // a password needs a valid certificate
-		!slices.ContainsFunc(d.extra, func(got delivery) bool { return got.tls != verified }):
 	default:
 		return false
 	}
 	return true
-}
-
-func withVerifiedLogins(deliveries []delivery) (sorted []string) {
-	for _, d := range deliveries {
-		if d.login {
-			d.tls = verified
-		}
-		sorted = append(sorted, d.String())
-	}
-	slices.Sort(sorted)
-	return sorted
 }
 
 // problem is a problem line of the migration, reduced to what it is about.
@@ -78,14 +65,14 @@ type problem struct {
 	names    []string       // addresses, local parts and domains
 	networks []netip.Prefix // clients
 	outbound bool           // it is about all mail for remote domains
+	noRelay  bool           // it says that the relay networks are left out
 }
 
 var (
-	problemLine   = regexp.MustCompile(`(?m)^(\S+?)(?::(\d+))?: problem: (.*)$`)
-	mailName      = regexp.MustCompile(`[\w+.@-]*\.example\b`)
-	networkName   = regexp.MustCompile(`\d+\.\d+\.\d+\.\d+(/\d+)?`)
-	tableFile     = regexp.MustCompile(configDir + `/(\w+)`)
-	outboundParam = regexp.MustCompile(`^(relayhost|smtp_tls_\w+|smtp_sasl_\w+|\*) `)
+	problemLine = regexp.MustCompile(`(?m)^(\S+?)(?::(\d+))?: problem: (.*)$`)
+	mailName    = regexp.MustCompile(`[\w+.@-]*\.example\b`)
+	networkName = regexp.MustCompile(`\d+\.\d+\.\d+\.\d+(/\d+)?`)
+	tableFile   = regexp.MustCompile(configDir + `/(\w+)`)
 )
 
 // parseProblems returns the problems in a report. A problem is about the names in its text and the key of the table
@@ -96,7 +83,7 @@ func parseProblems(report string, c *config) (problems []problem) {
 		if number, _ := strconv.Atoi(m[2]); number > 0 && c.files[file] != "" {
 			source = strings.Split(c.files[file], "\n")[number-1]
 		}
-		p := problem{names: mailName.FindAllString(m[3], -1), outbound: outboundParam.MatchString(source)}
+		p := problem{names: mailName.FindAllString(m[3], -1), outbound: strings.HasSuffix(m[3], ":outbound]"), noRelay: strings.Contains(m[3], "relay networks")}
 		if !strings.HasSuffix(file, ".cf") {
 			p.names = append(p.names, keys(source)...)
 		}
@@ -127,13 +114,12 @@ func keys(table string) (keys []string) {
 
 // concerns reports whether the problem can be the cause of a difference.
 func (p problem) concerns(d difference, c *config) bool {
-	changed := slices.Concat(d.missing, d.extra)
-	if d.postfix.accepted() != d.bsmtpd.accepted() {
-		if slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(netip.MustParseAddr(d.client)) }) ||
-			d.sender != defaultSender && p.mentions(d.sender) {
-			return true
-		}
-	} else if p.outbound && !slices.ContainsFunc(changed, func(x delivery) bool { return !isRemote(x.recipient) }) {
+	repliesDiffer := d.postfix.accepted() != d.bsmtpd.accepted()
+	switch {
+	case repliesDiffer && slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(netip.MustParseAddr(d.client)) }),
+		repliesDiffer && d.sender != defaultSender && p.mentions(d.sender),
+		repliesDiffer && p.noRelay && isRemote(d.recipient),
+		p.outbound && slices.ContainsFunc(d.missing, func(want delivery) bool { return isRemote(want.recipient) }):
 		return true
 	}
 	return slices.ContainsFunc(c.reachable(strings.ToLower(d.recipient)), p.mentions)
