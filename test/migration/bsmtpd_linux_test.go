@@ -43,8 +43,13 @@ func migrate(t *testing.T, c *config) *migrated {
 	}))}
 	m.Start()
 	args := []string{"migrate", "postfix", "--from", from, "--maildirs", mailDir + "/%d/%n", "--maildirs", mailDir + "/%u"}
-	plan := m.Try(append(args, "--dry-run")...).Stdout
-	if settings := m.settings(plan); len(settings) > 0 {
+	var plan string
+	for { // a setting can resolve a problem, after which the plan needs further settings
+		plan = m.Try(append(args, "--dry-run")...).Stdout
+		settings := m.settings(plan)
+		if len(settings) == 0 {
+			break
+		}
 		m.Stop()
 		m.Set(settings)
 		m.Start()
@@ -65,15 +70,17 @@ func migrate(t *testing.T, c *config) *migrated {
 	return m
 }
 
-// settings returns what the operator makes of a plan's configure lines.
+// settings returns what the operator makes of a plan's configure lines, apart from those already applied.
 func (m *migrated) settings(plan string) harness.Settings {
 	settings := harness.Settings{}
 	for _, line := range configureLine.FindAllStringSubmatch(plan, -1) {
-		switch key, value := line[1], line[2]; key {
+		key, value := line[1], line[2]
+		if m.Settings[key] != nil {
+			continue
+		}
+		switch key {
 		case "relay.listen":
 			settings[key] = []string{bsmtpdAddr}
-		case "delivery.smarthost_user":
-			settings[key] = saslUser
 		case "delivery.smarthost_password_file":
 			file := filepath.Join(m.t.TempDir(), "password")
 			must(m.t, os.WriteFile(file, []byte(saslPassword), 0o600))

@@ -5,13 +5,13 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -49,7 +49,7 @@ smtpd_client_connection_count_limit = 0
 maximal_queue_lifetime = 0
 bounce_queue_lifetime = 0
 default_destination_concurrency_failed_cohort_limit = 0
-default_process_limit = 2
+default_destination_concurrency_limit = 2
 smtp_connection_cache_on_demand = no
 lmtp_connection_cache_on_demand = no
 `
@@ -137,12 +137,13 @@ func (c *config) write(t *testing.T, dir, extra string) {
 func observePostfix(t *testing.T, n *network, c *config, probes []probe) []outcome {
 	installPostfix(t, c)
 	daemons := strings.TrimSpace(harness.MustRun(t, harness.Need(t, "postconf", "postfix"), "-h", "daemon_directory"))
-	master, err := harness.Start([]string{daemons + "/master"})
+	// The shell is the first process of a PID namespace, so all of Postfix ends with it, even if the test is killed.
+	master, err := harness.StartWith(func(cmd *exec.Cmd) error {
+		cmd.SysProcAttr.Cloneflags = unix.CLONE_NEWPID
+		return cmd.Start()
+	}, []string{"/bin/sh", "-c", daemons + "/master; exit"})
 	must(t, err)
-	defer func() {
-		master.Signal(syscall.SIGTERM) // it passes the signal to its daemons
-		master.Wait(harness.Timeout)
-	}()
+	defer master.Kill()
 	must(t, master.WaitUntil(func() error { return harness.CheckListening(postfixAddr) }))
 
 	outcomes, pending, logged := make([]outcome, len(probes)), upTo(len(probes)), 0
@@ -178,7 +179,7 @@ func observePostfix(t *testing.T, n *network, c *config, probes []probe) []outco
 }
 
 var (
-	postfixFailure = regexp.MustCompile(`\]: (fatal|panic): .*`)
+	postfixFailure = regexp.MustCompile(`\]: (fatal|panic|warning: connect to transport)\b.*`)
 	queueEvent     = regexp.MustCompile(`\]: (\w+): (?:message-id=<(\d+)@probe|(removed)\n|to=<.* status=(deferred) )`)
 )
 
