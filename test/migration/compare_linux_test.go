@@ -48,16 +48,29 @@ func (d difference) danger() string {
 	return ""
 }
 
-// isDeliberate reports whether the manual describes the difference as intended.
+// isDeliberate reports whether the difference is one that bsmtpd has by design.
 func (d difference) isDeliberate() bool {
 	switch {
 	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
+	case len(d.missing) > 0 && slices.Equal(untagged(d.postfix), untagged(d.bsmtpd)) && // a forward does not pass on the tag
+		!slices.ContainsFunc(d.missing, func(want delivery) bool { return strings.EqualFold(want.recipient, d.recipient) }):
 	default:
 		return false
 	}
 	return true
+}
+
+var removeTag = strings.NewReplacer("+tag", "", "-tag", "").Replace
+
+// untagged returns the deliveries of an outcome without the recipients' tags, sorted.
+func untagged(o outcome) (deliveries []string) {
+	for _, d := range o.deliveries {
+		deliveries = append(deliveries, removeTag(d.String()))
+	}
+	slices.Sort(deliveries)
+	return slices.Compact(deliveries)
 }
 
 // problem is a problem line of the migration, reduced to what it is about.
@@ -133,7 +146,7 @@ func (p problem) mentions(address string) bool {
 // lookupKeys returns every key under which some table could list an address.
 func lookupKeys(address string) []string {
 	local, domain, _ := strings.Cut(address, "@")
-	base := strings.TrimSuffix(strings.TrimSuffix(local, "+tag"), "-tag")
+	base := removeTag(local)
 	_, parent, _ := strings.Cut(domain, ".")
 	return []string{address, base + "@" + domain, base, base + "@", "@" + domain, domain, parent, "." + parent}
 }

@@ -83,6 +83,8 @@ type generator struct {
 	wrapped    bool     // smtp_tls_wrappermode is set in main.cf, so every SMTP next hop needs smtpsPort
 	usesTLS    bool     // some next hops may require TLS
 	usesLogins bool     // some next hops may require a login
+	mustTLS    bool     // smtp_tls_security_level requires TLS
+	exactNames bool     // relay_domains does not match subdomains
 	hopsInUse  []string // as written, for the keys of smtp_tls_policy_maps
 	localNames bool     // mydestination has a domain of its own
 }
@@ -108,7 +110,7 @@ func generate(seed uint64) *config {
 	if g.percent(35) {
 		g.senderAccess()
 	}
-	if g.percent(12) {
+	if g.percent(10) {
 		g.untranslatable()
 	}
 	return g.config
@@ -169,7 +171,9 @@ func (g *generator) general() {
 		g.set("append_dot_mydomain", g.pick("yes", "no"))
 	}
 	if g.percent(35) {
-		g.set("parent_domain_matches_subdomains", g.pick("", "smtpd_access_maps", "relay_domains, transport_maps, smtpd_access_maps"))
+		features := g.pick("", "smtpd_access_maps", "relay_domains, transport_maps, smtpd_access_maps")
+		g.set("parent_domain_matches_subdomains", features)
+		g.exactNames = !strings.Contains(features, "relay_domains")
 	}
 	g.usesLogins = g.percent(25)
 	if g.usesTLS = g.percent(55); !g.usesTLS {
@@ -178,6 +182,7 @@ func (g *generator) general() {
 	g.set("smtp_tls_CAfile", caFile)
 	level := g.pick("may", "may", "may", "none", "encrypt", "encrypt", "verify", "secure")
 	g.set("smtp_tls_security_level", level)
+	g.mustTLS = level != "may" && level != "none"
 	if g.wrapped = level == "encrypt" && g.percent(30); g.wrapped {
 		g.set("smtp_tls_wrappermode", "yes")
 	}
@@ -199,7 +204,7 @@ func (g *generator) hop(host string) string {
 }
 
 func (g *generator) relayhost() {
-	if !g.wrapped && g.percent(55) {
+	if !g.wrapped && g.percent(55) && (!g.mustTLS || g.percent(20)) {
 		return
 	}
 	hop := g.hop("smart.hop.example")
@@ -255,7 +260,7 @@ func (g *generator) relayDomains() {
 		g.domains = append(g.domains, d, "eu."+d)
 		if g.percent(80) {
 			transport := g.transport()
-			if g.entry("transport_maps", d, transport); g.percent(60) {
+			if g.entry("transport_maps", d, transport); g.percent(60) && (!g.exactNames || slices.Contains(listed, "."+d)) {
 				g.entry("transport_maps", "."+d, transport)
 			}
 		}
@@ -382,9 +387,9 @@ func (g *generator) virtualAliases() {
 		switch n, own := g.r.IntN(100), g.pick(g.valid...); {
 		case n < 12:
 			add(name, targets)
-		case n < 20:
+		case n < 17:
 			add("@"+domain, targets)
-		case n < 24:
+		case n < 20:
 			add("@"+domain, []string{"@" + g.pick(domains...)})
 		case n < 40:
 			add(own, append([]string{own}, slices.DeleteFunc(targets, func(s string) bool { return s == own })...))
@@ -400,7 +405,7 @@ func (g *generator) otherTransports() {
 	if g.percent(20) {
 		g.entry("transport_maps", g.pick(g.valid...), g.transport())
 	}
-	if g.percent(8) {
+	if g.percent(5) {
 		g.entry("transport_maps", g.pick("partner.example", ".partner.example"), g.transport())
 	}
 	if g.percent(6) {
@@ -430,7 +435,10 @@ func (g *generator) mynetworks() {
 		items = append(items, g.some("192.0.2.0/25", "10.1.0.0/16", "198.51.100.7")...)
 	}
 	if g.percent(25) {
-		g.files["network_table"] = strings.Join(g.some("192.0.2.130", "10.1.2.0/24", "10.2.0.1", "10.1.9"), " OK\n") + " OK\n"
+		g.files["network_table"] = strings.Join(g.some("192.0.2.130", "10.1.2.0/24", "10.2.0.1"), " OK\n") + " OK\n"
+		if g.percent(10) {
+			g.files["network_table"] += "10.1.9 OK\n"
+		}
 		items = append(items, g.table("network_table"))
 	}
 	if g.percent(25) {
