@@ -57,7 +57,8 @@ func TestMigratedServerMatchesPostfix(t *testing.T) {
 			}
 		})
 	}
-	if t.Logf("%d of %d seeds have problems", withProblems, count); !chosen && withProblems > count/2 {
+	t.Logf("%d of %d seeds have problems", withProblems, count)
+	if fixedSeeds := !chosen && tier.Pick(true, true, false); fixedSeeds && withProblems >= count/2 {
 		t.Error("most seeds must be free of problems, because a problem excuses differences")
 	}
 }
