@@ -49,12 +49,19 @@ func (d difference) danger() string {
 }
 
 // isDeliberate reports whether the difference is one that bsmtpd has by design.
-func (d difference) isDeliberate() bool {
+func (d difference) isDeliberate(report string) bool {
+	withoutDomain := func(address string) string { return removeTag(address[:strings.IndexByte(address+"@", '@')]) }
 	switch {
+	case strings.Count(domainOf(d.recipient), ".") > 1 && strings.Contains(report, "use their parent domain's route") && // routes do not follow MX records
+		!strings.Contains(report, "add domain "+domainOf(d.recipient)) && slices.EqualFunc(d.missing, d.extra, func(a, b delivery) bool { return a.recipient == b.recipient }):
 	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
-	case len(d.missing) > 0 && slices.Equal(untagged(d.postfix), untagged(d.bsmtpd)) && // a forward does not pass on the tag
+	case slices.ContainsFunc(d.missing, func(want delivery) bool { return domainOf(want.recipient) == oldHostname }) && // nor do users keep addresses there
+		slices.Equal(rewritten(d.missing, withoutDomain), rewritten(d.extra, withoutDomain)):
+	case len(d.missing) == 0 && len(d.extra) == 1 && strings.HasPrefix(d.extra[0].recipient, "account ") && // a forward keeps the mail that Postfix bounces
+		strings.Contains(report, "addresses in "+domainOf(d.recipient)+" whose destination does not exist"):
+	case len(d.missing) > 0 && slices.Equal(rewritten(d.postfix.deliveries, removeTag), rewritten(d.bsmtpd.deliveries, removeTag)) && // a forward does not pass on the tag
 		!slices.ContainsFunc(d.missing, func(want delivery) bool { return strings.EqualFold(want.recipient, d.recipient) }):
 	default:
 		return false
@@ -64,10 +71,11 @@ func (d difference) isDeliberate() bool {
 
 var removeTag = strings.NewReplacer("+tag", "", "-tag", "").Replace
 
-// untagged returns the deliveries of an outcome without the recipients' tags, sorted.
-func untagged(o outcome) (deliveries []string) {
-	for _, d := range o.deliveries {
-		deliveries = append(deliveries, removeTag(d.String()))
+// rewritten returns deliveries with their recipients rewritten, sorted.
+func rewritten(all []delivery, rewrite func(string) string) (deliveries []string) {
+	for _, d := range all {
+		d.recipient = rewrite(d.recipient)
+		deliveries = append(deliveries, d.String())
 	}
 	slices.Sort(deliveries)
 	return slices.Compact(deliveries)
@@ -78,6 +86,7 @@ type problem struct {
 	names    []string       // addresses, local parts and domains
 	networks []netip.Prefix // clients
 	outbound bool           // it is about all mail for remote domains
+	senders  bool           // it is about a whole table of senders
 	noRelay  bool           // it says that the relay networks are left out
 }
 
@@ -96,7 +105,8 @@ func parseProblems(report string, c *config) (problems []problem) {
 		if number, _ := strconv.Atoi(m[2]); number > 0 && c.files[file] != "" {
 			source = strings.Split(c.files[file], "\n")[number-1]
 		}
-		p := problem{names: mailName.FindAllString(m[3], -1), outbound: strings.HasSuffix(m[3], ":outbound]"), noRelay: strings.Contains(m[3], "relay networks")}
+		p := problem{names: mailName.FindAllString(m[3], -1), outbound: strings.HasSuffix(m[3], ":outbound]"),
+			senders: strings.Contains(m[3], "blocked sender"), noRelay: strings.Contains(m[3], "relay networks")}
 		if !strings.HasSuffix(file, ".cf") {
 			p.names = append(p.names, keys(source)...)
 		}
@@ -131,6 +141,7 @@ func (p problem) concerns(d difference, c *config) bool {
 	switch {
 	case repliesDiffer && slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(netip.MustParseAddr(d.client)) }),
 		repliesDiffer && d.sender != defaultSender && p.mentions(d.sender),
+		repliesDiffer && d.sender != defaultSender && p.senders,
 		repliesDiffer && p.noRelay && isRemote(d.recipient),
 		p.outbound && slices.ContainsFunc(d.missing, func(want delivery) bool { return isRemote(want.recipient) }):
 		return true

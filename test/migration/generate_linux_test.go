@@ -450,11 +450,11 @@ func (g *generator) mynetworks() {
 
 func (g *generator) senderAccess() {
 	entries := g.some("offers@junk.example REJECT", "spam.example REJECT no thanks", "junk.example 550 5.7.1 go away")
-	if g.percent(20) {
+	if g.percent(10) {
 		entries = append(entries, g.pick("friend@spam.example OK", ".spam.example REJECT", "bulk.spam.example DUNNO", "offers@ REJECT"))
 	}
 	g.files["senders"] = strings.Join(entries, "\n") + "\n"
-	g.set("smtpd_sender_restrictions", g.pick("", "permit_mynetworks, ")+"check_sender_access "+g.table("senders"))
+	g.set("smtpd_sender_restrictions", g.pick("", "", "", "", "", "permit_mynetworks, ")+"check_sender_access "+g.table("senders"))
 }
 
 // untranslatable adds a parameter that changes the fate of one address, and that bsmtpd has no equivalent for.

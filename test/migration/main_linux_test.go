@@ -87,7 +87,7 @@ func checkSeed(t *testing.T, n *network, seed uint64) int {
 		d, differs := compare(p, want[i], got[i])
 		why := d.danger()
 		switch {
-		case !differs, why == "" && d.isDeliberate():
+		case !differs, why == "" && d.isDeliberate(report):
 			continue
 		case why == "" && slices.ContainsFunc(m.problems, func(p problem) bool { return p.concerns(d, c) }):
 			excused++

@@ -205,7 +205,7 @@ func (p *planner) checkDestination(address string) error {
 	if !strings.Contains(domain, ".") || strings.HasSuffix(domain, ".localdomain") {
 		return fmt.Errorf("%s is not a complete domain name", domain)
 	}
-	return p.checkOutbound(address)
+	return p.outbound.check(address)
 }
 
 // completeDomain appends mydomain to a name without a dot, if Postfix does.

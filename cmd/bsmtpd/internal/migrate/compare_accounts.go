@@ -185,6 +185,8 @@ func (c *Changes) ownersAddresses(d *Domain, held map[string]bool) (addresses []
 	switch all := "@" + d.Name; {
 	case d.Kind == directory.KindCatchAll && !goesElsewhere(all), c.server.forwardsRestToOwner(d):
 		return []string{"all other addresses in " + d.Name}
+	case slices.ContainsFunc(d.Forwards, func(f Forward) bool { return f.From == all && strings.HasPrefix(f.To[0], "@") }):
+		return []string{"addresses in " + d.Name + " whose destination does not exist"}
 	case goesElsewhere(all):
 		return nil
 	}

@@ -80,6 +80,15 @@ func (p *planner) classify(name string) (c class, item *postfix.ListItem) {
 	return 0, nil
 }
 
+// isHosted reports whether a key of a table is a domain, or a pattern for subdomains, that Postfix accepts mail for.
+func (p *planner) isHosted(key string) bool {
+	if parent, ok := strings.CutPrefix(key, "."); ok {
+		key = anySubdomain + parent
+	}
+	_, item := p.classify(key)
+	return item != nil
+}
+
 // isHostName reports whether a domain names the old server itself.
 func (p *planner) isHostName(domain string) bool {
 	return domain == p.hostname || domain == "localhost" || strings.HasPrefix(domain, "localhost.")
@@ -191,7 +200,7 @@ func (p *planner) planSubdomains(d *Domain, t transport) {
 	if item == nil || c != classRelay {
 		return
 	}
-	if len(p.relayRecipients.Maps) > 0 && !p.relayRecipients.Incomplete(d.Name) && !strings.HasPrefix(item.Pattern, ".") {
+	if len(p.relayRecipients.Maps) > 0 && !p.relayRecipients.Incomplete(d.Name) && !p.acceptsUnlisted() {
 		return // Postfix rejects every address in a subdomain that the recipient maps do not name
 	}
 	d.Subdomains = true
@@ -204,7 +213,7 @@ func (p *planner) planSubdomains(d *Domain, t transport) {
 		}
 	}
 	switch {
-	case sub.equal(t):
+	case sub.equal(t) && !sub.usesOwnMX():
 	case !sub.specific:
 		p.cfg.Notef(p.cfg.Position("relay_domains"), "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route")
 	default:

@@ -74,6 +74,7 @@ forward jan@a.example: to jan@provider.example$
 		{"the server's delimiter", school + "recipient_delimiter = +\n-- more\n-- virtual", "!recipient_delimiter\n!propagate"},
 		{"tags", school + "recipient_delimiter = +\n-- more\n-- virtual\ninfo@s.example x@remote.example", "note: propagate_unmatched_extensions"},
 		{"an unsupported delimiter", school + "recipient_delimiter = %\n-- more\n-- virtual", "problem: s.example becomes a catch-all domain\n!configure"},
+		{"no delimiter", school + "-- more\n-- virtual", `configure node.recipient_delimiter: ""`},
 
 		{"single hosts", "mynetworks = 127.0.0.0/8 [::1]/128 192.0.2.7 [2001:db8::7]/128", `
 account mynetworks: plan paid, may send as *, relay networks 192.0.2.7/32 2001:db8::7/128$

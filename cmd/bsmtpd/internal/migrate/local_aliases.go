@@ -72,9 +72,14 @@ func (x *localExpander) expand(e *postfix.Entry, follow func(target string)) boo
 func (x *localExpander) expandVirtual(name, domain string) {
 	base := x.base(name)
 	e := cmp.Or(x.virtual.Lookup(name+"@"+domain), x.virtual.Lookup(base+"@"+domain), x.virtual.Lookup(name), x.virtual.Lookup(base), x.virtual.Lookup("@"+domain))
-	if !x.expand(e, func(target string) { x.follow(target, name) }) {
-		x.expandLocal(name)
+	if x.expand(e, func(target string) { x.follow(target, name) }) {
+		return
 	}
+	if t := x.router.transport(domain, classLocal); x.domains[domain] == nil && !x.router.storesMail(t) {
+		x.err = fmt.Errorf("%s@%s needs the transport at %s", name, domain, t.source)
+		return
+	}
+	x.expandLocal(name)
 }
 
 // expandLocal follows a local name; see aliases(5).

@@ -16,6 +16,13 @@ import (
 // of the configuration file, which the command cannot change. Relay networks and forwards therefore wait until the
 // operator has dealt with each problem that would let their mail leave on weaker terms.
 type outbound struct {
+	cfg       *postfix.Config
+	router    *router
+	domains   map[string]*Domain
+	isHosted  func(key string) bool
+	smarthost nexthop.Route // the server's
+
+	settings    []Setting
 	transport   transport
 	withheld    string                    // the problem that concerns all outbound mail, if any
 	withheldTLS map[*postfix.Entry]string // the problems that concern the mail for an entry of a table
@@ -28,38 +35,37 @@ const anyRemoteDomain = "*.invalid"
 // untilAccepted ends the text of a problem that withholds outbound mail.
 const untilAccepted = "relay networks and forwards that need it are left out"
 
-// planOutbound plans the smarthost, and reports the transports and TLS policies of remote domains.
-func (p *planner) planOutbound(ctx context.Context) {
-	o := &p.outbound
-	*o = outbound{transport: p.router.transport(anyRemoteDomain, classRemote), withheldTLS: map[*postfix.Entry]string{}, unreachable: map[*postfix.Entry]bool{}}
+// plan finds the smarthost, and reports the transports and TLS policies of remote domains.
+func (o *outbound) plan(ctx context.Context) {
+	o.transport, o.withheldTLS, o.unreachable = o.router.transport(anyRemoteDomain, classRemote), map[*postfix.Entry]string{}, map[*postfix.Entry]bool{}
 	t := o.transport
-	h, err := p.outboundHop(ctx, t, anyRemoteDomain)
-	p.checkDefaultHop(h, err)
+	h, err := o.firstHop(ctx, t, anyRemoteDomain)
+	o.checkDefaultHop(h, err)
 	if err == nil && t.nexthop != "" {
-		p.planSmarthost(h, t)
+		o.planSmarthost(h, t)
 	} else if err == nil && h.WithPort().Port != nexthop.PortSMTP {
-		p.Settings = append(p.Settings, Setting{"delivery.out_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
+		o.settings = append(o.settings, Setting{"delivery.out_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
 	}
-	for e := range p.router.transports.All() {
-		if !p.router.used[e] && e.Key != "*" {
-			p.reportTransport(ctx, e, h)
+	for e := range o.router.transports.All() {
+		if !o.router.used[e] && e.Key != "*" {
+			o.reportTransport(ctx, e, h)
 		}
 	}
 	if c := newSMTPClient(t); err == nil && t.nexthop == "" {
 		for e := range c.Maps("smtp_tls_policy_maps").All() {
-			if !p.router.used[e] && !strings.ContainsAny(e.Key, "[:") && !p.isHosted(e.Key) && c.policy(e.Key).isMandatory() {
-				p.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
+			if !o.router.used[e] && !strings.ContainsAny(e.Key, "[:") && !o.isHosted(e.Key) && c.policy(e.Key).isMandatory() {
+				o.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
 			}
 		}
 	}
 }
 
-// checkDefaultHop reports how the server's outbound mail differs from the result of outboundHop for the default transport.
-func (p *planner) checkDefaultHop(h hop, err error) {
-	t := p.outbound.transport
+// checkDefaultHop reports how the server's outbound mail differs from the result of firstHop for the default transport.
+func (o *outbound) checkDefaultHop(h hop, err error) {
+	t := o.transport
 	problem := func(at postfix.Position, name, format string, args ...any) {
-		if !p.cfg.Problemf(at, name, format+"; until then, "+untilAccepted, args...) {
-			p.outbound.withheld = name
+		if !o.cfg.Problemf(at, name, format+"; until then, "+untilAccepted, args...) {
+			o.withheld = name
 		}
 	}
 	if t.service.Command == "error" || t.service.Command == "discard" {
@@ -75,35 +81,35 @@ func (p *planner) checkDefaultHop(h hop, err error) {
 	}
 	switch policy := newSMTPClient(t).policy(anyRemoteDomain); {
 	case t.nexthop == "" && policy.level == "dane":
-		p.cfg.Notef(policy.Position, "bsmtpd uses DANE only with a validating resolver on its own host; see delivery.resolver")
-	case !isWeaker(p.server.smarthost, h.Route):
+		o.cfg.Notef(policy.Position, "bsmtpd uses DANE only with a validating resolver on its own host; see delivery.resolver")
+	case !isWeaker(o.smarthost, h.Route):
 	case t.nexthop == "":
 		problem(policy.Position, "tls:outbound", "bsmtpd cannot require TLS from all MX hosts; see delivery.always_tls and delivery.smarthost, and accept this problem")
 	default:
 		problem(t.source, "tls:outbound", "outbound mail requires TLS; set delivery.smarthost to %s, reload bsmtpd and repeat this command", h)
 	}
 	for _, param := range []string{"transport_maps", "sender_dependent_default_transport_maps", "sender_dependent_relayhost_maps"} {
-		isUntranslated := p.cfg.Value(param) != ""
+		isUntranslated := o.cfg.Value(param) != ""
 		if param == "transport_maps" {
-			isUntranslated = slices.ContainsFunc(p.router.transports, func(t *postfix.Table) bool { return t.Unreadable })
+			isUntranslated = slices.ContainsFunc(o.router.transports, func(t *postfix.Table) bool { return t.Unreadable })
 		}
-		if isUntranslated && !requiresTLS(p.server.smarthost) && p.mayRequireTLS() {
-			problem(p.cfg.Position(param), "tls:outbound", "%s is not translated, and may select a transport that requires TLS; see delivery.smarthost_rules, and accept this problem", param)
+		if isUntranslated && !requiresTLS(o.smarthost) && o.mayRequireTLS() {
+			problem(o.cfg.Position(param), "tls:outbound", "%s is not translated, and may select a transport that requires TLS; see delivery.smarthost_rules, and accept this problem", param)
 		}
 	}
 }
 
 // mayRequireTLS reports whether any SMTP transport may require TLS.
-func (p *planner) mayRequireTLS() bool {
-	return slices.ContainsFunc(p.cfg.Services(), func(s postfix.Service) bool {
+func (o *outbound) mayRequireTLS() bool {
+	return slices.ContainsFunc(o.cfg.Services(), func(s postfix.Service) bool {
 		c := newSMTPClient(transport{service: s})
 		return s.Command == "smtp" && (c.value("tls_policy_maps")+c.value("tls_per_site") != "" || c.policy(anyRemoteDomain).isMandatory())
 	})
 }
 
-// outboundHop returns the first next hop of a transport for a remote domain. If the transport uses the domain's MX
+// firstHop returns the first next hop of a transport for a remote domain. If the transport uses the domain's MX
 // records, only the options of the route are meaningful.
-func (p *planner) outboundHop(ctx context.Context, t transport, domain string) (hop, error) {
+func (o *outbound) firstHop(ctx context.Context, t transport, domain string) (hop, error) {
 	if t.service.Command != "smtp" {
 		return hop{}, fmt.Errorf("transport %q is not an SMTP client in master.cf", t.service.Name)
 	}
@@ -113,52 +119,43 @@ func (p *planner) outboundHop(ctx context.Context, t transport, domain string) (
 		return c.newHop(route, domain, route.Host), err
 	}
 	t.uncertain = false // the table has its own problem
-	hops, err := p.router.hops(ctx, "", t)
+	hops, err := o.router.hops(ctx, "", t)
 	if err != nil {
 		return hop{}, err
 	}
 	if len(hops) > 1 || c.value("fallback_relay") != "" {
-		p.cfg.Notef(t.source, "a smarthost has no fallback, so only %s is used", hops[0])
+		o.cfg.Notef(t.source, "a smarthost has no fallback, so only %s is used", hops[0])
 	}
 	return hops[0], nil
 }
 
-func (p *planner) planSmarthost(route hop, t transport) {
-	if p.server.smarthost.WithPort() == route.WithPort().WithoutPassword() {
+func (o *outbound) planSmarthost(route hop, t transport) {
+	if o.smarthost.WithPort() == route.WithPort().WithoutPassword() {
 		return
 	}
-	p.Settings = append(p.Settings, Setting{"delivery.smarthost", route.String(), t.source})
+	o.settings = append(o.settings, Setting{"delivery.smarthost", route.String(), t.source})
 	if route.User != "" {
-		p.Settings = append(p.Settings, Setting{"delivery.smarthost_password_file", "a file with that user's password", newSMTPClient(t).at("sasl_password_maps")})
+		o.settings = append(o.settings, Setting{"delivery.smarthost_password_file", "a file with that user's password", newSMTPClient(t).at("sasl_password_maps")})
 	}
-}
-
-// isHosted reports whether a key of a table is a domain, or a pattern for subdomains, that Postfix accepts mail for.
-func (p *planner) isHosted(key string) bool {
-	if parent, ok := strings.CutPrefix(key, "."); ok {
-		key = anySubdomain + parent
-	}
-	_, item := p.classify(key)
-	return item != nil
 }
 
 // reportTransport reports an entry of transport_maps that no migrated domain uses. usual is the default next hop.
-func (p *planner) reportTransport(ctx context.Context, e *postfix.Entry, usual hop) {
-	o, name := &p.outbound, "transport:"+e.Key
+func (o *outbound) reportTransport(ctx context.Context, e *postfix.Entry, usual hop) {
+	name := "transport:" + e.Key
 	_, domain, isAddress := postfix.SplitAddress(e.Key)
 	if !isAddress {
 		domain = e.Key
 	}
-	t := p.router.parseTransport(e.Value, e.Position, p.router.defaultTransport(classRemote))
-	if p.isHosted(domain) {
-		if d := p.domains[domain]; isAddress && (t.service.Command != "local" || d != nil && !d.usesLocal) {
-			p.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
+	t := o.router.parseTransport(e.Value, e.Position, o.router.defaultTransport(classRemote))
+	if o.isHosted(domain) {
+		if d := o.domains[domain]; isAddress && (t.service.Command != "local" || d != nil && !d.usesLocal) {
+			o.cfg.Problemf(e.Position, name, "the transport of %s is not translated; for an SMTP or LMTP server, see \"bsmtpd domain route add\"", e.Key)
 		} else {
-			p.cfg.Notef(e.Position, "the transport of %s is not translated, because no migrated domain uses it", e.Key)
+			o.cfg.Notef(e.Position, "the transport of %s is not translated, because no migrated domain uses it", e.Key)
 		}
 		return
 	}
-	h, err := p.outboundHop(ctx, t, domain)
+	h, err := o.firstHop(ctx, t, domain)
 	route := h.String()
 	if t.nexthop == "" {
 		route = "direct"
@@ -167,30 +164,29 @@ func (p *planner) reportTransport(ctx context.Context, e *postfix.Entry, usual h
 	case err == nil && h.Route == usual.Route && (h.gap == nil) == (usual.gap == nil): // as for a transport that only limits the rate
 	case err != nil || isAddress:
 		o.unreachable[e] = true
-		p.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because %v", e.Key, cmp.Or(err, errors.New("its domain is not migrated")))
+		o.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because %v", e.Key, cmp.Or(err, errors.New("its domain is not migrated")))
 	case t.nexthop == "" && (requiresTLS(h.Route) || h.gap != nil):
-		p.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
+		o.withholdTLS(e, "mail to %s requires TLS; add its MX hosts to delivery.always_tls or a route to delivery.smarthost_rules", e.Key)
 	case requiresTLS(h.Route) || h.gap != nil:
-		p.withholdTLS(e, "mail to %s requires TLS; add {route: %q, domains: [%s]} to delivery.smarthost_rules", e.Key, route, strings.TrimPrefix(e.Key, "."))
+		o.withholdTLS(e, "mail to %s requires TLS; add {route: %q, domains: [%s]} to delivery.smarthost_rules", e.Key, route, strings.TrimPrefix(e.Key, "."))
 	default:
-		o.unreachable[e] = !p.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because the domain is not migrated; "+
+		o.unreachable[e] = !o.cfg.Problemf(e.Position, name, "the transport of %s is not translated, because the domain is not migrated; "+
 			"add {route: %q, domains: [%s]} to delivery.smarthost_rules, and accept this problem", e.Key, route, strings.TrimPrefix(e.Key, "."))
 	}
 }
 
 // withholdTLS reports an entry that requires TLS for a remote domain.
-func (p *planner) withholdTLS(e *postfix.Entry, format string, args ...any) {
-	if name := "tls:" + e.Key; !p.cfg.Problemf(e.Position, name, format+", and accept this problem; until then, "+untilAccepted, args...) {
-		p.outbound.withheldTLS[e] = name
+func (o *outbound) withholdTLS(e *postfix.Entry, format string, args ...any) {
+	if name := "tls:" + e.Key; !o.cfg.Problemf(e.Position, name, format+", and accept this problem; until then, "+untilAccepted, args...) {
+		o.withheldTLS[e] = name
 	}
 }
 
-// checkOutbound returns an error if bsmtpd would not deliver to a remote address as Postfix does.
-func (p *planner) checkOutbound(address string) error {
+// check returns an error if bsmtpd would not deliver to a remote address as Postfix does.
+func (o *outbound) check(address string) error {
 	_, domain, _ := postfix.SplitAddress(address)
-	o := &p.outbound
-	e := lookupFirst(p.router.transports, slices.Concat([]string{postfix.Normalize(address)}, p.router.keys(domain)))
-	if o.unreachable[e] || e != nil && p.router.used[e] && e.Key != "*" && !p.router.parseTransport(e.Value, e.Position, o.transport).usesOwnMX() {
+	e := lookupFirst(o.router.transports, slices.Concat([]string{postfix.Normalize(address)}, o.router.keys(domain)))
+	if o.unreachable[e] || e != nil && o.router.used[e] && e.Key != "*" && !o.router.parseTransport(e.Value, e.Position, o.transport).usesOwnMX() {
 		return fmt.Errorf("%s needs the transport at %s (in the copied files, add its domain to relay_domains, or remove the destination or the transport)", address, e.Position)
 	}
 	policy := lookupFirst(o.transport.service.Maps("smtp_tls_policy_maps"), policyKeys(domain))

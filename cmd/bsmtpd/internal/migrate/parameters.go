@@ -9,50 +9,58 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 )
 
+// auditor reports the parameters, options and restrictions that the plan does not translate.
+type auditor struct {
+	cfg          *postfix.Config
+	router       *router
+	domains      []*Domain
+	restrictions map[string][]restriction // by parameter
+}
+
 // reportParameters reports what main.cf and master.cf set, and the plan does not translate. Values may be secret.
-func (p *planner) reportParameters() {
-	known := p.cfg.Referenced()
-	for _, name := range p.cfg.Words("smtpd_restriction_classes") {
+func (a *auditor) reportParameters() {
+	known := a.cfg.Referenced()
+	for _, name := range a.cfg.Words("smtpd_restriction_classes") {
 		known[name] = true
 	}
-	for _, name := range p.cfg.Names() {
+	for _, name := range a.cfg.Names() {
 		if c := classifyParameter(name); c.treatment != unclassified || !known[name] {
-			p.reportParameter(p.cfg, name, name, c)
+			a.reportParameter(a.cfg, name, name, c)
 		}
 	}
-	for _, s := range p.cfg.Services() {
+	for _, s := range a.cfg.Services() {
 		role := roleOf(s)
 		if role == internalListener && len(s.Names()) > 0 {
-			p.cfg.Notef(s.At, "listener %s is only for programs on the old server, and is not translated", s.Name)
+			a.cfg.Notef(s.At, "listener %s is only for programs on the old server, and is not translated", s.Name)
 		} else if role == submissionListener {
-			p.cfg.Notef(s.At, "listener %s is not translated; see relay.listen and relay.listen_tls", s.Name)
+			a.cfg.Notef(s.At, "listener %s is not translated; see relay.listen and relay.listen_tls", s.Name)
 		}
 		if role == submissionListener || role == mxListener {
-			p.reportRelayPermissions(s.Config)
+			a.reportRelayPermissions(s.Config)
 		}
 		for _, name := range s.Names() {
-			p.reportOption(s, role, name)
+			a.reportOption(s, role, name)
 		}
 	}
 }
 
 // reportOption reports an -o option of a service.
-func (p *planner) reportOption(s postfix.Service, role role, name string) {
+func (a *auditor) reportOption(s postfix.Service, role role, name string) {
 	c := classifyParameter(name)
 	switch {
-	case c.treatment != unclassified && s.Value(name) == p.cfg.Value(name):
+	case c.treatment != unclassified && s.Value(name) == a.cfg.Value(name):
 	case role == internalListener && name != "content_filter":
 	case role != otherService && slices.Contains(restrictionLists(), name):
 		list := readRestrictions(s.Config, name)
 		if role == submissionListener { // it rejects clients without a login, as bsmtpd's relay does
 			list = slices.DeleteFunc(list, func(r restriction) bool { return !r.isAccessTable() })
 		}
-		p.reportRestrictionList(name, list)
+		a.reportRestrictionList(name, list)
 	case role == submissionListener && submissionOption.MatchString(name):
 	case c.treatment == translated && name != "myhostname":
-		p.cfg.Problemf(s.Position(name), name+":"+s.Name, "%s is translated only from main.cf, not as an option of service %s", name, s.Name)
+		a.cfg.Problemf(s.Position(name), name+":"+s.Name, "%s is translated only from main.cf, not as an option of service %s", name, s.Name)
 	default:
-		p.reportParameter(s.Config, name, name+":"+s.Name, c)
+		a.reportParameter(s.Config, name, name+":"+s.Name, c)
 	}
 }
 
@@ -64,27 +72,27 @@ func decidesRelaying(name string) bool {
 	return name == "mynetworks" || name == "mynetworks_style" || slices.Contains(restrictionLists(), name)
 }
 
-func (p *planner) reportParameter(cfg *postfix.Config, name, problem string, c parameterClass) {
+func (a *auditor) reportParameter(cfg *postfix.Config, name, problem string, c parameterClass) {
 	at := cfg.Position(name)
 	switch c.treatment {
 	case unclassified:
-		p.cfg.Notef(at, "%s is unknown, and is not translated", name)
+		a.cfg.Notef(at, "%s is unknown, and is not translated", name)
 	case advised, significant:
 		value := cfg.Value(name)
 		if value == "" || regexp.MustCompile(`^(?i:`+c.harmless+`)$`).MatchString(value) || strings.HasSuffix(name, "_maps") && areEmpty(cfg, name) {
 			return
 		}
-		if advice := p.localAdvice(cfg, name); advice != "" {
+		if advice := a.localAdvice(cfg, name); advice != "" {
 			c = parameterClass{treatment: advised, advice: advice}
 		}
 		if c.treatment == significant {
-			p.cfg.Problemf(at, problem, "%s is not translated; %s", name, c.advice)
+			a.cfg.Problemf(at, problem, "%s is not translated; %s", name, c.advice)
 			return
 		}
-		p.cfg.Notef(at, "%s is not translated; %s", name, c.advice)
+		a.cfg.Notef(at, "%s is not translated; %s", name, c.advice)
 		if strings.HasSuffix(name, "_checks") {
 			for _, spec := range cfg.Words(name) {
-				p.reportResults(name, name, spec)
+				a.reportResults(name, name, spec)
 			}
 		}
 	}
@@ -100,12 +108,12 @@ func areEmpty(cfg *postfix.Config, name string) bool {
 
 // localAdvice returns the advice for a significant parameter whose value only connects Postfix to a filter or delivery
 // agent on the old server, or "" for any other.
-func (p *planner) localAdvice(cfg *postfix.Config, name string) string {
+func (a *auditor) localAdvice(cfg *postfix.Config, name string) string {
 	value := cfg.Value(name)
 	switch {
-	case name == "content_filter" && p.isLocalFilter(value), name == "smtpd_proxy_filter" && p.isLocalFilter("lmtp:"+value):
+	case name == "content_filter" && a.isLocalFilter(value), name == "smtpd_proxy_filter" && a.isLocalFilter("lmtp:"+value):
 		return useFilter
-	case name == "receive_override_options" && !strings.Contains(value, "no_unknown_recipient_checks") && p.hasContentFilter():
+	case name == "receive_override_options" && !strings.Contains(value, "no_unknown_recipient_checks") && a.hasContentFilter():
 		return "aliases are applied as they were after the content filter"
 	case name == "mailbox_command" && hasDeliveryAgent(strings.Fields(value)):
 		return "users' filter rules, which may forward mail, are not read"
@@ -113,8 +121,8 @@ func (p *planner) localAdvice(cfg *postfix.Config, name string) string {
 	return ""
 }
 
-func (p *planner) hasContentFilter() bool {
-	return slices.ContainsFunc(p.cfg.Services(), func(s postfix.Service) bool { return s.Value("content_filter")+s.Value("smtpd_proxy_filter") != "" })
+func (a *auditor) hasContentFilter() bool {
+	return slices.ContainsFunc(a.cfg.Services(), func(s postfix.Service) bool { return s.Value("content_filter")+s.Value("smtpd_proxy_filter") != "" })
 }
 
 // role is the purpose of a service in master.cf.

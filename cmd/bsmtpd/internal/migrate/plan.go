@@ -154,7 +154,8 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	}
 	p.completeKeys()
 	p.planAddressRoutes(ctx)
-	p.planOutbound(ctx)
+	p.outbound = outbound{cfg: cfg, router: p.router, domains: p.domains, isHosted: p.isHosted, smarthost: server.smarthost}
+	p.outbound.plan(ctx)
 	p.router.findBackupMX(ctx, p.newPushDomains())
 	p.findUnixDomain()
 	p.findPrimaries()
@@ -181,11 +182,14 @@ func NewPlan(ctx context.Context, cfg *postfix.Config, server *Server, opts Opti
 	p.checkAccountLimits()
 	p.reportUnusedEntries()
 	p.measureMailboxes()
-	p.planSenders()
-	p.planNetworks()
-	p.reportRestrictions()
+	networks := networkPlanner{cfg: cfg, restrictions: p.restrictions, outboundWaits: p.outbound.isWithheld()}
+	networks.planNetworks()
+	p.Hosts, p.Networks = networks.hosts, networks.networks
+	p.planSenders(networks.hasClients)
 	p.planSettings()
-	p.reportParameters()
+	audit := auditor{cfg, p.router, p.Domains, p.restrictions}
+	audit.reportRestrictions()
+	audit.reportParameters()
 	if err := cmp.Or(ctx.Err(), cfg.Err(), p.planAccountTable()); err != nil {
 		return nil, err
 	}

@@ -292,14 +292,14 @@ sales@ REJECT
 .sub.example REJECT`, `
 add sender spam.example: block
 add sender friend@mixed.example: allow
-senders:3: note: sender mixed.example is not translated: blocking it would also reject the exception at /old/senders:2
-senders:4: note
-senders:5: note
-senders:6: note
-senders:7: note
+senders:3: problem: sender mixed.example is not translated, so its mail is accepted: blocking it would also reject the exception at /old/senders:2
+senders:4: problem
+senders:5: problem
+senders:6: problem
+senders:7: problem
 !trial.example
 !add sender late.example
-main.cf:6: note: blocked senders are not translated (1)
+main.cf:6: problem: blocked senders are not translated (1)
 !key.zone`},
 
 		{"networks", `mynetworks = 127.0.0.0/8 [::1]/128 [::ffff:127.0.0.0]/104 !192.0.2.64/26 192.0.2.0/24

@@ -10,7 +10,7 @@ import (
 
 // reportRelayPermissions reports the restrictions that let clients relay without mynetworks or a login. cfg is the
 // configuration of a listener. Relaying needs the permission of both lists.
-func (p *planner) reportRelayPermissions(cfg *postfix.Config) {
+func (a *auditor) reportRelayPermissions(cfg *postfix.Config) {
 	var granting []restriction
 	for _, param := range []string{"smtpd_relay_restrictions", "smtpd_recipient_restrictions"} {
 		list := readRestrictions(cfg, param)
@@ -27,14 +27,14 @@ func (p *planner) reportRelayPermissions(cfg *postfix.Config) {
 		granting = append(granting, list...)
 	}
 	for _, r := range granting {
-		p.cfg.Problemf(r.Position, r.name, "%s can permit relaying, which is not translated; in a copy of main.cf, use mynetworks and permit_mynetworks for those clients, or add those domains to relay_domains", r.name)
+		a.cfg.Problemf(r.Position, r.name, "%s can permit relaying, which is not translated; in a copy of main.cf, use mynetworks and permit_mynetworks for those clients, or add those domains to relay_domains", r.name)
 	}
 }
 
 // clientChecks returns the client tables and policy servers that apply to mynetworks. refusing is a list that lets none of it relay, or "".
-func (p *planner) clientChecks() (checks []restriction, refusing string) {
+func (n *networkPlanner) clientChecks() (checks []restriction, refusing string) {
 	for _, param := range restrictionLists() {
-		for _, r := range p.restrictions[param] {
+		for _, r := range n.restrictions[param] {
 			if r.name == "permit_mynetworks" {
 				break
 			}
@@ -46,21 +46,21 @@ func (p *planner) clientChecks() (checks []restriction, refusing string) {
 			}
 		}
 	}
-	for _, word := range p.cfg.Words("postscreen_access_list") {
+	for _, word := range n.cfg.Words("postscreen_access_list") {
 		if word == "permit_mynetworks" {
 			break
 		}
 		if strings.Contains(word, ":") {
-			checks = append(checks, restriction{p.cfg.Position("postscreen_access_list"), "postscreen_access_list", word})
+			checks = append(checks, restriction{n.cfg.Position("postscreen_access_list"), "postscreen_access_list", word})
 		}
 	}
 	return checks, ""
 }
 
 // refusedClients returns the networks in which a client check may refuse mail.
-func (p *planner) refusedClients(r restriction) (networks []netip.Prefix) {
+func (n *networkPlanner) refusedClients(r restriction) (networks []netip.Prefix) {
 	all := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
-	results, complete := p.cfg.Peek(r.argument).Results() // a policy server is no table
+	results, complete := n.cfg.Peek(r.argument).Results() // a policy server is no table
 	if !complete {
 		return all
 	}

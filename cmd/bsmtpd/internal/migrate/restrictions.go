@@ -84,49 +84,49 @@ func mayPermit(t *postfix.Table) bool {
 }
 
 // reportRestrictions reports the restrictions that planSenders and planNetworks do not translate.
-func (p *planner) reportRestrictions() {
+func (a *auditor) reportRestrictions() {
 	for _, param := range restrictionLists() {
-		p.reportRestrictionList(param, p.restrictions[param])
+		a.reportRestrictionList(param, a.restrictions[param])
 	}
-	p.reportRelayPermissions(p.cfg)
+	a.reportRelayPermissions(a.cfg)
 }
 
 // reportRestrictionList reports a list that applies on port 25.
-func (p *planner) reportRestrictionList(param string, list []restriction) {
+func (a *auditor) reportRestrictionList(param string, list []restriction) {
 	permitsHosted := false
 	for _, r := range list {
 		switch r.name {
 		case "permit_auth_destination", "check_relay_domains":
 			permitsHosted = true
 		case "reject", "defer", "defer_if_permit":
-			if !permitsHosted && len(p.Domains) > 0 {
-				p.cfg.Problemf(r.Position, param, "%s ends with %s, but bsmtpd accepts mail for the domains from any client", param, r.name)
+			if !permitsHosted && len(a.domains) > 0 {
+				a.cfg.Problemf(r.Position, param, "%s ends with %s, but bsmtpd accepts mail for the domains from any client", param, r.name)
 			}
 		default:
-			p.reportRestriction(param, r)
+			a.reportRestriction(param, r)
 		}
 	}
 }
 
-func (p *planner) reportRestriction(param string, r restriction) {
+func (a *auditor) reportRestriction(param string, r restriction) {
 	if r.isAccessTable() {
-		p.reportResults(r.name, param, r.argument)
+		a.reportResults(r.name, param, r.argument)
 	}
 	switch r.name {
 	case "permit", "permit_mynetworks", "permit_sasl_authenticated", "permit_inet_interfaces", "reject_unauth_destination", "defer_unauth_destination",
 		"reject_unlisted_recipient", "reject_unauth_pipelining", "check_sender_access", "check_recipient_access":
 	case "permit_mx_backup":
-		p.cfg.Problemf(r.Position, r.name, "permit_mx_backup accepts domains that no table lists; in a copy of main.cf, add them to relay_domains and remove it")
+		a.cfg.Problemf(r.Position, r.name, "permit_mx_backup accepts domains that no table lists; in a copy of main.cf, add them to relay_domains and remove it")
 	case "reject_plaintext_session":
-		p.cfg.Problemf(r.Position, r.name, "%s is not translated; %s", r.name, inboundTLS)
+		a.cfg.Problemf(r.Position, r.name, "%s is not translated; %s", r.name, inboundTLS)
 	case "reject_unverified_recipient":
-		if slices.ContainsFunc(p.Domains, func(d *Domain) bool { return d.Kind == directory.KindPush && d.Recipients == nil }) {
-			p.cfg.Problemf(r.Position, r.name, "%s is not translated; run \"bsmtpd account set LOGIN --filtered\" and \"bsmtpd domain set DOMAIN --recipients required\"", r.name)
+		if slices.ContainsFunc(a.domains, func(d *Domain) bool { return d.Kind == directory.KindPush && d.Recipients == nil }) {
+			a.cfg.Problemf(r.Position, r.name, "%s is not translated; run \"bsmtpd account set LOGIN --filtered\" and \"bsmtpd domain set DOMAIN --recipients required\"", r.name)
 		}
 	case "reject_rbl_client": // the zone may contain an access key
-		p.cfg.Notef(r.Position, "%s is not translated; list the zone in filter.ask.dnsbl", r.name)
+		a.cfg.Notef(r.Position, "%s is not translated; list the zone in filter.ask.dnsbl", r.name)
 	default:
-		p.cfg.Notef(r.Position, "%s: %s is not translated", param, r.name)
+		a.cfg.Notef(r.Position, "%s: %s is not translated", param, r.name)
 	}
 }
 
@@ -135,29 +135,29 @@ func problemName(group, subject string) string { return strings.TrimSuffix(group
 
 // reportResults reports the results in a table that affect routing, TLS or recipients. group is the restriction or
 // parameter that uses the table.
-func (p *planner) reportResults(group, param, spec string) {
-	results, complete := p.cfg.Peek(spec).Results()
+func (a *auditor) reportResults(group, param, spec string) {
+	results, complete := a.cfg.Peek(spec).Results()
 	if !complete {
-		p.cfg.Table(param, spec) // reports why
+		a.cfg.Table(param, spec) // reports why
 	}
 	for _, e := range results {
 		name := problemName(group, e.Key)
 		switch m := rerouting.FindStringSubmatch(e.Value); {
-		case m != nil && (!strings.EqualFold(m[1], "FILTER") || !p.isLocalFilter(m[2])):
-			p.cfg.Problemf(e.Position, name, "the action %s is not translated, so this mail goes only to its original recipients, by their usual route", strings.ToUpper(m[1]))
+		case m != nil && (!strings.EqualFold(m[1], "FILTER") || !a.isLocalFilter(m[2])):
+			a.cfg.Problemf(e.Position, name, "the action %s is not translated, so this mail goes only to its original recipients, by their usual route", strings.ToUpper(m[1]))
 		case m != nil || neutral.MatchString(e.Value):
-		case significantResult.MatchString(p.withClasses(e.Value)),
+		case significantResult.MatchString(a.withClasses(e.Value)),
 			!permits.MatchString(e.Value) && (group == "check_recipient_access" || group == "check_client_access" && e.Key == "0.0.0.0/0"):
-			p.cfg.Problemf(e.Position, name, "this entry of %s is not translated, so bsmtpd may accept mail that Postfix refuses", group)
+			a.cfg.Problemf(e.Position, name, "this entry of %s is not translated, so bsmtpd may accept mail that Postfix refuses", group)
 		}
 	}
 }
 
 // withClasses returns the result of an access table followed by the restriction classes that it leads to.
-func (p *planner) withClasses(result string) string {
+func (a *auditor) withClasses(result string) string {
 	for _, word := range postfix.SplitList(result) {
-		if slices.Contains(p.cfg.Words("smtpd_restriction_classes"), word) {
-			for _, r := range readRestrictions(p.cfg, word) {
+		if slices.Contains(a.cfg.Words("smtpd_restriction_classes"), word) {
+			for _, r := range readRestrictions(a.cfg, word) {
 				result += " " + r.name
 			}
 		}
@@ -166,7 +166,7 @@ func (p *planner) withClasses(result string) string {
 }
 
 // isLocalFilter reports whether "transport:nexthop" is a content filter on the old server, which returns the mail.
-func (p *planner) isLocalFilter(spec string) bool {
-	t := p.router.parseTransport(spec, postfix.Position{}, transport{service: p.cfg.Transport("")})
-	return slices.Contains([]string{"smtp", "lmtp", "pipe"}, t.service.Command) && p.router.staysOnHost(t)
+func (a *auditor) isLocalFilter(spec string) bool {
+	t := a.router.parseTransport(spec, postfix.Position{}, transport{service: a.cfg.Transport("")})
+	return slices.Contains([]string{"smtp", "lmtp", "pipe"}, t.service.Command) && a.router.staysOnHost(t)
 }

@@ -1,8 +1,10 @@
 package migrate
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
@@ -25,8 +27,8 @@ const maxReasonRunes = 120
 var permanentReject = regexp.MustCompile(`^(?i:(?:REJECT|DISCARD)(?:\s+|$)|5\d\d\s+)(.*)`)
 
 // planSenders translates the tables of check_sender_access.
-func (p *planner) planSenders() {
-	s := senderPlanner{planner: p, planned: map[string]int{}, hosted: map[string]bool{}}
+func (p *planner) planSenders(hasRelayClients bool) {
+	s := senderPlanner{planner: p, hasRelayClients: hasRelayClients, planned: map[string]int{}, hosted: map[string]bool{}}
 	for name := range p.domains {
 		s.addHosted(name)
 	}
@@ -44,8 +46,9 @@ func (p *planner) planSenders() {
 // senderPlanner holds the state of planSenders.
 type senderPlanner struct {
 	*planner
-	planned map[string]int  // the index in Senders of each pattern
-	hosted  map[string]bool // the hosted domains and their parents
+	hasRelayClients bool
+	planned         map[string]int  // the index in Senders of each pattern
+	hosted          map[string]bool // the hosted domains and their parents
 
 	// These fields describe the restriction list being translated.
 	exceptions map[string]postfix.Position // for a sender or domain, an entry at or below it that does not reject
@@ -60,9 +63,15 @@ func (s *senderPlanner) addHosted(name string) {
 
 func (s *senderPlanner) planRestrictions(param string) {
 	s.exceptions, s.exempting = map[string]postfix.Position{}, ""
+	exemptsNetworks := false
 	for _, r := range s.restrictions[param] {
+		exemptsNetworks = exemptsNetworks || r.name == "permit_mynetworks" && s.hasRelayClients
 		if r.name == "check_sender_access" && r.argument != "" {
+			before := len(s.Senders)
 			s.planTable(s.cfg.Table(param, r.argument), r.Position)
+			if exemptsNetworks && slices.ContainsFunc(s.Senders[before:], func(sender Sender) bool { return !sender.Allow }) {
+				s.cfg.Problemf(r.Position, "sender:mynetworks", "bsmtpd's blocklist also applies to mynetworks, so those clients can no longer use the blocked sender addresses")
+			}
 		} else if r.isAccessTable() && mayPermit(s.cfg.Peek(r.argument)) {
 			s.exempting = r.name
 		}
@@ -72,8 +81,8 @@ func (s *senderPlanner) planRestrictions(param string) {
 // planTable translates one sender table. A bsmtpd allowlist entry applies only to authenticated mail, so it cannot
 // replace an exception. A block with an exception is therefore left out.
 func (s *senderPlanner) planTable(t *postfix.Table, at postfix.Position) {
-	if t.Static != nil {
-		s.cfg.Notef(at, "the static sender table is not translated")
+	if t.Static != nil && !permits.MatchString(t.Static.Value) && !neutral.MatchString(t.Static.Value) {
+		s.cfg.Problemf(at, "sender:static", "the static sender table is not translated")
 	}
 	for _, e := range t.Entries {
 		if !permanentReject.MatchString(e.Value) {
@@ -84,6 +93,8 @@ func (s *senderPlanner) planTable(t *postfix.Table, at postfix.Position) {
 	for _, e := range t.Entries {
 		sender, err := s.translate(t, e)
 		switch {
+		case err != nil && !errors.Is(err, errNeverMatches) && !permits.MatchString(e.Value) && !neutral.MatchString(e.Value) && !rerouting.MatchString(e.Value):
+			s.cfg.Problemf(e.Position, "sender:"+e.Key, "sender %s is not translated, so its mail is accepted: %v", e.Key, err)
 		case err != nil:
 			s.cfg.Notef(e.Position, "sender %s is not translated: %v", e.Key, err)
 		case !sender.Allow && s.exempting != "":
@@ -93,7 +104,7 @@ func (s *senderPlanner) planTable(t *postfix.Table, at postfix.Position) {
 		}
 	}
 	if withheld > 0 {
-		s.cfg.Notef(at, "blocked senders are not translated (%d), because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block import %s",
+		s.cfg.Problemf(at, "sender:"+s.exempting, "blocked senders are not translated (%d), because the earlier %s may exempt their mail; to block them anyway, run: bsmtpd block import %s",
 			withheld, s.exempting, t.Entries[0].File)
 	}
 	if (t.Unreadable || t.Static != nil) && mayPermit(t) {
@@ -120,10 +131,12 @@ func (s *senderPlanner) add(sender Sender) {
 	}
 }
 
+var errNeverMatches = errors.New("it matches no sender in Postfix")
+
 func (s *senderPlanner) translate(t *postfix.Table, e postfix.Entry) (Sender, error) {
 	pattern, err := lists.ParsePattern(e.Key)
 	if _, isNetwork := pattern.Network(); err == nil && (isNetwork || strings.HasPrefix(e.Key, "@") || strings.Contains(e.Key, "*")) {
-		err = fmt.Errorf("it matches no sender in Postfix")
+		err = errNeverMatches
 	}
 	if err != nil {
 		return Sender{}, err

@@ -25,11 +25,12 @@ type Setting struct {
 	Source postfix.Position
 }
 
-// planSettings lists the settings that the plan needs, other than those of planOutbound.
+// planSettings lists the settings that the plan needs.
 func (p *planner) planSettings() {
 	set := func(param, key, value string) {
 		p.Settings = append(p.Settings, Setting{key, value, p.cfg.Position(param)})
 	}
+	p.Settings = p.outbound.settings
 	p.planDelimiter(set)
 	if len(p.Hosts)+len(p.Networks) > 0 {
 		set("mynetworks", "relay.listen", "must include the port 25 address of smtpd.listen, if clients in mynetworks use that port")
@@ -47,7 +48,7 @@ func (p *planner) planSettings() {
 }
 
 // planDelimiter compares recipient_delimiter with the server's. A delimiter that the server lacks makes it reject
-// tagged addresses. An extra one only makes it accept more.
+// tagged addresses. An extra one only makes it accept more, and other domains may need it.
 func (p *planner) planDelimiter(set func(param, key, value string)) {
 	has, wants := p.server.delimiters.Setting(), p.delimiters.Setting()
 	if wants != "" && p.cfg.Value("propagate_unmatched_extensions") != "" && slices.ContainsFunc(p.Domains, func(d *Domain) bool { return len(d.Forwards) > 0 }) {
@@ -55,9 +56,19 @@ func (p *planner) planDelimiter(set func(param, key, value string)) {
 	}
 	switch {
 	case strings.Trim(wants, directory.DelimiterCharacters) != "": // see unknownRecipients
-	case strings.Trim(wants, has) != "":
+	case strings.Trim(wants, has) != "", strings.Trim(has, wants) != "" && len(p.Domains) > 0 && !p.hasOtherDomains():
 		set("recipient_delimiter", "node.recipient_delimiter", strconv.Quote(wants))
 	case strings.Trim(has, wants) != "" && len(p.Domains) > 0:
 		p.cfg.Notef(p.cfg.Position("recipient_delimiter"), "node.recipient_delimiter is %q and Postfix has %q, so bsmtpd accepts more tagged addresses", has, wants)
 	}
+}
+
+// hasOtherDomains reports whether the server has customers' domains that are not in the plan.
+func (p *planner) hasOtherDomains() bool {
+	for name := range p.server.domains {
+		if p.domains[name] == nil {
+			return true
+		}
+	}
+	return false
 }
