@@ -58,7 +58,7 @@ func (d difference) isDeliberate(report string) bool {
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
 	case slices.ContainsFunc(d.missing, func(want delivery) bool { return domainOf(want.recipient) == oldHostname }) && // nor do users keep addresses there
-		slices.Equal(rewritten(d.missing, withoutDomain), rewritten(d.extra, withoutDomain)):
+		slices.Equal(rewritten(d.postfix.deliveries, withoutDomain), rewritten(d.bsmtpd.deliveries, withoutDomain)):
 	case len(d.missing) == 0 && len(d.extra) == 1 && strings.HasPrefix(d.extra[0].recipient, "account ") && // a forward keeps the mail that Postfix bounces
 		strings.Contains(report, "addresses in "+domainOf(d.recipient)+" whose destination does not exist"):
 	case len(d.missing) > 0 && slices.Equal(rewritten(d.postfix.deliveries, removeTag), rewritten(d.bsmtpd.deliveries, removeTag)) && // a forward does not pass on the tag

@@ -259,7 +259,7 @@ func (p *planner) translateAlias(d *Domain, local string, at postfix.Position, t
 		case to != f.From:
 			x.add(to)
 		case d.hasUnixUsers() && local != "":
-			x.expandLocal(local)
+			x.expandLocal(local, d.Name)
 		case m != nil && (m.Login != d.Login || hasCatchAll):
 			x.addMailbox(m.Login)
 		default:

@@ -10,10 +10,13 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 )
 
 // anySubdomain is prepended to a domain to look up what applies to subdomains that have no entry of their own.
 const anySubdomain = "*."
+
+const subdomainNote = "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route"
 
 // findDomains plans the domains that Postfix accepts mail for. A subdomain that only matches its parent's entry
 // becomes a domain of its own if a table names it.
@@ -52,6 +55,9 @@ func (p *planner) findDomains(ctx context.Context) {
 		}
 	}
 	slices.SortFunc(p.Domains, func(a, b *Domain) int { return strings.Compare(a.Name, b.Name) })
+	if parent := p.parentWithSubdomains(p.hostname); parent != nil && p.domains[p.hostname] == nil && p.classes[classLocal].Match(p.hostname) != nil {
+		p.cfg.Problemf(p.cfg.Position("myhostname"), "domain:"+p.hostname, "mail for %s takes the route of %s, because that includes its subdomains", p.hostname, parent.Name)
+	}
 	for _, item := range p.classes[classRelay].Items {
 		if parent := p.parentWithSubdomains(item.Pattern); item.Excluded && parent != nil {
 			p.cfg.Problemf(item.Position, "domain:"+item.Pattern, "!%s is not translated: bsmtpd accepts all subdomains of %s", item.Pattern, parent.Name)
@@ -185,7 +191,9 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 		if e := p.mailboxMaps.Lookup("@" + d.Name); e != nil && d.usesPaths {
 			p.cfg.Problemf(e.Position, "mailbox:@"+d.Name, "@%s has a catch-all mailbox; unless the server at its route has one too, add a forward for each address", d.Name)
 		}
-	} else if parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && !t.specific && isImplied && !newSMTPClient(t).policy(d.Name).isMandatory() {
+	} else if parent != nil && parent.Kind == directory.KindPush && t.usesOwnMX() && !t.specific && isImplied &&
+		!newSMTPClient(t).policy(d.Name).isMandatory() && !p.router.isMX(ctx, d.Name, t) {
+		p.cfg.Notef(p.cfg.Position("relay_domains"), subdomainNote)
 		d.Route, d.Fallback = parent.Route, parent.Fallback
 	} else {
 		p.router.planRoutes(ctx, d, t)
@@ -205,17 +213,20 @@ func (p *planner) planSubdomains(d *Domain, t transport) {
 	}
 	d.Subdomains = true
 	sub := p.router.transport(anySubdomain+d.Name, c)
-	if sub.service.Command == "smtp" && d.Route.Host != "" {
+	if sub.service.Command == "smtp" && !sub.equal(t) || sub.usesOwnMX() {
 		spec, _, _ := strings.Cut(cmp.Or(sub.nexthop, anySubdomain+d.Name), " ")
-		if policy := newSMTPClient(sub).policy(spec); policy.isMandatory() && !requiresTLS(d.Route) && !p.cfg.Problemf(policy.Position, "tls:."+d.Name,
-			"subdomains of %s require TLS, but would use its route %s; the domain's mail waits unless you set a route or accept this problem", d.Name, d.Route) {
+		client, wanted := newSMTPClient(sub), nexthop.Route{Host: d.Route.Host}
+		policy := client.policy(spec)
+		client.setTLS(&wanted, policy, "")
+		if d.hasRoute() && isWeaker(d.Route, wanted) && !p.cfg.Problemf(policy.Position, "tls:."+d.Name,
+			"subdomains of %s require stronger TLS than that of its route %s; the domain's mail waits unless you set a route or accept this problem", d.Name, d.Route) {
 			d.withholdRoute()
 		}
 	}
 	switch {
 	case sub.equal(t) && !sub.usesOwnMX():
 	case !sub.specific:
-		p.cfg.Notef(p.cfg.Position("relay_domains"), "relay_domains also matches subdomains; those without a transport entry now use their parent domain's route")
+		p.cfg.Notef(p.cfg.Position("relay_domains"), subdomainNote)
 	default:
 		p.cfg.Problemf(sub.source, "route:."+d.Name, "subdomains of %s cannot have another route than the domain; add each of them as a domain", d.Name)
 	}

@@ -45,12 +45,17 @@ func (p *planner) checkForwardCounts() (highest int) {
 	return highest
 }
 
-// checkExpansions reports the forwards that lead through other forwards to more recipients than the server expands.
-// The server accepts such a forward, but skips the remaining recipients.
+// checkExpansions reports the forwards that lead through other forwards to more recipients than the server expands,
+// which it would skip, and those to addresses that do not exist.
 func (p *planner) checkExpansions() {
 	forwards := p.forwardsByAddress()
 	for _, d := range p.Domains {
 		for _, f := range d.Forwards {
+			for _, to := range f.To {
+				if target := p.domainOf(to); to[0] != '@' && target != nil && target.Login != "" && !p.accepts(target, to, forwards) && !p.server.knows(to) {
+					p.cfg.Problemf(f.Source, "alias:"+f.From, "the destination %s of %s does not exist; Postfix bounces that copy, but in bsmtpd %s", to, f.From, d.fate())
+				}
+			}
 			seen := map[string]bool{}
 			if p.countRecipients(f.From, forwards, seen) > relay.MaxExpansionTargets || len(seen) > relay.MaxExpansionSteps {
 				p.cfg.Problemf(f.Source, "alias:"+f.From, "%s has more than %d recipients, and the rest would not get its mail; use a mailing list server for it", f.From, relay.MaxExpansionTargets)

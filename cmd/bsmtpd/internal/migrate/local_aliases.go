@@ -79,11 +79,11 @@ func (x *localExpander) expandVirtual(name, domain string) {
 		x.err = fmt.Errorf("%s@%s needs the transport at %s", name, domain, t.source)
 		return
 	}
-	x.expandLocal(name)
+	x.expandLocal(name, domain)
 }
 
-// expandLocal follows a local name; see aliases(5).
-func (x *localExpander) expandLocal(name string) {
+// expandLocal follows a local name in a domain of mydestination; see aliases(5).
+func (x *localExpander) expandLocal(name, domain string) {
 	if isCommandOrFile(name) {
 		x.err = errCommandOrFile
 	}
@@ -91,24 +91,31 @@ func (x *localExpander) expandLocal(name string) {
 	if name = x.base(tagged); name != tagged && x.localRecipients().Lookup(tagged) != nil && aliases.Lookup(tagged) == nil {
 		name = tagged // a Unix user's name may contain the delimiter
 	}
-	originIsLocal := x.isUnixDomain(x.origin) || x.isHostName(x.origin) // Postfix appends myorigin to a bare name
 	isAlias := x.expand(cmp.Or(aliases.Lookup(tagged), aliases.Lookup(name)), func(target string) {
-		if (strings.ContainsAny(target, "@%") || !originIsLocal) && !isCommandOrFile(target) {
-			x.follow(strings.TrimPrefix(target, `\`), name)
+		if isCommandOrFile(target) {
+			x.err = errCommandOrFile
+			return
+		}
+		target = strings.TrimPrefix(target, `\`)
+		local, at, _ := postfix.SplitAddress(x.qualify(target))
+		if d := x.domains[at]; local != "" && (x.isUnixDomain(at) || d != nil && d.hasUnixUsers() || x.isHostName(at) && !strings.Contains(target, "@")) {
+			x.expandLocal(strings.ToLower(local), at) // virtual aliases do not apply again
 		} else {
-			x.expandLocal(strings.ToLower(target))
+			x.follow(target, name)
 		}
 	})
 	if !isAlias && x.err == nil {
-		x.addUser(name)
+		x.addUser(name, domain)
 	}
 }
 
 // addUser adds the destination for a Unix user, whose mailbox may be on another server.
-func (x *localExpander) addUser(name string) {
+func (x *localExpander) addUser(name, domain string) {
 	d := x.unixDomain
-	if x.domain.hasUnixUsers() {
-		d = x.domain
+	for _, preferred := range []*Domain{x.domain, x.domains[domain]} {
+		if preferred != nil && preferred.hasUnixUsers() {
+			d = preferred
+		}
 	}
 	if d != nil && d.Kind != directory.KindPush ||
 		d == nil && x.opts.MailboxRoute.Host == "" && x.router.storesMail(x.router.mailboxTransport(x.router.defaultTransport(classLocal))) {

@@ -130,6 +130,7 @@ func TestIncompleteNames(t *testing.T) {
 		{"mailboxes", "myorigin = a.example\nvirtual_mailbox_maps = inline:{a.example=x, anna=a/, john.doe=j/}", "mailbox anna@a.example\nmailbox john.doe@a.example\n!domain john.doe"},
 		{"destinations", "append_dot_mydomain = yes\nvirtual_alias_maps = inline:{a.example=x, anna@a.example=anna@mail, bert@a.example=bert%remote.example}",
 			"to anna@mail.old.example$\nto bert@remote.example$"},
+		{"a destination that does not exist", "myorigin = a.example\nvirtual_alias_maps = inline:{a.example=x, info@a.example=gone}", "problem: the destination gone@a.example of info@a.example"},
 		{"a destination that stays incomplete", "virtual_alias_maps = inline:{a.example=x, anna@a.example=anna@mail}", "[alias:anna@a.example]"},
 		{"a Unix user behind a catch-all alias", "mydestination = a.example\nvirtual_alias_maps = inline:{@a.example=jan@a.example}\n-- aliases\n-- passwd.byname.export\njan\npiet",
 			"problem: the Unix users and local aliases of a.example"},

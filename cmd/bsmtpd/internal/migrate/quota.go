@@ -94,12 +94,18 @@ func (p *planner) forwardOf(address string, forwards map[string]*Forward) *Forwa
 	return nil
 }
 
+// accepts reports whether a domain has a place for the mail of one of its addresses.
+func (p *planner) accepts(d *Domain, to string, forwards map[string]*Forward) bool {
+	local, _, _ := postfix.SplitAddress(to)
+	base := p.baseOnServer(local)
+	return d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || d.AddressRoutes[base+"@"+d.Name] != nil ||
+		p.forwardOf(to, forwards) != nil || slices.Contains(d.Addresses, local)
+}
+
 // acceptQueued makes a mailbox domain accept a queued recipient that Postfix's tables no longer list.
 func (p *planner) acceptQueued(d *Domain, to string, at postfix.Position, forwards map[string]*Forward) {
 	local, _, _ := postfix.SplitAddress(to)
-	base := p.baseOnServer(local)
-	if d.Kind != directory.KindMailbox || d.users[local] != nil || d.users[base] != nil || d.AddressRoutes[base+"@"+d.Name] != nil || p.forwardOf(to, forwards) != nil ||
-		slices.Contains(d.Addresses, local) || len(d.Addresses) > directory.MaxMailboxAddresses { // see limitAddresses
+	if p.accepts(d, to, forwards) || len(d.Addresses) > directory.MaxMailboxAddresses { // see limitAddresses
 		return
 	}
 	p.cfg.Notef(at, "%s has queued mail but no mailbox; %s", to, d.fate())

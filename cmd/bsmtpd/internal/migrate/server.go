@@ -121,6 +121,12 @@ func (s *Server) pushesByLMTP(domain string) bool {
 	return route.LMTP && kind == directory.KindPush
 }
 
+// knows reports whether an address in a customer's domain has a forward, or a mailbox of a loaded account.
+func (s *Server) knows(address string) bool {
+	local, domain, _ := postfix.SplitAddress(address)
+	return s.holders[address] != "" || len(s.forwards[address].To) > 0 || slices.Contains(s.domains[domain].Addresses, local)
+}
+
 // hasLoginAddress reports whether a login exists and is an address at the provider's domains.
 func (s *Server) hasLoginAddress(login mail.Login) bool {
 	a, isAccount := s.accounts[login]
