@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -79,9 +80,10 @@ func (r Reader) MailboxAt(owner mail.Login, address mail.Address) (found *Accoun
 		return nil, err
 	}
 	if login == "" {
-		for m := range r.MailboxesOf(owner, &err) {
-			if slices.Contains(m.MailAddresses, address) && (found == nil || m.Removed > found.Removed) {
-				found, login = &m, m.Login
+		for _, candidate := range r.mayBeRemoved(owner, &err) {
+			m, readErr := r.StoredAccount(candidate)
+			if err = cmp.Or(err, readErr); m != nil && m.Owner == owner && slices.Contains(m.MailAddresses, address) && (found == nil || m.Removed > found.Removed) {
+				found, login = m, m.Login
 			}
 		}
 		if found == nil {

@@ -3,6 +3,7 @@ package directory
 import (
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"bsmtpd/internal/kv"
@@ -74,4 +75,19 @@ func (r Reader) Recovered(m Account, exists bool) (_ Account, omitted []string, 
 		return p.Reason != ""
 	})
 	return m, omitted, err
+}
+
+// mayBeRemoved returns logins that include those of an account's removed mailboxes: all removed mailboxes if they are
+// few, and otherwise the account's mailboxes. An import thus need not read every mailbox for each one that it adds.
+func (r Reader) mayBeRemoved(owner mail.Login, errp *error) (logins []mail.Login) {
+	const few = 100
+	for _, login := range r.R.Scan([]byte(removalIndexPrefix), removalIndexBound(math.MaxInt64), errp) {
+		if logins = append(logins, mail.Login(login)); len(logins) > few {
+			break
+		}
+	}
+	if len(logins) > few && *errp == nil {
+		logins, *errp = r.MailboxLogins(owner)
+	}
+	return logins
 }

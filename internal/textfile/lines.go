@@ -40,7 +40,7 @@ func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 		}
 		err := scanner.Err()
 		if errors.Is(err, bufio.ErrTooLong) {
-			err = &TooLongError{"line", maxBytes}
+			err = &TooLongError{What: "line", Limit: maxBytes}
 		}
 		if err != nil {
 			yield(Line{}, &Error{Line: number + 1, Err: err, Fatal: true})

@@ -163,7 +163,7 @@ func (m *mboxReader) next() ([]byte, error) {
 			prevBlank = len(line) == 0
 		}
 		if len(out) > m.maxBytes {
-			return nil, &TooLongError{"message", m.maxBytes}
+			return nil, &TooLongError{What: "message", Limit: m.maxBytes}
 		}
 		if err == io.EOF {
 			return out, nil

@@ -2,6 +2,7 @@ package textfile
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -41,11 +42,15 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err
 // Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
+// maxSeparators limits the cells of a record, each of which takes about 100 bytes to parse even if it is empty.
+const maxSeparators = 500_000
+
 // NewReader reads the header row and returns a Reader for the records. Titles may precede the header, so it is the
 // first line that isHeader accepts or, failing that, the first non-empty line. maxBytes limits the size of a
 // record. The error is io.EOF if the input is empty, and otherwise an *Error.
 func NewReader(r io.Reader, maxBytes int, isHeader HeaderMatcher) (*Reader, error) {
 	t := &Reader{limiter: NewRecordLimiter(NewDecoder(r), maxBytes)}
+	t.limiter.maxSeparators = maxSeparators
 	in := bufio.NewReader(t.limiter)
 	headerLine, rest, err := t.readHeader(in, isHeader)
 	if err != nil {
@@ -234,12 +239,15 @@ func (t *Reader) wrapError(err error) *Error {
 // TooLongError means that a line, record or message exceeds its size limit. The rest of the input cannot be read.
 type TooLongError struct {
 	What  string // such as "line"
-	Limit int    // bytes
+	Limit int
+	Unit  string // of Limit; empty for bytes
 }
 
 // Error implements error.
 func (e *TooLongError) Error() string {
 	switch {
+	case e.Unit != "":
+		return fmt.Sprintf("the %s is longer than %d %s", e.What, e.Limit, e.Unit)
 	case e.Limit%(1<<20) == 0:
 		return fmt.Sprintf("the %s is longer than %dMiB", e.What, e.Limit>>20)
 	case e.Limit%(1<<10) == 0:
@@ -253,22 +261,32 @@ func (e *TooLongError) Error() string {
 type RecordLimiter struct {
 	r                io.Reader
 	limit, remaining int
+
+	separators, maxSeparators int // of a table's cells; 0 for no limit
 }
 
 // NewRecordLimiter returns a RecordLimiter that allows maxBytes per record.
 func NewRecordLimiter(r io.Reader, maxBytes int) *RecordLimiter {
-	return &RecordLimiter{r, maxBytes, maxBytes}
+	return &RecordLimiter{r: r, limit: maxBytes, remaining: maxBytes}
 }
 
 // Reset restores the full limit, for the start of a new record.
-func (l *RecordLimiter) Reset() { l.remaining = l.limit }
+func (l *RecordLimiter) Reset() { l.remaining, l.separators = l.limit, 0 }
 
 // Read implements io.Reader. It fails once the current record has reached the limit.
 func (l *RecordLimiter) Read(p []byte) (int, error) {
 	if l.remaining <= 0 {
-		return 0, fmt.Errorf("%w; check for an unclosed quote", &TooLongError{"record", l.limit})
+		return 0, fmt.Errorf("%w; check for an unclosed quote", &TooLongError{What: "record", Limit: l.limit})
 	}
 	n, err := l.r.Read(p[:min(len(p), l.remaining)])
 	l.remaining -= n
+	if l.maxSeparators > 0 {
+		for _, separator := range []string{",", ";", "\t", "|"} {
+			l.separators += bytes.Count(p[:n], []byte(separator))
+		}
+		if l.separators > l.maxSeparators {
+			return 0, &TooLongError{What: "record", Limit: l.maxSeparators, Unit: "cells"}
+		}
+	}
 	return n, err
 }

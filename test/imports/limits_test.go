@@ -50,6 +50,7 @@ func TestUploadsPastTheirLimitsAreRefused(t *testing.T) {
 		wantRefusal(t, u.command+" with a huge line", run(t, s, u.command, "-", input(u.start, harness.Repeat("x", lineBytes))), "is longer than")
 		wantRefusal(t, u.command+" with gzip", run(t, s, u.command, harness.SparseFile(t, "f", gzipStart, 1<<20), nil), "decompress it first")
 	}
+	wantRefusal(t, "a row of separators", run(t, s, "account import - --format csv", "", input("login,plan\n", harness.Repeat(",", 4_000_000))), "500000 cells")
 	// The size of a stream is unknown until the limit is reached.
 	wantRefusal(t, "a stream of 2 GiB", run(t, s, "forward import -", "", harness.Repeat("x", hugeBytes)), "parts of at most 1GiB")
 	s.Reload(harness.Settings{"api.max_import": "1MiB"})

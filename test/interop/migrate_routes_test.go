@@ -2,7 +2,6 @@ package interop
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -128,7 +127,6 @@ func TestMigrationRefusesOversizedInputWithinTheMemoryCap(t *testing.T) {
 	for i := 1; i <= 40; i++ {
 		doubling += fmt.Sprintf("v%d = $v%d,$v%[2]d\n", i, i-1)
 	}
-	endlessLine := func() io.Reader { return io.LimitReader(repeated('x'), 2<<30) }
 	for _, c := range []struct {
 		main, flag, want string
 	}{
@@ -139,19 +137,9 @@ func TestMigrationRefusesOversizedInputWithinTheMemoryCap(t *testing.T) {
 	} {
 		dir := writePostfixConfig(t, c.main, "")
 		requireNoError(t, os.Truncate(writeFile(t, dir+"/large", ""), 2<<30))
-		r := harness.RunCapped(t, endlessLine(), harness.Program(t), "--data", dir, "migrate", "postfix", "--dry-run", "--from", dir, c.flag)
+		r := harness.RunCapped(t, harness.Repeat("x", 2<<30), harness.Program(t), "--data", dir, "migrate", "postfix", "--dry-run", "--from", dir, c.flag)
 		if r.Code != 1 || !strings.Contains(r.Output(), c.want) {
 			t.Errorf("want %s: %+v", c.want, r)
 		}
 	}
-}
-
-// repeated is an endless stream of one byte.
-type repeated byte
-
-func (r repeated) Read(p []byte) (int, error) {
-	for i := range p {
-		p[i] = byte(r)
-	}
-	return len(p), nil
 }

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	harness.Main(m.Run)
 }
 
-// After a migration, bsmtpd accepts the same mail as Postfix, and delivers it to the same recipients, hosts and ports
+// B42: After a migration, bsmtpd accepts the same mail as Postfix, and delivers it to the same recipients, hosts and ports
 // with the same TLS requirement, unless the migration has reported a problem with that mail.
 func TestMigratedServerMatchesPostfix(t *testing.T) {
 	tier.Integration(t)

@@ -2,7 +2,6 @@ package accountcmd
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"bsmtpd/api/client"
@@ -13,28 +12,36 @@ import (
 	"bsmtpd/mail"
 )
 
-// previewRecipients reports what replacing a domain's recipient list would do. An older server rejects the request,
-// because it does not know the field dry_run.
+// previewRecipients reports what replacing a domain's recipient list would do. The server checks it, unless the
+// caller may only read or the server is too old to know the field dry_run. The result is then an estimate.
 func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, parsed *recipientParser) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
 	result, err := cl.PutRecipients(ctx, domain, wire.RecipientsList{Addresses: parsed.addresses, DryRun: true})
-	if mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "body.dry_run") {
-		return errors.New("the running server is an older version that does not support this dry run; restart it first")
-	}
-	if err != nil {
+	isEstimate := mail.KindOf(err) == mail.Denied || mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "body.dry_run")
+	if err != nil && !isEstimate {
 		return err
 	}
 	defer warnNoEffect(a, result.NoEffect)
+	estimate := wire.RecipientsChanged{Added: len(parsed.listed), Listed: len(parsed.listed)}
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
 		if err != nil {
 			return err
 		}
-		if !parsed.listed[learned.LocalPart(r.Address)] && !r.LDAP {
+		switch estimate.Removed++; {
+		case parsed.listed[learned.LocalPart(r.Address)]:
+		case r.LDAP:
+			estimate.Added++
+			estimate.Listed++
+		default:
 			a.Note("%s would be removed from the list", output.Sanitize(string(r.Address)))
 		}
+	}
+	if isEstimate {
+		a.Note("the server has not checked the list against its limits; that needs the admin scope and a current server")
+		result = estimate
 	}
 	return a.PrintResult(result, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(int64(result.Listed), "address"), result.Removed)
 }

@@ -12,10 +12,11 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/postfix"
 )
 
-// Defaults of the bsmtpd settings that a plan may have to raise.
+// Defaults of the bsmtpd settings that a plan may have to change.
 const (
 	defaultMaxMessage  = 50_000_000 // smtpd.max_message
 	defaultMaxForwards = 100        // relay.max_forwards
+	defaultDelimiter   = "+"        // node.recipient_delimiter
 )
 
 // Setting is a value for bsmtpd's configuration file, which the operator must edit.
@@ -56,7 +57,7 @@ func (p *planner) planDelimiter(set func(param, key, value string)) {
 	}
 	switch {
 	case strings.Trim(wants, directory.DelimiterCharacters) != "": // see unknownRecipients
-	case strings.Trim(wants, has) != "", strings.Trim(has, wants) != "" && len(p.Domains) > 0 && !p.hasOtherDomains():
+	case strings.Trim(wants, has) != "", wants == "" && has == defaultDelimiter && len(p.Domains) > 0 && !p.hasOtherDomains():
 		set("recipient_delimiter", "node.recipient_delimiter", strconv.Quote(wants))
 	case strings.Trim(has, wants) != "" && len(p.Domains) > 0:
 		p.cfg.Notef(p.cfg.Position("recipient_delimiter"), "node.recipient_delimiter is %q and Postfix has %q, so bsmtpd accepts more tagged addresses", has, wants)
