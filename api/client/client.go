@@ -163,11 +163,15 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 	if len(query) > 0 {
 		target += "?" + query.Encode()
 	}
+	sized, _ := in.(SizedReader)
+	if sized.Size > 0 { // the file may grow, as a mailbox does
+		body = io.LimitReader(body, sized.Size)
+	}
 	req, err := http.NewRequestWithContext(ctx, method, target, body)
 	if err != nil {
 		return nil, &mail.Error{Kind: mail.Invalid, Err: err}
 	}
-	if sized, ok := in.(SizedReader); ok {
+	if sized.Size > 0 {
 		req.ContentLength = sized.Size
 	}
 	if contentType != "" {

@@ -159,3 +159,13 @@ func TestReadStale(t *testing.T) {
 		t.Errorf("reported %v, want %v twice", reported, asOf)
 	}
 }
+
+func TestFileThatGrowsIsUploadedUpToItsSize(t *testing.T) {
+	c, s := serve(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"final":true}`+"\n") })
+	check(t, errorOf(c.ImportForwards(t.Context(), client.SizedReader{Reader: strings.NewReader("from,to\nlater"), Size: 8}, "file", false, nil)))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.requests) != 1 || s.requests[0].body != "from,to\n" {
+		t.Errorf("%+v", s.requests)
+	}
+}

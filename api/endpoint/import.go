@@ -136,6 +136,12 @@ func (s *Streamer) ImportBuffered(ctx context.Context, in *ImportQuery, apply fu
 			return Invalid(fmt.Errorf("the upload is incomplete, so nothing was imported: %w", err))
 		}
 		if isOperator && size > maxBatchBytes {
+			if len(s.ImportSlots) == cap(s.ImportSlots) {
+				p.Warn(name + ": waiting for another import to finish")
+				if err := p.Send(); err != nil {
+					return err
+				}
+			}
 			select {
 			case s.ImportSlots <- struct{}{}:
 				defer func() { <-s.ImportSlots }()

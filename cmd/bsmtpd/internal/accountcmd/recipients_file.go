@@ -50,6 +50,9 @@ type recipientParser struct {
 func parseRecipients(in io.Reader, buffer *spill.Buffer, domain mail.Domain) (recipientParser, error) {
 	p := recipientParser{domain: domain, listed: map[string]bool{}}
 	size, err := io.Copy(buffer, io.LimitReader(textfile.NewDecoder(in), maxRecipientFile+1))
+	if diskErr := new(spill.Error); errors.As(err, &diskErr) {
+		return p, fmt.Errorf("%w; set TMPDIR to a writable directory", err)
+	}
 	if err != nil {
 		return p, err
 	}

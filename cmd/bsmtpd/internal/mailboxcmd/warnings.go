@@ -14,12 +14,12 @@ import (
 func (im *importer) warnAboutLostIDs(ctx context.Context, p *plan, existing []wire.IndexedFolder) error {
 	joined := map[*plannedMessage]bool{}
 	for r, m := range p.joined {
-		joined[m] = !r.Deleted && r.Source == p.source.Number
+		joined[m] = r.Source == p.source.Number
 	}
 	for _, f := range p.folders {
 		if i := slices.IndexFunc(f.messages, func(m *plannedMessage) bool { return joined[m] }); i >= 0 {
 			im.warn(fmt.Sprintf("%s: an earlier release seems to have imported this message and the next ones as one; they are now imported separately, "+
-				"and the joined message stays in folder %q until its user deletes it", f.messages[i].Location, f.Name))
+				"also if the joined message in folder %q was deleted; otherwise that stays", f.messages[i].Location, f.Name))
 		}
 		if n := f.countMessages(func(m *plannedMessage) bool { return m.lostUIDL }); n > 0 && !p.source.SharesUIDLs && !p.isOwnExport {
 			im.warn(fmt.Sprintf("the UIDL of %s cannot be kept, because it is taken or an earlier import has stored another; POP3 clients will download that mail again", count(n, "message")))

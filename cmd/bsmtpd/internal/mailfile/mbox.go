@@ -1,6 +1,7 @@
 package mailfile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -265,6 +266,10 @@ func (l *Listing) scanMboxMessage(f *Folder, m *Message, first bool) {
 	uid, n := parseUint32(r.field("x-uid")), len(f.Messages)
 	if uid > 0 && uid <= f.UIDNext && uid < uint32(folders.MaxUID) && (n == 0 || f.Messages[n-1].UID != 0 && uid > f.Messages[n-1].UID) {
 		m.UID, f.UIDNext = uid, max(f.UIDNext, uid+1)
+	}
+	if keywords := r.fields["x-keywords"]; len(keywords) == maxLineBytes {
+		r.fields["x-keywords"] = keywords[:bytes.LastIndexAny(keywords, " ,")+1]
+		l.warnf("%s: keywords after the first %d bytes of X-Keywords are not imported", m.Location, maxLineBytes)
 	}
 	l.setMboxFlags(m, r.field)
 	f.Messages = append(f.Messages, m)

@@ -28,22 +28,43 @@ type boundary struct {
 	standard  bool // the line has the form of RFC 4155, or is one of the usual ones without a date
 }
 
-// classify examines the "From " line at the start of text, which continues with up to maxLineBytes of the file. In a
-// file whose first line is undated, the sender may have any form.
-func classify(text []byte, afterBlank, undated bool) boundary {
+// fileStyle is the form of a file's first From_ line.
+type fileStyle int
+
+const (
+	otherDate fileStyle = iota
+	ctimeDate           // other lines need a date that fromLineDate reads, because the file's writer follows RFC 4155
+	noDate              // the sender may have any form
+)
+
+func styleOf(line []byte) fileStyle {
+	switch {
+	case hasCtime(line):
+		return ctimeDate
+	case datedPattern.Match(line):
+		return otherDate
+	}
+	return noDate
+}
+
+func hasCtime(line []byte) bool {
+	words := strings.Fields(string(line))
+	_, ok := parseCtime(words[max(slices.IndexFunc(words, isWeekday), 0):])
+	return ok
+}
+
+// classify examines the "From " line at the start of text, which continues with up to maxLineBytes of the file.
+func classify(text []byte, afterBlank bool, style fileStyle) boundary {
 	line, rest, _ := bytes.Cut(text, []byte("\n"))
-	words, sender := strings.Fields(string(line)), senderPattern.FindSubmatch(line)
-	weekday := slices.IndexFunc(words, isWeekday)
-	_, ctime := parseCtime(words[max(weekday, 0):])
-	dated, hasField := datedPattern.Match(line), fieldPattern.Match(rest)
-	if ctime {
+	sender, dated, hasField := senderPattern.FindSubmatch(line), datedPattern.Match(line), fieldPattern.Match(rest)
+	if hasCtime(line) {
 		return boundary{split: true, ambiguous: !hasField, standard: true}
 	}
 	if afterBlank && sender != nil && sender[2] == nil { // as Thunderbird writes it
-		return boundary{split: hasField, ambiguous: !hasField, standard: true}
+		return boundary{split: true, ambiguous: !hasField, standard: true}
 	}
-	hasForm, hasHeader := dated || afterBlank && (sender != nil || undated), startsWithHeader(rest, len(text) == maxLineBytes)
-	if hasForm && hasHeader {
+	hasForm, hasHeader := dated || afterBlank && (sender != nil || style == noDate), startsWithHeader(rest, len(text) == maxLineBytes)
+	if _, readable := fromLineDate(string(line)); hasForm && hasHeader && (readable || style != ctimeDate) {
 		return boundary{split: true, ambiguous: !afterBlank}
 	}
 	return boundary{ambiguous: hasHeader || hasForm && hasField || dated && afterBlank && clockPattern.Match(line)}

@@ -54,12 +54,14 @@ func TestAmbiguousFromLinesAreReported(t *testing.T) {
 		{"\nFrom the site\nhttps://x.example/\n", 1, ""},
 		{"\nFrom a@x.example\nwe got nothing.\n", 1, ""},
 		{"\n>From a 1 Dec 2026\nSubject: quoted\n", 1, ""},
-		{"\nFrom a 1 Dec 2026\n" + strings.Repeat("X-Long: header\n", maxLineBytes), 2, ""},
+		{"\nFrom a 1 Dec 2026 10:00 GMT\n" + strings.Repeat("X-Long: header\n", maxLineBytes), 2, ""},
 		{"\nFrom 10:00 to 12:00\nSubject: the budget\n", 1, "message 1: the line \"From 10:00 to 12:00\" is taken for text"},
 		{"\nFrom my mail of 1.12.2026:\nFrom: a@x.example\n", 1, "taken for text"},
 		{"\nFrom a Tue, 1 Dec 2026 10:00\nno header\n", 1, "taken for text"},
-		{"\nFrom \nno header\n", 1, "taken for text"},
-		{"From a 1 Dec 2026\nSubject: no blank line\n", 2, "message 2: the line \"From a 1 Dec 2026\" is taken for the start"},
+		{"\nFrom the minutes of 2019\nDate: Tuesday\nSubject: budget\n", 1, "taken for text"},
+		{"\nFrom bert@x.example\nTo: me\n", 1, "taken for text"},
+		{"\nFrom - \n>From a@x.example\nSubject: second\n", 2, "taken for the start"},
+		{"From a 1 Dec 2026 10:00 GMT\nSubject: no blank line\n", 2, "message 2: the line \"From a 1 Dec 2026 10:00 GMT\" is taken for the start"},
 		{"\n" + from + "no header\n", 2, "taken for the start"},
 	} {
 		messages, warnings := scanInbox(t, from+"Subject: first\n\ntext\n"+c.body)

@@ -67,7 +67,7 @@ func (r *lineReader) next() ([]byte, error) {
 // splitter finds the messages of an mbox file.
 type splitter struct {
 	lineReader
-	undated   bool // the first From_ line has no date
+	style     fileStyle
 	spans     []mboxSpan
 	ambiguous func(message int, line []byte, split bool)
 	lookahead [maxLineBytes]byte
@@ -93,7 +93,7 @@ func splitMbox(file io.ReaderAt, size int64, ambiguous func(message int, line []
 	if bytes.ContainsRune(bytes.TrimSpace(line), '\r') {
 		return nil, errBareCR
 	}
-	s.undated = !datedPattern.Match(line)
+	s.style = styleOf(line)
 	for next := (boundary{split: len(line) > 0, standard: true}); err == nil && next.split; {
 		if len(s.spans) == maxFolderMessages {
 			return nil, errTooManyMessages
@@ -116,7 +116,7 @@ func (s *splitter) classifyLine(line []byte, afterBlank bool) boundary {
 	if !bytes.HasPrefix(line, []byte("From ")) {
 		return boundary{}
 	}
-	return classify(s.peek(s.start), afterBlank, s.undated)
+	return classify(s.peek(s.start), afterBlank, s.style)
 }
 
 // skipMessage reads a message and the next From_ line, if there is one. It returns where the message ends.
@@ -160,7 +160,7 @@ func (s *splitter) endsMessage(offset int64) bool {
 	if offset += int64(len(text) - len(rest)); !ok || offset == s.size {
 		return offset == s.size && (ok || len(text) == 0)
 	}
-	return bytes.HasPrefix(rest, []byte("From ")) && classify(s.peek(offset), true, s.undated).split
+	return bytes.HasPrefix(rest, []byte("From ")) && classify(s.peek(offset), true, s.style).split
 }
 
 // isQuotedFrom reports whether line starts with "From " after any number of ">".
