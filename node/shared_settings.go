@@ -10,14 +10,16 @@ import (
 )
 
 // sharedSettings returns the settings that should be equal on all nodes but, unlike the spool settings, are not
-// replicated. If they differ, whether mail is accepted depends on which node the sender reaches. Nodes exchange
+// replicated. If they differ, what happens to mail depends on the node that handles it. Nodes exchange
 // these settings so that differences can be reported to the operator.
 func sharedSettings(c *config.Config) map[string]string {
 	domains := make([]string, 0, len(c.Node.ProviderDomains))
 	for _, d := range c.Node.ProviderDomains {
 		domains = append(domains, string(d))
 	}
+	smarthost, _ := c.Delivery.DefaultSmarthost() // the configuration is valid
 	return map[string]string{
+		"delivery.smarthost":       smarthost.String(),
 		"filter.defaults":          joinSorted(c.Filter.Defaults),
 		"node.provider_domains":    joinSorted(domains),
 		"node.recipient_delimiter": joinSorted(strings.Split(c.Node.RecipientDelimiter, "")),

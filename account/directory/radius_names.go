@@ -3,6 +3,7 @@ package directory
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -141,9 +142,15 @@ func formatRADIUSNames(names []string) string {
 	return strings.Join(items, ", ")
 }
 
+// scientificNumber matches a cell with a long number, such as a phone number, as a spreadsheet saves it.
+var scientificNumber = regexp.MustCompile(`^\d[.,]\d+E\+\d+$`)
+
 // ParseRADIUSNames splits a list at commas, semicolons and line breaks outside double quotes. An unquoted space is
 // an error, because it could separate two names or be part of one.
 func ParseRADIUSNames(list string) (names []string, err error) {
+	if number := scientificNumber.FindString(list); number != "" {
+		return nil, fmt.Errorf("%s is a number that a spreadsheet has rounded; format the column as text, and enter the name again", number)
+	}
 	parts := strings.Split(list, `"`)
 	if len(parts)%2 == 0 {
 		return nil, errors.New("a double quote is not closed")

@@ -110,15 +110,35 @@ func TestRepeatedMigrationReportsWhatIsStillWrong(t *testing.T) {
 	expectContains(t, s.CLI("domain", "list"), "127.0.0.1:1/require", "192.0.2.1")
 }
 
-func TestMigrationWaitsForASmarthostWithTLS(t *testing.T) {
+func TestMigrationWaitsForASmarthostWithTLSOnEveryNode(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
-	s := startServer(t, noDNS())
-	dir := writePostfixConfig(t, "mynetworks = 192.0.2.7\nrelayhost = [127.0.0.1]:587\nsmtp_tls_security_level = encrypt", "")
-	if r := s.Try("migrate", "postfix", "--from", dir); r.Code != 1 || strings.Contains(r.Stdout, "add account") || !strings.Contains(r.Stdout, "smarthost: 127.0.0.1:587/require") {
-		t.Fatalf("%+v", r)
+	var nodes []*server
+	for i := range 2 {
+		s := newServer(t, noDNS().With(harness.Settings{"node.name": fmt.Sprint("mx", i), "node.cluster.listen": harness.FreeAddr(t, fmt.Sprint("127.0.0.", i+2))}))
+		if i == 0 {
+			s.InitCluster()
+		} else {
+			s.JoinVia(nodes[0].Server)
+		}
+		s.Start()
+		nodes = append(nodes, s)
 	}
-	s.Reload(harness.Settings{"delivery.smarthost": "127.0.0.1:587/require"})
-	expectContains(t, s.CLI("migrate", "postfix", "--from", dir), "add account mynetworks")
+	dir := writePostfixConfig(t, "mynetworks = 192.0.2.7\nrelayhost = [127.0.0.1]:587\nsmtp_tls_security_level = encrypt", "")
+	for _, s := range nodes {
+		var plan string
+		harness.Until(t, "the cluster answers", func() bool {
+			plan = nodes[0].Try("migrate", "postfix", "--from", dir).Stdout
+			return plan != ""
+		})
+		if strings.Contains(plan, "add account") || !strings.Contains(plan, "[tls:outbound]") {
+			t.Fatal(plan)
+		}
+		s.Reload(harness.Settings{"delivery.smarthost": "127.0.0.1:587/require"})
+	}
+	harness.Until(t, "the relay network is added", func() bool {
+		return strings.Contains(nodes[0].Try("migrate", "postfix", "--from", dir).Stdout, "add account mynetworks")
+	})
 }
 
 func TestMigrationRefusesOversizedInputWithinTheMemoryCap(t *testing.T) {

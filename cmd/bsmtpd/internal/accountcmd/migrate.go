@@ -146,6 +146,9 @@ func (f *migrateFlags) options(a *cli.App) (migrate.Options, error) {
 	if opts.MailboxRoute, err = nexthop.Parse(f.mailboxRoute); err != nil {
 		return opts, cli.Usagef("--mailbox-route: %v", err)
 	}
+	if f.mailboxRoute != "" && !opts.MailboxRoute.LMTP {
+		return opts, cli.Usagef("--mailbox-route: specify Dovecot's LMTP server, as in lmtp://%s; for an SMTP server, set virtual_transport in the copy of main.cf", opts.MailboxRoute.Host)
+	}
 	if f.accounts == "" {
 		return opts, nil
 	}

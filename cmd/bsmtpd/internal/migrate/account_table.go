@@ -123,7 +123,7 @@ func (p *planner) planAccountTable() error {
 			p.cfg.Problemf(row.Position, "domain:"+name, "%s is not a migrated domain of a customer, so this row has no effect", name)
 			continue
 		case d.Login != row.Login:
-			p.cfg.Problemf(row.Position, "domain:"+name, "%s already belongs to account %s; to move it, see \"bsmtpd domain set --account\"", name, d.Login)
+			p.cfg.Problemf(row.Position, "domain:"+name, "%s already belongs to account %s; to move it, run \"bsmtpd account add %s\" if needed and \"bsmtpd domain set %[1]s --account %[3]s\", and repeat this command", name, d.Login, row.Login)
 			continue
 		case p.Accounts[row.Login].Owner != "" || row.Login == hostsLogin || row.Login == networksLogin:
 			return fmt.Errorf("%s: %s is the login of a mailbox or of the relay networks; choose another account", row.Position, row.Login)

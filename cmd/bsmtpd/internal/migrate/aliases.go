@@ -159,6 +159,10 @@ func (p *planner) addForward(d *Domain, local string, at postfix.Position, targe
 // own mailbox if it has one, and otherwise to the domain's account instead of to a catch-all alias.
 func (p *planner) fallBack(d *Domain, local string, at postfix.Position, cause error, hasCatchAll bool) Forward {
 	f, login, fate := Forward{From: local + "@" + d.Name, Source: at}, d.Login, d.fate()
+	if old := p.server.forwards[p.server.forwardKey(f.From)]; slices.ContainsFunc(old.To, func(to mail.Address) bool { return p.server.loginAt(string(to)) == "" }) {
+		p.cfg.Problemf(at, "alias:"+f.From, "the alias %s is not translated, because %v; its existing forward %s stays in effect", f.From, cause, describeTargets(convertAll[string](old.To), old.Keep))
+		return f
+	}
 	_, invalid := mail.ParseAddress(f.From)
 	canForward := invalid == nil && d.Login != "" && d.Kind != directory.KindPush
 	m := d.users[local]

@@ -34,11 +34,15 @@ func (c *Changes) compareNetworks() {
 
 	var taken []string // an operator may have given a network to its customer
 	for _, a := range c.server.accounts {
-		taken = append(taken, a.RelayNetworks...)
+		if a.Login != networksLogin {
+			taken = append(taken, a.RelayNetworks...)
+		}
 	}
-	if wide := uncovered(c.plan.Networks, taken); c.compareRelayAccount(networksRequest{login: networksLogin, networks: wide}) {
+	wide := uncovered(c.plan.Networks, taken)
+	stored := c.server.accounts[networksLogin].RelayNetworks
+	if c.compareRelayAccount(networksRequest{login: networksLogin, networks: uncovered(c.plan.Networks, slices.Concat(taken, stored))}) || len(wide) > 0 && len(stored) > 0 {
 		c.plan.config.Problemf(at, string(networksLogin), "mynetworks: %s may hold customers, so its clients relay as account %s, which may not send as the hosted domains; "+
-			"in a copy of main.cf, list your own servers as single hosts", strings.Join(wide, " "), networksLogin)
+			"in a copy of main.cf, list your own servers as single hosts, and accept this problem", strings.Join(wide, " "), networksLogin)
 	}
 }
 
@@ -65,6 +69,7 @@ func (c *Changes) compareRelayAccount(r networksRequest) bool {
 	case !exists:
 		c.note(Add, object, at, "plan paid%s, relay networks %s", describeMailbox(nil, r.sendAs), strings.Join(r.networks, " "))
 	case len(r.networks) > 0 && !c.mayReplace(object, at, "relay networks", strings.Join(old.RelayNetworks, " "), strings.Join(slices.Concat(old.RelayNetworks, r.networks), " ")):
+		c.plan.config.Notef(at, "%s may not relay; to allow it, run for each: bsmtpd account set %s --add-relay-network NETWORK", strings.Join(r.networks, " "), r.login)
 		r.networks = nil
 	}
 	if len(r.networks)+len(r.sendAs) > 0 {

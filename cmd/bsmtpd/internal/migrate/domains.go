@@ -177,7 +177,7 @@ func (p *planner) planDelivery(ctx context.Context, d *Domain, lookupName string
 		p.cfg.Notef(t.source, "%s is not migrated, because Postfix does not deliver its mail (transport %s)", d.Name, t.service.Name)
 		return false
 	case stored && p.opts.MailboxRoute.Host == "" && !p.server.pushesByLMTP(d.Name):
-		if command == "lmtp" || command == "pipe" {
+		if (command == "lmtp" || command == "pipe") && p.server.domains[d.Name].Login == "" {
 			p.cfg.Notef(t.source, "the mailboxes behind transport %s move to bsmtpd; to leave them in Dovecot, add --mailbox-route lmtp://HOST", t.service.Name)
 		}
 		return true

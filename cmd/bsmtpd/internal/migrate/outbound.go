@@ -86,7 +86,7 @@ func (o *outbound) checkDefaultHop(h hop, err error) {
 	case t.nexthop == "":
 		problem(policy.Position, "tls:outbound", "bsmtpd cannot require TLS from all MX hosts; see delivery.always_tls and delivery.smarthost, and accept this problem")
 	default:
-		problem(t.source, "tls:outbound", "outbound mail requires TLS; set delivery.smarthost to %s, reload bsmtpd and repeat this command", h)
+		problem(t.source, "tls:outbound", "outbound mail requires TLS; on every node, apply the configure lines for delivery.smarthost (%s) and reload, then repeat this command", h)
 	}
 	for _, param := range []string{"transport_maps", "sender_dependent_default_transport_maps", "sender_dependent_relayhost_maps"} {
 		isUntranslated := o.cfg.Value(param) != ""
@@ -94,7 +94,7 @@ func (o *outbound) checkDefaultHop(h hop, err error) {
 			isUntranslated = slices.ContainsFunc(o.router.transports, func(t *postfix.Table) bool { return t.Unreadable })
 		}
 		if isUntranslated && !requiresTLS(o.smarthost) && o.mayRequireTLS() {
-			problem(o.cfg.Position(param), "tls:outbound", "%s is not translated, and may select a transport that requires TLS; see delivery.smarthost_rules, and accept this problem", param)
+			problem(o.cfg.Position(param), "tls:"+param, "%s is not translated, and may select a transport that requires TLS; see delivery.smarthost_rules, and accept this problem", param)
 		}
 	}
 }

@@ -25,6 +25,7 @@ type Server struct {
 	senders  map[string]string // wire.ListBlock or wire.ListAllow by pattern, for the global lists
 	removed  map[string]bool   // the objects that the audit log shows as removed, such as "domain/example.com"
 
+	node        string // the one that answers
 	delimiters  directory.Delimiters
 	smarthost   nexthop.Route
 	maxForwards int // 0 if it is unknown
@@ -42,7 +43,7 @@ func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
 	s := &Server{ProviderDomains: status.ProviderDomains, client: cl, accounts: map[mail.Login]wire.Account{},
 		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}, loaded: map[mail.Login]bool{},
 		forwards: map[string]wire.Forward{}, mailboxes: map[mail.Login]wire.UserMailbox{}, holders: map[string]mail.Login{}}
-	s.maxForwards = status.MaxForwards
+	s.node, s.maxForwards = status.Node, status.MaxForwards
 	s.smarthost, _ = nexthop.Parse(status.Smarthost) // the server has formatted it
 	if status.RecipientDelimiter != nil {
 		s.delimiters = cmp.Or(directory.Delimiters(*status.RecipientDelimiter), directory.NoDelimiters)
@@ -54,6 +55,9 @@ func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
 func ReadServer(ctx context.Context, cl *client.Client) (*Server, error) {
 	s, err := newServer(ctx, cl)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.readOtherSmarthosts(ctx); err != nil {
 		return nil, err
 	}
 	for a, err := range cl.Accounts(ctx, client.Page{}) {
@@ -83,6 +87,21 @@ func ReadServer(ctx context.Context, cl *client.Client) (*Server, error) {
 		}
 	}
 	return s, nil
+}
+
+// readOtherSmarthosts replaces this node's smarthost with the weakest in the cluster, because any node may deliver a
+// message. A node that does not report one counts as having none.
+func (s *Server) readOtherSmarthosts(ctx context.Context) error {
+	if s.smarthost.Host == "" {
+		return nil
+	}
+	cluster, err := s.client.Cluster(ctx)
+	for _, m := range cluster.Members {
+		if other, _ := nexthop.Parse(m.Rules["delivery.smarthost"]); m.Node != s.node && (other.Host == "" || isWeaker(other, s.smarthost)) {
+			s.smarthost = other
+		}
+	}
+	return err
 }
 
 func (s *Server) addRemoved(kind string, rec wire.AuditRecord) {

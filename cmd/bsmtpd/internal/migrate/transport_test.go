@@ -134,7 +134,7 @@ func TestOutboundMailWaitsForItsTLSPolicy(t *testing.T) {
 			"{route: \"bank/require\", domains: [bank.example]}\n!to x@bank.example$\nto x@shop.example\n!add account mynetworks\n!transport:shop"},
 		{"an accepted transport", "transport_maps = inline:{bank.example=:[bank]}\n-- accept\ntransport", "!problem:" + all},
 		{"an accepted login", hub + "\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = hash:gone\n-- accept\nlogin", "[tls:outbound]" + none},
-		{"an unreadable transport table", "transport_maps = mysql:t.cf\n-- master.cf\nsecure unix - - n - - smtp -o smtp_tls_security_level=encrypt", "[tls:outbound]" + none},
+		{"an unreadable transport table", "transport_maps = mysql:t.cf\n-- master.cf\nsecure unix - - n - - smtp -o smtp_tls_security_level=encrypt", "[tls:transport_maps]" + none},
 		{"no outbound mail", "default_transport = error", "[route:outbound]" + none},
 	} {
 		t.Run(c.name, func(t *testing.T) { checkPlan(t, base+c.files, c.want) })
