@@ -79,13 +79,15 @@ func TestLargeContentIsRefusedInLittleMemory(t *testing.T) {
 	s := startServer(t, nil)
 	defer checkUnchanged(t, s)()
 	const recipients, tooMany = "recipients import jansen.example -", "more than 100000 addresses"
-	subdomains := strings.Repeat(strings.Repeat("y", 50)+".", tier.Pick(0, 0, 4))
+	if tier.Pick(false, false, true) { // the server parses two million entries first
+		subdomains := strings.Repeat(strings.Repeat("y", 50)+".", 4)
+		wantRefusal(t, "entries", run(t, s, "block import -", "", numbered("%d@"+subdomains+"spam.example\n", 2_000_001)), "more than 2000000")
+	}
 	for _, c := range []struct {
 		name, command string
 		file          io.Reader
 		want          string
 	}{
-		{"entries", "block import -", numbered("%d@"+subdomains+"spam.example\n", 2_000_001), "more than 2000000"},
 		{"domains in a cell", "account import - --format csv", input("login,domains\nanna,", harness.Repeat("a ", 4<<20-100)), "too many domains"},
 		{"domains in an object", "account import - --format jsonl", input(`{"login":"anna","domains":[`, harness.Repeat("{},", 3<<20), "{}]}"), "too many domains"},
 		{"a list of recipients", recipients, numbered("u%d\n", 5_000_000), tooMany},

@@ -96,7 +96,7 @@ func TestRepeatedImportSeparatesMessagesThatAnEarlierReleaseJoined(t *testing.T)
 		SHA256: fmt.Sprintf("%x", sha256.Sum256(joined)), Source: source.Number, Folder: "INBOX", NameCRC: crc32.ChecksumIEEE([]byte(fromLine))}}, joined)
 	requireNoError(t, err)
 
-	expectOutput(t, s.Try("mailbox", "import", "anna", "--mbox", file), 0, "imported 2 messages", "the joined message stays")
+	expectOutput(t, s.Try("mailbox", "import", "anna", "--mbox", file), 0, "imported 2 messages", "imported separately")
 	expectOutput(t, s.Try("mailbox", "import", "anna", "--mbox", file), 0, "imported 0 messages")
 	anna.expectMessages("INBOX", 3)
 }
