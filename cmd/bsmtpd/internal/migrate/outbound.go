@@ -12,9 +12,9 @@ import (
 	"bsmtpd/mail/nexthop"
 )
 
-// outbound is what the plan knows about Postfix's delivery to domains that are not migrated. In bsmtpd, that is a matter
-// of the configuration file, which the command cannot change. Relay networks and forwards therefore wait until the
-// operator has dealt with each problem that would let their mail leave on weaker terms.
+// outbound translates Postfix's delivery to remote domains. bsmtpd's equivalent is in its configuration file, which the
+// command cannot change. Relay networks and forwards are therefore withheld while an unaccepted problem would weaken
+// the TLS of their mail.
 type outbound struct {
 	cfg       *postfix.Config
 	router    *router
@@ -196,5 +196,5 @@ func (o *outbound) check(address string) error {
 	return nil
 }
 
-// isWithheld reports whether any outbound mail would leave on weaker terms than from Postfix.
+// isWithheld reports whether any outbound mail depends on an unaccepted problem.
 func (o *outbound) isWithheld() bool { return o.withheld != "" || len(o.withheldTLS) > 0 }

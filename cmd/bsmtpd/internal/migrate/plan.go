@@ -64,7 +64,7 @@ type Account struct {
 	Addresses    []string   // the address and aliases of a user mailbox, or the address of a domain's only user
 	SendAs       []string
 	LoginAddress bool     // its login must be an address at the provider's domains
-	RADIUSNames  []string // those that the server lacks
+	RADIUSNames  []string // only the names missing on the server
 
 	mailbox *Mailbox // nil if the account only owns domains
 }

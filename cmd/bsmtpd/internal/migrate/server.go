@@ -25,7 +25,7 @@ type Server struct {
 	senders  map[string]string // wire.ListBlock or wire.ListAllow by pattern, for the global lists
 	removed  map[string]bool   // the objects that the audit log shows as removed, such as "domain/example.com"
 
-	node        string // the one that answers
+	node        string // the name of the queried node
 	delimiters  directory.Delimiters
 	smarthost   nexthop.Route
 	maxForwards int // 0 if it is unknown

@@ -133,7 +133,7 @@ func (c smtpClient) newHop(route nexthop.Route, spec, name string) hop {
 	return h
 }
 
-// mayOverride reports whether a table that cannot be read is searched before the one that has the key, if any.
+// mayOverride reports whether the search for a key reaches an unreadable table.
 func mayOverride(m postfix.Maps, key string) bool {
 	for _, t := range m {
 		if t.Unreadable || (postfix.Maps{t}).Lookup(key) != nil {

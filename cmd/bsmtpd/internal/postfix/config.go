@@ -191,7 +191,7 @@ func (c *Config) Origin() string {
 	return Normalize(origin)
 }
 
-// Names returns the parameters that main.cf assigns, or for a service's configuration those that it overrides.
+// Names returns the parameters that main.cf assigns, or for a service's configuration its -o options.
 func (c *Config) Names() []string {
 	if c.overrides != nil {
 		return slices.Sorted(maps.Keys(c.overrides))
