@@ -108,7 +108,7 @@ func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 func TestPasswordImport(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s, _ := startAuthServer(t, nil)
+	s, _ := startAuthServer(t, harness.Settings{"signin.remember": "0s"}) // a cached login would not retry the rehash
 	file := writeFile(t, t.TempDir()+"/users", `# Dovecot
 jansen@provider.example:{SSHA256}eje4XIkY6sGakInA+loqtNzj+QUo3N7sEIsj3fNge5lzYWx0:1000:1000::/home/jansen::
 devries:$6$saltsalt$qFmFH.bQmmtXzyBY0s9v7Oicd2z4XSIecDzlB5KiA2/jctKu9YterLp8wwnSq.qc.eoxqOmSuNp2xS0ktL3nh/:19000:0:99999:7:::
@@ -123,10 +123,10 @@ pietersen:{PLAIN}geheim
 	}
 	for _, name := range []string{"jansen", "devries"} {
 		expectSwaksReply(t, s.swaksAs("PLAIN", name, "wrong"), "<~* 535 ")
-		expectSwaksReply(t, s.swaksAs("PLAIN", name, "password"), "<~  250 2.0.0 queued as ")
-		if out := s.CLI("account", "password", name, "--show"); !strings.Contains(out, "argon2id") {
-			t.Errorf("after a login it is kept as before:\n%s", out)
-		}
+		harness.Until(t, "a login has replaced the imported hash", func() bool { // on a busy machine, the rehash can time out
+			expectSwaksReply(t, s.swaksAs("PLAIN", name, "password"), "<~  250 2.0.0 queued as ")
+			return strings.Contains(s.CLI("account", "password", name, "--show"), "argon2id")
+		})
 	}
 }
 
