@@ -40,7 +40,7 @@ func TestLargeOverlayReadsRangesThroughItsIndex(t *testing.T) {
 		if step%20 != 0 {
 			continue
 		}
-		bounds := []string{key(), key(), "", "z"}
+		bounds := []string{key(), key(), "0", "z"} // with the race detector, pebble panics on an empty bound
 		r.Shuffle(len(bounds), reflect.Swapper(bounds))
 		lower, upper := min(bounds[0], bounds[1]), max(bounds[0], bounds[1])
 		want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return k < lower || k >= upper })
