@@ -90,6 +90,10 @@ func (n *base) Failed() error {
 // Identity returns the identity of the data directory, as it was at startup.
 func (n *base) Identity() datadir.Identity { return n.identity }
 
+// IsTestCopy reports whether the node was restored as a test copy, which must change nothing outside its data
+// directory.
+func (n *base) IsTestCopy() bool { return n.identity.TestCopy }
+
 // updateIdentity modifies the identity file. The copy in memory keeps its value from startup.
 func (n *base) updateIdentity(change func(*datadir.Identity)) error {
 	n.identityLock <- struct{}{}

@@ -117,6 +117,9 @@ func DowngradeDir(ctx context.Context, h host.Host, dir, node string) (res Downg
 	if fresh {
 		return res, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
+	if id.TestCopy {
+		return res, mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, because %s is a test copy, which an older build would run as a live server", dir))
+	}
 	res = DowngradeResult{Node: id.Node, Format: id.Format}
 	if id.Format <= migrate.DowngradeFormat {
 		return res, nil

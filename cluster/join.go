@@ -15,6 +15,9 @@ import (
 
 // NewToken creates a join token that admits up to uses nodes within its lifetime.
 func (n *membershipReconciler) NewToken(ctx context.Context, uses int, lifetime time.Duration, by string) (pki.Token, error) {
+	if n.IsTestCopy() {
+		return pki.Token{}, mail.Fail(mail.Conflict, "this server is a test copy, so no node can join it")
+	}
 	if n.link == nil {
 		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no cluster port; set node.cluster.listen and restart it")
 	}

@@ -75,6 +75,7 @@ func (n *Node) rescue() (res RescueResult, err error) {
 	res.Cluster = standalone.Cluster
 	return res, n.updateIdentity(func(id *datadir.Identity) {
 		standalone.Format, standalone.Protocol = id.Format, id.Protocol // the format records whether the data is encrypted
+		standalone.TestCopy = id.TestCopy
 		*id = standalone
 	})
 }

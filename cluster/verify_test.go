@@ -100,7 +100,7 @@ func TestUnsupportedDirectoryFormatIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, o := fx.options(false)
-	for format, want := range map[int]string{0: "has format 1, but this build reads format 7", datadir.NewestFormat + 1: "has format 9"} {
+	for format, want := range map[int]string{0: "has format 1, but this build reads format 7", datadir.NewestFormat + 1: "has format 11"} {
 		id, _, err := datadir.LoadIdentity(h, "/data", "n1", false)
 		if err != nil {
 			t.Fatal(err)

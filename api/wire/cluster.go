@@ -39,6 +39,8 @@ type ClusterBackup struct {
 	Node  string    `json:"node" doc:"the node that produced the backup"`
 	Bytes int64     `json:"bytes"`
 	By    string    `json:"by,omitempty"`
+
+	Problem string `json:"problem,omitempty" doc:"why the newest backup cannot be restored in full"`
 }
 
 // Values of ClusterMember.Role.

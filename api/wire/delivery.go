@@ -141,6 +141,9 @@ type Status struct {
 
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 
+	Recovery *Recovery `json:"recovery,omitempty" doc:"what could be restored if all nodes were lost; absent on a test copy"`
+	TestCopy bool      `json:"test_copy,omitempty" doc:"the server was restored with --test, so it accepts and sends no mail"`
+
 	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`
 
 	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`

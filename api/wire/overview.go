@@ -19,6 +19,8 @@ type Overview struct {
 	Members []ClusterMember `json:"members" doc:"sorted by name"`
 
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
+
+	Recovery *Recovery `json:"recovery,omitempty" doc:"what could be restored if all nodes were lost; absent on a test copy"`
 }
 
 // Finding is the result of one health check in an Overview.

@@ -48,10 +48,12 @@ const (
 )
 
 // A directory that requires a protocol version (Identity.Protocol) is stored as format 7, or 8 if it is
-// encrypted, because builds that do not read that field must refuse it. Its files are those of 5 and 6.
+// encrypted, because builds that do not read that field must refuse it. Its files are those of 5 and 6. Likewise, a
+// test copy (Identity.TestCopy) is stored as format 9 or 10.
 const (
 	protocolOffset = 2
-	NewestFormat   = FormatEncrypted + protocolOffset
+	testCopyOffset = 4
+	NewestFormat   = FormatEncrypted + testCopyOffset
 )
 
 // Identity records the node and cluster that own a data directory.
@@ -71,6 +73,10 @@ type Identity struct {
 	// Protocol is the protocol version that a build needs to open the directory; 0 if any will do.
 	// It is written before the state that requires it.
 	Protocol int `json:"protocol,omitempty"`
+
+	// TestCopy means that the node accepts and sends no mail, and changes nothing outside the directory. It is never
+	// cleared.
+	TestCopy bool `json:"test_copy,omitempty"`
 
 	// Renaming means that the log and the state may still have the node's previous name; see cluster.Rename.
 	Renaming bool `json:"renaming,omitempty"`
@@ -140,7 +146,9 @@ func Create(h host.Host, dir string, id Identity) (Identity, error) {
 
 // WriteIdentity replaces the identity file.
 func WriteIdentity(h host.Host, dir string, id Identity) error {
-	if id.Protocol != 0 {
+	if id.TestCopy {
+		id.Format = max(id.Format, Format) + testCopyOffset
+	} else if id.Protocol != 0 {
 		id.Format = max(id.Format, Format) + protocolOffset
 	}
 	data, err := json.MarshalIndent(id, "", "  ")
@@ -165,7 +173,9 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if id.Format < OldestFormat || id.Format > NewestFormat {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade.md", dir, max(1, id.Format), Format+protocolOffset))
 	}
-	if id.Format > FormatEncrypted {
+	if id.Format > FormatEncrypted+protocolOffset {
+		id.Format, id.TestCopy = id.Format-testCopyOffset, true
+	} else if id.Format > FormatEncrypted {
 		id.Format -= protocolOffset
 	}
 	if err := machine.CheckProtocol(id.Protocol); err != nil {

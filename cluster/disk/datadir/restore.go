@@ -40,6 +40,8 @@ type RestoreOptions struct {
 	// was made would otherwise be delivered again as soon as the node starts.
 	SuspendDelivery bool
 
+	TestCopy bool // see Identity.TestCopy
+
 	// Bodies, if not nil, stores the chunks that RestoreParts receives apart from the stream. It is called once the
 	// state has all other records.
 	Bodies BodyImporter
@@ -112,7 +114,7 @@ func prepareTarget(h host.Host, dir string) (fresh bool, err error) {
 // deletes dir.
 func removePartialRestore(fsys host.FS, dir string, created bool) error {
 	var errs []error
-	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, MirrorDir,
+	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, MirrorDir, testCopyName, testCopyName + ".tmp",
 		atrest.KeyStoreName, atrest.KeyStoreName + ".tmp", atrest.KeyStoreCopyName, atrest.KeyStoreCopyName + ".tmp", restoringName + ".tmp", restoringName} {
 		if err := fsys.RemoveAll(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
@@ -195,6 +197,11 @@ func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
 func createNode(h host.Host, o RestoreOptions, id Identity, fill stateFiller) error {
 	if err := beginRestore(h, o.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
+	}
+	if id.TestCopy = o.TestCopy; id.TestCopy {
+		if err := markTestCopy(h.FS, o.Dir); err != nil {
+			return err
+		}
 	}
 	keyStore, err := Unlock(h, o.Dir, id, o.Keyring)
 	if err == nil {

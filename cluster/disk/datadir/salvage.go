@@ -79,7 +79,7 @@ func Salvage(h host.Host, o SalvageOptions) (*SalvageResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := createSingleNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring}, s.fill); err != nil {
+	if err := createSingleNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring, TestCopy: IsTestCopy(h, o.From)}, s.fill); err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), removePartialRestore(h.FS, o.To, created))
 	}
 	return &s.result, nil

@@ -21,6 +21,9 @@ func (o JoinOptions) takeOver(h host.Host, t pki.Token) (movedTo string, err err
 	if err != nil || fresh {
 		return "", err
 	}
+	if id.TestCopy {
+		return "", otherClusterError(o.Dir, id, t, ", which a test copy cannot join")
+	}
 	if id.MoveTo == "" && id.Cluster != t.Cluster && o.IfUnused != nil && datadir.IsAlone(h, o.Dir, id) {
 		if err := t.Check(o.Wall()); err != nil {
 			return "", err
