@@ -102,7 +102,7 @@ func (s *Server) connectResources() {
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}
 	r.cluster = nodes.ClusterHandler{
-		Log: s.log, RotateKey: d.RotateKey, Cluster: d.Cluster,
+		Log: s.log, RotateKey: d.RotateKey, Adopt: d.Adopt, Cluster: d.Cluster,
 		BackupSlots: make(chan struct{}, nodes.MaxConcurrentBackups), Streams: &r.streams,
 	}
 	r.backups = backups.Handler{Service: d.Backups, Streams: &r.streams}

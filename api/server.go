@@ -180,6 +180,9 @@ type Deps struct {
 	Admit func() error
 	// CheckSpace returns an error if the data directory is low on disk space. It may be nil.
 	CheckSpace func() error
+	// Adopt makes the cluster the owner of its backups, moves and objects. It may be nil.
+	Adopt func(ctx context.Context, by string) (wire.Adoption, error)
+
 	// Encryption returns the status of encryption at rest, and RotateKey rotates its key. They are nil if there is
 	// no encryption.
 	Encryption func() *wire.Encryption

@@ -12,11 +12,15 @@ import (
 // BackupSource returns the input of repository.Create, with the current key. The backup has the same contents as
 // that of Backup.
 func (n *Node) BackupSource() repository.Source {
-	return repository.Source{
-		Cluster: n.identity.Cluster, Node: n.identity.Node, Key: n.backupKey.Load(),
+	src := repository.Source{
+		Cluster: n.identity.Cluster, Node: n.identity.Node, Key: n.backupKey.Load(), RestoredFrom: n.identity.RestoredFrom,
 		Snapshot: n.backupSnapshot, Exclude: []string{membership.Prefix}, Recover: n.dropDamage,
 		Applied: func() uint64 { return n.progress().applied }, Running: &n.backupRunning,
 	}
+	if n.host.Name != nil {
+		src.Host = n.host.Name()
+	}
+	return src
 }
 
 // backupSnapshot implements repository.Source.Snapshot.

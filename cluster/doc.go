@@ -7,6 +7,8 @@
 //
 //	machine          the state machine: applies commands identically on every replica
 //	dryrun           applies commands to a private view of the state
+//	ownership        decides which of several copies of a cluster may change its backups, moves and objects
+//	ownership/claims the replicated records of that package
 //	schema           the list of record kinds that the state packages declare
 //	traffic          per-minute message counts for the last day
 //

@@ -135,6 +135,9 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.ldapSync.Warnings()...)
 	out = append(out, n.port25.Warnings()...)
 	out = append(out, n.webhooks.Warnings()...)
+	if err := n.owner.Lost(); err != nil {
+		out = append(out, err.Error())
+	}
 	out = append(out, n.backups.Warnings()...)
 	out = append(out, n.mover.Warnings()...)
 	out = append(out, n.objectsWarnings()...)

@@ -11,7 +11,7 @@ import (
 )
 
 func (n *Node) buildMover(b *buildState) {
-	n.mover = mover.New(mover.Deps{Host: n.opts.Host, Cluster: n.cluster, Hosts: n.publicHosts, CheckSpace: n.diskSpace.Admit,
+	n.mover = mover.New(mover.Deps{Host: n.opts.Host, Cluster: n.cluster, Owner: n.owner, Hosts: n.publicHosts, CheckSpace: n.diskSpace.Admit,
 		FreeBytes: n.freeBytes, ReceiveForwarded: n.newMoveReceiver(b).Receive, Log: n.log, Metrics: n.reg})
 	n.housekeeper.AddTask("incoming moves", n.mover.CleanUp)
 }

@@ -15,7 +15,7 @@ import (
 // buildMoveForwarder creates the service that passes on the mail of accounts that have moved to another cluster.
 func (n *Node) buildMoveForwarder() {
 	cl := n.cluster
-	n.moveForwarder = forwarder.New(forwarder.Deps{Moves: n.moves(), Spool: cl.Spool(), History: cl.History(), Proposer: cl, Send: n.mover.Forward,
+	n.moveForwarder = forwarder.New(forwarder.Deps{Moves: n.moves(), Spool: cl.Spool(), History: cl.History(), Proposer: cl, Send: n.mover.Forward, MayRevoke: n.mover.MayRevoke,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }
 

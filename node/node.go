@@ -40,6 +40,7 @@ import (
 	"bsmtpd/cluster/disk/keysource"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/objects/offload"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/dispatch"
@@ -139,6 +140,7 @@ type Node struct {
 	quotaNotifier    *notice.QuotaNotifier
 	backups          *backup.Service
 	objects          *offload.Service
+	owner            *ownership.Service // nil on a test copy
 	mover            *mover.Service
 	moveForwarder    *forwarder.Service
 	api              *api.Server
@@ -181,7 +183,8 @@ func New(o Options) (*Node, error) {
 	if err := n.openCluster(); err != nil {
 		return nil, err
 	}
-	n.objects.Attach(n.cluster)
+	n.buildOwnership()
+	n.objects.Attach(n.cluster, n.owner.Lost)
 	n.traces.OwnerOf = n.ownerOf
 	if err := n.build(); err != nil {
 		return nil, errors.Join(err, n.cluster.Close())
@@ -276,6 +279,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"quota warnings", n.whenReady(n.quotaNotifier.Run)},
 			{"digests", n.whenReady(n.digester.Run)},
 			{"backups", func(ctx context.Context) error { return n.backups.Run(ctx, n.readyCh) }},
+			{"ownership", n.whenReady(n.owner.Run)},
 			{"object store", n.whenReady(n.objects.Run)},
 			{"account moves", n.whenReady(n.mover.Run)},
 			{"mail of moved accounts", n.whenReady(n.moveForwarder.Run)},

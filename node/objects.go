@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/objects/offload"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/server/imap"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/listing"
@@ -53,7 +54,10 @@ func (n *Node) objectsDisk() offload.Disk {
 func (n *Node) Objects() *offload.Service { return n.objects }
 
 // objectsAdapter adapts offload.Service to the API.
-type objectsAdapter struct{ *offload.Service }
+type objectsAdapter struct {
+	*offload.Service
+	owner *ownership.Service
+}
 
 // Status implements objects.Service.
 func (a objectsAdapter) Status(ctx context.Context) (wire.ObjectStore, error) {

@@ -61,6 +61,11 @@ func (c *Client) Cluster(ctx context.Context) (wire.Cluster, error) {
 	return call[wire.Cluster](ctx, c, http.MethodGet, "/cluster", nil, nil)
 }
 
+// AdoptCluster calls POST /cluster/adopt to make this cluster the owner of its backups, account moves and object store.
+func (c *Client) AdoptCluster(ctx context.Context) (wire.Adoption, error) {
+	return call[wire.Adoption](ctx, c, http.MethodPost, "/cluster/adopt", nil, nil)
+}
+
 // ClusterTokens calls GET /cluster/tokens to list join tokens, without their secrets.
 func (c *Client) ClusterTokens(ctx context.Context) ([]wire.ClusterToken, error) {
 	return call[[]wire.ClusterToken](ctx, c, http.MethodGet, "/cluster/tokens", nil, nil)

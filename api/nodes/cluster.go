@@ -77,7 +77,8 @@ const (
 // ClusterHandler serves cluster membership, backups and encryption key rotation.
 type ClusterHandler struct {
 	Log         *slog.Logger
-	RotateKey   func() (wire.Encryption, error) // may be nil
+	RotateKey   func() (wire.Encryption, error)                             // may be nil
+	Adopt       func(ctx context.Context, by string) (wire.Adoption, error) // may be nil
 	Cluster     Cluster
 	BackupSlots chan struct{} // semaphore with capacity MaxConcurrentBackups
 
@@ -96,6 +97,7 @@ func (h *ClusterHandler) RegisterCluster(a huma.API) {
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotateCA)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version so that nodes can be rolled back to the previous release", endpoint.ScopeAdmin)), h.downgrade)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
+	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", "/cluster/adopt", tag, "adopt-cluster", "Make this cluster the owner of its backups, account moves and object store", endpoint.ScopeAdmin)), h.adopt)
 	backup := endpoint.Operation("GET", "/cluster/backup", tag, "backup", "Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
 		" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
 		" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", endpoint.ScopeAdmin)
@@ -108,6 +110,14 @@ func (h *ClusterHandler) clusterState(ctx context.Context, _ *struct{}) (*endpoi
 		c.Members = []wire.ClusterMember{}
 	}
 	return &endpoint.Response[wire.Cluster]{Body: c}, err
+}
+
+func (h *ClusterHandler) adopt(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Adoption], error) {
+	if h.Adopt == nil {
+		return nil, mail.Fail(mail.Conflict, "this server has nothing to adopt")
+	}
+	adoption, err := h.Adopt(ctx, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.Adoption]{Body: adoption}, err
 }
 
 func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*endpoint.Response[[]wire.ClusterToken], error) {

@@ -26,7 +26,7 @@ type Service interface {
 	// Disable releases a drained store.
 	Disable(ctx context.Context) error
 	// Adopt makes this cluster the owner, which alone may write and delete objects.
-	Adopt(ctx context.Context) error
+	Adopt(ctx context.Context, by string) error
 }
 
 // Handler serves the object storage endpoints.
@@ -54,7 +54,9 @@ func (h *Handler) Register(a huma.API) {
 	simple("enable", "Check the configured object store and start moving old mail to it", Service.Enable)
 	simple("compact", "Start freeing the space of deleted mail in the object store", Service.Compact)
 	simple("disable", "Stop using a drained object store", Service.Disable)
-	simple("adopt", "Make this cluster the owner of the object store, after a rescue or salvage", Service.Adopt)
+	simple("adopt", "Make this cluster the owner of the object store, after a rescue or salvage", func(s Service, ctx context.Context) error {
+		return s.Adopt(ctx, endpoint.CallerOf(ctx).Name)
+	})
 	endpoint.Register(a, change("drain", "Start moving all mail from the object store back to the nodes"), h.drain)
 }
 

@@ -21,6 +21,10 @@ type Backup struct {
 	WrittenBytes int64     `json:"written_bytes" doc:"bytes that the backup added to the repository"`
 	LostChunks   int64     `json:"lost_chunks,omitempty" doc:"chunks of message data that the node could not read"`
 	Damage       string    `json:"damage,omitempty" doc:"why the backup cannot be read; only id and at are then valid"`
+
+	Host         string `json:"host,omitempty" doc:"the machine on which the node ran"`
+	RestoredFrom string `json:"restored_from,omitempty" doc:"the cluster from whose backup this backup's cluster was created"`
+	Foreign      bool   `json:"foreign,omitempty" doc:"made by another server with the same cluster ID; the retention policy does not delete it"`
 }
 
 // BackupList lists the backups in a repository.

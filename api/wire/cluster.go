@@ -189,3 +189,9 @@ const (
 	BackupEncrypted = "Backup-Encrypted" // header
 	BackupAbout     = "Backup-About"     // trailer
 )
+
+// Adoption is the result of making a cluster the owner of its backups, moves and objects.
+type Adoption struct {
+	Cluster  string   `json:"cluster"`
+	Warnings []string `json:"warnings,omitempty" doc:"what could not be taken over yet"`
+}

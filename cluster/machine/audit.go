@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/spool"
@@ -222,6 +223,13 @@ func recordBackup(tx *txn, c membership.RecordBackup) error {
 		return err
 	}
 	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "cluster backup", Object: "member/" + c.Node, After: auditJSON(map[string]any{"bytes": c.Bytes})})
+}
+
+func adoptOwnership(tx *txn, c claims.Adopt) error {
+	if err := c.Apply(tx.Tx, tx.Now); err != nil {
+		return err
+	}
+	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "cluster adopt", Object: "cluster"})
 }
 
 func revokeToken(tx *txn, c membership.RevokeToken) error {

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/move/records"
+	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -277,6 +278,10 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	374: {1, 21, 0, onBodiesNoReply(body.AbortPack.Apply)},
 	375: {1, 21, 0, onBodiesNoReply(body.ForgetPacks.Apply)},
 	376: {1, 21, 0, onBodiesNoReply(body.MarkPackDamaged.Apply)},
+
+	440: {1, 23, 0, onStateUntimed(claims.Set.Apply)},
+	441: {1, 23, 0, handleNoReply[claims.Adopt](adoptOwnership)},
+	442: {1, 23, 0, onStateUntimed(claims.PutMarker.Apply)},
 
 	kindRecallChunks: {1, 21, 0, onBodies(body.RecallChunks.Apply)},
 })

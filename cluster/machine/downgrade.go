@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -148,6 +149,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit, policy.RecordKinds...)
 	drop(c.Limit, findings.RecordKinds...)
 	drop(c.Limit, rulebook.RecordKinds...)
+	drop(c.Limit, claims.RecordKinds...)
 	drop(c.Limit, history.RecordKinds...)
 	if err != nil {
 		return res, err

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/account/relay/registration"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/ownership/claims"
 	"bsmtpd/filter/ldapsync/sources"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -54,6 +55,7 @@ var Kinds = slices.Concat(
 	body.RecordKinds,
 	move.RecordKinds,
 	membership.RecordKinds,
+	claims.RecordKinds,
 )
 
 // AccountKeys returns the key ranges of an account's records of one kind, or nil if the layout has no owner field.

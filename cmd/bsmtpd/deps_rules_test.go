@@ -51,7 +51,8 @@ const statePackages = `
 	account/move account/port25 account/relay account/relay/registration
 	filter/attachment filter/attachment/vba filter/classifier filter/ldapsync/sources filter/learned filter/lists
 	filter/outbound/arf filter/policy filter/rulebook
-	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records cluster/schema`
+	delivery/ippool server/intake cluster/machine cluster/members/membership cluster/move/records
+	cluster/ownership/claims cluster/schema`
 
 const stateLeaves = "mail mail/idn internal/cborscan internal/kv internal/textfile"
 

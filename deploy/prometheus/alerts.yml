@@ -184,6 +184,14 @@ groups:
           summary: "Disk corruption detected on {{ $labels.instance }}"
           action: "Run 'bsmtpd status' to check whether mail is affected. See 'Disk corruption' in doc/howto/recovery.md."
 
+      - alert: BsmtpdNotOwner
+        expr: bsmtpd_ownership_lost > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} makes no backups, because another server with the same cluster ID is the owner"
+          action: "Run 'bsmtpd status'. Stop the copy, and run 'bsmtpd cluster adopt' on the production server. See doc/howto/recovery.md."
+
       - alert: BsmtpdBackupFailing
         expr: bsmtpd_backup_failing > 0
         for: 30m

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/s3"
@@ -60,6 +61,9 @@ type Repo struct {
 	Store   objstore.Store
 	Keyring atrest.Keyring // List and Prune need no key
 	Cluster string         // the ID of the user's own cluster; empty if unknown
+
+	// Owner, if not nil, must confirm that Cluster may prune.
+	Owner *ownership.Service
 
 	Progress func(wire.BackupProgress) // may be nil
 }
@@ -115,8 +119,11 @@ func (r Repo) Prune(ctx context.Context, p wire.PruneBackups) (wire.BackupsPrune
 	if err != nil {
 		return wire.BackupsPruned{}, err
 	}
-	o := repository.PruneOptions{Remove: r.resolveAll(all, p.Remove), Cluster: r.Cluster, DryRun: p.DryRun,
+	o := repository.PruneOptions{Remove: r.resolveAll(all, p.Remove), Cluster: r.Cluster, OwnCluster: r.Cluster, DryRun: p.DryRun,
 		Keep: repository.Policy{Last: p.Keep.Last, Daily: p.Keep.Daily, Weekly: p.Keep.Weekly, Monthly: p.Keep.Monthly}}
+	if o.History, err = r.Owner.Verify(ctx, repository.Place(r.Store, r.Cluster)); err != nil {
+		return wire.BackupsPruned{}, explain(err)
+	}
 	clusters := clustersOf(all)
 	switch named := strings.ToLower(p.Cluster); {
 	case named != "" && !slices.Contains(clusters, named):
@@ -129,6 +136,9 @@ func (r Repo) Prune(ctx context.Context, p wire.PruneBackups) (wire.BackupsPrune
 	result, err := repo.Prune(ctx, o)
 	out := wire.BackupsPruned{Repo: r.Store.String(), DryRun: p.DryRun, Removed: backupsToWire(result.Removed), Kept: backupsToWire(result.Kept),
 		FreedBytes: result.Bytes, Warnings: result.Warnings}
+	if i := slices.IndexFunc(result.Kept, func(b repository.Backup) bool { return b.Foreign && b.Cluster == o.Cluster }); i >= 0 {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the backups that another copy of this cluster has made, such as %s, are kept; to delete them, name them", result.Kept[i].ID))
+	}
 	others := slices.DeleteFunc(clusters, func(c string) bool { return c == o.Cluster })
 	if len(others) > 0 && o.Cluster != "" && p.Cluster == "" && !o.Keep.IsZero() {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the backups of other clusters (%s) are kept; to prune them, use --cluster", strings.Join(others, ", ")))
@@ -142,13 +152,6 @@ func (r Repo) openBackup(ctx context.Context, name string) (*repository.Reader, 
 	repo, all, err := r.open(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if clusters := clustersOf(all); name == "" && len(clusters) > 1 && !slices.Contains(clusters, r.Cluster) {
-		var choices []string
-		for _, c := range clusters {
-			choices = append(choices, fmt.Sprintf("%s of cluster %s", newestOf(all, c), c))
-		}
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s has backups of several clusters, so name the backup; the latest are %s", r.Store, strings.Join(choices, ", ")))
 	}
 	reader, err := repo.OpenBackup(ctx, r.resolve(all, name))
 	return reader, explain(err)
@@ -172,10 +175,10 @@ func (r Repo) resolveAll(all []repository.Backup, names []string) (ids []string)
 	return ids
 }
 
-// newestOf returns the ID of a cluster's newest backup, or "".
+// newestOf returns the ID of a cluster's newest backup that is not foreign, or "".
 func newestOf(all []repository.Backup, cluster string) string {
 	for _, b := range slices.Backward(all) {
-		if b.Cluster == cluster {
+		if b.Cluster == cluster && !b.Foreign {
 			return b.ID
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
@@ -31,6 +32,7 @@ import (
 type Deps struct {
 	Host    host.Host
 	Cluster *cluster.Node
+	Owner   *ownership.Service
 	Getenv  func(string) string // for the S3 credentials
 	Mail    MailDisk
 
@@ -102,6 +104,7 @@ func (s *Service) SetConfig(cfg Config) {
 func (s *Service) Run(ctx context.Context, ready <-chan struct{}) error {
 	select {
 	case <-ready:
+		s.running.Go(func() { s.keepOwnership(ctx) })
 		s.schedule.run(ctx, s.wake)
 	case <-ctx.Done():
 	}
@@ -125,7 +128,7 @@ func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(contex
 			}
 		}
 		store, cl := newJobStore(ctx, opened), s.deps.Cluster
-		return run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Progress: job.Progress}, store)
+		return run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Owner: s.deps.Owner, Progress: job.Progress}, store)
 	})
 }
 
@@ -195,7 +198,7 @@ func (s *Service) create(ctx context.Context, job backups.Job) (out wire.BackupC
 		if err := s.deps.Cluster.Barrier(ctx); err != nil {
 			return fmt.Errorf("cannot confirm that this node's data is current: %w", err)
 		}
-		result, err := repository.Create(ctx, store, s.deps.Cluster.BackupSource(), repository.CreateOptions{Options: repo.options(), Progress: repo.progress})
+		result, err := repository.Create(ctx, store, s.deps.Cluster.BackupSource(), repository.CreateOptions{Options: repo.options(), Progress: repo.progress, Owner: repo.Owner})
 		if isConfigured && errors.Is(err, syscall.EROFS) {
 			return adviseOnDir(store.String(), err)
 		}
@@ -263,7 +266,7 @@ type serviceJobs struct{ s *Service }
 func (j serviceJobs) newestIn(ctx context.Context, p period) (newest *wire.Backup, err error) {
 	list, err := j.s.List(ctx)
 	for i, b := range list.Backups {
-		if b.Cluster == j.s.deps.Cluster.Identity().Cluster && p.contains(b.At) {
+		if b.Cluster == j.s.deps.Cluster.Identity().Cluster && !b.Foreign && p.contains(b.At) {
 			newest = &list.Backups[i]
 		}
 	}

@@ -7,7 +7,8 @@ import (
 
 func backupToWire(b repository.Backup) wire.Backup {
 	return wire.Backup{ID: b.ID, At: b.Time.Std(), Cluster: b.Cluster, Node: b.Node, Encrypted: b.Key != "", Key: b.Key,
-		Bytes: b.BodyBytes, WrittenBytes: b.WrittenBytes, LostChunks: b.LostChunks, Damage: b.Damage}
+		Bytes: b.BodyBytes, WrittenBytes: b.WrittenBytes, LostChunks: b.LostChunks, Damage: b.Damage,
+		Host: b.Host, RestoredFrom: b.RestoredFrom, Foreign: b.Foreign}
 }
 
 func backupsToWire(all []repository.Backup) []wire.Backup {

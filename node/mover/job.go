@@ -80,6 +80,9 @@ func (j *job) attempt(ctx context.Context) (err error) {
 	if err := j.refresh(ctx); err != nil {
 		return err
 	}
+	if err := j.confirmOwner(ctx); err != nil {
+		return err
+	}
 	if j.peer, err = j.connect(j.outgoing.To, j.record.CA, credential(&j.outgoing)); err != nil {
 		return err
 	}
@@ -89,6 +92,9 @@ func (j *job) attempt(ctx context.Context) (err error) {
 	}
 	if j.outgoing.Phase == move.Copying {
 		if err := j.copyAndClose(ctx); err != nil {
+			return err
+		}
+		if err := j.confirmOwner(ctx); err != nil { // a copy from before the close lacks mail
 			return err
 		}
 	} else if err := j.ask(ctx, stepOutcome); err != nil {
@@ -190,6 +196,9 @@ func (j *job) copyAndClose(ctx context.Context) error {
 		return err
 	}
 	for start := time.Now(); ; { // each Close follows an answer from the destination
+		if err := j.deps.Owner.Lost(); err != nil {
+			return err
+		}
 		result, err := command.Propose(ctx, j.deps.Cluster, move.Close{Ref: j.outgoing.Ref, Force: time.Since(start) > drainTimeout, By: j.outgoing.By})
 		if err != nil || result.Closed {
 			return cmp.Or(err, j.refresh(ctx))

@@ -34,6 +34,7 @@ const (
 	stepCancel  = "cancel"  // cancels the move, unless the account was opened
 	stepOutcome = "outcome" // returns the phase
 	stepForward = "forward" // carries a request of the source's forwarder
+	stepMarker  = "marker"  // reads or replaces the source's ownership marker
 )
 
 const (
@@ -53,6 +54,8 @@ type request struct {
 	Final      bool               `json:"final,omitempty"`
 	Bodies     []transfer.Body    `json:"bodies,omitempty"`
 	Manifest   *transfer.Manifest `json:"manifest,omitempty"`
+	Marker     []byte             `json:"marker,omitempty"` // if set, it replaces OldMarker
+	OldMarker  []byte             `json:"old_marker,omitempty"`
 }
 
 // reply is the response to a request.
@@ -64,6 +67,9 @@ type reply struct {
 	Findings transfer.Findings `json:"findings,omitzero"`
 	Hosts    move.Hosts        `json:"hosts,omitzero"`
 	Bodies   []transfer.Body   `json:"bodies,omitempty"`
+
+	HoldsMarker bool   `json:"holds_marker,omitempty"` // the caller is the source of the move
+	Marker      []byte `json:"marker,omitempty"`
 }
 
 // credential returns the bearer token with which the source's nodes authenticate for one move.

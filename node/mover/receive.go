@@ -113,6 +113,8 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 		out.Phase, out.Hosts = in.Phase, s.deps.Hosts()
 	case step == stepReserve && r.Account != nil && r.Account.Names.Login == in.Login:
 		out, err = s.reserve(ctx, move.Reserve{ID: in.ID, Account: *r.Account, Final: r.Final, By: in.By})
+	case step == stepMarker:
+		out, err = s.receiveMarker(ctx, in, r)
 	case step == stepMissing:
 		out.Bodies, err = s.destination.Missing(in.Ref, r.Bodies)
 	case step == stepVerify && r.Manifest != nil:

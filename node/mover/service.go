@@ -22,6 +22,7 @@ import (
 	"bsmtpd/api/moves"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/move/transfer"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -42,6 +43,7 @@ const (
 type Deps struct {
 	Host    host.Host
 	Cluster *cluster.Node
+	Owner   *ownership.Service
 
 	Hosts      func() move.Hosts // this cluster's public names
 	CheckSpace func() error      // returns an error if the disk is too full for new mail
@@ -150,6 +152,7 @@ func (s *Service) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { s.runCleanup(ctx) })
+	wg.Go(func() { s.keepDestinations(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -219,6 +222,7 @@ func (s *Service) startJob(ctx context.Context, wg *sync.WaitGroup, login mail.L
 		if o, record, err := s.load(login); err != nil {
 			s.deps.Log.Error("cannot read an account move", "account", login, "error", err)
 		} else if o.IsRunning() && record != nil {
+			wg.Go(func() { s.keepWhileRunning(ctx, *o) })
 			(&job{Service: s, outgoing: *o, record: *record}).run(ctx)
 		}
 		s.mu.Lock()

@@ -31,6 +31,9 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
 	}
 	o, err := s.moves().Outgoing(login)
+	if err == nil && !r.DryRun {
+		err = s.checkOwner(ctx, o)
+	}
 	switch {
 	case err != nil:
 	case o.IsActive():
@@ -188,6 +191,9 @@ func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by s
 	if in != nil {
 		return s.cancelIncoming(ctx, in, by)
 	}
+	if err := s.checkOwner(ctx, o); err != nil {
+		return err
+	}
 	record, err := s.moves().Job(o.Ref)
 	switch {
 	case err != nil || o.Phase == move.Canceled:
@@ -241,6 +247,9 @@ func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force boo
 	o, err := s.moves().Outgoing(login)
 	if o == nil {
 		return cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved away from this cluster; end the forwarding at the source", login)))
+	}
+	if err := s.checkOwner(ctx, o); err != nil {
+		return err
 	}
 	return command.Do(ctx, s.deps.Cluster, move.End{Ref: o.Ref, Force: force, By: by})
 }

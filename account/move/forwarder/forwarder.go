@@ -45,6 +45,9 @@ type Deps struct {
 	// Send passes size bytes to the Receiver at the destination of a move, and returns its reply.
 	Send func(ctx context.Context, o *move.Outgoing, request io.Reader, size int64) ([]byte, error)
 
+	// MayRevoke reports whether this cluster may revoke a move's credential. An error keeps the move from ending.
+	MayRevoke func(ctx context.Context, o *move.Outgoing) (bool, error)
+
 	Now       func() mail.Time
 	Log       *slog.Logger
 	Metrics   *metric.Registry
@@ -281,9 +284,13 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 
 // finish revokes the move's credential and removes the account.
 func (s *Service) finish(ctx context.Context, o *move.Outgoing) error {
+	mayRevoke, err := s.deps.MayRevoke(ctx, o)
+	if err != nil {
+		return err
+	}
 	// A failure is harmless: the destination has only a hash, and the secret itself is about to be deleted.
-	if _, err := s.request(ctx, o, &move.Request{Last: true}, nil); err != nil {
-		s.deps.Log.Info("the destination did not confirm the end of a move", "account", o.Login, "to", o.To.String(), "error", err)
+	if _, err := s.request(ctx, o, &move.Request{Last: mayRevoke}, nil); err != nil || !mayRevoke {
+		s.deps.Log.Info("the destination has not revoked the credential of a move", "account", o.Login, "to", o.To.String(), "error", err)
 	}
 	for ref := o.Ref; o.IsForwarding() && o.Ref == ref; {
 		err := s.commit(ctx, move.Finish{Ref: ref})

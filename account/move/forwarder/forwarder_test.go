@@ -163,7 +163,8 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 		src.do(move.StartForwarding{Ref: ref})
 
 		s := New(Deps{Moves: f.moves, Spool: spool.Reader{R: src.db}, History: history.Reader{R: src.db}, Proposer: src, Send: f.send,
-			Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+			MayRevoke: func(context.Context, *move.Outgoing) (bool, error) { return true, nil },
+			Now:       now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 		src.onEffect = func(e spool.Effect) {
 			if e.Kind == spool.EffectForward {
 				s.Wake(e.Login)

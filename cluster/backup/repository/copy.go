@@ -19,6 +19,7 @@ import (
 
 // The values of Progress.Phase.
 const (
+	phaseOwner      = "checking that no copy of this cluster uses the repository"
 	phaseRepository = "reading the repository"
 	phaseBodies     = "copying messages"
 	phaseState      = "copying the state"

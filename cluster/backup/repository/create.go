@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/objects/pack"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 )
@@ -22,6 +23,8 @@ import (
 type Source struct {
 	Cluster, Node string
 	Key           *atrest.Key // nil if the backup is not encrypted
+
+	Host, RestoredFrom string // as in Backup
 
 	// Snapshot returns a snapshot of the state, which the caller closes as dump.Stream does. If pinLog is set, the
 	// node postpones log truncation meanwhile.
@@ -44,7 +47,8 @@ type Source struct {
 // CreateOptions configures Create. Options.Keyring is ignored, because the Source has the key.
 type CreateOptions struct {
 	Options
-	Progress func(Progress) // may be nil
+	Progress func(Progress)     // may be nil
+	Owner    *ownership.Service // may be nil
 
 	packBytes int // replaces pack.TargetSize in tests
 }
@@ -65,10 +69,17 @@ func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptio
 	}
 	defer src.Running.Store(false)
 	c := newCreation(store, src, o)
-	if err := c.repo.initialize(ctx); err != nil {
+	c.progress.begin(phaseOwner, 0)
+	_, err := c.owner.Verify(ctx, Place(store, src.Cluster))
+	if err == nil {
+		err = c.repo.initialize(ctx)
+	}
+	if err == nil { // claims a new repository
+		err = c.confirmOwner(ctx)
+	}
+	if err != nil {
 		return CreateResult{}, err
 	}
-	var err error
 	if c.lock, err = c.repo.acquireLock(ctx, c.manifest.ID, lockOwner{src.Cluster, src.Node}); err != nil {
 		return CreateResult{}, err
 	}
@@ -81,10 +92,17 @@ func Create(ctx context.Context, store objstore.Store, src Source, o CreateOptio
 	return c.result, nil
 }
 
+// confirmOwner checks that no other copy of the cluster owns its backups, and stamps the manifest.
+func (c *creation) confirmOwner(ctx context.Context) (err error) {
+	c.manifest.Owner, err = c.owner.Confirm(ctx, Place(c.repo.store, c.src.Cluster))
+	return err
+}
+
 // creation is the state of one call of Create.
 type creation struct {
 	repo     *Repository
 	src      Source
+	owner    *ownership.Service
 	lock     *lock
 	manifest manifest
 	result   CreateResult
@@ -109,11 +127,11 @@ func newCreation(store objstore.Store, src Source, o CreateOptions) *creation {
 	// The time and the node are included because a simulated host repeats its random numbers.
 	random := rand.NewChaCha8(sha256.Sum256(fmt.Appendln(nil, o.Rand.Uint64(), o.Rand.Uint64(), o.Rand.Uint64(), o.Rand.Uint64(), now.UnixNano(), src.Cluster, src.Node)))
 	c := &creation{
-		repo: newRepository(store, o.Options), src: src, pacer: newPacer(src.Applied), progress: progressMeter{report: o.Progress},
+		repo: newRepository(store, o.Options), src: src, owner: o.Owner, pacer: newPacer(src.Applied), progress: progressMeter{report: o.Progress},
 		out: &uploader{store: store, keys: keys, random: random, packBytes: cmp.Or(o.packBytes, pack.TargetSize)},
 		manifest: manifest{Format: format, Backup: Backup{
 			ID:   fmt.Sprintf("%s-%08x", now.UTC().Format(idTimeLayout), uint32(random.Uint64())),
-			Time: mail.At(now), Cluster: src.Cluster, Node: src.Node, Key: keys.name,
+			Time: mail.At(now), Cluster: src.Cluster, Node: src.Node, Key: keys.name, Host: src.Host, RestoredFrom: src.RestoredFrom,
 		}},
 	}
 	c.bases = bases{repo: c.repo, key: keys.pack, warn: c.warn}
@@ -182,7 +200,7 @@ func (c *creation) findBases(ctx context.Context) (err error) {
 // canReuse reports whether a backup is of the same cluster and has the same key. A backup thus needs only one key,
 // and an encrypted backup never refers to plaintext.
 func (c *creation) canReuse(b Backup) bool {
-	return b.Damage == "" && b.Cluster == c.manifest.Cluster && b.Key == c.manifest.Key
+	return b.Damage == "" && !b.Foreign && b.Cluster == c.manifest.Cluster && b.Key == c.manifest.Key
 }
 
 // findParent adds the newest reusable backup as a base, or warns why there is none.
@@ -197,6 +215,7 @@ func (c *creation) findParent(ctx context.Context, terms []term) error {
 		switch {
 		case b.Damage != "":
 			c.warn("backup %s was ignored, because %s", b.ID, b.Damage)
+		case b.Foreign:
 		case c.canReuse(b):
 			m, err := c.addBase(ctx, manifestDir, b.ID, terms)
 			if m != nil {
@@ -256,6 +275,9 @@ func (c *creation) commit(ctx context.Context) error {
 		if stored[p.Pack.ID] != p.Size {
 			return cmp.Or(c.lock.check(ctx), errorf(mail.Conflict, "object %s has changed or disappeared meanwhile; try again", packObject(packDir, p.Pack.ID)))
 		}
+	}
+	if err := c.confirmOwner(ctx); err != nil {
+		return err
 	}
 	c.manifest.WrittenBytes = c.out.written
 	if err := c.publish(ctx, backupObject(manifestDir, c.manifest.ID), &c.manifest); err != nil {

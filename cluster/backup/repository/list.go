@@ -3,10 +3,12 @@ package repository
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 )
 
@@ -16,6 +18,9 @@ const Latest = "latest"
 // minNameLength is the length of the shortest abbreviation of an ID. A shorter name is more likely a number of backups
 // or days, and must not select a backup to delete.
 const minNameLength = 4
+
+// Limits of the list of clusters in an error.
+const maxChoices, maxOriginBytes = 10, 300
 
 // List returns all backups, oldest first.
 func (r *Repository) List(ctx context.Context) ([]Backup, error) {
@@ -40,6 +45,9 @@ func (r *Repository) list(ctx context.Context, dir string, visit func(*manifest)
 	slices.SortStableFunc(backups, func(a, b Backup) int {
 		return cmp.Or(cmp.Compare(sequence[a.ID], sequence[b.ID]), cmp.Compare(a.Time, b.Time))
 	})
+	if err == nil && dir == manifestDir {
+		err = r.markForeign(ctx, backups)
+	}
 	return backups, highest, err
 }
 
@@ -79,22 +87,45 @@ func (r *Repository) find(backups []Backup, name string) (Backup, error) {
 	return Backup{}, errorf(mail.Invalid, "%q matches %d backups, such as %s and %s; specify the whole ID", name, len(found), found[0].ID, found[1].ID)
 }
 
-// latest returns the newest backup. A restored cluster may continue the backups of its predecessor, but if two
-// clusters take turns, it is not known which one is meant.
+// latest returns the newest backup. It fails if several clusters, or several copies of one, have backups.
 func (r *Repository) latest(backups []Backup) (Backup, error) {
 	if len(backups) == 0 {
 		return Backup{}, errorf(mail.NotFound, `repository %s has no backups; create one with "bsmtpd backup create"`, r.name)
 	}
-	newest := backups[len(backups)-1]
-	if newest.Damage != "" {
-		return newest, nil
+	type series struct {
+		cluster string
+		foreign bool
 	}
-	first := slices.IndexFunc(backups, func(b Backup) bool { return b.Cluster == newest.Cluster })
-	for _, b := range slices.Backward(backups[first:]) {
-		if b.Damage == "" && b.Cluster != newest.Cluster {
-			return Backup{}, errorf(mail.Invalid, "several clusters write to repository %s, so specify a backup by its ID: the newest is %s for cluster %s, and %s for cluster %s",
-				r.name, newest.ID, newest.Cluster, b.ID, b.Cluster)
+	var newest []Backup
+	counts := map[series]int{}
+	for _, b := range slices.Backward(backups) {
+		if s := (series{b.Cluster, b.Foreign}); b.Damage == "" {
+			if counts[s]++; counts[s] == 1 {
+				newest = append(newest, b)
+			}
 		}
 	}
-	return newest, nil
+	if len(newest) <= 1 {
+		return backups[len(backups)-1], nil
+	}
+	var list strings.Builder
+	for _, b := range newest[:min(len(newest), maxChoices)] {
+		fmt.Fprintf(&list, "\n  %s  %s; %s of mail; newest of %d", b.ID, b.origin(), mail.Size(b.BodyBytes), counts[series{b.Cluster, b.Foreign}])
+	}
+	return Backup{}, errorf(mail.Invalid, `repository %s has backups of several clusters, so name one by its ID; see "bsmtpd backup list":%s`, r.name, list.String())
+}
+
+// origin describes the server that has written a backup.
+func (b Backup) origin() string {
+	text := "cluster " + b.Cluster
+	if b.Foreign {
+		text = "a former copy of " + text
+	}
+	if b.RestoredFrom != "" {
+		text += " (restored from " + b.RestoredFrom + ")"
+	}
+	if text += ", node " + b.Node; b.Host != "" {
+		text += " on " + b.Host
+	}
+	return objstore.Printable(text, maxOriginBytes)
 }

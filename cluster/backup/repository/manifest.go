@@ -17,6 +17,7 @@ import (
 
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/objects/pack"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 )
@@ -40,6 +41,13 @@ type Backup struct {
 	Node    string    `json:"node"`          // the node that wrote the backup
 	Applied uint64    `json:"entry"`         // last log entry included
 	Key     string    `json:"key,omitempty"` // name of the encryption key, if any
+
+	Host         string          `json:"host,omitempty"`          // the machine on which the node ran
+	RestoredFrom string          `json:"restored_from,omitempty"` // the cluster from whose backup this one was created
+	Owner        ownership.Stamp `json:"owner,omitzero"`
+
+	// Foreign means that another copy of the cluster has written the backup, and the owner does not know of it.
+	Foreign bool `json:"-"`
 
 	Bodies       int64 `json:"bodies"`
 	BodyBytes    int64 `json:"body_bytes"`           // uncompressed

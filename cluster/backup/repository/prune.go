@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/objects/pack"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/mail"
 )
 
@@ -17,10 +18,15 @@ const maxSweeps = 3
 
 // PruneOptions configures Repository.Prune. Without Keep and Remove, only unreferenced objects are deleted.
 type PruneOptions struct {
-	Keep    Policy   // applies to the backups of each cluster separately
+	Keep    Policy   // applies to the backups of each cluster separately, except foreign ones
 	Cluster string   // if set, Keep applies only to this cluster
 	Remove  []string // backups to remove regardless of Keep; names as for Find
 	DryRun  bool     // report the result, but change nothing
+
+	// History, if not nil, says which backups of OwnCluster are foreign. It replaces the history in that cluster's
+	// marker, which cannot be written in a full repository.
+	History    *ownership.History
+	OwnCluster string
 }
 
 // PruneResult is the result of Repository.Prune.
@@ -124,10 +130,13 @@ func (r *Repository) selectForRemoval(ctx context.Context, o PruneOptions, resul
 		named[b.ID] = true
 	}
 	keep, byCluster := map[string]bool{}, map[string][]Backup{}
-	for _, b := range backups {
+	for i, b := range backups {
+		if o.History != nil && b.Cluster == o.OwnCluster {
+			backups[i].Foreign = !o.History.Knows(b.Owner, b.Time.Std())
+		}
 		switch {
 		case named[b.ID]:
-		case o.Keep.IsZero() || b.Damage != "" || o.Cluster != "" && b.Cluster != o.Cluster:
+		case o.Keep.IsZero() || b.Damage != "" || backups[i].Foreign || o.Cluster != "" && b.Cluster != o.Cluster:
 			keep[b.ID] = true
 		default:
 			byCluster[b.Cluster] = append(byCluster[b.Cluster], b)

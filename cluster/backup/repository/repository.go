@@ -29,6 +29,7 @@ import (
 //	index/<pack>           part of one backup's index
 //	checkpoints/<backup>   the packs that an unfinished backup has written so far
 //	locks/<backup>         a running backup, with its heartbeat in locks/<backup>.alive
+//	owners/<cluster>       the ownership marker of a cluster's backups
 //	damaged/<pack>         empty: Verify has found that the pack is damaged
 const (
 	configName    = "config"
@@ -39,6 +40,7 @@ const (
 	checkpointDir = "checkpoints"
 	lockDir       = "locks"
 	damagedDir    = "damaged"
+	ownerDir      = "owners"
 )
 
 const (

@@ -78,6 +78,9 @@ type Identity struct {
 	// cleared.
 	TestCopy bool `json:"test_copy,omitempty"`
 
+	// RestoredFrom is the ID of the cluster from whose backup the directory was created.
+	RestoredFrom string `json:"restored_from,omitempty"`
+
 	// Renaming means that the log and the state may still have the node's previous name; see cluster.Rename.
 	Renaming bool `json:"renaming,omitempty"`
 

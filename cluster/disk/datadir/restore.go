@@ -134,7 +134,7 @@ func removePartialRestore(fsys host.FS, dir string, created bool) error {
 func restoreState(h host.Host, o RestoreOptions, in *dump.Reader, chunks ChunkSource) error {
 	firstChunk, _ := body.ChunkKeyRange()
 	id, imported := SingleNodeIdentity(h, o.Node, o.Now), chunks
-	if o.Bodies != nil {
+	if id.RestoredFrom = in.Header.Cluster; o.Bodies != nil {
 		chunks = nil
 	}
 	return createNode(h, o, id, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {

@@ -141,7 +141,7 @@ func checkUnused(ctx context.Context, store objstore.Store, cluster string) erro
 	case err == nil && m.Cluster == cluster:
 		return conflict("%s is in use by another copy of this cluster, or was before this data directory was put back; choose another objects.prefix", store)
 	case err == nil:
-		return conflict("%s belongs to cluster %s; choose another objects.prefix", store, m.owner())
+		return conflict("%s belongs to cluster %s; choose another objects.prefix", store, ownerOf(m))
 	case !errors.Is(err, errNoMarker):
 		return err
 	}
@@ -277,6 +277,9 @@ func (s *Service) disable(ctx context.Context, record body.ObjectStore) error {
 }
 
 func (s *Service) adopt(ctx context.Context, record body.ObjectStore) error {
+	if err := s.owner.lostElsewhere(); err != nil {
+		return err
+	}
 	store, m, err := s.access.check(ctx, record)
 	if errors.Is(err, errNoMarker) {
 		m.Token, err = record.NextToken, s.checkHoldsPacks(ctx, store)
@@ -288,7 +291,7 @@ func (s *Service) adopt(ctx context.Context, record body.ObjectStore) error {
 	}
 	next := record
 	if record.ID == body.UnknownStoreID {
-		next.ID = cmp.Or(m.Store, s.randomText())
+		next.ID = cmp.Or(m.Claim, s.randomText())
 	}
 	next.Cluster, next.Location, next.Token = s.cluster.Identity().Cluster, store.String(), ""
 	next.NextToken = s.owner.newToken(m.Token)

@@ -195,7 +195,7 @@ func newFixture(t *testing.T, disk *vfs.MemFS, store objstore.Store) *fixture {
 		SegmentBytes: 1 << 20, LogBytes: 1 << 20, SnapshotBytes: 1 << 20, StandaloneElectionTimeout: time.Second,
 		Log: log, Registry: reg, ObjectStore: fx.Store, ObjectCacheBytes: fx.CacheBytes, CheckObjectStore: fx.Check})
 	fx.must(err)
-	fx.Attach(member{fx.node, fx, "n1"})
+	fx.Attach(member{fx.node, fx, "n1"}, func() error { return nil })
 	fx.must(fx.node.WaitReady(t.Context()))
 	fx.SetLeader(true)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -245,7 +245,7 @@ func (fx *fixture) addPeer(cfg Config, disk func() Disk) *Service {
 	deps := fx.deps
 	deps.Node, deps.Metrics, deps.Disk = "n2", metric.New(), disk
 	peer := New(cfg, deps)
-	peer.Attach(member{fx.node, fx, "n2"})
+	peer.Attach(member{fx.node, fx, "n2"}, func() error { return nil })
 	fx.peer.Store(peer)
 	var wg sync.WaitGroup
 	wg.Go(func() { peer.Run(fx.t.Context()) })

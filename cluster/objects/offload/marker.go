@@ -2,14 +2,12 @@ package offload
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 	"time"
 
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
@@ -22,34 +20,13 @@ const (
 	requestTimeout = 15 * time.Second // for a request that transfers little data, including its retries
 )
 
-// marker is the object that says which cluster a prefix belongs to.
-type marker struct {
-	Store    string    `json:"store"`   // body.ObjectStore.ID
-	Cluster  string    `json:"cluster"` // for messages
-	Token    string    `json:"token"`   // a generation number, a hyphen and random text
-	Renewed  time.Time `json:"renewed"`
-	Adopted  time.Time `json:"adopted,omitzero"`
-	Released bool      `json:"released,omitempty"` // the owner has shut down
-
-	// Checksum covers the other fields, so that a corrupt reply is not taken for the token of another cluster.
-	Checksum uint32 `json:"checksum"`
-}
-
-func (m marker) checksum() uint32 {
-	return body.Checksum(fmt.Appendf(nil, "%q %q %q %d %d %t", m.Store, m.Cluster, m.Token, m.Renewed.Unix(), m.Adopted.Unix(), m.Released))
-}
+// marker is the object that says which cluster a prefix belongs to. Its Claim is body.ObjectStore.ID.
+type marker = ownership.Marker
 
 // lostAdvice is the next step if the store has lost the cluster's objects.
 const lostAdvice = `if the objects are permanently lost, first restore their mail from a backup with "bsmtpd objects restore --all"`
 
 var errNoMarker = errors.New("there is no marker")
-
-// generation returns the number of a token, or 0 if it has none.
-func generation(token string) uint64 {
-	number, _, _ := strings.Cut(token, "-")
-	n, _ := strconv.ParseUint(number, 10, 63)
-	return n
-}
 
 // withTimeout calls request with a deadline, and names the store in the error for a timeout.
 func withTimeout(ctx context.Context, store objstore.Store, timeout time.Duration, request func(context.Context) error) error {
@@ -86,8 +63,10 @@ func readMarker(ctx context.Context, store objstore.Store) (m marker, err error)
 		return m, errNoMarker
 	case err != nil:
 		return m, err
-	case json.Unmarshal(data, &m) != nil || m.Store == "" || m.Checksum != m.checksum():
-		return marker{}, errNoMarker
+	}
+	m, ok := ownership.DecodeMarker(data)
+	if !ok {
+		return m, errNoMarker
 	}
 	return m, nil
 }
@@ -106,10 +85,10 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	switch {
 	case errors.Is(err, errNoMarker):
 		return m, &mail.Error{Kind: mail.Conflict, Err: fmt.Errorf("%w (%s) in %s; %s", err, markerName, store, advice)}
-	case err == nil && m.Store != record.ID && store.String() != record.Location:
-		return m, conflict("%s belongs to cluster %s; %s", store, m.owner(), advice)
-	case err == nil && m.Store != record.ID:
-		return m, conflict("%s now belongs to cluster %s; run \"bsmtpd objects drain\" to fetch the mail that is still there", store, m.owner())
+	case err == nil && m.Claim != record.ID && store.String() != record.Location:
+		return m, conflict("%s belongs to cluster %s; %s", store, ownerOf(m), advice)
+	case err == nil && m.Claim != record.ID:
+		return m, conflict("%s now belongs to cluster %s; run \"bsmtpd objects drain\" to fetch the mail that is still there", store, ownerOf(m))
 	}
 	return m, err
 }
@@ -131,8 +110,8 @@ func Claim(ctx context.Context, store objstore.Store, cluster string, random io.
 		return body.ObjectStore{}, operatorError(err)
 	}
 	record := body.ObjectStore{Mode: body.StoreOn, ID: fmt.Sprintf("%x", id[:16]), Location: store.String(), Cluster: cluster, NextToken: fmt.Sprintf("1-%x", id[16:])}
-	m := marker{Store: record.ID, Cluster: cluster, Token: record.NextToken, Renewed: time.Now().UTC(), Released: true}
-	return record, operatorError(m.write(ctx, store))
+	m := marker{Claim: record.ID, Cluster: cluster, Token: record.NextToken, Renewed: time.Now().UTC(), Released: true}
+	return record, operatorError(writeMarker(ctx, store, m))
 }
 
 // Unclaim deletes the marker that Claim has written, for a cluster that will never run.
@@ -140,15 +119,10 @@ func Unclaim(ctx context.Context, store objstore.Store) error {
 	return deleteObject(ctx, store, markerName)
 }
 
-func (m marker) owner() string { return objstore.Printable(m.Cluster, objstore.MaxNameLength) }
+func ownerOf(m marker) string { return objstore.Printable(m.Cluster, objstore.MaxNameLength) }
 
-func (m marker) write(ctx context.Context, store objstore.Store) error {
-	m.Checksum = m.checksum()
-	data, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
-	return writeSmall(ctx, store, markerName, append(data, '\n'))
+func writeMarker(ctx context.Context, store objstore.Store, m marker) error {
+	return writeSmall(ctx, store, markerName, m.Encode())
 }
 
 func conflict(format string, args ...any) error {

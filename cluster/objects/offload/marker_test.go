@@ -12,11 +12,11 @@ import (
 // A marker with another token fences the cluster until an operator intervenes, so a flipped bit must not produce one.
 func TestCorruptMarkerIsNeverReadAsAnother(t *testing.T) {
 	ctx, store := t.Context(), objstore.NewDir(host.System().FS, t.TempDir())
-	want := marker{Store: "store", Cluster: "cluster", Token: "17-abc", Renewed: time.Unix(1e9, 0).UTC()}
-	if err := want.write(ctx, store); err != nil {
+	want := marker{Claim: "store", Cluster: "cluster", Token: "17-abc", Renewed: time.Unix(1e9, 0).UTC()}
+	if err := writeMarker(ctx, store, want); err != nil {
 		t.Fatal(err)
 	}
-	want.Checksum = want.checksum()
+	want, _ = readMarker(ctx, store)
 	data, err := readSmall(ctx, store, markerName)
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -16,7 +17,7 @@ import (
 // replicated state and in the marker, and replaces it regularly. A copy of the state therefore soon has an old token.
 const (
 	renewInterval = 30 * time.Second
-	leaseTime     = 2*renewInterval + 10*time.Second // a running owner renews the marker within this time
+	leaseTime     = 2*renewInterval + renewInterval/3 // see ownership.LeaseTime
 
 	// maxLateGenerations is how old a marker may be that a previous leader's delayed request has put back.
 	maxLateGenerations = 64
@@ -41,6 +42,9 @@ type owner struct {
 	// overtaken is the body.ObjectStore.NextToken for which a marker has shown that another copy of the state has gone
 	// further. An older marker that reappears, after a delayed write or from a replica of the store, must not undo that.
 	overtaken atomic.Pointer[string]
+
+	lost          atomic.Bool  // the last marker was that of another copy of this cluster
+	lostElsewhere func() error // see Service.Attach
 }
 
 // ownerStart is when the node became ready, and body.ObjectStore.NextToken at that time.
@@ -96,8 +100,7 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 	}
 	// A copy of a running server's data directory has valid tokens at first, so wait for the original to replace them.
 	start := o.start.Load()
-	wait := leaseTime - max(time.Since(start.at), time.Since(m.Renewed))
-	if record.NextToken == start.token && o.lease.Load() == nil && !m.Released && wait > 0 {
+	if record.NextToken == start.token && o.lease.Load() == nil && m.Probation(start.at, renewInterval) > 0 {
 		return nil, mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s after the restart, to make sure that no copy of this cluster is using it", store, leaseTime))
 	}
 	next := record
@@ -105,7 +108,7 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 	if m.Token == record.NextToken { // otherwise NextToken has yet to be written
 		next.Token, next.NextToken = m.Token, o.newToken(m.Token)
 	}
-	if l := o.lease.Load(); l != nil && l.marker.Store == m.Store && l.marker.Adopted.After(m.Adopted) { // the marker is an old one
+	if l := o.lease.Load(); l != nil && l.marker.Claim == m.Claim && l.marker.Adopted.After(m.Adopted) { // the marker is an old one
 		m.Adopted = l.marker.Adopted
 	}
 	return o.publish(ctx, store, record, next, m.Adopted)
@@ -120,6 +123,10 @@ func (o *owner) verify(ctx context.Context) (body.ObjectStore, objstore.Store, m
 	store, m, err := o.access.check(ctx, record)
 	if err == nil {
 		err = o.checkTokens(record, store, m)
+		o.lost.Store(err != nil && m.Cluster == o.cluster.Identity().Cluster)
+	}
+	if err == nil {
+		err = o.lostElsewhere()
 	}
 	if isMisconfigured(err) {
 		o.lease.Store(nil)
@@ -128,16 +135,16 @@ func (o *owner) verify(ctx context.Context) (body.ObjectStore, objstore.Store, m
 }
 
 func (o *owner) checkTokens(record body.ObjectStore, store objstore.Store, m marker) error {
-	const advice = "mail is read from it, but nothing is written or deleted; if no other cluster uses it any more, run \"bsmtpd objects adopt\""
-	ours, theirs := generation(record.Token), generation(m.Token)
+	const advice = "mail is read from it, but nothing is written or deleted; " + ownership.Advice
+	ours, theirs := ownership.Generation(record.Token), ownership.Generation(m.Token)
 	isLate := theirs < ours && ours-theirs <= maxLateGenerations && store.String() == record.Location
-	if m.Token != record.NextToken && theirs >= generation(record.NextToken) && store.String() == record.Location {
+	if m.Token != record.NextToken && theirs >= ownership.Generation(record.NextToken) && store.String() == record.Location {
 		o.overtaken.Store(&record.NextToken)
 	}
 	overtaken := o.overtaken.Load()
 	switch {
 	case record.Cluster != o.cluster.Identity().Cluster:
-		return conflict("%s belongs to cluster %s, and this cluster has a new ID after a rescue, salvage or rename; %s", store, m.owner(), advice)
+		return conflict("%s belongs to cluster %s, and this cluster has a new ID after a rescue, salvage or rename; %s", store, ownerOf(m), advice)
 	case overtaken != nil && *overtaken == record.NextToken, m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate:
 		return conflict("the marker in %s does not match this cluster's state, so one of them is an old copy, or another cluster has adopted the store; %s", store, advice)
 	}
@@ -145,20 +152,21 @@ func (o *owner) checkTokens(record body.ObjectStore, store objstore.Store, m mar
 }
 
 func (o *owner) newToken(after string) string {
-	return fmt.Sprintf("%d-%s", generation(after)+1, o.randomText())
+	return ownership.TokenAfter(after, o.randomText())
 }
 
 // publish replaces the record and then writes its next token to the marker. The caller holds the lock.
 func (o *owner) publish(ctx context.Context, store objstore.Store, old, next body.ObjectStore, adopted time.Time) (*lease, error) {
-	l := &lease{store, marker{Store: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}, time.Now()}
+	l := &lease{store, marker{Claim: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}, time.Now()}
 	// The command is proposed even if it changes nothing: it fails if a new leader has changed the record.
 	if err := command.Do(ctx, o.cluster, body.SetObjectStore{Old: old, New: next}); err != nil {
 		return nil, err
 	}
-	if err := l.marker.write(ctx, store); err != nil {
+	if err := writeMarker(ctx, store, l.marker); err != nil {
 		return nil, err
 	}
 	o.lease.Store(l)
+	o.lost.Store(false)
 	return l, nil
 }
 
@@ -188,8 +196,31 @@ func (o *owner) release(ctx context.Context) {
 	}
 	if _, store, m, err := o.verify(ctx); err == nil {
 		m.Released = true
-		if err := m.write(ctx, store); err != nil {
+		if err := writeMarker(ctx, store, m); err != nil {
 			o.log.Debug("cannot release the object store", "error", err)
 		}
 	}
+}
+
+// IsLost reads the marker, and reports whether another copy of this cluster owns the store.
+func (s *Service) IsLost(ctx context.Context) bool {
+	store, err := s.access.current()
+	if err != nil || !s.IsEnabled() {
+		return false
+	}
+	m, err := readMarker(ctx, store)
+	if err != nil || s.cluster.CatchUp(ctx) != nil { // afterward, the record has the token that was read
+		return false
+	}
+	record, err := s.record()
+	return err == nil && m.Claim == record.ID && m.Cluster == s.cluster.Identity().Cluster && s.owner.checkTokens(record, store, m) != nil
+}
+
+// WasLost is like IsLost for the last marker that the leader has read. It sends no request.
+func (s *Service) WasLost() bool { return s.isLeader.Load() && s.owner.lost.Load() && s.IsEnabled() }
+
+// IsEnabled reports whether the cluster uses an object store.
+func (s *Service) IsEnabled() bool {
+	record, err := s.record()
+	return err == nil && record.Mode != body.StoreOff
 }

@@ -137,8 +137,9 @@ func New(cfg Config, deps Deps) *Service {
 }
 
 // Attach connects the Service to its cluster. That is a separate step, because the cluster reads bodies from Store.
-func (s *Service) Attach(c Cluster) {
-	s.cluster = c
+// lostElsewhere returns an error if something other than the store shows that another copy of the cluster is the owner.
+func (s *Service) Attach(c Cluster, lostElsewhere func() error) {
+	s.cluster, s.owner.lostElsewhere = c, lostElsewhere
 	s.registerMetrics(s.deps.Metrics)
 }
 

@@ -67,7 +67,8 @@ func rejectEmpty(c *cobra.Command, args []string, flags ...string) error {
 // localRepo is a repository that this process has opened.
 type localRepo struct {
 	backup.Repo
-	conf *config.Config
+	conf    *config.Config
+	dataDir string
 }
 
 // open opens the repository in --repo, or else the one in the local configuration. It returns nil if neither names
@@ -114,7 +115,7 @@ func (f *repoFlags) openWith(ctx context.Context, a *cli.App, conf *config.Confi
 	if !a.IsRemote() {
 		repo.Cluster = node.ClusterID(a.Host, dataDir)
 	}
-	return &localRepo{repo, conf}, nil
+	return &localRepo{repo, conf, dataDir}, nil
 }
 
 // openForServer returns the store that this process must serve to the server's job, or nil if the job is to use the

@@ -99,13 +99,16 @@ func listBackups(ctx context.Context, a *cli.App, f *repoFlags) error {
 		return err
 	}
 	return cli.List[wire.Backup]{
-		Columns: []string{"ID", "TIME", "CLUSTER", "NODE", ">MAIL", ">WRITTEN", "KEY", "PROBLEM"},
+		Columns: []string{"ID", "TIME", "CLUSTER", "NODE", ">MAIL", ">WRITTEN", "KEY", "PROBLEM", "HOST", "RESTORED FROM"},
 		Row: func(t *output.Table, b wire.Backup) {
 			problem := b.Damage
+			if b.Foreign {
+				problem = "made by another copy of the cluster"
+			}
 			if b.LostChunks > 0 {
 				problem = "lacks " + output.Plural(b.LostChunks, "chunk") + " of message data"
 			}
-			t.Row(b.ID, output.Timestamp(b.At), b.Cluster, b.Node, a.Size(b.Bytes), a.Size(b.WrittenBytes), b.Key, problem)
+			t.Row(b.ID, output.Timestamp(b.At), b.Cluster, b.Node, a.Size(b.Bytes), a.Size(b.WrittenBytes), b.Key, problem, b.Host, b.RestoredFrom)
 		},
 		Empty: output.Sanitize(list.Repo) + " has no backups",
 	}.PrintSlice(a, list.Backups)

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/node"
 )
 
 func backupPrune(a *cli.App) *cobra.Command {
@@ -25,7 +26,8 @@ as after a scheduled backup. Days, weeks and months are in UTC, and those withou
 do not count.
 
 The policy applies only to the backups of one cluster: by default, the one to which the
-server or the data directory belongs. Pruning needs no key, and is safe to interrupt.`,
+server or the data directory belongs. It keeps those that another copy of that cluster has
+made. Pruning needs no key, and is safe to interrupt.`,
 		Example: `  bsmtpd backup prune --dry-run
   bsmtpd backup prune --repo /mnt/backup/bsmtpd --keep-daily 7 --keep-monthly 12
   bsmtpd backup prune 20261123T020000Z-1a2b3c4d`,
@@ -91,6 +93,9 @@ func confirmPrune(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 // pruneBackups prunes repo, or the server's repository if it is nil.
 func pruneBackups(ctx context.Context, a *cli.App, repo *localRepo, r wire.PruneBackups) (wire.BackupsPruned, error) {
 	if repo != nil {
+		if err := node.CheckOwner(a.Host, repo.dataDir); err != nil && repo.Cluster != "" {
+			return wire.BackupsPruned{}, err
+		}
 		return repo.Prune(ctx, r)
 	}
 	job, err := newServerJob(a, nil)

@@ -1,0 +1,85 @@
+package repository
+
+import (
+	"context"
+	"errors"
+	"path"
+	"time"
+
+	"bsmtpd/cluster/ownership"
+	"bsmtpd/cluster/ownership/claims"
+	"bsmtpd/host/objstore"
+)
+
+// Place returns the marker that says which copy of a cluster may add and prune that cluster's backups in a store. A
+// location without a repository holds no marker, because it may be the mount point of a disk that is not mounted.
+func Place(store objstore.Store, cluster string) ownership.Archive {
+	return place{newRepository(store, Options{}), cluster}
+}
+
+type place struct {
+	repo    *Repository
+	cluster string
+}
+
+func (p place) String() string          { return p.repo.name }
+func (p place) Interval() time.Duration { return ownership.Interval }
+
+// ReadMarker implements ownership.Place.
+func (p place) ReadMarker(ctx context.Context) ([]byte, error) {
+	data, err := p.repo.readMarker(ctx, p.cluster)
+	if data == nil && err == nil {
+		if _, err = Open(ctx, p.repo.store, Options{}); errors.Is(err, ErrEmpty) {
+			err = ownership.ErrNoMarkers
+		}
+	}
+	return data, err
+}
+
+// WriteMarker implements ownership.Place.
+func (p place) WriteMarker(ctx context.Context, _, next []byte) error {
+	return p.repo.store.Put(ctx, path.Join(ownerDir, p.cluster), next)
+}
+
+// Entries implements ownership.Archive.
+func (p place) Entries(ctx context.Context) (entries []ownership.Entry, err error) {
+	err = p.repo.eachManifest(ctx, manifestDir, func(m *manifest) error {
+		if m.Cluster == p.cluster {
+			entries = append(entries, ownership.Entry{Name: "backup " + m.ID, Stamp: m.Owner, At: m.Time.Std()})
+		}
+		return nil
+	})
+	return entries, err
+}
+
+// readMarker returns a cluster's marker, or nil if it is missing or unreadable.
+func (r *Repository) readMarker(ctx context.Context, cluster string) ([]byte, error) {
+	name := path.Join(ownerDir, cluster)
+	if objstore.CheckName(name) != nil {
+		return nil, nil
+	}
+	data, err := r.readObject(ctx, name, claims.MaxMarkerBytes)
+	if isDamage(err) {
+		return nil, nil
+	}
+	return data, err
+}
+
+// markForeign sets Foreign in the backups that the owner of their cluster's marker does not know of. The markers are
+// read after the manifests, so they cover all that their owners have written.
+func (r *Repository) markForeign(ctx context.Context, backups []Backup) error {
+	histories := map[string]*ownership.History{}
+	for i, b := range backups {
+		history, found := histories[b.Cluster]
+		if !found && b.Damage == "" {
+			data, err := r.readMarker(ctx, b.Cluster)
+			if err != nil {
+				return err
+			}
+			m, _ := ownership.DecodeMarker(data)
+			history, histories[b.Cluster] = m.History, m.History
+		}
+		backups[i].Foreign = !history.Knows(b.Owner, b.Time.Std())
+	}
+	return nil
+}

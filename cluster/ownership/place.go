@@ -1,0 +1,333 @@
+package ownership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/cluster/ownership/claims"
+	"bsmtpd/host"
+	"bsmtpd/host/objstore"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// maxAttempts limits the renewals that fail because another node has renewed the same marker meanwhile.
+const maxAttempts = 3
+
+// Place is something outside the cluster that holds a marker.
+type Place interface {
+	// String names the place in messages. Places with the same name have the same marker.
+	String() string
+
+	// Interval returns the time between the owner's renewals.
+	Interval() time.Duration
+
+	// ReadMarker returns the marker, or nil if there is none. It returns ErrNoMarkers if there cannot be one.
+	ReadMarker(ctx context.Context) ([]byte, error)
+
+	// WriteMarker replaces the marker. It may return an error of kind mail.Limit if that is no longer old.
+	WriteMarker(ctx context.Context, old, next []byte) error
+}
+
+// Archive is a Place that also holds stamped entries.
+type Archive interface {
+	Place
+
+	// Entries returns the entries of this cluster ID.
+	Entries(ctx context.Context) ([]Entry, error)
+}
+
+// Entry describes something in an Archive, such as a backup.
+type Entry struct {
+	Name  string
+	Stamp Stamp
+	At    time.Time
+}
+
+// ErrNoMarkers is the error of a Place that cannot hold this cluster's marker, and thus cannot tell copies apart.
+var ErrNoMarkers = errors.New("it holds no marker for this cluster")
+
+// place is what a process knows of a Place.
+type place struct {
+	kept    atomic.Pointer[Place] // from the last call of Keep; nil for a place that is used only now and then
+	checked atomic.Bool           // the marker has been requested
+
+	lock     chan struct{} // capacity 1; guards the fields below, and is held during a renewal
+	renewed  time.Time
+	released bool
+}
+
+func (s *Service) placeOf(at Place) *place {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.places[at.String()] == nil {
+		s.places[at.String()] = &place{lock: make(chan struct{}, 1)}
+	}
+	return s.places[at.String()]
+}
+
+func (p *place) acquire(ctx context.Context) (release func(), err error) {
+	select {
+	case p.lock <- struct{}{}:
+		return func() { <-p.lock }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// reading is a marker that this cluster owns or may take.
+type reading struct {
+	data   []byte
+	marker Marker // zero if there is none
+	ledger claims.Ledger
+	claim  claims.Claim // zero if the marker is to be replaced under a new claim
+}
+
+// read returns a place's marker, or an error with ErrCopy if another copy owns the place.
+func (s *Service) read(ctx context.Context, p *place, at Place) (r reading, err error) {
+	defer p.checked.Store(true)
+	if r.data, err = at.ReadMarker(ctx); err != nil {
+		return r, err
+	}
+	r.marker, _ = DecodeMarker(r.data)
+	if r.ledger, err = s.currentLedger(ctx); err != nil {
+		return r, err
+	}
+	m, claim, theirs := r.marker, r.ledger.Claim(r.marker.Claim), mail.At(r.marker.Adopted)
+	// An earlier generation is from a delayed write, or from a place that was put back from an older copy.
+	isOurs := m.Token == claim.Token || m.Token == claim.NextToken || Generation(m.Token) < Generation(claim.Token)
+	switch {
+	case m.Claim == "":
+	case theirs <= r.ledger.Adopted && claim.ID != "" && isOurs:
+		r.claim = claim
+	case theirs >= r.ledger.Adopted:
+		return r, s.conflict(p, r.ledger, theirs, fmt.Sprintf("it runs on %s and last used %s at %s", objstore.Printable(m.Host, objstore.MaxNameLength), at, m.Renewed.UTC().Format(time.RFC3339)))
+	}
+	return r, nil
+}
+
+// currentLedger returns a ledger that includes the tokens of everything that was read from a place before the call.
+func (s *Service) currentLedger(ctx context.Context) (claims.Ledger, error) {
+	if err := s.deps.Cluster.CatchUp(ctx); err != nil {
+		return claims.Ledger{}, err
+	}
+	l, err := s.deps.Claims.Ledger()
+	if len(l.Claims) == 0 {
+		l.Since = s.deps.KnownUntil()
+	}
+	return l, err
+}
+
+// conflict returns the error for a place that another copy owns. A place that is not kept, such as a removable disk,
+// does not make this server passive elsewhere.
+func (s *Service) conflict(p *place, ledger claims.Ledger, theirs mail.Time, evidence string) error {
+	err := copyError(evidence)
+	if p.kept.Load() != nil {
+		s.lose(&loss{err, ledger.Adopted, theirs})
+	}
+	return err
+}
+
+func historyOf(l claims.Ledger) *History {
+	h := &History{Generations: map[string]uint64{}, Since: l.Since.Std()}
+	for _, c := range l.Claims {
+		h.Generations[c.ID] = Generation(c.NextToken)
+	}
+	return h
+}
+
+// checkEntries returns an error with ErrCopy if another copy has added an entry since the last adoption. That finds a
+// copy that runs an older release, which ignores markers.
+func (s *Service) checkEntries(ctx context.Context, p *place, at Place) error {
+	archive, ok := at.(Archive)
+	if !ok {
+		return nil
+	}
+	entries, err := archive.Entries(ctx)
+	if err != nil {
+		return err
+	}
+	ledger, err := s.currentLedger(ctx)
+	history, newest := historyOf(ledger), Entry{}
+	for _, e := range entries {
+		if !history.Knows(e.Stamp, e.At) && e.At.After(newest.At) {
+			newest = e
+		}
+	}
+	if err != nil || mail.At(newest.At) <= ledger.Adopted {
+		return err
+	}
+	return s.conflict(p, ledger, mail.At(newest.At), fmt.Sprintf("it has written %s to %s", newest.Name, at))
+}
+
+// verify returns the marker once this server may act as its owner. The caller holds p.lock.
+func (s *Service) verify(ctx context.Context, p *place, at Place, withEntries bool) (r reading, err error) {
+	select {
+	case <-s.started:
+	case <-ctx.Done():
+		return r, ctx.Err()
+	}
+	for {
+		if err := s.checkOthers(ctx, p); err != nil {
+			return r, err
+		}
+		if r, err = s.read(ctx, p, at); err != nil {
+			return r, err
+		}
+		// A claim that this cluster has changed since the start shows that the state is no fresh copy.
+		wait := r.marker.Probation(s.start, at.Interval())
+		if wait == 0 || r.claim.ID == "" || r.claim != s.atStart.Claim(r.claim.ID) || r.ledger.Adopted != s.atStart.Adopted {
+			break
+		}
+		<-p.lock
+		err = host.Sleep(ctx, min(wait, time.Second))
+		if p.lock <- struct{}{}; err != nil {
+			return r, err
+		}
+	}
+	if withEntries || r.claim.ID == "" {
+		err = s.checkEntries(ctx, p, at)
+	}
+	return r, err
+}
+
+// Verify returns nil if this server owns a place. It writes nothing, so it works in a place that is full. After a
+// crash it waits for up to LeaseTime(at.Interval()). The result is nil if the place cannot tell copies apart.
+func (s *Service) Verify(ctx context.Context, at Place) (*History, error) {
+	if s == nil || !s.isSupported() {
+		return nil, nil
+	}
+	p := s.placeOf(at)
+	release, err := p.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	r, err := s.verify(ctx, p, at, true)
+	if err != nil {
+		return nil, ignoreNoMarkers(err)
+	}
+	return historyOf(r.ledger), nil
+}
+
+func ignoreNoMarkers(err error) error {
+	if errors.Is(err, ErrNoMarkers) {
+		return nil
+	}
+	return err
+}
+
+// Confirm is like Verify, but also replaces the token, so that all earlier copies of the state lose the place. The
+// Stamp is zero if the place cannot tell copies apart.
+func (s *Service) Confirm(ctx context.Context, at Place) (Stamp, error) {
+	if s == nil || !s.isSupported() {
+		return Stamp{}, nil
+	}
+	p := s.placeOf(at)
+	release, err := p.acquire(ctx)
+	if err != nil {
+		return Stamp{}, err
+	}
+	defer release()
+	return s.renew(ctx, p, at, true)
+}
+
+// Keep renews a place's marker if that is due, and returns when it is next due. The caller repeats it for as long as
+// it uses the place. The error has already been logged.
+func (s *Service) Keep(ctx context.Context, at Place) (next time.Duration, err error) {
+	if s == nil || !s.isSupported() {
+		return at.Interval(), nil
+	}
+	p := s.placeOf(at)
+	p.kept.Store(&at)
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout+LeaseTime(at.Interval()))
+	defer cancel()
+	release, err := p.acquire(ctx)
+	if err != nil {
+		return at.Interval(), err
+	}
+	defer release()
+	if next = at.Interval() - time.Since(p.renewed); next > at.Interval()/2 {
+		return next, nil
+	}
+	stamp, err := s.renew(ctx, p, at, false)
+	if err != nil { // the work that needs the place reports it
+		s.deps.Log.Debug("cannot renew the ownership marker", "place", at.String(), "error", err)
+	} else if stamp.Claim == "" {
+		err = ErrNoMarkers
+	}
+	return at.Interval(), err
+}
+
+// renew verifies and replaces the marker. The caller holds p.lock.
+func (s *Service) renew(ctx context.Context, p *place, at Place, withEntries bool) (stamp Stamp, err error) {
+	for range maxAttempts {
+		var r reading
+		if r, err = s.verify(ctx, p, at, withEntries); err != nil {
+			return Stamp{}, ignoreNoMarkers(err)
+		}
+		if stamp, err = s.publish(ctx, p, at, r); mail.KindOf(err) != mail.Limit {
+			break
+		}
+	}
+	return stamp, err
+}
+
+// publish commits the next token, and then writes it to the marker.
+func (s *Service) publish(ctx context.Context, p *place, at Place, r reading) (Stamp, error) {
+	next := r.claim
+	switch {
+	case next.ID == "":
+		next = claims.Claim{ID: s.randomText(), NextToken: TokenAfter("", s.randomText())}
+	case r.marker.Token == next.NextToken: // otherwise NextToken has yet to be written
+		next.Token, next.NextToken = next.NextToken, TokenAfter(next.NextToken, s.randomText())
+	}
+	if err := command.Do(ctx, s.deps.Cluster, claims.Set{Old: r.claim, New: next, Since: r.ledger.Since}); err != nil {
+		return Stamp{}, err
+	}
+	m := Marker{Claim: next.ID, Cluster: s.deps.ClusterID, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: r.ledger.Adopted.Std(),
+		Host: "another host", History: historyOf(r.ledger)}
+	m.History.Generations[next.ID] = Generation(next.NextToken)
+	if s.deps.Host.Name != nil {
+		m.Host = s.deps.Host.Name()
+	}
+	// A place that this node does not keep may be kept under another name or by another node.
+	m.Released = p.released || p.kept.Load() == nil && (r.claim.ID == "" || r.marker.Released)
+	if err := at.WriteMarker(ctx, r.data, m.Encode()); err != nil {
+		return Stamp{}, err
+	}
+	if p.kept.Load() != nil && (p.renewed.IsZero() || r.claim.ID == "") {
+		s.removeCopyFile()
+	}
+	if !m.Released {
+		p.renewed = time.Now()
+	}
+	return Stamp{next.ID, Generation(next.NextToken)}, nil
+}
+
+// release notes in a marker that this node has stopped renewing it.
+func (s *Service) release(ctx context.Context, p *place) {
+	unlock, err := p.acquire(ctx)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	at := p.kept.Load()
+	if p.released = true; at == nil || time.Since(p.renewed) > LeaseTime((*at).Interval()) {
+		return
+	}
+	// The state is not caught up, because the other members may have stopped.
+	data, err := (*at).ReadMarker(ctx)
+	ledger, ledgerErr := s.deps.Claims.Ledger()
+	if m, ok := DecodeMarker(data); cmp.Or(err, ledgerErr) == nil && ok && m.Token == ledger.Claim(m.Claim).NextToken {
+		m.Released = true
+		err = (*at).WriteMarker(ctx, data, m.Encode())
+	}
+	if err != nil {
+		s.deps.Log.Debug("cannot release the ownership marker", "place", (*at).String(), "error", err)
+	}
+}

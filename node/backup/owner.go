@@ -1,0 +1,37 @@
+package backup
+
+import (
+	"context"
+	"io"
+
+	"bsmtpd/cluster/backup/repository"
+	"bsmtpd/cluster/ownership"
+	"bsmtpd/host"
+	"bsmtpd/host/objstore"
+)
+
+// keepOwnership renews the marker in the configured repository until ctx is canceled.
+func (s *Service) keepOwnership(ctx context.Context) {
+	if s.config().Repo == "" {
+		return
+	}
+	var store objstore.Store
+	for {
+		next, err := ownership.Interval, error(nil)
+		if store == nil {
+			store, err = s.configured.open(ctx, s.config()) // a backup reports the error
+		}
+		if err == nil {
+			next, err = s.deps.Owner.Keep(ctx, repository.Place(store, s.deps.Cluster.Identity().Cluster))
+		}
+		if err != nil && ctx.Err() == nil { // the file with the credentials may have been replaced
+			if c, ok := store.(io.Closer); ok {
+				c.Close() // closes only idle connections, and cannot fail
+			}
+			store = nil
+		}
+		if host.Sleep(ctx, next) != nil {
+			return
+		}
+	}
+}
