@@ -94,7 +94,7 @@ func (f moveFault) runAt(t *testing.T, seed uint64, step moveStep) (r *moveRun, 
 
 // moveSteps lists the requests that every move makes. The account is closed before the third "reserve".
 var moveSteps = []moveStep{
-	{"check", 1}, {"begin", 1}, {"reserve", 1}, {"missing", 1}, {"bodies", 1}, {"reserve", 2}, {"reserve", 3}, {"missing", 2},
+	{"check", 1}, {"begin", 1}, {"marker", 1}, {"marker", 2}, {"reserve", 1}, {"missing", 1}, {"bodies", 1}, {"reserve", 2}, {"reserve", 3}, {"missing", 2},
 	{"records", 1}, {"verify", 1}, {"open", 1}, {"forward", 1}, {"forward", minForwarded},
 }
 

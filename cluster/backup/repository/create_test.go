@@ -399,7 +399,9 @@ func TestRestoredClusterContinuesTheRepository(t *testing.T) {
 	wantWarning(t, heir.backup(store).Warnings, "another cluster")
 	newest := heir.backup(store)
 	r := open(t, store, s.keyring)
-	wantBackup(t, r, "latest", heir.mail)
+	wantBackup(t, r, newest.ID, heir.mail)
+	_, err := r.Find(t.Context(), "latest")
+	wantError(t, err, mail.Invalid, newest.ID+"  cluster "+newest.Cluster+" (restored from "+last.Cluster+")")
 
 	own := keepLast(1)
 	own.Cluster = newest.Cluster
@@ -409,7 +411,4 @@ func TestRestoredClusterContinuesTheRepository(t *testing.T) {
 	if result := prune(t, r, keepLast(1)); !slices.Equal(result.Kept, []repository.Backup{last.Backup, newest.Backup}) {
 		t.Errorf("%+v", result)
 	}
-	s.backup(store)
-	_, err := r.Find(t.Context(), "latest")
-	wantError(t, err, mail.Invalid, "several clusters")
 }

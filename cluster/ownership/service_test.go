@@ -1,0 +1,301 @@
+package ownership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/cluster/ownership/claims"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// archive is an Archive in memory.
+type archive struct {
+	name string
+
+	mu      sync.Mutex // guards the fields below
+	marker  []byte
+	entries []Entry
+	isFull  bool
+}
+
+func (a *archive) String() string          { return a.name }
+func (a *archive) Interval() time.Duration { return Interval }
+
+func (a *archive) with(f func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	f()
+}
+
+func (a *archive) ReadMarker(context.Context) (data []byte, _ error) {
+	a.with(func() { data = a.marker })
+	return data, nil
+}
+
+func (a *archive) WriteMarker(_ context.Context, _, next []byte) (err error) {
+	a.with(func() {
+		if a.isFull {
+			err = errors.New("full")
+		} else {
+			a.marker = next
+		}
+	})
+	return err
+}
+
+func (a *archive) Entries(context.Context) (entries []Entry, _ error) {
+	a.with(func() { entries = a.entries })
+	return entries, nil
+}
+
+// server is a standalone node whose state has only the claims.
+type server struct {
+	*Service
+	t    *testing.T
+	db   *kv.Store
+	fs   host.FS
+	stop func()
+
+	mu        sync.Mutex // orders the commands
+	storeLost bool
+}
+
+type quietLogger struct{}
+
+func (quietLogger) Infof(string, ...any)              {}
+func (quietLogger) Errorf(string, ...any)             {}
+func (quietLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+
+// newServer returns a stopped server with a copy of another's state, if that is not nil.
+func newServer(t *testing.T, original *server) *server {
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: quietLogger{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { db.Close() })
+	if original != nil {
+		for k, v := range original.db.Scan([]byte("W"), []byte("X"), &err) {
+			kv.Direct{Store: db}.Set(k, v)
+		}
+	}
+	return &server{t: t, db: db, fs: host.MemFS(vfs.NewMem())}
+}
+
+func (s *server) CatchUp(context.Context) error { return nil }
+func (s *server) CommonProtocol() (int, error)  { return claims.Version, nil }
+
+func (s *server) ProposeCommand(_ context.Context, req command.Request) (any, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch c := req.Command().(type) {
+	case claims.Set:
+		return nil, c.Apply(kv.Direct{Store: s.db})
+	case claims.Adopt:
+		return nil, c.Apply(kv.Direct{Store: s.db}, mail.At(time.Now()))
+	}
+	return nil, req.Unsupported()
+}
+
+var seeds = rand.New(rand.NewPCG(1, 2))
+
+// start runs the server, which keeps the places.
+func (s *server) start(places ...Place) *server {
+	rng := rand.New(rand.NewPCG(seeds.Uint64(), 0))
+	s.Service = New(Deps{Host: host.Host{FS: s.fs, Rand: func(string) *rand.Rand { return rng }}, Cluster: s, Claims: claims.Reader{R: s.db},
+		ClusterID: "c", DataDir: "/", Log: slog.New(slog.DiscardHandler),
+		KnownUntil: func() mail.Time { return 1 }, IsObjectStoreLost: func(context.Context) bool { return s.storeLost }})
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var wg sync.WaitGroup
+	service := s.Service
+	wg.Go(func() { service.Run(ctx) })
+	for _, p := range places {
+		wg.Go(func() {
+			for next := time.Duration(0); host.Sleep(ctx, next) == nil; {
+				next, _ = service.Keep(ctx, p)
+			}
+		})
+	}
+	s.stop = func() { cancel(); wg.Wait() }
+	s.t.Cleanup(s.stop)
+	synctest.Wait()
+	return s
+}
+
+// add writes an entry, as a backup does.
+func (s *server) add(a *archive) Entry {
+	s.t.Helper()
+	time.Sleep(time.Millisecond)
+	stamp, err := s.Confirm(s.t.Context(), a)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	e := Entry{"an entry", stamp, time.Now()}
+	a.with(func() { a.entries = append(a.entries, e) })
+	time.Sleep(time.Millisecond)
+	return e
+}
+
+func (s *server) wantCopy(p Place) {
+	s.t.Helper()
+	_, verifyErr := s.Verify(s.t.Context(), p)
+	if _, err := s.Confirm(s.t.Context(), p); !errors.Is(err, ErrCopy) || !errors.Is(verifyErr, ErrCopy) {
+		s.t.Fatalf("Confirm returned %v and Verify %v, want ErrCopy", err, verifyErr)
+	}
+}
+
+func (s *server) wantKnown(a *archive, want map[Entry]bool) {
+	s.t.Helper()
+	history, err := s.Verify(s.t.Context(), a)
+	for e, known := range want {
+		if err != nil || history.Knows(e.Stamp, e.At) != known {
+			s.t.Errorf("%+v: known should be %v in %+v (%v)", e, known, history, err)
+		}
+	}
+}
+
+func (s *server) adopt() {
+	if err := s.Adopt(s.t.Context(), "op"); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestFreshCopyOfARunningServerLoses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo, other := &archive{name: "repo"}, &archive{name: "other"}
+		production := newServer(t, nil).start(repo)
+		clone := newServer(t, production).start(repo)
+		clone.wantCopy(repo)
+		clone.wantCopy(other)
+		if CheckDataDir(clone.fs, "/") == nil || CheckDataDir(production.fs, "/") != nil {
+			t.Error("only the clone's data directory should be marked")
+		}
+		production.add(repo)
+	})
+}
+
+func TestRestartWaitsOnlyAfterACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo := &archive{name: "repo"}
+		s := newServer(t, nil).start(repo)
+		for _, want := range []time.Duration{0, LeaseTime(Interval)} {
+			repo.with(func() { repo.isFull = want > 0 }) // the marker is not released
+			s.stop()
+			repo.with(func() { repo.isFull = false })
+			began := time.Now()
+			if s.start(repo).add(repo); time.Since(began).Round(time.Second) != want {
+				t.Errorf("the server has waited for %s, want %s", time.Since(began), want)
+			}
+		}
+	})
+}
+
+func TestEachAdoptionKeepsWhatTheOtherCopyHasWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo := &archive{name: "repo"}
+		production := newServer(t, nil).start(repo)
+		shared := production.add(repo)
+		production.stop()
+		clone := newServer(t, production).start(repo) // wins, because it starts first
+		servers, written := [2]*server{production.start(repo), clone}, [2][]Entry{nil, {clone.add(repo)}}
+		for round := range 4 {
+			me, other := round%2, 1-round%2
+			servers[me].wantCopy(repo)
+			servers[me].adopt()
+			written[me] = append(written[me], servers[me].add(repo))
+			want := map[Entry]bool{shared: true}
+			for i, entries := range written {
+				for _, e := range entries {
+					want[e] = i == me
+				}
+			}
+			servers[me].wantKnown(repo, want)
+			if time.Sleep(2 * Interval); servers[other].Lost() == nil || servers[me].Lost() != nil || CheckDataDir(servers[me].fs, "/") != nil {
+				t.Fatalf("round %d: the owner has %v, and the other server %v", round, servers[me].Lost(), servers[other].Lost())
+			}
+		}
+	})
+}
+
+func TestOldMarkerChangesNoRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo := &archive{name: "repo"}
+		production := newServer(t, nil).start(repo)
+		old, _ := repo.ReadMarker(t.Context())
+		clone := newServer(t, production).start(repo)
+		time.Sleep(10 * Interval)
+		repo.WriteMarker(t.Context(), nil, old)
+		clone.wantCopy(repo)
+		production.add(repo)
+	})
+}
+
+func TestFullPlaceCanStillBeVerifiedAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo := &archive{name: "repo"}
+		s := newServer(t, nil).start(repo)
+		entry := s.add(repo)
+		repo.with(func() { repo.isFull = true })
+		time.Sleep(10 * Interval)
+		s.stop()
+		s.start(repo).wantKnown(repo, map[Entry]bool{entry: true})
+		repo.with(func() { repo.isFull = false })
+		s.add(repo)
+	})
+}
+
+func TestOtherEvidenceOfACopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		older := &archive{name: "written by an older release", entries: []Entry{{At: time.Now()}}}
+		s := newServer(t, nil).start(older)
+		s.wantCopy(older)
+		s.adopt()
+		s.wantKnown(older, map[Entry]bool{older.entries[0]: false, s.add(older): true})
+
+		s = newServer(t, nil)
+		s.storeLost = true
+		s.start().wantCopy(&archive{name: "unclaimed"})
+	})
+}
+
+func TestLosingARemovableDiskLeavesTheRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		repo, disk := &archive{name: "repo"}, &archive{name: "disk"}
+		production := newServer(t, nil).start(repo)
+		newServer(t, production).start().add(disk)
+		production.wantCopy(disk)
+		production.add(repo)
+		production.adopt()
+		production.add(disk)
+	})
+}
+
+func FuzzDecodeMarker(f *testing.F) {
+	f.Add(Marker{Claim: "a", Token: "7-b", Host: "h", History: &History{Generations: map[string]uint64{"a": 7}}}.Encode())
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if m, ok := DecodeMarker(data); ok {
+			if again, ok := DecodeMarker(m.Encode()); !ok || again.Token != m.Token {
+				t.Errorf("%+v was decoded as %+v", m, again)
+			}
+		}
+	})
+}
+
+// The previous release reads and writes the marker of an object store.
+func TestMarkerOfThePreviousRelease(t *testing.T) {
+	const stored = `{"store":"s","cluster":"c","token":"17-abc","renewed":"2001-09-09T01:46:40Z","released":true,"checksum":4062496717}` + "\n"
+	if m, ok := DecodeMarker([]byte(stored)); !ok || string(m.Encode()) != stored {
+		t.Errorf("decoded: %v; encoded as %s", ok, m.Encode())
+	}
+}
