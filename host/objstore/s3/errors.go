@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -28,6 +29,9 @@ const (
 
 	maxMessageLength = 300
 )
+
+// quotaMessage matches the messages of Garage and Backblaze B2 for an exhausted quota, whose code is AccessDenied.
+var quotaMessage = regexp.MustCompile(`(?i)quota is reached|storage cap exceeded`)
 
 // failure is a classified error of one request.
 type failure struct {
@@ -95,6 +99,10 @@ func (s *Store) classify(err error) failure {
 	if wrapper, ok := errors.AsType[*url.Error](err); ok {
 		err = wrapper.Err
 	}
+	service := s.location.endpoint.Host
+	if service == amazonHost && s.region != "" {
+		service = "Amazon S3 in region " + s.region
+	}
 	text := s.clean(host.SimplifyError(err).Error())
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return failure{kind: objstore.ErrInvalid, cause: fmt.Errorf("%s; for a private CA, set the s3 setting ca_file or AWS_CA_BUNDLE", text)}
@@ -105,7 +113,7 @@ func (s *Store) classify(err error) failure {
 	case errors.Is(err, errNotS3), errors.Is(err, errIgnoredRange):
 		return failure{kind: objstore.ErrInvalid, cause: errors.New(text)}
 	}
-	return failure{objstore.ErrUnreachable, fmt.Errorf("%s is unreachable: %s", s.location.endpoint.Host, text), true}
+	return failure{objstore.ErrUnreachable, fmt.Errorf("%s is unreachable: %s", service, text), true}
 }
 
 func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
@@ -148,6 +156,8 @@ func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
 	switch status := e.StatusCode; {
 	case status == http.StatusInsufficientStorage:
 		return permanent(objstore.ErrFull, "the service has no free space")
+	case status == http.StatusForbidden && quotaMessage.MatchString(e.Message):
+		return failure{kind: objstore.ErrFull, cause: fmt.Errorf("the quota of the bucket or its owner is used up; raise it or delete data (%s)", reply)}
 	case status == http.StatusForbidden || status == http.StatusUnauthorized:
 		return failure{kind: objstore.ErrDenied, cause: fmt.Errorf("access denied; the key needs permission to list the bucket and to get, put and delete objects (%s)", reply)}
 	case status >= 500 && status != http.StatusNotImplemented || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout:

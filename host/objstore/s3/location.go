@@ -139,6 +139,9 @@ func resolve(text string, cfg Config) (location, error) {
 	default:
 		err = errors.New("no S3 endpoint; use https://HOST/BUCKET/PREFIX, or set AWS_ENDPOINT_URL or the s3 setting endpoint; for Amazon S3, set AWS_REGION or region")
 	}
+	if err == nil {
+		err = checkRegion(l.endpoint, cfg.Region)
+	}
 	return l, err
 }
 

@@ -22,6 +22,7 @@ import (
 // incomplete multipart upload. Temporary failures are retried for a limited time.
 type Store struct {
 	location   location
+	region     string // empty if the service is asked for it
 	keys       accessKeys
 	transport  *transport
 	client     minio.Core
@@ -54,7 +55,7 @@ func newStore(h host.Host, location string, cfg Config, getenv func(string) stri
 		return nil, err
 	}
 	cfg = cfg.withEnvironment(getenv)
-	s = &Store{retryDelay: firstRetryDelay}
+	s = &Store{region: cfg.Region, retryDelay: firstRetryDelay}
 	if s.location, err = resolve(location, cfg); err != nil {
 		return nil, err
 	}
@@ -64,6 +65,7 @@ func newStore(h host.Host, location string, cfg Config, getenv func(string) stri
 	if s.transport, err = newTransport(h, cfg.CAFile); err != nil {
 		return nil, err
 	}
+	s.transport.keys = s.keys
 	s.client.Client, err = minio.New(s.location.endpoint.Host, &minio.Options{
 		Creds:  credentials.NewStaticV4(s.keys.id, s.keys.secret, s.keys.token),
 		Secure: s.location.endpoint.Scheme == "https", Region: cfg.Region, Transport: s.transport,
@@ -77,10 +79,6 @@ func (s *Store) Close() error {
 	s.transport.http.CloseIdleConnections()
 	return nil
 }
-
-// Versioned reports whether the bucket kept a version of the last object that Put stored. In such a bucket, Delete
-// only hides an object, until a lifecycle rule removes it.
-func (s *Store) Versioned() bool { return s.transport.versioned.Load() }
 
 // String implements objstore.Store.
 func (s *Store) String() string { return s.location.String() }

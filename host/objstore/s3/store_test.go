@@ -19,6 +19,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/minio/minio-go/v7/pkg/signer"
+
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/storetest"
@@ -125,17 +127,94 @@ func TestErrorDocumentWithStatus200(t *testing.T) {
 	})
 }
 
-func TestVersionedBucketIsDetected(t *testing.T) {
-	versions := []string{"", "3HL4kqtJlcpXroDT", "null"}
-	fakeService(t, func(n int, w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("X-Amz-Version-Id", versions[n-1])
-	}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
-		for i, version := range versions {
-			if err := s.Put(t.Context(), "a", nil); err != nil || s.(*Store).Versioned() != (i == 1) {
-				t.Errorf("version %q: Versioned = %v, error %v", version, s.(*Store).Versioned(), err)
+func TestVersioningFollowsTheBucketOrItsDeleteMarkers(t *testing.T) {
+	const enabled, expire = "<Status>Enabled</Status>", "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>"
+	for name, c := range map[string]struct {
+		settings, rule string // "denied" for an error
+		deleteMarker   string // its version ID
+		before, after  Versioning
+	}{
+		"version IDs without versions": {"", "", "", Unversioned, Unversioned},
+		"enabled":                      {enabled, "denied", "v1", VersionsKept, VersionsKept},
+		"suspended":                    {"<Status>Suspended</Status>", "", "null", Unversioned, Unversioned},
+		"excluded":                     {enabled + "<ExcludedPrefixes><Prefix>p/</Prefix></ExcludedPrefixes>", "", "", Unversioned, Unversioned},
+		"denied":                       {"denied", "", "", VersioningUnknown, Unversioned},
+		"denied and enabled":           {"denied", "denied", "v1", VersioningUnknown, VersionsKept},
+		"denied and suspended":         {"denied", "", "null", VersioningUnknown, Unversioned},
+		"rule":                         {enabled, enabled + expire, "v1", VersionsExpire, VersionsExpire},
+		"disabled rule":                {enabled, "<Status>Disabled</Status>" + expire, "v1", VersionsKept, VersionsKept},
+		"rule for another prefix":      {enabled, enabled + expire + "<Filter><Prefix>q/</Prefix></Filter>", "v1", VersionsKept, VersionsKept},
+	} {
+		fakeService(t, func(_ int, w http.ResponseWriter, r *http.Request) {
+			switch query := r.URL.Query(); {
+			case query.Has("versioning") && c.settings == "denied", query.Has("lifecycle") && c.rule == "denied":
+				replyError(w, http.StatusForbidden, "AccessDenied", "")
+			case query.Has("versioning"):
+				fmt.Fprintf(w, "<VersioningConfiguration>%s</VersioningConfiguration>", c.settings)
+			case query.Has("lifecycle"):
+				fmt.Fprintf(w, "<LifecycleConfiguration><Rule>%s</Rule></LifecycleConfiguration>", c.rule)
+			case r.Method == http.MethodPut:
+				w.Header().Set("X-Amz-Version-Id", "v0")
+			default:
+				w.Header().Set("X-Amz-Delete-Marker", fmt.Sprint(c.deleteMarker != ""))
+				w.Header().Set("X-Amz-Version-Id", c.deleteMarker)
+				w.WriteHeader(http.StatusNoContent)
 			}
+		}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+			putErr, before := s.Put(t.Context(), "a", nil), CheckVersioning(t.Context(), s)
+			err := errors.Join(putErr, s.Delete(t.Context(), "a"))
+			if after := CheckVersioning(t.Context(), s); err != nil || before != c.before || after != c.after {
+				t.Errorf("%s: got %d and after a deletion %d, want %d and %d; error %v", name, before, after, c.before, c.after, err)
+			}
+		})
+	}
+}
+
+func TestQuotaIsRecognizedByItsMessage(t *testing.T) {
+	for message, kind := range map[string]error{
+		"Forbidden: Bucket size quota is reached":    objstore.ErrFull,
+		"Cannot upload files, storage cap exceeded.": objstore.ErrFull,
+		"Transaction cap exceeded":                   objstore.ErrDenied,
+	} {
+		fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
+			replyError(w, http.StatusForbidden, "AccessDenied", message)
+		}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+			if err := s.Put(t.Context(), "a", nil); !errors.Is(err, kind) {
+				t.Errorf("%s: %v", message, err)
+			}
+		})
+	}
+}
+
+// The requests stay in memory, whatever host they name.
+func TestAmazonRegionThatTheClientDoesNotKnow(t *testing.T) {
+	for region, want := range map[string]string{
+		"us-east-1":  "mail.s3.dualstack.us-east-1.amazonaws.com",
+		"eu-north-9": "mail.s3.dualstack.eu-north-9.amazonaws.com",
+		"cn-south-9": "mail.s3.dualstack.cn-south-9.amazonaws.com.cn",
+	} {
+		fakeService(t, func(_ int, _ http.ResponseWriter, r *http.Request) {
+			got := r.Header.Get("Authorization")
+			r.Header.Del("Content-Length") // added after the signature
+			if signed := signer.SignV4(*r, "id", "secret", "", region).Header.Get("Authorization"); r.Host != want || got != signed {
+				t.Errorf("the request went to %s with %s, want %s with %s", r.Host, got, want, signed)
+			}
+		}, func(t *testing.T, fake objstore.Store, _ *atomic.Int32) {
+			s, err := Open(host.Host{}, "http://s3.amazonaws.com/mail", Config{Region: region, AccessKey: "id", SecretKey: "secret"}, nil)
+			if err == nil {
+				s.(*Store).transport.http = fake.(*Store).transport.http
+				err = s.Put(t.Context(), "a", []byte("data"))
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for _, region := range []string{"auto", "EU-WEST-1", "fr-par"} {
+		if _, err := Open(host.Host{}, "s3://mail", Config{Region: region, AccessKey: "id", SecretKey: "secret"}, nil); err == nil || !strings.Contains(err.Error(), region) {
+			t.Errorf("%s: %v", region, err)
 		}
-	})
+	}
 }
 
 func TestWebServerIsNotAnEmptyStore(t *testing.T) {

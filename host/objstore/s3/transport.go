@@ -41,8 +41,10 @@ var (
 type transport struct {
 	http         *http.Transport
 	stallTimeout time.Duration
+	keys         accessKeys
 	reached      atomic.Bool // the service has replied at least once
-	versioned    atomic.Bool // the last object that was written got a version ID
+
+	lastDelete atomic.Uint32 // the Versioning that the reply to the last DELETE showed
 }
 
 // requestKey is the context key for a request's own context. Package http detaches a dial from its request, so the dial
@@ -85,7 +87,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	stall := func() { cancel(errStalled) }
 	sending := &requestBody{ReadCloser: req.Body, timeout: t.stallTimeout, watchdog: time.AfterFunc(t.stallTimeout, stall)}
 	req = req.Clone(context.WithValue(ctx, requestKey{}, ctx))
-	if req.Body != nil {
+	if req = correctRegion(req, t.keys); req.Body != nil {
 		req.Body = sending
 	}
 	resp, err := t.http.RoundTrip(req)
@@ -108,9 +110,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	if req.Method == http.MethodPut && resp.StatusCode == http.StatusOK {
-		version := resp.Header.Get("X-Amz-Version-Id")
-		t.versioned.Store(version != "" && version != "null")
+	if req.Method == http.MethodDelete && resp.StatusCode < http.StatusMultipleChoices {
+		t.lastDelete.Store(uint32(versioningOfDelete(resp.Header)))
 	}
 	return resp, nil
 }
