@@ -10,7 +10,7 @@ import (
 )
 
 func TestExplainDoesNotBlameTheCustomerForTheObjectStore(t *testing.T) {
-	for fault, advice := range map[string]string{spool.FaultObjectStore: "bsmtpd status", spool.FaultObjectDamaged: "bsmtpd objects verify"} {
+	for fault, advice := range map[string]string{spool.FaultObjectStore: "bsmtpd status", spool.FaultObjectDamaged: "bsmtpd objects repair"} {
 		fx := newFixture(t)
 		fx.addAccount("jansen")
 		fx.enqueue("account/jansen", "anna@example.net", "info@jansen.example", 100, time.Minute)

@@ -22,10 +22,11 @@ import (
 func (n *Node) buildBackups(c *config.Config) {
 	n.backups = backup.New(c.Backup, backup.Deps{
 		Host: n.opts.Host, Cluster: n.cluster, Owner: n.owner, Getenv: n.opts.getenv, Log: n.log, Metrics: n.reg,
-		Mail:       backup.MailDisk{Dir: c.Node.DataDir, MinFree: func() int64 { return int64(n.appliedConfig.Load().Node.LowSpace.SoftBytes) }},
-		CheckSpace: func() error { return n.diskSpace.Admit() },
-		IsReady:    func() bool { return len(n.NotReady()) == 0 },
-		MaxAge:     func() time.Duration { return n.appliedConfig.Load().Node.MaxBackupAge },
+		Mail:           backup.MailDisk{Dir: c.Node.DataDir, MinFree: func() int64 { return int64(n.appliedConfig.Load().Node.LowSpace.SoftBytes) }},
+		ReclaimObjects: n.objects.Reclaim,
+		CheckSpace:     func() error { return n.diskSpace.Admit() },
+		IsReady:        func() bool { return len(n.NotReady()) == 0 },
+		MaxAge:         func() time.Duration { return n.appliedConfig.Load().Node.MaxBackupAge },
 	})
 }
 

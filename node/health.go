@@ -141,6 +141,7 @@ func (n *Node) componentWarnings() (out []string) {
 	out = append(out, n.backups.Warnings()...)
 	out = append(out, n.mover.Warnings()...)
 	out = append(out, n.objectsWarnings()...)
+	out = append(out, n.backups.VersioningWarnings()...)
 	out = append(out, n.postmaster.Warnings()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil && n.cluster.CatchUpProgress() == nil {

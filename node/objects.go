@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/cluster/objects/offload"
 	"bsmtpd/cluster/ownership"
 	"bsmtpd/server/imap"
@@ -34,8 +35,9 @@ func (n *Node) objectsWarnings() []string {
 	if reads := n.cluster.ObjectCache().Health(); !reads.FailingSince.IsZero() && len(out) == 0 {
 		out = append(out, fmt.Sprintf("object store: reads have failed since %s, so older mail is deferred: %s", reads.FailingSince.UTC().Format(time.RFC3339), reads.LastError))
 	}
-	if totals, _ := n.cluster.Spool().Bodies().RemoteTotals(); totals.DamagedPacks > 0 {
-		out = append(out, fmt.Sprintf(`object store: objects with mail are missing or corrupt (%d known); "bsmtpd objects verify" lists the affected messages`, totals.DamagedPacks))
+	if damaged := objscan.CountDamaged(n.cluster.Spool().Bodies()); damaged > 0 {
+		out = append(out, fmt.Sprintf(`object store: objects with mail are missing or corrupt (%d known); run "bsmtpd objects repair"; `+
+			`if it has listed lost messages and the provider cannot recover their objects, run "bsmtpd objects repair --remove-lost"`, damaged))
 	}
 	return out
 }

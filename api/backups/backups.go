@@ -41,6 +41,8 @@ type Service interface {
 	VerifyObjects(ctx context.Context, job Job, r wire.VerifyObjects) (wire.ObjectsVerified, error)
 	// RestoreObjects restores the mail in damaged objects. If it fails midway, it also returns what it has done.
 	RestoreObjects(ctx context.Context, job Job, r wire.RestoreObjects) (*wire.ObjectsRestored, error)
+	// RepairObjects is like RestoreObjects, but verifies all objects, writes a lost marker and needs no repository.
+	RepairObjects(ctx context.Context, job Job, r wire.RepairObjects) (*wire.ObjectsRestored, error)
 }
 
 // Handler serves the backup endpoints.

@@ -16,6 +16,7 @@ func (h *Handler) registerObjects(a huma.API) {
 	}
 	endpoint.Register(a, job("verify", "Find missing or corrupt objects and the affected messages"), h.verifyObjects)
 	endpoint.Register(a, job("restore", "Restore the mail in missing or corrupt objects from backups"), h.restoreObjects)
+	endpoint.Register(a, job("repair", "Verify the object store, restore its mail from backups and make it usable again"), h.repairObjects)
 }
 
 func (h *Handler) verifyObjects(ctx context.Context, in *struct{ Body *wire.VerifyObjects }) (*huma.StreamResponse, error) {
@@ -30,8 +31,22 @@ func (h *Handler) verifyObjects(ctx context.Context, in *struct{ Body *wire.Veri
 
 func (h *Handler) restoreObjects(ctx context.Context, in *struct{ Body *wire.RestoreObjects }) (*huma.StreamResponse, error) {
 	r := orZero(in.Body)
-	return h.start(ctx, r.BackupSource, readOnly, func(ctx context.Context, job Job, emit emitFunc) error {
-		restored, err := h.Service.RestoreObjects(ctx, job, r)
+	return h.startRestore(ctx, r.BackupSource, func(ctx context.Context, job Job) (*wire.ObjectsRestored, error) {
+		return h.Service.RestoreObjects(ctx, job, r)
+	})
+}
+
+func (h *Handler) repairObjects(ctx context.Context, in *struct{ Body *wire.RepairObjects }) (*huma.StreamResponse, error) {
+	r := orZero(in.Body)
+	return h.startRestore(ctx, r.BackupSource, func(ctx context.Context, job Job) (*wire.ObjectsRestored, error) {
+		return h.Service.RepairObjects(ctx, job, r)
+	})
+}
+
+// startRestore starts a job that restores objects. It sends the result even after an error.
+func (h *Handler) startRestore(ctx context.Context, source wire.BackupSource, run func(context.Context, Job) (*wire.ObjectsRestored, error)) (*huma.StreamResponse, error) {
+	return h.start(ctx, source, readOnly, func(ctx context.Context, job Job, emit emitFunc) error {
+		restored, err := run(ctx, job)
 		if restored != nil {
 			if err := emit(wire.BackupEvent{ObjectsRestored: restored}); err != nil {
 				return err

@@ -50,6 +50,11 @@ func (c *Client) RestoreObjects(ctx context.Context, r wire.RestoreObjects, onEv
 	return c.runBackupJob(ctx, "/objects/restore", r, onEvent)
 }
 
+// RepairObjects verifies the object store, restores its mail from backups and makes it usable again.
+func (c *Client) RepairObjects(ctx context.Context, r wire.RepairObjects, onEvent func(wire.BackupEvent) error) error {
+	return c.runBackupJob(ctx, "/objects/repair", r, onEvent)
+}
+
 func (c *Client) runBackupJob(ctx context.Context, path string, request any, onEvent func(wire.BackupEvent) error) error {
 	for event, err := range rows[wire.BackupEvent](ctx, c, http.MethodPost, path, nil, request) {
 		if err != nil || event.Final {

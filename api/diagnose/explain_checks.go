@@ -234,7 +234,7 @@ func (e *inboundExplainer) awaitsObjectStore() bool {
 // objectFaultAdvice returns the advice for a reason that satisfies spool.IsObjectFault.
 func objectFaultAdvice(reason string) string {
 	if reason == spool.FaultObjectDamaged {
-		return "the receiving server is not at fault, and the mail stays queued; list the affected messages with 'bsmtpd objects verify', and restore them with 'bsmtpd objects restore'"
+		return "the receiving server is not at fault, and the mail stays queued; run 'bsmtpd objects repair'"
 	}
 	return "the receiving server is not at fault, and the mail is delivered when the store returns; for the cause: bsmtpd status"
 }

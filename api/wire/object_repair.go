@@ -12,6 +12,14 @@ type RestoreObjects struct {
 	All    bool   `json:"all,omitempty" doc:"treat every object as missing; refused while the store is readable"`
 }
 
+// RepairObjects is the request to verify the object store, restore its mail from backups and make it usable again.
+type RepairObjects struct {
+	BackupSource
+	Quick      bool `json:"quick,omitempty" doc:"only list the objects, and read those that are missing, have the wrong size or are marked as damaged"`
+	NewStore   bool `json:"new_store,omitempty" doc:"the settings name an empty location that replaces a lost store"`
+	RemoveLost bool `json:"remove_lost,omitempty" doc:"move the messages that no backup has to the trash"`
+}
+
 // ObjectsVerified is the result of checking the object store.
 type ObjectsVerified struct {
 	OK        bool  `json:"ok"`
@@ -41,6 +49,7 @@ type ObjectsRestored struct {
 	Chunks   int64    `json:"chunks" doc:"chunks of message data that were restored"`
 	Bytes    int64    `json:"bytes" doc:"their size"`
 	Backups  []string `json:"backups,omitempty" doc:"the backups that supplied them"`
+	Removed  int      `json:"removed,omitempty" doc:"lost messages that were moved to the trash; remaining still lists them"`
 	Warnings []string `json:"warnings,omitempty"`
 
 	Remaining ObjectsVerified `json:"remaining" doc:"the damage that no backup could repair"`

@@ -150,7 +150,7 @@ func (s *Salvage) remote(now mail.Time) body.RemoteSalvage {
 			return chunks
 		},
 		ReportLost: func(p body.Pack) {
-			reportLost(`the key of pack %s in the object store is lost; its messages are kept, but are unreadable until "bsmtpd objects restore" takes them from a backup`, p.Number)
+			reportLost(`the key of pack %s in the object store is lost; its messages are kept, but are unreadable until "bsmtpd objects repair" takes them from a backup`, p.Number)
 		}}
 }
 
@@ -163,7 +163,7 @@ func (s *Salvage) finishRemote(now mail.Time) error {
 	}
 	store, err := body.Reader{R: s.Tx}.ObjectStore()
 	if store.Mode != body.StoreOff {
-		s.Report(spool.Finding{Kind: spool.FindingCheck, Text: `the new directory only reads the object store; run "bsmtpd objects verify", and "bsmtpd objects adopt" once no other cluster uses the store`})
+		s.Report(spool.Finding{Kind: spool.FindingCheck, Text: `the new directory only reads the object store; once no other cluster uses the store, run "bsmtpd cluster adopt" and "bsmtpd objects repair"`})
 	}
 	return err
 }

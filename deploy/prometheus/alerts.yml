@@ -230,7 +230,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Objects that hold mail are missing or corrupt"
-          action: "Run 'bsmtpd objects verify'. See 'Missing or corrupt objects' in doc/howto/recovery.md."
+          action: "Run 'bsmtpd objects repair'. See 'Missing or corrupt objects' in doc/howto/recovery.md."
 
       - alert: BsmtpdMailUnreadable
         expr: bsmtpd_cluster_unrepaired_chunks > 0

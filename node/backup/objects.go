@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
+
+var errNoBackups = errors.New("has no backups")
 
 func (s *Service) objectJob(job backups.Job, phase string) objrepair.Job {
 	j := objrepair.Job{Cluster: s.deps.Cluster}
@@ -53,18 +56,56 @@ func (s *Service) RestoreObjects(ctx context.Context, job backups.Job, r wire.Re
 			return err
 		}
 		result, err := s.objectJob(job, "restoring").Restore(ctx, o)
-		if err == nil || result.Chunks > 0 {
-			out = &wire.ObjectsRestored{Objects: result.Repaired, Chunks: result.Chunks, Bytes: result.Bytes, Backups: result.Backups,
-				Warnings: result.Warnings, Remaining: objectResultToWire(result.Result)}
-			out.Remaining.OK = out.Remaining.OK && err == nil
-			out.Complete = out.Remaining.OK
-		}
-		if result.Chunks > 0 {
-			s.recordObjectRestore(ctx, job.By, out)
-		}
+		out = s.reportRestored(ctx, job.By, result, err)
 		return err
 	})
 	return out, err
+}
+
+// RepairObjects implements backups.Service. It does what it can without the repository if that is unusable.
+func (s *Service) RepairObjects(ctx context.Context, job backups.Job, r wire.RepairObjects) (out *wire.ObjectsRestored, err error) {
+	o := objrepair.RepairOptions{RemoveLost: r.RemoveLost, By: job.By, Reclaim: func(ctx context.Context) error { return s.deps.ReclaimObjects(ctx, r.NewStore) }}
+	if o.CheckSpace = s.deps.CheckSpace; r.Quick {
+		o.Depth = objscan.Quick
+	}
+	repair := func(ctx context.Context) error {
+		result, err := s.objectJob(job, "repairing").Repair(ctx, o)
+		out = s.reportRestored(ctx, job.By, result, err)
+		return err
+	}
+	repoErr := s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) (err error) {
+		if o.Repository, o.Backups, err = repo.searchOrder(ctx, ""); err != nil {
+			return err
+		}
+		return repair(ctx)
+	})
+	if o.Backups != nil || job.Store != nil {
+		return out, repoErr
+	}
+	hasNoBackups := errors.Is(repoErr, errNoRepo) || errors.Is(repoErr, errNoBackups) || errors.Is(repoErr, repository.ErrEmpty)
+	o.RemoveLost = o.RemoveLost && hasNoBackups
+	switch err := s.runJob(ctx, repair); {
+	case err != nil || len(out.Remaining.Damaged) == 0:
+		return out, err
+	case !hasNoBackups:
+		return out, fmt.Errorf("the listed mail was not restored, because the backups are unreadable: %w", repoErr)
+	}
+	out.Warnings = append(out.Warnings, fmt.Sprintf("no backup was searched: %v", repoErr))
+	return out, nil
+}
+
+// reportRestored records a restore or repair that has ended with err. It returns nil if there is nothing to report.
+func (s *Service) reportRestored(ctx context.Context, by string, r objrepair.Restored, err error) *wire.ObjectsRestored {
+	if err != nil && r.Chunks == 0 && r.Messages == 0 {
+		return nil
+	}
+	out := &wire.ObjectsRestored{Objects: r.Repaired, Chunks: r.Chunks, Bytes: r.Bytes, Backups: r.Backups, Removed: r.Removed,
+		Warnings: r.Warnings, Remaining: objectResultToWire(r.Result)}
+	out.Remaining.OK = out.Remaining.OK && err == nil
+	if out.Complete = out.Remaining.OK; r.Chunks > 0 {
+		s.recordObjectRestore(ctx, by, out)
+	}
+	return out
 }
 
 func (s *Service) recordObjectRestore(ctx context.Context, by string, r *wire.ObjectsRestored) {
@@ -91,7 +132,7 @@ func (r Repo) searchOrder(ctx context.Context, name string) (_ *repository.Repos
 		}
 		return repo, []string{reader.Backup.ID}, nil
 	case len(all) == 0:
-		return nil, nil, mail.Fail(mail.NotFound, fmt.Sprintf("%s has no backups", r.Store))
+		return nil, nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("%s %w", r.Store, errNoBackups)}
 	}
 	var foreign []string
 	for _, b := range slices.Backward(all) {
@@ -105,7 +146,7 @@ func (r Repo) searchOrder(ctx context.Context, name string) (_ *repository.Repos
 }
 
 func objectResultToWire(r objrepair.Result) wire.ObjectsVerified {
-	out := wire.ObjectsVerified{OK: len(r.Objects) == 0, Objects: r.Packs, Bytes: r.Bytes, ReadBytes: r.ReadBytes, Cleared: r.Cleared,
+	out := wire.ObjectsVerified{OK: r.Damaged() == 0, Objects: r.Packs, Bytes: r.Bytes, ReadBytes: r.ReadBytes, Cleared: r.Cleared,
 		MoreDamaged: r.MoreObjects, Messages: r.Messages + r.MoreMessages, MoreMessages: r.MoreMessages}
 	for _, o := range r.Objects {
 		messages := messagesToWire(o.Messages)

@@ -139,6 +139,7 @@ func (r Repo) Prune(ctx context.Context, p wire.PruneBackups) (wire.BackupsPrune
 	if i := slices.IndexFunc(result.Kept, func(b repository.Backup) bool { return b.Foreign && b.Cluster == o.Cluster }); i >= 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the backups that another copy of this cluster has made, such as %s, are kept; to delete them, name them", result.Kept[i].ID))
 	}
+	r.correctFreedBytes(ctx, &out)
 	others := slices.DeleteFunc(clusters, func(c string) bool { return c == o.Cluster })
 	if len(others) > 0 && o.Cluster != "" && p.Cluster == "" && !o.Keep.IsZero() {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the backups of other clusters (%s) are kept; to prune them, use --cluster", strings.Join(others, ", ")))

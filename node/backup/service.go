@@ -40,6 +40,8 @@ type Deps struct {
 	IsReady    func() bool          // reports whether the node is fit to make a backup
 	MaxAge     func() time.Duration // the setting node.max_backup_age
 
+	ReclaimObjects func(ctx context.Context, newStore bool) error // see offload.Service.Reclaim
+
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
@@ -53,6 +55,7 @@ type Service struct {
 	schedule   *scheduler
 	wake       chan struct{} // capacity 1; the settings have changed
 	metrics    metrics
+	versioned  atomic.Pointer[string] // the setting backup.repo if its bucket keeps versions
 
 	creating  atomic.Bool // a backup is running; each pins a snapshot of the state store
 	backingUp atomic.Bool // that backup uses the configured repository
@@ -126,6 +129,7 @@ func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(contex
 			if opened, err = s.configured.open(ctx, s.config()); err != nil {
 				return err
 			}
+			defer s.checkVersioning(ctx, s.config().Repo, opened, &err)
 		}
 		store, cl := newJobStore(ctx, opened), s.deps.Cluster
 		return run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Owner: s.deps.Owner, Progress: job.Progress}, store)

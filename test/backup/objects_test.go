@@ -96,6 +96,7 @@ func TestBackupsWithObjectStorage(t *testing.T) {
 	bucket := s3server.Start(t)
 	t.Run("Commands", func(t *testing.T) { t.Parallel(); testObjectCommands(t, bucket) })
 	t.Run("RestoreObjects", func(t *testing.T) { t.Parallel(); testRestoreObjects(t, bucket) })
+	t.Run("LostStore", func(t *testing.T) { t.Parallel(); testRepairLostStore(t, bucket) })
 	t.Run("RestoreServer", func(t *testing.T) { t.Parallel(); testRestoreServerToObjects(t, bucket) })
 }
 
@@ -180,6 +181,35 @@ func testRestoreObjects(t *testing.T, bucket *s3server.Server) {
 	m.CLI("objects", "restore", "--repo", repo)
 	m.CLI("objects", "verify")
 	m.deliverFrom(m.Server)
+	m.Stop()
+}
+
+func testRepairLostStore(t *testing.T, bucket *s3server.Server) {
+	m, repo := startRemoteMail(t, bucket, "lost"), filepath.Join(t.TempDir(), "repo")
+	saved := m.upload()
+	create(t, m.Server, "--repo", repo)
+	for _, name := range []string{saved, m.upload(), "bsmtpd-objects.json"} {
+		if err := m.store.Delete(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectFailure(t, m.Try("objects", "verify"), "bsmtpd objects repair")
+	expectFailure(t, m.Try("backup", "create", "--repo", repo), "is missing 1 chunk")
+	for _, step := range []struct {
+		flags           []string
+		listed, removed int
+	}{{nil, 2, 0}, {[]string{"--repo", repo}, 1, 0}, {[]string{"--repo", repo, "--remove-lost"}, 1, 1}} {
+		var r wire.ObjectsRestored
+		result := m.Try(append([]string{"objects", "repair", "-o", "json"}, step.flags...)...)
+		if err := errors.Join(result.Err(), json.Unmarshal([]byte(result.Stdout), &r)); err != nil || r.Remaining.Messages != step.listed || r.Removed != step.removed {
+			t.Fatalf("%v: %+v, %v", step.flags, r, err)
+		}
+		if status := m.Try("status").Output(); strings.Contains(status, "object store:") != (step.removed == 0) {
+			t.Errorf("after %v:\n%s", step.flags, status)
+		}
+	}
+	m.CLI("objects", "verify")
+	m.CLI("backup", "verify", "--repo", repo, create(t, m.Server, "--repo", repo).ID)
 	m.Stop()
 }
 

@@ -210,7 +210,7 @@ func (c *comparison) digestLive(ctx context.Context, copies []*mailCopy) ([]*mai
 			r.Close()
 		}
 		if body.IsRemoteError(err) { // restoring the message could duplicate it
-			return nil, errorf(mail.Unavailable, `cannot compare the backup with message %s: %v; try again when "bsmtpd objects verify" finds no problem`, l.msg.ID, err)
+			return nil, errorf(mail.Unavailable, `cannot compare the backup with message %s: %v; run "bsmtpd objects repair" and try again`, l.msg.ID, err)
 		}
 		if err != nil && !isUnreadable(err) {
 			return nil, err

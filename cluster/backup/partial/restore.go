@@ -105,7 +105,7 @@ func (j *job) run(ctx context.Context) error {
 		return err
 	}
 	if c.inDamagedObjects > 0 {
-		j.result.notef(`%d of the messages that are present are in damaged objects; repair them with "bsmtpd objects restore"`, c.inDamagedObjects)
+		j.result.notef(`%d of the messages that are present are in damaged objects; repair them with "bsmtpd objects repair"`, c.inDamagedObjects)
 	}
 	missing := j.countPresent()
 	placements, err := j.restoreFolders(ctx, missing)

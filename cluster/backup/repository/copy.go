@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/cluster/bodies/lostmail"
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
@@ -279,6 +280,7 @@ func (c *creation) writeIndex(ctx context.Context, s dump.Source) (vanished bool
 	c.rewind(ctx)
 	w := newIndexWriter(ctx, c.out)
 	var noRewrite rewritePlan
+	var lost []body.ID
 	for ref := range dump.AllChunks(s.Snapshot, nil, &err) {
 		e, _, err := c.storeChunk(ctx, s, ref, &noRewrite)
 		if err == nil {
@@ -291,13 +293,17 @@ func (c *creation) writeIndex(ctx context.Context, s dump.Source) (vanished bool
 			return false, err
 		}
 		if e.pack == nil {
-			vanished = vanished || !s.Exists(ref.ChunkRef)
+			vanished, lost = vanished || !s.Exists(ref.ChunkRef), append(lost, ref.Body)
 		}
 	}
 	if err != nil {
 		return false, err
 	}
 	c.manifest.Bodies, c.manifest.BodyBytes, c.manifest.LostChunks = w.bodies, w.bytes, w.lost
+	if isNeeded, err := lostmail.AnyLive(s.Snapshot, lost); len(lost) > 0 && !isNeeded && err == nil {
+		c.manifest.LostChunks = 0
+		c.warn("the backup lacks unreadable mail that has already been removed or delivered")
+	}
 	c.manifest.Index, err = c.flushIndex(ctx, w)
 	return vanished, err
 }

@@ -36,6 +36,9 @@ func (l *lostBodies) add(id body.ID) {
 	}
 }
 
+// isExcused reports whether a chunk is missing from a backup that lacks only removed mail. That is not a loss.
+func (b *Reader) isExcused(e entry) bool { return e.pack == nil && b.Backup.LostChunks == 0 }
+
 // describeLoss finds the messages that refer to lost bodies.
 func (b *Reader) describeLoss(ctx context.Context, lost *lostBodies) (Loss, error) {
 	loss := Loss{LostBodies: lost.count, MoreMessages: lost.count - len(lost.ids)}

@@ -53,7 +53,7 @@ type Backup struct {
 	BodyBytes    int64 `json:"body_bytes"`           // uncompressed
 	StateBytes   int64 `json:"state_bytes"`          // all other records, uncompressed
 	WrittenBytes int64 `json:"written_bytes"`        // added to the repository by this backup, except its manifest
-	LostChunks   int64 `json:"unreadable,omitempty"` // body chunks that were unreadable and are missing
+	LostChunks   int64 `json:"unreadable,omitempty"` // body chunks that were unreadable and are missing; 0 if all were of removed mail
 
 	// Damage says why the manifest is unreadable. Only ID and Time are then valid.
 	Damage string `json:"damage,omitempty"`

@@ -5,9 +5,11 @@ import (
 	"slices"
 	"testing"
 
+	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/objects/objrepair"
 	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // wantDamage checks the messages that a report lists for each object, and the number of marked packs.
@@ -101,4 +103,29 @@ func TestRestoreObjectsSearchesAllBackups(t *testing.T) {
 	_, err = objrepair.Job{Cluster: s.node}.Restore(t.Context(), o)
 	must(t, err)
 	s.wantLocalMail(unsaved...)
+}
+
+func TestBackupThatLacksOnlyRemovedMailIsComplete(t *testing.T) {
+	s, store := newServerWithObjects(t), newStore()
+	s.add(1, 1000)
+	ids, missing := s.addRemote(2, 1000)
+	s.deleteObject(missing)
+	var items []spool.Item
+	for _, m := range s.verifyObjects(objscan.Quick).Objects[0].Messages {
+		items = append(items, spool.Item{Queue: spool.QueueName(m.Queue), ID: m.ID})
+	}
+	for i, want := range []int64{2, 0} {
+		_, err := s.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: items[i : i+1], By: "test"})
+		must(t, err)
+		result, err := s.tryBackup(store)
+		must(t, err)
+		verified, err := open(t, store, s.keyring).Verify(t.Context(), repository.VerifyOptions{Backups: []string{result.ID}})
+		must(t, err)
+		disk, restored, err := tryRestore(t, open(t, store, s.keyring), result.ID, repository.RestoreOptions{})
+		must(t, err)
+		if result.LostChunks != want || verified.OK() != (want == 0) || int64(restored.LostBodies) != want {
+			t.Errorf("after %d removals: %+v, %+v, %+v", i+1, result, verified, restored.Loss)
+		}
+		startServer(t, disk, s.keyring, s.mail).wantLocalMail(ids...)
+	}
 }

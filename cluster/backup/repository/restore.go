@@ -89,8 +89,10 @@ func (r *restoration) putChunks(ctx context.Context, put func(key, value []byte)
 		for i := 0; err == nil && i < len(batch); i++ {
 			e := batch[i]
 			if values[i] == nil {
-				r.lost.add(e.Body)
-				r.lostChunks++
+				if !r.isExcused(e) {
+					r.lost.add(e.Body)
+					r.lostChunks++
+				}
 				values[i] = body.EncodeLost(e.Body, e.Len, e.Checksum)
 			}
 			err = put(e.Key(), values[i])

@@ -222,7 +222,7 @@ func (v *verification) findLoss(ctx context.Context, b *Reader) (Loss, error) {
 		return err
 	}
 	err := b.eachChunk(ctx, func(e entry) error {
-		if e.pack == nil || v.checked[e.pack.Pack.ID] != nil {
+		if !b.isExcused(e) && (e.pack == nil || v.checked[e.pack.Pack.ID] != nil) {
 			suspects = append(suspects, e)
 		}
 		if len(suspects) < batchChunks {

@@ -4,6 +4,7 @@ package lostmail
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -79,6 +80,28 @@ func Find(records Records, isLost func(body.ID) bool) (messages []Message, more 
 		err = findFolders(records, messages)
 	}
 	return messages, more, err
+}
+
+// EachLive calls visit for each message that has one of the bodies and has not been removed. It sorts bodies.
+func EachLive(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) error {
+	if len(bodies) == 0 {
+		return nil
+	}
+	slices.Sort(bodies)
+	return RecordsOf(state)(func(key, value []byte) error {
+		if use, ok := spool.DecodeBodyUse(key, value); ok && !use.Removed {
+			if _, found := slices.BinarySearch(bodies, use.Body); found {
+				visit(use)
+			}
+		}
+		return nil
+	})
+}
+
+// AnyLive reports whether EachLive finds a message.
+func AnyLive(state kv.Reader, bodies []body.ID) (found bool, err error) {
+	err = EachLive(state, bodies, func(spool.BodyUse) { found = true })
+	return found, err
 }
 
 // findFolders sets the folder of each message that has one.

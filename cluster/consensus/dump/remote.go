@@ -101,7 +101,7 @@ func (s *Stream) measureRemote() (size int64, err error) {
 		size += recordBytes(len(body.ChunkKey(c.Body, c.N)), 1+int(c.Len))
 	}
 	if err == nil && size > 0 {
-		err = s.src.Objects.CheckAccess(s.ctx)
+		err = s.src.Objects.CheckLocation(s.ctx)
 	}
 	return size, err
 }

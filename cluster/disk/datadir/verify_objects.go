@@ -16,7 +16,7 @@ type ObjectOpener func(body.ObjectStore) (objscan.Objects, error)
 const (
 	adviceObjectsUnread = `safe to start: run "bsmtpd objects verify" on the running server to check the objects`
 	adviceObjectsDown   = "safe to start: this does not mean that mail is lost, but older mail is deferred until the store is readable; check the store and the objects settings"
-	adviceObjectsLost   = `safe to start: then run "bsmtpd objects verify", because other nodes may have moved this mail meanwhile, and "bsmtpd objects restore" if it confirms the damage`
+	adviceObjectsLost   = `safe to start: then run "bsmtpd objects repair", which checks again, because other nodes may have moved this mail meanwhile`
 )
 
 // checkObjects reads the mail in the object store. It adds no Check if there is no store.

@@ -194,7 +194,7 @@ func (c *Cache) confirmDamage(p *body.Pack, chunk body.RemoteChunk, cause error)
 	}
 	if p.Damage == "" {
 		c.deps.Log.Error("an object in the store is missing or corrupt; its messages are kept but cannot be read",
-			"object", pack.ID(p.ID).Object(), "body", chunk.Body.String(), "error", cause, "do", "run bsmtpd objects verify")
+			"object", pack.ID(p.ID).Object(), "body", chunk.Body.String(), "error", cause, "do", "run bsmtpd objects repair")
 		mark := body.MarkPackDamaged{Pack: p.Number, Reason: objstore.Printable(cause.Error(), body.MaxDamageBytes)}
 		if err := command.Do(ctx, c.deps.Proposer, mark); err != nil {
 			c.deps.Log.Warn("cannot record the damaged object; the next read will retry", "object", pack.ID(p.ID).Object(), "error", err)

@@ -41,6 +41,7 @@ type Restored struct {
 	Repaired      int // damaged objects that are no longer needed, or whose remaining mail is readable
 	Chunks, Bytes int64
 	Backups       []string // the backups that supplied chunks
+	Removed       int      // lost messages that Job.Repair has moved to the trash
 	Warnings      []string
 }
 
@@ -57,6 +58,19 @@ func (j Job) Restore(ctx context.Context, o RestoreOptions) (Restored, error) {
 	case err != nil && o.Depth != objscan.AssumeLost:
 		return Restored{}, fmt.Errorf("%w; if the whole store is permanently lost, add --all", err)
 	}
+	result, err := j.restore(ctx, reader, o)
+	switch {
+	case err != nil:
+	case o.Depth == objscan.AssumeLost:
+		err = result.FindMessages(reader.Live.R)
+	default:
+		err = j.finish(ctx, &result.Result, reader.Live, false)
+	}
+	return result, err
+}
+
+// restore is Restore without the check of the access, and without the messages in the result.
+func (j Job) restore(ctx context.Context, reader *objscan.Reader, o RestoreOptions) (_ Restored, err error) {
 	r := restoration{Job: j, RestoreOptions: o, live: reader.Live}
 	r.result.Totals, err = reader.Check(ctx, o.Depth, j.Progress, func(f objscan.Finding) error {
 		if len(f.Damaged) == 0 {
@@ -69,9 +83,6 @@ func (j Job) Restore(ctx context.Context, o RestoreOptions) (Restored, error) {
 	})
 	if err == nil {
 		err = r.runRound(ctx)
-	}
-	if err == nil {
-		err = r.result.FindMessages(reader.Live.R)
 	}
 	return r.result, err
 }
@@ -106,7 +117,7 @@ func (r *restoration) runRound(ctx context.Context) error {
 			r.result.Repaired++
 			f.Reason = ""
 		}
-		if r.result.Add(f); r.Depth == objscan.AssumeLost { // the damage is not confirmed
+		if r.result.add(f); r.Depth == objscan.AssumeLost { // the damage is not confirmed
 			continue
 		}
 		if err := r.mark(ctx, f); err != nil {
@@ -172,7 +183,7 @@ func (r *restoration) flush(ctx context.Context, backup string) error {
 		return nil
 	}
 	if err := r.CheckSpace(); err != nil {
-		return mail.Fail(mail.LowSpace, fmt.Sprintf("%v; run the restore again when the restored mail has been uploaded", err))
+		return mail.Fail(mail.LowSpace, fmt.Sprintf("%v; run the command again when the restored mail has been uploaded", err))
 	}
 	n, err := command.Propose(ctx, r.Cluster, r.recall)
 	if err != nil {

@@ -1,5 +1,6 @@
 // Package objrepair deals with missing and corrupt objects in a running cluster. [Job.Verify] finds them and records
-// them in the state. [Job.Restore] makes their mail local again, from backups.
+// them in the state. [Job.Restore] makes their mail local again, from backups. [Job.Repair] does both,
+// and leaves a working store.
 package objrepair
 
 import (
@@ -9,6 +10,7 @@ import (
 	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )
 
@@ -17,6 +19,7 @@ type Cluster interface {
 	command.Proposer
 	Barrier(ctx context.Context) error
 	ObjectReader() *objscan.Reader
+	Act(ctx context.Context, c spool.Act) (spool.ActResult, error)
 }
 
 // Job is one verification or restore.
@@ -31,6 +34,8 @@ type Result struct {
 	objscan.Report // the damage that remains
 
 	Cleared int // packs that were marked as damaged, and whose remaining mail is readable
+
+	losses []loss // all damaged packs, without the limits of the Report
 }
 
 // Verify checks the objects. It marks each damaged pack, and removes the mark from those that are readable again.
@@ -43,7 +48,8 @@ func (j Job) Verify(ctx context.Context, depth objscan.Depth) (r Result, err err
 	if err != nil {
 		return r, err
 	}
-	return r, r.FindMessages(reader.Live.R)
+	err = j.finish(ctx, &r, reader.Live, false)
+	return r, err
 }
 
 // begin waits until the node's state is current, and checks that the cluster has an object store.
@@ -61,14 +67,14 @@ func (j Job) begin(ctx context.Context) (*objscan.Reader, error) {
 
 // record adds a finding to the result, and updates the pack's mark.
 func (j Job) record(ctx context.Context, r *Result, f objscan.Finding) error {
-	if r.Add(f); f.Reason == "" && f.Pack.Damage != "" {
+	if r.add(f); f.Reason == "" && f.Pack.Damage != "" {
 		r.Cleared++
 	}
 	return j.mark(ctx, f)
 }
 
 func (j Job) mark(ctx context.Context, f objscan.Finding) error {
-	if f.Reason == f.Pack.Damage {
+	if f.Reason == f.Pack.Damage || f.Reason != "" && f.Pack.Damage == objscan.DamageAccepted { // see finish
 		return nil
 	}
 	return command.Do(ctx, j.Cluster, body.MarkPackDamaged{Pack: f.Pack.Number, Reason: f.Reason})

@@ -34,6 +34,23 @@ const (
 	ReasonCorrupt = "the object is corrupt"
 )
 
+// DamageAccepted is the body.Pack.Damage of a pack that lacks only removed mail, which no backup could supply.
+const DamageAccepted = "the object lacks only removed mail"
+
+// CountDamaged returns the number of packs that are marked as damaged, except those with DamageAccepted.
+func CountDamaged(state body.Reader) int64 {
+	totals, err := state.RemoteTotals()
+	if totals.DamagedPacks == 0 {
+		return 0
+	}
+	for p := range state.Packs(0, &err) { // after an error the count is too high
+		if p.State == body.PackStored && p.Damage == DamageAccepted {
+			totals.DamagedPacks--
+		}
+	}
+	return max(totals.DamagedPacks, 0)
+}
+
 // Finding is the result of reading one pack.
 type Finding struct {
 	Pack    body.Pack

@@ -2,8 +2,8 @@
 // uses no cache, so it does not evict the mail that is being delivered. [Reader.Check] examines every pack.
 //
 // Both distinguish damage from an outage. A chunk is damaged only if two reads of its current location fail because
-// the object is missing or corrupt, and the store is then confirmed to be the cluster's. Any other failure is an error
-// of kind mail.Unavailable.
+// the object is missing or corrupt, and the store is then confirmed to be the cluster's, by its marker or its location.
+// Any other failure is an error of kind mail.Unavailable.
 package objscan
 
 import (
@@ -42,6 +42,16 @@ type Objects struct {
 	Check func(ctx context.Context) error // fails unless the store is reachable and is the cluster's
 }
 
+// NoMarkerError is the error of Objects.Check for a store that is reachable at the recorded location, but has lost its
+// marker.
+type NoMarkerError struct{ Err error }
+
+// Error implements error.
+func (e NoMarkerError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e NoMarkerError) Unwrap() error { return e.Err }
+
 // Reader reads remote chunks.
 type Reader struct {
 	Objects Objects     // if it is incomplete, reading a chunk fails
@@ -78,11 +88,17 @@ func (r Reader) store(ctx context.Context) (objstore.Store, error) {
 }
 
 // CheckAccess returns an error unless the store is reachable and belongs to the cluster.
-func (r Reader) CheckAccess(ctx context.Context) error {
+func (r Reader) CheckAccess(ctx context.Context) error { return r.check(ctx, true) }
+
+// CheckLocation is like CheckAccess, but accepts a store that has lost its marker, so that backups continue.
+func (r Reader) CheckLocation(ctx context.Context) error { return r.check(ctx, false) }
+
+func (r Reader) check(ctx context.Context, needsMarker bool) error {
 	if _, err := r.store(ctx); err != nil {
 		return err
 	}
-	if err := r.Objects.Check(ctx); err != nil {
+	err := r.Objects.Check(ctx)
+	if _, noMarker := errors.AsType[NoMarkerError](err); err != nil && (needsMarker || !noMarker) {
 		return unavailable(ctx, err)
 	}
 	return nil
@@ -127,7 +143,7 @@ func (r Reader) Read(ctx context.Context, state kv.Reader, chunks []body.RemoteC
 		pending, state = again, r.Live.R
 	}
 	if damaged { // every object is missing from a wrong bucket or prefix
-		return results, r.CheckAccess(ctx)
+		return results, r.CheckLocation(ctx)
 	}
 	return results, nil
 }

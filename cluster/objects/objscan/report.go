@@ -54,6 +54,27 @@ func (r *Report) Add(f Finding) {
 	}
 }
 
+// Omit removes the listed objects that match. It must precede FindMessages.
+func (r *Report) Omit(match func(object string) bool) {
+	positions, kept := make([]int, len(r.Objects)), 0
+	for i, o := range r.Objects {
+		if positions[i] = -1; !match(o.Name) {
+			r.Objects[kept], positions[i] = o, kept
+			kept++
+		}
+	}
+	r.Objects = r.Objects[:kept]
+	objectsOf := map[body.ID][]int{}
+	for id, old := range r.objectsOf {
+		for _, i := range old {
+			if positions[i] >= 0 {
+				objectsOf[id] = append(objectsOf[id], positions[i])
+			}
+		}
+	}
+	r.objectsOf = objectsOf
+}
+
 // FindMessages sets the messages of each object, from the records of state.
 func (r *Report) FindMessages(state kv.Reader) error {
 	if len(r.objectsOf) == 0 {

@@ -113,6 +113,9 @@ func (c *compactor) rewrite(ctx context.Context, packs []body.Pack) (unreadable 
 			if l, err = c.owner.confirm(ctx); err != nil {
 				return unreadable, err
 			}
+			if l.full != nil {
+				return unreadable, l.full
+			}
 		}
 		result, err := c.write(ctx, l.store, nil, func(ctx context.Context, b *packBuilder) error {
 			for len(packs) > 0 {

@@ -2,7 +2,6 @@ package offload
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -15,9 +14,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
-
-// adoptSamples is how many packs Adopt tries to find in a prefix without a marker.
-const adoptSamples = 16
 
 var errDisabled = mail.Fail(mail.Conflict, "the object store is not enabled; see \"bsmtpd objects enable\"")
 
@@ -37,6 +33,15 @@ func (s *Service) Disable(ctx context.Context) error { return s.control(ctx, req
 // Adopt makes this cluster the owner of the store in which it has mail. The previous owner stops writing, and the
 // objects that only it refers to are eventually deleted.
 func (s *Service) Adopt(ctx context.Context) error { return s.control(ctx, request{Op: opAdopt}) }
+
+// Reclaim writes a missing marker again. Unlike Adopt, it fails if the store has another owner. If newStore is set, it
+// accepts an empty location in place of the cluster's.
+func (s *Service) Reclaim(ctx context.Context, newStore bool) error {
+	if err := s.control(ctx, request{Op: opReclaim, Force: newStore}); err != nil {
+		return err
+	}
+	return s.Check(ctx) // replaces the result of this node's last check
+}
 
 // Compact starts rewriting the packs that hold deleted mail, and deleting unused objects without a grace period. See
 // Progress.Compacting.
@@ -70,8 +75,10 @@ func (s *Service) execute(ctx context.Context, r request) error {
 		return s.disable(ctx, record)
 	case opAdopt:
 		return s.adopt(ctx, record)
+	case opReclaim:
+		return s.reclaim(ctx, record, r.Force)
 	case opCompact:
-		return s.compact(ctx, record)
+		return s.compact(ctx)
 	}
 	return mail.Fail(mail.Invalid, fmt.Sprintf("the leader does not support the operation %q; upgrade it", r.Op))
 }
@@ -229,7 +236,8 @@ func (s *Service) drain(ctx context.Context, record body.ObjectStore, force bool
 func (s *Service) checkEmpty() error {
 	totals, err := s.bodies().RemoteTotals()
 	if err == nil && totals.Chunks > 0 {
-		return conflict("the object store still holds %s of mail; run \"bsmtpd objects drain\" and wait until it has finished", mail.Size(totals.DataBytes))
+		return conflict(`the object store still holds %s of mail; run "bsmtpd objects drain" and wait until it has finished; `+
+			`lost mail in the trash counts until it expires or "bsmtpd queue purge" deletes it`, mail.Size(totals.DataBytes))
 	}
 	return err
 }
@@ -246,10 +254,10 @@ func (s *Service) disable(ctx context.Context, record body.ObjectStore) error {
 	}
 	// A cluster that does not own the store only forgets it.
 	c := collector{packer: &packer{base: &s.base}}
-	l, err := s.owner.renew(ctx)
+	l, err := s.owner.renewToDelete(ctx)
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		c.confirm = func(context.Context) (*lease, error) { return l, nil }
+		c.confirm = s.owner.renewToDelete
 		if totals, _ := s.bodies().RemoteTotals(); totals.Packs > 0 {
 			if node := copyingMember(s.queryMembers(ctx, nil)); node != "" {
 				return conflict("node %s is making a backup or sending a snapshot, and may still read from the store; try again afterward", node)
@@ -276,63 +284,8 @@ func (s *Service) disable(ctx context.Context, record body.ObjectStore) error {
 	return nil
 }
 
-func (s *Service) adopt(ctx context.Context, record body.ObjectStore) error {
-	if err := s.owner.lostElsewhere(); err != nil {
-		return err
-	}
-	store, m, err := s.access.check(ctx, record)
-	if errors.Is(err, errNoMarker) {
-		m.Token, err = record.NextToken, s.checkHoldsPacks(ctx, store)
-	} else if err == nil && record.ID == body.UnknownStoreID {
-		err = s.checkHoldsPacks(ctx, store)
-	}
-	if err != nil {
-		return err
-	}
-	next := record
-	if record.ID == body.UnknownStoreID {
-		next.ID = cmp.Or(m.Claim, s.randomText())
-	}
-	next.Cluster, next.Location, next.Token = s.cluster.Identity().Cluster, store.String(), ""
-	next.NextToken = s.owner.newToken(m.Token)
-	if _, err := s.owner.publish(ctx, store, record, next, time.Now().UTC()); err != nil {
-		return err
-	}
-	s.log.Warn("this cluster has adopted the object store", "location", store.String(), "previous_cluster", record.Cluster)
-	_, err = s.owner.renew(ctx)
-	return err
-}
-
-// checkHoldsPacks returns an error unless a store that its marker does not identify holds the cluster's packs.
-func (s *Service) checkHoldsPacks(ctx context.Context, store objstore.Store) error {
-	var err error
-	var samples []body.Pack
-	for p := range s.bodies().Packs(0, &err) {
-		if p.State == body.PackStored {
-			if samples = append(samples, p); len(samples) == adoptSamples {
-				break
-			}
-		}
-	}
-	if len(samples) == 0 && err == nil {
-		return checkUnused(ctx, store, s.cluster.Identity().Cluster)
-	}
-	for _, p := range samples {
-		err := withTimeout(ctx, store, requestTimeout, func(ctx context.Context) error {
-			return objstore.ReadAt(ctx, store, objectName(p.ID), make([]byte, 1), 0)
-		})
-		if !errors.Is(err, objstore.ErrNotFound) {
-			return err
-		}
-	}
-	return errors.Join(err, conflict("%s does not hold this cluster's objects; check objects.endpoint, objects.bucket and objects.prefix; %s", store, lostAdvice))
-}
-
-func (s *Service) compact(ctx context.Context, record body.ObjectStore) error {
-	if record.Mode != body.StoreOn {
-		return conflict("the object store is being drained; run \"bsmtpd objects enable\" first to keep using it")
-	}
-	if _, err := s.owner.renew(ctx); err != nil {
+func (s *Service) compact(ctx context.Context) error {
+	if _, err := s.owner.renewToDelete(ctx); err != nil {
 		return err
 	}
 	l := s.leader.Load()

@@ -78,8 +78,8 @@ func (d *drainer) step(ctx context.Context, record body.ObjectStore) (more bool,
 			return false, err
 		}
 	}
-	unreadable, err := d.recall(ctx, *p)
-	if errors.Is(err, errNotDraining) {
+	unreadable, err := d.recall(ctx, *p, body.StoreDraining)
+	if errors.Is(err, errModeChanged) {
 		return false, nil
 	}
 	if err != nil {
@@ -99,10 +99,11 @@ func (d *drainer) nextPack() (next *body.Pack, err error) {
 	return nil, err
 }
 
-var errNotDraining = errors.New("the drain has ended")
+var errModeChanged = errors.New("a drain has begun or ended")
 
-// recall makes the chunks of a pack local, and returns how many of them are unreadable.
-func (d *drainer) recall(ctx context.Context, p body.Pack) (unreadable int, err error) {
+// recall makes the chunks of a pack local, and returns how many of them are unreadable. It stops if the store
+// leaves the given mode. It is safe for concurrent use.
+func (d *drainer) recall(ctx context.Context, p body.Pack, mode body.StoreMode) (unreadable int, err error) {
 	store, err := d.access.forReading()
 	if err != nil {
 		return 0, err
@@ -112,8 +113,8 @@ func (d *drainer) recall(ctx context.Context, p body.Pack) (unreadable int, err 
 	var batch body.RecallChunks
 	size := 0
 	flush := func() error {
-		if record, err := d.record(); err != nil || record.Mode != body.StoreDraining {
-			return cmp.Or(err, errNotDraining)
+		if record, err := d.record(); err != nil || record.Mode != mode {
+			return cmp.Or(err, errModeChanged)
 		}
 		if len(batch.Chunks) == 0 {
 			return nil

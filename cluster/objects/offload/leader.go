@@ -2,16 +2,23 @@ package offload
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )
 
-const maxRetryDelay = 30 * time.Second
+const (
+	maxRetryDelay = 30 * time.Second
+
+	fullAdvice = `the store is full, so mail stays on the nodes' disks (%v); enlarge it, or if mail has been deleted and no copy of this server uses the store, run "bsmtpd objects compact"`
+)
 
 // task is one of the leader's loops. An error of an earlier task explains those of later ones.
 type task int
@@ -40,6 +47,7 @@ type leader struct {
 	drainer   drainer
 	compactor compactor
 	collector collector
+	versions  versionCheck
 
 	mu       sync.Mutex // guards the fields below
 	failures [taskCount]failure
@@ -168,11 +176,14 @@ func (l *leader) clean(ctx context.Context) (more bool, err error) {
 		return false, nil
 	}
 	record, err := l.record()
-	if err != nil || record.Mode == body.StoreOff || l.owner.current() == nil || !l.collector.isDue() {
+	if err != nil || record.Mode == body.StoreOff || l.owner.current() == nil && !l.isFull() {
 		return false, err
 	}
+	if l.versions.update(ctx, &l.access); !l.collector.isDue() {
+		return false, nil
+	}
 	err = l.collector.collect(ctx, false, copyingMember(l.lastMembers()) != "")
-	if err == nil && record.Mode == body.StoreOn {
+	if err == nil && record.Mode == body.StoreOn && !l.isFull() {
 		more, err = l.compactor.step(ctx)
 	}
 	if err == nil && !more {
@@ -181,15 +192,54 @@ func (l *leader) clean(ctx context.Context) (more bool, err error) {
 	return more, err
 }
 
-// compactNow rewrites all packs that are worth it, and deletes what is no longer needed without a grace period.
+// isFull reports whether the store has no room for the marker.
+func (l *leader) isFull() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return errors.Is(l.failures[taskRenew].err, objstore.ErrFull)
+}
+
+// compactNow rewrites all packs that are worth it, and deletes what is no longer needed without a grace period. While
+// the store has no room for a rewritten pack, it moves the mail of one sparse pack after another to the nodes.
 func (l *leader) compactNow(ctx context.Context) error {
-	if err := l.compactor.compactAll(ctx); err != nil {
-		return err
+	for after := body.PackNumber(0); ; {
+		record, err := l.record()
+		if record.Mode == body.StoreOn {
+			err = l.compactor.compactAll(ctx)
+		}
+		if err != nil && !errors.Is(err, objstore.ErrFull) {
+			return err
+		}
+		if node := copyingMember(l.query(ctx)); node != "" {
+			return conflict("the old objects are kept for now, because node %s is making a backup or sending a snapshot", node)
+		}
+		if collectErr := l.collector.collect(ctx, true, false); collectErr != nil || err == nil {
+			return collectErr
+		}
+		if after, err = l.recallSparse(ctx, after, err); err != nil {
+			return err
+		}
 	}
-	if node := copyingMember(l.query(ctx)); node != "" {
-		return conflict("the packs are rewritten, but the old objects are kept for now, because node %s is making a backup or sending a snapshot", node)
+}
+
+// recallSparse makes the chunks of the next sparse pack local, and returns its number. If there is none, it returns
+// full, the error of the rewrite.
+func (l *leader) recallSparse(ctx context.Context, after body.PackNumber, full error) (_ body.PackNumber, err error) {
+	var next body.Pack
+	for p := range l.bodies().Packs(after, &err) {
+		if p.State == body.PackStored && isSparse(p, requestedLiveShare) {
+			next = p
+			break
+		}
 	}
-	return l.collector.collect(ctx, true, false)
+	if next.Number == 0 {
+		return 0, errors.Join(err, full)
+	}
+	if reason := lacksSpace(l.query(ctx), next.DataBytes); reason != "" {
+		return 0, fmt.Errorf("%w; the remaining mail cannot move to the nodes either, because %s", full, reason)
+	}
+	_, err = l.drainer.recall(ctx, next, body.StoreOn)
+	return next.Number, err
 }
 
 func (l *leader) requestCompaction() {
@@ -217,6 +267,8 @@ func (l *leader) progress() Progress {
 		case task(t) == taskRenew && lease != nil && !lease.renewed.Before(f.last): // an operator's request has renewed it
 		case mail.KindOf(f.err) == mail.Limit:
 			p.Paused = f.err.Error()
+		case errors.Is(f.err, objstore.ErrFull):
+			p.Error, p.ErrorSince = fmt.Sprintf(fullAdvice, f.err), f.since
 		default:
 			p.Error, p.ErrorSince = f.err.Error(), f.since
 		}

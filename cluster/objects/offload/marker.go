@@ -23,8 +23,8 @@ const (
 // marker is the object that says which cluster a prefix belongs to. Its Claim is body.ObjectStore.ID.
 type marker = ownership.Marker
 
-// lostAdvice is the next step if the store has lost the cluster's objects.
-const lostAdvice = `if the objects are permanently lost, first restore their mail from a backup with "bsmtpd objects restore --all"`
+// newStoreAdvice is the next step if the settings name another location than the cluster's.
+const newStoreAdvice = `if that store is permanently lost and the settings name its empty replacement, run "bsmtpd objects repair --new-store"`
 
 var errNoMarker = errors.New("there is no marker")
 
@@ -78,9 +78,9 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	if err == nil && record.ID == body.UnknownStoreID {
 		return m, nil
 	}
-	advice := `to write it again, run "bsmtpd objects adopt"; ` + lostAdvice
+	advice := `the store has lost data; run "bsmtpd objects repair"`
 	if store.String() != record.Location {
-		advice = fmt.Sprintf("this cluster's mail is in %s, so correct objects.endpoint, objects.bucket or objects.prefix", record.Location)
+		advice = fmt.Sprintf("this cluster's mail is in %s, so correct objects.endpoint, objects.bucket or objects.prefix; %s", record.Location, newStoreAdvice)
 	}
 	switch {
 	case errors.Is(err, errNoMarker):
@@ -88,7 +88,8 @@ func readOwnMarker(ctx context.Context, store objstore.Store, record body.Object
 	case err == nil && m.Claim != record.ID && store.String() != record.Location:
 		return m, conflict("%s belongs to cluster %s; %s", store, ownerOf(m), advice)
 	case err == nil && m.Claim != record.ID:
-		return m, conflict("%s now belongs to cluster %s; run \"bsmtpd objects drain\" to fetch the mail that is still there", store, ownerOf(m))
+		return m, conflict(`%s now belongs to cluster %s; run "bsmtpd objects drain" to fetch the mail that is still there; `+
+			`if none is, set an unused objects.prefix and run "bsmtpd objects repair --new-store"`, store, ownerOf(m))
 	}
 	return m, err
 }

@@ -1,7 +1,9 @@
 package offload
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -30,6 +32,13 @@ type lease struct {
 	store   objstore.Store
 	marker  marker
 	renewed time.Time
+
+	// full is the error of the marker's renewal if the store is full. Such a lease only permits deleting.
+	full error
+
+	// unproven is set with full if the token has not been replaced since this node started. The node may then be a copy
+	// that was made while the store was full.
+	unproven bool
 }
 
 // owner maintains the marker on the leader.
@@ -111,7 +120,29 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 	if l := o.lease.Load(); l != nil && l.marker.Claim == m.Claim && l.marker.Adopted.After(m.Adopted) { // the marker is an old one
 		m.Adopted = l.marker.Adopted
 	}
+	if isAdopting(record, m) {
+		m.Adopted = time.Now().UTC()
+	}
 	return o.publish(ctx, store, record, next, m.Adopted)
+}
+
+// isAdopting reports whether the cluster has adopted the store, but has not been able to replace the marker m yet.
+func isAdopting(record body.ObjectStore, m marker) bool {
+	return record.Token == "" && m.Token != "" && ownership.Generation(m.Token)+1 == ownership.Generation(record.NextToken)
+}
+
+// renewToDelete is like renew, but also succeeds if the store is too full for the marker, because only deleting makes
+// room. All other checks of renew apply.
+func (o *owner) renewToDelete(ctx context.Context) (*lease, error) {
+	l, full := o.renew(ctx)
+	if !errors.Is(full, objstore.ErrFull) {
+		return l, full
+	}
+	_, store, m, err := o.verify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &lease{store: store, marker: m, full: full, unproven: ownership.Generation(m.Token) <= ownership.Generation(o.start.Load().token)}, nil
 }
 
 // verify reads the marker, and returns an error unless the cluster owns the store.
@@ -145,10 +176,15 @@ func (o *owner) checkTokens(record body.ObjectStore, store objstore.Store, m mar
 	switch {
 	case record.Cluster != o.cluster.Identity().Cluster:
 		return conflict("%s belongs to cluster %s, and this cluster has a new ID after a rescue, salvage or rename; %s", store, ownerOf(m), advice)
-	case overtaken != nil && *overtaken == record.NextToken, m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate:
+	case overtaken != nil && *overtaken == record.NextToken, m.Token == "" || m.Token != record.Token && m.Token != record.NextToken && !isLate && !isAdopting(record, m):
 		return conflict("the marker in %s does not match this cluster's state, so one of them is an old copy, or another cluster has adopted the store; %s", store, advice)
 	}
 	return nil
+}
+
+// checkNotCopy returns the error of checkTokens if the cluster is known not to own a store that has no marker.
+func (o *owner) checkNotCopy(record body.ObjectStore, store objstore.Store) error {
+	return cmp.Or(o.lostElsewhere(), o.checkTokens(record, store, marker{Cluster: record.Cluster, Token: record.NextToken}))
 }
 
 func (o *owner) newToken(after string) string {
@@ -157,7 +193,8 @@ func (o *owner) newToken(after string) string {
 
 // publish replaces the record and then writes its next token to the marker. The caller holds the lock.
 func (o *owner) publish(ctx context.Context, store objstore.Store, old, next body.ObjectStore, adopted time.Time) (*lease, error) {
-	l := &lease{store, marker{Claim: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}, time.Now()}
+	l := &lease{store: store, renewed: time.Now(),
+		marker: marker{Claim: next.ID, Cluster: next.Cluster, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: adopted}}
 	// The command is proposed even if it changes nothing: it fails if a new leader has changed the record.
 	if err := command.Do(ctx, o.cluster, body.SetObjectStore{Old: old, New: next}); err != nil {
 		return nil, err
@@ -170,7 +207,7 @@ func (o *owner) publish(ctx context.Context, store objstore.Store, old, next bod
 	return l, nil
 }
 
-// confirm returns the lease after checking the marker once more. It precedes deletions.
+// confirm returns the lease after checking the marker once more. It precedes deletions. See lease.full.
 func (o *owner) confirm(ctx context.Context) (*lease, error) {
 	release, err := o.acquire(ctx)
 	if err != nil {
@@ -179,7 +216,7 @@ func (o *owner) confirm(ctx context.Context) (*lease, error) {
 	defer release()
 	l := o.current()
 	if l == nil {
-		return o.renew(ctx)
+		return o.renewToDelete(ctx)
 	}
 	if _, _, _, err := o.verify(ctx); err != nil {
 		return nil, err

@@ -140,7 +140,7 @@ func (b *base) readPack(ctx context.Context, store objstore.Store, p body.Pack, 
 	if p.Damage != "" {
 		return len(chunks), nil
 	}
-	b.log.Error("an object is missing or corrupt; run \"bsmtpd objects verify\" to list the messages", "object", objectName(p.ID), "chunks", len(chunks), "error", cause)
+	b.log.Error("an object is missing or corrupt; run \"bsmtpd objects repair\"", "object", objectName(p.ID), "chunks", len(chunks), "error", cause)
 	reason := objstore.Printable(cause.Error(), body.MaxDamageBytes)
 	return len(chunks), command.Do(ctx, b.cluster, body.MarkPackDamaged{Pack: p.Number, Reason: reason})
 }

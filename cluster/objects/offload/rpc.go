@@ -34,6 +34,7 @@ const (
 	opDrain    = "drain"
 	opDisable  = "disable"
 	opAdopt    = "adopt"
+	opReclaim  = "reclaim"
 	opCompact  = "compact"
 )
 

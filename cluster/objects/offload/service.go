@@ -5,7 +5,7 @@
 // Its files, by topic:
 //
 //	settings and a node's access    config access
-//	ownership of the prefix         marker owner
+//	ownership of the prefix         marker owner adopt
 //	operators' requests             control status rpc
 //	the leader's loops              leader
 //	upload                          backlog upload packer
@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/disk/datadir"
+	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
@@ -184,7 +185,10 @@ func (s *Service) Check(ctx context.Context) error {
 		return err
 	}
 	if record.Mode != body.StoreOff {
-		_, _, err = s.access.check(ctx, record)
+		store, _, err := s.access.check(ctx, record)
+		if errors.Is(err, errNoMarker) && store.String() == record.Location {
+			return objscan.NoMarkerError{Err: err}
+		}
 		return operatorError(err)
 	}
 	store, err := s.access.current()

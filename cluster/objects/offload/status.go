@@ -1,13 +1,19 @@
 package offload
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/cluster/objects/objscan"
+	"bsmtpd/host/objstore"
+	"bsmtpd/host/objstore/s3"
 	"bsmtpd/internal/metric"
 	"bsmtpd/spool/body"
 )
@@ -74,6 +80,7 @@ func (s *Service) Status(ctx context.Context) (st Status, err error) {
 		return st, err
 	}
 	st.Totals, err = s.bodies().RemoteTotals()
+	st.Totals.DamagedPacks = objscan.CountDamaged(s.bodies())
 	return st, err
 }
 
@@ -101,6 +108,9 @@ func (s *Service) Warnings() (out []string) {
 		return nil
 	}
 	if _, err := s.access.result(); err != nil {
+		if store, _ := s.access.current(); errors.Is(err, errNoMarker) && store != nil && store.String() == record.Location {
+			err = cmp.Or(s.owner.checkNotCopy(record, store), err)
+		}
 		return []string{topic + "this node cannot use it, so older mail may be deferred: " + err.Error()}
 	}
 	p := s.progress()
@@ -110,15 +120,42 @@ func (s *Service) Warnings() (out []string) {
 	if p.Paused != "" && record.Mode == body.StoreDraining {
 		out = append(out, topic+p.Paused)
 	}
-	if p.Unreadable > 0 {
-		out = append(out, fmt.Sprintf(topic+"%d chunks of mail are unreadable and were not moved; run \"bsmtpd spool verify\" and \"bsmtpd objects verify\"", p.Unreadable))
+	if p.Unreadable > 0 && (record.Mode != body.StoreDraining || !s.hasMarkedPacks()) { // damaged objects have their own warning
+		out = append(out, fmt.Sprintf(topic+`%d chunks of mail are unreadable on the leader's disk and were not moved; stop that node and run "bsmtpd spool verify"`, p.Unreadable))
 	}
-	if l := s.owner.current(); l != nil {
-		if bucket, ok := l.store.(interface{ Versioned() bool }); ok && bucket.Versioned() {
-			out = append(out, topic+"the bucket keeps versions, so deleted mail stays in it unless a lifecycle rule expires noncurrent versions; suspend versioning")
-		}
+	if l := s.leader.Load(); l != nil && l.versions.kept.Load() {
+		out = append(out, topic+"deleted mail stays in the store, because "+s3.VersioningAdvice)
 	}
 	return out
+}
+
+func (s *Service) hasMarkedPacks() bool {
+	totals, _ := s.bodies().RemoteTotals() // zero after an error
+	return totals.DamagedPacks > 0
+}
+
+// versionCheckInterval is the time between two checks of a bucket that did not keep versions.
+const versionCheckInterval = 10 * time.Minute
+
+// versionCheck tracks whether the bucket keeps deleted objects. Only kept is safe for concurrent use.
+type versionCheck struct {
+	kept  atomic.Bool
+	store objstore.Store // that was checked
+	next  time.Time
+}
+
+// update repeats the check if that is due.
+func (c *versionCheck) update(ctx context.Context, a *access) {
+	store, err := a.current()
+	if err != nil || store == c.store && time.Now().Before(c.next) {
+		return
+	}
+	if v := s3.CheckVersioning(ctx, store); v != s3.VersioningUnknown || store != c.store {
+		c.kept.Store(v == s3.VersionsKept)
+	}
+	if c.store, c.next = store, time.Now().Add(versionCheckInterval); c.kept.Load() {
+		c.next = time.Now().Add(renewInterval)
+	}
 }
 
 type metrics struct{ bytes *prometheus.CounterVec }
@@ -157,7 +194,7 @@ func (s *Service) registerMetrics(reg *metric.Registry) {
 	reg.GaugeFunc("objects_packs", "Packs in the object store.",
 		total(func(t body.RemoteTotals) int64 { return t.Packs }))
 	reg.GaugeFunc("objects_damaged_packs", "Packs that hold mail and whose object is missing or corrupt.",
-		total(func(t body.RemoteTotals) int64 { return t.DamagedPacks }))
+		func() float64 { return float64(objscan.CountDamaged(s.bodies())) })
 	reg.GaugeFunc("objects_waiting_bytes", "On the leader, bytes of local mail that are due for upload, counted up to 192 MiB.", func() float64 { return float64(s.progress().WaitingBytes) })
 	reg.GaugeFunc("objects_unreadable_chunks", "On the leader, chunks that the upload or the drain has skipped because they are unreadable.", func() float64 { return float64(s.progress().Unreadable) })
 }

@@ -54,7 +54,7 @@ It pauses while a disk is nearly full. "bsmtpd objects enable" cancels it.`,
 			case s.Mode == wire.ObjectsOn:
 				return errors.New("the drain was canceled, because object storage was enabled again")
 			case s.RemoteChunks > 0:
-				return fmt.Errorf(`%s of mail cannot be read from the store; "bsmtpd objects verify" lists the affected messages`, output.Size(s.RemoteBytes))
+				return fmt.Errorf(`%s of mail cannot be read from the store; run "bsmtpd objects repair"; lost mail in the trash stays in the store until it expires or is purged`, output.Size(s.RemoteBytes))
 			}
 			return a.PrintResult(s, `all mail is on the nodes; run "bsmtpd objects disable" to finish`)
 		}),
@@ -70,7 +70,10 @@ func compact(a *cli.App) *cobra.Command {
 		Use:   "compact",
 		Short: "Free the space of deleted mail now",
 		Long: `Rewrite the objects that hold much deleted mail, and delete the old ones. The cluster also
-does this by itself, more slowly. The compaction continues if you interrupt this command.`,
+does this by itself, more slowly. The compaction continues if you interrupt this command.
+
+This also works in a full store. Mail that cannot be rewritten then moves to the nodes, and
+is uploaded again later. Never run it on a copy of a server while the store is full.`,
 		Example: "  bsmtpd objects compact",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {

@@ -90,7 +90,7 @@ would destroy mail of the original cluster.`,
 			if s, err = cl.AdoptObjects(c.Context()); err != nil {
 				return err
 			}
-			return a.PrintResult(s, `this cluster now owns %s; run "bsmtpd objects verify" to check that no object is missing`, output.Sanitize(s.Location))
+			return a.PrintResult(s, `this cluster now owns %s; run "bsmtpd objects repair" to check that no object is missing`, output.Sanitize(s.Location))
 		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)

@@ -52,7 +52,7 @@ func printStatus(a *cli.App, s wire.ObjectStore) error {
 	line("paused", s.Paused)
 	line("error", s.Error)
 	if s.DamagedPacks > 0 {
-		line("damage", fmt.Sprintf(`%s missing or corrupt; "bsmtpd objects verify" lists the affected messages`, output.Plural(s.DamagedPacks, "object")))
+		line("damage", fmt.Sprintf(`%s missing or corrupt; run "bsmtpd objects repair"`, output.Plural(s.DamagedPacks, "object")))
 	}
 	if s.UnreadableChunks > 0 {
 		line("skipped", fmt.Sprintf("%s could not be read; see the leader's log", output.Plural(int64(s.UnreadableChunks), "chunk")))

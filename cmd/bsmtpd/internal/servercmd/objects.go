@@ -15,7 +15,7 @@ import (
 
 // ObjectJobCommands returns the subcommands of "bsmtpd objects" that run as backup jobs.
 func ObjectJobCommands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{objectsVerify(a), objectsRestore(a)}
+	return []*cobra.Command{objectsRepair(a), objectsVerify(a), objectsRestore(a)}
 }
 
 func objectsVerify(a *cli.App) *cobra.Command {
@@ -69,7 +69,7 @@ func printObjectsVerified(a *cli.App, r *wire.ObjectsVerified, quick bool) error
 	} else {
 		err = printDamagedObjects(a, r)
 	}
-	return errors.Join(err, fmt.Errorf(`%s; restore the mail from a backup with "bsmtpd objects restore"`, describeObjectDamage(r)))
+	return errors.Join(err, fmt.Errorf(`%s; run "bsmtpd objects repair"`, describeObjectDamage(r)))
 }
 
 func describeObjectDamage(r *wire.ObjectsVerified) string {
@@ -98,15 +98,77 @@ func printDamagedObjects(a *cli.App, r *wire.ObjectsVerified) error {
 	return err
 }
 
+func objectsRepair(a *cli.App) *cobra.Command {
+	var f repoFlags
+	var r wire.RepairObjects
+	var yes bool
+	c := &cobra.Command{
+		Use:   "repair",
+		Short: "Recover from missing or corrupt objects, or from a lost store",
+		Long: `Write the store's marker again if it is lost, read all mail in the store, and restore the
+unreadable mail from the backups, if there are any. Restored messages keep their IDs, folders
+and flags. Mail keeps flowing. It is safe to interrupt and to repeat the command.
+
+The messages that no backup has are listed. They stay in their queues and folders, and are
+readable again if the provider recovers their objects. "bsmtpd status" warns until then, or
+until --remove-lost has moved them to the trash.
+
+The exit code is 0 if the store works afterward, even if mail is lost. The command changes
+nothing in a store that is unreachable, at another location, or owned by another cluster.`,
+		Example: `  bsmtpd objects repair
+  bsmtpd objects repair --repo /mnt/backup/bsmtpd
+  bsmtpd objects repair --remove-lost`,
+		Args: cli.ExactArgs(),
+		RunE: backupRunE(a, "interrupted; it is safe to run the repair again", func(c *cobra.Command, _ []string) error {
+			if err := a.ConfirmDestruction(yes || !r.RemoveLost, "the unreadable messages that no backup has, once they leave the trash"); err != nil {
+				return err
+			}
+			store, err := f.openForServer(c.Context(), a, false)
+			if err != nil {
+				return err
+			}
+			job, err := newServerJob(a, store)
+			if err != nil {
+				return err
+			}
+			r.BackupSource = job.source()
+			last, err := job.run(c.Context(), func(ctx context.Context, on eventFunc) error { return job.client.RepairObjects(ctx, r, on) })
+			if last.ObjectsRestored == nil {
+				return errOrNoResult(err)
+			}
+			return printObjectsRepaired(a, last.ObjectsRestored, err)
+		}),
+	}
+	f.addTo(c, a)
+	c.Flags().BoolVar(&r.Quick, "quick", false, "read only the objects that are missing, have the wrong size or are known to be corrupt")
+	c.Flags().BoolVar(&r.NewStore, "new-store", false, "use the configured empty bucket or prefix in place of a lost store")
+	c.Flags().BoolVar(&r.RemoveLost, "remove-lost", false, "move the messages that no backup has to the trash")
+	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	return c
+}
+
+// printObjectsRepaired prints the result of a repair that has ended with jobErr, and the next step.
+func printObjectsRepaired(a *cli.App, r *wire.ObjectsRestored, jobErr error) error {
+	err := errors.Join(jobErr, printObjectsRestored(a, r, "the store works, and no message needs a damaged object"))
+	if r.Removed > 0 {
+		a.Note("moved %s to the trash; notify the customers", output.Plural(int64(r.Removed), "lost message"))
+	}
+	if err == nil && !r.Complete {
+		a.Note(`the store works, but no backup has the listed mail: %s; try another repository with --repo, `+
+			`or if the provider cannot recover the objects, run "bsmtpd objects repair --remove-lost"`, describeObjectDamage(&r.Remaining))
+	}
+	return err
+}
+
 func objectsRestore(a *cli.App) *cobra.Command {
 	var f repoFlags
 	var r wire.RestoreObjects
 	c := &cobra.Command{
 		Use:   "restore [BACKUP]",
 		Short: "Restore the mail in missing or corrupt objects from backups",
-		Long: `Restore the unreadable mail in the objects that are missing or known to be corrupt. Run
-"bsmtpd objects verify" first to find all corrupt ones. The messages keep their IDs, folders
-and flags, and are uploaded again later. It is safe to repeat the command.
+		Long: `Restore the unreadable mail in the objects that are missing or known to be corrupt. This is
+one step of "bsmtpd objects repair". The messages keep their IDs, folders and flags, and are
+uploaded again later. It is safe to repeat the command.
 
 The command searches all backups in the repository, newest first, or only BACKUP. It lists
 the messages that no backup has, and then exits with 1.
@@ -132,7 +194,7 @@ only if the whole store is permanently lost; it is refused while the store is re
 			if last.ObjectsRestored == nil {
 				return errOrNoResult(err)
 			}
-			if err = errors.Join(err, printObjectsRestored(a, last.ObjectsRestored)); err != nil || last.ObjectsRestored.Complete {
+			if err = errors.Join(err, printObjectsRestored(a, last.ObjectsRestored, `no object is missing or known to be corrupt; "bsmtpd objects verify" reads them all`)); err != nil || last.ObjectsRestored.Complete {
 				return err
 			}
 			return fmt.Errorf("no backup has the listed mail: %s; try another repository, or remove the messages", describeObjectDamage(&last.ObjectsRestored.Remaining))
@@ -143,14 +205,15 @@ only if the whole store is permanently lost; it is refused while the store is re
 	return c
 }
 
-func printObjectsRestored(a *cli.App, r *wire.ObjectsRestored) error {
+// printObjectsRestored prints the result of a restore or repair. intact is the text for a store without damage.
+func printObjectsRestored(a *cli.App, r *wire.ObjectsRestored, intact string) error {
 	printWarnings(a, r.Warnings)
 	text := "nothing was restored"
 	switch {
 	case r.Chunks > 0:
 		text = fmt.Sprintf("restored %s of mail from backup %s; %s repaired", output.Size(r.Bytes), output.Sanitize(strings.Join(r.Backups, ", ")), output.Plural(int64(r.Objects), "object"))
-	case r.Complete:
-		text = `no object is missing or known to be corrupt; "bsmtpd objects verify" reads them all`
+	case r.Complete && len(r.Remaining.Damaged) == 0:
+		text = intact
 	}
 	if err := a.PrintResult(r, "%s", text); err != nil || a.JSON() || len(r.Remaining.Damaged) == 0 {
 		return err
