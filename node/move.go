@@ -20,6 +20,7 @@ func (n *Node) buildMover(b *buildState) {
 func (n *Node) wakeMove(e spool.Effect) {
 	if e.Text == move.JobInstructed {
 		n.mover.JobChanged(e.Login)
+		n.moveForwarder.Retry(e.Login)
 	}
 	n.moveForwarder.Wake(e.Login)
 }

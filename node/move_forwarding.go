@@ -22,7 +22,7 @@ func (n *Node) buildMoveForwarder() {
 // newMoveReceiver returns the receiver of the mail that the former clusters of accounts pass on.
 func (n *Node) newMoveReceiver(b *buildState) *forwarder.Receiver {
 	cl, tmp := n.cluster, n.opts.Host.FS.PathJoin(b.cfg.Node.DataDir, "tmp")
-	return &forwarder.Receiver{Moves: n.moves(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: stateAdapter{cl}.limits, Proposer: cl,
+	return &forwarder.Receiver{Moves: n.moves(), Directory: cl.Directory(), Spool: cl.Spool(), Quota: cl.Quota(), Limits: stateAdapter{cl}.limits, Proposer: cl,
 		Admit: n.admit, FS: cl.TempFS(tmp), TempDir: tmp,
 		Store: func(ctx context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 			if !n.historySubjects.Load() {

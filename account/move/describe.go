@@ -45,10 +45,10 @@ func (r Reader) describeOutgoing(o *Outgoing) (Description, error) {
 		d.Text = fmt.Sprintf("the account is being copied to %s, and is still served here", o.To)
 		return d, nil
 	case Closed:
-		d.Text = fmt.Sprintf("the account has been closed for its move to %s since %s; its mail and logins are deferred", o.To, formatTime(o.ClosedAt))
+		d.Text = fmt.Sprintf("the account has been closed for its move to %s since %s; its mail and logins are deferred", o.To, FormatTime(o.ClosedAt))
 		return d, nil
 	case Forwarding:
-		d.Text = fmt.Sprintf("the account moved to %s on %s; its mail is forwarded there", o.To, formatTime(o.MovedAt))
+		d.Text = fmt.Sprintf("the account moved to %s on %s; its mail is forwarded there", o.To, FormatTime(o.MovedAt))
 	default:
 		d.Text = fmt.Sprintf("the account has moved to %s and is being removed here; new mail is deferred", o.To)
 	}
@@ -65,7 +65,7 @@ func (r Reader) describeOutgoing(o *Outgoing) (Description, error) {
 		d.Text += fmt.Sprintf("; new mail is deferred for its mailboxes that are over quota there (%d)", n)
 	}
 	if !o.CopyDeleted && o.Phase == Forwarding {
-		d.Text += "; its earlier mail is kept here until " + formatTime(o.DeleteAt)
+		d.Text += "; its earlier mail is kept here until " + FormatTime(o.DeleteAt)
 	}
 	if d.Failing {
 		d.Text += "; last error: " + o.Problem
@@ -73,4 +73,5 @@ func (r Reader) describeOutgoing(o *Outgoing) (Description, error) {
 	return d, err
 }
 
-func formatTime(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }
+// FormatTime returns a time as the messages about moves show it.
+func FormatTime(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }

@@ -97,6 +97,11 @@ func (c Report) Apply(tx *spool.Txn) error {
 	if err != nil {
 		return err
 	}
+	if c.Problem == "" {
+		o.FailingSince = 0
+	} else if o.Problem == "" && tx.Since(RecoveryVersion) {
+		o.FailingSince = tx.Now
+	}
 	o.Problem, o.Full, o.FullMailboxes = truncate(c.Problem), c.Full, c.FullMailboxes[:min(len(c.FullMailboxes), MaxFullMailboxes)]
 	if it := c.Forwarded; it != nil {
 		logins, err := Reader{R: tx.Tx}.logins(c.Login)
@@ -243,7 +248,7 @@ func (r Reader) Receiving(ref Ref) (*Incoming, error) {
 	case in.Phase != Opened:
 		return nil, in.wrongPhase()
 	case !in.AcceptsMail():
-		return nil, conflictf("the destination no longer accepts mail for move %s of account %s", ref.ID, ref.Login)
+		return nil, ErrRevoked(mail.Conflict, ref)
 	}
 	return in, nil
 }

@@ -79,6 +79,17 @@ type StartJob struct {
 	CA    string `cbor:"3,keyasint,omitempty"`
 	Hosts Hosts  `cbor:"4,keyasint,omitzero"`
 	By    string `cbor:"5,keyasint"`
+
+	// Cluster is the ID of the destination if that has just applied Reconnect, which ends Outgoing.Problem.
+	Cluster string `cbor:"6,keyasint,omitempty"`
+}
+
+// MinProtocol returns the protocol version that the command needs.
+func (c StartJob) MinProtocol() int {
+	if c.Cluster != "" {
+		return RecoveryVersion
+	}
+	return 0
 }
 
 // NoResult implements command.WithoutResult.
@@ -99,8 +110,11 @@ func (c StartJob) Apply(tx *spool.Txn) error {
 		return err
 	case job == nil:
 		job = &Job{ID: c.ID}
-	case c.CA != job.CA || c.URL != o.To.URL:
+	case c.CA != job.CA || c.URL != o.To.URL || c.Cluster != "":
 		err = audit(tx.Tx, tx.Now, c.By, "update", c.Ref, "to "+c.URL)
+	}
+	if c.Cluster != "" {
+		o.To.Cluster, o.Problem, o.FailingSince = c.Cluster, "", 0
 	}
 	o.To.URL, job.CA, job.Hosts = c.URL, c.CA, c.Hosts
 	return cmp.Or(err, o.store(tx.Tx), job.instruct(tx, c.Login))

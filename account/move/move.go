@@ -140,7 +140,7 @@ type Outgoing struct {
 	CopyBytes   int64     `cbor:"13,keyasint,omitempty"` // the part of the quota usage that is due to the copy
 	DeleteAt    mail.Time `cbor:"14,keyasint,omitempty"` // when the copy is to be deleted
 	CopyDeleted bool      `cbor:"15,keyasint,omitempty"`
-	Deleting    bool      `cbor:"16,keyasint,omitempty"` // the deletion has begun, so the account cannot reopen
+	Deleting    bool      `cbor:"16,keyasint,omitempty"` // the deletion has begun
 
 	Forwarded     int64     `cbor:"17,keyasint,omitempty"` // messages that the destination has confirmed
 	LastForwarded mail.Time `cbor:"18,keyasint,omitempty"`
@@ -152,6 +152,17 @@ type Outgoing struct {
 	Forced    bool `cbor:"22,keyasint,omitempty"` // see End.Force
 
 	FullMailboxes []mail.Login `cbor:"23,keyasint,omitempty"` // like Full, for up to MaxFullMailboxes user mailboxes
+
+	FailingSince mail.Time `cbor:"24,keyasint,omitempty"` // since when there has been a Problem
+	Resent       mail.ID   `cbor:"25,keyasint,omitempty"` // the Boundary before Resend cleared it
+}
+
+// DeletionTime returns when the deletion of the source's copy was due, or is.
+func (o *Outgoing) DeletionTime() mail.Time {
+	if o.Phase == Ending || o.Phase == Ended {
+		return min(o.DeleteAt, o.Changed)
+	}
+	return o.DeleteAt
 }
 
 // IsActive reports whether the move exists and is not over. o may be nil.
@@ -183,6 +194,9 @@ type Incoming struct {
 	Recent   []MessageKey `cbor:"13,keyasint,omitempty"` // the last of them, to recognize a repeated request
 
 	Returned bool `cbor:"14,keyasint,omitempty"` // the account has moved back, and no other has had its login meanwhile
+
+	Incomplete bool      `cbor:"15,keyasint,omitempty"` // the account may lack mail of the source's copy; see Resend
+	Heard      mail.Time `cbor:"16,keyasint,omitempty"` // about when the source was last in contact; 0 if no contact is expected
 }
 
 // HasSecret reports whether s is the move's credential. in may be nil.

@@ -47,6 +47,7 @@ type Message struct {
 	Headers  history.Headers  `cbor:"10,keyasint,omitzero"`
 
 	Mailbox mail.Login `cbor:"11,keyasint,omitempty"` // the user mailbox that has Key.Queue; empty for the account's own
+	Resent  bool       `cbor:"12,keyasint,omitempty"` // the destination may have it already; see Resend
 }
 
 // Reply confirms that the destination has the account, and has stored the message of the Request, if any.
@@ -55,6 +56,7 @@ type Reply struct {
 	Full    bool       `cbor:"2,keyasint,omitempty"` // the account is over quota
 
 	FullMailboxes []mail.Login `cbor:"3,keyasint,omitempty"` // those of Request.Mailboxes that are over quota
+	Incomplete    bool         `cbor:"4,keyasint,omitempty"` // as in Incoming; only for a Request without a Message
 }
 
 // Encode returns the request as it is sent.

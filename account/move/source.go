@@ -137,7 +137,7 @@ type Abort struct {
 	Confirmed bool `cbor:"2,keyasint,omitempty"`
 
 	// Force is the operator's statement that the destination has permanently lost the account. It also reopens an account
-	// whose mail is being forwarded, until the deletion of the source's copy begins.
+	// that has moved, with the mail that is left, until Finish has removed it.
 	Force bool   `cbor:"3,keyasint,omitempty"`
 	By    string `cbor:"4,keyasint"`
 }
@@ -151,8 +151,9 @@ func (c Abort) Apply(tx *spool.Txn) error {
 	switch {
 	case err != nil || o.Phase == Canceled:
 		return err
-	case o.Deleting:
-		return conflictf("cannot reopen account %s: its mail has been deleted here; restore it from a backup", o.Login)
+	case o.IsActive() && c.Force && tx.Since(RecoveryVersion):
+	case o.IsActive() && c.Force && (o.Deleting || o.Phase == Ending):
+		return conflictf("cannot reopen account %s, whose deletion has begun, until all nodes have been upgraded", o.Login)
 	case o.Phase == Copying, o.Phase == Closed && c.Confirmed, o.Phase <= Forwarding && c.Force:
 	default:
 		return o.wrongPhase("reopen the account without the destination's confirmation")
@@ -165,8 +166,16 @@ func (c Abort) Apply(tx *spool.Txn) error {
 	if c.Force {
 		detail += ", forced"
 	}
+	returning := o.Returning
+	o.DeleteAt = o.DeletionTime()
 	o.enter(Canceled, tx.Now)
-	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, detail), startDelivery(tx, c.Login))
+	if returning {
+		err = o.abandonReturn(tx.Tx)
+	}
+	if o.Deleting {
+		err = cmp.Or(err, markIncomplete(tx.Tx, c.Login))
+	}
+	return cmp.Or(err, o.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "cancel", c.Ref, detail), startDelivery(tx, c.Login))
 }
 
 func wakeForwarder(tx *spool.Txn, login mail.Login) {
@@ -245,7 +254,7 @@ func (c End) Apply(tx *spool.Txn) error {
 	}
 	for in := range (Reader{R: tx.Tx}).AllIncoming(c.Login, &err) {
 		if in.AcceptsMail() && !c.Force {
-			return conflictf("%s still forwards mail for account %s through this cluster; run --end-forwarding there first, or add --force if that cluster is gone", in.From, c.Login)
+			return conflictf("%s still forwards mail for account %s through this cluster; run --end-forwarding there first, or add --force if that cluster is gone or has already ended it", in.From, c.Login)
 		}
 	}
 	if err != nil {

@@ -173,7 +173,7 @@ func (r Reader) Conflicts(id ID, c *Candidate, protocol int) (conflicts []string
 func (o *Outgoing) enter(phase Phase, now mail.Time) {
 	o.Phase, o.Changed, o.DrainUntil = phase, now, 0
 	if !o.IsActive() {
-		o.Secret, o.Problem, o.Full, o.FullMailboxes = "", "", false, nil
+		o.Secret, o.Problem, o.FailingSince, o.Full, o.FullMailboxes = "", "", 0, false, nil
 	}
 }
 

@@ -237,9 +237,12 @@ var commands = withLegacyCommands(map[Kind]commandSpec{
 	396: {1, 21, accountCache | moveStep, onSpool(move.Open.Apply)},
 	397: {1, 21, accountCache | moveStep, onSpool(move.Cancel.Apply)},
 	398: {1, 21, moveStep, onSpoolNoReply(move.Revoke.Apply)},
-	410: {1, 21, accountCache | moveStep, onSpoolNoReply(move.StartJob.Apply)},
+	399: {1, 23, accountCache | moveStep, onSpoolNoReply(move.Reconnect.Apply)},
+	410: {2, 21, accountCache | moveStep, onSpoolNoReply(move.StartJob.Apply)},
 	411: {1, 21, moveStep, onSpoolNoReply(move.RequestCancel.Apply)},
 	412: {1, 21, moveStep, onSpoolNoReply(move.ReportProgress.Apply)},
+	413: {1, 23, accountCache | moveStep, onSpoolNoReply(move.Resend.Apply)},
+	414: {1, 23, moveStep, onSpoolNoReply(move.Contact.Apply)},
 
 	400: {1, 21, moveStep | newMail, handleWithBody[records.StageBodies](stageMovedBodies)},
 	401: {1, 21, accountCache | moveStep, onImport(records.Begin.Apply)},

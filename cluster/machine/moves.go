@@ -134,7 +134,7 @@ func (tx *txn) queueForwarded(c *intake.Message, steps storeSteps, body []byte) 
 	case out.Deferral != nil:
 		return out, mail.Fail(mail.Limit, "the destination has deferred the message: "+out.Deferral.String())
 	}
-	return out, mail.Fail(mail.NotFound, fmt.Sprintf("the destination has no account %s", c.Forwarded.Login))
+	return out, move.ErrNoAccount(c.Forwarded.Login)
 }
 
 // finishDomainBatch is the number of domains that one move.Finish removes.

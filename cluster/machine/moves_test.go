@@ -262,7 +262,6 @@ func TestMovedAccountForwardsNewMailAndLosesOnlyItsCopy(t *testing.T) {
 	if room, err := f.HasRoom("a", 50); room || err != nil {
 		t.Errorf("the backlog is not limited: %v", err)
 	}
-	f.wantError(cmd(move.Abort{Ref: f.ref, Force: true}), mail.Conflict, "has been deleted")
 
 	f.do(cmd(move.End{Ref: f.ref}))
 	f.wantError(mailCmd("body", movingQueue), mail.Limit, "is being moved")

@@ -59,7 +59,8 @@ import (
 //	    accounts move between clusters (account/move)
 //	22  small mirror copies are attached to their message (EnqueueWithCopies) in a compact format (account/mirror)
 //	23  one command stores every new message (intake.Message); fast retries (spool/fast_retry.go);
-//	    route options, RADIUS names and backup MX domains; a line's accounting sessions and former addresses
+//	    route options, RADIUS names and backup MX domains; a line's accounting sessions and former addresses;
+//	    a move reconnects after a restore (move.RecoveryVersion)
 const ProtocolVersion = 23
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.

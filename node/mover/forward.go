@@ -1,6 +1,7 @@
 package mover
 
 import (
+	"bytes"
 	"context"
 	"io"
 
@@ -30,6 +31,19 @@ func (s *Service) Forward(ctx context.Context, o *move.Outgoing, request io.Read
 		return nil, err
 	}
 	return p.exchange(ctx, stepForward, request)
+}
+
+// probe returns nil if the cluster at the end of a route accepts a move's mail.
+func (s *Service) probe(ctx context.Context, o *move.Outgoing, r route) error {
+	p, err := s.sharedPeer(r, credential(o))
+	if err != nil {
+		return err
+	}
+	text, err := p.exchange(ctx, stepForward, bytes.NewReader(new(move.Request).Encode()))
+	if err == nil {
+		_, err = move.DecodeReply(text, o.Login)
+	}
+	return err
 }
 
 func (s *Service) sharedPeer(r route, token string) (*peer, error) {

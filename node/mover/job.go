@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/account/move"
 	"bsmtpd/cluster/move/transfer"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -137,6 +138,9 @@ func (s *Service) settle(ctx context.Context, o *move.Outgoing, phase move.Phase
 		return nil
 	case move.Opened:
 		err = command.Do(ctx, s.deps.Cluster, move.StartForwarding{Ref: o.Ref, By: o.By})
+		if mail.KindOf(err) == mail.Conflict { // the account is open here too, and may have newer mail
+			err = command.Do(ctx, s.deps.Cluster, move.Resend{Ref: o.Ref})
+		}
 	case move.Canceled:
 		err = command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Confirmed: true, By: by})
 	default:
@@ -155,9 +159,12 @@ func (j *job) reserve(ctx context.Context, final bool) error {
 		if err != nil {
 			return err
 		}
-		r, err := j.peer.call(ctx, stepReserve, request{Account: &account, Final: final})
+		r, err := j.peer.call(ctx, stepReserve, request{Account: &account, Final: final, Probes: true})
 		if err == nil {
 			err = j.settle(ctx, &j.outgoing, r.Phase, j.outgoing.By)
+		}
+		if err == nil && r.Sealed && j.outgoing.Phase == move.Copying {
+			err = mail.Fail(mail.Broken, "this cluster was put back to an earlier state, so the destination's copy of the account is outdated")
 		}
 		if err != nil || r.Ready || !final {
 			return err
@@ -336,6 +343,8 @@ func (j *job) fail(ctx context.Context, err error) {
 		j.closedFailures++
 	}
 	hopeless := kind == mail.Exists || !remote && (kind == mail.Broken || kind == mail.NotFound) || j.closedFailures >= maxClosedFailures
+	// A copy reuses the IDs of bodies that the original has sent, so it must start again even if it is adopted.
+	hopeless = hopeless || errors.Is(err, ownership.ErrCopy) && j.outgoing.Phase == move.Copying
 	if hopeless && j.record.CancelBy == "" {
 		j.deps.Log.Warn("canceling the account move", "account", j.outgoing.Login, "error", err)
 		if command.Do(ctx, j.deps.Cluster, move.RequestCancel{Ref: j.outgoing.Ref, Reason: err.Error(), By: jobActor}) == nil {
@@ -344,9 +353,6 @@ func (j *job) fail(ctx context.Context, err error) {
 	}
 	p := j.progress
 	p.Problem, p.Stalled = err.Error(), remote && kind == mail.Denied
-	if p.Stalled {
-		p.Problem += "; check the URL, and repeat the command with --to and a token"
-	}
 	// The text of a network error can differ each time.
 	if p != j.progress && (j.progress.Problem == "" || p.Stalled != j.progress.Stalled || time.Since(j.lastReport) > 12*maxRetry) {
 		j.deps.Log.Warn("the account move failed and is retried", "account", j.outgoing.Login, "phase", j.outgoing.Phase.String(), "error", err)

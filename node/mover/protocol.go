@@ -21,20 +21,21 @@ import (
 )
 
 // The steps of the protocol. Each is one HTTP request from the source to the destination, and can be repeated. The
-// first two need an administrator's token, and the others the move's credential.
+// first three need an administrator's token, and the others the move's credential.
 const (
-	stepCheck   = "check"   // reports what is in the way of a plan
-	stepBegin   = "begin"   // reserves the account's names, and registers the credential
-	stepReserve = "reserve" // updates the names
-	stepMissing = "missing" // selects the bodies that the destination lacks
-	stepBodies  = "bodies"  // stages a stream of bodies
-	stepRecords = "records" // stages a batch of records
-	stepVerify  = "verify"  // compares the staged data with the manifest
-	stepOpen    = "open"    // opens the account, unless the move was canceled
-	stepCancel  = "cancel"  // cancels the move, unless the account was opened
-	stepOutcome = "outcome" // returns the phase
-	stepForward = "forward" // carries a request of the source's forwarder
-	stepMarker  = "marker"  // reads or replaces the source's ownership marker
+	stepCheck     = "check"     // reports what is in the way of a plan
+	stepBegin     = "begin"     // reserves the account's names, and registers the credential
+	stepReconnect = "reconnect" // registers the credential for an account that the destination already serves
+	stepReserve   = "reserve"   // updates the names
+	stepMissing   = "missing"   // selects the bodies that the destination lacks
+	stepBodies    = "bodies"    // stages a stream of bodies
+	stepRecords   = "records"   // stages a batch of records
+	stepVerify    = "verify"    // compares the staged data with the manifest
+	stepOpen      = "open"      // opens the account, unless the move was canceled
+	stepCancel    = "cancel"    // cancels the move, unless the account was opened
+	stepOutcome   = "outcome"   // returns the phase
+	stepForward   = "forward"   // carries a request of the source's forwarder
+	stepMarker    = "marker"    // reads or replaces the source's ownership marker
 )
 
 const (
@@ -56,6 +57,9 @@ type request struct {
 	Manifest   *transfer.Manifest `json:"manifest,omitempty"`
 	Marker     []byte             `json:"marker,omitempty"` // if set, it replaces OldMarker
 	OldMarker  []byte             `json:"old_marker,omitempty"`
+
+	Claim  *move.Claim `json:"claim,omitempty"`
+	Probes bool        `json:"probes,omitempty"` // the source stays in contact for as long as the move is active
 }
 
 // reply is the response to a request.
@@ -64,6 +68,7 @@ type reply struct {
 
 	Phase    move.Phase        `json:"phase,omitempty"`
 	Ready    bool              `json:"ready,omitempty"`
+	Sealed   bool              `json:"sealed,omitempty"` // the destination has verified an export of the closed account
 	Findings transfer.Findings `json:"findings,omitzero"`
 	Hosts    move.Hosts        `json:"hosts,omitzero"`
 	Bodies   []transfer.Body   `json:"bodies,omitempty"`
@@ -180,8 +185,10 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+const peerErrorPrefix = "destination: "
+
 // peerError is a failure of the destination, or of the connection to it.
 type peerError struct{ err error }
 
-func (e *peerError) Error() string { return "destination: " + e.err.Error() }
+func (e *peerError) Error() string { return peerErrorPrefix + e.err.Error() }
 func (e *peerError) Unwrap() error { return e.err }

@@ -14,7 +14,7 @@ import (
 
 // This file is the destination's side of the protocol.
 
-var errUnknownMove = mail.Fail(mail.Denied, "this cluster does not know the move, or its credential was revoked")
+var errUnknownMove = mail.Fail(mail.Denied, move.UnknownText)
 
 // Authenticate returns the name under which the holder of a move's credential is audited.
 func (s *Service) Authenticate(token string) (string, error) {
@@ -31,10 +31,20 @@ func (s *Service) authenticate(token string) (*move.Incoming, error) {
 		return nil, errUnknownMove
 	}
 	in, err := s.moves().Incoming(ref)
-	if err == nil && !in.HasSecret(secret) {
-		return nil, errUnknownMove
+	switch {
+	case err != nil || in.HasSecret(secret):
+		return in, err
+	case in.IsIntact() && !in.AcceptsMail():
+		return nil, move.ErrRevoked(mail.Denied, ref)
 	}
-	return in, err
+	return nil, errUnknownMove
+}
+
+// recordContact records now and then that the source of a move is in contact. A failure must not stop the request.
+func (s *Service) recordContact(ctx context.Context, in *move.Incoming) {
+	if s.deps.Cluster.Now().Sub(in.Heard) > contactInterval {
+		_ = command.Do(ctx, s.deps.Cluster, move.Contact{Ref: in.Ref})
+	}
 }
 
 // Receive performs a step for the source. token is the move's credential, or empty for an administrator.
@@ -48,6 +58,9 @@ func (s *Service) Receive(ctx context.Context, step, token string, body io.Reade
 		if in, err = s.authenticate(token); err != nil {
 			return nil, err
 		}
+		if in.Heard != 0 {
+			s.recordContact(ctx, in)
+		}
 		if step == stepForward && s.deps.ReceiveForwarded != nil {
 			return s.deps.ReceiveForwarded(ctx, in.Ref, body)
 		}
@@ -60,12 +73,13 @@ func (s *Service) Receive(ctx context.Context, step, token string, body io.Reade
 	return json.Marshal(out)
 }
 
-// readRequest decodes a request, and refuses one that is meant for another cluster.
-func (s *Service) readRequest(body io.Reader) (r request, err error) {
+// readRequest decodes a request, and refuses one that is meant for another cluster. That does not apply to a move that
+// has opened the account, because a copy of the destination can only repeat that outcome. in may be nil.
+func (s *Service) readRequest(body io.Reader, in *move.Incoming) (r request, err error) {
 	if err := json.NewDecoder(io.LimitReader(body, maxMessageBytes)).Decode(&r); err != nil {
 		return r, mail.Fail(mail.Invalid, "cannot read the request: "+err.Error())
 	}
-	if r.Cluster != "" && r.Cluster != s.clusterID() {
+	if r.Cluster != "" && r.Cluster != s.clusterID() && !in.AcceptsMail() {
 		return r, mail.Fail(mail.Denied, fmt.Sprintf("the URL leads to another cluster (%s) than when the move began (%.64s)", s.clusterID(), r.Cluster))
 	}
 	return r, nil
@@ -76,13 +90,16 @@ func invalidStep(step string) error {
 }
 
 func (s *Service) receiveFromAdmin(ctx context.Context, step string, body io.Reader, by string) (out reply, err error) {
-	r, err := s.readRequest(body)
+	r, err := s.readRequest(body, nil)
 	switch {
 	case err != nil:
 	case r.From == s.clusterID():
 		err = mail.Fail(mail.Invalid, "the URL leads to this cluster, which has the account already")
 	case step == stepCheck && r.Plan != nil:
-		out.Findings, err = s.check(ctx, r.Plan)
+		out, err = s.check(ctx, r.Plan, r.Claim)
+	case step == stepReconnect && r.Account != nil && r.Claim != nil:
+		out.Phase = move.Opened
+		err = command.Do(ctx, s.deps.Cluster, move.Reconnect{ID: r.ID, Account: *r.Account, Claim: *r.Claim, From: move.Peer{Cluster: r.From}, SecretHash: r.SecretHash, By: by})
 	case step == stepBegin && r.Account != nil:
 		out, err = s.reserve(ctx, move.Reserve{ID: r.ID, Account: *r.Account, From: move.Peer{Cluster: r.From}, SecretHash: r.SecretHash, By: by})
 	default:
@@ -106,13 +123,16 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 		}
 		return out, s.destination.StageRecords(ctx, in.Ref, batch)
 	}
-	r, err := s.readRequest(body)
+	r, err := s.readRequest(body, in)
 	switch {
 	case err != nil:
 	case step == stepOutcome:
 		out.Phase, out.Hosts = in.Phase, s.deps.Hosts()
 	case step == stepReserve && r.Account != nil && r.Account.Names.Login == in.Login:
 		out, err = s.reserve(ctx, move.Reserve{ID: in.ID, Account: *r.Account, Final: r.Final, By: in.By})
+		if out.Sealed = in.Imported; r.Probes && in.Heard == 0 {
+			s.recordContact(ctx, in)
+		}
 	case step == stepMarker:
 		out, err = s.receiveMarker(ctx, in, r)
 	case step == stepMissing:
@@ -131,25 +151,34 @@ func (s *Service) receiveFromSource(ctx context.Context, step string, in *move.I
 	return out, err
 }
 
-// check returns what prevents an account from moving here, and what the operator should know.
-func (s *Service) check(ctx context.Context, plan *transfer.Plan) (transfer.Findings, error) {
+// check returns what prevents an account from moving here, and what the operator should know. The phase is
+// Opened if this cluster already serves the customer. claim is nil if the source cannot reconnect.
+func (s *Service) check(ctx context.Context, plan *transfer.Plan, claim *move.Claim) (reply, error) {
+	var claimErr error
+	if claim != nil {
+		if claimErr = s.moves().CheckClaim(&plan.Account, *claim); claimErr == nil {
+			return reply{Phase: move.Opened}, nil
+		}
+	}
 	staged, err := s.moves().Staged(plan.Login)
 	if err == nil && staged != nil && staged.Phase == move.Canceled && !staged.Purged {
 		err = s.destination.Finish(ctx, staged.Ref)
 	}
 	if err != nil {
-		return transfer.Findings{}, err
+		return reply{}, err
 	}
 	findings, err := s.destination.Check(*plan)
 	if staged != nil && staged.Phase == move.Staging {
 		findings.Problems = append(findings.Problems, fmt.Sprintf("if its source has given that move up, run at the destination: bsmtpd account move %s --cancel", staged.Login))
+	} else if len(findings.Problems) > 0 && mail.KindOf(claimErr) == mail.Conflict {
+		findings.Problems = append(findings.Problems, claimErr.Error())
 	}
 	if full := s.deps.CheckSpace(); full != nil {
 		findings.Problems = append(findings.Problems, "the destination accepts no mail: "+full.Error())
 	} else if free := s.deps.FreeBytes(); plan.Bodies.Bytes > free {
 		findings.Notes = append(findings.Notes, fmt.Sprintf("the destination has only %s of free disk space", mail.Size(free)))
 	}
-	return findings, err
+	return reply{Findings: findings}, err
 }
 
 func (s *Service) reserve(ctx context.Context, c move.Reserve) (reply, error) {

@@ -6,7 +6,6 @@ package mover
 import (
 	"context"
 	"encoding/hex"
-	"fmt"
 	"io"
 	"log/slog"
 	"maps"
@@ -31,10 +30,6 @@ import (
 const (
 	maxCopying      = 4    // accounts whose bodies are copied at the same time
 	maxRunningMoves = 1000 // outgoing moves without an outcome
-	maxWarnings     = 10
-
-	closedWarningAge  = 10 * time.Second
-	stagingWarningAge = 24 * time.Hour
 
 	idBytes, secretBytes = 12, 32
 )
@@ -65,6 +60,8 @@ type Service struct {
 	wake        chan struct{} // capacity 1; the leadership or a job has changed
 	cleanupDue  chan struct{} // capacity 1; an incoming move has an outcome
 	failures    prometheus.Counter
+	started     time.Time
+	survey      survey
 
 	mu         sync.Mutex // guards the fields below
 	rng        *rand.Rand
@@ -84,7 +81,7 @@ type runningJob struct {
 
 // New returns a Service, which runs no move until Run is called.
 func New(d Deps) *Service {
-	s := &Service{deps: d, source: transfer.Source{Cluster: d.Cluster}, destination: transfer.Destination{Cluster: d.Cluster},
+	s := &Service{deps: d, started: time.Now(), source: transfer.Source{Cluster: d.Cluster}, destination: transfer.Destination{Cluster: d.Cluster},
 		copySlots: make(chan struct{}, maxCopying), wake: make(chan struct{}, 1), cleanupDue: make(chan struct{}, 1),
 		rng: d.Host.Rand("account moves"), changed: map[mail.Login]bool{}, running: map[mail.Login]*runningJob{}, transports: map[route]*client.Client{}}
 	s.failures = d.Metrics.Counter("account_move_failures_total", "Failed attempts of this node to continue moving an account to another cluster.")
@@ -261,33 +258,4 @@ func (s *Service) closedFor(o *move.Outgoing) time.Duration {
 		return 0
 	}
 	return s.deps.Cluster.Now().Sub(o.ClosedAt)
-}
-
-// Warnings describes the moves that are not making progress. Only the leader reports them.
-func (s *Service) Warnings() (out []string) {
-	for _, o := range s.runningMoves() {
-		switch record, _ := s.moves().Job(o.Ref); {
-		case record == nil:
-		case o.Phase == move.Closed && record.Progress.Problem != "":
-			out = append(out, fmt.Sprintf("account %s is closed, and its mail is deferred, until %s answers: %s; see \"bsmtpd account move %[1]s --status\"", o.Login, o.To, record.Progress.Problem))
-		case s.closedFor(o) > closedWarningAge:
-			out = append(out, fmt.Sprintf("account %s is closed, and its mail is deferred, while it moves to %s", o.Login, o.To))
-		case record.Progress.Problem != "":
-			out = append(out, fmt.Sprintf("account %s is still served here, but its move to %s is failing: %s", o.Login, o.To, record.Progress.Problem))
-		}
-	}
-	if s.deps.Cluster.IsLeader() {
-		var err error // "account moves" reports it
-		for in := range s.moves().AllStaged(&err) {
-			if in.Phase == move.Staging && s.deps.Cluster.Now().Sub(in.Began) > stagingWarningAge {
-				out = append(out, fmt.Sprintf("account %s has been moving here for more than a day; if its source has given up, run \"bsmtpd account move %[1]s --cancel\"", in.Login))
-			} else if in.Purged { // see move.MarkPurged
-				out = append(out, fmt.Sprintf("mail for account %s is deferred, because its move back here was canceled; repeat that move, or reject the mail with \"bsmtpd account move %[1]s --end-forwarding\"", in.Login))
-			}
-		}
-	}
-	if len(out) > maxWarnings {
-		out = append(out[:maxWarnings], fmt.Sprintf("%d more account moves have problems; see \"bsmtpd account moves\"", len(out)-maxWarnings))
-	}
-	return out
 }

@@ -16,9 +16,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// forceTimeout is how long a forced cancellation waits for the destination.
-const forceTimeout = 5 * time.Second
-
 // Start implements moves.Service. The administrator's token is used only during the call, and is never stored.
 func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove, by string) (plan wire.MovePlan, err error) {
 	if r.URL, err = parseURL(r.URL); err != nil {
@@ -79,7 +76,7 @@ func explainPeerError(err error) error {
 	switch kind := mail.KindOf(err); {
 	case kind == mail.Exists:
 		return err
-	case kind == mail.NotFound:
+	case kind == mail.NotFound && !move.IsLost(text):
 		text += "; check that the URL leads to api.address, and that the destination runs a release that can move accounts"
 	case kind == mail.Denied && !strings.Contains(text, "--to-ca") && !strings.Contains(text, "another cluster"):
 		text += "; use a token of the destination with scope admin and without an account"
@@ -93,9 +90,14 @@ func (s *Service) plan(ctx context.Context, login mail.Login, r wire.StartMove) 
 	if err != nil {
 		return wire.MovePlan{}, err
 	}
-	checked, err := s.callAsAdmin(ctx, r, "", stepCheck, login, request{Plan: &p})
+	claim, _ := s.claim(login) // without one, the destination reports an account that it has as a conflict
+	checked, err := s.callAsAdmin(ctx, r, "", stepCheck, login, request{Plan: &p, Claim: claim})
 	if err != nil {
 		return wire.MovePlan{}, err
+	}
+	if checked.Phase == move.Opened {
+		p.Notes = []string{"The destination already serves this customer, so no settings, domains, folders or history move.",
+			"It gets the messages that it lacks as new mail, and this cluster keeps no copy."}
 	}
 	return wire.MovePlan{Login: login, URL: r.URL, Cluster: checked.Cluster, Domains: p.Account.Names.Domains, Contents: contents(&p), Bytes: p.Bodies.Bytes,
 		Notes: slices.Concat(p.Notes, checked.Findings.Notes), Conflicts: slices.Concat(p.Problems, checked.Findings.Problems)}, nil
@@ -146,24 +148,59 @@ func (s *Service) countRunning() (n int, err error) {
 
 // resume makes sure that the destination knows a move, and hands the move to the leader with the URL and CA in r.
 func (s *Service) resume(ctx context.Context, o *move.Outgoing, r wire.StartMove, by string) error {
-	if r.DryRun {
-		return nil
+	record, err := s.moves().Job(o.Ref)
+	if err != nil || r.DryRun {
+		return err
+	}
+	if record != nil && r.CA == "" && r.URL == o.To.URL && move.IsLost(o.Problem+record.Progress.Problem) {
+		r.CA = record.CA // the connection works
 	}
 	var out reply
-	var err error
 	if o.IsRunning() {
 		out, err = s.callAsAdmin(ctx, r, o.To.Cluster, stepBegin, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash()})
-	} else if out, err = s.callWithCredential(ctx, o, move.Peer{URL: r.URL}, r.CA, stepOutcome); err != nil || out.Phase != move.Opened {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has moved to %s, and can move on only from there; %s does not confirm that it has the account (%v)",
-			o.Login, o.To, r.URL, cmp.Or[any](err, out.Phase)))
+	} else if err = s.probe(ctx, o, route{r.URL, r.CA}); err == nil {
+		out, err = s.callWithCredential(ctx, o, move.Peer{URL: r.URL}, r.CA, stepOutcome)
 	}
-	if err == nil {
-		err = command.Do(ctx, s.deps.Cluster, move.StartJob{Ref: o.Ref, URL: r.URL, CA: r.CA, Hosts: out.Hosts, By: by})
+	c := move.StartJob{Ref: o.Ref, URL: r.URL, CA: r.CA, By: by}
+	if err != nil || out.Phase == move.Opened {
+		switch reconnected, reconnectErr := s.reconnect(ctx, o, r); {
+		case reconnectErr == nil:
+			out, c.Cluster, err = reconnected, reconnected.Cluster, nil
+		case err != nil && !o.IsRunning():
+			return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has moved to %s, and can move on only from there; its mail cannot be forwarded to %s: %v; if the destination has lost the account permanently, %s",
+				o.Login, o.To, r.URL, reconnectErr, reopenAdvice(o)))
+		case err != nil && record != nil:
+			return fmt.Errorf("%w; if the destination was restored or replaced, run %s", err, commandLine(o.Login, "--cancel --force"))
+		}
+	}
+	if c.Hosts = out.Hosts; err == nil {
+		err = command.Do(ctx, s.deps.Cluster, c)
 	}
 	if err == nil && o.IsRunning() { // the job could not learn an outcome whose credential was revoked
 		err = s.settle(ctx, o, out.Phase, by)
 	}
 	return ignoreDecided(err)
+}
+
+// reconnect registers a move's credential at a cluster that already serves the same customer.
+func (s *Service) reconnect(ctx context.Context, o *move.Outgoing, r wire.StartMove) (reply, error) {
+	claim, err := s.claim(o.Login)
+	if claim == nil {
+		return reply{}, cmp.Or[error](err, mail.Fail(mail.Conflict, "a move can be reconnected once all nodes of this cluster have been upgraded"))
+	}
+	return s.callAsAdmin(ctx, r, "", stepReconnect, o.Login, request{ID: o.ID, SecretHash: o.Secret.Hash(), Claim: claim})
+}
+
+// claim identifies an account's customer. It returns nil while a member cannot reconnect a move.
+func (s *Service) claim(login mail.Login) (*move.Claim, error) {
+	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < move.RecoveryVersion {
+		return nil, err
+	}
+	claim, err := s.moves().Claim(login)
+	if err != nil {
+		return nil, err
+	}
+	return &claim, nil
 }
 
 func ignoreDecided(err error) error {
@@ -180,76 +217,4 @@ func (s *Service) callWithCredential(ctx context.Context, o *move.Outgoing, to m
 	}
 	defer p.close()
 	return p.call(ctx, step, request{})
-}
-
-// Cancel implements moves.Service.
-func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by string) error {
-	o, in, err := s.latest(login)
-	if err != nil {
-		return err
-	}
-	if in != nil {
-		return s.cancelIncoming(ctx, in, by)
-	}
-	if err := s.checkOwner(ctx, o); err != nil {
-		return err
-	}
-	record, err := s.moves().Job(o.Ref)
-	switch {
-	case err != nil || o.Phase == move.Canceled:
-		return err
-	case record == nil: // without a job, the account was never closed
-		s.cancelAtDestination(ctx, o, "")
-		return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, By: by})
-	case !o.IsRunning() && (!force || !o.IsActive()):
-		return tooLate(login)
-	}
-	if err := command.Do(ctx, s.deps.Cluster, move.RequestCancel{Ref: o.Ref, Reason: "requested by " + by, By: by}); err != nil || !force {
-		return err
-	}
-	switch s.cancelAtDestination(ctx, o, record.CA) {
-	case move.Opened:
-		return tooLate(login)
-	case move.Canceled:
-		if o.IsRunning() {
-			return ignoreDecided(s.settle(ctx, o, move.Canceled, by))
-		}
-	}
-	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
-}
-
-// cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.
-func (s *Service) cancelAtDestination(ctx context.Context, o *move.Outgoing, ca string) move.Phase {
-	ctx, cancel := context.WithTimeout(ctx, forceTimeout)
-	defer cancel()
-	out, err := s.callWithCredential(ctx, o, move.Peer{URL: o.To.URL}, ca, stepCancel)
-	if err != nil || out.Phase != move.Opened && out.Cluster != o.To.Cluster {
-		return 0
-	}
-	return out.Phase
-}
-
-func tooLate(login mail.Login) error {
-	return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: the destination has opened account %s; move it back from there", login))
-}
-
-func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, by string) error {
-	outcome, err := command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: by})
-	notify(s.cleanupDue)
-	if outcome == move.Opened {
-		return tooLate(in.Login)
-	}
-	return err
-}
-
-// EndForwarding implements moves.Service.
-func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force bool, by string) error {
-	o, err := s.moves().Outgoing(login)
-	if o == nil {
-		return cmp.Or[error](err, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved away from this cluster; end the forwarding at the source", login)))
-	}
-	if err := s.checkOwner(ctx, o); err != nil {
-		return err
-	}
-	return command.Do(ctx, s.deps.Cluster, move.End{Ref: o.Ref, Force: force, By: by})
 }

@@ -52,8 +52,13 @@ func (s *Service) Get(login mail.Login) (wire.Move, error) {
 		return wire.Move{}, err
 	}
 	if in != nil {
-		return wire.Move{ID: string(in.ID), Login: login, Incoming: true, Phase: phaseNames[in.Phase], Since: in.Changed.Std(),
-			Cluster: in.From.Cluster, Forwarded: in.Received}, nil
+		m := wire.Move{ID: string(in.ID), Login: login, Incoming: true, Phase: phaseNames[in.Phase], Since: in.Changed.Std(),
+			Cluster: in.From.Cluster, Forwarded: in.Received}
+		if in.AcceptsMail() && s.isSilent(in, 0) {
+			_, sources := s.surveyMoves()
+			m.Problem = s.incomingWarning(in, sources)
+		}
+		return m, nil
 	}
 	m := wire.Move{ID: string(o.ID), Login: login, Phase: phaseNames[o.Phase], Since: o.Changed.Std(), URL: o.To.URL, Cluster: o.To.Cluster,
 		Problem: o.Problem, Forwarded: o.Forwarded}
@@ -75,12 +80,31 @@ func (s *Service) Get(login mail.Login) (wire.Move, error) {
 	case o.IsRunning():
 		p := record.Progress
 		m.Bytes, m.CopiedBytes, m.Problem, m.Stalled, m.Canceling = p.Bytes, p.Copied, p.Problem, p.Stalled, record.CancelBy != ""
+		if p.Stalled {
+			m.Problem = withAdvice(o, p)
+		}
 	case o.Phase == move.Canceled:
 		m.Problem = cmp.Or(record.CancelReason, "canceled by an operator; see the audit logs of both clusters")
+		m.NextSteps = stepsAfterReopening(o)
 	case o.Phase == move.Forwarding:
 		m.NextSteps, err = s.nextSteps(login, record.Hosts)
 	}
 	return m, err
+}
+
+// stepsAfterReopening says what an account lacks whose move was canceled after it had moved, and how to restore that.
+func stepsAfterReopening(o *move.Outgoing) (steps []string) {
+	if o.MovedAt == 0 {
+		return nil
+	}
+	if o.Deleting {
+		steps = append(steps, "The mail from before the move has been deleted here. To bring it back, "+restoreAdvice(o)+".",
+			fmt.Sprintf(`If the forwarding was ending, check that "bsmtpd account show %s" lists all domains and mailboxes.`, o.Login))
+	}
+	return append(steps,
+		fmt.Sprintf(`The mail that the destination has received since %s is not here (%d forwarded). If it has a backup, run "bsmtpd backup restore BACKUP --account %s --repo REPOSITORY".`,
+			move.FormatTime(o.MovedAt), o.Forwarded, o.Login),
+		"Point the MX records, RADIUS accounting and mail clients back to this cluster.")
 }
 
 // nextSteps returns what the operator must do for an account that has moved.

@@ -106,7 +106,12 @@ func runMoves() []*moveSide {
 	dst.submit(machine.MessageCommand(forwarded, machine.PreviousProtocol), []byte(movedText))
 	forwarded.Forwarded.Key.ID++
 	dst.submit(forwarded, []byte(movedText))
-	src.do(move.Report{Ref: ref, Forwarded: &item}, move.End{Ref: ref, By: "op"}, move.DeleteCopy{Ref: ref}, move.Finish{Ref: ref})
+	src.do(move.Report{Ref: ref, Forwarded: &item}, move.End{Ref: ref, By: "op"}, move.DeleteCopy{Ref: ref}, move.Resend{Ref: ref})
+	claim, err := move.Reader{R: src.store}.Claim(ref.Login)
+	must(err)
+	dst.do(move.Contact{Ref: ref}, move.Reconnect{ID: "third", Account: move.Candidate{Names: directory.Names{Login: ref.Login}}, Claim: claim,
+		From: move.Peer{Cluster: src.name}, SecretHash: move.Secret("other").Hash(), By: "op"})
+	src.do(move.Finish{Ref: ref})
 	dst.do(move.Revoke{Ref: ref})
 
 	sides := []*moveSide{src, dst}

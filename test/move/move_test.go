@@ -163,7 +163,7 @@ func TestMoveStopsIfTheURLLeadsToAnotherCluster(t *testing.T) {
 	resume := fx.moveUntil(point{"open", true})
 	fx.proxy.change(func() { fx.proxy.target = other.Addr("api.address") })
 	resume(true)
-	expectFailure(t, fx.source.Try("account", "move", login), "the account is closed", "token")
+	expectFailure(t, fx.source.Try("account", "move", login), "the account is closed", "--to-token-file")
 	expectFailure(t, fx.source.Try("account", "move", login, "--to", fx.proxy.URL, "--to-token-file", tokenFile(other)), "another cluster")
 
 	fx.source.CLI("account", "move", login, "--to", "http://"+fx.destination.Addr("api.address"), "--to-token-file", tokenFile(fx.destination))

@@ -12,6 +12,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,12 +28,12 @@ import (
 )
 
 const (
-	scanInterval   = 30 * time.Second // between passes over all moves; Wake covers new mail
-	minRetryDelay  = time.Second      // after a failure; doubles up to scanInterval
-	maxWorkers     = 16               // accounts that are served concurrently
-	maxSteps       = 100              // messages or batches of one account before others get their turn
-	requestTimeout = 30 * time.Second // for a step, plus the time to send the body at minRate
-	minRate        = 64 << 10         // bytes per second
+	scanInterval   = move.ProbeInterval // between passes over all moves; Wake covers new mail
+	minRetryDelay  = time.Second        // after a failure; doubles up to scanInterval
+	maxWorkers     = 16                 // accounts that are served concurrently
+	maxSteps       = 100                // messages or batches of one account before others get their turn
+	requestTimeout = 30 * time.Second   // for a step, plus the time to send the body at minRate
+	minRate        = 64 << 10           // bytes per second
 )
 
 // Deps holds the dependencies of a Service.
@@ -67,11 +68,13 @@ type Service struct {
 	accounts map[mail.Login]*schedule
 	workers  int
 	nextScan time.Time
+	problems int // moves that had a problem at the last scan
 }
 
 // schedule says when an account that may have work is served.
 type schedule struct {
 	pending bool // there may be work that no worker has seen
+	probe   bool // the destination is to be contacted even if there is no other work
 	running bool
 	retryAt time.Time
 	delay   time.Duration // the last retry delay; 0 unless the last attempt failed
@@ -97,7 +100,14 @@ func (s *Service) SetLeader(on bool) {
 }
 
 // Wake signals that an account may have work. It never blocks.
-func (s *Service) Wake(login mail.Login) {
+func (s *Service) Wake(login mail.Login) { s.schedule(login, func(*schedule) {}) }
+
+// Retry makes the service contact an account's destination now, regardless of earlier failures. It never blocks.
+func (s *Service) Retry(login mail.Login) {
+	s.schedule(login, func(a *schedule) { a.probe, a.retryAt = true, time.Time{} })
+}
+
+func (s *Service) schedule(login mail.Login, change func(*schedule)) {
 	if !s.leader.Load() {
 		return
 	}
@@ -106,6 +116,7 @@ func (s *Service) Wake(login mail.Login) {
 		s.accounts[login] = &schedule{}
 	}
 	s.accounts[login].pending = true
+	change(s.accounts[login])
 	s.mu.Unlock()
 	s.signal()
 }
@@ -142,18 +153,50 @@ func (s *Service) scanIfDue() {
 		s.nextScan = time.Now().Add(scanInterval)
 	}
 	s.mu.Unlock()
-	if !due || !s.leader.Load() {
+	if !due {
 		return
 	}
+	problems := 0
+	if s.leader.Load() {
+		problems = s.scan()
+	}
+	s.mu.Lock()
+	s.problems = problems
+	s.mu.Unlock()
+}
+
+// scan wakes the accounts that have work, and probes a share of the others. It returns the number of moves with a
+// problem. Those take their turns separately, so that the end of an outage is noticed early.
+func (s *Service) scan() (problems int) {
+	type group struct {
+		url     string
+		failing bool
+	}
+	idle, now := map[group][]mail.Login{}, s.deps.Now()
 	var err error
 	for o := range s.deps.Moves.ActiveOutgoing(&err) {
-		if o.IsForwarding() {
+		if !o.IsForwarding() {
+			continue
+		}
+		g := group{o.To.URL, o.Problem != ""}
+		if idle[g] = append(idle[g], o.Login); g.failing {
+			problems++
+		}
+		if n, err := s.deps.Moves.Backlog(&o, 1); n > 0 || err != nil || o.Phase == move.Ending || o.IsDeletionDue(now) || o.Full || len(o.FullMailboxes) > 0 {
 			s.Wake(o.Login)
 		}
 	}
 	if err != nil {
 		s.deps.Log.Error("cannot read all account moves; will retry", "error", err)
 	}
+	round := int(now.Std().Unix() / int64(scanInterval/time.Second))
+	for _, logins := range idle {
+		rounds := move.ProbeRounds(len(logins))
+		for i := round % rounds; i < len(logins); i += rounds {
+			s.schedule(logins[i], func(a *schedule) { a.probe = true })
+		}
+	}
+	return problems
 }
 
 // dispatch starts workers for the accounts that are due, and returns when it must run again.
@@ -174,25 +217,26 @@ func (s *Service) dispatch(ctx context.Context, wg *sync.WaitGroup) (next time.T
 				next = a.retryAt
 			}
 		case s.workers < maxWorkers:
-			a.pending, a.running = false, true
+			probe := a.probe
+			a.pending, a.probe, a.running = false, false, true
 			s.workers++
-			wg.Go(func() { s.work(ctx, login, a) })
+			wg.Go(func() { s.work(ctx, login, a, probe) })
 		}
 	}
-	s.failing.Set(float64(failing))
+	s.failing.Set(float64(max(failing, s.problems)))
 	return next
 }
 
-func (s *Service) work(ctx context.Context, login mail.Login, a *schedule) {
+func (s *Service) work(ctx context.Context, login mail.Login, a *schedule, probe bool) {
 	more, err := true, error(nil)
 	for i := 0; i < maxSteps && more && err == nil && s.leader.Load(); i++ {
-		more, err = s.step(ctx, login)
+		more, err = s.step(ctx, login, probe)
 	}
 	s.mu.Lock()
 	defer s.signal()
 	defer s.mu.Unlock()
 	s.workers--
-	a.running, a.pending = false, a.pending || more || err != nil
+	a.running, a.pending, a.probe = false, a.pending || more || err != nil, a.probe || probe && more
 	if err == nil {
 		a.delay = 0
 		return
@@ -202,12 +246,12 @@ func (s *Service) work(ctx context.Context, login mail.Login, a *schedule) {
 }
 
 // step does one piece of an account's work, and reports whether there may be more. It records a failure in the move.
-func (s *Service) step(ctx context.Context, login mail.Login) (more bool, err error) {
+func (s *Service) step(ctx context.Context, login mail.Login, probe bool) (more bool, err error) {
 	o, err := s.deps.Moves.Outgoing(login)
 	if err != nil || !o.IsForwarding() {
 		return false, err
 	}
-	if more, err = s.advance(ctx, o); err == nil || ctx.Err() != nil || errors.Is(err, mail.ErrEnding) {
+	if more, err = s.advance(ctx, o, probe); err == nil || ctx.Err() != nil || errors.Is(err, mail.ErrEnding) {
 		return more, err
 	}
 	if problem := move.ProblemText(err); problem != o.Problem {
@@ -217,7 +261,7 @@ func (s *Service) step(ctx context.Context, login mail.Login) (more bool, err er
 	return false, err
 }
 
-func (s *Service) advance(ctx context.Context, o *move.Outgoing) (more bool, err error) {
+func (s *Service) advance(ctx context.Context, o *move.Outgoing, probe bool) (more bool, err error) {
 	now := s.deps.Now()
 	msg, held, err := s.deps.Moves.NextToForward(o, now)
 	switch {
@@ -226,35 +270,62 @@ func (s *Service) advance(ctx context.Context, o *move.Outgoing) (more bool, err
 	case msg != nil:
 		return true, s.forward(ctx, o, msg)
 	case o.IsDeletionDue(now):
-		// The destination may have lost the account, for example by restoring an older backup.
-		if !o.Deleting && !o.Forced && !o.Returning {
-			if _, err := s.request(ctx, o, &move.Request{}, nil); err != nil {
-				return false, fmt.Errorf("the copy of the account is kept until the destination confirms that it has the account: %w", err)
-			}
+		if resending, err := s.confirm(ctx, o); err != nil || resending {
+			return resending, err
 		}
 		return true, s.commit(ctx, move.DeleteCopy{Ref: o.Ref})
 	case o.Phase == move.Ending && held:
-		return false, errors.New("the move cannot end while mail is on hold; release or remove that mail")
+		return false, fmt.Errorf(`the move cannot end while mail is on hold; remove that mail, or run "bsmtpd queue release --account %s"`, o.Login)
 	case o.Phase == move.Ending:
-		return true, s.finish(ctx, o)
-	case o.Full || len(o.FullMailboxes) > 0 || o.Problem != "":
-		reply, err := s.request(ctx, o, &move.Request{Mailboxes: o.FullMailboxes}, nil)
-		if err != nil || reply.Full == o.Full && slices.Equal(reply.FullMailboxes, o.FullMailboxes) && o.Problem == "" {
+		// An earlier attempt may have revoked the credential.
+		if _, err := s.confirm(ctx, o); err != nil && !strings.Contains(err.Error(), move.RevokedText) {
 			return false, err
 		}
-		return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full, FullMailboxes: reply.FullMailboxes})
+		return true, s.finish(ctx, o)
+	case probe || o.Full || len(o.FullMailboxes) > 0:
+		return s.probe(ctx, o)
 	}
 	return false, nil
+}
+
+// probe asks the destination whether it has the account, and records the reply. If the destination may lack mail of
+// the source's copy, probe has that forwarded too, and returns true.
+func (s *Service) probe(ctx context.Context, o *move.Outgoing) (resending bool, err error) {
+	reply, err := s.request(ctx, o, &move.Request{Mailboxes: o.FullMailboxes}, nil)
+	switch {
+	case err != nil:
+		return false, err
+	case reply.Incomplete && !o.CopyDeleted:
+		return true, s.commit(ctx, move.Resend{Ref: o.Ref})
+	case reply.Full == o.Full && slices.Equal(reply.FullMailboxes, o.FullMailboxes) && o.Problem == "":
+		return false, nil
+	}
+	return false, s.commit(ctx, move.Report{Ref: o.Ref, Full: reply.Full, FullMailboxes: reply.FullMailboxes})
+}
+
+// confirm is the probe that precedes each deletion at the source. A forced end needs no reply, and neither does an
+// account that is moving back, unless the destination reports that it has lost the move.
+func (s *Service) confirm(ctx context.Context, o *move.Outgoing) (resending bool, err error) {
+	if o.Deleting && (o.Forced || o.Returning) {
+		return false, nil
+	}
+	switch resending, err = s.probe(ctx, o); {
+	case err == nil || resending:
+		return resending, err
+	case o.Forced, o.Returning && !move.IsLost(err.Error()):
+		return false, nil
+	}
+	return false, fmt.Errorf("the account is kept until the destination confirms that it has it: %w", err)
 }
 
 func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Message) error {
 	// A suspension of the account alone has moved with it, and only the destination can end it.
 	suspension, err := s.deps.Spool.ActiveSuspension(spool.AccountQueue(o.Login), s.deps.Now())
 	if err != nil || suspension != nil && suspension.Scope == spool.ScopeAll {
-		return cmp.Or(err, errors.New("delivery is suspended in this cluster"))
+		return cmp.Or(err, errors.New(`delivery is suspended in this cluster; to resume it, run "bsmtpd delivery resume all"`))
 	}
 	m := &move.Message{Key: move.MessageKey{Queue: msg.Queue, ID: msg.ID, Arrived: msg.Arrived}, Envelope: msg.Envelope(), BodyBytes: msg.BodySize(),
-		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires}
+		PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes, Expires: msg.Expires, Resent: msg.ID <= o.Resent}
 	if entries, _ := s.deps.History.Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login()); len(entries) > 0 { // mail must not depend on the history
 		a := &entries[0].Attempt
 		m.Client, m.Helo, m.Headers, m.Decision = a.Client, a.Helo, a.Headers, history.Decision{Verdict: a.Verdict, Score: a.Score, Reason: a.Reason}
@@ -267,7 +338,7 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 	}
 	body, err := s.deps.Spool.OpenBody(msg.Body)
 	if err != nil {
-		return fmt.Errorf("message %s: %w", msg.ID, err)
+		return fmt.Errorf(`message %s: %w; to forward the mail behind it, run "bsmtpd queue hold %[1]s"`, msg.ID, err)
 	}
 	defer body.Close()
 	reply, err := s.request(ctx, o, request, body)

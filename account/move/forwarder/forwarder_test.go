@@ -75,7 +75,7 @@ func (c *cluster) apply(payload any, data []byte) (any, error) {
 		return nil, err
 	}
 	entry, _ := machine.EncodeEntry([]*machine.Command{&cmd})
-	machine.Header{At: now(), Protocol: move.Version}.AppendTo(entry[:0])
+	machine.Header{At: now(), Protocol: machine.ProtocolVersion}.AppendTo(entry[:0])
 	tx := c.db.Begin()
 	res, err := c.m.Apply(tx, machine.Position{Index: c.m.Applied() + 1}, entry)
 	if err = errors.Join(err, tx.Commit()); err != nil {
@@ -142,6 +142,7 @@ type fixture struct {
 	moves                 move.Reader // the source's
 	unreachable, noAnswer atomic.Bool
 	refusing              atomic.Bool // the destination's Store queues nothing, and returns no error
+	requests              atomic.Int64
 }
 
 // withFixture applies the setup commands at the source before the move.
@@ -181,11 +182,11 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture), setup ...any) {
 }
 
 func (f *fixture) send(ctx context.Context, o *move.Outgoing, request io.Reader, _ int64) ([]byte, error) {
-	if f.unreachable.Load() {
+	if f.requests.Add(1); f.unreachable.Load() {
 		return nil, errors.New("connection refused")
 	}
 	dst := f.destination
-	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,
+	r := Receiver{Moves: move.Reader{R: dst.db}, Directory: directory.Reader{R: dst.db}, Spool: spool.Reader{R: dst.db}, Quota: quota.Reader{R: dst.db}, Proposer: dst,
 		Limits: func() directory.Limits { return directory.Limits{} }, Admit: func() error { return nil },
 		Store: func(_ context.Context, r *move.Receipt, m spool.EnqueueFiltered, a history.Arrival, body io.Reader) (spool.EnqueueResult, error) {
 			if f.refusing.Load() {

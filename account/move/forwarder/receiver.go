@@ -35,6 +35,7 @@ const (
 type Receiver struct {
 	Moves     move.Reader
 	Directory directory.Reader
+	Spool     spool.Reader
 	Quota     quota.Reader
 	Limits    func() directory.Limits
 	Proposer  command.Proposer
@@ -51,6 +52,7 @@ type Receiver struct {
 
 	tempSeq   atomic.Uint64
 	cleanTemp sync.Once
+	present   inventories
 }
 
 // Receive handles one request of a move's source, which the caller has authenticated, and returns the reply.
@@ -59,19 +61,22 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 	if err != nil {
 		return nil, err
 	}
-	if _, err := r.Moves.Receiving(ref); err != nil {
+	in, err := r.receiving(ctx, ref)
+	if err != nil {
 		return nil, err
 	}
 	switch {
 	case req.Message != nil:
-		err = r.store(ctx, ref, req.Message, src)
+		err = r.store(ctx, in, req.Message, src)
 	case req.Last:
 		err = command.Do(ctx, r.Proposer, move.Revoke{Ref: ref})
+	default:
+		err = r.checkOnwardMove(ref.Login)
 	}
 	if err != nil {
 		return nil, err
 	}
-	reply := move.Reply{Account: ref.Login}
+	reply := move.Reply{Account: ref.Login, Incomplete: in.Incomplete && req.Message == nil}
 	if reply.Full, err = r.isFull(ref.Login); err != nil {
 		return nil, err
 	}
@@ -83,6 +88,30 @@ func (r *Receiver) Receive(ctx context.Context, ref move.Ref, src io.Reader) ([]
 		}
 	}
 	return reply.Encode(), nil
+}
+
+// receiving returns a move whose source may forward mail. The source does so only after the account has opened, so a
+// cluster that was restored from just before that opens it again.
+func (r *Receiver) receiving(ctx context.Context, ref move.Ref) (*move.Incoming, error) {
+	if in, _ := r.Moves.Incoming(ref); in != nil && in.Phase == move.Staging && in.Imported {
+		if _, err := command.Propose(ctx, r.Proposer, move.Open{Ref: ref, By: in.By}); err != nil {
+			return nil, err
+		}
+	}
+	return r.Moves.Receiving(ref)
+}
+
+// checkOnwardMove returns an error if the account has moved on to a cluster that may have lost it, so that the source
+// keeps its copy.
+func (r *Receiver) checkOnwardMove(login mail.Login) error {
+	o, err := r.Moves.Outgoing(login)
+	switch {
+	case o.IsForwarding() && o.Problem != "":
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("account %s has moved on to %s, and its forwarding fails; see \"bsmtpd status\" at the destination", login, o.To))
+	case o != nil && o.Returning:
+		return directory.MoveClosed.Err(login)
+	}
+	return err
 }
 
 // queueFor returns the queue for a message. Mail for a user mailbox that has been purged here since the move goes to
@@ -101,7 +130,7 @@ func (r *Receiver) queueFor(ref move.Ref, m *move.Message) (spool.QueueName, err
 func (r *Receiver) isFull(login mail.Login) (bool, error) {
 	a, err := r.Directory.Account(login)
 	if err != nil || a == nil {
-		return false, cmp.Or(err, error(mail.Fail(mail.NotFound, fmt.Sprintf("the destination has no account %s", login))))
+		return false, cmp.Or(err, move.ErrNoAccount(login))
 	}
 	limit := r.Limits().QuotaOf(a)
 	if state, err := r.Directory.MoveState(login); err != nil || state == directory.MovedAway { // it has moved on
@@ -112,8 +141,8 @@ func (r *Receiver) isFull(login mail.Login) (bool, error) {
 	return usage.Bytes >= limit, err
 }
 
-func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src io.Reader) error {
-	queue, err := r.queueFor(ref, m)
+func (r *Receiver) store(ctx context.Context, in *move.Incoming, m *move.Message, src io.Reader) error {
+	queue, err := r.queueFor(in.Ref, m)
 	if err = cmp.Or(err, r.Admit()); err != nil {
 		return err
 	}
@@ -122,6 +151,12 @@ func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src
 		return err
 	}
 	defer release()
+	if m.Resent {
+		d, err := digestOf(m.Envelope.To, m.PrependHeaders, io.NewSectionReader(body, 0, m.BodyBytes))
+		if err != nil || r.present.get(inventoryKey{in.ID, in.Changed, queue}).contains(r.Spool, queue, m.BodyBytes, d) {
+			return err
+		}
+	}
 	envelope, decision := m.Envelope, m.Decision
 	envelope.To, decision.Verdict = nil, min(decision.Verdict, history.Tag) // the queue says whether this copy is quarantined
 	msg := spool.EnqueueFiltered{
@@ -129,7 +164,7 @@ func (r *Receiver) store(ctx context.Context, ref move.Ref, m *move.Message, src
 		Copies:  []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64}},
 	}
 	arrival := history.Arrival{Client: m.Client, Helo: m.Helo, Decisions: []history.Decision{decision}, Headers: history.NewHeaders(m.Headers.MessageID, m.Headers.Subject)}
-	switch out, err := r.Store(ctx, &move.Receipt{Ref: ref, Key: m.Key}, msg, arrival, body); {
+	switch out, err := r.Store(ctx, &move.Receipt{Ref: in.Ref, Key: m.Key}, msg, arrival, body); {
 	case mail.KindOf(err) == mail.Exists:
 		return nil
 	case err == nil && out.ID == 0: // the source deletes every message that is confirmed

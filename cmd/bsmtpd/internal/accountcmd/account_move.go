@@ -47,7 +47,8 @@ func accountMove(a *cli.App) *cobra.Command {
 temporary errors for a moment at the end. Afterward, this cluster forwards its mail until you end the forwarding.
 
 The cluster performs the move, so it continues if this command is interrupted or a server restarts. Without flags, the command
-follows a running move. If the destination's URL or CA changes, repeat the command with the new one.
+follows a running move. If the destination's URL or CA changes, repeat the command with the new one. Repeating it also
+reconnects the two clusters after one of them was restored from a backup.
 
 The destination's token needs the scope admin, and is not stored. It is read from --to-token-file, $` + envMoveToken + ` or a prompt.`,
 		Example: `  bsmtpd account move jansen --to https://mx2.provider.example:8025 --to-token-file token --dry-run
@@ -67,7 +68,7 @@ The destination's token needs the scope admin, and is not stored. It is read fro
 	f.BoolVar(&m.detach, "detach", false, "do not wait for the move or cancellation to finish")
 	f.BoolVar(&m.status, "status", false, "show the account's latest move")
 	f.BoolVar(&m.cancel, "cancel", false, "cancel the move, unless the destination has opened the account")
-	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
+	f.BoolVar(&m.force, "force", false, "with --cancel, reopen the account although the destination does not answer or has lost it; with --end-forwarding, do not wait for the destination or for an earlier cluster that forwards through this one")
 	f.BoolVar(&m.endForwarding, "end-forwarding", false, "stop accepting and forwarding the mail of a moved account")
 	return c
 }
@@ -249,16 +250,26 @@ func (m *moveCommand) cancelMove(ctx context.Context) error {
 	if move.Phase != wire.MoveCanceled {
 		return cmp.Or(printMove(m.app, move), fmt.Errorf("it is too late to cancel: the destination has opened account %s; move it back from there", m.login))
 	}
+	if len(move.NextSteps) > 0 {
+		return m.app.PrintResult(move, "the move is canceled; account %s is served here again\n%s", m.login, strings.Join(move.NextSteps, "\n"))
+	}
 	return m.app.PrintResult(move, "the move is canceled; account %s stays where it was", m.login)
 }
 
 func (m *moveCommand) end(ctx context.Context) error {
-	if err := m.confirm("this cluster will delete its copy of account %s and reject its mail; the MX records must point to the destination", m.login); err != nil {
+	question := "this cluster will delete its copy of account %s and reject its mail; the MX records must point to the destination"
+	if move, _ := m.client.Move(ctx, m.login); move.Incoming { // the next request reports an error
+		question = "this cluster will accept no more mail for account %s from the cluster that it came from"
+	}
+	if err := m.confirm(question, m.login); err != nil {
 		return err
 	}
 	move, err := m.client.EndMoveForwarding(ctx, m.login, m.force)
 	if err != nil {
 		return err
+	}
+	if move.Phase == wire.MoveOpen || move.IsRunning() || move.Phase == wire.MoveForwarding {
+		return m.app.PrintResult(move, "this cluster accepts no more mail for %s from the cluster that it came from; %s", m.login, describePhase(move))
 	}
 	return m.app.PrintResult(move, "this cluster accepts no more mail for %s; it forwards what it has, and then deletes the account", m.login)
 }

@@ -1,0 +1,235 @@
+package move
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// This file holds what brings the two sides of a move together again after one of them has been restored.
+
+// RecoveryVersion is the protocol version that introduced the commands in this file.
+const RecoveryVersion = 23
+
+// The replies of a destination that takes no mail for a move until an operator acts. The source recognizes them by
+// their text, which includes that of earlier releases.
+const (
+	UnknownText   = "this cluster does not know the move"
+	RevokedText   = "the destination no longer accepts mail for move"
+	noAccountText = "the destination has no account"
+)
+
+// IsLost reports whether a problem says that the destination has forgotten the move or the account, has not opened the
+// account, or has revoked the credential.
+func IsLost(problem string) bool {
+	return slices.ContainsFunc([]string{UnknownText, RevokedText, noAccountText, "in phase staging at the destination", "in phase canceled at the destination"},
+		func(text string) bool { return strings.Contains(problem, text) })
+}
+
+// ErrNoAccount returns the error of a destination that lacks an account.
+func ErrNoAccount(login mail.Login) error {
+	return mail.Fail(mail.NotFound, noAccountText+" "+string(login))
+}
+
+// ErrRevoked returns the error, of the given kind, of a destination that has revoked a move's credential.
+func ErrRevoked(kind mail.Kind, ref Ref) error {
+	return mail.Fail(kind, fmt.Sprintf("%s %s of account %s", RevokedText, ref.ID, ref.Login))
+}
+
+// IsIntact reports whether the account that the move has opened has not been removed since.
+func (in *Incoming) IsIntact() bool { return in != nil && in.Phase == Opened && len(in.Earlier) > 0 }
+
+// Claim identifies the customer of an account to a cluster that may already serve that customer.
+type Claim struct {
+	Customer  mail.Time    `cbor:"1,keyasint" json:"customer"`                      // see directory.RestoreState
+	Mailboxes []mail.Login `cbor:"2,keyasint,omitempty" json:"mailboxes,omitempty"` // the user mailboxes that hold mail
+}
+
+// Claim returns the Claim for an account of this cluster, or mail.NotFound.
+func (r Reader) Claim(login mail.Login) (c Claim, err error) {
+	if c.Customer, err = r.customer(login); err != nil {
+		return c, err
+	}
+	logins, err := r.logins(login)
+	for _, mailbox := range logins {
+		if mailbox != login && r.holdsMail(mailbox) {
+			c.Mailboxes = append(c.Mailboxes, mailbox)
+		}
+	}
+	return c, err
+}
+
+func (r Reader) holdsMail(login mail.Login) bool {
+	return slices.ContainsFunc(Queues(login), func(name spool.QueueName) bool {
+		q, _, err := spool.Reader{R: r.R}.Queue(name)
+		return err != nil || q.Messages > 0
+	})
+}
+
+// customer returns the time that, with the login, identifies an account's customer across moves and restores.
+func (r Reader) customer(login mail.Login) (mail.Time, error) {
+	dir := directory.Reader{R: r.R}
+	a, err := dir.Account(login)
+	if a == nil {
+		return 0, cmp.Or(err, ErrNoAccount(login))
+	}
+	state, err := dir.RestoreState(a)
+	return state.Customer, cmp.Or(err, dir.CheckMovable(login))
+}
+
+// CheckClaim returns nil if this cluster serves the customer of a candidate, and can take all of that account's mail.
+// It returns mail.NotFound without an account, mail.Exists for another customer's, and otherwise mail.Conflict.
+func (r Reader) CheckClaim(c *Candidate, claim Claim) error {
+	login := c.Names.Login
+	switch staged, err := r.Staged(login); {
+	case err != nil:
+		return err
+	case staged != nil:
+		return conflictf("a move of account %s is in phase %s at the destination", login, staged.Phase)
+	}
+	switch customer, err := r.customer(login); {
+	case err != nil:
+		return err
+	case customer != claim.Customer:
+		return mail.Fail(mail.Exists, fmt.Sprintf("account %s at the destination belongs to another customer: it was neither moved nor restored from this account", login))
+	}
+	switch o, err := r.Outgoing(login); {
+	case err != nil:
+		return err
+	case !o.IsActive() || o.Phase == Copying:
+	case slices.Contains(c.Earlier, o.ID): // the mail would loop
+		return conflictf("the destination does not serve account %s, which has moved from there to the source", login)
+	case o.Phase != Forwarding || o.Problem != "":
+		return conflictf("account %s has moved on from the destination, which takes no mail for it now; see \"bsmtpd status\" there", login)
+	}
+	for _, mailbox := range claim.Mailboxes { // the customer would get that user's mail
+		if covered, err := r.Covers(Ref{Login: login}, mailbox); err != nil || !covered {
+			return cmp.Or(err, conflictf("the destination lacks mailbox %.80s of account %s, which has mail at the source; restore it there", mailbox, login))
+		}
+	}
+	return nil
+}
+
+// Reconnect is the command that lets a source forward mail to an account that the destination already serves. It
+// records the move as Opened, with a new credential.
+type Reconnect struct {
+	ID         ID        `cbor:"1,keyasint"`
+	Account    Candidate `cbor:"2,keyasint"`
+	Claim      Claim     `cbor:"3,keyasint"`
+	From       Peer      `cbor:"4,keyasint"`
+	SecretHash []byte    `cbor:"5,keyasint"` // see Secret.Hash
+	By         string    `cbor:"6,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Reconnect) NoResult() {}
+
+// Apply returns the error of CheckClaim.
+func (c Reconnect) Apply(tx *spool.Txn) error {
+	r, ref := Reader{R: tx.Tx}, Ref{Login: c.Account.Names.Login, ID: c.ID}
+	if err := ref.check(); err != nil || len(c.SecretHash) != sha256.Size {
+		return cmp.Or[error](err, mail.Fail(mail.Invalid, "a move needs a credential"))
+	}
+	in, err := r.Incoming(ref)
+	if err = cmp.Or(err, r.CheckClaim(&c.Account, c.Claim)); err != nil {
+		return err
+	}
+	if !in.IsIntact() {
+		if in, err = c.newRecord(tx, ref); err != nil {
+			return err
+		}
+	}
+	in.From, in.By, in.SecretHash, in.Heard = Peer{URL: truncate(c.From.URL), Cluster: truncate(c.From.Cluster)}, c.By, c.SecretHash, tx.Now
+	return cmp.Or(in.store(tx.Tx), audit(tx.Tx, tx.Now, c.By, "reconnect", ref, "from "+in.From.String()))
+}
+
+// newRecord returns the record of a move that has not brought the present account here. It replaces the earlier
+// moves, whose sources are no longer expected to be in contact.
+func (c *Reconnect) newRecord(tx *spool.Txn, ref Ref) (_ *Incoming, err error) {
+	var earlier []ID
+	for _, old := range slices.Collect(Reader{R: tx.Tx}.AllIncoming(ref.Login, &err)) {
+		if old.IsIntact() {
+			earlier, old.Heard = append(earlier, old.Earlier...), 0
+			err = cmp.Or(err, old.store(tx.Tx))
+		}
+	}
+	earlier = append(append(earlier, c.Account.Earlier...), c.ID)
+	// Began stays 0, because the move takes over no login; see MovedIn.
+	return &Incoming{Ref: ref, Phase: Opened, Changed: tx.Now, Earlier: earlier[max(0, len(earlier)-maxEarlier):], Incomplete: true}, err
+}
+
+// markIncomplete records that an account lacks mail which the moves to this cluster have brought.
+func markIncomplete(tx kv.Tx, login mail.Login) (err error) {
+	for _, in := range slices.Collect(Reader{R: tx}.AllIncoming(login, &err)) {
+		if in.IsIntact() {
+			in.Incomplete = true
+			err = cmp.Or(err, in.store(tx))
+		}
+	}
+	return err
+}
+
+// Resend is the command that makes the source forward its copy of the mail too, because the destination serves the
+// account but may lack some of it. The destination stores only what it lacks. An account that is still open here,
+// because this cluster was put back to an earlier state, is closed first.
+type Resend struct {
+	Ref `cbor:"1,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Resend) NoResult() {}
+
+// Apply returns mail.Conflict if the move was canceled.
+func (c Resend) Apply(tx *spool.Txn) error {
+	o, err := loadOutgoing(tx.Tx, c.Ref)
+	if err != nil || o.CopyDeleted && o.Phase != Canceled {
+		return err
+	}
+	if _, err := (Close{Ref: c.Ref, Force: true, By: o.By}).Apply(tx); err != nil {
+		return err
+	}
+	if err := (StartForwarding{Ref: c.Ref, By: o.By}).Apply(tx); err != nil {
+		return err
+	}
+	if o, err = loadOutgoing(tx.Tx, c.Ref); err != nil {
+		return err
+	}
+	o.Resent, o.Boundary, o.CopyBytes, o.DeleteAt, o.Deleting, o.CopyDeleted = o.Boundary, 0, 0, min(o.DeleteAt, tx.Now), true, true
+	wakeForwarder(tx, c.Login)
+	return cmp.Or(o.store(tx.Tx), audit(tx.Tx, tx.Now, o.By, "resend", c.Ref, "to "+o.To.String()))
+}
+
+// A source probes its idle moves in rounds, so that each side notices when the other has forgotten one.
+const (
+	ProbeInterval  = 30 * time.Second // between rounds
+	probesPerRound = 100              // for each destination
+)
+
+// ProbeRounds returns the number of rounds in which each of n moves to one destination is probed once.
+func ProbeRounds(n int) int { return max(1, (n+probesPerRound-1)/probesPerRound) }
+
+// Contact is the command that sets Incoming.Heard.
+type Contact struct {
+	Ref `cbor:"1,keyasint"`
+}
+
+// NoResult implements command.WithoutResult.
+func (Contact) NoResult() {}
+
+// Apply returns mail.NotFound for an unknown move.
+func (c Contact) Apply(tx *spool.Txn) error {
+	in, err := loadIncoming(tx.Tx, c.Ref)
+	if err != nil {
+		return err
+	}
+	in.Heard = tx.Now
+	return incomingTable.Put(tx.Tx, incomingKey(c.Ref), *in)
+}

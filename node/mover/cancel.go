@@ -1,0 +1,140 @@
+package mover
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"bsmtpd/account/move"
+	"bsmtpd/internal/command"
+	"bsmtpd/mail"
+)
+
+// forceTimeout is how long a forced cancellation waits for the destination.
+const forceTimeout = 5 * time.Second
+
+// Cancel implements moves.Service.
+func (s *Service) Cancel(ctx context.Context, login mail.Login, force bool, by string) error {
+	o, in, err := s.latest(login)
+	if err != nil {
+		return err
+	}
+	if in != nil {
+		if err := s.cancelIncoming(ctx, in, by); err != nil || !force {
+			return err
+		}
+		// If the account was moving back from a cluster that has failed, it reopens here.
+		if o, err = s.moves().Outgoing(login); err != nil || !o.IsForwarding() || o.Problem == "" {
+			return err
+		}
+	}
+	if err := s.checkOwner(ctx, o); err != nil {
+		return err
+	}
+	record, err := s.moves().Job(o.Ref)
+	switch {
+	case err != nil || o.Phase == move.Canceled:
+		return err
+	case record == nil: // without a job, the account was never closed
+		s.cancelAtDestination(ctx, o, "")
+		return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, By: by})
+	case o.Phase == move.Ended:
+		return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: account %s has been deleted here; move it back from the destination, or, if that has lost it, %s", login, restoreAdvice(o)))
+	case o.IsForwarding() && force:
+		return s.reopen(ctx, o, record.CA, by)
+	case o.IsForwarding() && o.Problem != "":
+		return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: account %s has moved; if the destination has lost it permanently, %s", login, reopenAdvice(o)))
+	case o.IsForwarding():
+		return tooLate(login)
+	}
+	if err := command.Do(ctx, s.deps.Cluster, move.RequestCancel{Ref: o.Ref, Reason: "requested by " + by, By: by}); err != nil || !force {
+		return err
+	}
+	switch s.cancelAtDestination(ctx, o, record.CA) {
+	case move.Opened:
+		return tooLate(login)
+	case move.Canceled:
+		return ignoreDecided(s.settle(ctx, o, move.Canceled, by))
+	}
+	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
+}
+
+// reopen serves a moved account here again, unless the destination accepts its mail.
+func (s *Service) reopen(ctx context.Context, o *move.Outgoing, ca, by string) error {
+	probeCtx, cancel := context.WithTimeout(ctx, forceTimeout)
+	defer cancel()
+	switch err := s.probe(probeCtx, o, route{o.To.URL, ca}); {
+	case err == nil:
+		return tooLate(o.Login)
+	case move.IsLost(err.Error()):
+		s.cancelAtDestination(ctx, o, ca) // one that was restored from during the move has reserved the names
+	}
+	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
+}
+
+// cancelAtDestination asks the destination once to cancel a move. It returns the outcome, or 0 if there is no answer.
+func (s *Service) cancelAtDestination(ctx context.Context, o *move.Outgoing, ca string) move.Phase {
+	ctx, cancel := context.WithTimeout(ctx, forceTimeout)
+	defer cancel()
+	out, err := s.callWithCredential(ctx, o, move.Peer{URL: o.To.URL}, ca, stepCancel)
+	if err != nil || out.Phase != move.Opened && out.Cluster != o.To.Cluster {
+		return 0
+	}
+	return out.Phase
+}
+
+func tooLate(login mail.Login) error {
+	return mail.Fail(mail.Conflict, fmt.Sprintf("it is too late to cancel: the destination has opened account %s; move it back from there", login))
+}
+
+func (s *Service) cancelIncoming(ctx context.Context, in *move.Incoming, by string) error {
+	outcome, err := command.Propose(ctx, s.deps.Cluster, move.Cancel{Ref: in.Ref, By: by})
+	notify(s.cleanupDue)
+	if outcome == move.Opened {
+		return tooLate(in.Login)
+	}
+	return err
+}
+
+// EndForwarding implements moves.Service.
+func (s *Service) EndForwarding(ctx context.Context, login mail.Login, force bool, by string) error {
+	o, err := s.moves().Outgoing(login)
+	if err != nil {
+		return err
+	}
+	if found, err := s.dropSources(ctx, login, o, force, by); found || err != nil {
+		return err
+	}
+	if o == nil {
+		return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not moved away from this cluster; end the forwarding at the source", login))
+	}
+	if err := s.checkOwner(ctx, o); err != nil {
+		return err
+	}
+	return command.Do(ctx, s.deps.Cluster, move.End{Ref: o.Ref, Force: force, By: by})
+}
+
+// dropSources ends, at the destination, the moves of an account whose sources are silent, and reports whether there
+// were any. With force, it ends the others too, and first opens an account that has arrived completely. o is the
+// account's move away from this cluster, or nil; force applies to that if it is forwarding.
+func (s *Service) dropSources(ctx context.Context, login mail.Login, o *move.Outgoing, force bool, by string) (found bool, err error) {
+	if o != nil && (o.Phase == move.Ending || o.Phase == move.Forwarding && force || o.Phase == move.Ended && !force) {
+		return false, nil
+	}
+	_, sources := s.surveyMoves()
+	for _, in := range slices.Collect(s.moves().AllIncoming(login, &err)) {
+		switch {
+		case force && in.Phase == move.Staging && in.Imported:
+			_, err = command.Propose(ctx, s.deps.Cluster, move.Open{Ref: in.Ref, By: by})
+			notify(s.cleanupDue)
+		case !in.AcceptsMail() || o != nil && o.Phase == move.Ended || !force && !s.isSilent(&in, sources):
+			continue
+		}
+		if err != nil {
+			return true, err
+		}
+		found, err = true, command.Do(ctx, s.deps.Cluster, move.Revoke{Ref: in.Ref})
+	}
+	return found, err
+}
