@@ -21,9 +21,10 @@ import (
 
 func (n *Node) buildBackups(c *config.Config) {
 	n.backups = backup.New(c.Backup, backup.Deps{
-		Host: n.opts.Host, Cluster: n.cluster, Owner: n.owner, Getenv: n.opts.getenv, Log: n.log, Metrics: n.reg,
+		Host: n.backupHost, Cluster: n.cluster, Owner: n.owner, Getenv: n.opts.getenv, Log: n.log, Metrics: n.reg,
 		Mail:           backup.MailDisk{Dir: c.Node.DataDir, MinFree: func() int64 { return int64(n.appliedConfig.Load().Node.LowSpace.SoftBytes) }},
 		ReclaimObjects: n.objects.Reclaim,
+		LoadKeys:       n.keySource.Keys,
 		CheckSpace:     func() error { return n.diskSpace.Admit() },
 		IsReady:        func() bool { return len(n.NotReady()) == 0 },
 		MaxAge:         func() time.Duration { return n.appliedConfig.Load().Node.MaxBackupAge },

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/topology"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/barrier"
+	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/cluster/disk/keysource"
 	"bsmtpd/delivery"
@@ -117,7 +118,8 @@ func (n *Node) build() error {
 func (n *Node) buildServices(b *buildState) error {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.keySource = keysource.NewWatcher(keyConfig(c.Node), keysource.Deps{Host: h, Reload: n.opts.reloadKeyConfig,
-		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.ApplyKeys, Log: n.log})
+		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.ApplyKeys,
+		OnLoad: func(keys atrest.Keyring) { n.backups.SetKeys(keys) }, Log: n.log})
 	n.diskSpace = fulldisk.NewMonitor(h.FS, c.Node.DataDir, fulldisk.Thresholds(c.Node.LowSpace), n.log, n.reg, fulldisk.Hooks{
 		CheckDir:   cl.CheckDataDir,
 		OnChange:   func(l fulldisk.Level) { n.delivery.Pause(l == fulldisk.Critical) },
@@ -312,7 +314,7 @@ func (n *Node) buildAPI(b *buildState) {
 
 		UnmatchedLogins: clusteradmin.Admin{Node: cl}.UnmatchedLogins,
 
-		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
+		Flow: cl.Traffic, Leader: cl.Leader, Replica: replicaAdapter{cl}, Cluster: clusteradmin.Admin{Node: cl, Backups: n.backups}, FilterDefaults: n.filter.Defaults, DNSWatch: dnsMonitorAdapter{n.dnsWatcher, cl},
 	})
 	n.buildPortal(c)
 }

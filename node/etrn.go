@@ -22,6 +22,9 @@ func (n *Node) newETRNService() *etrn.Service {
 	return etrn.New(etrn.Deps{
 		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Spool: n.cluster.Spool(), Queue: n.cluster, Now: time.Now, Log: n.log, Metrics: n.reg,
 		Push: func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(net.Conn, <-chan struct{}), error) {
+			if n.testCopy { // the client's connection needs no Dial
+				return nil, errTestCopy
+			}
 			return n.scheduler.Load().ClaimATRN(ctx, login, domains)
 		},
 	})

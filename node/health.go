@@ -15,6 +15,9 @@ import (
 
 // admit returns an error if the node cannot accept mail now.
 func (n *Node) admit() error {
+	if n.testCopy {
+		return errTestCopy
+	}
 	if n.cluster.IsRemoved() {
 		return mail.Fail(mail.Unavailable, "this server is out of service")
 	}
@@ -102,6 +105,9 @@ func (n *Node) advertisedWarnings() []string {
 
 // componentWarnings returns the warnings of all components except the cluster.
 func (n *Node) componentWarnings() (out []string) {
+	if n.testCopy {
+		return n.testCopyWarnings()
+	}
 	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // NotReady reports more severe conditions
 		out = append(out, wire.Refusing+err.Error())
 	}

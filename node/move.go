@@ -11,7 +11,7 @@ import (
 )
 
 func (n *Node) buildMover(b *buildState) {
-	n.mover = mover.New(mover.Deps{Host: n.opts.Host, Cluster: n.cluster, Owner: n.owner, Hosts: n.publicHosts, CheckSpace: n.diskSpace.Admit,
+	n.mover = mover.New(mover.Deps{Host: n.opts.Host, Cluster: n.cluster, Owner: n.owner, Hosts: n.publicHosts, CheckSpace: n.admitMove,
 		FreeBytes: n.freeBytes, ReceiveForwarded: n.newMoveReceiver(b).Receive, Log: n.log, Metrics: n.reg})
 	n.housekeeper.AddTask("incoming moves", n.mover.CleanUp)
 }
@@ -23,6 +23,14 @@ func (n *Node) wakeMove(e spool.Effect) {
 		n.moveForwarder.Retry(e.Login)
 	}
 	n.moveForwarder.Wake(e.Login)
+}
+
+// admitMove returns an error if no account can be moved to this node now.
+func (n *Node) admitMove() error {
+	if n.testCopy {
+		return errTestCopy
+	}
+	return n.diskSpace.Admit()
 }
 
 // freeBytes returns the free space of the data directory's file system, or math.MaxInt64 if it is unknown.

@@ -35,6 +35,7 @@ import (
 	"bsmtpd/account/postmaster"
 	"bsmtpd/account/relay"
 	"bsmtpd/api"
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/cluster/disk/keysource"
@@ -99,6 +100,9 @@ type Node struct {
 	reg      *metric.Registry
 	traces   *smtptrace.Registry
 	hostname string
+
+	testCopy   bool      // see testcopy.go
+	backupHost host.Host // opts.Host, except on a test copy
 
 	cluster          *cluster.Node
 	catchUp          *clusteradmin.CatchUpMonitor
@@ -173,6 +177,10 @@ type Node struct {
 func New(o Options) (*Node, error) {
 	o.Host = o.Config.Delivery.WithResolver(withDataDirOwner(o.Host, o.Config.Node))
 	n := &Node{opts: o, log: o.Log, reg: metric.New(), traces: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, fatalErr: make(chan error, 1), readyCh: make(chan struct{})}
+	if n.backupHost, n.testCopy = o.Host, IsTestCopy(o.Host, o.Config.Node.DataDir); n.testCopy {
+		n.opts.Host = silence(o.Host)
+		n.log.Warn(wire.TestCopyNotice)
+	}
 	if n.hostname == "" && o.Host.Name != nil {
 		n.hostname = o.Host.Name()
 	}
@@ -233,6 +241,9 @@ func clusterSettings(c *config.Config) machine.Settings {
 }
 
 func (n *Node) listen() error {
+	if n.testCopy { // a login event that it acknowledged or took from a directory would not reach the live server
+		return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.api.Listen())
+	}
 	n.acme.Listen()
 	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.loginEvents.Listen(), n.api.Listen())
 }
@@ -298,6 +309,9 @@ func (n *Node) run(ctx context.Context, tiers ...tier) error {
 	defer cancel(nil)
 	go n.cancelOnFatal(ctx, cancel)
 	n.diskSpace.Check()
+	if n.testCopy {
+		tiers = testCopyTiers(tiers)
+	}
 	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout, tiers...)
 	if n.ready.Swap(false) {
 		n.log.Info("stopped", "node", n.opts.Config.Node.Name)

@@ -118,15 +118,14 @@ func JoinWithRetry(ctx context.Context, h host.Host, c config.Node, address, tok
 // Restore creates the data directory of a new single-node cluster from a backup. The directory must be missing or
 // empty. If progress is not nil, it is called with the phase and the number of bytes read.
 func Restore(h host.Host, c config.Node, backup io.Reader, progress func(phase string, done int64)) (BackupInfo, error) {
-	return restore(h, c, backup, false, progress)
+	return RestoreAs(h, c, backup, RestoreMode{}, progress)
 }
 
-// RestoreSuspended is like Restore, but the new cluster starts with all delivery suspended.
-func RestoreSuspended(h host.Host, c config.Node, backup io.Reader, progress func(phase string, done int64)) (BackupInfo, error) {
-	return restore(h, c, backup, true, progress)
-}
+// RestoreMode says how a restored cluster starts; see datadir.RestoreOptions.
+type RestoreMode struct{ SuspendDelivery, TestCopy bool }
 
-func restore(h host.Host, c config.Node, backup io.Reader, suspend bool, progress func(phase string, done int64)) (BackupInfo, error) {
+// RestoreAs is like Restore, with a mode.
+func RestoreAs(h host.Host, c config.Node, backup io.Reader, mode RestoreMode, progress func(phase string, done int64)) (BackupInfo, error) {
 	if progress == nil {
 		progress = func(string, int64) {}
 	}
@@ -134,7 +133,7 @@ func restore(h host.Host, c config.Node, backup io.Reader, suspend bool, progres
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return datadir.Restore(withDataDirOwner(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, SuspendDelivery: suspend},
+	return datadir.Restore(withDataDirOwner(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, SuspendDelivery: mode.SuspendDelivery, TestCopy: mode.TestCopy},
 		&progressReader{r: backup, progress: progress})
 }
 

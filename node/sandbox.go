@@ -11,7 +11,9 @@ func (n *Node) enterSandbox() error {
 	if n.opts.EnterSandbox == nil {
 		return nil
 	}
-	n.pickup.MakeDir() // pickup's Run reports any error
+	if !n.testCopy {
+		n.pickup.MakeDir() // pickup's Run reports any error
+	}
 	status, err := n.opts.EnterSandbox()
 	if err != nil {
 		return err

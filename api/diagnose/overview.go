@@ -147,6 +147,10 @@ func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.
 		out.Reasons = []wire.Reason{}
 	}
 	checker := healthChecker{h: h, queues: stats, system: system, now: h.Node.Now(), nodesByWarning: map[string][]string{}}
+	if h.Setup != nil {
+		checker.setup = h.Setup()
+		out.Recovery = checker.setup.Recovery
+	}
 	if checker.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // not cached, so that ending a suspension shows immediately
 		return nil, err
 	}

@@ -28,6 +28,7 @@ type healthChecker struct {
 	queues   *queueStats
 	system   *systemStats
 	now      mail.Time
+	setup    Setup // the zero value if it is unknown
 	findings []wire.Finding
 
 	suspensions []spool.Suspension
@@ -53,6 +54,9 @@ func (c *healthChecker) run() []wire.Finding {
 	c.reportWarnings()
 	c.checkVersions()
 	c.checkSettings()
+	if c.setup.TestCopy { // the other checks are about services that it does not run
+		return c.findings
+	}
 	c.checkQueues()
 	c.checkSuspensions()
 	c.checkRules()
@@ -61,10 +65,9 @@ func (c *healthChecker) run() []wire.Finding {
 	c.checkNAS()
 	c.checkScanners()
 	if c.h.Setup != nil {
-		setup := c.h.Setup()
-		c.reportTLSPassed(setup)
-		c.checkProviderDNS(setup)
-		c.checkBackup(setup)
+		c.reportTLSPassed(c.setup)
+		c.checkProviderDNS(c.setup)
+		c.checkBackup(c.setup)
 	}
 	return c.findings
 }

@@ -24,13 +24,21 @@ type Setup struct {
 	MaxForwards  int
 	CheckDNS     bool
 	MaxBackupAge time.Duration // 0 disables the check
+
+	TestCopy bool           // the node was restored with --test
+	Recovery *wire.Recovery // nil on a test copy
 }
 
-// checkBackup reports a missing or old backup. A trial server needs none, until its first one is made.
+// checkBackup reports that no recent backup can be restored. A trial server needs none, until its first one is made. If
+// the newest backup is unusable, a node warning has the cause and the advice.
 func (c *healthChecker) checkBackup(s Setup) {
 	const advice = "Set backup.repo for scheduled backups, or run this daily on one node: bsmtpd backup create --repo DIR. If you back up in another way, set node.max_backup_age to 0."
-	last := c.system.cluster.Backup
-	switch {
+	if s.Recovery == nil {
+		return
+	}
+	switch last, unusable := s.Recovery.Restorable, s.Recovery.Unusable; {
+	case unusable != nil && last == nil && s.MaxBackupAge > 0:
+		c.report("backup", wire.Warn, "", "No backup can be restored in full", "Accounts, keys and mail could be lost in a disaster.", "To get one: "+unusable.Advice+".")
 	case s.MaxBackupAge == 0, last == nil && s.Trial:
 	case last == nil:
 		c.report("backup", wire.Warn, "", "No backup has been made", "Accounts, keys and mail could not be restored after a disaster.", advice)

@@ -26,8 +26,8 @@ func TestBackupCheck(t *testing.T) {
 		"old, unchecked": {Setup{}, 49 * time.Hour, ""},
 	} {
 		c := healthChecker{system: &systemStats{}, now: mail.At(now)}
-		if tt.age > 0 {
-			c.system.cluster.Backup = &wire.ClusterBackup{At: now.Add(-tt.age)}
+		if tt.setup.Recovery = new(wire.Recovery); tt.age > 0 {
+			tt.setup.Recovery.Restorable = &wire.KnownBackup{At: now.Add(-tt.age)}
 		}
 		c.checkBackup(tt.setup)
 		var got wire.Verdict

@@ -50,6 +50,7 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	if h.Setup != nil {
 		setup := h.Setup()
 		out.Smarthost, out.MaxForwards = setup.DefaultRoute.String(), setup.MaxForwards
+		out.TestCopy, out.Recovery = setup.TestCopy, setup.Recovery
 	}
 	out.UnmatchedLogins = h.UnmatchedLogins.get(ctx)
 	if h.Encryption != nil {

@@ -197,15 +197,15 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "Scheduled backups or their pruning fail on {{ $labels.instance }}"
+          summary: "Backups or their pruning fail, or the newest backup cannot be restored, on {{ $labels.instance }}"
           action: "Run 'bsmtpd status' for the cause. Mail is not affected. See doc/howto/backup.md."
 
       - alert: BsmtpdBackupOld
-        expr: time() - max by (job) (bsmtpd_backup_last_success_timestamp_seconds > 0) > max by (job) (bsmtpd_backup_max_age_seconds > 0)
+        expr: time() - max by (job) (bsmtpd_backup_restorable_timestamp_seconds > 0) > max by (job) (bsmtpd_backup_max_age_seconds > 0)
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "The last backup is older than node.max_backup_age"
+          summary: "The newest restorable backup is older than node.max_backup_age"
           action: "Run 'bsmtpd backup create', and check the schedule. If you back up in another way, set node.max_backup_age to 0."
 
       - alert: BsmtpdObjectReadsFailing

@@ -13,7 +13,7 @@ import (
 // Config is the "backup" section of the configuration.
 type Config struct {
 	Repo  string        `key:"repo" path:"no" default:"" doc:"The backup repository: the absolute path of an existing directory, s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX. If empty, this node makes no scheduled backups, and the backup commands need --repo."`
-	Every time.Duration `key:"every" default:"24h" reload:"yes" doc:"Interval between scheduled backups. With 0, this node makes backups only on request."`
+	Every time.Duration `key:"every" default:"24h" reload:"yes" doc:"Interval between scheduled backups. With 0, this node makes backups only on request and after a change of its encryption key."`
 	At    string        `key:"at" default:"02:00" reload:"yes" doc:"Time of day in UTC, as HH:MM, from which the intervals are counted. An interval of 7d starts on Sunday."`
 	Keep  Retention     `key:"keep" doc:"The retention policy, which is applied after each scheduled backup. A backup is kept if any rule selects it. Days, weeks and months are in UTC, and those without a backup do not count. If all rules are 0, no backup is deleted."`
 	S3    s3.Config     `key:"s3" doc:"Access to a repository in S3-compatible object storage."`

@@ -23,8 +23,14 @@ func newMetrics(s *Service) metrics {
 		}
 		return float64(last.At.Std().Unix())
 	})
+	reg.GaugeFunc("backup_restorable_timestamp_seconds", "Unix time of the cluster's newest backup that can be restored in full, or 0 if there is none.", func() float64 {
+		if r := s.Recovery(); r != nil && r.Restorable != nil {
+			return float64(r.Restorable.At.Unix())
+		}
+		return 0
+	})
 	reg.GaugeFunc("backup_max_age_seconds", "The setting node.max_backup_age.", func() float64 { return s.deps.MaxAge().Seconds() })
-	reg.GaugeFunc("backup_failing", "1 if this node's last scheduled backup or pruning failed. See bsmtpd status for details.",
+	reg.GaugeFunc("backup_failing", "1 if this node's last scheduled backup or pruning failed, or the newest backup cannot be restored. See bsmtpd status for details.",
 		func() float64 { return float64(min(1, len(s.Warnings()))) })
 	return metrics{
 		failures: reg.CounterVecWithValues("backup_failures_total", "Failures on this node, by operation: backup (to a repository) or prune (scheduled).", "operation", operationBackup, operationPrune),

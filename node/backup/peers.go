@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/internal/rpc"
 )
 
@@ -17,7 +18,11 @@ const (
 	Route = "GET " + statusPath
 
 	peerTimeout    = 5 * time.Second
-	maxStatusBytes = 4 << 10
+	maxStatusBytes = 64 << 10
+
+	// The values of the query parameter "recovery", which requests peerStatus.Recovery.
+	askRecovery    = "get"
+	announceChange = "changed" // the caller's backups or keys have changed, so the callee repeats its check
 )
 
 // peerStatus is what nodes report to each other about scheduled backups.
@@ -26,6 +31,8 @@ type peerStatus struct {
 	Due     bool      `json:"due"`     // the node is about to make this period's backup, unless another one does
 	Running bool      `json:"running"` // it is making a backup in its configured repository
 	Last    time.Time `json:"last"`    // when it last did so, or the zero time if that is unknown
+
+	Recovery wire.Recovery `json:"recovery,omitzero"` // of the backups that the node has made
 }
 
 // peerSummary combines the status of the other nodes for one period.
@@ -53,18 +60,30 @@ func (s *Service) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	status := s.schedule.status(at)
 	status.Due = status.Due && s.deps.IsReady()
+	query := r.URL.Query().Get("recovery")
+	if query != "" {
+		status.Recovery = s.monitor.snapshot().own()
+	}
+	if query == announceChange {
+		s.monitor.recheck()
+	}
 	rpc.Respond(w, status)
 }
 
 // queryPeers returns the status of the nodes that answer. An older build does not, and makes no scheduled backups.
-func (s *Service) queryPeers(ctx context.Context, at time.Time) (out []peerStatus) {
+func (s *Service) queryPeers(ctx context.Context, at time.Time) []peerStatus {
+	return s.queryPeersWith(ctx, at, "")
+}
+
+// queryPeersWith is queryPeers with a value for the parameter "recovery".
+func (s *Service) queryPeersWith(ctx context.Context, at time.Time, recovery string) (out []peerStatus) {
 	client := s.deps.Cluster.Client()
 	if client == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	path := statusPath + "?at=" + url.QueryEscape(at.Format(time.RFC3339Nano))
+	path := statusPath + "?at=" + url.QueryEscape(at.Format(time.RFC3339Nano)) + "&recovery=" + recovery
 	var mu sync.Mutex // guards out
 	var wg sync.WaitGroup
 	for _, peer := range s.deps.Cluster.PeerNames() {

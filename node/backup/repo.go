@@ -59,7 +59,7 @@ func explain(err error) error {
 type Repo struct {
 	Host    host.Host
 	Store   objstore.Store
-	Keyring atrest.Keyring // List and Prune need no key
+	Keyring atrest.Keyring // List and Prune work without it
 	Cluster string         // the ID of the user's own cluster; empty if unknown
 
 	// Owner, if not nil, must confirm that Cluster may prune.
@@ -203,6 +203,7 @@ type RestoreOptions struct {
 	Dir, Node       string // the new data directory and the node's name
 	Now             mail.Time
 	SuspendDelivery bool
+	TestCopy        bool // see datadir.Identity
 	AllowDamaged    bool // restore the rest if message data is missing or damaged
 
 	Bodies datadir.BodyImporter // if nil, the bodies are stored in Dir
@@ -225,6 +226,6 @@ func (r Repo) Restore(ctx context.Context, h host.Host, o RestoreOptions) (Resto
 		return Restored{}, err
 	}
 	result, err := reader.Restore(ctx, h, repository.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now,
-		SuspendDelivery: o.SuspendDelivery, AllowDamaged: o.AllowDamaged, Bodies: o.Bodies, Warn: o.Warn, Progress: r.progress})
+		SuspendDelivery: o.SuspendDelivery, TestCopy: o.TestCopy, AllowDamaged: o.AllowDamaged, Bodies: o.Bodies, Warn: o.Warn, Progress: r.progress})
 	return Restored{backupToWire(result.Backup), int64(result.Info.Records), messagesToWire(result.Messages), result.MoreMessages, result.Warnings}, explain(err)
 }

@@ -40,7 +40,8 @@ type scheduler struct {
 	peers  func(ctx context.Context, at time.Time) []peerStatus // the reachable ones
 	log    *slog.Logger
 
-	onFailure func(operation string)
+	onFailure  func(operation string)
+	keyChanged func() bool // reports whether a key change calls for a backup outside the schedule
 
 	mu       sync.Mutex  // guards the fields below
 	done     period      // the last period that needs no more work
@@ -63,7 +64,7 @@ func (s *scheduler) run(ctx context.Context, wake <-chan struct{}) {
 	defer timer.Stop()
 	for {
 		var due <-chan time.Time
-		if s.config().IsScheduled() {
+		if s.config().IsScheduled() || s.keyChanged() {
 			due = timer.C
 		}
 		select {
@@ -86,6 +87,9 @@ func (s *scheduler) pollInterval() time.Duration {
 // step does what is due, and returns the time until the next step.
 func (s *scheduler) step(ctx context.Context) time.Duration {
 	cfg, now := s.config(), s.now()
+	if s.keyChanged() {
+		return s.backUpWithNewKey(ctx)
+	}
 	if !cfg.IsScheduled() {
 		return pollInterval
 	}
@@ -129,6 +133,26 @@ func (s *scheduler) backUp(ctx context.Context, p period) time.Duration {
 		s.prune(ctx)
 	}
 	return wait
+}
+
+// backUpWithNewKey makes a backup at once, because the operator is about to remove the key of the earlier ones. It
+// returns the time until the next step.
+func (s *scheduler) backUpWithNewKey(ctx context.Context) time.Duration {
+	if summarizePeers(s.peers(ctx, s.now()), s.node, period{}).running { // that backup may have the new key
+		return s.pollInterval()
+	}
+	b, err := s.jobs.backup(ctx)
+	switch {
+	case err == nil:
+		s.recordBackup(b)
+	case !errors.Is(err, errBackupRunning):
+		wait := s.fail(ctx, failure{err: err})
+		if mail.KindOf(err) == mail.LowSpace && s.config().IsScheduled() {
+			s.prune(ctx)
+		}
+		return wait
+	}
+	return s.pollInterval()
 }
 
 // complete ends the work for period p, which has the backup b. The node that made b prunes, also if it was restarted
@@ -189,7 +213,7 @@ func (s *scheduler) recordBackup(b wire.Backup) {
 func (s *scheduler) recordPeerBackup(p period) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.done, s.attempts, s.pruneErr, s.last.LostChunks = p, 0, nil, 0
+	s.done, s.attempts, s.pruneErr = p, 0, nil
 	if s.failure.unreadable || !p.contains(s.failure.at) {
 		s.failure = failure{}
 	}
@@ -217,16 +241,13 @@ func (s *scheduler) status(at time.Time) peerStatus {
 
 // warnings describes the failures that need an operator's attention.
 func (s *scheduler) warnings() (out []string) {
-	if !s.config().IsScheduled() {
+	if !s.config().IsScheduled() && !s.keyChanged() {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failure.err != nil {
 		out = append(out, fmt.Sprintf("the scheduled backup failed at %s: %v", s.failure.at.UTC().Format(time.RFC3339), s.failure.err))
-	}
-	if s.last.LostChunks > 0 && s.last.Node == s.node {
-		out = append(out, fmt.Sprintf("backup %s lacks message data that this node could not read; \"bsmtpd backup verify\" names the messages", s.last.ID))
 	}
 	if s.pruneErr != nil {
 		out = append(out, fmt.Sprintf("old backups could not be pruned: %v", s.pruneErr))

@@ -28,6 +28,7 @@ type testNode struct {
 	next    time.Time // of its next step
 
 	down, running     bool
+	keyChanged        bool
 	backupErr         error
 	attempts, prunes  int
 	listErr, pruneErr error
@@ -47,7 +48,7 @@ func newTestCluster(names ...string) *testCluster {
 func (n *testNode) restart(name string) {
 	n.down = false
 	n.scheduler = &scheduler{node: name, config: func() Config { return n.cfg }, now: func() time.Time { return n.cluster.now },
-		jobs: testJobs{n}, peers: n.peerStatus, log: slog.New(slog.DiscardHandler), onFailure: func(string) {}}
+		jobs: testJobs{n}, peers: n.peerStatus, log: slog.New(slog.DiscardHandler), onFailure: func(string) {}, keyChanged: func() bool { return n.keyChanged }}
 	n.next = n.cluster.now
 }
 
@@ -74,6 +75,7 @@ func (j testJobs) newestIn(_ context.Context, p period) (*wire.Backup, error) {
 func (j testJobs) backup(context.Context) (wire.Backup, error) {
 	n, b := j.n, wire.Backup{Node: j.n.node, At: j.n.cluster.now}
 	if n.attempts++; n.backupErr == nil {
+		n.keyChanged = false
 		*n.repo = append(*n.repo, b)
 		n.cluster.made = append(n.cluster.made, b.Node+b.At.Format(" 2 15:04"))
 	}

@@ -19,10 +19,12 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/backup/partial"
 	"bsmtpd/cluster/backup/repository"
+	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/cluster/ownership"
 	"bsmtpd/host"
+	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -42,6 +44,9 @@ type Deps struct {
 
 	ReclaimObjects func(ctx context.Context, newStore bool) error // see offload.Service.Reclaim
 
+	// LoadKeys reads the keys that a restore would have from the key file or key command.
+	LoadKeys func() (atrest.Keyring, error)
+
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
@@ -53,12 +58,15 @@ type Service struct {
 	configured *configuredRepo
 	restorer   *partial.Restorer
 	schedule   *scheduler
-	wake       chan struct{} // capacity 1; the settings have changed
+	monitor    *monitor
+	wake       chan struct{} // capacity 1; the settings or the key have changed
 	metrics    metrics
 	versioned  atomic.Pointer[string] // the setting backup.repo if its bucket keeps versions
 
 	creating  atomic.Bool // a backup is running; each pins a snapshot of the state store
 	backingUp atomic.Bool // that backup uses the configured repository
+
+	keyBackup chan struct{} // capacity 1; held during the backup after a key change
 
 	mu       sync.Mutex // orders the start of a job and the shutdown
 	stopping context.Context
@@ -82,9 +90,10 @@ func New(cfg Config, d Deps) *Service {
 	s := &Service{deps: d, configured: newConfiguredRepo(cfg, d), restorer: partial.New(d.Cluster), wake: make(chan struct{}, 1)}
 	s.restorer.CheckSpace = d.CheckSpace
 	s.cfg.Store(&cfg)
+	s.monitor, s.keyBackup = newMonitor(s), make(chan struct{}, 1)
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.schedule = &scheduler{node: d.Cluster.Identity().Node, config: s.config, now: func() time.Time { return d.Cluster.Now().Std() },
-		jobs: serviceJobs{s}, peers: s.queryPeers, log: d.Log,
+		jobs: serviceJobs{s}, peers: s.queryPeers, log: d.Log, keyChanged: s.needsBackupForKey,
 		onFailure: func(operation string) { s.metrics.failures.WithLabelValues(operation).Inc() }}
 	s.metrics = newMetrics(s)
 	return s
@@ -94,12 +103,8 @@ func (s *Service) config() Config { return *s.cfg.Load() }
 
 // SetConfig applies the reloadable settings.
 func (s *Service) SetConfig(cfg Config) {
-	if *s.cfg.Swap(&cfg) == cfg {
-		return
-	}
-	select {
-	case s.wake <- struct{}{}:
-	default:
+	if *s.cfg.Swap(&cfg) != cfg {
+		signal(s.wake)
 	}
 }
 
@@ -107,8 +112,12 @@ func (s *Service) SetConfig(cfg Config) {
 func (s *Service) Run(ctx context.Context, ready <-chan struct{}) error {
 	select {
 	case <-ready:
-		s.running.Go(func() { s.keepOwnership(ctx) })
-		s.schedule.run(ctx, s.wake)
+		if !s.deps.Cluster.IsTestCopy() {
+			s.running.Go(func() { s.keepOwnership(ctx) })
+			s.running.Go(func() { s.monitor.run(ctx) })
+			s.schedule.run(ctx, s.wake)
+		}
+		<-ctx.Done()
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
@@ -118,8 +127,19 @@ func (s *Service) Run(ctx context.Context, ready <-chan struct{}) error {
 	return nil
 }
 
-// Warnings describes failed scheduled backups.
-func (s *Service) Warnings() []string { return s.schedule.warnings() }
+// Warnings describes failed scheduled backups, and a newest backup that cannot be restored.
+func (s *Service) Warnings() []string {
+	out := s.schedule.warnings()
+	backsUpOtherwise := s.config().Repo == "" && s.deps.MaxAge() == 0
+	if r := s.Recovery(); r != nil && !backsUpOtherwise {
+		out = append(out, recoveryWarnings(*r)...)
+	}
+	return out
+}
+
+func (s *Service) needsBackupForKey() bool {
+	return s.monitor.snapshot().needsBackupForKey(s.monitor.initialKey)
+}
 
 // withRepo runs a job on its repository.
 func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(context.Context, Repo, *jobStore) error) error {
@@ -130,6 +150,9 @@ func (s *Service) withRepo(ctx context.Context, job backups.Job, run func(contex
 				return err
 			}
 			defer s.checkVersioning(ctx, s.config().Repo, opened, &err)
+			if s.deps.Cluster.IsTestCopy() {
+				opened = objstore.ReadOnly(opened)
+			}
 		}
 		store, cl := newJobStore(ctx, opened), s.deps.Cluster
 		return run(ctx, Repo{Host: s.deps.Host, Store: store, Keyring: cl.BackupKeyring(), Cluster: cl.Identity().Cluster, Owner: s.deps.Owner, Progress: job.Progress}, store)
@@ -157,8 +180,19 @@ func (s *Service) runJob(ctx context.Context, run func(context.Context) error) (
 	return explain(err)
 }
 
-// List implements backups.Service.
-func (s *Service) List(ctx context.Context) (list wire.BackupList, err error) {
+// List implements backups.Service. It also updates the result of Recovery, because other programs can change the
+// repository.
+func (s *Service) List(ctx context.Context) (wire.BackupList, error) {
+	list, err := s.list(ctx)
+	if err == nil {
+		s.monitor.changed(ctx, backups.Job{})
+	} else { // the caller must not wait for a second timeout
+		s.monitor.recheck()
+	}
+	return list, err
+}
+
+func (s *Service) list(ctx context.Context) (list wire.BackupList, err error) {
 	err = s.withRepo(ctx, backups.Job{}, func(ctx context.Context, repo Repo, _ *jobStore) error {
 		list, err = repo.List(ctx)
 		return err
@@ -168,15 +202,29 @@ func (s *Service) List(ctx context.Context) (list wire.BackupList, err error) {
 
 // Verify implements backups.Service.
 func (s *Service) Verify(ctx context.Context, job backups.Job, ids []string) (result wire.BackupsVerified, err error) {
+	if job.Store != nil && s.deps.Cluster.IsTestCopy() {
+		job.Store = objstore.ReadOnly(job.Store)
+	}
 	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {
+		if repo.Keyring, err = s.deps.LoadKeys(); err != nil {
+			return fmt.Errorf("a restore would fail: %w", err)
+		}
 		result, err = repo.Verify(ctx, ids)
+		s.monitor.recordVerified(ctx, job, result, repo.Keyring)
 		return err
 	})
 	return result, err
 }
 
-// Create implements backups.Service.
+// Create implements backups.Service. It waits for the backup that follows a key change, so that a script can rotate the
+// key and then back up.
 func (s *Service) Create(ctx context.Context, job backups.Job) (wire.BackupCreated, error) {
+	select {
+	case s.keyBackup <- struct{}{}:
+		<-s.keyBackup
+	case <-ctx.Done():
+		return wire.BackupCreated{}, ctx.Err()
+	}
 	created, err := s.create(ctx, job)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errBackupRunning) && !errors.Is(err, errNoRepo) {
 		s.metrics.failures.WithLabelValues(operationBackup).Inc()
@@ -194,6 +242,11 @@ func (s *Service) create(ctx context.Context, job backups.Job) (out wire.BackupC
 	s.backingUp.Store(isConfigured)
 	defer s.backingUp.Store(false)
 	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, store *jobStore) error {
+		if s.deps.Cluster.IsTestCopy() {
+			if err := checkTestCopyTarget(ctx, repo, isConfigured); err != nil {
+				return err
+			}
+		}
 		if isConfigured {
 			if err := s.configured.checkNotEmptied(ctx, repo); err != nil {
 				return err
@@ -216,6 +269,7 @@ func (s *Service) create(ctx context.Context, job backups.Job) (out wire.BackupC
 			s.configured.markUsed(store.String())
 			s.schedule.recordBackup(out.Backup)
 		}
+		s.monitor.recordCreated(ctx, job, out)
 		return nil
 	})
 	return out, err
@@ -239,13 +293,20 @@ func (s *Service) recordBackup(ctx context.Context, by string, b wire.BackupCrea
 
 // Prune implements backups.Service.
 func (s *Service) Prune(ctx context.Context, job backups.Job, r wire.PruneBackups) (result wire.BackupsPruned, err error) {
+	if s.deps.Cluster.IsTestCopy() && !r.DryRun {
+		return result, ErrTestCopy
+	}
 	if r.Keep == (wire.BackupRetention{}) && len(r.Remove) == 0 {
 		r.Keep = s.config().Keep.Wire()
 	}
 	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {
+		if keys, err := s.deps.LoadKeys(); err == nil { // otherwise the last applied keys stand in
+			repo.Keyring = keys
+		}
 		if result, err = repo.Prune(ctx, r); r.DryRun || len(result.Removed) == 0 {
 			return err
 		}
+		s.monitor.changed(ctx, job)
 		var ids []string
 		for _, b := range result.Removed {
 			ids = append(ids, b.ID)
@@ -268,7 +329,7 @@ func (s *Service) Prune(ctx context.Context, job backups.Job, r wire.PruneBackup
 type serviceJobs struct{ s *Service }
 
 func (j serviceJobs) newestIn(ctx context.Context, p period) (newest *wire.Backup, err error) {
-	list, err := j.s.List(ctx)
+	list, err := j.s.list(ctx)
 	for i, b := range list.Backups {
 		if b.Cluster == j.s.deps.Cluster.Identity().Cluster && !b.Foreign && p.contains(b.At) {
 			newest = &list.Backups[i]
@@ -278,6 +339,10 @@ func (j serviceJobs) newestIn(ctx context.Context, p period) (newest *wire.Backu
 }
 
 func (j serviceJobs) backup(ctx context.Context) (wire.Backup, error) {
+	if j.s.needsBackupForKey() {
+		j.s.keyBackup <- struct{}{} // Create holds it only for a moment
+		defer func() { <-j.s.keyBackup }()
+	}
 	created, err := j.s.create(ctx, backups.Job{By: scheduleActor})
 	return created.Backup, err
 }

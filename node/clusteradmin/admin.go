@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/nodes"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/consensus/leadership"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
@@ -21,7 +22,16 @@ import (
 )
 
 // Admin implements nodes.Cluster, the API's cluster administration interface.
-type Admin struct{ *cluster.Node }
+type Admin struct {
+	*cluster.Node
+	Backups Backups // may be nil
+}
+
+// Backups tracks which backups can be restored.
+type Backups interface {
+	RecordFile(info dump.Info, key string)
+	Recovery() *wire.Recovery
+}
 
 var _ nodes.Cluster = Admin{}
 
@@ -125,15 +135,32 @@ func (a Admin) RecordBackup(ctx context.Context, by string, bytes int64) error {
 
 // Backup implements nodes.Cluster.
 func (a Admin) Backup(ctx context.Context) (io.ReadCloser, int64, error) {
+	var key string
+	if e := a.Encryption(); e.On {
+		key = e.Key
+	}
 	r, size, err := a.OpenBackup()
 	if err == nil {
 		context.AfterFunc(ctx, func() { r.Close() }) // ends a read that waits for the object store
 	}
-	return backupReader{r}, size, err
+	return backupReader{r, a.Backups, key}, size, err
 }
 
 // backupReader adapts cluster.BackupReader to nodes.BackupDescriber.
-type backupReader struct{ cluster.BackupReader }
+type backupReader struct {
+	cluster.BackupReader
+	backups Backups // may be nil
+	key     string  // the name of the key that encrypts the backup
+}
+
+// Read implements io.Reader. It records the backup at its end.
+func (b backupReader) Read(p []byte) (int, error) {
+	n, err := b.BackupReader.Read(p)
+	if err == io.EOF && b.backups != nil {
+		b.backups.RecordFile(b.Info(), b.key)
+	}
+	return n, err
+}
 
 // Describe implements nodes.BackupDescriber.
 func (b backupReader) Describe() any { return b.Info() }

@@ -33,6 +33,11 @@ func (a Admin) State(ctx context.Context) (wire.Cluster, error) {
 	}
 	if b, err := a.Membership().LastBackup(); err == nil && b != nil { // a damaged record must not hide the rest of the status
 		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
+		if a.Backups != nil {
+			if r := a.Backups.Recovery(); r != nil && r.Unusable != nil {
+				out.Backup.Problem = r.Unusable.Problem
+			}
+		}
 	}
 	return out, nil
 }

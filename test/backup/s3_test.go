@@ -39,6 +39,12 @@ func TestBackupsInS3(t *testing.T) {
 		}
 		s.Stop()
 
+		drill := newServer(t, settings)
+		drill.CLI("backup", "restore", second.ID, "--config", drill.Config, "--test")
+		drill.Start()
+		drill.CLI("backup", "verify")
+		drill.Stop()
+
 		restored := newServer(t, settings)
 		restored.CLI("backup", "restore", second.ID, "--config", restored.Config)
 		restored.Start()

@@ -145,7 +145,9 @@ func (r *Repository) selectForRemoval(ctx context.Context, o PruneOptions, resul
 	now := mail.At(time.Now())
 	for _, own := range byCluster {
 		o.Keep.apply(own, now, keep)
-		o.Keep.apply(slices.DeleteFunc(own, func(b Backup) bool { return !complete[b.ID] }), now, keep)
+		own = slices.DeleteFunc(own, func(b Backup) bool { return !complete[b.ID] })
+		o.Keep.apply(own, now, keep)
+		r.keepNewestDecryptable(own, keep)
 	}
 	for _, b := range backups {
 		if keep[b.ID] {

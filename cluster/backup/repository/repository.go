@@ -60,7 +60,7 @@ type config struct {
 
 // Options configures a Repository.
 type Options struct {
-	Keyring atrest.Keyring // decrypts backups; List and Prune do not need it
+	Keyring atrest.Keyring // decrypts backups; List does not need it, and Prune uses it only if it has a Source
 	Rand    *rand.Rand     // source of IDs; only Create needs it
 	Name    string         // the location, for messages; the default is the store's name
 }

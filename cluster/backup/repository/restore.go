@@ -25,6 +25,7 @@ type RestoreOptions struct {
 	Now  mail.Time // current wall time
 
 	SuspendDelivery bool // see datadir.RestoreOptions
+	TestCopy        bool // likewise
 	AllowDamaged    bool // restore even if packs are missing or damaged; their messages are then unreadable
 
 	Bodies datadir.BodyImporter // if nil, the bodies are stored in the data directory
@@ -53,7 +54,7 @@ func (b *Reader) Restore(ctx context.Context, h host.Host, o RestoreOptions) (Re
 	if b.Backup.Key == "" && b.repo.keyring.ShouldEncrypt() {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("backup %s is not encrypted, so a deliberate change to it would not be detected", b.Backup.ID))
 	}
-	target := datadir.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now, Keyring: b.repo.keyring, SuspendDelivery: o.SuspendDelivery, Bodies: o.Bodies}
+	target := datadir.RestoreOptions{Dir: o.Dir, Node: o.Node, Now: o.Now, Keyring: b.repo.keyring, SuspendDelivery: o.SuspendDelivery, TestCopy: o.TestCopy, Bodies: o.Bodies}
 	var err error
 	result.Info, err = datadir.RestoreParts(h, target, func() (*dump.Reader, error) { return b.openState(ctx) },
 		func(put func(key, value []byte) error) (err error) {

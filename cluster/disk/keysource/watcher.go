@@ -26,6 +26,7 @@ type Deps struct {
 	Reload    func() (Config, error)                       // reads the configuration that the next start would use
 	ActiveKey func() string                                // returns the name of the key in use, or "" if there is none
 	Apply     func(keys atrest.Keyring, rotate bool) error // switches the data directory to the keys
+	OnLoad    func(keys atrest.Keyring)                    // called after each load, and after any Apply
 	Log       *slog.Logger
 }
 
@@ -93,9 +94,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		done := make(chan struct{})
 		go func() { // so that shutdown does not wait for the command
 			defer close(done)
-			w.sem <- struct{}{}
-			defer func() { <-w.sem }()
-			w.updateWarning(Load(w.deps.Host, *w.config.Load()))
+			w.Keys() // an error becomes the warning
 		}()
 		select {
 		case <-ctx.Done():
@@ -104,8 +103,18 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 }
 
+// Keys returns the keys that the key file or key command supplies now. It updates the warning, but applies no keys.
+func (w *Watcher) Keys() (atrest.Keyring, error) {
+	w.sem <- struct{}{}
+	defer func() { <-w.sem }()
+	keyring, err := Load(w.deps.Host, *w.config.Load())
+	w.updateWarning(keyring, err)
+	return keyring, err
+}
+
 // updateWarning sets or clears the warning about what would happen at the next start with the loaded keys.
 func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
+	w.deps.OnLoad(keyring)
 	var warning string
 	switch inUse := w.deps.ActiveKey(); {
 	case err != nil:

@@ -73,6 +73,7 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 				}
 				showUnmatchedLogins(p, s.UnmatchedLogins, now)
 				p.Line("last sweep", output.Since(now, s.Sweep))
+				p.Line("restorable", formatRecovery(s.Recovery, now))
 				p.Line("encryption", s.Encryption.String())
 				err = p.Flush()
 			}
@@ -84,6 +85,25 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 	}
 	c.Flags().BoolVar(&all, "all", false, "show the health of the whole system, with suggested fixes")
 	return c
+}
+
+// formatRecovery says what could be restored if all nodes were lost. It returns "" if r is nil.
+func formatRecovery(r *wire.Recovery, now time.Time) string {
+	switch {
+	case r == nil:
+		return ""
+	case r.Restorable == nil:
+		return "no backup"
+	}
+	b := r.Restorable
+	text := b.String() + ", " + output.Duration(max(0, now.Sub(b.At))) + " old"
+	if b.Key != "" {
+		text += ", key " + b.Key
+	}
+	if b.Checked.IsZero() {
+		text += ", if you still have it"
+	}
+	return text
 }
 
 // showUnmatchedLogins lists the user names in recent login events that match no account.

@@ -67,8 +67,22 @@ func rejectEmpty(c *cobra.Command, args []string, flags ...string) error {
 // localRepo is a repository that this process has opened.
 type localRepo struct {
 	backup.Repo
-	conf    *config.Config
-	dataDir string
+	dataDir  string
+	conf     *config.Config
+	readOnly bool // it is the configured repository of a test copy
+}
+
+// relistTimeout limits the wait for a server to list its repository.
+const relistTimeout = 10 * time.Second
+
+// notifyServer makes a running server list its repository, so that its status shows what this process has changed or
+// found there. Otherwise the server notices that within an hour.
+func (r *localRepo) notifyServer(ctx context.Context, a *cli.App) {
+	ctx, cancel := context.WithTimeout(ctx, relistTimeout)
+	defer cancel()
+	if cl, err := a.Client(); err == nil {
+		cl.Backups(ctx)
+	}
 }
 
 // open opens the repository in --repo, or else the one in the local configuration. It returns nil if neither names
@@ -111,11 +125,15 @@ func (f *repoFlags) openWith(ctx context.Context, a *cli.App, conf *config.Confi
 	if err != nil {
 		return nil, err
 	}
+	readOnly := l.Repo == conf.Backup.Repo && !a.IsRemote() && node.IsTestCopy(a.Host, dataDir)
+	if readOnly {
+		store = objstore.ReadOnly(store)
+	}
 	repo := backup.Repo{Host: a.Host, Store: store, Progress: backupProgress(a)}
 	if !a.IsRemote() {
 		repo.Cluster = node.ClusterID(a.Host, dataDir)
 	}
-	return &localRepo{repo, conf, dataDir}, nil
+	return &localRepo{Repo: repo, conf: conf, dataDir: dataDir, readOnly: readOnly}, nil
 }
 
 // openForServer returns the store that this process must serve to the server's job, or nil if the job is to use the

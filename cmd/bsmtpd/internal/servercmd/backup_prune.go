@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/node"
+	"bsmtpd/node/backup"
 )
 
 func backupPrune(a *cli.App) *cobra.Command {
@@ -95,6 +96,15 @@ func pruneBackups(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 	if repo != nil {
 		if err := node.CheckOwner(a.Host, repo.dataDir); err != nil && repo.Cluster != "" {
 			return wire.BackupsPruned{}, err
+		}
+		if repo.readOnly && !r.DryRun {
+			return wire.BackupsPruned{}, backup.ErrTestCopy
+		}
+		if err := node.UnlockRepo(a.Host, repo.conf.Node, &repo.Repo); err != nil && !r.DryRun {
+			printWarnings(a, []string{"the policy cannot prefer the backups that you can decrypt: " + err.Error()})
+		}
+		if !r.DryRun {
+			defer repo.notifyServer(ctx, a)
 		}
 		return repo.Prune(ctx, r)
 	}

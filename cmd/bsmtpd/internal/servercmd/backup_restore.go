@@ -18,7 +18,10 @@ import (
 	"bsmtpd/node/config"
 )
 
-const suspendDeliveryHelp = `start with all delivery suspended, until "bsmtpd delivery resume all"`
+const (
+	suspendDeliveryHelp = `start with all delivery suspended, until "bsmtpd delivery resume all"`
+	testCopyHelp        = "make a test copy, which accepts no mail, sends nothing and changes nothing outside its data directory"
+)
 
 func backupRestore(a *cli.App) *cobra.Command {
 	var f repoFlags
@@ -42,13 +45,16 @@ has been removed or purged, give its address or user name to --account.
 Without --account, create the data directory of a new single-node cluster. The directory
 must be new or empty. An encrypted backup needs its key in node.encryption. Never run
 nodes of the old cluster alongside the new one, because both would deliver the same mail.
+For a restore drill, add --test. The result is safe to run with the live configuration, and
+can never become a live server.
 
 A full restore puts all mail on the disk, and leaves the old cluster's object store alone.
 If the mail does not fit, set objects.prefix to a new, empty prefix and add --objects.`,
 		Example: `  bsmtpd backup restore --account jansen --dry-run
   bsmtpd backup restore 20261123 --account jansen --folder Invoices
   bsmtpd backup restore --account anna@school.example
-  bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --suspend-delivery`,
+  bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --suspend-delivery
+  bsmtpd backup restore --config /etc/bsmtpd/bsmtpd.yaml --data /srv/drill --test`,
 		Args: cli.OptionalArgs("BACKUP"),
 		RunE: backupRunE(a, "interrupted; it is safe to run the restore again", func(c *cobra.Command, args []string) (err error) {
 			if partial.BackupAccount, err = account.parse(c, args, "message", "dry-run"); err != nil {
@@ -61,8 +67,8 @@ If the mail does not fit, set objects.prefix to a new, empty prefix and add --ob
 				full.Backup = partial.Backup
 				return restoreServer(c.Context(), a, &f, full, toObjects)
 			}
-			if full.SuspendDelivery || full.AllowDamaged || toObjects {
-				return cli.Usagef("--suspend-delivery, --allow-damaged and --objects apply only to a full restore, without --account")
+			if full.SuspendDelivery || full.TestCopy || full.AllowDamaged || toObjects {
+				return cli.Usagef("--suspend-delivery, --test, --allow-damaged and --objects apply only to a full restore, without --account")
 			}
 			return restoreAccount(c.Context(), a, &f, partial)
 		}),
@@ -73,6 +79,7 @@ If the mail does not fit, set objects.prefix to a new, empty prefix and add --ob
 	flags.StringSliceVar(&partial.Messages, "message", nil, "restore only the message with this ID (repeatable)")
 	flags.BoolVar(&partial.DryRun, "dry-run", false, "with --account, show what would be restored")
 	flags.BoolVar(&full.SuspendDelivery, "suspend-delivery", false, "after a full restore, "+suspendDeliveryHelp)
+	flags.BoolVar(&full.TestCopy, "test", false, "in a full restore, "+testCopyHelp)
 	flags.BoolVar(&full.AllowDamaged, "allow-damaged", false, "complete a full restore even if some messages are missing from the repository")
 	flags.BoolVar(&toObjects, "objects", false, "in a full restore, write the message bodies to the configured object store, and enable it")
 	return c
@@ -161,6 +168,7 @@ type serverRestored struct {
 	At                time.Time                 `json:"at"`
 	Records           int64                     `json:"rows"`
 	DeliverySuspended bool                      `json:"delivery_suspended"`
+	TestCopy          bool                      `json:"test_copy,omitempty"`
 	Lost              []wire.UnavailableMessage `json:"lost,omitempty"`
 	MoreLost          int                       `json:"more_lost,omitempty"`
 }
@@ -168,6 +176,9 @@ type serverRestored struct {
 func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.RestoreOptions, toObjects bool) error {
 	if a.IsRemote() && f.file == "" {
 		return cli.Usagef("a full restore creates a local data directory, so it needs --config or --data; to restore into the running server, add --account LOGIN")
+	}
+	if o.TestCopy && toObjects {
+		return cli.Usagef("--test cannot be combined with --objects, because a test copy writes nothing outside its data directory; use a disk that holds all mail")
 	}
 	conf, err := f.loadConfig(a)
 	if err != nil {
@@ -196,14 +207,14 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 		}
 		return err
 	}
-	result := serverRestored{r.Backup.ID, conf.Node.DataDir, conf.Node.Name, r.Backup.At, r.Records, o.SuspendDelivery, r.Messages, r.MoreMessages}
-	if err := a.PrintResult(result, "restored %s from backup %s of cluster %s taken at %s; start the node with \"%s\", then join any other nodes to it",
-		conf.Node.DataDir, output.Sanitize(r.Backup.ID), output.Sanitize(r.Backup.Cluster), output.Timestamp(r.Backup.At), f.serveCommandLine(a)); err != nil {
+	result := serverRestored{r.Backup.ID, conf.Node.DataDir, conf.Node.Name, r.Backup.At, r.Records, o.SuspendDelivery, o.TestCopy, r.Messages, r.MoreMessages}
+	if err := a.PrintResult(result, "restored %s from backup %s of cluster %s taken at %s; %s",
+		conf.Node.DataDir, output.Sanitize(r.Backup.ID), output.Sanitize(r.Backup.Cluster), output.Timestamp(r.Backup.At), f.startAdvice(a, o.TestCopy)); err != nil {
 		return err
 	}
 	printWarnings(a, r.Warnings)
-	printRestoreNotes(a, o.SuspendDelivery)
-	if !toObjects {
+	printRestoreNotes(a, o.SuspendDelivery, o.TestCopy)
+	if !toObjects && !o.TestCopy {
 		printObjectsNote(a, conf)
 	}
 	for _, m := range r.Messages {
@@ -222,8 +233,20 @@ func printObjectsNote(a *cli.App, conf *config.Config) {
 	}
 }
 
+// startAdvice says how to start a restored node.
+func (o *offlineFlags) startAdvice(a *cli.App, testCopy bool) string {
+	if testCopy {
+		return `start the test copy with "` + o.serveCommandLine(a) + `"`
+	}
+	return `start the node with "` + o.serveCommandLine(a) + `", then join any other nodes to it`
+}
+
 // printRestoreNotes prints what an operator must do after a full restore.
-func printRestoreNotes(a *cli.App, suspended bool) {
+func printRestoreNotes(a *cli.App, suspended, testCopy bool) {
+	if testCopy {
+		a.Note("%s", wire.TestCopyNotice)
+		return
+	}
 	a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
 	if suspended {
 		a.Note("delivery is suspended; review the queues, then run \"bsmtpd delivery resume all\"")

@@ -55,6 +55,7 @@ func verifyBackups(ctx context.Context, a *cli.App, f *repoFlags, ids []string) 
 			if err := node.UnlockRepo(a.Host, repo.conf.Node, &repo.Repo); err != nil {
 				return result, err
 			}
+			defer repo.notifyServer(ctx, a)
 			return repo.Verify(ctx, ids)
 		}
 		job.store = repo.Store

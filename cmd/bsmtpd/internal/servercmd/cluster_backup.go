@@ -211,7 +211,7 @@ func copyProgress(a *cli.App, label string) func(done, total int64) {
 
 func clusterRestore(a *cli.App) *cobra.Command {
 	var o offlineFlags
-	var suspend bool
+	var mode node.RestoreMode
 	c := &cobra.Command{
 		Use:   "restore {FILE | -}",
 		Short: "Restore a backup as a new single-node cluster",
@@ -243,26 +243,24 @@ there, the data directory is encrypted whether or not the backup was.`,
 				return err
 			}
 			warnIfDiskIsSmaller(a, args[0], conf.Node.DataDir)
-			restore := node.Restore
-			if suspend {
-				restore = node.RestoreSuspended
-			}
-			info, err := restore(a.Host, conf.Node, f, checkProgress(a))
+			info, err := node.RestoreAs(a.Host, conf.Node, f, mode, checkProgress(a))
 			clearProgress(a)
 			if err != nil {
 				return err
 			}
-			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records, "delivery_suspended": suspend},
-				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then join any other nodes to it", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serveCommandLine(a)); err != nil {
+			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records, "delivery_suspended": mode.SuspendDelivery, "test_copy": mode.TestCopy},
+				"restored %s from the backup of cluster %s taken at %s; %s", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.startAdvice(a, mode.TestCopy)); err != nil {
 				return err
 			}
-			printRestoreNotes(a, suspend)
-			printObjectsNote(a, conf)
+			if printRestoreNotes(a, mode.SuspendDelivery, mode.TestCopy); !mode.TestCopy {
+				printObjectsNote(a, conf)
+			}
 			return lostChunksError(info)
 		},
 	}
 	o.addTo(c, a)
-	c.Flags().BoolVar(&suspend, "suspend-delivery", false, suspendDeliveryHelp)
+	c.Flags().BoolVar(&mode.SuspendDelivery, "suspend-delivery", false, suspendDeliveryHelp)
+	c.Flags().BoolVar(&mode.TestCopy, "test", false, testCopyHelp)
 	return c
 }
 

@@ -87,9 +87,10 @@ func keyRotate(a *cli.App) *cobra.Command {
 connect to is affected.
 
 First insert the new key as the first line of the key file, or of the key command's output
-(see node.encryption). Keep the old key below it until the rotation is complete. The node
-then needs only the new key to start, but a backup still needs the key that it was made
-with.
+(see node.encryption), and keep the old key below it. A backup needs the key that it was
+made with, so the node makes a new one at once if backup.repo is set. Remove the old key
+only when "bsmtpd status" shows that the rotation is complete, and that the restorable
+backup has the new key.
 
 Your key encrypts an internal data key, which encrypts the files. Rotation always creates
 a new data key, even if your key is unchanged. It re-encrypts all files in the background
@@ -105,6 +106,10 @@ and then discards the old data keys.`,
 			}
 			if before.Encryption != nil && before.Encryption.Key == e.Key {
 				a.Note("the node was already using key %s, so keep that key; a new key must be on the first line", output.Sanitize(e.Key))
+			}
+			if r := before.Recovery; r != nil && r.Restorable != nil && r.Restorable.Key != "" && r.Restorable.Key != e.Key {
+				a.Note(`keep key %s until "bsmtpd status" shows a restorable backup with key %s; the node is making one if backup.repo is set`,
+					output.Sanitize(r.Restorable.Key), output.Sanitize(e.Key))
 			}
 			if !wait {
 				return a.PrintResult(e, `key %s is in use, with data key %d; "bsmtpd status" shows the re-encryption progress`, output.Sanitize(e.Key), e.DataKey)

@@ -1,0 +1,141 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster/disk/atrest"
+)
+
+// knowledge is what a node knows about the cluster's backups. Its methods answer what could be restored if all nodes
+// were lost. Its slices are replaced, never modified.
+type knowledge struct {
+	node      string
+	clustered bool
+	setting   string         // backup.repo
+	keys      atrest.Keyring // as the key source last supplied them
+	activeKey string         // the name of the key for new backups; empty if they are not encrypted
+
+	catalog []entry
+	listed  []entry      // the last listing of the configured repository
+	peers   []peerStatus // the nodes that answered the last query
+}
+
+// local returns the backups in the listing and the catalog, newest first.
+func (k knowledge) local() []entry {
+	all := slices.Clone(k.listed)
+	for _, e := range k.catalog {
+		if indexOf(all, e.ID) < 0 {
+			all = append(all, e)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b entry) int { return b.At.Compare(a.At) })
+	return all
+}
+
+// judged returns the local backups for which include is true, with their problems and advice.
+func (k knowledge) judged(include func(node string) bool) (out []wire.KnownBackup) {
+	for _, e := range k.local() {
+		if !include(e.Node) {
+			continue
+		}
+		if e.Problem == "" && e.Key != "" && !k.keys.Has(e.Key) {
+			e.Problem = fmt.Sprintf("it needs key %s, which node.encryption does not supply", e.Key)
+		}
+		if e.Problem != "" {
+			e.Advice = k.advice(e)
+		}
+		out = append(out, e.KnownBackup)
+	}
+	return out
+}
+
+// advice says how to get a restorable backup in place of e.
+func (k knowledge) advice(e entry) string {
+	run := `run "bsmtpd backup create"`
+	if k.setting == "" {
+		run = `run "bsmtpd backup create --repo DIR"`
+	}
+	switch {
+	case k.activeKey == "" || k.keys.Has(k.activeKey):
+	case k.keys.ShouldEncrypt(): // a new backup would need the missing key too
+		run = `run "bsmtpd key rotate"`
+	default:
+		return "make node.encryption supply key " + k.activeKey + " again"
+	}
+	if k.clustered {
+		run += " on node " + k.node
+	}
+	switch {
+	case e.Problem == problemLacksMail:
+		return "if that mail has been repaired or removed, " + run
+	case strings.HasPrefix(e.Problem, problemUnreadable):
+		return "if that is fixed, " + run
+	}
+	return run
+}
+
+// own returns the state of the backups that this node has made, for the other nodes.
+func (k knowledge) own() wire.Recovery {
+	return summarize(k.judged(func(node string) bool { return node == k.node }))
+}
+
+// recovery returns the state of all backups. A backup is judged by the node that made it if possible, because keys and
+// repositories can differ between nodes. recorded is the last backup in the cluster state, or nil. It counts only if
+// nothing else is known of its node's backups.
+func (k knowledge) recovery(recorded *wire.KnownBackup) wire.Recovery {
+	var all []wire.KnownBackup
+	reported := map[string]bool{}
+	for _, peer := range k.peers {
+		for _, b := range []*wire.KnownBackup{peer.Recovery.Unusable, peer.Recovery.Restorable} {
+			if b != nil {
+				all, reported[peer.Node] = append(all, *b), true
+			}
+		}
+	}
+	all = append(all, k.judged(func(node string) bool { return !reported[node] })...)
+	if recorded != nil && !slices.ContainsFunc(all, func(b wire.KnownBackup) bool { return b.Node == recorded.Node }) {
+		all = append(all, *recorded)
+	}
+	return summarize(all)
+}
+
+func summarize(backups []wire.KnownBackup) (r wire.Recovery) {
+	slices.SortStableFunc(backups, func(a, b wire.KnownBackup) int { return b.At.Compare(a.At) })
+	if len(backups) > 0 && backups[0].Problem != "" {
+		r.Unusable = &backups[0]
+	}
+	if i := slices.IndexFunc(backups, func(b wire.KnownBackup) bool { return b.Problem == "" }); i >= 0 {
+		r.Restorable = &backups[i]
+	}
+	return r
+}
+
+// needsBackupForKey reports whether the configured repository lacks a backup with the active key because that key has
+// changed: since this node's last backup there, or since it started with initialKey. Other nodes' backups alone do not
+// show a change, because nodes can have different keys.
+func (k knowledge) needsBackupForKey(initialKey string) bool {
+	if k.setting == "" {
+		return false
+	}
+	for _, e := range k.local() {
+		if e.Setting == k.setting && (e.Key == k.activeKey || e.Node == k.node) {
+			return e.Key != k.activeKey
+		}
+	}
+	return k.activeKey != initialKey
+}
+
+// recoveryWarnings returns a warning if the newest backup cannot be restored.
+func recoveryWarnings(r wire.Recovery) []string {
+	if r.Unusable == nil {
+		return nil
+	}
+	fallback := "no other backup can be restored in full"
+	if r.Restorable != nil {
+		fallback = "the newest that can be restored is " + r.Restorable.String()
+	}
+	return []string{fmt.Sprintf("%s cannot be restored in full, because %s; %s; %s", r.Unusable, r.Unusable.Problem, fallback, r.Unusable.Advice)}
+}

@@ -1,0 +1,79 @@
+package backup
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+)
+
+// madeAt returns a backup in the configured repository.
+func madeAt(hour int, node, key string) entry {
+	at := time.Date(2030, time.January, 1, hour, 0, 0, 0, time.UTC)
+	return newEntry(wire.Backup{ID: at.Format("15h"), At: at, Node: node, Key: key}, "/repo", "/repo")
+}
+
+func TestAKeyChangeCallsForOneBackup(t *testing.T) {
+	for name, tt := range map[string]struct {
+		initial, active string
+		listed          []entry
+		want            bool
+	}{
+		"unchanged":                        {"k1", "k1", []entry{madeAt(1, "a", "k1")}, false},
+		"unchanged, no backup":             {"k1", "k1", nil, false},
+		"enabled, no backup":               {"", "k1", nil, true},
+		"rotated":                          {"k1", "k2", []entry{madeAt(1, "a", "k1")}, true},
+		"rotated by a restart":             {"k2", "k2", []entry{madeAt(1, "a", "k1")}, true},
+		"disabled":                         {"k1", "", []entry{madeAt(2, "a", "k1"), madeAt(1, "a", "")}, true},
+		"rotated and backed up":            {"k1", "k2", []entry{madeAt(2, "a", "k2"), madeAt(1, "a", "k1")}, false},
+		"backed up by another node":        {"k1", "k2", []entry{madeAt(2, "b", "k2"), madeAt(1, "a", "k1")}, false},
+		"another node has a different key": {"k1", "k1", []entry{madeAt(2, "b", "k2")}, false},
+	} {
+		k := knowledge{node: "a", setting: "/repo", activeKey: tt.active, listed: tt.listed}
+		if got := k.needsBackupForKey(tt.initial); got != tt.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestRecoveryCombinesItsSources(t *testing.T) {
+	lacking := newEntry(wire.Backup{ID: "03h", At: madeAt(3, "a", "").At, Node: "a", LostChunks: 1}, "/usb", "")
+	ofPeer, recorded := madeAt(2, "b", "key of b"), &wire.KnownBackup{ID: "recorded", At: lacking.At, Node: "b"}
+	peer := peerStatus{Node: "b", Recovery: wire.Recovery{Restorable: &ofPeer.KnownBackup}}
+	own := []entry{madeAt(1, "a", "")}
+	for name, tt := range map[string]struct {
+		k                    knowledge
+		recorded             *wire.KnownBackup
+		restorable, unusable string
+	}{
+		"lacks mail":              {knowledge{catalog: addEntry(own, lacking)}, nil, "01h", "03h"},
+		"unreadable repository":   {knowledge{catalog: own, listed: withAbsent(nil, own, "/repo", errors.New("down"))}, nil, "", "01h"},
+		"former repository":       {knowledge{catalog: own, listed: withAbsent(nil, own, "/new", nil)}, nil, "01h", ""},
+		"the peer has the key":    {knowledge{listed: []entry{ofPeer}, peers: []peerStatus{peer}}, recorded, "02h", ""},
+		"that peer is down":       {knowledge{listed: []entry{ofPeer}}, recorded, "", "02h"},
+		"made by an older server": {knowledge{catalog: own}, recorded, "recorded", ""},
+	} {
+		id := func(b *wire.KnownBackup) string {
+			if b == nil {
+				return ""
+			}
+			return b.ID
+		}
+		if r := tt.k.recovery(tt.recorded); id(r.Restorable) != tt.restorable || id(r.Unusable) != tt.unusable {
+			t.Errorf("%s: got %+v", name, r)
+		}
+	}
+}
+
+func TestABackupAfterAKeyChangeIsRetriedWithoutASchedule(t *testing.T) {
+	c := newTestCluster("a")
+	a := c.nodes[0]
+	a.cfg.Every, a.keyChanged, a.backupErr = 0, true, errors.New("disk full")
+	c.advance(time.Minute)
+	expectWarning(t, a, "disk full")
+	a.backupErr = nil
+	c.advance(time.Hour)
+	c.expect(t, "a 1 12:01")
+	expectWarning(t, a, "")
+}
