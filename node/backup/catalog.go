@@ -102,7 +102,7 @@ func listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (l
 		e := newEntry(b, repo.Store.String(), setting)
 		if i := indexOf(catalog, b.ID); i >= 0 {
 			e.KnownBackup = catalog[i].KnownBackup // also known if the manifest is damaged
-		} else if b.Cluster != repo.Cluster {
+		} else if b.Cluster != repo.Cluster || b.Foreign {
 			continue
 		}
 		if e.Checked = time.Now().UTC(); e.Problem == "" && !hasIntact[e.Key] {

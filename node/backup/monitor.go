@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/cluster/ownership"
 )
 
 const (
@@ -223,7 +224,11 @@ func (s *Service) Recovery() *wire.Recovery {
 	if last, err := s.deps.Cluster.Membership().LastBackup(); err == nil && last != nil {
 		recorded = &wire.KnownBackup{At: last.At.Std(), Node: last.Node}
 	}
-	return new(s.monitor.snapshot().recovery(recorded))
+	r := s.monitor.snapshot().recovery(recorded)
+	if r.Unusable != nil && s.deps.Owner.Lost() != nil { // a new backup would be refused
+		r.Unusable.Advice = ownership.Advice
+	}
+	return &r
 }
 
 // signal sends on a channel of capacity 1, unless it is full.
