@@ -1,6 +1,7 @@
 package offload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,14 +208,11 @@ func (l *leader) compactNow(ctx context.Context) error {
 		if record.Mode == body.StoreOn {
 			err = l.compactor.compactAll(ctx)
 		}
-		if err != nil && !errors.Is(err, objstore.ErrFull) {
-			return err
-		}
 		if node := copyingMember(l.query(ctx)); node != "" {
 			return conflict("the old objects are kept for now, because node %s is making a backup or sending a snapshot", node)
 		}
-		if collectErr := l.collector.collect(ctx, true, false); collectErr != nil || err == nil {
-			return collectErr
+		if collectErr := l.collector.collect(ctx, true, false); collectErr != nil || !errors.Is(err, objstore.ErrFull) {
+			return cmp.Or(collectErr, err)
 		}
 		if after, err = l.recallSparse(ctx, after, err); err != nil {
 			return err

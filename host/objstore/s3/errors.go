@@ -30,8 +30,9 @@ const (
 	maxMessageLength = 300
 )
 
-// quotaMessage matches the messages of Garage and Backblaze B2 for an exhausted quota, whose code is AccessDenied.
-var quotaMessage = regexp.MustCompile(`(?i)quota is reached|storage cap exceeded`)
+// fullMessage matches the messages of a full store that come with a general code: AccessDenied for the quotas of Garage
+// and Backblaze B2, and InternalError if MinIO's disk fills during a write.
+var fullMessage = regexp.MustCompile(`(?i)quota is reached|storage cap exceeded|no space left on device`)
 
 // failure is a classified error of one request.
 type failure struct {
@@ -156,8 +157,8 @@ func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
 	switch status := e.StatusCode; {
 	case status == http.StatusInsufficientStorage:
 		return permanent(objstore.ErrFull, "the service has no free space")
-	case status == http.StatusForbidden && quotaMessage.MatchString(e.Message):
-		return failure{kind: objstore.ErrFull, cause: fmt.Errorf("the quota of the bucket or its owner is used up; raise it or delete data (%s)", reply)}
+	case fullMessage.MatchString(e.Message):
+		return failure{kind: objstore.ErrFull, cause: fmt.Errorf("the quota or the free space is used up (%s)", reply)}
 	case status == http.StatusForbidden || status == http.StatusUnauthorized:
 		return failure{kind: objstore.ErrDenied, cause: fmt.Errorf("access denied; the key needs permission to list the bucket and to get, put and delete objects (%s)", reply)}
 	case status >= 500 && status != http.StatusNotImplemented || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout:

@@ -170,10 +170,11 @@ func TestVersioningFollowsTheBucketOrItsDeleteMarkers(t *testing.T) {
 	}
 }
 
-func TestQuotaIsRecognizedByItsMessage(t *testing.T) {
+func TestFullStoreIsRecognizedByItsMessage(t *testing.T) {
 	for message, kind := range map[string]error{
 		"Forbidden: Bucket size quota is reached":    objstore.ErrFull,
 		"Cannot upload files, storage cap exceeded.": objstore.ErrFull,
+		"cause(no space left on device)":             objstore.ErrFull,
 		"Transaction cap exceeded":                   objstore.ErrDenied,
 	} {
 		fakeService(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
