@@ -3,12 +3,14 @@ package offload
 import (
 	"context"
 	"maps"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"bsmtpd/cluster/objects/objrepair"
 	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/host/objstore"
+	"bsmtpd/host/objstore/s3"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -230,5 +232,28 @@ func TestRepairDoesNotTakeOverAStore(t *testing.T) {
 		_, err = twin.repair(true, true)
 		twin.wantError(err, mail.Conflict, "bsmtpd cluster adopt")
 		twin.wantWarning("bsmtpd cluster adopt")
+	})
+}
+
+// versionedBucket keeps versions until it has a lifecycle rule.
+type versionedBucket struct {
+	*bucket
+	hasRule atomic.Bool
+}
+
+func (b *versionedBucket) Versioning(context.Context) s3.Versioning {
+	return map[bool]s3.Versioning{false: s3.VersionsKept, true: s3.VersionsExpire}[b.hasRule.Load()]
+}
+
+func TestVersionedBucketWarnsUntilVersionsExpire(t *testing.T) {
+	run(t, func(t *testing.T) {
+		b := &versionedBucket{bucket: newBucket("s3://mail")}
+		fx := newFixture(t, nil, b)
+		fx.must(fx.Enable(t.Context()))
+		time.Sleep(2 * time.Second)
+		fx.wantWarning("keeps versions")
+		b.hasRule.Store(true)
+		time.Sleep(renewInterval + time.Second)
+		fx.wantWarning("")
 	})
 }
