@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"errors"
+	"strings"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/ownership"
@@ -31,12 +33,15 @@ func (n *Node) buildOwnership() {
 // backupsKnownUntil returns a time after which this state has made no backup. Forming a cluster deletes the record of
 // the last backup, so the time at which a member joined counts too.
 func (n *Node) backupsKnownUntil() (until mail.Time) {
-	if b, _ := n.cluster.Membership().LastBackup(); b != nil { // after an error, the operator is asked to adopt
-		return b.At
-	}
-	members, _ := n.cluster.Membership().Members()
+	members, _ := n.cluster.Membership().Members() // after an error, the operator is asked to adopt
 	for _, m := range members {
 		until = max(until, m.Joined)
+	}
+	if b, _ := n.cluster.Membership().LastBackup(); b != nil {
+		until = b.At
+	}
+	if len(members) > 1 { // a backup has the time of the node that made it
+		until = until.Add(5 * time.Minute)
 	}
 	return until
 }
@@ -76,3 +81,8 @@ func (a objectsAdapter) Adopt(ctx context.Context, by string) error {
 
 // CheckOwner returns an error if the server of a data directory has found that it is a copy, which must not prune.
 func CheckOwner(h host.Host, dataDir string) error { return ownership.CheckDataDir(h.FS, dataDir) }
+
+// IsNotOwner reports whether an error from the API says that the server is a copy.
+func IsNotOwner(err error) bool {
+	return mail.KindOf(err) == mail.Conflict && strings.Contains(err.Error(), ownership.ErrCopy.Error())
+}

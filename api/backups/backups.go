@@ -68,7 +68,7 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, stateless(op("GET", "", "list-backups", "List the backups in the configured repository")), h.list)
 	endpoint.Register(a, job("", "create-backup", "Make an incremental backup"), h.create)
 	endpoint.Register(a, stateless(job("/verify", "verify-backups", "Verify backups")), h.verify)
-	endpoint.Register(a, job("/prune", "prune-backups", "Delete old backups from the configured repository"), h.prune)
+	endpoint.Register(a, job("/prune", "prune-backups", "Delete old backups from a repository"), h.prune)
 	endpoint.Register(a, job("/contents", "list-backup-contents", "List an account's folders and messages in a backup"), h.contents)
 	endpoint.Register(a, job("/restore", "restore-account", "Restore an account, folder or message from a backup"), h.restore)
 	endpoint.Register(a, stateless(op("DELETE", "/jobs/{job}", "cancel-backup-job", "Cancel a backup job that the caller started")), h.cancel)
@@ -107,7 +107,7 @@ func (h *Handler) verify(ctx context.Context, in *struct{ Body *wire.VerifyBacku
 }
 
 func (h *Handler) prune(ctx context.Context, in *struct{ Body *wire.PruneBackups }) (*huma.StreamResponse, error) {
-	return h.start(ctx, wire.BackupSource{}, readWrite, func(ctx context.Context, job Job, emit emitFunc) error {
+	return h.start(ctx, orZero(in.Body).BackupSource, readWrite, func(ctx context.Context, job Job, emit emitFunc) error {
 		pruned, err := h.Service.Prune(ctx, job, orZero(in.Body))
 		if err != nil {
 			return err

@@ -56,8 +56,9 @@ type BackupRetention struct {
 	Monthly int `json:"monthly,omitempty" minimum:"0" doc:"keep the last backup of this many months"`
 }
 
-// PruneBackups is the request to delete backups from the configured repository.
+// PruneBackups is the request to delete backups from a repository.
 type PruneBackups struct {
+	BackupSource
 	Keep    BackupRetention `json:"keep,omitzero" required:"false" doc:"if this and remove are empty, backup.keep applies"`
 	Remove  []string        `json:"remove,omitempty" maxItems:"1000" doc:"IDs of backups to delete"`
 	Cluster string          `json:"cluster,omitempty" maxLength:"64" doc:"the cluster to whose backups keep applies; by default the node's own"`

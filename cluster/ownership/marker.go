@@ -88,11 +88,5 @@ type History struct {
 // Knows reports whether this copy, or the state that it was copied from, wrote something with a stamp at a time. A
 // nil History knows everything.
 func (h *History) Knows(s Stamp, at time.Time) bool {
-	switch {
-	case h == nil:
-		return true
-	case s.Claim == "":
-		return !at.After(h.Since)
-	}
-	return s.Generation <= h.Generations[s.Claim]
+	return h == nil || !at.After(h.Since) || s.Claim != "" && s.Generation <= h.Generations[s.Claim]
 }

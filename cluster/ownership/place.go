@@ -59,6 +59,7 @@ type place struct {
 	lock     chan struct{} // capacity 1; guards the fields below, and is held during a renewal
 	renewed  time.Time
 	released bool
+	pending  claims.Claim // a new claim whose marker could not be written yet
 }
 
 func (s *Service) placeOf(at Place) *place {
@@ -140,8 +141,8 @@ func historyOf(l claims.Ledger) *History {
 	return h
 }
 
-// checkEntries returns an error with ErrCopy if another copy has added an entry since the last adoption. That finds a
-// copy that runs an older release, which ignores markers.
+// checkEntries returns an error with ErrCopy if another copy has added an entry since the last adoption. That finds an
+// original that runs an older release, which writes no marker.
 func (s *Service) checkEntries(ctx context.Context, p *place, at Place) error {
 	archive, ok := at.(Archive)
 	if !ok {
@@ -165,7 +166,7 @@ func (s *Service) checkEntries(ctx context.Context, p *place, at Place) error {
 }
 
 // verify returns the marker once this server may act as its owner. The caller holds p.lock.
-func (s *Service) verify(ctx context.Context, p *place, at Place, withEntries bool) (r reading, err error) {
+func (s *Service) verify(ctx context.Context, p *place, at Place) (r reading, err error) {
 	select {
 	case <-s.started:
 	case <-ctx.Done():
@@ -189,7 +190,7 @@ func (s *Service) verify(ctx context.Context, p *place, at Place, withEntries bo
 			return r, err
 		}
 	}
-	if withEntries || r.claim.ID == "" {
+	if r.marker.Claim == "" {
 		err = s.checkEntries(ctx, p, at)
 	}
 	return r, err
@@ -199,7 +200,7 @@ func (s *Service) verify(ctx context.Context, p *place, at Place, withEntries bo
 // crash it waits for up to LeaseTime(at.Interval()). The result is nil if the place cannot tell copies apart.
 func (s *Service) Verify(ctx context.Context, at Place) (*History, error) {
 	if s == nil || !s.isSupported() {
-		return nil, nil
+		return nil, s.Lost()
 	}
 	p := s.placeOf(at)
 	release, err := p.acquire(ctx)
@@ -207,7 +208,7 @@ func (s *Service) Verify(ctx context.Context, at Place) (*History, error) {
 		return nil, err
 	}
 	defer release()
-	r, err := s.verify(ctx, p, at, true)
+	r, err := s.verify(ctx, p, at)
 	if err != nil {
 		return nil, ignoreNoMarkers(err)
 	}
@@ -225,7 +226,7 @@ func ignoreNoMarkers(err error) error {
 // Stamp is zero if the place cannot tell copies apart.
 func (s *Service) Confirm(ctx context.Context, at Place) (Stamp, error) {
 	if s == nil || !s.isSupported() {
-		return Stamp{}, nil
+		return Stamp{}, s.Lost()
 	}
 	p := s.placeOf(at)
 	release, err := p.acquire(ctx)
@@ -233,7 +234,7 @@ func (s *Service) Confirm(ctx context.Context, at Place) (Stamp, error) {
 		return Stamp{}, err
 	}
 	defer release()
-	return s.renew(ctx, p, at, true)
+	return s.renew(ctx, p, at)
 }
 
 // Keep renews a place's marker if that is due, and returns when it is next due. The caller repeats it for as long as
@@ -246,15 +247,16 @@ func (s *Service) Keep(ctx context.Context, at Place) (next time.Duration, err e
 	p.kept.Store(&at)
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout+LeaseTime(at.Interval()))
 	defer cancel()
-	release, err := p.acquire(ctx)
-	if err != nil {
-		return at.Interval(), err
+	select {
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
+	default: // many moves may keep a destination that hangs
+		return at.Interval() / 2, nil
 	}
-	defer release()
 	if next = at.Interval() - time.Since(p.renewed); next > at.Interval()/2 {
 		return next, nil
 	}
-	stamp, err := s.renew(ctx, p, at, false)
+	stamp, err := s.renew(ctx, p, at)
 	if err != nil { // the work that needs the place reports it
 		s.deps.Log.Debug("cannot renew the ownership marker", "place", at.String(), "error", err)
 	} else if stamp.Claim == "" {
@@ -264,10 +266,10 @@ func (s *Service) Keep(ctx context.Context, at Place) (next time.Duration, err e
 }
 
 // renew verifies and replaces the marker. The caller holds p.lock.
-func (s *Service) renew(ctx context.Context, p *place, at Place, withEntries bool) (stamp Stamp, err error) {
+func (s *Service) renew(ctx context.Context, p *place, at Place) (stamp Stamp, err error) {
 	for range maxAttempts {
 		var r reading
-		if r, err = s.verify(ctx, p, at, withEntries); err != nil {
+		if r, err = s.verify(ctx, p, at); err != nil {
 			return Stamp{}, ignoreNoMarkers(err)
 		}
 		if stamp, err = s.publish(ctx, p, at, r); mail.KindOf(err) != mail.Limit {
@@ -280,13 +282,19 @@ func (s *Service) renew(ctx context.Context, p *place, at Place, withEntries boo
 // publish commits the next token, and then writes it to the marker.
 func (s *Service) publish(ctx context.Context, p *place, at Place, r reading) (Stamp, error) {
 	next := r.claim
+	if next.ID != "" {
+		p.pending = claims.Claim{}
+	}
 	switch {
 	case next.ID == "":
-		next = claims.Claim{ID: s.randomText(), NextToken: TokenAfter("", s.randomText())}
+		if p.pending.ID == "" { // a claim for each attempt would displace all others
+			p.pending = claims.Claim{ID: s.randomText(), NextToken: TokenAfter("", s.randomText())}
+		}
+		next = p.pending
 	case r.marker.Token == next.NextToken: // otherwise NextToken has yet to be written
 		next.Token, next.NextToken = next.NextToken, TokenAfter(next.NextToken, s.randomText())
 	}
-	if err := command.Do(ctx, s.deps.Cluster, claims.Set{Old: r.claim, New: next, Since: r.ledger.Since}); err != nil {
+	if err := command.Do(ctx, s.deps.Cluster, claims.Set{Old: r.ledger.Claim(next.ID), New: next, Since: r.ledger.Since}); err != nil {
 		return Stamp{}, err
 	}
 	m := Marker{Claim: next.ID, Cluster: s.deps.ClusterID, Token: next.NextToken, Renewed: time.Now().UTC(), Adopted: r.ledger.Adopted.Std(),
@@ -300,7 +308,7 @@ func (s *Service) publish(ctx context.Context, p *place, at Place, r reading) (S
 	if err := at.WriteMarker(ctx, r.data, m.Encode()); err != nil {
 		return Stamp{}, err
 	}
-	if p.kept.Load() != nil && (p.renewed.IsZero() || r.claim.ID == "") {
+	if p.pending = (claims.Claim{}); p.kept.Load() != nil {
 		s.removeCopyFile()
 	}
 	if !m.Released {

@@ -255,6 +255,16 @@ func TestFullPlaceCanStillBeVerifiedAfterARestart(t *testing.T) {
 	})
 }
 
+func TestFailingToWriteAFirstMarkerDisplacesNoClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &archive{name: "disk"}
+		s := newServer(t, nil).start(&archive{name: "repo", isFull: true})
+		entry := s.add(disk)
+		time.Sleep(2 * claims.MaxClaims * Interval)
+		s.wantKnown(disk, map[Entry]bool{entry: true})
+	})
+}
+
 func TestOtherEvidenceOfACopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		older := &archive{name: "written by an older release", entries: []Entry{{At: time.Now()}}}

@@ -80,14 +80,20 @@ func (p markerPlace) WriteMarker(ctx context.Context, old, next []byte) error {
 
 // receiveMarker is the destination's side of stepMarker.
 func (s *Service) receiveMarker(ctx context.Context, in *move.Incoming, r request) (out reply, err error) {
-	protocol, err := s.deps.Cluster.CommonProtocol()
-	if out.HoldsMarker = r.From == in.From.Cluster && protocol >= claims.Version; err != nil || !out.HoldsMarker {
+	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < claims.Version {
 		return out, err
 	}
-	if r.Marker != nil {
-		return out, command.Do(ctx, s.deps.Cluster, claims.PutMarker{Cluster: r.From, Old: r.OldMarker, New: r.Marker})
+	stored, err := claims.Reader{R: s.deps.Cluster.Directory().R}.Marker(in.From.Cluster)
+	switch m, _ := ownership.DecodeMarker(stored); {
+	case err != nil:
+	case r.From == in.From.Cluster && r.Marker != nil:
+		err = command.Do(ctx, s.deps.Cluster, claims.PutMarker{Cluster: r.From, Old: r.OldMarker, New: r.Marker})
+	case r.From == in.From.Cluster:
+		out.HoldsMarker, out.Marker = true, stored
+	case in.Phase == move.Staging && !m.Released && time.Since(m.Renewed).Abs() < markerTimeout:
+		// A restored or rescued cluster would cancel the original's move, or open the account without its newer mail.
+		err = mail.Fail(mail.Conflict, "cluster "+in.From.Cluster+", from which this one was copied, is still moving the account")
 	}
-	out.Marker, err = claims.Reader{R: s.deps.Cluster.Directory().R}.Marker(r.From)
 	return out, err
 }
 
@@ -155,10 +161,13 @@ func (s *Service) checkOwner(ctx context.Context, o *move.Outgoing) error {
 	if !o.IsActive() {
 		return s.deps.Owner.Check(ctx)
 	}
-	if _, err := s.deps.Owner.Verify(ctx, s.placeOf(o)); errors.Is(err, ownership.ErrCopy) {
+	place := s.placeOf(o)
+	ctx, cancel := context.WithTimeout(ctx, ownership.LeaseTime(place.Interval())+forceTimeout)
+	defer cancel()
+	if _, err := s.deps.Owner.Verify(ctx, place); errors.Is(err, ownership.ErrCopy) {
 		return err
 	}
-	return nil
+	return s.deps.Owner.Lost()
 }
 
 // MayRevoke reports whether this server is the cluster for which the destination accepts a move's credential. One

@@ -33,7 +33,12 @@ func TestOnlyOneCopyOfAServerChangesItsBackups(t *testing.T) {
 	production.Start()
 	newer := create(t, production).ID
 
+	repo := settings["backup.repo"].(string)
+	clone.Set(harness.Settings{"backup.repo": ""})
 	clone.Start()
+	expectFailure(t, clone.Try("backup", "prune", "--repo", repo, "--keep-last", "1"), "same cluster ID")
+	clone.Set(harness.Settings{"backup.repo": repo})
+	clone.Restart()
 	waitForMetric(t, clone, "bsmtpd_ownership_lost 1")
 	send(t, clone, 1, 100)
 	for _, args := range [][]string{{"create"}, {"prune"}, {"prune", shared}, {"prune", "--config", clone.Config}} {
@@ -43,6 +48,10 @@ func TestOnlyOneCopyOfAServerChangesItsBackups(t *testing.T) {
 		t.Errorf("the status has no advice: %s", status)
 	}
 
+	clone.Stop()
+	expectFailure(t, clone.Try("backup", "prune", "--config", clone.Config), "same cluster ID")
+
+	clone.Start()
 	clone.CLI("cluster", "adopt")
 	expectFailure(t, production.Try("backup", "create"), "same cluster ID")
 	own := create(t, clone).ID

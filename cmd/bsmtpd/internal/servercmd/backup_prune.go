@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host/objstore"
 	"bsmtpd/node"
 	"bsmtpd/node/backup"
 )
@@ -43,6 +44,9 @@ made. Pruning needs no key, and is safe to interrupt.`,
 			}
 			if repo != nil && len(args) == 0 && r.Keep == (wire.BackupRetention{}) {
 				r.Keep = repo.conf.Backup.Keep.Wire()
+			}
+			if err := checkMayPrune(c.Context(), a, repo, r); err != nil {
+				return err
 			}
 			if !yes && !r.DryRun && output.IsTerminal(a.In) {
 				if err := confirmPrune(c.Context(), a, repo, r); err != nil {
@@ -82,6 +86,22 @@ func checkPruneFlags(c *cobra.Command, r wire.PruneBackups, otherRepo bool) erro
 	return rejectEmpty(c, nil, "cluster")
 }
 
+// checkMayPrune returns an error if this process is to prune for a local server that is only a copy. Any other
+// failure of that server must not keep an operator from freeing space.
+func checkMayPrune(ctx context.Context, a *cli.App, repo *localRepo, r wire.PruneBackups) error {
+	if repo == nil || repo.Cluster == "" {
+		return nil
+	}
+	if job, err := newServerJob(a, objstore.ReadOnly(repo.Store)); err == nil {
+		r.BackupSource, r.DryRun = job.source(), true
+		_, err = job.run(ctx, func(ctx context.Context, on eventFunc) error { return job.client.PruneBackups(ctx, r, on) })
+		if err == nil || node.IsNotOwner(err) {
+			return err
+		}
+	}
+	return node.CheckOwner(a.Host, repo.dataDir)
+}
+
 func confirmPrune(ctx context.Context, a *cli.App, repo *localRepo, r wire.PruneBackups) error {
 	r.DryRun = true
 	plan, err := pruneBackups(ctx, a, repo, r)
@@ -94,9 +114,6 @@ func confirmPrune(ctx context.Context, a *cli.App, repo *localRepo, r wire.Prune
 // pruneBackups prunes repo, or the server's repository if it is nil.
 func pruneBackups(ctx context.Context, a *cli.App, repo *localRepo, r wire.PruneBackups) (wire.BackupsPruned, error) {
 	if repo != nil {
-		if err := node.CheckOwner(a.Host, repo.dataDir); err != nil && repo.Cluster != "" {
-			return wire.BackupsPruned{}, err
-		}
 		if repo.readOnly && !r.DryRun {
 			return wire.BackupsPruned{}, backup.ErrTestCopy
 		}
