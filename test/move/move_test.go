@@ -73,9 +73,11 @@ func TestRestoredCopyOfTheSourceDoesNotCompleteTheMove(t *testing.T) {
 	backup, restored := filepath.Join(t.TempDir(), "backup"), fx.newServer("mx3")
 	fx.source.CLI("cluster", "backup", backup)
 	restored.CLI("cluster", "restore", backup, "--config", restored.Config)
+	fx.source.Kill() // the destination would otherwise refuse the copy
+	resume(true)
 	restored.Start()
 	expectOutcome(t, restored, wire.MoveCanceled)
-	resume(false)
+	fx.source.Start()
 	expectOutcome(t, fx.source, wire.MoveCanceled)
 	expectOutcome(t, fx.destination, wire.MoveCanceled)
 }
