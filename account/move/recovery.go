@@ -50,7 +50,7 @@ func (in *Incoming) IsIntact() bool { return in != nil && in.Phase == Opened && 
 // Claim identifies the customer of an account to a cluster that may already serve that customer.
 type Claim struct {
 	Customer  mail.Time    `cbor:"1,keyasint" json:"customer"`                      // see directory.RestoreState
-	Mailboxes []mail.Login `cbor:"2,keyasint,omitempty" json:"mailboxes,omitempty"` // the user mailboxes that hold mail
+	Mailboxes []mail.Login `cbor:"2,keyasint,omitempty" json:"mailboxes,omitempty"` // the user mailboxes that receive or hold mail
 }
 
 // Claim returns the Claim for an account of this cluster, or mail.NotFound.
@@ -60,15 +60,17 @@ func (r Reader) Claim(login mail.Login) (c Claim, err error) {
 	}
 	logins, err := r.logins(login)
 	for _, mailbox := range logins {
-		if mailbox != login && r.holdsMail(mailbox) {
+		if mailbox != login && r.hasOrGetsMail(mailbox) {
 			c.Mailboxes = append(c.Mailboxes, mailbox)
 		}
 	}
 	return c, err
 }
 
-func (r Reader) holdsMail(login mail.Login) bool {
-	return slices.ContainsFunc(Queues(login), func(name spool.QueueName) bool {
+// hasOrGetsMail reports whether a user mailbox is in use, or has been removed but still has mail.
+func (r Reader) hasOrGetsMail(login mail.Login) bool {
+	a, _ := directory.Reader{R: r.R}.Account(login) // an unreadable one counts
+	return a == nil || a.Removed == 0 || slices.ContainsFunc(Queues(login), func(name spool.QueueName) bool {
 		q, _, err := spool.Reader{R: r.R}.Queue(name)
 		return err != nil || q.Messages > 0
 	})
@@ -112,7 +114,7 @@ func (r Reader) CheckClaim(c *Candidate, claim Claim) error {
 	}
 	for _, mailbox := range claim.Mailboxes { // the customer would get that user's mail
 		if covered, err := r.Covers(Ref{Login: login}, mailbox); err != nil || !covered {
-			return cmp.Or(err, conflictf("the destination lacks mailbox %.80s of account %s, which has mail at the source; restore it there", mailbox, login))
+			return cmp.Or(err, conflictf("the destination lacks mailbox %.80s of account %s; restore or add it there", mailbox, login))
 		}
 	}
 	return nil
@@ -139,6 +141,9 @@ func (c Reconnect) Apply(tx *spool.Txn) error {
 		return cmp.Or[error](err, mail.Fail(mail.Invalid, "a move needs a credential"))
 	}
 	in, err := r.Incoming(ref)
+	if in.IsIntact() { // the move has brought all mailboxes, so a missing one was removed on purpose
+		c.Claim.Mailboxes = nil
+	}
 	if err = cmp.Or(err, r.CheckClaim(&c.Account, c.Claim)); err != nil {
 		return err
 	}

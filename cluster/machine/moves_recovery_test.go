@@ -66,7 +66,7 @@ func TestReconnectIsOnlyForTheSameCustomer(t *testing.T) {
 
 	f.do(reconnect("a", claim, "one"))
 	f.do(cmd(move.Revoke{Ref: ref}))
-	f.do(reconnect("a", claim, "two"))
+	f.do(reconnect("a", move.Claim{Customer: claim.Customer, Mailboxes: []mail.Login{"purged"}}, "two"))
 	if in, err := f.Receiving(ref); err != nil || in.From.Cluster != "two" || !in.Incomplete || !in.HasSecret(moveSecret) {
 		t.Errorf("the move is %+v (%v)", in, err)
 	}
