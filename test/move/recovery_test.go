@@ -119,3 +119,16 @@ func TestForwardingIsNotReconnectedToAnotherCustomer(t *testing.T) {
 	fx.follow("--force")
 	fx.expectMailbox(fx.source, 0)
 }
+
+func TestDestinationOpensACompleteAccountWhoseSourceIsGone(t *testing.T) {
+	fx := newFixture(t)
+	mustSend(t, fx.source, string(message(0)))
+	resume := fx.moveUntil(point{"open", false})
+	fx.source.Kill()
+	resume(true)
+	expectFailure(t, fx.destination.Try("account", "move", login, "--end-forwarding"), "at the source")
+	expectText(t, fx.destination.CLI("account", "move", login, "--end-forwarding", "--force"), "has moved here")
+	if got := fetchAll(t, fx.destination); len(got) != 1 {
+		t.Errorf("the destination has %d messages, want 1", len(got))
+	}
+}
