@@ -19,6 +19,7 @@ func listIDs(t *testing.T, s *harness.Server) (ids []string) {
 	return ids
 }
 
+// Guarantee C26.
 func TestOnlyOneCopyOfAServerChangesItsBackups(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
+// Guarantee C26.
 func TestCopiesOfTheSourceCannotEndItsForwarding(t *testing.T) {
 	fx := newFixture(t)
 	fx.source.CLI(fx.moveArgs()...)

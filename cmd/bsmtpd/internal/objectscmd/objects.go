@@ -69,9 +69,7 @@ func adopt(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "adopt",
 		Short: "Take over the store after a rescue or salvage",
-		Long: `Make this cluster the owner of the object store. A cluster that was rescued, salvaged or
-started from a copy of a data directory reads the store, but neither uploads nor deletes
-until you run this command.
+		Long: `Do the same as "bsmtpd cluster adopt", but fail unless the object store is taken over.
 
 Never run it on a test copy. The owner deletes the objects that it no longer needs, which
 would destroy mail of the original cluster.`,
