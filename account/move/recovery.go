@@ -76,15 +76,22 @@ func (r Reader) hasOrGetsMail(login mail.Login) bool {
 	})
 }
 
-// customer returns the time that, with the login, identifies an account's customer across moves and restores.
-func (r Reader) customer(login mail.Login) (mail.Time, error) {
+// Customer returns the time that, with the login, identifies the customer of an account or the user of a mailbox across
+// moves and restores. It returns mail.NotFound if there is no such login.
+func (r Reader) Customer(login mail.Login) (mail.Time, error) {
 	dir := directory.Reader{R: r.R}
 	a, err := dir.Account(login)
 	if a == nil {
 		return 0, cmp.Or(err, ErrNoAccount(login))
 	}
 	state, err := dir.RestoreState(a)
-	return state.Customer, cmp.Or(err, dir.CheckMovable(login))
+	return state.Customer, err
+}
+
+// customer is like Customer, but refuses a user mailbox.
+func (r Reader) customer(login mail.Login) (mail.Time, error) {
+	customer, err := r.Customer(login)
+	return customer, cmp.Or(err, directory.Reader{R: r.R}.CheckMovable(login))
 }
 
 // CheckClaim returns nil if this cluster serves the customer of a candidate, and can take all of that account's mail.
@@ -106,7 +113,9 @@ func (r Reader) CheckClaim(c *Candidate, claim Claim) error {
 	switch o, err := r.Outgoing(login); {
 	case err != nil:
 		return err
-	case !o.IsActive() || o.Phase == Copying:
+	case !o.IsActive():
+	case o.IsRunning(): // if that move leads to the source, each cluster would forward to the other
+		return conflictf("the destination is moving account %s to %s; let that move finish, or run \"bsmtpd account move %[1]s --cancel\" there", login, o.To)
 	case slices.Contains(c.Earlier, o.ID): // the mail would loop
 		return conflictf("the destination does not serve account %s, which has moved from there to the source", login)
 	case o.Phase != Forwarding || o.Problem != "":
@@ -182,6 +191,17 @@ func markIncomplete(tx kv.Tx, login mail.Login) (err error) {
 	return err
 }
 
+// CanResend reports whether Resend would change anything for a move that is forwarding.
+func (r Reader) CanResend(o *Outgoing) (can bool, err error) {
+	if !o.CopyDeleted || o.Resent != 0 {
+		return !o.CopyDeleted, nil
+	}
+	for in := range r.AllIncoming(o.Login, &err) {
+		can = can || in.IsIntact() && !in.Incomplete
+	}
+	return can, err
+}
+
 // Resend is the command that makes the source forward its copy of the mail too, because the destination serves the
 // account but may lack some of it. The destination stores only what it lacks. An account that is still open here,
 // because this cluster was put back to an earlier state, is closed first.
@@ -195,8 +215,11 @@ func (Resend) NoResult() {}
 // Apply returns mail.Conflict if the move was canceled.
 func (c Resend) Apply(tx *spool.Txn) error {
 	o, err := loadOutgoing(tx.Tx, c.Ref)
-	if err != nil || o.CopyDeleted && o.Phase != Canceled {
+	switch {
+	case err != nil || o.Resent != 0 && o.Phase != Canceled:
 		return err
+	case o.CopyDeleted && o.Phase != Canceled: // an earlier cluster may still have its copy
+		return markIncomplete(tx.Tx, c.Login)
 	}
 	if _, err := (Close{Ref: c.Ref, Force: true, By: o.By}).Apply(tx); err != nil {
 		return err
@@ -215,11 +238,11 @@ func (c Resend) Apply(tx *spool.Txn) error {
 // A source probes its idle moves in rounds, so that each side notices when the other has forgotten one.
 const (
 	ProbeInterval  = 30 * time.Second // between rounds
-	probesPerRound = 100              // for each destination
+	ProbesPerRound = 100              // for each destination
 )
 
 // ProbeRounds returns the number of rounds in which each of n moves to one destination is probed once.
-func ProbeRounds(n int) int { return max(1, (n+probesPerRound-1)/probesPerRound) }
+func ProbeRounds(n int) int { return max(1, (n+ProbesPerRound-1)/ProbesPerRound) }
 
 // Contact is the command that sets Incoming.Heard.
 type Contact struct {

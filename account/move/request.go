@@ -48,6 +48,7 @@ type Message struct {
 
 	Mailbox mail.Login `cbor:"11,keyasint,omitempty"` // the user mailbox that has Key.Queue; empty for the account's own
 	Resent  bool       `cbor:"12,keyasint,omitempty"` // the destination may have it already; see Resend
+	User    mail.Time  `cbor:"13,keyasint,omitempty"` // for a resent message, Reader.Customer of Mailbox
 }
 
 // Reply confirms that the destination has the account, and has stored the message of the Request, if any.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/account/move"
@@ -67,6 +68,8 @@ func (s *Service) reopen(ctx context.Context, o *move.Outgoing, ca, by string) e
 	switch err := s.probe(probeCtx, o, route{o.To.URL, ca}); {
 	case err == nil:
 		return tooLate(o.Login)
+	case strings.Contains(err.Error(), move.RevokedText):
+		return mail.Fail(mail.Conflict, fmt.Sprintf("the destination still serves account %s; to forward its mail again, run %s", o.Login, repeatCommand(o.Login, o.To.URL)))
 	case move.IsLost(err.Error()):
 		s.cancelAtDestination(ctx, o, ca) // one that was restored from during the move has reserved the names
 	}

@@ -49,6 +49,9 @@ func (s *Service) recordContact(ctx context.Context, in *move.Incoming) {
 
 // Receive performs a step for the source. token is the move's credential, or empty for an administrator.
 func (s *Service) Receive(ctx context.Context, step, token string, body io.Reader, by string) ([]byte, error) {
+	if s.deps.Cluster.IsTestCopy() { // its replies would make a source delete mail
+		return nil, mail.Fail(mail.Unavailable, "this server is a test copy, which takes part in no move")
+	}
 	var out reply
 	var err error
 	if token == "" {

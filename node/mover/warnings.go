@@ -136,6 +136,8 @@ func (s *Service) outgoingWarning(o *move.Outgoing) string {
 	}
 	text := fmt.Sprintf("mail for account %s is not forwarded to %s: %s", o.Login, o.To, o.Problem)
 	switch {
+	case strings.Contains(o.Problem, move.RevokedText):
+		return text + "; run " + repeatCommand(o.Login, o.To.URL)
 	case move.IsLost(o.Problem):
 		return fmt.Sprintf("%s; if the destination serves the account, run %s, with another URL if it has moved on; if no cluster serves it, %s", text, repeatCommand(o.Login, o.To.URL), reopenAdvice(o))
 	case strings.Contains(o.Problem, peerErrorPrefix):
@@ -173,7 +175,7 @@ func (s *Service) incomingWarning(in *move.Incoming, sources int) string {
 		return fmt.Sprintf("mail for account %s is deferred, because its move back here was canceled; if the other cluster serves the account, run %s there; otherwise run %s to reject the mail, or to restore the account from a backup",
 			in.Login, repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.AcceptsMail() && silent:
-		return fmt.Sprintf("%s has not been in contact about account %s since %s; if it serves the account again, as after a restore, run %s there; if it is gone or has ended the forwarding, run %s",
+		return fmt.Sprintf("%s has not been in contact about account %s since %s; if it serves the account again, as after a restore, run %s there; if it is gone or has ended the forwarding, run %s once",
 			in.From, in.Login, move.FormatTime(in.Heard), repeatCommand(in.Login, "URL"), commandLine(in.Login, "--end-forwarding"))
 	case in.Phase != move.Staging || !silent && s.deps.Cluster.Now().Sub(in.Began) < stagingWarningAge:
 		return ""

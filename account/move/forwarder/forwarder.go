@@ -63,6 +63,7 @@ type Service struct {
 	wake      chan struct{}
 	forwarded prometheus.Counter
 	failing   prometheus.Gauge
+	probed    map[probeGroup]mail.Login // the last move that scan has probed
 
 	mu       sync.Mutex // guards the fields below; never held while blocking
 	accounts map[mail.Login]*schedule
@@ -165,20 +166,22 @@ func (s *Service) scanIfDue() {
 	s.mu.Unlock()
 }
 
+// probeGroup is a set of moves that are probed in turn.
+type probeGroup struct {
+	url     string
+	failing bool
+}
+
 // scan wakes the accounts that have work, and probes a share of the others. It returns the number of moves with a
 // problem. Those take their turns separately, so that the end of an outage is noticed early.
 func (s *Service) scan() (problems int) {
-	type group struct {
-		url     string
-		failing bool
-	}
-	idle, now := map[group][]mail.Login{}, s.deps.Now()
+	idle, now := map[probeGroup][]mail.Login{}, s.deps.Now()
 	var err error
 	for o := range s.deps.Moves.ActiveOutgoing(&err) {
 		if !o.IsForwarding() {
 			continue
 		}
-		g := group{o.To.URL, o.Problem != ""}
+		g := probeGroup{o.To.URL, o.Problem != ""}
 		if idle[g] = append(idle[g], o.Login); g.failing {
 			problems++
 		}
@@ -189,13 +192,15 @@ func (s *Service) scan() (problems int) {
 	if err != nil {
 		s.deps.Log.Error("cannot read all account moves; will retry", "error", err)
 	}
-	round := int(now.Std().Unix() / int64(scanInterval/time.Second))
-	for _, logins := range idle {
-		rounds := move.ProbeRounds(len(logins))
-		for i := round % rounds; i < len(logins); i += rounds {
-			s.schedule(logins[i], func(a *schedule) { a.probe = true })
+	probed := map[probeGroup]mail.Login{}
+	for g, logins := range idle { // in order of login
+		first, _ := slices.BinarySearch(logins, s.probed[g]+"\x00")
+		for i := range min(len(logins), move.ProbesPerRound) {
+			probed[g] = logins[(first+i)%len(logins)]
+			s.schedule(probed[g], func(a *schedule) { a.probe = true })
 		}
 	}
+	s.probed = probed
 	return problems
 }
 
@@ -292,10 +297,13 @@ func (s *Service) advance(ctx context.Context, o *move.Outgoing, probe bool) (mo
 // the source's copy, probe has that forwarded too, and returns true.
 func (s *Service) probe(ctx context.Context, o *move.Outgoing) (resending bool, err error) {
 	reply, err := s.request(ctx, o, &move.Request{Mailboxes: o.FullMailboxes}, nil)
+	if reply.Incomplete {
+		resending, err = s.deps.Moves.CanResend(o)
+	}
 	switch {
 	case err != nil:
 		return false, err
-	case reply.Incomplete && !o.CopyDeleted:
+	case resending:
 		return true, s.commit(ctx, move.Resend{Ref: o.Ref})
 	case reply.Full == o.Full && slices.Equal(reply.FullMailboxes, o.FullMailboxes) && o.Problem == "":
 		return false, nil
@@ -336,13 +344,20 @@ func (s *Service) forward(ctx context.Context, o *move.Outgoing, msg *spool.Mess
 			request.Mailboxes = append(slices.Clip(o.FullMailboxes), login)
 		}
 	}
+	if m.Resent && m.Mailbox != "" {
+		if m.User, err = s.deps.Moves.Customer(m.Mailbox); err != nil {
+			return err
+		}
+	}
 	body, err := s.deps.Spool.OpenBody(msg.Body)
 	if err != nil {
 		return fmt.Errorf(`message %s: %w; to forward the mail behind it, run "bsmtpd queue hold %[1]s"`, msg.ID, err)
 	}
 	defer body.Close()
 	reply, err := s.request(ctx, o, request, body)
-	if err != nil {
+	if m.Resent && mail.KindOf(err) == mail.Invalid {
+		return fmt.Errorf("message %s: %w; if the destination runs an older release, upgrade it", msg.ID, err)
+	} else if err != nil {
 		return fmt.Errorf("message %s: %w", msg.ID, err)
 	}
 	if err := s.commit(ctx, move.Report{Ref: o.Ref, Forwarded: &spool.Item{Queue: msg.Queue, ID: msg.ID}, Full: reply.Full, FullMailboxes: reply.FullMailboxes}); err != nil {

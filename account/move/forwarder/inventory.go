@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	maxInventories = 4 * maxWorkers
+	maxInventories = 1 << 15     // more than an account has queues
 	inventoryIdle  = time.Minute // after which an unused inventory is dropped
 )
 

@@ -115,9 +115,16 @@ func (r *Receiver) checkOnwardMove(login mail.Login) error {
 }
 
 // queueFor returns the queue for a message. Mail for a user mailbox that has been purged here since the move goes to
-// the account's own mailbox or quarantine, because the source has accepted it.
+// the account's own mailbox or quarantine, because the source has accepted it. A user's earlier mail goes only to
+// that user.
 func (r *Receiver) queueFor(ref move.Ref, m *move.Message) (spool.QueueName, error) {
-	switch covered, err := r.Moves.Covers(ref, m.Key.Queue.Login()); {
+	covered, err := r.Moves.Covers(ref, m.Key.Queue.Login())
+	if m.Resent && m.Mailbox != "" && err == nil {
+		if user, _ := r.Moves.Customer(m.Mailbox); !covered || user != m.User {
+			err = mail.Fail(mail.Conflict, fmt.Sprintf(`it lacks the mailbox %s that the source has; if that user still needs the mail, run "bsmtpd backup restore --account %[1]s --repo REPOSITORY" there; otherwise run "bsmtpd queue remove --queue %s" at the source`, m.Mailbox, m.Key.Queue))
+		}
+	}
+	switch {
 	case covered || err != nil:
 		return m.Key.Queue, err
 	case m.Key.Queue.IsQuarantine():

@@ -124,3 +124,42 @@ func TestCopyOutlastsALossFurtherDownTheChain(t *testing.T) {
 		f.destination.wantMail("old")
 	})
 }
+
+// The third cluster has restored the account from an older backup, after the second has deleted its copy.
+func TestIncompleteAccountFurtherDownTheChainGetsTheFirstCopy(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		onward := move.Ref{Login: ref.Login, ID: "onward"}
+		f.destination.do(move.Begin{Ref: onward, To: move.Peer{URL: "https://three.example"}, Secret: "t", Grace: time.Second})
+		f.destination.do(move.Close{Ref: onward})
+		f.destination.do(move.StartForwarding{Ref: onward})
+		time.Sleep(2 * time.Second)
+		f.destination.do(move.DeleteCopy{Ref: onward})
+		f.destination.do(move.Resend{Ref: onward})
+		time.Sleep(2 * time.Hour)
+		f.destination.wantMail("old")
+	})
+}
+
+func TestEarlierMailOfAUserGoesToNobodyElse(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := Receiver{Moves: move.Reader{R: f.destination.db}}
+		m := &move.Message{Key: move.MessageKey{Queue: "mailbox/purged"}, Mailbox: "purged"}
+		if queue, err := r.queueFor(ref, m); queue != mailbox || err != nil {
+			t.Errorf("new mail goes to %s: %v", queue, err)
+		}
+		m.Resent = true
+		if queue, err := r.queueFor(ref, m); mail.KindOf(err) != mail.Conflict {
+			t.Errorf("earlier mail goes to %s: %v", queue, err)
+		}
+	})
+}
+
+func TestClustersCannotReconnectToEachOther(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.destination.do(move.Begin{Ref: move.Ref{Login: ref.Login, ID: "back"}, To: move.Peer{URL: "https://one.example"}, Secret: "t"})
+		claim, _ := f.moves.Claim(ref.Login)
+		if err := (move.Reader{R: f.destination.db}).CheckClaim(&move.Candidate{Names: directory.Names{Login: ref.Login}}, claim); mail.KindOf(err) != mail.Conflict {
+			t.Errorf("got %v, want a conflict", err)
+		}
+	})
+}
