@@ -102,6 +102,9 @@ func listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (l
 		e := newEntry(b, repo.Store.String(), setting)
 		if i := indexOf(catalog, b.ID); i >= 0 {
 			e.KnownBackup = catalog[i].KnownBackup // also known if the manifest is damaged
+			if e.Problem == problemMissing {       // the disk is back
+				e.Problem = newEntry(b, "", "").Problem
+			}
 		} else if b.Cluster != repo.Cluster || b.Foreign {
 			continue
 		}

@@ -55,6 +55,7 @@ func (s *Service) activeKey() string {
 func (m *monitor) snapshot() knowledge {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.known.now = time.Now()
 	return m.known
 }
 
@@ -77,6 +78,7 @@ func (m *monitor) updateCatalog(change func([]entry) []entry) {
 
 // run checks until ctx is canceled.
 func (m *monitor) run(ctx context.Context) {
+	m.catalogRecorded()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for announced := ""; ; {
@@ -100,8 +102,30 @@ func (m *monitor) run(ctx context.Context) {
 			announced, query = state, announceChange
 		}
 		peers := m.s.queryPeersWith(ctx, time.Now(), query)
-		m.update(func(k *knowledge) { k.peers, k.clustered = peers, len(m.s.deps.Cluster.PeerNames()) > 0 })
+		m.update(func(k *knowledge) { k.setPeers(peers); k.clustered = len(m.s.deps.Cluster.PeerNames()) > 0 })
 	}
+}
+
+// recorded returns the last backup in the cluster state, or nil. The record names no key, so the one that was active
+// at startup is assumed.
+func (m *monitor) recorded() *wire.KnownBackup {
+	last, err := m.s.deps.Cluster.Membership().LastBackup()
+	if err != nil || last == nil {
+		return nil
+	}
+	return &wire.KnownBackup{At: last.At.Std(), Node: last.Node, Key: m.initialKey}
+}
+
+// catalogRecorded starts an empty catalog with the recorded backup, so that its key is still known after a rotation and
+// a restart. With a configured repository, a rotation causes a new backup instead.
+func (m *monitor) catalogRecorded() {
+	k, b := m.snapshot(), m.recorded()
+	m.updateCatalog(func(catalog []entry) []entry {
+		if len(catalog) == 0 && k.setting == "" && b != nil && b.Node == k.node {
+			return []entry{{KnownBackup: *b}}
+		}
+		return catalog
+	})
 }
 
 // list reads the configured repository.
@@ -141,8 +165,39 @@ func (m *monitor) list(ctx context.Context) {
 		expected = append(slices.Clone(expected), k.listed[0])
 	}
 	listed = withAbsent(listed, expected, k.setting, err)
-	slices.SortStableFunc(listed, func(a, b entry) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(listed, func(a, b entry) int { return k.newestFirst(a.KnownBackup, b.KnownBackup) })
 	m.update(func(k *knowledge) { k.listed = listed })
+}
+
+// refreshCatalog updates the catalog's entries for a client's repository from a listing.
+func (m *monitor) refreshCatalog(ctx context.Context, repo Repo, _ *jobStore) error {
+	k := m.snapshot()
+	expected := slices.DeleteFunc(slices.Clone(k.catalog), func(e entry) bool {
+		return e.Repo != repo.Store.String() || e.Setting != ""
+	})
+	if len(expected) == 0 {
+		return nil
+	}
+	listed, err := listOwn(ctx, repo, "", expected)
+	if err != nil {
+		return err
+	}
+	listed = withAbsent(listed, expected, "", nil)
+	slices.SortStableFunc(listed, func(a, b entry) int { return k.newestFirst(a.KnownBackup, b.KnownBackup) })
+	m.updateCatalog(func(catalog []entry) []entry {
+		if !slices.Equal(catalog, k.catalog) { // a backup has ended meanwhile, which the listing must not supersede
+			return catalog
+		}
+		catalog = slices.DeleteFunc(catalog, func(e entry) bool { return indexOf(expected, e.ID) >= 0 })
+		for _, e := range slices.Backward(listed) {
+			if e.Checked = (time.Time{}); e.Node == k.node {
+				catalog = addEntry(catalog, e)
+			}
+		}
+		return catalog
+	})
+	signal(m.wake)
+	return nil
 }
 
 // changed makes this node and the others update their knowledge after a job. It lists the repository before it returns,
@@ -220,11 +275,7 @@ func (s *Service) Recovery() *wire.Recovery {
 	if s.deps.Cluster.IsTestCopy() {
 		return nil
 	}
-	var recorded *wire.KnownBackup
-	if last, err := s.deps.Cluster.Membership().LastBackup(); err == nil && last != nil {
-		recorded = &wire.KnownBackup{At: last.At.Std(), Node: last.Node}
-	}
-	r := s.monitor.snapshot().recovery(recorded)
+	r := s.monitor.snapshot().recovery(s.monitor.recorded())
 	if r.Unusable != nil && s.deps.Owner.Lost() != nil { // a new backup would be refused
 		r.Unusable.Advice = ownership.Advice
 	}

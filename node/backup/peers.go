@@ -35,6 +35,16 @@ type peerStatus struct {
 	Recovery wire.Recovery `json:"recovery,omitzero"` // of the backups that the node has made
 }
 
+// backups returns the backups that the node has reported.
+func (p peerStatus) backups() (out []wire.KnownBackup) {
+	for _, b := range []*wire.KnownBackup{p.Recovery.Unusable, p.Recovery.Restorable} {
+		if b != nil {
+			out = append(out, *b)
+		}
+	}
+	return out
+}
+
 // peerSummary combines the status of the other nodes for one period.
 type peerSummary struct {
 	running   bool // one is making a backup

@@ -66,6 +66,37 @@ func TestRecoveryCombinesItsSources(t *testing.T) {
 	}
 }
 
+func TestTheReportOfANodeOutlastsItsOutage(t *testing.T) {
+	lacking, repaired := madeAt(1, "b", "").KnownBackup, madeAt(2, "b", "").KnownBackup
+	lacking.Problem = problemLacksMail
+	k := knowledge{node: "a"}
+	k.setPeers([]peerStatus{{Node: "b", Recovery: wire.Recovery{Unusable: &lacking}}})
+	for range 2 {
+		k.setPeers(nil)
+		if r := k.recovery(&wire.KnownBackup{At: lacking.At, Node: "b"}); r.Restorable != nil || r.Unusable == nil {
+			t.Fatalf("while the node is down: got %+v", r)
+		}
+	}
+	k.setPeers([]peerStatus{{Node: "b", Recovery: wire.Recovery{Restorable: &repaired}}})
+	if r := k.recovery(nil); r.Restorable == nil || r.Unusable != nil || len(k.silent) > 0 {
+		t.Errorf("after its return: got %+v, and kept %v", r, k.silent)
+	}
+}
+
+func TestAFutureDatedBackupIsNotTheNewest(t *testing.T) {
+	future, current := madeAt(9, "a", "k1"), madeAt(1, "a", "")
+	k := knowledge{now: current.At, node: "a", setting: "/repo", listed: []entry{future}}
+	if !k.needsBackupForKey("") {
+		t.Error("the key change calls for no backup")
+	}
+	if k.listed = []entry{future, current}; k.needsBackupForKey("k1") {
+		t.Error("the key change calls for a second backup")
+	}
+	if r := k.recovery(nil); r.Unusable != nil || r.Restorable.ID != current.ID {
+		t.Errorf("got %+v", r)
+	}
+}
+
 func TestABackupAfterAKeyChangeIsRetriedWithoutASchedule(t *testing.T) {
 	c := newTestCluster("a")
 	a := c.nodes[0]

@@ -291,12 +291,16 @@ func (s *Service) recordBackup(ctx context.Context, by string, b wire.BackupCrea
 	}
 }
 
-// Prune implements backups.Service.
+// Prune implements backups.Service. A dry run that selects nothing in a client's repository only updates the result of
+// Recovery. It skips the ownership check, because the client may have verified an old copy of a repository.
 func (s *Service) Prune(ctx context.Context, job backups.Job, r wire.PruneBackups) (result wire.BackupsPruned, err error) {
 	if s.deps.Cluster.IsTestCopy() && !r.DryRun {
 		return result, ErrTestCopy
 	}
 	if r.Keep == (wire.BackupRetention{}) && len(r.Remove) == 0 {
+		if r.DryRun && job.Store != nil {
+			return wire.BackupsPruned{Repo: job.Store.String(), DryRun: true}, s.withRepo(ctx, job, s.monitor.refreshCatalog)
+		}
 		r.Keep = s.config().Keep.Wire()
 	}
 	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {

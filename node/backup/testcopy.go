@@ -9,8 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// ErrTestCopy is the error for a backup or a pruning in the configured repository of a test copy.
-var ErrTestCopy = mail.Fail(mail.Conflict, "this server is a test copy, so it only reads backup.repo; to back it up, name an empty directory with --repo")
+// ErrTestCopy is the error for a pruning on a test copy, or a backup to its configured repository.
+var ErrTestCopy = mail.Fail(mail.Conflict, "this server is a test copy, so it deletes no backups and only reads backup.repo; to back it up, name an empty directory with --repo")
 
 // checkTestCopyTarget returns an error unless a test copy may write a backup to repo. The repository must not be the
 // configured one, and must have no backups of another cluster.

@@ -98,6 +98,49 @@ func TestKeyRotationLeavesARestorableBackup(t *testing.T) {
 	expectOutput(t, s.Try("key", "rotate"), "keep key "+second.Key)
 }
 
+func TestStatusFollowsCommandsOnAnotherRepository(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	s, repo := newServer(t, nil), t.TempDir()
+	s.Start()
+	addCustomer(s)
+	first, second := create(t, s, "--repo", repo), create(t, s, "--repo", repo)
+	s.CLI("backup", "prune", second.ID, "--yes", "--repo", repo+"/")
+	waitForRecovery(t, s, first.ID, "no longer in the repository")
+
+	send(t, s, 1, 10<<10)
+	waitForRecovery(t, s, create(t, s, "--repo", repo).ID, "")
+	packs, _ := filepath.Glob(filepath.Join(repo, "packs/*/*"))
+	data, err := os.ReadFile(packs[0])
+	must(t, err)
+	data[len(data)/2] ^= 1
+	must(t, os.WriteFile(packs[0], data, 0o600))
+	expectFailure(t, s.Try("backup", "verify", "--repo", repo), "has problems")
+	waitForRecovery(t, s, first.ID, "because it is damaged")
+
+	s.Stop()
+	s.CLI("backup", "verify", first.ID, "--repo", repo)
+	s.CLI("backup", "prune", first.ID, "--yes", "--repo", repo)
+}
+
+func TestABackupFromBeforeTheCatalogNeedsItsKey(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	keyFile, old, current := filepath.Join(t.TempDir(), "key"), newKey(t), newKey(t)
+	must(t, os.WriteFile(keyFile, []byte(old), 0o600))
+	s := newServer(t, harness.Settings{"node.encryption.key_file": keyFile})
+	s.Start()
+	b := create(t, s, "--repo", t.TempDir())
+	s.Stop()
+	must(t, os.Remove(filepath.Join(s.Data, "backups.json")))
+	s.Start()
+	must(t, os.WriteFile(keyFile, []byte(current+old), 0o600))
+	s.CLI("key", "rotate", "--wait")
+	must(t, os.WriteFile(keyFile, []byte(current), 0o600))
+	s.Restart()
+	waitForRecovery(t, s, "", "it needs key "+b.Key)
+}
+
 func TestAllNodesKnowTheRestorableBackup(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -213,7 +213,7 @@ func checkReadOnlyUse(t *testing.T, s *harness.Server, o *outside) {
 	id := waitForBackups(t, s, "the copy lists the repository", func([]wire.Backup) bool { return true })[0].ID
 	for _, args := range [][]string{
 		{"backup", "create"}, {"backup", "create", "--repo", o.path("repo") + "/"}, {"backup", "prune", id, "--yes"},
-		{"backup", "prune", id, "--yes", "--config", s.Config}, {"cluster", "token"},
+		{"backup", "prune", id, "--yes", "--config", s.Config}, {"backup", "prune", id, "--yes", "--repo", o.path("repo") + "/"}, {"cluster", "token"},
 	} {
 		expectFailure(t, s.Try(args...), "test copy")
 	}
@@ -257,6 +257,10 @@ func TestATestCopyStaysOne(t *testing.T) {
 	expectFailure(t, s.Try("spool", "downgrade", "--config", s.Config), "test copy")
 	must(t, os.Remove(filepath.Join(s.Data, "test-copy")))
 	s.CLI("cluster", "rescue", "--config", s.Config, "--the-others-are-gone")
+	expectTestCopy()
+	expectFailure(t, s.Try("cluster", "resync", "--config", s.Config), "no leader to copy from")
+	s.Set(harness.Settings{"node.name": "renamed", "node.cluster.listen": harness.FreeAddr(t, "127.0.0.1")})
+	s.CLI("cluster", "init", "--config", s.Config)
 	expectTestCopy()
 	for range 2 { // the second time without an identity
 		to := filepath.Join(t.TempDir(), "salvaged")

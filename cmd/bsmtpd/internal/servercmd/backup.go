@@ -69,20 +69,25 @@ type localRepo struct {
 	backup.Repo
 	dataDir  string
 	conf     *config.Config
-	readOnly bool // it is the configured repository of a test copy
+	readOnly bool // the data directory is a test copy
 }
 
 // relistTimeout limits the wait for a server to list its repository.
 const relistTimeout = 10 * time.Second
 
-// notifyServer makes a running server list its repository, so that its status shows what this process has changed or
-// found there. Otherwise the server notices that within an hour.
+// notifyServer makes a running server list its own repository and this one, so that its status shows what this process
+// has changed or found there. A failure does not affect the command.
 func (r *localRepo) notifyServer(ctx context.Context, a *cli.App) {
 	ctx, cancel := context.WithTimeout(ctx, relistTimeout)
 	defer cancel()
-	if cl, err := a.Client(); err == nil {
-		cl.Backups(ctx)
+	job, err := newServerJob(a, objstore.ReadOnly(r.Store))
+	if err != nil {
+		return
 	}
+	job.run(ctx, func(ctx context.Context, on eventFunc) error {
+		return job.client.PruneBackups(ctx, wire.PruneBackups{BackupSource: job.source(), DryRun: true}, on)
+	})
+	job.client.Backups(ctx)
 }
 
 // open opens the repository in --repo, or else the one in the local configuration. It returns nil if neither names
@@ -125,7 +130,7 @@ func (f *repoFlags) openWith(ctx context.Context, a *cli.App, conf *config.Confi
 	if err != nil {
 		return nil, err
 	}
-	readOnly := l.Repo == conf.Backup.Repo && !a.IsRemote() && node.IsTestCopy(a.Host, dataDir)
+	readOnly := !mayInit && !a.IsRemote() && node.IsTestCopy(a.Host, dataDir) // the server checks the target of a backup
 	if readOnly {
 		store = objstore.ReadOnly(store)
 	}
