@@ -79,14 +79,19 @@ func (s *Service) RepairObjects(ctx context.Context, job backups.Job, r wire.Rep
 		}
 		return repair(ctx)
 	})
-	if o.Backups != nil || job.Store != nil {
+	hasNoBackups := errors.Is(repoErr, errNoRepo) || errors.Is(repoErr, errNoBackups) || errors.Is(repoErr, repository.ErrEmpty)
+	if o.Backups != nil || job.Store != nil && !(hasNoBackups && r.RemoveLost) {
 		return out, repoErr
 	}
-	hasNoBackups := errors.Is(repoErr, errNoRepo) || errors.Is(repoErr, errNoBackups) || errors.Is(repoErr, repository.ErrEmpty)
-	o.RemoveLost = o.RemoveLost && hasNoBackups
+	// An empty backup.repo may be a disk that is not mounted, and another node may have the setting that this one lacks.
+	last, lastErr := s.deps.Cluster.Membership().LastBackup()
+	o.RemoveLost = r.RemoveLost && (job.Store != nil || errors.Is(repoErr, errNoRepo) && last == nil && lastErr == nil)
 	switch err := s.runJob(ctx, repair); {
 	case err != nil || len(out.Remaining.Damaged) == 0:
 		return out, err
+	case r.RemoveLost && !o.RemoveLost:
+		return out, mail.Fail(mail.Conflict, fmt.Sprintf("nothing was removed, because a backup may have the mail, and none was searched (%v); "+
+			"mount the repository's disk, use the node that has backup.repo, or name the repository with --repo; %s", repoErr, objrepair.NoBackupsAdvice))
 	case !hasNoBackups:
 		return out, fmt.Errorf("the listed mail was not restored, because the backups are unreadable: %w", repoErr)
 	}

@@ -195,10 +195,11 @@ func testRepairLostStore(t *testing.T, bucket *s3server.Server) {
 	}
 	expectFailure(t, m.Try("objects", "verify"), "bsmtpd objects repair")
 	expectFailure(t, m.Try("backup", "create", "--repo", repo), "is missing 1 chunk")
+	expectFailure(t, m.Try("objects", "repair", "--remove-lost"), "--repo EMPTY_DIRECTORY")
 	for _, step := range []struct {
 		flags           []string
 		listed, removed int
-	}{{nil, 2, 0}, {[]string{"--repo", repo}, 1, 0}, {[]string{"--repo", repo, "--remove-lost"}, 1, 1}} {
+	}{{nil, 2, 0}, {[]string{"--repo", repo}, 1, 0}, {[]string{"--repo", t.TempDir(), "--remove-lost"}, 1, 1}} {
 		var r wire.ObjectsRestored
 		result := m.Try(append([]string{"objects", "repair", "-o", "json"}, step.flags...)...)
 		if err := errors.Join(result.Err(), json.Unmarshal([]byte(result.Stdout), &r)); err != nil || r.Remaining.Messages != step.listed || r.Removed != step.removed {

@@ -1,6 +1,7 @@
 package repository_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -103,6 +104,19 @@ func TestRestoreObjectsSearchesAllBackups(t *testing.T) {
 	_, err = objrepair.Job{Cluster: s.node}.Restore(t.Context(), o)
 	must(t, err)
 	s.wantLocalMail(unsaved...)
+}
+
+func TestRepairKeepsMailWhileABackupLacksItsKey(t *testing.T) {
+	s, store := newServerWithObjects(t), newStore()
+	_, missing := s.addRemote(1, 1000)
+	s.deleteObject(missing)
+	o := objrepair.RepairOptions{RemoveLost: true, By: "test", Reclaim: func(context.Context) error { return nil }}
+	o.Backups = []string{newServer(t, testKeyring(1)).backup(store).ID}
+	o.Repository = open(t, store, s.keyring)
+	result, err := objrepair.Job{Cluster: s.node}.Repair(t.Context(), o)
+	if wantError(t, err, mail.Conflict, "missing key"); result.Removed != 0 || result.Messages != 1 {
+		t.Errorf("result: %+v", result)
+	}
 }
 
 func TestBackupThatLacksOnlyRemovedMailIsComplete(t *testing.T) {

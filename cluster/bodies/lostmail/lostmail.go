@@ -82,14 +82,15 @@ func Find(records Records, isLost func(body.ID) bool) (messages []Message, more 
 	return messages, more, err
 }
 
-// EachLive calls visit for each message that has one of the bodies and has not been removed. It sorts bodies.
-func EachLive(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) error {
+// EachUse calls visit for each message that has one of the bodies, including removed ones. It sorts bodies. MailMirror
+// copies and the bodies that an incoming move holds have no message.
+func EachUse(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) error {
 	if len(bodies) == 0 {
 		return nil
 	}
 	slices.Sort(bodies)
 	return RecordsOf(state)(func(key, value []byte) error {
-		if use, ok := spool.DecodeBodyUse(key, value); ok && !use.Removed {
+		if use, ok := spool.DecodeBodyUse(key, value); ok {
 			if _, found := slices.BinarySearch(bodies, use.Body); found {
 				visit(use)
 			}
@@ -98,9 +99,9 @@ func EachLive(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) erro
 	})
 }
 
-// AnyLive reports whether EachLive finds a message.
+// AnyLive reports whether EachUse finds a message that has not been removed.
 func AnyLive(state kv.Reader, bodies []body.ID) (found bool, err error) {
-	err = EachLive(state, bodies, func(spool.BodyUse) { found = true })
+	err = EachUse(state, bodies, func(use spool.BodyUse) { found = found || !use.Removed })
 	return found, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
@@ -113,7 +114,7 @@ func (c *Cache) readChunk(chunk body.RemoteChunk) ([]byte, error) {
 		switch {
 		case !isDamage(err):
 			return data, err
-		case p.Damage != "" && time.Since(blocks[0].loaded) < recheckAfter:
+		case isReported(p) && time.Since(blocks[0].loaded) < recheckAfter:
 			return nil, fmt.Errorf("%w: %w", body.ErrObjectDamaged, err)
 		}
 		c.discard(blocks)
@@ -122,6 +123,9 @@ func (c *Cache) readChunk(chunk body.RemoteChunk) ([]byte, error) {
 		}
 	}
 }
+
+// isReported reports whether a pack's damage raises a warning. Accepted damage does not, but its mail can be requeued.
+func isReported(p *body.Pack) bool { return p.Damage != "" && p.Damage != objscan.DamageAccepted }
 
 func isDamage(err error) bool {
 	return errors.Is(err, pack.ErrCorrupt) || errors.Is(err, objstore.ErrNotFound)
@@ -192,7 +196,7 @@ func (c *Cache) confirmDamage(p *body.Pack, chunk body.RemoteChunk, cause error)
 	if current, err := c.deps.State().RemoteChunk(chunk.ChunkID); current == nil || *current != chunk {
 		return errors.Join(err, errMoved)
 	}
-	if p.Damage == "" {
+	if !isReported(p) {
 		c.deps.Log.Error("an object in the store is missing or corrupt; its messages are kept but cannot be read",
 			"object", pack.ID(p.ID).Object(), "body", chunk.Body.String(), "error", cause, "do", "run bsmtpd objects repair")
 		mark := body.MarkPackDamaged{Pack: p.Number, Reason: objstore.Printable(cause.Error(), body.MaxDamageBytes)}

@@ -23,6 +23,18 @@ const (
 	maxRefusals = 20 // warnings about messages that cannot be removed
 )
 
+// NoBackupsAdvice is the way to remove lost mail although backups could not be searched.
+const NoBackupsAdvice = `if those backups are permanently lost, run "bsmtpd objects repair --remove-lost --repo EMPTY_DIRECTORY"`
+
+// acceptance says which damage no longer raises a warning.
+type acceptance int
+
+const (
+	acceptNothing  acceptance = iota
+	acceptRemoved             // damage to removed messages
+	acceptUnlisted            // also damage to bodies without a message; see lostmail.EachUse
+)
+
 // RepairOptions configures Job.Repair.
 type RepairOptions struct {
 	RestoreOptions // without backups, nothing is restored
@@ -55,16 +67,24 @@ func (j Job) Repair(ctx context.Context, o RepairOptions) (r Restored, err error
 		err = reader.CheckAccess(ctx) // the findings are void if the store has lost its marker again
 	}
 	if err == nil {
-		err = j.finish(ctx, &r.Result, reader.Live, true)
+		err = j.finish(ctx, &r.Result, reader.Live, acceptRemoved)
 	}
 	if err != nil {
 		return r, err
 	}
-	if notOwner == nil && o.RemoveLost {
-		err = j.removeLost(ctx, &r, reader.Live, o.By)
-		return r, err
+	if r.unlisted > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("MailMirror copies or messages of an incoming account move are unreadable and cannot be listed (%d); "+
+			"if such a move is in progress, cancel it at its source and start it again", r.unlisted))
 	}
-	return r, notOwner
+	switch {
+	case notOwner != nil || !o.RemoveLost:
+		return r, notOwner
+	case r.lacksKey && r.Damaged() > 0:
+		return r, mail.Fail(mail.Conflict, "nothing was removed, because a backup that was skipped for its missing key may have the mail; "+
+			"give the server that key and try again; "+NoBackupsAdvice)
+	}
+	err = j.removeLost(ctx, &r, reader.Live, o.By)
+	return r, err
 }
 
 // loss is a pack with unreadable chunks.
@@ -105,7 +125,7 @@ func (r *Result) lostBodies() (ids []body.ID) {
 }
 
 // finish updates the accepted damage, and lists the messages of the other damaged objects.
-func (j Job) finish(ctx context.Context, r *Result, state body.Reader, accept bool) error {
+func (j Job) finish(ctx context.Context, r *Result, state body.Reader, accept acceptance) error {
 	if err := j.updateAccepted(ctx, r, state, accept); err != nil {
 		return err
 	}
@@ -120,24 +140,31 @@ func (j Job) finish(ctx context.Context, r *Result, state body.Reader, accept bo
 	return r.FindMessages(state.R)
 }
 
-// updateAccepted withdraws the acceptance of damage that affects a message again, as after a requeue. If accept is
-// set, it accepts the damage that affects only removed mail.
-func (j Job) updateAccepted(ctx context.Context, r *Result, state body.Reader, accept bool) error {
-	if !accept && r.Damaged() == len(r.losses) {
+// updateAccepted withdraws the acceptance of damage that affects a message again, as after a requeue, and accepts
+// the damage that accept covers.
+func (j Job) updateAccepted(ctx context.Context, r *Result, state body.Reader, accept acceptance) error {
+	if accept == acceptNothing && r.Damaged() == len(r.losses) {
 		return nil
 	}
-	var live []body.ID
-	if err := lostmail.EachLive(state.R, r.lostBodies(), func(use spool.BodyUse) { live = append(live, use.Body) }); err != nil {
+	isLive := map[body.ID]bool{} // has no entry for a body without a message
+	if err := lostmail.EachUse(state.R, r.lostBodies(), func(use spool.BodyUse) { isLive[use.Body] = isLive[use.Body] || !use.Removed }); err != nil {
 		return err
 	}
-	slices.Sort(live)
+	unlisted := map[body.ID]bool{}
 	for i := range r.losses {
 		l := &r.losses[i]
-		isNeeded := slices.ContainsFunc(l.bodies, func(id body.ID) bool { _, found := slices.BinarySearch(live, id); return found })
+		isNeeded := false
+		for _, id := range l.bodies {
+			live, hasMessage := isLive[id]
+			if !hasMessage && !l.accepted && accept != acceptUnlisted {
+				live, unlisted[id] = true, true
+			}
+			isNeeded = isNeeded || live
+		}
 		mark := body.MarkPackDamaged{Pack: l.pack, Reason: l.reason}
 		switch {
 		case l.accepted && isNeeded:
-		case !l.accepted && !isNeeded && accept:
+		case !l.accepted && !isNeeded && accept != acceptNothing:
 			mark.Reason = objscan.DamageAccepted
 		default:
 			continue
@@ -147,13 +174,19 @@ func (j Job) updateAccepted(ctx context.Context, r *Result, state body.Reader, a
 		}
 		l.accepted = !l.accepted
 	}
+	r.unlisted = len(unlisted)
 	return nil
 }
 
 // removeLost moves the unreadable messages to the trash, and accepts their damage.
 func (j Job) removeLost(ctx context.Context, r *Restored, state body.Reader, by string) error {
 	var items []spool.Item
-	if err := lostmail.EachLive(state.R, r.lostBodies(), func(use spool.BodyUse) { items = append(items, use.Item) }); err != nil {
+	err := lostmail.EachUse(state.R, r.lostBodies(), func(use spool.BodyUse) {
+		if !use.Removed {
+			items = append(items, use.Item)
+		}
+	})
+	if err != nil {
 		return err
 	}
 	refusals := 0
@@ -183,5 +216,5 @@ func (j Job) removeLost(ctx context.Context, r *Restored, state body.Reader, by 
 	if err := j.Cluster.Barrier(ctx); err != nil {
 		return err
 	}
-	return j.updateAccepted(ctx, &r.Result, state, true)
+	return j.updateAccepted(ctx, &r.Result, state, acceptUnlisted)
 }

@@ -43,6 +43,8 @@ type Restored struct {
 	Backups       []string // the backups that supplied chunks
 	Removed       int      // lost messages that Job.Repair has moved to the trash
 	Warnings      []string
+
+	lacksKey bool // a backup was skipped because its key is missing
 }
 
 // Restore finds the unreadable chunks, and makes those local that a backup has. The messages keep their identity. It is
@@ -64,7 +66,7 @@ func (j Job) Restore(ctx context.Context, o RestoreOptions) (Restored, error) {
 	case o.Depth == objscan.AssumeLost:
 		err = result.FindMessages(reader.Live.R)
 	default:
-		err = j.finish(ctx, &result.Result, reader.Live, false)
+		err = j.finish(ctx, &result.Result, reader.Live, acceptNothing)
 	}
 	return result, err
 }
@@ -171,6 +173,7 @@ func (r *restoration) restoreFrom(ctx context.Context, id string, wanted []dump.
 	if recallErr != nil || !repository.IsUnusable(err) {
 		return err
 	}
+	r.result.lacksKey = r.result.lacksKey || mail.KindOf(err) == mail.Denied
 	if warning := fmt.Sprintf("backup %s was skipped: %v", id, err); !slices.Contains(r.result.Warnings, warning) {
 		r.result.Warnings = append(r.result.Warnings, warning)
 	}

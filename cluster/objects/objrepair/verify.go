@@ -35,7 +35,8 @@ type Result struct {
 
 	Cleared int // packs that were marked as damaged, and whose remaining mail is readable
 
-	losses []loss // all damaged packs, without the limits of the Report
+	losses   []loss // all damaged packs, without the limits of the Report
+	unlisted int    // their lost bodies that have no message, unless the damage is accepted
 }
 
 // Verify checks the objects. It marks each damaged pack, and removes the mark from those that are readable again.
@@ -48,7 +49,7 @@ func (j Job) Verify(ctx context.Context, depth objscan.Depth) (r Result, err err
 	if err != nil {
 		return r, err
 	}
-	err = j.finish(ctx, &r, reader.Live, false)
+	err = j.finish(ctx, &r, reader.Live, acceptNothing)
 	return r, err
 }
 

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
-	"bsmtpd/cluster/bodies/lostmail"
 	"bsmtpd/cluster/objects/objscan"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
 	"bsmtpd/spool/body"
@@ -25,7 +23,10 @@ func (s *Service) adopt(ctx context.Context, record body.ObjectStore) error {
 		if isMissing {
 			m.Token = record.NextToken
 		}
-		err = s.checkContents(ctx, record, store, func(lacksMail bool) bool { return !lacksMail })
+		var c contents
+		if c, err = s.listContents(ctx, store); err == nil {
+			err = s.checkContents(ctx, record, store, c, len(c.missing) == 0)
+		}
 	}
 	if err != nil {
 		return err
@@ -45,7 +46,15 @@ func (s *Service) reclaim(ctx context.Context, record body.ObjectStore, newStore
 	if err := s.owner.checkNotCopy(record, store); err != nil && (!newStore || store.String() == record.Location) {
 		return err
 	}
-	if err := s.checkContents(ctx, record, store, func(bool) bool { return newStore }); err != nil {
+	c, err := s.listContents(ctx, store)
+	if err != nil {
+		return err
+	}
+	if c.hasNewer && (c.foundAny || store.String() == record.Location) {
+		s.owner.overtaken.Store(&record.NextToken)
+		return conflict("%s holds newer objects than this cluster knows of, so this may be an old copy; %s", store, ownership.Advice)
+	}
+	if err := s.checkContents(ctx, record, store, c, newStore); err != nil {
 		return err
 	}
 	return s.takeOver(ctx, record, store, marker{Token: record.NextToken})
@@ -68,21 +77,12 @@ func (s *Service) takeOver(ctx context.Context, record body.ObjectStore, store o
 }
 
 // checkContents decides whether to use a store that its marker does not identify. The store must be at the recorded
-// location or hold one of the cluster's packs. Otherwise it must be empty, and mayReplace must accept it. lacksMail says
-// whether a message that has not been removed needs a missing pack.
+// location or hold one of the cluster's packs. Otherwise it must be empty, and mayReplace must be set.
 //
 // The missing packs are then marked as damaged, so that the new marker does not hide the loss.
-func (s *Service) checkContents(ctx context.Context, record body.ObjectStore, store objstore.Store, mayReplace func(lacksMail bool) bool) error {
-	missing, foundAny, err := s.findMissing(ctx, store)
-	if err != nil {
-		return err
-	}
-	lacksMail, err := s.holdsLiveMail(missing)
-	if err != nil {
-		return err
-	}
-	if !foundAny && (store.String() != record.Location || record.ID == body.UnknownStoreID) {
-		if !mayReplace(lacksMail) {
+func (s *Service) checkContents(ctx context.Context, record body.ObjectStore, store objstore.Store, c contents, mayReplace bool) error {
+	if !c.foundAny && (store.String() != record.Location || record.ID == body.UnknownStoreID) {
+		if !mayReplace {
 			return conflict("%s does not hold this cluster's objects, which are in %s; correct objects.endpoint, objects.bucket or objects.prefix; %s",
 				store, cmp.Or(record.Location, "another store"), newStoreAdvice)
 		}
@@ -90,8 +90,8 @@ func (s *Service) checkContents(ctx context.Context, record body.ObjectStore, st
 			return err
 		}
 	}
-	for _, p := range missing {
-		if lacksMail && p.Damage == "" {
+	for _, p := range c.missing {
+		if p.Damage == "" {
 			if err := command.Do(ctx, s.cluster, body.MarkPackDamaged{Pack: p.Number, Reason: objscan.ReasonMissing}); err != nil {
 				return err
 			}
@@ -100,35 +100,37 @@ func (s *Service) checkContents(ctx context.Context, record body.ObjectStore, st
 	return nil
 }
 
-// findMissing returns the stored packs that a listing of the store lacks, and whether it has any of the others.
-func (s *Service) findMissing(ctx context.Context, store objstore.Store) (missing []body.Pack, foundAny bool, err error) {
-	for p := range s.bodies().Packs(0, &err) {
-		if p.State == body.PackStored {
-			missing = append(missing, p)
-		}
-	}
-	if err != nil {
-		return nil, false, err
-	}
-	listed := map[string]bool{}
-	err = withTimeout(ctx, store, listTimeout, func(ctx context.Context) error {
-		return store.List(ctx, packDir, func(o objstore.Object) error { listed[o.Name] = true; return nil })
-	})
-	stored := len(missing)
-	missing = slices.DeleteFunc(missing, func(p body.Pack) bool { return listed[objectName(p.ID)] })
-	return missing, len(missing) < stored, err
+// contents compares a listing of a store with the cluster's packs.
+type contents struct {
+	missing  []body.Pack // the stored packs that are not listed
+	foundAny bool        // another stored pack is listed
+	hasNewer bool        // an unknown pack is listed, and no known one is newer
 }
 
-// holdsLiveMail reports whether a message that has not been removed needs one of the packs.
-func (s *Service) holdsLiveMail(packs []body.Pack) (_ bool, err error) {
-	var bodies []body.ID
-	for _, p := range packs {
-		for c := range s.bodies().PackChunks(p.Number, 0, &err) {
-			bodies = append(bodies, c.Body)
+func (s *Service) listContents(ctx context.Context, store objstore.Store) (c contents, err error) {
+	listed := map[string]time.Time{}
+	err = withTimeout(ctx, store, listTimeout, func(ctx context.Context) error {
+		return store.List(ctx, packDir, func(o objstore.Object) error { listed[o.Name] = o.Modified; return nil })
+	})
+	if err != nil {
+		return c, err
+	}
+	var newest time.Time
+	for p := range s.bodies().Packs(0, &err) {
+		modified, isListed := listed[objectName(p.ID)]
+		if delete(listed, objectName(p.ID)); modified.After(newest) {
+			newest = modified
 		}
-		if err != nil {
-			return false, fmt.Errorf("read the records of %s: %w", objectName(p.ID), err)
+		switch {
+		case p.State != body.PackStored:
+		case isListed:
+			c.foundAny = true
+		default:
+			c.missing = append(c.missing, p)
 		}
 	}
-	return lostmail.AnyLive(s.bodies().R, bodies)
+	for _, modified := range listed {
+		c.hasNewer = c.hasNewer || !modified.Before(newest)
+	}
+	return c, err
 }

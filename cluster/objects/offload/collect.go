@@ -100,9 +100,6 @@ func (c *collector) deleteBatch(ctx context.Context, packs []body.Pack, all bool
 			if l == nil {
 				l, err = c.confirm(ctx)
 			}
-			if err == nil && !all && c.mustPostpone(l, p) {
-				continue
-			}
 			if err == nil {
 				err = deleteObject(ctx, l.store, objectName(p.ID))
 			}
@@ -114,12 +111,6 @@ func (c *collector) deleteBatch(ctx context.Context, packs []body.Pack, all bool
 		forget.Packs = append(forget.Packs, p.Number)
 	}
 	return c.forget(ctx, forget)
-}
-
-// mustPostpone reports whether a dead pack gets the longest grace period, because this node may be a copy. A pack that
-// died before the marker's last renewal is dead in every copy that has the token.
-func (c *collector) mustPostpone(l *lease, p body.Pack) bool {
-	return l.unproven && c.cluster.Now().Sub(p.Since) < min(time.Since(l.marker.Renewed), c.access.config().maxGrace())
 }
 
 func (c *collector) forget(ctx context.Context, cmd body.ForgetPacks) error {

@@ -18,7 +18,7 @@ import (
 const (
 	maxRetryDelay = 30 * time.Second
 
-	fullAdvice = `the store is full, so mail stays on the nodes' disks (%v); enlarge it, or if mail has been deleted and no copy of this server uses the store, run "bsmtpd objects compact"`
+	fullAdvice = `the store is full, so mail stays on the nodes' disks (%v); enlarge it, or if mail has been deleted, run "bsmtpd objects compact"`
 )
 
 // task is one of the leader's loops. An error of an earlier task explains those of later ones.

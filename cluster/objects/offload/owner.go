@@ -35,10 +35,6 @@ type lease struct {
 
 	// full is the error of the marker's renewal if the store is full. Such a lease only permits deleting.
 	full error
-
-	// unproven is set with full if the token has not been replaced since this node started. The node may then be a copy
-	// that was made while the store was full.
-	unproven bool
 }
 
 // owner maintains the marker on the leader.
@@ -51,6 +47,8 @@ type owner struct {
 	// overtaken is the body.ObjectStore.NextToken for which a marker has shown that another copy of the state has gone
 	// further. An older marker that reappears, after a delayed write or from a replica of the store, must not undo that.
 	overtaken atomic.Pointer[string]
+
+	lastFull time.Time // when the store last rejected a write while isUnproven; guarded by lock
 
 	lost          atomic.Bool  // the last marker was that of another copy of this cluster
 	lostElsewhere func() error // see Service.Attach
@@ -110,8 +108,48 @@ func (o *owner) renew(ctx context.Context) (*lease, error) {
 	// A copy of a running server's data directory has valid tokens at first, so wait for the original to replace them.
 	start := o.start.Load()
 	if record.NextToken == start.token && o.lease.Load() == nil && m.Probation(start.at, renewInterval) > 0 {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s after the restart, to make sure that no copy of this cluster is using it", store, leaseTime))
+		return nil, errProbation(store)
 	}
+	if !o.isUnproven(record, m) {
+		return o.replaceToken(ctx, store, record, m)
+	}
+	var l *lease
+	if time.Since(o.lastFull) < leaseTime {
+		err = o.awaitOriginal(ctx, store, m)
+	} else {
+		l, err = o.replaceToken(ctx, store, record, m)
+	}
+	if errors.Is(err, objstore.ErrFull) {
+		o.lastFull = time.Now()
+		return nil, conflict(`the store is full (%v), so this server cannot prove after its restart that it is not a copy, and deletes nothing; `+
+			`enlarge the store, or if this is the production server, run "bsmtpd cluster adopt" and then "bsmtpd objects compact"`, err)
+	}
+	return l, err
+}
+
+// isUnproven reports whether the cluster has neither adopted the store nor put a new token into the marker m since this
+// node started. A copy of its state may then have the same tokens.
+func (o *owner) isUnproven(record body.ObjectStore, m marker) bool {
+	start := o.start.Load().token
+	return record.NextToken == start || record.Token != "" && record.Token == start && m.Token != record.NextToken
+}
+
+// awaitOriginal tests whether a store that was recently full has room, without changing the marker m. It always returns
+// an error: if this node is a copy, the original needs time to replace the tokens.
+func (o *owner) awaitOriginal(ctx context.Context, store objstore.Store, m marker) error {
+	name := probeName(o.cluster.Identity().Cluster)
+	if err := writeSmall(ctx, store, name, m.Encode()); err != nil {
+		return err
+	}
+	return cmp.Or(deleteObject(ctx, store, name), errProbation(store))
+}
+
+func errProbation(store objstore.Store) error {
+	return mail.Fail(mail.Limit, fmt.Sprintf("writing to %s resumes within %s, to make sure that no copy of this cluster is using it", store, leaseTime))
+}
+
+// replaceToken publishes the token that follows the verified marker m.
+func (o *owner) replaceToken(ctx context.Context, store objstore.Store, record body.ObjectStore, m marker) (*lease, error) {
 	next := record
 	next.Location = store.String()
 	if m.Token == record.NextToken { // otherwise NextToken has yet to be written
@@ -132,7 +170,7 @@ func isAdopting(record body.ObjectStore, m marker) bool {
 }
 
 // renewToDelete is like renew, but also succeeds if the store is too full for the marker, because only deleting makes
-// room. All other checks of renew apply.
+// room. All other checks of renew apply, so it fails in a full store while isUnproven.
 func (o *owner) renewToDelete(ctx context.Context) (*lease, error) {
 	l, full := o.renew(ctx)
 	if !errors.Is(full, objstore.ErrFull) {
@@ -142,7 +180,7 @@ func (o *owner) renewToDelete(ctx context.Context) (*lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &lease{store: store, marker: m, full: full, unproven: ownership.Generation(m.Token) <= ownership.Generation(o.start.Load().token)}, nil
+	return &lease{store: store, marker: m, full: full}, nil
 }
 
 // verify reads the marker, and returns an error unless the cluster owns the store.

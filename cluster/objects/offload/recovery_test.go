@@ -2,17 +2,22 @@ package offload
 
 import (
 	"context"
+	"iter"
 	"maps"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"bsmtpd/cluster"
 	"bsmtpd/cluster/objects/objrepair"
 	"bsmtpd/cluster/objects/objscan"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/s3"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/body"
 )
 
 // fill makes the bucket refuse all writes.
@@ -85,8 +90,9 @@ func TestFullStoreCanBeEmptied(t *testing.T) {
 		messages := fx.mail
 		fx = newFixture(t, fx.disk, b)
 		fx.mail = messages
-		fx.wantWarning("bsmtpd objects compact")
 		fx.deliver(append(compacted, sparse[:2]...)...)
+		fx.wantWarning("bsmtpd cluster adopt")
+		fx.must(fx.Adopt(t.Context()))
 		fx.compactAndWait()
 		b.wantPacks(t, 1)
 		fx.checkMail()
@@ -116,10 +122,35 @@ func TestCopyInAFullStore(t *testing.T) {
 
 		twin := newFixture(t, live.copyDisk(), b) // only its restart distinguishes it from the original
 		twin.deliver(items...)
-		time.Sleep(testConfig().maxGrace() - time.Second)
+		time.Sleep(2 * testConfig().maxGrace())
+		twin.wantError(twin.Compact(t.Context()), mail.Conflict, "bsmtpd cluster adopt")
+		twin.must(twin.Drain(t.Context(), false))
+		twin.must(twin.Disable(t.Context()))
 		b.wantPacks(t, 1)
-		time.Sleep(10 * time.Second)
-		b.wantPacks(t, 0)
+
+		twin = newFixture(t, live.copyDisk(), b)
+		twin.deliver(items...)
+		time.Sleep(renewInterval)
+		b.with(func() { b.fault = nil })
+		time.Sleep(2 * leaseTime)
+		twin.wantWarning("does not match this cluster's state")
+		live.wantWarning("")
+		b.wantPacks(t, 1)
+	})
+}
+
+func TestRestartedServerResumesWhenTheStoreHasRoom(t *testing.T) {
+	run(t, func(t *testing.T) {
+		fx, b := newEnabledFixture(t)
+		b.fill()
+		time.Sleep(leaseTime + time.Second)
+		fx.stop()
+		fx = newFixture(t, fx.disk, b)
+		b.with(func() { b.fault = nil })
+		time.Sleep(leaseTime + recheckInterval)
+		fx.upload(1)
+		b.wantPacks(t, 1)
+		fx.wantWarning("")
 	})
 }
 
@@ -175,6 +206,12 @@ func TestRepairOfALostStoreKeepsTheLostMail(t *testing.T) {
 			t.Errorf("after a requeue: %+v", result)
 		}
 		fx.wantDamaged(1)
+		fx.wantRepair(false, true, 2, 2)
+		fx.act(spool.ActRequeue, items...)
+		if _, err := fx.bodies().Chunk(body.ChunkID{Body: fx.bodyOf(items[0])}); err == nil {
+			t.Fatal("lost mail is readable")
+		}
+		fx.wantDamaged(1)
 
 		delete(lost, markerName)
 		b.with(func() { maps.Copy(b.objects, lost) })
@@ -185,11 +222,6 @@ func TestRepairOfALostStoreKeepsTheLostMail(t *testing.T) {
 }
 
 func TestEmptyLocationReplacesTheStoreOnlyOnRequest(t *testing.T) {
-	t.Run("repair", func(t *testing.T) { testReplacement(t, true) })
-	t.Run("adopt", func(t *testing.T) { testReplacement(t, false) })
-}
-
-func testReplacement(t *testing.T, byRepair bool) {
 	run(t, func(t *testing.T) {
 		fx, _ := newEnabledFixture(t)
 		items := fx.upload(1)
@@ -202,12 +234,9 @@ func testReplacement(t *testing.T, byRepair bool) {
 		if fx.wantDamaged(0); len(other.lose()) > 0 || fx.node.ObjectReader().CheckLocation(t.Context()) == nil {
 			t.Fatal("the other location was accepted")
 		}
-		if byRepair {
-			fx.wantRepair(true, true, 1, 1)
-		} else {
-			fx.act(spool.ActRemove, items...)
-			fx.must(fx.Adopt(t.Context()))
-		}
+		fx.act(spool.ActRemove, items...)
+		fx.wantError(fx.Adopt(t.Context()), mail.Conflict, "--new-store")
+		fx.wantRepair(true, false, 0, 0)
 		fx.upload(1)
 		other.wantPacks(t, 1)
 		fx.wantDamaged(0)
@@ -232,6 +261,61 @@ func TestRepairDoesNotTakeOverAStore(t *testing.T) {
 		_, err = twin.repair(true, true)
 		twin.wantError(err, mail.Conflict, "bsmtpd cluster adopt")
 		twin.wantWarning("bsmtpd cluster adopt")
+	})
+}
+
+func TestRepairRefusesAStoreWithNewerPacks(t *testing.T) {
+	run(t, func(t *testing.T) {
+		live, b := newEnabledFixture(t)
+		live.upload(1)
+		disk := live.copyDisk()
+		live.upload(1)
+		live.stop()
+		live.must(b.Delete(t.Context(), markerName))
+		twin := newFixture(t, disk, b)
+		_, err := twin.repair(false, false)
+		twin.wantError(err, mail.Conflict, "bsmtpd cluster adopt")
+		twin.wantWarning("bsmtpd cluster adopt")
+		twin.must(twin.Adopt(t.Context()))
+		twin.wantRepair(false, false, 0, 0)
+	})
+}
+
+// withoutMessages is a state whose bodies have no message, like MailMirror copies.
+type withoutMessages struct{ kv.Reader }
+
+func (r withoutMessages) Scan(from, to []byte, err *error) iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		for key, value := range r.Reader.Scan(from, to, err) {
+			if _, isUse := spool.DecodeBodyUse(key, value); !isUse && !yield(key, value) {
+				return
+			}
+		}
+	}
+}
+
+type nodeWithoutMessages struct{ *cluster.Node }
+
+func (n nodeWithoutMessages) ObjectReader() *objscan.Reader {
+	r := *n.Node.ObjectReader()
+	r.Live.R = withoutMessages{r.Live.R}
+	return &r
+}
+
+func TestRepairReportsBodiesWithoutAMessage(t *testing.T) {
+	run(t, func(t *testing.T) {
+		fx, b := newEnabledFixture(t)
+		fx.upload(1)
+		names, _ := b.packs()
+		fx.must(b.Delete(t.Context(), names[0]))
+		for i, want := range []int64{1, 0, 0} {
+			r, err := objrepair.Job{Cluster: nodeWithoutMessages{fx.node}}.Repair(t.Context(),
+				objrepair.RepairOptions{RemoveLost: i == 1, Reclaim: func(context.Context) error { return nil }})
+			if fx.must(err); strings.Contains(strings.Join(r.Warnings, ""), "MailMirror") != (i < 2) {
+				t.Errorf("repair %d: %q", i, r.Warnings)
+			}
+			fx.wantDamaged(want)
+		}
 	})
 }
 

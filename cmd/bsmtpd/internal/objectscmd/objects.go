@@ -59,6 +59,9 @@ any mail is only in the store, so run "bsmtpd objects drain" first.`,
 			if err != nil {
 				return err
 			}
+			if s.Configured != "" && len(s.Nodes) > 0 && s.Nodes[0].Error != "" { // the server has checked that the store is unused
+				a.Note("objects may remain in %s, because only a server that can prove its ownership deletes them", output.Sanitize(s.Configured))
+			}
 			return a.PrintResult(s, "object storage is disabled, and all mail is on the nodes; you can remove the objects settings")
 		}),
 	}

@@ -111,7 +111,8 @@ and flags. Mail keeps flowing. It is safe to interrupt and to repeat the command
 
 The messages that no backup has are listed. They stay in their queues and folders, and are
 readable again if the provider recovers their objects. "bsmtpd status" warns until then, or
-until --remove-lost has moved them to the trash.
+until --remove-lost has moved them to the trash. That flag removes nothing if a backup
+cannot be searched; if the backups are lost, name an empty directory with --repo.
 
 The exit code is 0 if the store works afterward, even if mail is lost. The command changes
 nothing in a store that is unreachable, at another location, or owned by another cluster.`,
