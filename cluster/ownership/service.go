@@ -37,7 +37,7 @@ const (
 	copyFile = "not-owner"
 
 	// Advice is the next step for a server that is not the owner.
-	Advice = `if this is the production server and the other one is a test copy or is gone, run "bsmtpd cluster adopt"; otherwise stop this server`
+	Advice = `if this is the production server, stop any other that started from the same data, and run "bsmtpd cluster adopt"; otherwise stop this server`
 )
 
 // ErrCopy is the cause of the errors of a server that is not the owner. They have kind mail.Conflict.

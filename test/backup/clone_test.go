@@ -62,5 +62,5 @@ func TestOnlyOneCopyOfAServerChangesItsBackups(t *testing.T) {
 		t.Errorf("the backups are %v, want %s and %s", ids, newer, own)
 	}
 	restore := harness.Run(t, "", harness.Program(t), "backup", "restore", "latest", "--config", clone.Config, "--data", filepath.Join(t.TempDir(), "data"))
-	expectFailure(t, restore, newer+"  a former copy of cluster")
+	expectFailure(t, restore, newer+"  another server with the ID of cluster")
 }

@@ -289,7 +289,7 @@ func (c *creation) commit(ctx context.Context) error {
 		}
 	}
 	if lost := c.manifest.LostChunks; lost > 0 {
-		c.warn(`%d parts of messages are unreadable on node %s or in the object store, and are missing from the backup; "bsmtpd backup verify" names the messages`, lost, c.src.Node)
+		c.warn(`%d chunks of message data are unreadable on node %s or in the object store, and are missing from the backup; "bsmtpd backup verify" names the messages`, lost, c.src.Node)
 	}
 	return nil
 }

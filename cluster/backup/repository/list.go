@@ -105,21 +105,25 @@ func (r *Repository) latest(backups []Backup) (Backup, error) {
 			}
 		}
 	}
-	if len(newest) <= 1 {
+	if len(newest) == 0 || len(newest) == 1 && !newest[0].Foreign {
 		return backups[len(backups)-1], nil
 	}
 	var list strings.Builder
 	for _, b := range newest[:min(len(newest), maxChoices)] {
 		fmt.Fprintf(&list, "\n  %s  %s; %s of mail; newest of %d", b.ID, b.origin(), mail.Size(b.BodyBytes), counts[series{b.Cluster, b.Foreign}])
 	}
-	return Backup{}, errorf(mail.Invalid, `repository %s has backups of several clusters, so name one by its ID; see "bsmtpd backup list":%s`, r.name, list.String())
+	origin := "several clusters"
+	if !slices.ContainsFunc(newest, func(b Backup) bool { return b.Cluster != newest[0].Cluster }) {
+		origin = "a cluster that has run on several servers"
+	}
+	return Backup{}, errorf(mail.Invalid, `repository %s has backups of %s, so name the backup by its ID; see "bsmtpd backup list":%s`, r.name, origin, list.String())
 }
 
 // origin describes the server that has written a backup.
 func (b Backup) origin() string {
 	text := "cluster " + b.Cluster
 	if b.Foreign {
-		text = "a former copy of " + text
+		text = "another server with the ID of " + text
 	}
 	if b.RestoredFrom != "" {
 		text += " (restored from " + b.RestoredFrom + ")"

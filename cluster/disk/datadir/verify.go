@@ -78,6 +78,7 @@ func (r *Report) BlocksStart() bool {
 const (
 	adviceRestore    = `a node with peers repairs itself at its next start; otherwise run "bsmtpd spool salvage", or restore the whole data directory from one backup`
 	adviceMailLost   = `some mail cannot be delivered, and the server may not start: a node with peers repairs itself; otherwise run "bsmtpd spool salvage", or restore from a backup`
+	adviceTrashLost  = `safe to start if these messages were removed because their data was lost: "bsmtpd queue purge ID" deletes them; then verify again`
 	adviceExpendable = "safe to start: mail does not depend on these records, and the server drops them when it next reads them; check the disk"
 	adviceHarmless   = "safe to start: this is corrected automatically or by the next change, or only wastes disk space"
 	adviceReview     = "safe to start: these records are kept but ignored. " +
@@ -269,13 +270,13 @@ func (v *verifier) checkRecords(db *kv.Store) {
 		v.pass("blocks", "all block checksums are valid")
 	}
 	c := Check{Name: "mail"}
-	lost := false
+	lost, onlyTrash := false, true
 	reader := spool.Reader{R: v.hidePrefetched(db)}
 	if v.log != nil {
 		reader.Log = bodystore.New(v.log, v.checkRetained(db), nil)
 	}
 	totals, err := reader.Verify(func(f spool.Inconsistency) {
-		lost = lost || f.Lost
+		lost, onlyTrash = lost || f.Lost, onlyTrash && strings.HasPrefix(f.Text, "removed message ")
 		c.addFault(f.Text)
 	}, func(records int64) { v.progress("rows", records) }, machine.BodyRefs(db))
 	if hash, herr := machine.Hash(reader); herr == nil {
@@ -286,10 +287,13 @@ func (v *verifier) checkRecords(db *kv.Store) {
 		c.Summary += fmt.Sprintf("; %d of the bodies are encrypted MailMirror copies", sealed)
 	}
 	if err != nil {
-		lost = true
+		lost, onlyTrash = true, false
 		for text := range strings.SplitSeq(err.Error(), "\n") {
 			c.addFault(text)
 		}
+	}
+	if lost && onlyTrash {
+		c.Advice = adviceTrashLost
 	}
 	v.finishCheck(c, lost)
 	v.checkUndecodable(reader)
@@ -346,6 +350,7 @@ func (c *Check) addFault(text string) {
 func (v *verifier) finishCheck(c Check, lost bool) {
 	c.OK = c.FaultCount == 0
 	switch {
+	case c.Advice != "":
 	case lost:
 		c.Advice = adviceMailLost
 	case !c.OK:

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 
@@ -57,10 +58,23 @@ func (s Source) WriteBodies(ctx context.Context, w io.Writer, login mail.Login, 
 		case ctx.Err() == nil && s.isGone(b):
 			gone[b] = true
 		default:
-			return cmp.Or(out.Flush(), fmt.Errorf("copy body %s of account %s: %w", b.ID, login, err))
+			return cmp.Or(out.Flush(), explainUnreadable(login, b, err))
 		}
 	}
 	return cmp.Or(out.Flush(), s.checkUnused(login, gone))
+}
+
+// explainUnreadable adds the next step to the error for a body that cannot be copied. The trash moves too, and a repair
+// leaves lost mail there.
+func explainUnreadable(login mail.Login, b Body, err error) error {
+	advice := ""
+	if errors.Is(err, body.ErrObjectDamaged) {
+		advice = `; run "bsmtpd objects repair"`
+	}
+	if advice != "" || mail.KindOf(err) == mail.Broken {
+		advice += fmt.Sprintf(`; if the account's lost mail has been removed already, run "bsmtpd queue purge --account %s"`, login)
+	}
+	return fmt.Errorf("copy body %s of account %s: %w%s", b.ID, login, err, advice)
 }
 
 // prefetchBodies is the number of bodies that WriteBodies requests from the object store at a time.

@@ -175,6 +175,8 @@ func (m *moveCommand) start(ctx context.Context) error {
 		if err := m.review(plan); err != nil || m.dryRun {
 			return err
 		}
+	} else if plan.Move.Problem != "" && plan.Move.Forwarded > 0 {
+		m.app.Note("if the destination was restored, it lacks the mail that it had received since its backup, including any of the %d forwarded messages", plan.Move.Forwarded)
 	}
 	r.DryRun = false
 	if plan, err = m.client.StartMove(ctx, m.login, r); err != nil {
@@ -260,6 +262,8 @@ func (m *moveCommand) end(ctx context.Context) error {
 	question := "this cluster will delete its copy of account %s and reject its mail; the MX records must point to the destination"
 	if move, _ := m.client.Move(ctx, m.login); move.Incoming { // the next request reports an error
 		question = "this cluster will accept no more mail for account %s from the cluster that it came from"
+	} else if move.Problem != "" && !m.force {
+		m.app.Note(`warning: the forwarding fails, so it cannot end yet, and new mail is deferred meanwhile; "bsmtpd status" names the next command`)
 	}
 	if err := m.confirm(question, m.login); err != nil {
 		return err

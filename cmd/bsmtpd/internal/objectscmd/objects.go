@@ -74,7 +74,7 @@ func adopt(a *cli.App) *cobra.Command {
 		Short: "Take over the store after a rescue or salvage",
 		Long: `Do the same as "bsmtpd cluster adopt", but fail unless the object store is taken over.
 
-Never run it on a test copy. The owner deletes the objects that it no longer needs, which
+Never run it on a clone. The owner deletes the objects that it no longer needs, which
 would destroy mail of the original cluster.`,
 		Example: "  bsmtpd objects adopt",
 		Args:    cli.ExactArgs(),

@@ -18,7 +18,7 @@ that started from the same data directory, only the owner backs up, prunes, move
 and writes objects. A rescued or salvaged cluster needs this command for the object store.
 "bsmtpd status" says when it is needed.
 
-Never run it on a test copy. The other server stops making backups, and the new owner
+Never run it on a clone. The other server stops making backups, and the new owner
 deletes objects that only the other server needs. Its backups are kept.`,
 		Example: "  bsmtpd cluster adopt",
 		Args:    cli.ExactArgs(),
@@ -39,7 +39,7 @@ deletes objects that only the other server needs. Its backups are kept.`,
 			defer printWarnings(a, adoption.Warnings)
 			next := "bsmtpd backup create"
 			if s.Location != "" {
-				next = "bsmtpd objects repair"
+				next = `bsmtpd objects repair" and "` + next
 			}
 			return a.PrintResult(adoption, `cluster %s on this server is now the owner; stop any other copy, and run "%s"`, output.Sanitize(adoption.Cluster), next)
 		}),
