@@ -60,6 +60,7 @@ func (n *Node) adopt(ctx context.Context, by string) (wire.Adoption, error) {
 			out.Warnings = append(out.Warnings, "the object store was not taken over: "+err.Error())
 		}
 	}
+	defer n.backups.OwnerChanged()
 	for _, err := range n.owner.RenewAll(ctx) {
 		if errors.Is(err, ownership.ErrCopy) {
 			return out, err

@@ -83,9 +83,10 @@ func saveCatalog(d Deps, catalog []entry) {
 	}
 }
 
-// listOwn returns the backups in repo that this cluster has made or that the catalog has, newest first. A backup that
-// is older than an intact one with the same key is not checked, because it cannot be the newest restorable one.
-func listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (listed []entry, err error) {
+// listOwn returns the backups in repo that this cluster has made or that the catalog has, newest first. They include
+// those from before a restore. A backup that is older than an intact one with the same key is not checked, because it
+// cannot be the newest restorable one.
+func (m *monitor) listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (listed []entry, err error) {
 	opened, all, err := repo.open(ctx)
 	if errors.Is(err, repository.ErrEmpty) {
 		return nil, nil
@@ -97,7 +98,7 @@ func listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (l
 	if err != nil {
 		return nil, err
 	}
-	hasIntact := map[string]bool{} // by key
+	self, hasIntact := m.s.deps.Cluster.Identity(), map[string]bool{} // by key
 	for _, b := range slices.Backward(backupsToWire(all)) {
 		e := newEntry(b, repo.Store.String(), setting)
 		if i := indexOf(catalog, b.ID); i >= 0 {
@@ -105,7 +106,7 @@ func listOwn(ctx context.Context, repo Repo, setting string, catalog []entry) (l
 			if e.Problem == problemMissing {       // the disk is back
 				e.Problem = newEntry(b, "", "").Problem
 			}
-		} else if b.Cluster != repo.Cluster || b.Foreign {
+		} else if isInherited := b.Cluster == self.RestoredFrom && b.Damage == "" && b.At.Before(self.Created.Std()); b.Foreign || b.Cluster != repo.Cluster && !isInherited {
 			continue
 		}
 		if e.Checked = time.Now().UTC(); e.Problem == "" && !hasIntact[e.Key] {

@@ -145,7 +145,7 @@ func (m *monitor) list(ctx context.Context) {
 	var listed []entry
 	err := m.s.withRepo(limited, backups.Job{}, func(ctx context.Context, repo Repo, _ *jobStore) (err error) {
 		if err = m.s.configured.checkNotEmptied(ctx, repo); err == nil {
-			listed, err = listOwn(ctx, repo, k.setting, k.catalog)
+			listed, err = m.listOwn(ctx, repo, k.setting, k.catalog)
 		}
 		return err
 	})
@@ -178,7 +178,7 @@ func (m *monitor) refreshCatalog(ctx context.Context, repo Repo, _ *jobStore) er
 	if len(expected) == 0 {
 		return nil
 	}
-	listed, err := listOwn(ctx, repo, "", expected)
+	listed, err := m.listOwn(ctx, repo, "", expected)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ func (s *Service) keepOwnership(ctx context.Context) {
 		return
 	}
 	var store objstore.Store
-	for {
+	for wasLost := false; ; {
 		next, err := ownership.Interval, error(nil)
 		if store == nil {
 			store, err = s.configured.open(ctx, s.config()) // a backup reports the error
@@ -30,8 +30,19 @@ func (s *Service) keepOwnership(ctx context.Context) {
 			}
 			store = nil
 		}
+		if isLost := s.deps.Owner.Lost() != nil; isLost != wasLost {
+			wasLost = isLost
+			s.OwnerChanged()
+		}
 		if host.Sleep(ctx, next) != nil {
 			return
 		}
 	}
+}
+
+// OwnerChanged makes the service list the repository again, which the other owner may have pruned, and retry a backup
+// that is due. It does not block.
+func (s *Service) OwnerChanged() {
+	s.monitor.recheck()
+	signal(s.wake)
 }

@@ -64,3 +64,16 @@ func TestOnlyOneCopyOfAServerChangesItsBackups(t *testing.T) {
 	restore := harness.Run(t, "", harness.Program(t), "backup", "restore", "latest", "--config", clone.Config, "--data", filepath.Join(t.TempDir(), "data"))
 	expectFailure(t, restore, newer+"  another server with the ID of cluster")
 }
+
+func TestRestoredServerCountsTheBackupThatItCameFrom(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	settings := harness.Settings{"backup.repo": t.TempDir()}
+	lost, restored := newServer(t, settings), newServer(t, settings)
+	lost.Start()
+	id := create(t, lost).ID
+	lost.Stop()
+	restored.CLI("backup", "restore", "--config", restored.Config)
+	restored.Start()
+	harness.Until(t, "the status names the backup", func() bool { return strings.Contains(restored.Try("status").Output(), id) })
+}
