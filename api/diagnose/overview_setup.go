@@ -18,12 +18,13 @@ type Setup struct {
 	Public bool         // the internet may reach the MX listener
 	Addrs  []netip.Addr // the public addresses that the MX listener is bound to; empty for a wildcard
 
-	Postmaster   mail.Address
-	Smarthost    bool          // all outbound mail goes through smarthosts
-	DefaultRoute nexthop.Route // delivery.smarthost
-	MaxForwards  int
-	CheckDNS     bool
-	MaxBackupAge time.Duration // 0 disables the check
+	Postmaster    mail.Address
+	Smarthost     bool          // all outbound mail goes through smarthosts
+	DefaultRoute  nexthop.Route // delivery.smarthost
+	MaxForwards   int
+	CheckDNS      bool
+	MaxBackupAge  time.Duration // 0 disables the check
+	HasBackupRepo bool          // backup.repo is set
 
 	TestCopy bool           // the node was restored with --test
 	Recovery *wire.Recovery // nil on a test copy
@@ -32,9 +33,12 @@ type Setup struct {
 // checkBackup reports that no recent backup can be restored. A trial server needs none, until its first one is made. If
 // the newest backup is unusable, a node warning has the cause and the advice.
 func (c *healthChecker) checkBackup(s Setup) {
-	const advice = "Set backup.repo for scheduled backups, or run this daily on one node: bsmtpd backup create --repo DIR. If you back up in another way, set node.max_backup_age to 0."
 	if s.Recovery == nil {
 		return
+	}
+	advice := "Set backup.repo for scheduled backups, or run this daily on one node: bsmtpd backup create --repo DIR. If you back up in another way, set node.max_backup_age to 0."
+	if s.HasBackupRepo {
+		advice = `To make one now, run "bsmtpd backup create".`
 	}
 	switch last, unusable := s.Recovery.Restorable, s.Recovery.Unusable; {
 	case unusable != nil && last == nil && s.MaxBackupAge > 0:
