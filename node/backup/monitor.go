@@ -53,9 +53,11 @@ func (s *Service) activeKey() string {
 }
 
 func (m *monitor) snapshot() knowledge {
+	totals, _ := m.s.deps.Cluster.Spool().Bodies().RemoteTotals() // zero after an error
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.known.now = time.Now()
+	m.known.hasObjects = totals.Chunks > 0
 	return m.known
 }
 

@@ -24,6 +24,8 @@ type knowledge struct {
 	keys      atrest.Keyring // as the key source last supplied them
 	activeKey string         // the name of the key for new backups; empty if they are not encrypted
 
+	hasObjects bool // some mail is in an object store
+
 	catalog []entry
 	listed  []entry      // the last listing of the configured repository
 	peers   []peerStatus // the nodes that answered the last query
@@ -105,6 +107,8 @@ func (k knowledge) advice(e wire.KnownBackup) string {
 		run += " on node " + k.node
 	}
 	switch {
+	case e.Problem == problemLacksMail && k.hasObjects: // a backup does not mark the objects that it cannot read
+		return `run "bsmtpd objects repair"; if that mail has been repaired or removed, ` + run
 	case e.Problem == problemLacksMail:
 		return "if that mail has been repaired or removed, " + run
 	case strings.HasPrefix(e.Problem, problemUnreadable):
