@@ -183,6 +183,8 @@ func (s *Service) incomingWarning(in *move.Incoming, sources int) string {
 	text := fmt.Sprintf("account %s has been moving here since %s; if its source has given up, run %s", in.Login, move.FormatTime(in.Began), commandLine(in.Login, "--cancel"))
 	if in.Imported {
 		text += fmt.Sprintf("; if the source is gone or has deleted the account, run %s to serve it here", commandLine(in.Login, "--end-forwarding --force"))
+	} else {
+		text += fmt.Sprintf("; if the source is gone or has deleted the account, run %s, and restore the account from a backup of either cluster", commandLine(in.Login, "--cancel"))
 	}
 	return text
 }
