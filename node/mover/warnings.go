@@ -129,7 +129,7 @@ func (s *Service) outgoingWarning(o *move.Outgoing) string {
 		if record, err := s.moves().Job(o.Ref); record != nil || err != nil || now.Sub(o.Began) < failingWarningAge {
 			return ""
 		}
-		return fmt.Sprintf("the move of account %s has not been started completely; run %s", o.Login, repeatCommand(o.Login, o.To.URL))
+		return fmt.Sprintf("the move of account %s has not been started completely; run %s, and then start it again", o.Login, commandLine(o.Login, "--cancel"))
 	}
 	if o.Problem == "" || !move.IsLost(o.Problem) && now.Sub(o.FailingSince) < failingWarningAge {
 		return ""
