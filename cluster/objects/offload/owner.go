@@ -69,10 +69,11 @@ func (o *owner) acquire(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// current returns the lease, or nil if it has expired or the settings have changed since its renewal.
+// current returns the lease, or nil if it has expired, this server has turned out to be a copy, or the settings have
+// changed since its renewal.
 func (o *owner) current() *lease {
 	l := o.lease.Load()
-	if l == nil || time.Since(l.renewed) > leaseTime {
+	if l == nil || time.Since(l.renewed) > leaseTime || o.lostElsewhere() != nil {
 		return nil
 	}
 	if store, _ := o.access.current(); store != l.store {
