@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/mail"
 )
 
@@ -246,10 +247,11 @@ func (s *scheduler) warnings() (out []string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure.err != nil {
+	// A copy has a warning of its own, which ends with an adoption.
+	if s.failure.err != nil && !errors.Is(s.failure.err, ownership.ErrCopy) {
 		out = append(out, fmt.Sprintf("the scheduled backup failed at %s: %v", s.failure.at.UTC().Format(time.RFC3339), s.failure.err))
 	}
-	if s.pruneErr != nil {
+	if s.pruneErr != nil && !errors.Is(s.pruneErr, ownership.ErrCopy) {
 		out = append(out, fmt.Sprintf("old backups could not be pruned: %v", s.pruneErr))
 	}
 	return out
