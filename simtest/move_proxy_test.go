@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-var moveProxyAddr = netip.MustParseAddr("192.0.2.100")
+var moveProxyAddr = netip.MustParseAddr("192.0.2.101")
 
 // moveStep identifies a request of the source cluster, such as the second "reserve".
 type moveStep struct {
@@ -69,7 +69,8 @@ func newMoveProxy(destination *World) *moveProxy {
 	l, err := p.machine.Listen("tcp", moveProxyAddr.String()+":443")
 	w.must("listen", err)
 	p.server = &http.Server{Handler: p, ErrorLog: log.New(io.Discard, "", 0)}
-	go p.server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
+	go p.server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
+		CurvePreferences: []tls.CurveID{tls.X25519}})) // the cheapest key exchange
 	return p
 }
 

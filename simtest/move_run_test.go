@@ -57,17 +57,32 @@ type moveRun struct {
 
 // newMoveRun adds a destination cluster to a World whose nodes have not started. The caller must call close.
 func newMoveRun(source *World, destinationNodes int) *moveRun {
-	w := newWorld(source.t, ^source.Seed, 0)
-	w.Net, w.cluster.net, w.DNS, w.journal, w.done = source.Net, source.Net, source.DNS, source.journal, source.done
-	w.nas.machine, w.checker.ledger, w.checker.peers = source.nas.machine, &source.ledger, source.peers
-	w.Config.API.TokenFile = "/tokens"
-	for i := range destinationNodes {
-		n := w.addNumberedNode(firstDestinationNode + i)
-		w.must("write the token file", host.WriteFile(n.disk, w.Config.API.TokenFile, fmt.Appendf(nil, "mover admin %x\n", sha256.Sum256([]byte(destinationToken)))))
-	}
+	w := newDestination(source, destinationNodes)
 	return &moveRun{source: moveSide{World: source}, destination: moveSide{World: w}, proxy: newMoveProxy(w), rng: source.random.stream("move"),
 		onMessage: func(*moveMessage) {}, sender: orderedSender{source: source, to: source}, earlySender: orderedSender{source: source, to: w},
 		reader: popClient{machine: source.senders, numbers: map[string]int{}}, restartAt: map[*Node]time.Time{}}
+}
+
+// newSibling returns a World without nodes that shares the network, the journal and the ledger of another.
+func newSibling(source *World, seed uint64) *World {
+	w := newWorld(source.t, seed, 0)
+	w.Net, w.cluster.net, w.DNS, w.journal, w.done = source.Net, source.Net, source.DNS, source.journal, source.done
+	w.nas.machine, w.checker.ledger, w.checker.peers = source.nas.machine, &source.ledger, source.peers
+	return w
+}
+
+// newDestination returns a cluster that accepts destinationToken. Its nodes have not started.
+func newDestination(source *World, nodes int) *World {
+	w := newSibling(source, ^source.Seed)
+	w.Config.API.TokenFile = "/tokens"
+	for i := range nodes {
+		writeTokenFile(w, w.addNumberedNode(firstDestinationNode+i).disk)
+	}
+	return w
+}
+
+func writeTokenFile(w *World, d *disk) {
+	w.must("write the token file", host.WriteFile(d, w.Config.API.TokenFile, fmt.Appendf(nil, "mover admin %x\n", sha256.Sum256([]byte(destinationToken)))))
 }
 
 // close leaves the destination's nodes to the source's World.close.

@@ -213,6 +213,14 @@ func (n *Node) hasCrashed() bool {
 // Stop shuts the node down as SIGTERM would, and waits until it has exited.
 func (n *Node) Stop() {
 	n.w.t.Helper()
+	if k := n.terminate(); k > 0 {
+		n.w.Errorf("%d connections are open after %s has ended", k, n.name)
+	}
+}
+
+// terminate is like Stop, but returns the number of connections that the process has left open.
+func (n *Node) terminate() (openConns int) {
+	n.w.t.Helper()
 	n.logEvent("stop requested")
 	proc := n.proc
 	proc.cancel()
@@ -221,13 +229,12 @@ func (n *Node) Stop() {
 		n.w.Errorf("%s ended with: %v", n.name, proc.err)
 	}
 	time.Sleep(time.Nanosecond) // let goroutines finish closing their connections
-	if k := proc.machine.OpenConns(); k > 0 {
-		n.w.Errorf("%d connections are open after %s has ended", k, n.name)
-	}
+	openConns = proc.machine.OpenConns()
 	proc.endedAt = time.Now()
 	proc.machine.Fail(false)
 	n.pastProcs = append(n.pastProcs, proc)
 	n.proc = nil
+	return openConns
 }
 
 // Crash simulates an immediate power failure. A random percentage of the unsynced data survives.

@@ -61,6 +61,8 @@ type ObjectStore struct {
 	behavior ObjectBehavior
 	failed   bool
 	onUpload func() // see AfterNextUpload
+
+	intercept ObjectInterceptor // set before the first request; may be nil
 }
 
 // storedObject is one version of an object. Its data never changes.
@@ -105,6 +107,10 @@ func (s *ObjectStore) AfterNextUpload(fn func()) {
 	defer s.mu.Unlock()
 	s.onUpload = fn
 }
+
+// ObjectInterceptor handles a request for a key, whose body has size bytes. It either calls execute, or reports that the
+// bucket is full. It runs in the request's goroutine, and may block.
+type ObjectInterceptor func(r *http.Request, key string, size int, execute func()) (full bool)
 
 // hasFailed reports whether the service has ever been down or has misbehaved.
 func (s *ObjectStore) hasFailed() bool {
@@ -165,6 +171,13 @@ func (s *ObjectStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reply := &objectReply{header: w.Header(), status: http.StatusOK}
 	reply.header.Set("X-Amz-Request-Id", "1")
 	switch fault {
+	case "":
+		execute := func() { s.execute(reply, r, data) }
+		if s.intercept == nil {
+			execute()
+		} else if s.intercept(r, strings.TrimPrefix(r.URL.Path, "/"+objectBucket+"/"), len(data), execute) {
+			reply.fail(http.StatusBadRequest, "XMinioAdminBucketQuotaExceeded")
+		}
 	case ObjectThrottled:
 		reply.fail(http.StatusServiceUnavailable, "SlowDown")
 	case ObjectLostRequest:
