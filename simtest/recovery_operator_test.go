@@ -163,10 +163,13 @@ func (r *recoveryRun) runAdvised(s *side, command, clause string) error {
 	switch {
 	case err != nil && strings.Contains(err.Error(), "a backup is already running"): // the schedule has come first
 		return nil
-	case err != nil && fullPattern.MatchString(err.Error()) && (command == "backup create" || command == "objects repair" && s.lacksMarker()):
-		r.bucket.addSpace(s.repoPrefix()) // they cannot work without space, and the error says so
+	case fullPattern.MatchString(fmt.Sprint(output, err)) && (command == "backup create" || s.lacksMarker()):
+		r.bucket.addSpace(s.repoPrefix()) // nothing can be deleted to make room, and the output asks for space
 		r.bucket.addSpace(s.Config.Objects.Prefix)
 		return r.runAdvised(s, command, clause)
+	case err != nil && strings.Contains(err.Error(), "holds newer objects"): // without a marker, only the repair's listing shows that
+		r.follow(s, err.Error())
+		return nil
 	case command == "cluster adopt":
 		time.Sleep(time.Second) // for a request of the clone that is on its way
 		r.bucket.setMayOwn(s.clone, false)
@@ -309,7 +312,8 @@ var storageCommands = []operatorCommand{
 		return "", c.RestoreAccount(ctx, wire.RestoreAccount{BackupAccount: wire.BackupAccount{Backup: args[1], Login: movedLogin}}, ignoreEvent)
 	}},
 	{`cluster adopt`, false, func(ctx context.Context, c *client.Client, _ []string) (string, error) {
-		return noOutput(c.AdoptCluster(ctx))
+		adoption, err := c.AdoptCluster(ctx)
+		return strings.Join(adoption.Warnings, "\n"), err
 	}},
 	{`objects repair( --remove-lost)?`, false, func(ctx context.Context, c *client.Client, args []string) (lost string, err error) {
 		err = c.RepairObjects(ctx, wire.RepairObjects{RemoveLost: args[1] != ""}, func(e wire.BackupEvent) error {

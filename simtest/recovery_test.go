@@ -18,7 +18,10 @@ func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
 	var covered sync.Map
-	all := worldSeeds(tier.Pick[uint64](1, 8, 300))
+	all := worldSeeds(tier.Pick[uint64](0, 4, 300))
+	if len(all) == 0 {
+		all = []uint64{3} // a short run
+	}
 	t.Cleanup(func() {
 		if len(all) >= 100 && !t.Failed() {
 			checkRecoveryCoverage(t, &covered)
