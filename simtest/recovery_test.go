@@ -15,10 +15,10 @@ import (
 // After up to three faults at any phase of a move, an upload or a backup, the advice of "status" leads back to normal
 // service, with all mail that still exists (invariant 17).
 func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
-	tier.NoRace(t)
+	tier.LongUnderRace(t)
 	t.Parallel()
 	var covered sync.Map
-	all := worldSeeds(tier.Pick[uint64](0, 4, 300))
+	all := worldSeeds(orUnderRace(tier.Pick[uint64](0, 4, 300), 4))
 	if len(all) == 0 {
 		all = []uint64{3} // a short run
 	}

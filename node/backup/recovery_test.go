@@ -2,6 +2,7 @@ package backup
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,4 +108,13 @@ func TestABackupAfterAKeyChangeIsRetriedWithoutASchedule(t *testing.T) {
 	c.advance(time.Hour)
 	c.expect(t, "a 1 12:01")
 	expectWarning(t, a, "")
+}
+
+func TestABackupThatLacksMailLeadsToARepairOfTheObjectStore(t *testing.T) {
+	for _, hasObjects := range []bool{false, true} {
+		advice := knowledge{hasObjects: hasObjects}.advice(wire.KnownBackup{Problem: problemLacksMail})
+		if strings.Contains(advice, `"bsmtpd objects repair"`) != hasObjects {
+			t.Errorf("with objects: %v: %s", hasObjects, advice)
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/ownership"
 	"bsmtpd/mail"
 )
 
@@ -203,6 +204,14 @@ func TestFailuresAreRetriedWithBackoff(t *testing.T) {
 	c.advance(2 * time.Hour)
 	c.expect(t, "a 1 17:03")
 	expectWarning(t, a, "old backups could not be pruned: denied")
+}
+
+// Such a warning would advise an adoption even after it has been made.
+func TestTheScheduleDoesNotWarnAboutBeingACopy(t *testing.T) {
+	s := &scheduler{config: func() Config { return Config{Repo: "/repo", Every: day} }, failure: failure{err: ownership.ErrCopy}, pruneErr: ownership.ErrCopy}
+	if got := s.warnings(); len(got) > 0 {
+		t.Error(got)
+	}
 }
 
 func TestWeeklyPeriodsStartOnSunday(t *testing.T) {
