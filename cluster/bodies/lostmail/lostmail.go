@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/account/move"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -83,7 +84,8 @@ func Find(records Records, isLost func(body.ID) bool) (messages []Message, more 
 }
 
 // EachUse calls visit for each message that has one of the bodies, including removed ones. It sorts bodies. MailMirror
-// copies and the bodies that an incoming move holds have no message.
+// copies and the bodies that an incoming move holds have no message. The source's copy of mail that has moved to
+// another cluster counts as removed.
 func EachUse(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) error {
 	if len(bodies) == 0 {
 		return nil
@@ -92,11 +94,22 @@ func EachUse(state kv.Reader, bodies []body.ID, visit func(spool.BodyUse)) error
 	return RecordsOf(state)(func(key, value []byte) error {
 		if use, ok := spool.DecodeBodyUse(key, value); ok {
 			if _, found := slices.BinarySearch(bodies, use.Body); found {
+				use.Removed = use.Removed || hasMoved(state, use.Item)
 				visit(use)
 			}
 		}
 		return nil
 	})
+}
+
+// hasMoved reports whether a message belongs to the read-only copy that the source of an account move keeps.
+func hasMoved(state kv.Reader, item spool.Item) bool {
+	login := item.Queue.Login()
+	if login == "" {
+		return false
+	}
+	o, _ := move.Reader{R: state}.Covering(login) // nil after an error
+	return o.IsForwarding() && item.ID <= o.Boundary
 }
 
 // AnyLive reports whether EachUse finds a message that has not been removed.
