@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/move"
 	"bsmtpd/api/backups"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/backup/repository"
@@ -107,10 +108,33 @@ func (s *Service) reportRestored(ctx context.Context, by string, r objrepair.Res
 	out := &wire.ObjectsRestored{Objects: r.Repaired, Chunks: r.Chunks, Bytes: r.Bytes, Backups: r.Backups, Removed: r.Removed,
 		Warnings: r.Warnings, Remaining: objectResultToWire(r.Result)}
 	out.Remaining.OK = out.Remaining.OK && err == nil
+	if login := s.firstMovedAccount(out.Remaining); login != "" {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the source of an account that has moved here, such as %s, may still have its mail; "+
+			"make a backup there, remove the lost messages here, and restore the account from that backup", login))
+	}
 	if out.Complete = out.Remaining.OK; r.Chunks > 0 {
 		s.recordObjectRestore(ctx, by, out)
 	}
 	return out
+}
+
+// firstMovedAccount returns an account with lost mail whose former cluster still forwards to it, or "".
+func (s *Service) firstMovedAccount(damage wire.ObjectsVerified) mail.Login {
+	dir := s.deps.Cluster.Directory()
+	for _, object := range damage.Damaged {
+		for _, m := range object.Messages {
+			login, _ := dir.Customer(m.Login) // the result is only advice
+			if login == "" {
+				continue
+			}
+			for in := range (move.Reader{R: dir.R}).AllIncoming(login, new(error)) {
+				if in.AcceptsMail() {
+					return login
+				}
+			}
+		}
+	}
+	return ""
 }
 
 func (s *Service) recordObjectRestore(ctx context.Context, by string, r *wire.ObjectsRestored) {

@@ -304,7 +304,7 @@ func (s *Service) Prune(ctx context.Context, job backups.Job, r wire.PruneBackup
 		r.Keep = s.config().Keep.Wire()
 	}
 	err = s.withRepo(ctx, job, func(ctx context.Context, repo Repo, _ *jobStore) error {
-		if keys, err := s.deps.LoadKeys(); err == nil { // otherwise the last applied keys stand in
+		if keys, err := s.deps.LoadKeys(); err == nil { // otherwise the last applied keys are used
 			repo.Keyring = keys
 		}
 		if result, err = repo.Prune(ctx, r); r.DryRun || len(result.Removed) == 0 {

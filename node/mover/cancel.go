@@ -71,7 +71,7 @@ func (s *Service) reopen(ctx context.Context, o *move.Outgoing, ca, by string) e
 	case strings.Contains(err.Error(), move.RevokedText):
 		return mail.Fail(mail.Conflict, fmt.Sprintf("the destination still serves account %s; to forward its mail again, run %s", o.Login, repeatCommand(o.Login, o.To.URL)))
 	case move.IsLost(err.Error()):
-		s.cancelAtDestination(ctx, o, ca) // one that was restored from during the move has reserved the names
+		s.cancelAtDestination(ctx, o, ca) // a destination that was restored in phase staging has reserved the names
 	}
 	return command.Do(ctx, s.deps.Cluster, move.Abort{Ref: o.Ref, Force: true, By: by})
 }
