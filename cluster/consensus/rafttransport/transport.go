@@ -24,6 +24,7 @@ type Transport struct {
 	rpcs      chan raft.RPC
 	closed    chan struct{}
 	once      sync.Once
+	loop      sync.WaitGroup // forwardLoop
 
 	roundTrips roundTrips
 }
@@ -41,7 +42,7 @@ func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool) *Transport
 }
 
 // Start begins to process requests from other nodes. The node's voting restrictions must be in place.
-func (t *Transport) Start() { go t.forwardLoop() }
+func (t *Transport) Start() { t.loop.Go(t.forwardLoop) }
 
 // forwardLoop passes incoming requests to Raft, unless intercept handles them.
 func (t *Transport) forwardLoop() {
@@ -85,8 +86,9 @@ func (t *Transport) NotifyEarlierCommit(ctx context.Context, leader string, term
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
-// Close implements raft.WithClose.
+// Close implements raft.WithClose. It waits for a running call of intercept, which may read the log.
 func (t *Transport) Close() error {
 	t.once.Do(func() { close(t.closed) })
+	defer t.loop.Wait()
 	return t.NetworkTransport.Close()
 }

@@ -147,3 +147,30 @@ func testNotifyCommit(t *testing.T) {
 		t.Error("a notice waits for a transport that is closed")
 	}
 }
+
+// The node closes its log after the transport, and intercept reads that log.
+func TestCloseWaitsForAnInterceptedRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		peers, finished := map[raft.ServerAddress]*pipeLayer{}, make(chan struct{})
+		open := func(name raft.ServerAddress) *raft.NetworkTransport {
+			peers[name] = &pipeLayer{name: name, incoming: make(chan net.Conn), peers: peers, closed: make(chan struct{})}
+			return raft.NewNetworkTransportWithLogger(peers[name], 1, time.Minute, hclog.NewNullLogger())
+		}
+		sender, receiver := open("sender"), New(open("receiver"), func(raft.RPC) bool {
+			time.Sleep(time.Second)
+			close(finished)
+			return true
+		})
+		defer sender.Close()
+		receiver.Start()
+		go sender.RequestVote("receiver", "receiver", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+		synctest.Wait()
+		receiver.Close()
+		select {
+		case <-finished:
+		default:
+			t.Error("Close has returned while a request was being inspected")
+			<-finished
+		}
+	})
+}
