@@ -38,6 +38,8 @@ daemon_smtp_ports = BDAT : DATA
 chunking_advertise_hosts = ${if eq{$received_port}{BDAT}{*}{}}
 smtputf8_advertise_hosts = *
 tls_advertise_hosts =
+# Without this setting, Exim generates an RSA key before it serves the first connection.
+tls_certificate = /dev/null
 host_lookup =
 rfc1413_hosts =
 dns_dnssec_ok = 0
@@ -125,7 +127,7 @@ func (e *exim) run(binary, config string) {
 		}
 	})
 	for _, port := range e.ports {
-		waitListening(e.t, "127.0.0.1:"+port)
+		waitGreeting(e.t, "127.0.0.1:"+port)
 	}
 }
 

@@ -51,6 +51,17 @@ func waitListening(t *testing.T, addr string) {
 	harness.Retry(t, "a server listens on "+addr, func() error { return harness.CheckListening(addr) })
 }
 
+// waitGreeting waits until the SMTP server at addr sends its greeting. A server that listens may still be starting,
+// and bsmtpd's timeouts are shorter than those of the tests.
+func waitGreeting(t *testing.T, addr string) {
+	t.Helper()
+	waitListening(t, addr)
+	c := connect(t, addr)
+	defer c.conn.Close()
+	c.send("QUIT\r\n")
+	c.readReply()
+}
+
 func requireNoError(t *testing.T, errs ...error) {
 	t.Helper()
 	for _, err := range errs {
