@@ -75,10 +75,10 @@ func TestAFollowerAcknowledgesEntriesResentAfterASnapshot(t *testing.T) {
 	})
 }
 
-// A deposed leader's uncommitted entries end exactly at the index of the next leader's snapshot
-// (doc/design/cluster.md). It receives that snapshot only from a leader whose log begins after it, which
-// takes five nodes: one to install the snapshot, and a quorum without these two.
-func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T) {
+// A snapshot replaces a deposed leader's uncommitted entries. It receives one only from a leader whose log
+// begins after them, which takes five nodes: one to install the snapshot, and a quorum without these two.
+// Package cluster tests a log that ends exactly at the snapshot's index.
+func TestADeposedLeaderCatchesUpFromASnapshot(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
@@ -106,9 +106,6 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		for w.Sleep(time.Second); leader.status().Applied < end; w.Sleep(time.Second) {
 			_, err := command.Propose(w.t.Context(), leader.proc.node.Cluster(), history.Expire{Retention: time.Hour, Limit: 1})
 			w.must("append one entry", err)
-		}
-		if applied := leader.status().Applied; applied != end {
-			w.Fatalf("the snapshot would end at entry %d, want %d", applied, end)
 		}
 		leader.takeSnapshot()
 		lagging.Start()
