@@ -41,6 +41,16 @@ func (t *token) id() string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(t.digest[:], t.account...)))
 }
 
+// TokenIDs identifies each token of the token file and its permissions, without revealing it.
+func (s *Server) TokenIDs() (ids []string) {
+	for _, t := range s.tokens.Load().tokens {
+		if t.name != TokenName { // each node generates its own admin token
+			ids = append(ids, t.id()+"/"+string(t.scope))
+		}
+	}
+	return ids
+}
+
 // recordTokenAges sets token.firstSeen for the account tokens in set, and records the new ones. File errors are
 // only logged, because they must not keep the node from starting.
 func (s *Server) recordTokenAges(set *tokenSet) {

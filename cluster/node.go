@@ -76,8 +76,9 @@ type Options struct {
 	// IPPool returns the source addresses of this node's outbound mail, for SelfStatus.
 	IPPool func() []ippool.Status
 
-	// SharedSettings returns the settings that must be equal on all nodes, by name, for SelfStatus.
-	SharedSettings func() map[string]string
+	// SharedSettings returns the settings that must be equal on all nodes, by name, for SelfStatus. Only Status
+	// requests all of them, because status polls are frequent and older builds would display the digests of secrets.
+	SharedSettings func(all bool) map[string]string
 
 	// JoinSettings returns the JSON for pki.JoinReply.Settings. It may be nil.
 	JoinSettings func() ([]byte, error)

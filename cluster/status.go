@@ -21,6 +21,9 @@ import (
 // statusTimeout limits a status request to one peer.
 const statusTimeout = 2 * time.Second
 
+// queryAllSettings is the query parameter of a status request for all of Options.SharedSettings.
+const queryAllSettings = "settings"
+
 // Roles of a member.
 const (
 	RoleLeader  = "leader"
@@ -87,9 +90,12 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 		m := members[i]
 		out[i] = MemberStatus{Member: m, Role: roleOf(m.Node, leader, conf.Configuration())}
 		start := time.Now()
-		s, err := n.SelfStatus(), error(nil)
-		if m.Node != n.opts.Node {
-			s, err = n.fetchStatus(ctx, m.Node)
+		var s SelfStatus
+		var err error
+		if m.Node == n.opts.Node {
+			s = n.selfStatus(true)
+		} else {
+			err = rpc.Call(ctx, n.Client(), http.MethodGet, m.Node, pathStatus+"?"+queryAllSettings, nil, &s, maxResponseBytes)
 		}
 		out[i].Self, out[i].Reachable = s, err == nil
 		if err != nil {
@@ -138,7 +144,9 @@ func roleOf(node, leader string, conf raft.Configuration) string {
 }
 
 // SelfStatus returns this node's own status.
-func (n *Node) SelfStatus() SelfStatus {
+func (n *Node) SelfStatus() SelfStatus { return n.selfStatus(false) }
+
+func (n *Node) selfStatus(allSettings bool) SelfStatus {
 	s := SelfStatus{Term: n.raft.CurrentTerm(), LastIndex: n.raft.LastIndex(), Committed: n.raft.CommitIndex(), Applied: n.raft.AppliedIndex(),
 		Version: n.opts.Version, Protocol: machine.ProtocolVersion, DiskFree: -1, Leaving: n.isLeaving(), Drained: n.departure.drained.Load(), Clock: n.opts.Wall().Round(0).UTC()}
 	if !n.IsLeader() {
@@ -165,7 +173,7 @@ func (n *Node) SelfStatus() SelfStatus {
 		s.IPPool = n.opts.IPPool()
 	}
 	if n.opts.SharedSettings != nil {
-		s.SharedSettings = n.opts.SharedSettings()
+		s.SharedSettings = n.opts.SharedSettings(allSettings)
 	}
 	if n.opts.Sandbox != nil {
 		s.Sandbox = n.opts.Sandbox()
@@ -184,6 +192,6 @@ func (n *Node) Warnings() (out []string) {
 	return append(append(out, n.keptWarnings()...), n.recovery.warnings()...)
 }
 
-func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) {
-	rpc.Respond(w, n.SelfStatus())
+func (n *Node) serveStatus(w http.ResponseWriter, r *http.Request) {
+	rpc.Respond(w, n.selfStatus(r.URL.Query().Has(queryAllSettings)))
 }

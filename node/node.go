@@ -150,7 +150,7 @@ type Node struct {
 	api              *api.Server
 	portal           *portal.Server
 	configWatcher    *config.Watcher
-	sharedSettings   advertisedSettings
+	sharedSettings   atomic.Pointer[config.Shared]
 	leadership       leaderNotifier
 	keySource        *keysource.Watcher
 	clientCerts      delivery.ClientCerts
@@ -204,12 +204,12 @@ func New(o Options) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.closeListeners(), n.cluster.Close())
 	}
+	n.advertiseSettings(n.opts.Config)
 	return n, nil
 }
 
 func (n *Node) openCluster() error {
 	c := n.opts.Config
-	n.sharedSettings.set(c)
 	_, files, _, err := config.FitFileLimit(*c, n.opts.maxOpenFiles())
 	if err != nil {
 		return err
@@ -220,7 +220,7 @@ func (n *Node) openCluster() error {
 	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.sharedSettings.get, JoinSettings: n.joinSettings, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Delimiters: c.Node.Delimiters(), Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,

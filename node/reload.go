@@ -32,7 +32,6 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 		setLevel(n.opts.Level, c.Node.Log.Level)
 	}
 	c = n.opts.fitToFileLimit(c)
-	n.sharedSettings.set(c)
 	n.diskSpace.SetThresholds(fulldisk.Thresholds(c.Node.LowSpace))
 	n.loginEvents.SetConfig(c.Login)
 	n.bounce.SetConfig(c.Bounce)
@@ -79,6 +78,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if err := n.api.SetConfig(c.API); err != nil {
 		n.log.Error("cannot apply api settings", "error", err)
 	}
+	n.advertiseSettings(c)
 	if err := n.keySource.Reload(false); err != nil {
 		n.log.Error("cannot apply node.encryption settings", "error", err)
 	}

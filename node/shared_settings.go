@@ -1,50 +1,22 @@
 package node
 
-import (
-	"fmt"
-	"slices"
-	"strings"
-	"sync/atomic"
+import "bsmtpd/node/config"
 
-	"bsmtpd/node/config"
-)
+// advertiseSettings sets the values that this node reports to the others for comparison. The API server must have
+// loaded the tokens of c.
+func (n *Node) advertiseSettings(c *config.Config) {
+	shared := c.Shared(n.api.TokenIDs())
+	n.sharedSettings.Store(&shared)
+}
 
-// sharedSettings returns the settings that should be equal on all nodes but, unlike the spool settings, are not
-// replicated. If they differ, what happens to mail depends on the node that handles it. Nodes exchange
-// these settings so that differences can be reported to the operator.
-func sharedSettings(c *config.Config) map[string]string {
-	domains := make([]string, 0, len(c.Node.ProviderDomains))
-	for _, d := range c.Node.ProviderDomains {
-		domains = append(domains, string(d))
+// advertisedSettings implements cluster.Options.SharedSettings. It returns nil early in startup.
+func (n *Node) advertisedSettings(all bool) map[string]string {
+	switch shared := n.sharedSettings.Load(); {
+	case shared == nil:
+		return nil
+	case all:
+		return *shared
+	default:
+		return shared.Published()
 	}
-	smarthost, _ := c.Delivery.DefaultSmarthost() // the configuration is valid
-	return map[string]string{
-		"delivery.smarthost":       smarthost.String(),
-		"filter.defaults":          joinSorted(c.Filter.Defaults),
-		"node.provider_domains":    joinSorted(domains),
-		"node.recipient_delimiter": joinSorted(strings.Split(c.Node.RecipientDelimiter, "")),
-		"smtpd.max_message":        fmt.Sprint(c.SMTPD.MaxMessage),
-		"smtpd.postmaster":         c.SMTPD.Postmaster,
-	}
-}
-
-func joinSorted(values []string) string {
-	return strings.Join(slices.Sorted(slices.Values(values)), " ")
-}
-
-// advertisedSettings holds the settings that this node reports to the others for comparison; see sharedSettings.
-type advertisedSettings struct {
-	current atomic.Pointer[map[string]string]
-}
-
-func (s *advertisedSettings) get() map[string]string {
-	if settings := s.current.Load(); settings != nil {
-		return *settings
-	}
-	return nil
-}
-
-func (s *advertisedSettings) set(c *config.Config) {
-	settings := sharedSettings(c)
-	s.current.Store(&settings)
 }

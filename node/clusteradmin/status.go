@@ -8,6 +8,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // State implements nodes.Cluster.
@@ -28,8 +29,13 @@ func (a Admin) State(ctx context.Context) (wire.Cluster, error) {
 			leaderIndex = m.Self.LastIndex
 		}
 	}
+	var settings []config.Shared
 	for _, m := range members {
 		out.Members = append(out.Members, memberToWire(m, out.Leader, leaderIndex))
+		settings = append(settings, m.Self.SharedSettings)
+	}
+	for i, compared := range config.Compare(settings) {
+		out.Members[i].Rules = compared
 	}
 	if b, err := a.Membership().LastBackup(); err == nil && b != nil { // a damaged record must not hide the rest of the status
 		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
@@ -56,7 +62,7 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
 	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
-	out.Rules, out.Encryption, out.Confinement = s.SharedSettings, EncryptionToWire(s.Encryption), SandboxToWire(s.Sandbox)
+	out.Encryption, out.Confinement = EncryptionToWire(s.Encryption), SandboxToWire(s.Sandbox)
 	out.CatchUp = CatchUpToWire(s.CatchUp)
 	out.Lag = leaderIndex - min(leaderIndex, s.Applied)
 	out.ClockOffMS = m.ClockOffset.Milliseconds()

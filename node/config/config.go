@@ -124,6 +124,7 @@ func (c Config) Check() error {
 		}
 	}
 	c.checkACME(&errs, used)
+	c.checkLocalSettings(&errs)
 	return errors.Join(errs...)
 }
 
@@ -164,6 +165,7 @@ type Node struct {
 	StopTimeout        time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
 	CheckDNS           bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
 	MaxBackupAge       time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
+	LocalSettings      []string      `key:"local_settings" default:"" reload:"yes" doc:"Settings or sections that intentionally differ on this node, such as portal.enabled. \"bsmtpd status --all\" does not compare them with the other nodes."`
 	Log                Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
 	LowSpace           LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
 	Cluster            Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`
