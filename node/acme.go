@@ -13,8 +13,9 @@ import (
 func (n *Node) newACME() *acme.Manager {
 	c, h := n.opts.Config, n.opts.Host
 	return acme.New(c.ACME, acme.Deps{Host: h, Node: c.Node.Name, Hostname: n.hostname, Dir: h.FS.PathJoin(c.Node.DataDir, "acme"), Log: n.log, Metrics: n.reg,
-		Wrap:  n.withAutoconfig,
-		Peers: func() (*http.Client, []string) { return n.cluster.Client(), n.cluster.PeerNames() }})
+		TLSAddrs: c.ACMETLSAddrs(),
+		Wrap:     n.withAutoconfig,
+		Peers:    func() (*http.Client, []string) { return n.cluster.Client(), n.cluster.PeerNames() }})
 }
 
 // loadClientCerts loads the certificates that routes can present, which include that of the MX listener.

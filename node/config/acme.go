@@ -22,6 +22,24 @@ func (c *Config) APIUsesACME() bool {
 	return c.ACME.HTTPS == "always" || !addr.IsLoopback() && !strings.EqualFold(name, "localhost")
 }
 
+// ACMETLSAddrs returns the listeners outside the acme section that may receive and answer a tls-alpn-01 challenge.
+// These are the API on any port, because port 443 may be forwarded to it, and a mail listener on port 443 itself.
+func (c *Config) ACMETLSAddrs() (addrs []string) {
+	if c.APIUsesACME() {
+		addrs = append(addrs, c.API.Address)
+	}
+	add := func(ownCert string, listeners ...[]string) {
+		for _, a := range slices.Concat(listeners...) {
+			if c.ACME.Enabled() && ownCert == "" && c.SMTPD.TLSCert == "" && strings.HasSuffix(a, ":443") {
+				addrs = append(addrs, a)
+			}
+		}
+	}
+	add(c.Relay.TLSCert, c.Relay.ListenTLS)
+	add(c.Mailbox.TLSCert, c.Mailbox.IMAP.ListenTLS, c.Mailbox.POP3.ListenTLS)
+	return addrs
+}
+
 // hasDefaultCert reports whether submission, POP3 and IMAP have a certificate without their own tls_cert.
 func (c *Config) hasDefaultCert() bool { return c.SMTPD.TLSCert != "" || c.ACME.Enabled() }
 

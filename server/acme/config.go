@@ -131,12 +131,18 @@ func (c Config) ListenAddrs() (plain, implicitTLS []string) {
 }
 
 // CertificateNames returns the names in the certificate of the node with the given hostname, which comes first.
-// They are in lower case and ASCII, without duplicates.
+// They are in lower case and ASCII, without duplicates. A wildcard replaces the names that it covers, because Let's
+// Encrypt refuses an order with both. It covers exactly one label (RFC 9525 section 6.3).
 func (c Config) CertificateNames(hostname string) (names []string, err error) {
-	for _, text := range append([]string{hostname}, c.Names...) {
-		name, err := parseName(text)
-		if err != nil {
+	all := append([]string{hostname}, c.Names...)
+	for i, text := range all {
+		if all[i], err = parseName(text); err != nil {
 			return nil, err
+		}
+	}
+	for _, name := range all {
+		if _, parent, _ := strings.Cut(name, "."); slices.Contains(all, "*."+parent) {
+			name = "*." + parent
 		}
 		if !slices.Contains(names, name) {
 			names = append(names, name)

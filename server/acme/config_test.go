@@ -34,8 +34,15 @@ func TestCheckNamesTheInvalidSetting(t *testing.T) {
 }
 
 func TestCertificateNamesAreNormalized(t *testing.T) {
-	got, err := Config{Names: []string{"mx.example.com", "Bücher.example.", "*.Example.com"}}.CertificateNames("MX.Example.COM.")
-	if want := []string{"mx.example.com", "xn--bcher-kva.example", "*.example.com"}; err != nil || !slices.Equal(got, want) {
+	got, err := Config{Names: []string{"mx.example.com", "Bücher.example.", "*.Example.net"}}.CertificateNames("MX.Example.COM.")
+	if want := []string{"mx.example.com", "xn--bcher-kva.example", "*.example.net"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestWildcardReplacesTheNamesThatItCovers(t *testing.T) {
+	got, err := Config{Names: []string{"example.com", "a.b.example.com", "*.c.example.com", "*.Example.com.", "c.example.com"}}.CertificateNames("MX.example.com")
+	if want := []string{"*.example.com", "example.com", "a.b.example.com", "*.c.example.com"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

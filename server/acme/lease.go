@@ -28,6 +28,11 @@ type leaseRequest struct {
 	Challenges []challenge   `json:"challenges"`
 }
 
+// leaseResponse is the reply of a node that has granted a leaseRequest.
+type leaseResponse struct {
+	Listening []string `json:"listening"` // the challenge types for which the node has a listener
+}
+
 // lease is a node's right to place an order, and publishes the order's challenges on all nodes. Nodes order one at
 // a time, because a tls-alpn-01 request identifies only the hostname, which several nodes may share.
 //
@@ -36,6 +41,7 @@ type leaseRequest struct {
 type lease struct {
 	m         *Manager
 	expires   time.Time
+	listening []string // the challenge types for which a reachable node has a listener
 	pending   []challenge
 	published bool // the nodes have all of pending
 }
@@ -47,18 +53,35 @@ func (m *Manager) Handlers() map[string]http.Handler {
 
 func (m *Manager) serveLease(w http.ResponseWriter, r *http.Request) {
 	var request leaseRequest
-	if rpc.ReadRequest(w, r, &request, maxLeaseBytes) && !m.challenges.update(request) {
-		rpc.RespondError(w, errLeased)
+	if !rpc.ReadRequest(w, r, &request, maxLeaseBytes) {
+		return
 	}
+	if response, err := m.grantLease(request); err != nil {
+		rpc.RespondError(w, err)
+	} else {
+		rpc.Respond(w, response)
+	}
+}
+
+// grantLease applies a request on this node. It returns errLeased if another node holds the lease.
+func (m *Manager) grantLease(r leaseRequest) (leaseResponse, error) {
+	if !m.challenges.update(r) {
+		return leaseResponse{}, errLeased
+	}
+	return leaseResponse{Listening: m.listening()}, nil
 }
 
 // acquireLease waits until no reachable node is leased to another node. All nodes ask in the same order, so one of
 // them always succeeds.
 func (m *Manager) acquireLease(ctx context.Context, ttl time.Duration) (*lease, error) {
-	l := &lease{m: m}
 	for {
+		l := &lease{m: m}
 		nodes, request := l.nodes(), leaseRequest{Node: m.deps.Node, TTL: ttl}
-		refusedBy := slices.IndexFunc(nodes, func(node string) bool { return mail.KindOf(l.send(ctx, node, request)) == mail.Conflict })
+		refusedBy := slices.IndexFunc(nodes, func(node string) bool {
+			response, err := l.send(ctx, node, request)
+			l.listening = append(l.listening, response.Listening...)
+			return mail.KindOf(err) == mail.Conflict
+		})
 		if refusedBy < 0 {
 			l.expires = time.Now().Add(ttl)
 			return l, nil
@@ -114,7 +137,7 @@ func (l *lease) broadcast(ctx context.Context, nodes []string, r leaseRequest) [
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		wg.Go(func() { errs[i] = l.send(ctx, node, r) })
+		wg.Go(func() { _, errs[i] = l.send(ctx, node, r) })
 	}
 	wg.Wait()
 	return errs
@@ -125,15 +148,20 @@ var errLeased = mail.Fail(mail.Conflict, "another node is ordering a certificate
 
 // send sends a request to one node, which may be this one. The error has the kind mail.Conflict if another node holds
 // the lease.
-func (l *lease) send(ctx context.Context, node string, r leaseRequest) error {
+func (l *lease) send(ctx context.Context, node string, r leaseRequest) (response leaseResponse, err error) {
 	client, _ := l.m.deps.Peers()
 	if node == r.Node || client == nil {
-		if !l.m.challenges.update(r) {
-			return errLeased
-		}
-		return nil
+		return l.m.grantLease(r)
 	}
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	return rpc.Call(ctx, client, http.MethodPost, node, leasePath, r, nil, 0)
+	body, err := rpc.Open(ctx, client, http.MethodPost, node, leasePath, r)
+	if err != nil {
+		return response, err
+	}
+	defer body.Close()
+	if rpc.Decode(body, &response, maxLeaseBytes) != nil { // an older build sends no body, and may have any listener
+		response.Listening = []string{http01, tlsALPN01}
+	}
+	return response, nil
 }

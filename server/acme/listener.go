@@ -23,8 +23,16 @@ const (
 // challengeServer holds the sockets that are opened for challenges. It does not change after Manager.Listen.
 type challengeServer struct {
 	sockets    []net.Listener
-	addrs      map[string][]string // by configuration key
 	bindErrors []string
+
+	mu    sync.Mutex          // guards addrs, because RPCs can arrive before Manager.Listen has returned
+	addrs map[string][]string // by configuration key
+}
+
+func (s *challengeServer) boundAddrs() map[string][]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.addrs
 }
 
 // Listen opens the challenge ports. A port that is in use causes only a warning, so that a web server on the same
@@ -32,6 +40,8 @@ type challengeServer struct {
 func (m *Manager) Listen() {
 	plain, implicitTLS := m.cfg.ListenAddrs()
 	s := &m.server
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.addrs = map[string][]string{}
 	listen := func(key, addr string, conf *tls.Config) {
 		socket, err := m.deps.Host.Net.Listen("tcp", addr)
@@ -55,7 +65,7 @@ func (m *Manager) Listen() {
 }
 
 // Addrs returns the bound addresses, keyed by configuration setting.
-func (m *Manager) Addrs() map[string][]string { return m.server.addrs }
+func (m *Manager) Addrs() map[string][]string { return m.server.boundAddrs() }
 
 // Close closes the challenge ports. It is needed only if Serve is never called.
 func (m *Manager) Close() {

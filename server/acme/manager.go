@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -33,6 +34,9 @@ type Deps struct {
 	Node     string
 	Hostname string
 	Dir      string // for the keys and the certificate; created if missing
+
+	// TLSAddrs lists the listeners of other services that use Manager.Certs and may receive port 443.
+	TLSAddrs []string
 
 	// Peers returns the RPC client and the names of the other nodes. The client is nil on a standalone node.
 	Peers func() (*http.Client, []string)
@@ -151,7 +155,8 @@ func (m *Manager) setState(st state) {
 	m.state = st
 }
 
-// RetryNow ends the delay after a failed order. It never renews a certificate early.
+// RetryNow ends the delay after a failed order, except for the part that the CA has asked for. It never renews a
+// certificate early.
 func (m *Manager) RetryNow() {
 	if m.snapshot().failure.Count == 0 {
 		return
@@ -184,6 +189,12 @@ func (m *Manager) Run(ctx context.Context) error {
 				continue
 			case <-m.retryNow:
 				if st.failure.Count == 0 {
+					continue
+				}
+				if time.Now().Before(st.failure.NotBefore) {
+					st.failure.Next = st.failure.NotBefore
+					m.setState(st)
+					m.deps.Log.Info("the ACME order is delayed as the CA has asked", "until", st.failure.Next.UTC().Format(timeFormat))
 					continue
 				}
 			}
@@ -225,11 +236,12 @@ func (m *Manager) attempt(ctx context.Context, st state) {
 	case ctx.Err() != nil:
 		return
 	default:
-		delay := min(m.cfg.Retry<<min(st.failure.Count, 15), maxRetry)
-		st.failure = failure{Count: st.failure.Count + 1, Next: time.Now().Add(delay), Error: err.Error(), Settings: m.settingsDigest()}
-		m.deps.Log.Error("cannot obtain an ACME certificate", "names", m.names, "failures", st.failure.Count, "retry_in", delay, "error", err)
+		refusal, _ := errors.AsType[retryAfterError](err)
+		delay := max(min(m.cfg.Retry<<min(st.failure.Count, 15), maxRetry), time.Until(refusal.notBefore))
+		st.failure = failure{Count: st.failure.Count + 1, Next: time.Now().Add(delay), NotBefore: refusal.notBefore, Error: err.Error(), Settings: m.settingsDigest()}
+		m.deps.Log.Error("cannot obtain an ACME certificate", "names", m.names, "failures", st.failure.Count, "retry_in", delay.Round(time.Second), "error", err)
 	}
-	if m.store.key != nil { // without a key the CA was not contacted, so a restart need not wait
+	if m.store.key != nil && !errors.Is(err, errNoListener) { // otherwise the CA was not contacted, so a restart need not wait
 		if err := m.store.saveFailure(st.failure); err != nil {
 			m.deps.Log.Warn("cannot record the outcome of the ACME order", "error", err)
 		}
@@ -297,8 +309,12 @@ func (m *Manager) Warnings() []string {
 	}
 	switch {
 	case st.failure.Count > 0:
-		warnings = append(warnings, fmt.Sprintf("acme: cannot obtain a certificate for %s (%s); %s; the next attempt is at %s, or now with \"systemctl reload bsmtpd\"",
-			m.names[0], st.failure.Error, inUse, st.failure.Next.UTC().Format(timeFormat)))
+		sooner := `or now with "systemctl reload bsmtpd"`
+		if time.Now().Before(st.failure.NotBefore) {
+			sooner = "and the CA has asked for none before " + st.failure.NotBefore.UTC().Format(timeFormat)
+		}
+		warnings = append(warnings, fmt.Sprintf("acme: cannot obtain a certificate for %s (%s); %s; the next attempt is at %s, %s",
+			m.names[0], st.failure.Error, inUse, st.failure.Next.UTC().Format(timeFormat), sooner))
 	case st.leaf == nil:
 		warnings = append(warnings, fmt.Sprintf("acme: the first certificate for %s is being ordered; %s", m.names[0], inUse))
 	case time.Now().After(st.leaf.NotAfter):

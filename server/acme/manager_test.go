@@ -33,6 +33,7 @@ type fixture struct {
 	m     *Manager
 	stop  func()
 	began time.Time
+	ca    *mockCA // nil: orders bypass the ACME protocol
 
 	mu       sync.Mutex
 	orders   []time.Duration // since began
@@ -89,6 +90,9 @@ func (f *fixture) restart() {
 	f.stop()
 	m := f.newManager()
 	m.order = func(context.Context) ([]byte, error) { return f.issue(m) }
+	if f.ca != nil {
+		f.ca.connect(m)
+	}
 	if err := m.Open(); err != nil {
 		f.t.Fatal(err)
 	}

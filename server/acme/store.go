@@ -24,6 +24,7 @@ import (
 const (
 	keyFile         = "key.pem"
 	accountKeyFile  = "account-key.pem"
+	accountsFile    = "accounts.json"
 	certificateFile = "fullchain.pem"
 	failureFile     = "failure.json"
 )
@@ -51,6 +52,8 @@ type failure struct {
 	Next     time.Time `json:"next"` // time of the next attempt
 	Error    string    `json:"error"`
 	Settings string    `json:"settings"` // see settingsDigest
+
+	NotBefore time.Time `json:"not_before,omitzero"` // from the CA's Retry-After; never after Next
 }
 
 // settingsDigest identifies the settings, so that the backoff ends when the operator changes them.
@@ -138,6 +141,27 @@ func (s *store) saveCertificate(chain []byte, directory string) error {
 	return host.WriteFile(s.fs, s.path(certificateFile), append([]byte(directoryLabel+directory+"\n"), chain...))
 }
 
+// loadAccounts returns the URLs of the node's accounts, by directory URL and key thumbprint. A missing or damaged file
+// counts as empty.
+func (s *store) loadAccounts() (urls map[string]string) {
+	data, err := host.ReadFile(s.fs, s.path(accountsFile), maxFileBytes)
+	if err != nil || json.Unmarshal(data, &urls) != nil || urls == nil {
+		return map[string]string{}
+	}
+	return urls
+}
+
+// saveAccount stores the URL of an account. It keeps the others, because the operator may return to an earlier CA.
+func (s *store) saveAccount(id, url string) error {
+	urls := s.loadAccounts()
+	urls[id] = url
+	data, err := json.Marshal(urls)
+	if err != nil {
+		return err
+	}
+	return host.WriteFile(s.fs, s.path(accountsFile), data)
+}
+
 // selfSigned returns a certificate for use until the CA has issued one. It is not stored. It gets a temporary key
 // if the store has none.
 func (s *store) selfSigned(names []string) (_ *tls.Certificate, err error) {
@@ -163,7 +187,7 @@ func (s *store) selfSigned(names []string) (_ *tls.Certificate, err error) {
 // loadFailure returns the stored failure, or the zero value if there is none for these settings.
 func (s *store) loadFailure(settings string) (f failure) {
 	data, err := host.ReadFile(s.fs, s.path(failureFile), maxFileBytes)
-	if err != nil || json.Unmarshal(data, &f) != nil || f.Settings != settings || f.Count < 1 || time.Until(f.Next) > maxRetry {
+	if err != nil || json.Unmarshal(data, &f) != nil || f.Settings != settings || f.Count < 1 || time.Until(f.Next) > maxRetryAfter {
 		return failure{}
 	}
 	return f

@@ -215,6 +215,9 @@ func TestACMEFallsBackToTLSALPNIfPort80IsTaken(t *testing.T) {
 	if status := s.Try("status").Output(); !strings.Contains(status, "acme.listen: cannot listen") {
 		t.Errorf("status does not report the port:\n%s", status)
 	}
+	if ca.count("set INVALID") > 0 {
+		t.Errorf("a challenge was ordered for the port that is taken:\n%s", &ca.process.Log)
+	}
 	requireNoError(t, s.Readyz()) // the API on a loopback address still uses plain HTTP
 }
 
@@ -258,7 +261,7 @@ echo "$1 $2" >> %s
 	}
 	text, err := os.ReadFile(calls)
 	requireNoError(t, err)
-	for _, want := range []string{"present _acme-challenge.mx.provider.example.\n", "cleanup _acme-challenge.provider.example.\n"} {
+	for _, want := range []string{"present _acme-challenge.provider.example.\n", "cleanup _acme-challenge.provider.example.\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the hook was not called with %q:\n%s", want, text)
 		}
