@@ -247,11 +247,7 @@ func checkExampleConfig(t *testing.T) {
 func TestDeploymentSettingsAreValid(t *testing.T) {
 	checkExampleConfig(t)
 	objects := kubernetesObjects(t)
-	text, _ := objects["ConfigMap bsmtpd"].lookup("data").(map[string]any)["bsmtpd.yaml"].(string)
-	file := filepath.Join(t.TempDir(), "bsmtpd.yaml")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := writeKubernetesConfig(t, objects)
 	env := envVars(t, objects["StatefulSet bsmtpd"].lookup("spec.template.spec.containers.0.env"))
 	// A pod with a custom spec may also get Kubernetes service link variables.
 	env = append(env, "BSMTPD_MEMBERS_SERVICE_HOST=10.96.0.7", "BSMTPD_MEMBERS_SERVICE_PORT=2600", "BSMTPD_MEMBERS_PORT=tcp://10.96.0.7:2600")

@@ -6,7 +6,7 @@ metadata:
 data:
   bsmtpd.yaml: |
     node:
-      hostname: mx.example.net        # the name in the MX records
+      hostname: mx.example.net        # the name in the MX records; also replace it under "public"
       data_dir: /var/lib/bsmtpd/data  # created on the volume at the first start
       log:
         format: json
@@ -17,7 +17,23 @@ data:
         listen: 0.0.0.0:2600
     smtpd:
       listen: ["0.0.0.0:2525"]
-      # TLS: mount a secret of type kubernetes.io/tls and set tls_cert and tls_key.
+      # The secret bsmtpd-tls. Submission, IMAP and POP3 use it too, and need it for logins.
+      tls_cert: /etc/bsmtpd/tls/tls.crt
+      tls_key: /etc/bsmtpd/tls/tls.key
+    # "public" gives customers and their mail clients the ports of the Service instead of the pod's.
+    relay:
+      listen: ["0.0.0.0:2587"]
+      listen_tls: ["0.0.0.0:2465"]
+      public: ["mx.example.net:587", "mx.example.net:465"]
+    mailbox:
+      imap:
+        listen: ["0.0.0.0:2143"]
+        listen_tls: ["0.0.0.0:2993"]
+        public: ["mx.example.net:993", "mx.example.net:143"]
+      pop3:
+        listen: ["0.0.0.0:2110"]
+        listen_tls: ["0.0.0.0:2995"]
+        public: ["mx.example.net:995", "mx.example.net:110"]
     login:
       radius:
         listen: ""                    # to enable, set 0.0.0.0:18130 and list the clients:

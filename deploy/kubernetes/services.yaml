@@ -24,8 +24,8 @@ spec:
     - {name: cluster, port: 2600, targetPort: cluster}
     - {name: http, port: 8025, targetPort: http}
 ---
-# Inbound SMTP and RADIUS accounting. externalTrafficPolicy: Local preserves client IP
-# addresses.
+# Mail and RADIUS accounting. externalTrafficPolicy: Local preserves client IP addresses, by
+# which the relay identifies customers' servers. The load balancer must preserve them too.
 apiVersion: v1
 kind: Service
 metadata:
@@ -37,4 +37,10 @@ spec:
   selector: {app: bsmtpd}
   ports:
     - {name: smtp, port: 25, targetPort: smtp}
+    - {name: submission, port: 587, targetPort: submission}
+    - {name: submissions, port: 465, targetPort: submissions}
+    - {name: imap, port: 143, targetPort: imap}
+    - {name: imaps, port: 993, targetPort: imaps}
+    - {name: pop3, port: 110, targetPort: pop3}
+    - {name: pop3s, port: 995, targetPort: pop3s}
     - {name: radius, port: 1813, targetPort: radius, protocol: UDP}

@@ -1,14 +1,18 @@
 # Three nodes on three machines. On first deployment, bsmtpd-0 creates the cluster and the
 # others join it:
 #
+#   kubectl create secret tls bsmtpd-tls --cert=fullchain.pem --key=key.pem
 #   kubectl apply -f deploy/kubernetes/
 #   kubectl rollout status statefulset/bsmtpd --timeout=1m   # bsmtpd-0 is ready, the others wait
 #   kubectl create secret generic bsmtpd-join --from-literal=token="$(kubectl exec bsmtpd-0 -- bsmtpd cluster token --uses 2)"
 #   kubectl exec bsmtpd-0 -- bsmtpd cluster status           # repeat until all three are ready
 #
-# Never delete the secret, even after its token expires: it prevents bsmtpd-0 from creating
+# No pod starts without bsmtpd-tls, the certificate for the hostname in config.yaml. To renew
+# it, update the secret or let cert-manager maintain it. The pods need no restart.
+#
+# Never delete bsmtpd-join, even after its token expires: it prevents bsmtpd-0 from creating
 # a second cluster. If a pod loses its volume, run "bsmtpd cluster remove POD" and put a
-# new token in the secret.
+# new token in that secret.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -77,6 +81,12 @@ spec:
               value: $(BSMTPD_NODE_NAME).bsmtpd-nodes.$(POD_NAMESPACE).svc:2600
           ports:
             - {name: smtp, containerPort: 2525}
+            - {name: submission, containerPort: 2587}
+            - {name: submissions, containerPort: 2465}
+            - {name: imap, containerPort: 2143}
+            - {name: imaps, containerPort: 2993}
+            - {name: pop3, containerPort: 2110}
+            - {name: pop3s, containerPort: 2995}
             - {name: http, containerPort: 8025}
             - {name: radius, containerPort: 18130, protocol: UDP}
             - {name: cluster, containerPort: 2600}
@@ -107,12 +117,15 @@ spec:
             - {name: data, mountPath: /var/lib/bsmtpd}
             - {name: config, mountPath: /etc/bsmtpd}
             - {name: join, mountPath: /etc/bsmtpd/join}
+            - {name: tls, mountPath: /etc/bsmtpd/tls}
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
           configMap: {name: bsmtpd}
         - name: join # may be created after the pods
           secret: {secretName: bsmtpd-join, optional: true, defaultMode: 0440}
+        - name: tls
+          secret: {secretName: bsmtpd-tls, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
   volumeClaimTemplates:
