@@ -73,7 +73,7 @@ func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login 
 				a.addSection("records", []string{"records", "records-spf"}, records)
 			}
 		}
-		a.addSection("relay", []string{"relay", authParagraph}, a.selectSnippets(r.snippets(), "postfix", "exim", "exchange", "sendmail", "microsoft365"))
+		a.addSection("relay", []string{"relay", authParagraph}, a.selectSnippets(r.snippets(), "postfix", "exim", "exchange", "sendmail", "qmail", "plesk", "kopano", "microsoft365"))
 		if len(names) > 0 {
 			fetchParagraphs = append(fetchParagraphs, "collect-etrn")
 			fetchSnippets = append(fetchSnippets, wire.Snippet{For: "fetchmail, which asks by ETRN", Text: fmt.Sprintf("# .fetchmailrc\npoll %s protocol ETRN service %s fetchdomains %s\n", r.host, r.port, strings.Join(names, " "))})
@@ -111,25 +111,50 @@ func (r relayConfig) snippets() []wire.Snippet {
 	return out
 }
 
+// Text that several smarthost snippets share.
+const (
+	qmailRoute = "# /var/qmail/control/smtproutes: replace any line that starts with a colon\n:{host}:{port}\n"
+
+	// The patches that add SMTP AUTH to qmail-remote differ in their syntax, so the advice relies on none.
+	qmailNeedsIP = "# Standard qmail cannot authenticate to a smarthost. First have us register your fixed IP address,\n# or your mail will bounce. Without a fixed address, use Postfix.\n"
+
+	pleskPostfix = "# Plesk uses Postfix or qmail; see Tools & Settings > Services Management.\n" +
+		"# With Postfix, use the Postfix settings, or enter this smarthost in Plesk 18.0.64 or later:\n#   {host}:{port} (STARTTLS)"
+
+	// The spooler has no settings for SMTP AUTH or TLS, and would also send internal mail to a smarthost.
+	kopanoSpooler = "# Kopano and Zarafa send mail through a separate mail server, usually Postfix. Set the smarthost there.\n" +
+		"# /etc/kopano/spooler.cfg or /etc/zarafa/spooler.cfg: keep using that server; these are the defaults\nsmtp_server = localhost\nsmtp_port = 25\n"
+
+	postfixByIP   = "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = may\n"
+	postfixByAuth = "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = encrypt\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_security_options = noanonymous\nsmtp_sasl_password_maps = hash:/etc/postfix/provider\n" +
+		"# required for authentication on Debian and Ubuntu: apt install libsasl2-modules\n" +
+		"# /etc/postfix/provider, readable only by root; then run: postmap /etc/postfix/provider\n[{host}]:{port} {user}:SECRET\n"
+)
+
 var relayByIPSnippets = []wire.Snippet{
-	{For: "postfix", Text: "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = may\n"},
+	{For: "postfix", Text: postfixByIP},
 	{For: "exim", Text: "# add as the first router\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
 		"# in the transports section\nprovider_smtp:\n  driver = smtp\n"},
 	{For: "exchange", Text: "# Exchange Management Shell\nNew-SendConnector -Name \"Provider\" -Usage Custom -AddressSpaces \"*\" -DNSRoutingEnabled $false -SmartHosts {host} -SmartHostAuthMechanism None\nSet-SendConnector \"Provider\" -Port {port}\n"},
 	{For: "sendmail", Text: "dnl # /etc/mail/sendmail.mc\ndefine(`SMART_HOST', `[{host}]')dnl\ndefine(`RELAY_MAILER_ARGS', `TCP $h {port}')dnl\n"},
+	{For: "qmail", Text: qmailRoute},
+	{For: "plesk", Text: pleskPostfix + "\n# With qmail:\n" + qmailRoute},
+	{For: "kopano", Text: kopanoSpooler + postfixByIP},
 }
 
 // relayByAuthSnippets configure a smarthost with SMTP AUTH. The customer replaces SECRET with their password.
 var relayByAuthSnippets = []wire.Snippet{
-	{For: "postfix", Text: "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = encrypt\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_security_options = noanonymous\nsmtp_sasl_password_maps = hash:/etc/postfix/provider\n" +
-		"# required for authentication on Debian and Ubuntu: apt install libsasl2-modules\n" +
-		"# /etc/postfix/provider, readable only by root; then run: postmap /etc/postfix/provider\n[{host}]:{port} {user}:SECRET\n"},
+	{For: "postfix", Text: postfixByAuth},
 	{For: "exim", Text: "# add as the first router\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
 		"# in the transports section\nprovider_smtp:\n  driver = smtp\n  hosts_require_tls = *\n  hosts_require_auth = *\n" +
 		"# in the authenticators section\nprovider_login:\n  driver = plaintext\n  public_name = PLAIN\n  client_send = ^{user}^SECRET\n"},
 	{For: "exchange", Text: "# Exchange Management Shell; when prompted, enter {user} and the password\nNew-SendConnector -Name \"Provider\" -Usage Custom -AddressSpaces \"*\" -DNSRoutingEnabled $false -SmartHosts {host} -SmartHostAuthMechanism BasicAuthRequireTLS -AuthenticationCredential (Get-Credential)\nSet-SendConnector \"Provider\" -Port {port}\n"},
 	{For: "sendmail", Text: "dnl # /etc/mail/sendmail.mc\ndefine(`SMART_HOST', `[{host}]')dnl\ndefine(`RELAY_MAILER_ARGS', `TCP $h {port}')dnl\nFEATURE(`authinfo', `hash /etc/mail/authinfo')dnl\n" +
 		"# /etc/mail/authinfo, readable only by root; then run: makemap hash /etc/mail/authinfo < /etc/mail/authinfo\nAuthInfo:{host} \"U:{user}\" \"I:{user}\" \"P:SECRET\" \"M:PLAIN\"\n"},
+	{For: "qmail", Text: qmailNeedsIP + qmailRoute},
+	{For: "plesk", Text: pleskPostfix + ", login {user} and the password\n# With qmail:\n" + qmailNeedsIP +
+		"# Deliver all queued mail before you switch to Postfix, because Plesk discards it.\n" + qmailRoute},
+	{For: "kopano", Text: kopanoSpooler + postfixByAuth},
 }
 
 // odmrSnippets returns configuration for programs that fetch mail with ATRN. The port is given as a number, because
