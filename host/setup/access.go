@@ -34,7 +34,7 @@ func (u User) CheckReadable(name string) error {
 	cmd := exec.Command("/bin/sh", "-c", `test "$1" "$2"`, "sh", access, name)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(u.uid), Gid: uint32(u.gid), Groups: u.groups()}}
 	if exit := (*exec.ExitError)(nil); errors.As(cmd.Run(), &exit) { // without a shell, the server finds out when it starts
-		return fmt.Errorf("the server's user %s cannot read %s; give its group access to that path and its parents (see namei -l %[2]s)", u.Name, name)
+		return fmt.Errorf("the server's user %s cannot read %s; %s", u.Name, name, u.AccessAdvice(name))
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package setup has the operating system calls that only the first setup of a server needs: files for the server's
-// user, the machine's addresses, and stopping the systemd service.
+// Package setup has the operating system calls for setting up a server: files for the server's user, advice about
+// their permissions, the machine's addresses, and stopping the systemd service.
 package setup
 
 import (
@@ -37,6 +37,15 @@ func ServerUser(name, dataDir string) (User, error) {
 		}
 		name = strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Uid))
 	}
+	u, err := LookupUser(name)
+	if err != nil || u.uid == 0 {
+		return User{}, err
+	}
+	return u, nil
+}
+
+// LookupUser returns the user with the given name or UID.
+func LookupUser(name string) (User, error) {
 	u := User{Name: name}
 	entry, err := user.Lookup(name)
 	if uid, notNumeric := strconv.Atoi(name); err != nil && notNumeric == nil {
@@ -50,11 +59,11 @@ func ServerUser(name, dataDir string) (User, error) {
 		u.uid, _ = strconv.Atoi(entry.Uid) // always numeric on Unix
 		u.gid, _ = strconv.Atoi(entry.Gid)
 	}
-	if u.uid == 0 {
-		return User{}, nil
-	}
 	return u, nil
 }
+
+// IsCurrent reports whether this process runs as u.
+func (u User) IsCurrent() bool { return u.Name == "" || u.uid == os.Geteuid() }
 
 // Resolve returns the absolute form of a path. If the path exists, symbolic links are followed.
 func Resolve(name string) (string, error) {
@@ -69,6 +78,9 @@ func Abs(name string) (string, error) { return filepath.Abs(name) }
 
 // MakeDataDir creates a missing directory that only u can access.
 func (u User) MakeDataDir(dir string) error { return u.makeDir(dir, u.uid, 0o700) }
+
+// MakePickupDir creates a missing directory in which all users can leave files for u.
+func (u User) MakePickupDir(dir string) error { return u.makeDir(dir, u.uid, fs.ModeSticky|0o733) }
 
 // MakeConfigDir creates a missing directory that u can read but not change. It returns an error if the caller cannot
 // create files there.

@@ -27,6 +27,7 @@ type Options struct {
 	Environ []string          // "NAME=value" pairs, as from os.Environ
 	Flags   map[string]string // by path: "smtpd.max_message" → "20MB"
 	DataDir string            // replaces the default of node.data_dir, unless empty
+	User    string            // name or UID of the server's user, if known; for advice about file permissions
 }
 
 // maxFileBytes is the maximum size of the configuration file.
@@ -65,8 +66,9 @@ type loader struct {
 	layers       *viper.Viper
 	sources      map[string]string // source of each key and list element that is set, by path
 	problems     Problems
-	sandboxErr   error  // set if the sandbox hides a secret file; not a Problem, because a restart could read it
-	inlineSecret string // key of the first secret written directly in the file; empty if there is none
+	sandboxErr   error    // set if the sandbox hides a secret file; not a Problem, because a restart could read it
+	inlineSecret string   // key of the first secret written directly in the file; empty if there is none
+	fileWarnings []string // unreadable files that do not stop the server
 }
 
 func newLoader(o Options, s *schema) *loader {
@@ -139,7 +141,7 @@ func (l *loader) loadFile() error {
 		if errors.As(err, &tooLarge) {
 			return fmt.Errorf("configuration file %s is larger than %d bytes; is it the right file?", l.opts.File, tooLarge.Limit)
 		}
-		return fmt.Errorf("read the configuration file %s: %w", l.opts.File, err)
+		return fmt.Errorf("read the configuration file %s: %w", l.opts.File, l.withAccessAdvice(l.opts.File, err))
 	}
 	if data, err = textfile.Decode(data); err != nil {
 		return fmt.Errorf("read the configuration file %s: %w", l.opts.File, err)

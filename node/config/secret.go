@@ -48,11 +48,24 @@ func (l *loader) loadSecretsIn(prefix string, s *schema, v reflect.Value) {
 			case isFile && secret != nil && secret.secret:
 				l.readSecretFile(prefix+base, path, name, v.FieldByIndex(secret.index))
 			case privateFileKey.MatchString(k.path):
-				if err := l.checkPrivateFile(name); err != nil {
-					l.addProblem(l.sourceOf(path), path, err.Error())
-				}
+				l.checkKeyFile(path, name)
 			}
 		}
+	}
+}
+
+// checkKeyFile checks a private file that a component reads itself.
+func (l *loader) checkKeyFile(key, file string) {
+	if err := l.checkPrivateFile(file); err != nil {
+		l.addProblem(l.sourceOf(key), key, err.Error())
+		return
+	}
+	switch err := l.checkReadable(file); {
+	case err == nil:
+	case strings.HasSuffix(key, "credentials_file"): // the server starts without it
+		l.fileWarnings = append(l.fileWarnings, key+": "+err.Error())
+	default:
+		l.addProblem(l.sourceOf(key), key, err.Error())
 	}
 }
 
@@ -76,7 +89,7 @@ func (l *loader) readSecretFile(path, fileKey, file string, dst reflect.Value) {
 	case errors.As(err, &tooLarge):
 		l.addProblem(l.sourceOf(fileKey), fileKey, fmt.Sprintf("%s is larger than %d bytes; is it the right file?", file, tooLarge.Limit))
 	case err != nil:
-		l.addProblem(l.sourceOf(fileKey), fileKey, err.Error())
+		l.addProblem(l.sourceOf(fileKey), fileKey, l.withAccessAdvice(file, err).Error())
 	case text == "":
 		l.addProblem(l.sourceOf(fileKey), fileKey, file+" is empty; it must contain the secret")
 	default:
@@ -105,10 +118,9 @@ func (l *loader) warnings(c *Config) (out []string) {
 		out = append(out, "backup.every: the interval is not shorter than node.max_backup_age, so each backup is reported as overdue; raise node.max_backup_age")
 	}
 	if l.inlineSecret != "" && l.isWorldAccessible(l.opts.File) {
-		out = append(out, fmt.Sprintf("%s is world-readable and contains a secret (%s); run \"chgrp bsmtpd %[1]s && chmod 640 %[1]s\", using the server's group",
-			l.opts.File, l.inlineSecret))
+		out = append(out, fmt.Sprintf("%s is world-readable and contains a secret (%s); %s", l.opts.File, l.inlineSecret, l.accessAdvice(l.opts.File)))
 	}
-	return out
+	return append(out, l.fileWarnings...)
 }
 
 // HostnameWarning returns a warning if hostname is not fully qualified, and "" otherwise. Many servers reject such
@@ -120,32 +132,10 @@ func HostnameWarning(hostname string) string {
 	return fmt.Sprintf("%q is not fully qualified, so many servers will reject its mail; use a name such as %[1]s.provider.example", hostname)
 }
 
-// isWorldAccessible reports whether file is world-readable or world-writable. It returns false on an in-memory file
-// system, which has no owners or meaningful permissions.
-func (l *loader) isWorldAccessible(file string) bool {
-	info, err := l.opts.FS.Stat(file)
-	return err == nil && info.Sys() != nil && info.Mode().Perm()&0o006 != 0
-}
-
 // recordInlineSecret records the first secret that is written directly in the configuration file.
 func (l *loader) recordInlineSecret(k *key, path string, value *yaml.Node) {
 	publicZone := strings.HasPrefix(path, dnsblKey) && probe.PublicName(value.Value) == value.Value
 	if k.secret && !publicZone && value.Value != "" && l.inlineSecret == "" {
 		l.inlineSecret = path
 	}
-}
-
-// checkPrivateFile returns an error if file is missing, a directory, world-readable or world-writable.
-func (l *loader) checkPrivateFile(file string) error {
-	info, err := l.opts.FS.Stat(file)
-	if err != nil {
-		return err
-	}
-	if info.IsDir() {
-		return fmt.Errorf("%s is a directory; specify a file", file)
-	}
-	if l.isWorldAccessible(file) {
-		return fmt.Errorf("%s is world-readable or world-writable; run \"chmod o-rwx %s\"", file, file)
-	}
-	return nil
 }

@@ -12,14 +12,14 @@ import (
 const TextWidth = 100
 
 // Wrap breaks text at spaces into lines of at most width characters. Longer words are not split. Neither are bsmtpd
-// command lines, so that they can be copied.
+// command lines and quoted commands after "run", so that they can be copied.
 func Wrap(text string, width int) []string {
 	var lines []string
 	line := ""
 	words := strings.Fields(text)
 	for i := 0; i < len(words); i++ {
 		word := words[i]
-		if strings.Trim(word, `"(`) == "bsmtpd" {
+		if strings.Trim(word, `"(`) == "bsmtpd" || strings.HasPrefix(word, `"`) && i > 0 && words[i-1] == "run" {
 			for i+1 < len(words) && !strings.ContainsAny(word[len(word)-1:], `");,`) && !strings.HasSuffix(word, `".`) {
 				i++
 				word += " " + words[i]

@@ -54,6 +54,7 @@ check the data directory, and get a warning.`,
 			if err != nil {
 				return err
 			}
+			source.User = check.user
 			cfg, err := config.Load(source)
 			var problems config.Problems
 			switch {
@@ -85,12 +86,6 @@ check the data directory, and get a warning.`,
 	c.Flags().BoolVar(&check.configOnly, "config-only", false, "skip the data directory, the user and the ports, as for another machine's configuration")
 	return c
 }
-
-// The system user and the configuration directory of the systemd unit.
-const (
-	serviceUser      = "bsmtpd"
-	serviceConfigDir = "/etc/bsmtpd"
-)
 
 // startCheck holds the flags that select the checks outside the configuration file.
 type startCheck struct {
@@ -134,12 +129,13 @@ func (s startCheck) run(ctx context.Context, a *cli.App, source config.Options, 
 	}
 	_, statErr := a.Host.FS.Stat(c.Node.DataDir)
 	rootCreatesDir := c.Node.User != "" && errors.Is(statErr, fs.ErrNotExist) // see switchUser
+	source.User = user.Name
 	err = user.Impersonate(func() error {
 		err := checkConfigured()
 		if s.isPrivateDraft(source) {
 			warnings = append(warnings, fmt.Sprintf("user %s cannot read %s, so the server does not start with the file as it is", user.Name, source.File))
 		} else if _, loadErr := config.Load(source); loadErr != nil {
-			err = errors.Join(loadErr, err)
+			err = loadErr // names the same files, with advice
 		}
 		if !rootCreatesDir {
 			err = errors.Join(err, checkDataDir())
@@ -157,7 +153,7 @@ func (s startCheck) run(ctx context.Context, a *cli.App, source config.Options, 
 // isPrivateDraft reports whether the current user cannot read a configuration file that is not the service's.
 // Deployment tools validate such a temporary copy before they install it. With --user, every file must be readable.
 func (s startCheck) isPrivateDraft(source config.Options) bool {
-	if s.user != "" || source.File == "" || filepath.Dir(source.File) == serviceConfigDir {
+	if s.user != "" || source.File == "" || filepath.Dir(source.File) == config.ServiceDir {
 		return false
 	}
 	_, err := config.ReadFile(source.FS, source.File)
@@ -171,8 +167,8 @@ func (s startCheck) serverUser(a *cli.App, c config.Node) (name, setting string)
 		return s.user, "--user"
 	case c.User != "":
 		return c.User, "node.user"
-	case host.OwnerName(a.Host.FS, c.DataDir) == serviceUser:
-		return serviceUser, "owner of node.data_dir"
+	case host.OwnerName(a.Host.FS, c.DataDir) == config.ServiceUser:
+		return config.ServiceUser, "owner of node.data_dir"
 	}
 	return "", ""
 }

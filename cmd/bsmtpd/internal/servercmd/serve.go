@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,7 +104,7 @@ func configSource(a *cli.App, file string, overrides []string) (config.Options, 
 	o.DataDir = a.Getenv(cli.EnvData)
 	// An installed server runs in its own working directory. A command that is given its configuration file runs
 	// elsewhere, so the relative default would be wrong.
-	if o.DataDir == "" && filepath.Dir(file) == serviceConfigDir {
+	if o.DataDir == "" && filepath.Dir(file) == config.ServiceDir {
 		o.DataDir = a.DefaultDataDir()
 	}
 	return o, nil
@@ -126,10 +127,14 @@ func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 // serve runs the server. It calls prepare before the data directory is opened. The sandbox cannot be undone, so
 // tests must run serve in a separate process.
 func serve(ctx context.Context, a *cli.App, source config.Options, joining bool, prepare func(*config.Config) error, init bool) (err error) {
+	if uid := os.Geteuid(); uid != 0 {
+		source.User = host.UserName(uid)
+	}
 	conf, err := config.Load(source)
 	if err != nil {
 		return startError(a, nil, err)
 	}
+	source.User = cmp.Or(source.User, conf.Node.User)
 	started := false
 	defer func() {
 		if err != nil && !started {
