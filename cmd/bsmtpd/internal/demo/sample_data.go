@@ -62,6 +62,12 @@ const mirrorPassword = "the demo has no secrets"
 // server and a blocklist entry.
 func (p *sampleProvider) createAccounts() error {
 	p.rng = p.Host.Rand("demo town")
+	if _, err := p.client.AddAccount(p.ctx, wire.Account{Login: "postmaster"}); err != nil { // for smtpd.postmaster
+		return err
+	}
+	if _, err := p.client.SetPassword(p.ctx, "postmaster", "", wire.SetPassword{}); err != nil { // mail that nobody can read causes a warning
+		return err
+	}
 	for i, customer := range sampleCustomers {
 		login, address := mail.Login(customer.login), fmt.Sprintf("127.0.1.%d", i+1)
 		a := wire.Account{Login: login, Addresses: []string{address}, Route: p.servers.addr(customer.serverKind), Locale: customer.locale, Filtered: customer.filtered, Quota: customer.quota,
