@@ -71,6 +71,7 @@ func InspectDataDir(h host.Host, dir string) (initialized, hasPeers bool, err er
 func RunIsolated(ctx context.Context, h host.Host, c *config.Config, version string, f func(context.Context) error) error {
 	isolated := config.Default()
 	isolated.Node, isolated.Spool, isolated.History, isolated.Quota = c.Node, c.Spool, c.History, c.Quota
+	isolated.Mirror = c.Mirror // startup reconciles the mirrors
 	isolated.Login.SessionTTL, isolated.SMTPD.Postmaster = c.Login.SessionTTL, c.SMTPD.Postmaster
 	isolated.SMTPD.Listen = []string{"127.0.0.1:0"} // the MX listener cannot be disabled
 	isolated.Relay.Listen, isolated.Mailbox.POP3.Listen, isolated.Mailbox.IMAP.Listen = nil, nil, nil

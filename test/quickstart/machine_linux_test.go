@@ -48,7 +48,8 @@ case "$*" in
 esac
 `
 
-// machine is a host on which the package has been installed. It has its own network, /etc, /run and /var/lib.
+// machine is a host on which the package has been installed. It has its own network, /etc, /run, /var/lib and
+// /var/spool.
 type machine struct {
 	t       *testing.T
 	name    string
@@ -66,7 +67,7 @@ func must(t *testing.T, err error) {
 
 func install(t *testing.T, name string, ns *netns.Namespace) *machine {
 	m := &machine{t: t, name: name, ns: ns, root: filepath.Join(harness.Scratch(), name)}
-	for _, dir := range []string{"/etc/bsmtpd", "/run/bin", "/var/lib/bsmtpd"} {
+	for _, dir := range []string{"/etc/bsmtpd", "/run/bin", "/var/lib/bsmtpd", "/var/spool"} {
 		must(t, os.MkdirAll(m.root+dir, 0o755))
 	}
 	for file, text := range map[string]string{
@@ -79,11 +80,12 @@ func install(t *testing.T, name string, ns *netns.Namespace) *machine {
 		must(t, os.WriteFile(m.root+file, []byte(text), 0o755))
 	}
 	must(t, os.Symlink(harness.Program(t), m.root+"/run/bin/bsmtpd"))
+	must(t, os.Symlink(harness.Program(t), m.root+"/run/bin/sendmail"))
 	must(t, os.Chown(m.root+"/var/lib/bsmtpd", serviceID, serviceID))
 	var err error
 	ns.Do(func() {
 		err = unix.Unshare(unix.CLONE_NEWNS)
-		for _, dir := range []string{"/etc", "/run", "/var/lib"} {
+		for _, dir := range []string{"/etc", "/run", "/var/lib", "/var/spool"} {
 			if err == nil {
 				err = unix.Mount(m.root+dir, dir, "", unix.MS_BIND, "")
 			}

@@ -46,7 +46,7 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 	mx1, mx3 := machines[0], machines[2]
 
 	first := strings.Replace(commandInREADME(t), "--accept-terms", "--acme-directory "+directory+" --acme-ca "+caFile, 1) +
-		" --radius-client " + netns.Addr(0).String()
+		" --radius-client " + netns.Addr(0).String() + " --ip " + mx1.ns.Addr.String()
 	out := mx1.run(first)
 	publish(t, zone, out)
 	if refusal, err := mx3.try(lineWith(t, out, "quickstart "+mx3.name)); err == nil || !strings.Contains(refusal, "cannot reach the cluster") || !mx3.service.Alive() {
@@ -60,7 +60,7 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 	}
 	mx3.run("rm /etc/bsmtpd/acme-ca.pem")
 	for _, m := range machines[1:] {
-		m.run(lineWith(t, out, "quickstart "+m.name))
+		m.run(lineWith(t, out, "quickstart "+m.name) + " --ip " + m.ns.Addr.String())
 		m.restart()
 	}
 
@@ -75,7 +75,8 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 			t.Errorf("files with the wrong owner or mode on %s:\n%s", m.name, wrong)
 		}
 	}
-	harness.Retry(t, "three messages in the postmaster's mailbox", func() error { return expectMessages(mx3, roots, password, 3) })
+	mx3.run("echo 'Subject: from cron' | sendmail postmaster@example.net")
+	harness.Retry(t, "four messages in the postmaster's mailbox", func() error { return expectMessages(mx3, roots, password, 4) })
 	harness.Retry(t, "a cluster of three voters", func() error {
 		status, err := mx3.try("bsmtpd cluster status -o json")
 		if err == nil && strings.Count(status, `"role":"voter"`) != 2 {
@@ -89,7 +90,15 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 		}
 	}
 
-	// Repeating the commands leaves the running cluster alone.
+	mx1.run("bsmtpd account add jansen --route 127.0.0.1:1 && bsmtpd domain add jansen.example --account jansen")
+	for _, command := range []string{"bsmtpd account advice jansen", "bsmtpd spf show jansen.example"} {
+		lineWith(t, mx1.run(command), mx3.ns.Addr.String())
+	}
+
+	// Repeating the commands leaves the running cluster alone, also after edits.
+	for _, m := range machines {
+		m.run("sed -i '1c bounce: {locale: nl}' /etc/bsmtpd/bsmtpd.yaml")
+	}
 	if again := mx1.run(first); strings.Contains(again, "--join") || strings.Contains(again, password) {
 		t.Errorf("the second run printed:\n%s", again)
 	}

@@ -53,7 +53,7 @@ secret from the cluster.
 Existing settings, secrets, accounts and mail are never overwritten. A configuration file
 that has only comments is replaced. If bsmtpd.service is running with such a file, it is
 stopped. You can repeat the command after an interruption, or to print the output again
-with a new join token.`,
+with a new join token. It then uses the configuration file as it is, including your edits.`,
 		Example: `  bsmtpd quickstart mx1.example.net --postmaster postmaster@example.net --accept-terms
   bsmtpd quickstart mx1.example.net --cluster mx2.example.net,mx3.example.net
   bsmtpd quickstart mx2.example.net --join TOKEN@mx1.example.net:2600`,
@@ -81,7 +81,7 @@ with a new join token.`,
 	s.StringVar(&f.tlsCert, "tls-cert", "", "existing PEM certificate chain to use instead of ACME")
 	s.StringVar(&f.tlsKey, "tls-key", "", "PEM private key for --tls-cert")
 	s.StringSliceVar(&f.radiusClients, "radius-client", nil, "addresses or networks that send RADIUS accounting, besides localhost")
-	s.StringSliceVar(&f.ips, "ip", nil, "public IP addresses for the printed DNS records (default: detected)")
+	s.StringSliceVar(&f.ips, "ip", nil, "public IP addresses for the DNS records and, if this machine has them, for delivery (default: detected)")
 	s.StringArrayVar(&f.overrides, "set", nil, "further setting to write, as key=value")
 	s.StringVar(&f.config, "config", cmp.Or(a.Getenv("BSMTPD_CONFIG"), serviceConfig), "configuration file to write; secrets go in the same directory")
 	s.StringVar(&a.DataDir, "data", "", "data directory (default "+serviceDataDir+", or \"data\" next to another configuration file)")

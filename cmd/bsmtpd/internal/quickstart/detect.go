@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"bsmtpd/host"
-	"bsmtpd/host/setup"
 	"bsmtpd/node/config"
 )
 
@@ -54,22 +53,6 @@ func probe(ctx context.Context, network host.Net, address, request string) strin
 	io.WriteString(conn, request)
 	reply, _ := io.ReadAll(io.LimitReader(conn, maxProbeReply))
 	return string(reply)
-}
-
-// publicAddrs returns the addresses for the A and PTR records. It tries --ip, then the hostname's DNS records, and
-// then the machine's public addresses. The result may be empty behind NAT.
-func (r *run) publicAddrs(ctx context.Context, c *config.Config) []netip.Addr {
-	if len(r.ips) > 0 {
-		return r.ips
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	isLocal := func(a netip.Addr) bool { return !a.IsGlobalUnicast() || a.IsPrivate() }
-	addrs, _, _ := c.Delivery.WithResolver(r.app.Host).DNS.Addrs(ctx, r.hostname) // a new name does not resolve yet
-	if addrs = slices.DeleteFunc(addrs, isLocal); len(addrs) > 0 {
-		return addrs
-	}
-	return slices.DeleteFunc(setup.InterfaceAddrs(), isLocal)
 }
 
 // warnOfBusyPorts warns about the listeners whose port another program has, such as the mail server being replaced.

@@ -3,6 +3,7 @@ package quickstart
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/setup"
 	"bsmtpd/node/config"
+	"bsmtpd/server/pickup/maildrop"
 )
 
 const (
@@ -41,7 +43,7 @@ type plan struct {
 }
 
 // newPlan returns the configuration of this node. in is nil on the first node.
-func (r *run) newPlan(in *config.Inheritance) (*plan, error) {
+func (r *run) newPlan(ctx context.Context, in *config.Inheritance) (*plan, error) {
 	p := &plan{files: map[string][]byte{}, values: r.localSettings()}
 	if r.invitation == nil {
 		maps.Copy(p.values, r.providerSettings())
@@ -52,10 +54,21 @@ func (r *run) newPlan(in *config.Inheritance) (*plan, error) {
 	if err := errors.Join(r.planRADIUS(p, in), r.planTLS(p, in)); err != nil {
 		return nil, err
 	}
+	if err := r.render(p); err != nil {
+		return nil, err
+	}
+	if sources := r.addresses(ctx, p.config).sources(); sources != "" { // needs the configured resolver
+		p.values["delivery.source_addresses"] = sources
+	}
+	return p, r.render(p)
+}
+
+// render applies --set to the plan's values, and derives its text and configuration from them.
+func (r *run) render(p *plan) error {
 	maps.Copy(p.values, r.overrides)
 	settings, err := config.Generate(p.values)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	p.text = append([]byte(r.header()), settings...)
 	// Validate the file as the server will read it.
@@ -65,7 +78,7 @@ func (r *run) newPlan(in *config.Inheritance) (*plan, error) {
 	files[r.configFile] = p.text
 	for name, data := range files {
 		if err := errors.Join(mem.MkdirAll(filepath.Dir(name), 0o700), host.WriteFile(mem, name, data)); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	p.config, err = config.Load(config.Options{FS: preview, File: r.configFile})
@@ -74,9 +87,9 @@ func (r *run) newPlan(in *config.Inheritance) (*plan, error) {
 		for i := range problems {
 			problems[i].Source = "new configuration" // its line numbers mean nothing to the user
 		}
-		return nil, problems
+		return problems
 	}
-	return p, err
+	return err
 }
 
 // header returns the comment at the top of the configuration file. On a joining node, it identifies the file as the
@@ -101,7 +114,7 @@ func (r *run) localSettings() map[string]string {
 	v := map[string]string{
 		"node.name": nodeName(r.hostname), "node.hostname": r.hostname, "node.data_dir": r.dataDir,
 		"smtpd.listen": ":25",
-		"relay.listen": ":587", "relay.listen_tls": ":465",
+		"relay.listen": ":587", "relay.listen_tls": ":465", "relay.pickup.dir": r.pickupDir(),
 		"mailbox.pop3.listen": ":110", "mailbox.pop3.listen_tls": ":995",
 		"mailbox.imap.listen": ":143", "mailbox.imap.listen_tls": ":993",
 		"api.address": ":443", "api.metrics_require_token": "true",
@@ -114,6 +127,15 @@ func (r *run) localSettings() map[string]string {
 		v["node.cluster.listen"], v["node.cluster.advertise"] = listen, net.JoinHostPort(r.hostname, cmp.Or(port, clusterPort))
 	}
 	return v
+}
+
+// pickupDir returns the directory for the sendmail command. Only the service gets the one that the command uses by
+// default, because two servers must not collect from the same directory.
+func (r *run) pickupDir() string {
+	if r.forService {
+		return maildrop.DefaultDir
+	}
+	return r.dataDir + "-pickup"
 }
 
 // providerSettings returns the settings of the first node that further nodes inherit.

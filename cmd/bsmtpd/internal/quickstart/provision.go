@@ -36,8 +36,10 @@ func (r *run) provision(ctx context.Context, conf *config.Config) error {
 	if err := r.invite(ctx, cl, conf); err != nil {
 		return fmt.Errorf("create the join token: %w", err)
 	}
-	if err := r.addPostmaster(ctx, cl); err != nil {
-		return fmt.Errorf("create the postmaster's mailbox: %w", err)
+	if conf.SMTPD.Postmaster == string(r.postmaster) { // otherwise the operator has chosen another address since
+		if err := r.addPostmaster(ctx, cl); err != nil {
+			return fmt.Errorf("create the postmaster's mailbox: %w", err)
+		}
 	}
 	if err := r.addOperator(ctx, cl); err != nil {
 		return fmt.Errorf("create the operator: %w", err)

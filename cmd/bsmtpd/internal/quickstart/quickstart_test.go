@@ -123,8 +123,8 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 		c.Filter.Rspamd.Address != "127.0.0.1:11333" || c.Filter.Clamd.Address != "127.0.0.1:3310" || len(c.Warnings()) > 0 {
 		t.Errorf("warnings %q, configuration:\n%s", c.Warnings(), m.read("bsmtpd.yaml"))
 	}
-	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey); err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
-		t.Errorf("expected a self-signed certificate and a warning: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
+	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey); err != nil || c.ACME.Enabled() || len(first.Warnings) != 2 {
+		t.Errorf("expected a self-signed certificate, and warnings about it and about NAT: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
 	}
 	if first.Operator.Password == "" || first.Mailbox.Password == "" || first.Records[0].Value != "192.0.2.25" ||
 		!slices.ContainsFunc(first.Records, func(r record) bool { return strings.HasPrefix(r.Value, "v=DKIM1") }) {
@@ -140,8 +140,17 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 			t.Errorf("a repeated run (interrupted: %v) changed something: %+v", interrupted, again)
 		}
 	}
-	if _, err := m.run(append(args, "--accept-terms")...); err == nil || m.read("bsmtpd.yaml") != text {
-		t.Errorf("other flags replaced the configuration: %v", err)
+	edited := "bounce: {locale: nl}\n" + strings.ReplaceAll(text, "ops@", "noc@")
+	m.write("bsmtpd.yaml", edited)
+	again := m.mustRun(append(args, "--accept-terms")...)
+	if m.read("bsmtpd.yaml") != edited || again.Mailbox != nil || !strings.Contains(again.Warnings[0], "values of acme.directory, smtpd.postmaster;") {
+		t.Errorf("with edits and other flags: %+v\n%s", again, m.read("bsmtpd.yaml"))
+	}
+	if _, err := m.run(append(args, "--cluster", "mx2.example.net")...); err == nil || !strings.Contains(err.Error(), "set node.cluster.listen") {
+		t.Errorf("--cluster on a standalone server: %v", err)
+	}
+	if _, err := m.run("mx1.example.net", "--join", token+"@mx2.example.net"); err == nil || !strings.Contains(err.Error(), "already has other settings") {
+		t.Errorf("--join on a standalone server: %v", err)
 	}
 	os.RemoveAll(m.path("data"))
 	if _, err := m.run(args...); err == nil || !strings.Contains(err.Error(), "missing or empty") {
@@ -224,6 +233,29 @@ func TestARunningServerIsLeftAlone(t *testing.T) {
 	}
 }
 
+func TestSourceAddressesNeverBreakDelivery(t *testing.T) {
+	parse := func(text string) (addrs []netip.Addr) {
+		for word := range strings.FieldsSeq(text) {
+			addrs = append(addrs, netip.MustParseAddr(word))
+		}
+		return addrs
+	}
+	for _, c := range []struct{ name, named, local, want string }{
+		{"not in DNS yet", "", "10.0.0.1 192.0.2.1 2001:db8::1", "192.0.2.1,2001:db8::1"},
+		{"one of several is published", "192.0.2.2", "192.0.2.1 192.0.2.2 2001:db8::1", "192.0.2.2"},
+		{"none of several is published", "", "192.0.2.1 192.0.2.2", ""},
+		{"temporary IPv6 address", "", "192.0.2.1 2001:db8::1 2001:db8::2", "192.0.2.1"},
+		{"NAT", "192.0.2.1", "10.0.0.1", ""},
+		{"carrier-grade NAT", "", "100.64.0.1", ""},
+		{"NAT only for IPv4", "192.0.2.1 2001:db8::1", "10.0.0.1 2001:db8::1", ""},
+		{"only IPv6", "", "2001:db8::1", "2001:db8::1"},
+	} {
+		if got := (addresses{parse(c.named), parse(c.local)}).sources(); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
 func TestQuestions(t *testing.T) {
 	for input, want := range map[string]flags{
 		"\n\n\n\n": {postmaster: "postmaster@example.net"},
@@ -254,8 +286,8 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	in.RADIUSClients = []config.RADIUSClient{{Network: "192.0.2.2", Secret: "the first secret, long"}, {Network: "192.0.2.3", Secret: `another "secret": #2, long`}}
 	a := cli.NewApp(nil, io.Discard, io.Discard, nil)
 	a.Host.FS = host.MemFS(vfs.NewMem())
-	r := &run{app: a, options: options{hostname: "mx2.example.net", configFile: "/conf/bsmtpd.yaml", dataDir: "/data", invitation: &invitation{}}}
-	p, err := r.newPlan(&in)
+	r := &run{app: a, detected: &addresses{}, options: options{hostname: "mx2.example.net", configFile: "/conf/bsmtpd.yaml", dataDir: "/data", invitation: &invitation{}}}
+	p, err := r.newPlan(t.Context(), &in)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/server/pickup/maildrop"
 )
 
 // result is what the command reports. It is the output of -o json.
@@ -61,7 +62,7 @@ func (r *run) describe(ctx context.Context, c *config.Config) {
 	if r.serving {
 		res.Next = r.clientCommand("status --all")
 	}
-	provider := dnsrecords.Provider{Hostname: r.hostname, Addrs: r.publicAddrs(ctx, c)}
+	provider := dnsrecords.Provider{Hostname: r.hostname, Addrs: r.addresses(ctx, c).public()}
 	if r.invitation == nil { // the first node's records cover the domains
 		provider.Domains, provider.MXHosts, provider.Postmaster, provider.DKIM = c.Node.ProviderDomains, c.API.MXHosts, mail.Address(c.SMTPD.Postmaster), res.dkim
 	}
@@ -85,6 +86,7 @@ func (r *run) describe(ctx context.Context, c *config.Config) {
 	if c.SMTPD.TLSCert == r.selfSignedFile() {
 		r.warn("the certificate is self-signed, so mail clients and browsers will warn about it; see doc/howto/tls.md")
 	}
+	r.warnOfSources(c, r.addresses(ctx, c))
 }
 
 func (r *run) startCommand() string {
@@ -114,7 +116,9 @@ func (r *run) print(c *config.Config) error {
 	r.printf("\nDNS records to publish:\n\n%s\n", res.zone)
 	r.printf("The owner of the IP address sets the PTR record.\n")
 	if r.invitation == nil {
-		r.printf("The MX records move all mail for %s to this server. Merge any existing SPF and DMARC records.\n", r.postmaster.Domain())
+		for _, domain := range c.Node.ProviderDomains {
+			r.printf("The MX records move all mail for %s to this server. Merge any existing SPF and DMARC records.\n", domain)
+		}
 	}
 	r.printf("\nPorts to open in the firewall:\n\n")
 	for _, p := range res.Ports {
@@ -159,6 +163,7 @@ func (r *run) printSummary(c *config.Config) {
 	}
 	for _, line := range [][2]string{
 		{"Configuration", r.configFile}, {"Data", c.Node.DataDir}, {"Certificate", certificate}, {"Portal", cmp.Or(c.Portal.URL, "no URL set")},
+		{"Source IPs", cmp.Or(strings.Join(c.Delivery.SourceAddresses, ", "), "not set")}, {"sendmail", sendmailState(c.Relay.Pickup.Dir)},
 		{"Rspamd", cmp.Or(c.Filter.Rspamd.Address, "not found (optional)")}, {"clamd", cmp.Or(c.Filter.Clamd.Address, "not found (optional)")},
 	} {
 		r.printf("  %-14s %s\n", line[0], output.Sanitize(line[1]))
@@ -166,6 +171,17 @@ func (r *run) printSummary(c *config.Config) {
 	if r.stoppedService {
 		r.printf("  %-14s %s\n", "Service", "stopped for the setup")
 	}
+}
+
+// sendmailState says what the sendmail command needs to reach a server with the given pickup directory.
+func sendmailState(dir string) string {
+	switch dir {
+	case "":
+		return "disabled; see relay.pickup.dir in doc/howto/relay.md"
+	case maildrop.DefaultDir:
+		return "enabled"
+	}
+	return "enabled with BSMTPD_RELAY_PICKUP_DIR=" + output.ShellQuote(dir)
 }
 
 // printLogins prints the operator's and the postmaster's logins, if there are any.

@@ -1,7 +1,6 @@
 package quickstart
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +29,8 @@ type run struct {
 	options
 
 	user           setup.User
-	rspamd, clamd  string // addresses of the detected scanners
+	rspamd, clamd  string     // addresses of the detected scanners
+	detected       *addresses // nil until run.addresses is called
 	stoppedService bool
 	serving        bool // a server is already running with this configuration
 	result         result
@@ -64,25 +64,24 @@ func (r *run) setUp(ctx context.Context) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	configured := config.HasSettings(current)
-	if configured && !bytes.HasPrefix(current, []byte(r.header())) {
-		return nil, r.errConfigured()
+	if config.HasSettings(current) {
+		return r.repeat(ctx, current)
 	}
 	if r.user, err = setup.ServerUser(r.overrides["node.user"], r.dataDir); err != nil {
 		return nil, err
 	}
 	r.rspamd, r.clamd = detectScanners(ctx, r.app.Host.Net)
-	if conn := r.dialServer(ctx); conn != nil {
-		conn.Close()
-		r.serving = configured
+	if r.invitation != nil {
+		return r.join(ctx)
 	}
-	switch {
-	case r.invitation == nil:
-		return r.setUpFirstNode(ctx, current)
-	case configured:
-		return r.resumeJoin(ctx, nil)
+	p, err := r.newPlan(ctx, nil)
+	if err != nil {
+		return nil, err
 	}
-	return r.join(ctx)
+	if err := r.setUpFirstNode(ctx, p.config, false); err != nil {
+		return nil, err
+	}
+	return p.config, r.write(p)
 }
 
 // readConfig returns the current configuration file, or nil if there is none.
@@ -110,16 +109,27 @@ func (r *run) dialServer(ctx context.Context) net.Conn {
 func (r *run) adminSocket() string { return filepath.Join(r.dataDir, "admin.sock") }
 
 // prepare creates the directories, and stops the service that the package has started without settings.
-func (r *run) prepare(ctx context.Context, p *plan) error {
-	if err := r.checkReadable(p); err != nil {
+func (r *run) prepare(ctx context.Context, conf *config.Config) error {
+	if err := r.checkReadable(conf); err != nil {
 		return err
 	}
 	if err := r.user.MakeConfigDir(filepath.Dir(r.configFile)); err != nil {
 		return err
 	}
+	if err := r.stopService(ctx); err != nil {
+		return err
+	}
+	if err := r.user.MakeDataDir(r.dataDir); err != nil || conf.Relay.Pickup.Dir == "" {
+		return err
+	}
+	return r.user.MakePickupDir(conf.Relay.Pickup.Dir) // the service may not create it
+}
+
+// stopService stops the service if it runs on the data directory. It returns an error if another server does.
+func (r *run) stopService(ctx context.Context) error {
 	conn := r.dialServer(ctx)
 	if conn == nil {
-		return r.user.MakeDataDir(r.dataDir)
+		return nil
 	}
 	defer conn.Close()
 	var err error
@@ -133,9 +143,9 @@ func (r *run) prepare(ctx context.Context, p *plan) error {
 }
 
 // checkReadable returns an error if the server's user cannot read an existing file that the configuration names.
-func (r *run) checkReadable(p *plan) error {
+func (r *run) checkReadable(conf *config.Config) error {
 	names := []string{filepath.Dir(r.configFile)}
-	for _, path := range p.config.Paths() {
+	for _, path := range conf.Paths() {
 		if path.Access == config.AccessRead {
 			names = append(names, path.Name)
 		}
@@ -148,54 +158,43 @@ func (r *run) checkReadable(p *plan) error {
 	return nil
 }
 
-func (r *run) setUpFirstNode(ctx context.Context, current []byte) (*config.Config, error) {
-	p, err := r.newPlan(nil)
-	if err != nil {
-		return nil, err
-	}
-	repeated := config.HasSettings(current)
-	if repeated && !bytes.Equal(current, p.text) {
-		return nil, r.errConfigured()
-	}
+// setUpFirstNode creates what is missing in the node's data. repeated is true if conf has been written before.
+func (r *run) setUpFirstNode(ctx context.Context, conf *config.Config, repeated bool) error {
 	if len(r.otherNodes) == 1 {
 		r.warn("two nodes tolerate no failure, so use one or three")
 	}
-	provision := func(ctx context.Context) error { return r.provision(ctx, p.config) }
+	provision := func(ctx context.Context) error { return r.provision(ctx, conf) }
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	if r.serving {
-		return p.config, provision(ctx)
+		return provision(ctx)
 	}
 	switch initialized, hasPeers, err := node.InspectDataDir(r.app.Host, r.dataDir); {
 	case err != nil:
-		return nil, err
+		return err
 	case repeated && !initialized: // a lost disk must not silently become a new server (guarantee C14)
-		return nil, fmt.Errorf("%s has been set up before, but its data directory %s is missing or empty; check that its disk is mounted or, to start over, remove %s", r.hostname, r.dataDir, r.configFile)
+		return fmt.Errorf("%s has been set up before, but its data directory %s is missing or empty; check that its disk is mounted or, to start over, remove %s", r.hostname, r.dataDir, r.configFile)
 	case repeated && hasPeers:
-		return nil, fmt.Errorf("%s is already a cluster node; start it with \"%s\", and then run this command again", r.hostname, r.startCommand())
+		return fmt.Errorf("%s is already a cluster node; start it with \"%s\", and then run this command again", r.hostname, r.startCommand())
 	case hasPeers:
-		return nil, fmt.Errorf("data directory %s belongs to a cluster; restore this node's configuration, finish its join with --join, or choose another directory with --data", r.dataDir)
+		return fmt.Errorf("data directory %s belongs to a cluster; restore this node's configuration, finish its join with --join, or choose another directory with --data", r.dataDir)
 	}
-	if err := r.prepare(ctx, p); err != nil {
-		return nil, err
+	if err := r.prepare(ctx, conf); err != nil {
+		return err
 	}
-	err = r.user.Impersonate(func() error { return node.RunIsolated(ctx, r.app.Host, p.config, cli.Version(), provision) })
-	if err != nil || repeated {
-		return p.config, err
-	}
-	return p.config, r.write(p)
+	return r.user.Impersonate(func() error { return node.RunIsolated(ctx, r.app.Host, conf, cli.Version(), provision) })
 }
 
 // join sets up a further node. The configuration is written before the join is complete; see resumeJoin.
 func (r *run) join(ctx context.Context) (*config.Config, error) {
-	p, err := r.newPlan(&config.Inheritance{}) // validates the flags before the token is used
+	p, err := r.newPlan(ctx, &config.Inheritance{}) // validates the flags before the token is used
 	if err != nil {
 		return nil, err
 	}
 	if err := r.checkInvitation(ctx); err != nil {
 		return nil, err
 	}
-	if err := r.prepare(ctx, p); err != nil {
+	if err := r.prepare(ctx, p.config); err != nil {
 		return nil, err
 	}
 	var in *config.Inheritance
@@ -209,16 +208,16 @@ func (r *run) join(ctx context.Context) (*config.Config, error) {
 	case in == nil:
 		return nil, fmt.Errorf("data directory %s already belongs to this cluster, but %s has no settings; restore that file, or copy and adapt another node's", r.dataDir, r.configFile)
 	}
-	if p, err = r.newPlan(in); err != nil {
+	if p, err = r.newPlan(ctx, in); err != nil {
 		return nil, err
 	}
-	if err := r.checkReadable(p); err != nil {
+	if err := r.checkReadable(p.config); err != nil {
 		return nil, err
 	}
 	if err := r.write(p); err != nil {
 		return nil, err
 	}
-	return r.resumeJoin(ctx, in)
+	return p.config, r.resumeJoin(ctx, p.config, in)
 }
 
 // warnOfDifferences warns about the member's settings that do not fit the new node or that it lacks.
@@ -256,16 +255,8 @@ func (r *run) checkInvitation(ctx context.Context) error {
 
 // resumeJoin completes a join whose configuration has been written. It changes nothing if the join is complete. in is
 // nil if an earlier run fetched the member's settings.
-func (r *run) resumeJoin(ctx context.Context, in *config.Inheritance) (*config.Config, error) {
-	conf, err := config.Load(config.Options{FS: r.app.Host.FS, File: r.configFile})
-	if err != nil {
-		return nil, err
-	}
-	user, err := setup.ServerUser(conf.Node.User, conf.Node.DataDir)
-	if err != nil {
-		return nil, err
-	}
-	return conf, user.Impersonate(func() (err error) {
+func (r *run) resumeJoin(ctx context.Context, conf *config.Config, in *config.Inheritance) error {
+	return r.user.Impersonate(func() (err error) {
 		if in == nil {
 			if in, err = node.FetchInheritance(ctx, r.app.Host, conf.Node, r.invitation.member, r.invitation.token, cli.Version()); in == nil {
 				return err
