@@ -46,7 +46,9 @@ else
 fi
 mkdir "$tree/DEBIAN"
 install -m 755 deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$tree/DEBIAN"
-echo /etc/bsmtpd/bsmtpd.yaml >"$tree/DEBIAN/conffiles"
+# postinst creates the configuration. It cannot use the copy in /usr/share/doc, which minimal systems omit.
+install -D -m 644 "$tree/etc/bsmtpd/bsmtpd.yaml" "$tree/usr/share/bsmtpd/bsmtpd.yaml"
+rm "$tree/etc/bsmtpd/bsmtpd.yaml"
 size=$(du -sk --exclude=DEBIAN "$tree" | cut -f1)
 architecture=$(dpkg --print-architecture)
 depends=adduser

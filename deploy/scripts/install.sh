@@ -57,10 +57,8 @@ install_files() {
 	put 644 "$texts/bsmtpd.bash" "$to/share/bash-completion/completions/bsmtpd"
 	put 644 "$texts/_bsmtpd" "$zsh/_bsmtpd"
 	put 644 "$texts/bsmtpd.fish" "$to/share/fish/vendor_completions.d/bsmtpd.fish"
-	for page in "$texts"/*.1; do
-		gzip -9n "$page"
-		put 644 "$page.gz" "$to/share/man/man1/$(basename "$page").gz"
-	done
+	gzip -9n "$texts"/*.1
+	install -D -m 644 -t "$to/share/man/man1" "$texts"/*.1.gz
 	# The manual keeps the layout of the source tree, so that its relative links work.
 	find README.md CONTRIBUTING.md doc deploy -type f -not -name '*.go' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
 		put 644 "$text" "$to/share/doc/bsmtpd/$text"

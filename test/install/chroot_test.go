@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // maxBaseImageAge is the age at which the cached Debian base image is rebuilt.
@@ -29,14 +30,31 @@ type chroot struct {
 // namespace that ends with the program, so that /proc is never still mounted when the directory is removed.
 const chrootScript = `mount -t proc proc "$1/proc" && exec chroot "$@"`
 
-// newChroot unpacks the base image with any extra packages into a temporary directory. It skips the test if it lacks
-// root privileges or the required tools.
+// copyHostTools fills the current directory with the host's dpkg and the programs that the maintainer scripts and the
+// tests call. That is much faster than debootstrap, but the user bsmtpd always exists and there is no systemd.
+const copyHostTools = `
+mkdir -p usr/bin usr/sbin etc/alternatives proc dev var/log var/lib/dpkg/updates var/lib/dpkg/alternatives
+mkdir -m 1777 tmp
+ln -s usr/bin bin
+ln -s true usr/bin/deb-systemd-helper
+mknod -m 666 dev/null c 1 3
+tools=$(PATH=/usr/bin:/usr/sbin:/bin:/sbin which sh dpkg dpkg-deb dpkg-split dpkg-query update-alternatives ldconfig start-stop-daemon \
+	cat chgrp chmod cksum cp diff env find getent grep install ln ls mkdir mv readlink realpath rm rmdir sed sort stat tar timeout tr true wc xargs)
+cp $tools usr/bin
+cp --parents $(ldd $tools 2>/dev/null | sed -n 's|^[^/]*\(/[^ ]*\) (0x.*|\1|p' | sort -u) $(/sbin/ldconfig -p | sed -n 's|.*libresolv.so.2 .*=> ||p') .
+printf 'root:x:0:0::/:/bin/sh\nbsmtpd:x:64990:64990::/var/lib/bsmtpd:/bin/false\n' >etc/passwd
+printf 'root:x:0:\nbsmtpd:x:64990:\n' >etc/group
+printf 'Package: %s\nStatus: install ok installed\nVersion: 99\nArchitecture: all\nMaintainer: none\nDescription: none\n\n' adduser libc6 >var/lib/dpkg/status
+`
+
+// newChroot unpacks the base image with any extra packages into a temporary directory. Below the long tier it
+// uses copyHostTools instead. It skips the test if it lacks root privileges or the required tools.
 func newChroot(t *testing.T, packages ...string) *chroot {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Skip("only root can install packages")
 	}
-	for _, program := range []string{"debootstrap", "dpkg-deb", "unshare"} {
+	for _, program := range []string{tier.Pick("dpkg", "dpkg", "debootstrap"), "dpkg-deb", "unshare"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("%s is not installed: apt-get install %s", program, program)
 		}
@@ -47,6 +65,10 @@ func newChroot(t *testing.T, packages ...string) *chroot {
 	c := &chroot{t: t, root: filepath.Join(t.TempDir(), "root")}
 	if err := os.Mkdir(c.root, 0o755); err != nil {
 		t.Fatal(err)
+	}
+	if tier.Pick(true, true, false) {
+		mustRun(t, c.root, "sh", "-ec", copyHostTools)
+		return c
 	}
 	mustRun(t, "", "tar", "-xf", baseImage(t, packages), "--numeric-owner", "-C", c.root)
 	return c
@@ -166,8 +188,14 @@ func (c *chroot) read(path string) string {
 // chroot.
 func (c *chroot) buildDeb(program, version string) string {
 	c.t.Helper()
+	return c.buildDebFrom("../..", program, version)
+}
+
+// buildDebFrom is like buildDeb, with the packaging of the given source tree.
+func (c *chroot) buildDebFrom(sources, program, version string) string {
+	c.t.Helper()
 	cmd := exec.Command("make", "-s", "deb", "PROGRAM="+program, "VERSION="+version, "OUT="+filepath.Join(c.root, "tmp"))
-	cmd.Dir = "../.."
+	cmd.Dir = sources
 	cmd.Env = append(os.Environ(), "DPKG_DEB_COMPRESSOR_TYPE=none")
 	out, err := cmd.Output()
 	if err != nil {

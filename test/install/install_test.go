@@ -112,8 +112,8 @@ func TestPackageLifecycle(t *testing.T) {
 	c.expectOutput("stop bsmtpd.service", "cat told; rm told")
 	c.expectExists(false, "/usr/bin/bsmtpd", "/usr/sbin/sendmail", "/usr/bin/mailq", "/etc/alternatives/sendmail")
 	c.expectExists(true, "/etc/bsmtpd/bsmtpd.yaml", "/var/lib/bsmtpd/data/identity.json")
-	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
-	c.expectExists(false, "/etc/bsmtpd")
+	c.expectOutput("/var/lib/bsmtpd/data may contain mail", "dpkg -P bsmtpd")
+	c.expectOutput("# mine", "tail -n 1 /etc/bsmtpd/bsmtpd.yaml")
 	c.expectExists(true, "/var/lib/bsmtpd/data/identity.json")
 	c.run("getent passwd bsmtpd")
 
@@ -130,13 +130,13 @@ func TestPackageLifecycle(t *testing.T) {
 	// The data directory is kept if it changed between removal and purge, because another build may have accepted
 	// mail into it.
 	c.run("dpkg -r bsmtpd && sleep 0.1 && touch /var/lib/bsmtpd/data/later")
-	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
+	c.expectOutput("has changed since the package was removed", "dpkg -P bsmtpd")
 	c.run("rm /var/lib/bsmtpd/data/later")
 	c.install(second)
 
 	// The data is also kept if an older server's unreadable data directory lies next to the empty one.
 	c.run("mkdir /var/lib/bsmtpd/old && echo '{}' > /var/lib/bsmtpd/old/identity.json && dpkg -r bsmtpd")
-	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
+	c.expectOutput("/var/lib/bsmtpd/old could not be verified", "dpkg -P bsmtpd")
 	c.run("rm -r /var/lib/bsmtpd/old")
 	c.install(second)
 

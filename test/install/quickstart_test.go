@@ -1,6 +1,7 @@
 package install
 
 import (
+	"strings"
 	"testing"
 
 	"bsmtpd/test/harness"
@@ -25,6 +26,9 @@ func TestQuickstartUnderSystemd(t *testing.T) {
 	c.expectOutput("220 mx1.example.net", `bash -c 'head -1 </dev/tcp/127.0.0.1/25'`)
 	c.expectOutput("admin", "bsmtpd user list")
 	c.expectOutput("is valid", checkConfig)
+	c.run("echo 'Subject: from cron' | sendmail postmaster@example.net")
+	harness.Until(t, "the local mail has arrived", func() bool { return strings.Contains(c.run("bsmtpd history search"), "postmaster@example.net") })
+	c.run("echo 'bounce: {locale: nl}' >> /etc/bsmtpd/bsmtpd.yaml")
 	c.expectOutput("--join bsmtpd1_", quickstart)
 	c.expectOutput("ActiveState=active", unitState)
 }

@@ -73,7 +73,8 @@ func TestServiceUnderSystemd(t *testing.T) {
 	t.Parallel()
 	c := newChroot(t, "systemd")
 	c.boot() // empties /tmp
-	c.install(c.buildDeb(harness.Program(t), "v1.0.0"))
+	deb := c.buildDeb(harness.Program(t), "v1.0.0")
+	c.install(deb)
 	c.expectOutput("ActiveState=active", unitState)
 	harness.Until(t, "the server is ready", func() bool { return strings.Contains(c.run(unitState), "StatusText=ready") })
 	c.run("bsmtpd account add jansen")
@@ -83,7 +84,7 @@ func TestServiceUnderSystemd(t *testing.T) {
 	c.expectFailure("checked as user bsmtpd", checkConfig)
 	c.expectFailure("failed", "systemctl restart bsmtpd")
 	c.expectOutput("ActiveState=failed", unitState)
-	c.run("chgrp bsmtpd /etc/bsmtpd/radius.secret && chmod 640 /etc/bsmtpd/radius.secret")
+	c.followAdvice("journalctl --sync && journalctl -u bsmtpd")
 	c.expectOutput(`renames node "node1" to "mx1"`, checkConfig)
 	c.run("systemctl restart bsmtpd")
 	harness.Until(t, "the renamed server has the account", func() bool {
@@ -96,12 +97,21 @@ func TestServiceUnderSystemd(t *testing.T) {
 	c.run("systemctl reload bsmtpd")
 	harness.Until(t, "the server has reloaded", func() bool { return strings.Contains(c.run("journalctl -u bsmtpd"), "configuration reloaded") })
 
+	// A reload finds a secret that was replaced with the usual permissions.
+	c.run("echo 0123456789abcdef | install -m 644 /dev/stdin /etc/bsmtpd/radius.secret && systemctl reload bsmtpd")
+	const status = "bsmtpd status --all || true"
+	harness.Until(t, "the reload has failed", func() bool { return strings.Contains(c.run(status), "chgrp") })
+	c.followAdvice(status)
+	c.run("systemctl reload bsmtpd")
+	harness.Until(t, "the reload has succeeded", func() bool { return !strings.Contains(c.run(status), "radius.secret") })
+
 	// The node becomes the first of two. Without the second it has no quorum, but its start succeeds.
 	c.configure("node: {name: mx1, cluster: {listen: '127.0.0.1:2600'}}\n")
 	c.run("bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml && systemctl restart bsmtpd")
 	harness.Until(t, "there is a join token", func() bool { _, err := c.try("bsmtpd cluster token > token"); return err == nil })
-	c.run("systemd-run --unit second bsmtpd serve --data /srv/second --join 127.0.0.1:2600 --token-file /tmp/token --set node.name=mx2 --set node.cluster.listen=127.0.0.1:2601" +
-		" --set smtpd.listen=127.0.0.1:0 --set relay.listen=127.0.0.1:0 --set api.address= --set login.radius.listen= --set mailbox.pop3.listen= --set mailbox.imap.listen=")
+	const second = "bsmtpd serve --data /srv/second --join 127.0.0.1:2600 --token-file /tmp/token --set node.name=mx2 --set node.cluster.listen=127.0.0.1:2601" +
+		" --set smtpd.listen=127.0.0.1:0 --set relay.listen=127.0.0.1:0 --set api.address= --set login.radius.listen= --set mailbox.pop3.listen= --set mailbox.imap.listen="
+	c.run("systemd-run --unit second " + second)
 	harness.Until(t, "the second node votes", func() bool {
 		out, _ := c.try("bsmtpd cluster status")
 		return strings.Contains(out, "voter")
@@ -109,6 +119,15 @@ func TestServiceUnderSystemd(t *testing.T) {
 	c.run("systemctl stop second && systemctl restart bsmtpd")
 	c.expectOutput("ActiveState=active", unitState)
 	c.expectOutput("StatusText=not ready", unitState)
+
+	// A purge keeps what a member needs to return to its cluster.
+	c.run("systemd-run --unit second-again " + second)
+	harness.Retry(t, "the cluster has a quorum", func() error { _, err := c.try("bsmtpd domain add jansen.example --account jansen"); return err })
+	c.run(`bash -c 'exec 3<>/dev/tcp/127.0.0.1/2525; for line in "HELO a.example" "MAIL FROM:<>" "RCPT TO:<info@jansen.example>" DATA "Subject: x\r\n\r\nx\r\n." QUIT; do read <&3; printf "$line\r\n" >&3; done'`)
+	c.expectOutput("may contain mail", "dpkg -P bsmtpd")
+	c.install(deb)
+	harness.Retry(t, "the member is back", func() error { _, err := c.try("bsmtpd account add pietersen"); return err })
+	c.expectOutput("info@jansen.example", "bsmtpd queue list")
 
 	// A member cannot be renamed.
 	c.configure("node: {name: mx3, cluster: {listen: '127.0.0.1:2600'}}\n")
