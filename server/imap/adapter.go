@@ -1,6 +1,7 @@
 package imap
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -52,8 +53,10 @@ func (a *adapterConn) Read(p []byte) (int, error) {
 			s.respond(err)
 		} else if handler := s.extensionHandler(); handler != nil {
 			s.respond(handler())
+		} else if c, order, err := s.cmd.asSearch(); err != nil {
+			s.respond(err)
 		} else {
-			s.badCommands, a.pending = 0, s.cmd.encode(s.pendingLiteral != nil)
+			s.badCommands, s.ordering, a.pending = 0, order, c.encode(s.pendingLiteral != nil)
 		}
 	}
 	n := copy(p, a.pending)
@@ -75,7 +78,24 @@ func (a *adapterConn) Write(p []byte) (int, error) {
 		a.discardLine = p[len(p)-1] != '\n'
 		return len(p), nil
 	}
+	if bytes.HasSuffix(p, []byte(invalidUTF7+"\r\n")) && bytes.HasPrefix(p, []byte(a.s.cmd.tag+" BAD ")) {
+		a.s.respondToInvalidName()
+		return len(p), nil
+	}
 	return a.s.Write(p)
+}
+
+// invalidUTF7 ends go-imap's error text for a wrongly encoded folder name. The error itself is not exported.
+const invalidUTF7 = "utf7: invalid UTF-7"
+
+// respondToInvalidName answers a command whose folder name or pattern is not in modified UTF-7 (RFC 3501 section 5.1.3).
+// go-imap reports a syntax error, but the grammar allows such a name. It only matches no folder.
+func (s *session) respondToInvalidName() {
+	if s.cmd.verb == "LIST" || s.cmd.verb == "LSUB" {
+		s.respond(nil)
+	} else {
+		s.respond(no(imap.ResponseCodeCannot, `the folder name is not valid modified UTF-7; write "&" as "&-"`))
+	}
 }
 
 // Printf implements go-imap's logger, which receives panics and errors other than *imap.Error. The backend returns
@@ -86,7 +106,11 @@ func (a *adapterConn) Printf(format string, args ...any) {
 	case strings.HasPrefix(format, "panic"):
 		a.panicMsg = fmt.Sprintf(format, args...)
 	case strings.HasPrefix(format, "handling"):
-		a.s.respond(bad("%v", args[len(args)-1]))
+		if text := fmt.Sprint(args[len(args)-1]); strings.HasSuffix(text, invalidUTF7) {
+			a.s.respondToInvalidName()
+		} else {
+			a.s.respond(bad("%s", text))
+		}
 		a.discardLine = true
 	}
 }

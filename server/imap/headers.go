@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"iter"
 	netmail "net/mail"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"bsmtpd/mail/mimeparse"
 )
@@ -77,7 +79,7 @@ func (p *phrase) add(t token) {
 // dateOf returns the time in the Date header, or the zero time if it is missing or unparsable.
 func dateOf(h mimeparse.Header) time.Time {
 	field := h.Get("date")
-	if date, err := netmail.ParseDate(field); err == nil {
+	if date, err := netmail.ParseDate(withNumericZone(field)); err == nil {
 		return date
 	}
 	for _, layout := range []string{"Mon, 2 Jan 2006 15:04:05", "2 Jan 2006 15:04:05", time.ANSIC} { // formats without a time zone
@@ -86,6 +88,18 @@ func dateOf(h mimeparse.Header) time.Time {
 		}
 	}
 	return time.Time{}
+}
+
+// withNumericZone replaces the name of a date's time zone with its offset, and drops what follows. An unknown name means
+// UTC (RFC 5322 section 4.3). Package time would know only the names of the server's own zone.
+func withNumericZone(date string) string {
+	words := strings.Fields(date)
+	i := 1 + slices.IndexFunc(words, func(w string) bool { return strings.Contains(w, ":") })
+	if i == 0 || i == len(words) || !unicode.IsLetter(rune(words[i][0])) {
+		return date
+	}
+	offsets := map[string]string{"EDT": "-0400", "EST": "-0500", "CDT": "-0500", "CST": "-0600", "MDT": "-0600", "MST": "-0700", "PDT": "-0700", "PST": "-0800"}
+	return strings.Join(append(words[:i], cmp.Or(offsets[strings.ToUpper(words[i])], "+0000")), " ")
 }
 
 // address is an address in an ENVELOPE. Empty fields are NIL.

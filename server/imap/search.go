@@ -32,9 +32,11 @@ const (
 	searchProgressInterval = 5 * time.Second
 )
 
-// search holds the state of one SEARCH command.
+// search holds the state of one SEARCH, SORT or THREAD command.
 type search struct {
 	*session
+	criteria *imap.SearchCriteria
+	byUID    bool
 	keyCount int
 	terms    []searchTerm
 
@@ -42,7 +44,9 @@ type search struct {
 	reader                 *mimeparse.Message
 	buffer                 []byte
 
-	current candidate
+	current      candidate
+	cachedHeader mimeparse.Header // valid if current.cached is set
+	cachedBytes  int              // size of the header cache entries that the command has used
 }
 
 // searchTerm is the string of a BODY or TEXT search key.
@@ -57,6 +61,7 @@ type candidate struct {
 	index   int
 	message *mailbox.Message
 	opened  bool
+	cached  bool
 	header  mimeparse.Header
 	listed  mimeparse.Header // from the summary of a remote message; nil until it is needed
 	found   []bool           // one result per search term; nil until the body is read
@@ -66,46 +71,67 @@ type candidate struct {
 // predicate tests the current candidate. The result is meaningless if candidate.err is set.
 type predicate func() bool
 
+// Search implements SEARCH, and SORT and THREAD as command.asSearch has converted them.
 func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap.SearchOptions) (*imap.SearchData, error) {
-	q := &search{session: s.session, deadline: time.Now().Add(searchTimeout), nextProgress: time.Now().Add(searchProgressInterval)}
-	matches := q.compile(c)
+	q := &search{session: s.session, criteria: c, byUID: kind == imapserver.NumKindUID,
+		deadline: time.Now().Add(searchTimeout), nextProgress: time.Now().Add(searchProgressInterval)}
 	switch {
 	case o.ReturnSave:
 		return nil, bad("SAVE is not supported")
-	case q.keyCount > maxSearchKeys || len(q.terms) > maxSearchTerms:
-		return nil, no(imap.ResponseCodeLimit, "search too complex: at most %d keys, including at most %d BODY or TEXT keys", maxSearchKeys, maxSearchTerms)
+	case s.ordering != nil:
+		return nil, q.sendOrdered(o)
 	}
 	var uids imap.UIDSet
 	var seqNums imap.SeqSet
-	var err error
 	data := &imap.SearchData{}
-	ranges := q.candidateRanges(c)
-	s.lookahead = lookahead{s: s.session, ranges: ranges, wanted: q.entryFilter(c)}
-	for i, e := range s.entries(ranges, &err) {
-		if s.lookahead.current = i; e == nil {
-			continue
+	err := q.eachMatch(func(number uint32) error {
+		if q.byUID {
+			uids.AddNum(imap.UID(number))
+		} else {
+			seqNums.AddNum(number)
 		}
-		q.current = candidate{Entry: e, index: i}
-		hit := q.keepAlive() && matches()
-		switch kind := mail.KindOf(q.current.err); {
-		case kind == mail.NotFound || kind == mail.Broken: // one unreadable message must not fail the search
-			continue
-		case q.current.err != nil:
-			return nil, s.toIMAPError(q.current.err)
-		case !hit:
-			continue
-		}
-		if data.Max = uint32(i + 1); kind == imapserver.NumKindUID {
-			data.Max = uint32(e.UID)
-		}
-		uids.AddNum(imap.UID(e.UID))
-		seqNums.AddNum(uint32(i + 1))
-		data.Min, data.Count = cmp.Or(data.Min, data.Max), data.Count+1
-	}
-	if data.All = seqNums; kind == imapserver.NumKindUID {
+		data.Min, data.Max, data.Count = cmp.Or(data.Min, number), number, data.Count+1
+		return nil
+	})
+	if data.All = seqNums; q.byUID {
 		data.All = uids
 	}
 	return data, s.toIMAPError(err)
+}
+
+// eachMatch calls found with the UID or sequence number of each matching message, while that is the current candidate.
+func (q *search) eachMatch(found func(number uint32) error) (err error) {
+	matches := q.compile(q.criteria)
+	if q.keyCount > maxSearchKeys || len(q.terms) > maxSearchTerms {
+		return no(imap.ResponseCodeLimit, "search too complex: at most %d keys, including at most %d BODY or TEXT keys", maxSearchKeys, maxSearchTerms)
+	}
+	ranges := q.candidateRanges(q.criteria)
+	q.lookahead = lookahead{s: q.session, ranges: ranges, wanted: q.entryFilter(q.criteria)}
+	for i, e := range q.entries(ranges, &err) {
+		if q.lookahead.current = i; e == nil {
+			continue
+		}
+		q.current = candidate{Entry: e, index: i}
+		number := uint32(i + 1)
+		if q.byUID {
+			number = uint32(e.UID)
+		}
+		switch hit := q.keepAlive() && matches(); {
+		case isUnreadable(q.current.err): // one such message must not fail the search
+		case q.current.err != nil:
+			return q.current.err
+		case hit:
+			if err := found(number); err != nil {
+				return err
+			}
+		}
+	}
+	return err
+}
+
+// isUnreadable reports whether err means that a message is damaged or has just been removed.
+func isUnreadable(err error) bool {
+	return err != nil && (mail.KindOf(err) == mail.NotFound || mail.KindOf(err) == mail.Broken)
 }
 
 // candidateRanges returns the slots that can possibly match c. This speeds up searches such as "UID 4711:*", which
@@ -246,8 +272,8 @@ func (q *search) loadMessage() bool {
 	return q.current.err == nil
 }
 
-// headerWith returns a header that has at least the candidate's fields with the given name.
-func (q *search) headerWith(name string) mimeparse.Header {
+// readHeaderWith is like headerWith, but reads the message or its summary instead of the cache.
+func (q *search) readHeaderWith(name string) mimeparse.Header {
 	if q.current.opened || !q.loadMessage() {
 		return q.current.header
 	}

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -35,13 +36,17 @@ const (
 
 // Protocol implements mailbox.Protocol for IMAP. Create it with New.
 type Protocol struct {
-	scanSlots chan struct{} // semaphore for messages being scanned by SEARCH or FETCH
+	scanSlots     chan struct{} // semaphore for messages being scanned by SEARCH or FETCH
+	headers       headerCache
+	orderingBytes atomic.Int64 // see maxOrderingBytes
 }
 
 var _ mailbox.Protocol = (*Protocol)(nil)
 
 // New returns the Protocol that all IMAP connections of a node share.
-func New() *Protocol { return &Protocol{scanSlots: make(chan struct{}, maxConcurrentScans)} }
+func New() *Protocol {
+	return &Protocol{scanSlots: make(chan struct{}, maxConcurrentScans), headers: newHeaderCache(headerCacheBytes)}
+}
 
 // BusyResponse implements mailbox.Protocol.
 func (*Protocol) BusyResponse() string {
@@ -63,6 +68,7 @@ type session struct {
 	lastFetched *messageReader   // kept between FETCH commands, for clients that fetch a message in pieces
 
 	lookahead     lookahead // of the current FETCH or SEARCH
+	ordering      ordering  // of the current SORT or THREAD; otherwise nil
 	holdsScanSlot bool
 }
 
@@ -125,7 +131,7 @@ func (s *session) capabilities() string {
 	caps := "IMAP4rev1 LITERAL- ID IDLE NAMESPACE UNSELECT UIDPLUS MOVE CHILDREN SPECIAL-USE CREATE-SPECIAL-USE " +
 		"LIST-EXTENDED LIST-STATUS ESEARCH QUOTA QUOTA=RES-STORAGE"
 	if s.mailbox != nil {
-		return fmt.Sprintf("%s APPENDLIMIT=%d", caps, s.conn.Service().MaxMessageBytes())
+		return fmt.Sprintf("%s SORT SORT=DISPLAY ESORT THREAD=ORDEREDSUBJECT THREAD=REFERENCES THREAD=REFS APPENDLIMIT=%d", caps, s.conn.Service().MaxMessageBytes())
 	}
 	if s.conn.TLS != nil && !s.secure {
 		caps += " STARTTLS"

@@ -60,13 +60,18 @@ func (m *Message) Structure() (listing.Structure, bool) { return m.summary().Str
 // ListedHeader returns a header that has the named fields exactly as Open returns them, and perhaps others. It reads
 // no body. ok is false if the caller must use Open, as for every local message.
 func (m *Message) ListedHeader(names ...string) (header io.Reader, ok bool) {
-	s := m.summary()
-	if !s.Covers(names...) || slices.ContainsFunc(names, mayBeRenamed) || isSigned(&m.record, m.signer) && !s.Covers(policy.IdentityFields()...) {
+	if !m.HasListedHeader(names...) {
 		return nil, false
 	}
-	text := s.Header()
+	text := m.summary().Header()
 	signature, _ := m.summaryHeader([]byte(text)) // does not read
 	return m.serve(strings.NewReader(text), int64(len(text)), signature), true
+}
+
+// HasListedHeader reports whether ListedHeader can return the named fields.
+func (m *Message) HasListedHeader(names ...string) bool {
+	s := m.summary()
+	return s.Covers(names...) && !slices.ContainsFunc(names, mayBeRenamed) && (!isSigned(&m.record, m.signer) || s.Covers(policy.IdentityFields()...))
 }
 
 // mayBeRenamed reports whether a field name can be a result of renameEnvelopeHeader.

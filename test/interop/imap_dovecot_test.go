@@ -140,13 +140,13 @@ func dialIMAP(a mailAccount) *rawIMAP {
 
 var (
 	literalAtEnd = regexp.MustCompile(`\{(\d+)\}\r\n$`)
-	fetchPrefix  = regexp.MustCompile(`^\* \d+ FETCH `)
+	resultPrefix = regexp.MustCompile(`^\* (\d+ FETCH|SORT|ESEARCH|THREAD) `)
 
 	// imapToken matches NIL, a number or an item name, a quoted string, or the start of a literal (RFC 3501 section 9).
 	imapToken = regexp.MustCompile(`^(?:[A-Z0-9.]+(?:\[[^\]]*\](?:<\d+>)?)?|"(?:[\x01-\x09\x0b\x0c\x0e-\x21\x23-\x5b\x5d-\x7f]|\\["\\])*"|\{\d+\}\r\n)`)
 )
 
-// do sends a command that must succeed, and returns the last FETCH response without its prefix.
+// do sends a command that must succeed, and returns the last FETCH, SORT, ESEARCH or THREAD response without its prefix.
 func (c *rawIMAP) do(command string) (fetched []byte) {
 	c.conn.SetDeadline(time.Now().Add(harness.Timeout))
 	_, err := io.WriteString(c.conn, "a "+command+"\r\n")
@@ -163,7 +163,7 @@ func (c *rawIMAP) do(command string) (fetched []byte) {
 			response = append(response, data...)
 			continue
 		}
-		switch prefix := fetchPrefix.Find(response); {
+		switch prefix := resultPrefix.Find(response); {
 		case prefix != nil:
 			fetched = response[len(prefix):]
 		case bytes.HasPrefix(response, []byte("a OK")):
