@@ -79,6 +79,10 @@ func (p *phrase) add(t token) {
 // dateOf returns the time in the Date header, or the zero time if it is missing or unparsable.
 func dateOf(h mimeparse.Header) time.Time {
 	field := h.Get("date")
+	usual, _, _ := strings.Cut(field, " (")
+	if date, err := time.Parse("Mon, 2 Jan 2006 15:04:05 -0700", usual); err == nil { // ParseDate would try many other layouts first
+		return date
+	}
 	if date, err := netmail.ParseDate(withNumericZone(field)); err == nil {
 		return date
 	}
