@@ -53,6 +53,8 @@ func scenarios() []scenario {
 		{"sweep", "a sweep over 100,000 waiting accounts, all servers down", 12 * time.Minute, sweep},
 		{"collect", "fetch 10,000 messages of 4 KiB by POP3, compared with Dovecot", 8 * time.Minute, fetchPOP3},
 		{"bigbox", "open a mailbox of 100,000 messages by POP3 and IMAP", 8 * time.Minute, largeMailbox},
+		{"sort", "sort, thread and search 10,000 messages by IMAP", 5 * time.Minute, sortLocal},
+		{"sort-objects", "the same with encryption and object storage", 8 * time.Minute, sortRemote},
 		{"collectors", "memory use with 1,000 POP3 or IMAP sessions", 10 * time.Minute, mailboxSessions},
 		{"mirror", "accept and deliver 10,000 messages of 4 KiB with and without a mirror, then resend the copies", 8 * time.Minute, mirrorThroughput},
 		{"accept3", "three nodes accept 4 KiB, 64 sessions in total, no delivery; rate and CPU time", 5 * time.Minute, accept3},
