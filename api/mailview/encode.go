@@ -36,7 +36,7 @@ func MaxFileBytes(messageBytes int64) int64 {
 // CleanFileName returns the name under which a file is attached: one line of at most 255 bytes, without directory
 // separators.
 func CleanFileName(name string) string {
-	name = strings.NewReplacer("/", "_", `\`, "_").Replace(sanitizeLine(name, len(name)))
+	name = separatorReplacer.Replace(sanitizeLine(name, len(name)))
 	if len(name) > maxName {
 		extension := truncate(path.Ext(name), maxExtension)
 		name = truncate(name, maxName-len(extension)) + extension

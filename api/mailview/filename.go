@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -11,10 +12,17 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// fileName returns the name under which the part is offered for download.
-func (p *part) fileName() string {
+// fileName returns the name under which the part is saved.
+func (p *part) fileName() string { return separatorReplacer.Replace(p.displayName()) }
+
+// separatorReplacer replaces directory separators. Removing them instead could form an extension that the filter has
+// not seen.
+var separatorReplacer = strings.NewReplacer("/", "_", `\`, "_")
+
+// displayName returns the name under which the part is listed. It may contain directory separators.
+func (p *part) displayName() string {
 	if p.unsafeName {
-		return safeFileName(p.cleanName() + ".bin")
+		return sanitizeName(p.cleanName() + ".bin")
 	}
 	return p.cleanName()
 }
@@ -22,21 +30,21 @@ func (p *part) fileName() string {
 // checkName records whether a cleaned or generated name would open the file in a format in which the filter has not
 // inspected it. mediaType is the type that the filter was given, and head is the start of the content.
 func (p *part) checkName(mediaType string, head []byte) {
-	p.unsafeName = !attachment.CoversName(attachment.Attachment{Names: p.names, Type: mediaType}, head, p.cleanName())
+	p.unsafeName = !attachment.CoversName(attachment.Attachment{Names: p.names, Type: mediaType}, head, separatorReplacer.Replace(p.cleanName()))
 }
 
-// cleanName returns the part's file name without directories or characters that could disguise the name. It
+// cleanName returns the part's file name without characters that could disguise the name. It
 // generates a name if the part has none.
 func (p *part) cleanName() string {
 	name := ""
 	for _, candidate := range p.names {
-		if name = safeFileName(candidate); name != "" {
+		if name = sanitizeName(candidate); name != "" {
 			break
 		}
 	}
 	// The filter has checked the extension of the name as mimeparse decodes it, so that must not change.
-	if i := slices.IndexFunc(p.names, isRawText); i >= 0 && safeFileName(mimeparse.DecodeWords(p.names[i])) == name {
-		decoded := safeFileName(decodeText([]byte(p.names[i]), p.lastCharset))
+	if i := slices.IndexFunc(p.names, isRawText); i >= 0 && sanitizeName(mimeparse.DecodeWords(p.names[i])) == name {
+		decoded := sanitizeName(decodeText([]byte(p.names[i]), p.lastCharset))
 		if path.Ext(decoded) == path.Ext(name) && decoded != "" {
 			name = decoded
 		}
@@ -47,15 +55,27 @@ func (p *part) cleanName() string {
 	case name == "":
 		return fmt.Sprintf("part-%d%s", p.number, extension(p.mediaType))
 	case p.kind == mimeparse.NestedMessage && !strings.EqualFold(path.Ext(name), ".eml"): // the filter has checked it as a message
-		return safeFileName(name + ".eml")
+		return sanitizeName(name + ".eml")
 	}
 	return name
 }
 
-func safeFileName(name string) string {
-	name = name[strings.LastIndexAny(name, `/\`)+1:]
-	return strings.Trim(sanitizeLine(name[max(0, len(name)-maxName):], maxName), ". ") // keep the end, which has the extension
+// windowsPathRE matches the start of a full Windows path, which some mail clients send in place of a name.
+var windowsPathRE = regexp.MustCompile(`^(?:[A-Za-z]:[/\\]|\\\\)`)
+
+// sanitizeName returns a name as one line of at most maxName bytes, or "" if it names a directory.
+func sanitizeName(name string) string {
+	if windowsPathRE.MatchString(name) {
+		name = baseName(name)
+	}
+	name = strings.Trim(sanitizeLine(name[max(0, len(name)-maxName):], maxName), ". ") // keep the end, which has the extension
+	if baseName(name) == "" {
+		return ""
+	}
+	return name
 }
+
+func baseName(name string) string { return name[strings.LastIndexAny(name, `/\`)+1:] }
 
 // extension returns the file name extension of a media type. It never returns that of a program, because the filter
 // checks only the names in the message. Package mime is not used, because its table depends on the machine.

@@ -121,8 +121,8 @@ func (s *Sanitizer) Page(m *mimeparse.Message) (*Page, error) {
 // addImage registers an image under its Content-ID and its Content-Location (RFC 2557). Some programs refer to an
 // image by its file name instead.
 func (p *Page) addImage(from *part, data []byte) *image {
-	img := &image{data: data}
-	for _, src := range []string{"cid:" + strings.Trim(from.header.Get("Content-ID"), "<> "), from.header.Get("Content-Location"), "cid:" + from.fileName(), from.fileName()} {
+	img, name := &image{data: data}, baseName(from.displayName())
+	for _, src := range []string{"cid:" + strings.Trim(from.header.Get("Content-ID"), "<> "), from.header.Get("Content-Location"), "cid:" + name, name} {
 		if key := imageKey(src); key != "" && key != "cid:" && len(key) <= maxBaseURL && p.images[key] == nil {
 			p.images[strings.Clone(key)] = img
 		}

@@ -135,7 +135,7 @@ func TestDisplayedText(t *testing.T) {
 		}
 	}
 	l := read(t, "From: =?utf-8?q?Bank=0D=0A=E2=80=AE?= <x@thief.example>\r\nContent-Disposition: attachment; filename=\"../a\u202efdp.exe\"\r\n\r\nMZ")
-	if l.From.Name != "Bank" || len(l.Files) != 1 || l.Files[0].Name != "afdp.exe" {
+	if l.From.Name != "Bank" || len(l.Files) != 1 || l.Files[0].Name != "_afdp.exe" {
 		t.Errorf("%+v", l)
 	}
 }

@@ -55,6 +55,11 @@ func correspondents(h mimeparse.Header, field string) (out []wire.Correspondent)
 	return out
 }
 
+// OmitsAddresses reports whether Read shortens an address list of the header.
+func OmitsAddresses(h mimeparse.Header) bool {
+	return slices.ContainsFunc([]string{"To", "Cc", "Bcc", "Reply-To"}, func(field string) bool { return len(h.Addresses(field)) > maxHeaderAddresses })
+}
+
 // ListFields returns the names of the header fields that suffice for ReadHeader, for DraftKey and to identify a message.
 func ListFields() []string {
 	return []string{"Subject", "From", "To", "Cc", "Content-Type", "Message-ID", draftField}
@@ -93,6 +98,7 @@ func Read(m *mimeparse.Message, out *wire.Letter) error {
 		r.outline.add(p, r.readSegment(p))
 		r.noteSecurity(p)
 		if p.isAttachment() {
+			out.HasAttachment = out.HasAttachment || p.isAttachedFile()
 			r.addFile(p)
 		}
 		out.Cut = out.Cut || p.truncated
@@ -159,7 +165,11 @@ func (r *reader) addFile(p *part) {
 
 // file describes an attachment, without its size. The result does not keep the part's header in memory.
 func (p *part) file() wire.LetterFile {
-	return wire.LetterFile{Part: p.number, Within: p.within, Name: strings.Clone(p.fileName()), Type: strings.Clone(sanitizeLine(p.mediaType, maxName))}
+	f := wire.LetterFile{Part: p.number, Within: p.within, Name: strings.Clone(p.fileName()), Type: strings.Clone(sanitizeLine(p.mediaType, maxName))}
+	if name := p.displayName(); name != f.Name {
+		f.DisplayName = strings.Clone(name)
+	}
+	return f
 }
 
 // Attachments yields the name, type and content of each file that a copy of the message needs. An attached message

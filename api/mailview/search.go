@@ -59,7 +59,7 @@ func (s Search) Matches(m *mimeparse.Message, from, to string) bool {
 		if p.mediaType == "text/html" {
 			text, _ = (&document{source: text}).text(remaining)
 		}
-		if match("text", text) || p.isAttachment() && match("text", p.fileName()) {
+		if match("text", text) || p.isAttachment() && match("text", p.displayName()) {
 			return true
 		}
 		if remaining -= size; remaining <= 0 {

@@ -1,10 +1,13 @@
 package webmail
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"iter"
+	"math"
 	"net/http"
 	"time"
 
@@ -41,6 +44,7 @@ type openedMessage struct {
 // If fields are named, o.data may have only those header fields, which avoids a read from the object store.
 func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry, fields ...string) (o openedMessage, err error) {
 	o.summary = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
+	o.summary.Flagged = e.FlagSet.Flags&folders.Flagged != 0
 	if !folders.IsPlaceholder(e.To) {
 		o.summary.Recipient = e.To
 	}
@@ -77,6 +81,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 	search, start, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
 	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // reused for every message
 	var bytesRead int64
+	var consumed bytes.Buffer // the start of the current message, so that it is opened only once
 	fields, ahead := search.Fields(), lookahead{mbox: mbox, folder: f.ID}
 	for e := range mbox.NewestFirst(f.ID, folders.UID(in.Before), &err) {
 		limitReached := len(out.Letters) == cmp.Or(in.Limit, defaultPageSize) || out.Looked == maxSearchMessages || bytesRead > maxSearchBytes
@@ -91,9 +96,11 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 		}
 		found := in.Words == ""
 		if oerr == nil {
-			m.Reset(o.data, mimeparse.Primary)
+			consumed.Reset()
+			m.Reset(io.MultiReader(io.TeeReader(io.LimitReader(o.data, mailview.MaxAttachmentScanBytes), &consumed), o.data), mimeparse.Primary)
 			if found = search.Matches(m, string(o.from), string(o.summary.Recipient)); found {
 				mailview.ReadHeader(m.Header, &o.summary)
+				o.summary.HasAttachment = hasAttachment(o.stored, m.Header, io.MultiReader(&consumed, o.data))
 			}
 			bytesRead, oerr = bytesRead+m.Size(), m.Err()
 		}
@@ -106,6 +113,24 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 		}
 	}
 	return &endpoint.Response[wire.Letters]{Body: out}, cmp.Or(err, ctx.Err())
+}
+
+// hasAttachment reports whether a listed message has an attachment, without reading from the object store.
+func hasAttachment(msg *mailbox.Message, header mimeparse.Header, content io.Reader) bool {
+	if msg.IsRemote() {
+		return mailview.SuggestsAttachment(header)
+	}
+	return mailview.HasAttachment(content)
+}
+
+// firstListed returns the UID of the first entry that a list would show, or 0.
+func firstListed(mbox *mailbox.Mailbox, folder folders.FolderID, entries iter.Seq[folders.Entry]) int64 {
+	for e := range entries {
+		if _, err := mbox.Message(e.Copy(folder)); mail.KindOf(err) != mail.NotFound {
+			return int64(e.UID)
+		}
+	}
+	return 0
 }
 
 // lookahead prefetches the remote messages that a search will read next.
@@ -167,14 +192,19 @@ func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter
 	}
 	defer release()
 	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.Letter{LetterHead: o.summary}
+	var ignored error // a damaged neighbor must not hide this message
+	folder, uid := folders.FolderID(in.Folder), folders.UID(in.UID)
+	out.Older = firstListed(mbox, folder, mbox.NewestFirst(folder, uid, &ignored))
+	out.Newer = firstListed(mbox, folder, mbox.Entries(folder, folders.UIDRange{From: uid + 1, To: math.MaxUint32}, &ignored))
 	return out, m.Header, mailview.Read(m, out)
 }
 
 func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Response[wire.Letter], error) {
-	msg, _, err := h.readMessage(ctx, *in)
+	msg, header, err := h.readMessage(ctx, *in)
 	if err != nil {
 		return nil, err
 	}
+	msg.Cut = msg.Cut || mailview.OmitsAddresses(header)
 	return &endpoint.Response[wire.Letter]{Body: *msg}, nil
 }
 

@@ -256,6 +256,10 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Seen})
 	case "unseen":
 		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Seen})
+	case "flag":
+		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsAdd, folders.FlagSet{Flags: folders.Flagged})
+	case "unflag":
+		err = mbox.StoreFlags(ctx, ref, uids, folders.FlagsClear, folders.FlagSet{Flags: folders.Flagged})
 	case "delete":
 		uids, err = mbox.Delete(ctx, ref, uids, false)
 	case "junk", "not_junk":

@@ -66,6 +66,9 @@ type LetterHead struct {
 	Spam      bool            `json:"spam,omitempty" doc:"the filter tagged the message as spam, and it lacks the keyword $NotJunk"`
 	Damaged   bool            `json:"damaged,omitempty" doc:"the message content cannot be read on this node"`
 
+	Flagged       bool `json:"flagged,omitempty" doc:"the message has the IMAP flag Flagged"`
+	HasAttachment bool `json:"has_attachment,omitempty" doc:"embedded images and signatures do not count. A list estimates this from the content type if the text is long or the message is in the object store"`
+
 	Unavailable bool `json:"unavailable,omitempty" doc:"the header cannot be read from the object store right now, so only the envelope is listed"`
 }
 
@@ -92,7 +95,7 @@ type Letter struct {
 	Bcc      []Correspondent `json:"bcc,omitempty"`
 	ReplyTo  []Correspondent `json:"reply_to,omitempty"`
 	Text     string          `json:"text" doc:"the body as plain text"`
-	Cut      bool            `json:"cut,omitempty" doc:"the text or the attachment list is truncated"`
+	Cut      bool            `json:"cut,omitempty" doc:"the text, an address list or the attachment list is truncated"`
 	HTML     bool            `json:"html,omitempty" doc:"an HTML version is available"`
 	Pictures bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
 	Files    []LetterFile    `json:"files,omitempty"`
@@ -100,6 +103,9 @@ type Letter struct {
 	Event     *LetterEvent `json:"event,omitempty" doc:"the first event of a calendar invitation"`
 	Signed    bool         `json:"signed,omitempty" doc:"the message has an S/MIME or OpenPGP signature. The signature is not verified"`
 	Encrypted bool         `json:"encrypted,omitempty" doc:"the message is encrypted with S/MIME or OpenPGP, so its text is not available"`
+
+	Newer int64 `json:"newer,omitempty" doc:"UID of the preceding message in the folder's list"`
+	Older int64 `json:"older,omitempty" doc:"UID of the following message in the folder's list"`
 }
 
 // LetterEvent is the calendar event in a message.
@@ -116,11 +122,12 @@ type LetterEvent struct {
 // LetterFile describes an attachment of a message.
 type LetterFile struct {
 	Part int    `json:"part" doc:"part number within the message"`
-	Name string `json:"name"`
+	Name string `json:"name" doc:"name under which to save the file; it has no directory separators"`
 	Type string `json:"type" doc:"content type declared by the sender"`
 	Size int64  `json:"size"`
 
-	Within int `json:"within,omitempty" doc:"part number of the attached message, winmail.dat or smime.p7m that contains this file"`
+	DisplayName string `json:"display_name,omitempty" doc:"the name with its slashes, if it had any; never use it as a path"`
+	Within      int    `json:"within,omitempty" doc:"part number of the attached message, winmail.dat or smime.p7m that contains this file"`
 }
 
 // DownloadDisposition returns the Content-Disposition header that saves a download under a name. Browsers decode
@@ -147,7 +154,7 @@ func LetterPolicy(remoteImages bool) string {
 
 // LetterAction is a request to flag, move or delete messages in one folder.
 type LetterAction struct {
-	Action string  `json:"action" enum:"seen,unseen,move,junk,not_junk,trash,delete" doc:"junk moves to the Junk folder. not_junk removes the spam mark, and moves from the Junk folder to the inbox. delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
+	Action string  `json:"action" enum:"seen,unseen,flag,unflag,move,junk,not_junk,trash,delete" doc:"junk moves to the Junk folder. not_junk removes the spam mark, and moves from the Junk folder to the inbox. delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
 	UIDs   []int64 `json:"uids" minItems:"1" maxItems:"500"`
 	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"destination folder ID for move"`
 
