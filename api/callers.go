@@ -80,6 +80,7 @@ func (s *Server) callerForSession(session *users.Session) (endpoint.Caller, erro
 		return endpoint.Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
 	c := endpoint.Caller{Name: session.Principal.AuditName(session.Name), Session: session, StaleLogin: now > identity.RecentUntil(session)}
+	c.HelpdeskRelease = s.config().HelpdeskRelease
 	removed, err := s.deps.Users.Users().PasskeyRemoved(session)
 	switch owner := session.Principal; {
 	case err != nil:

@@ -25,6 +25,8 @@ type Config struct {
 
 	MetricsRequireToken bool `key:"metrics_require_token" default:"false" reload:"yes" doc:"Require a token for /metrics on api.address. The token needs scope metrics, read or admin, and must not be restricted to an account. The admin socket, /healthz and /readyz never require a token."`
 
+	HelpdeskRelease bool `key:"helpdesk_release" default:"false" reload:"yes" doc:"Let the help desk release quarantined spam to its recipients, without reading it. Mail that is quarantined for any other reason needs an operator."`
+
 	Mailboxes MailboxAllowance `key:"mailboxes" doc:"The user mailboxes that a customer or partner may add to an account without an allowance of its own. Operators are not limited."`
 
 	RateLimit RateLimits `key:"rate_limit" doc:"Requests per minute that each node accepts from an authenticated client on api.address. Excess requests get 429. A full minute's allowance may be used in one burst, and a portal page counts as one request. 0 disables a limit."`

@@ -273,9 +273,6 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 	if len(rest) != 1 || rest[0].QueueID != ids[0] {
 		t.Fatalf("%+v", rest)
 	}
-	for _, err := range fx.admin.QuarantineWords(fx.ctx(), wire.Filter{}, client.Page{}) {
-		wantKind(t, err, mail.Invalid, "a single account")
-	}
 	noError(t, fx.setTokens("looks read "+digest("looks")+" jansen"))
 	if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/quarantine?words=true", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "won") || !strings.Contains(text, ids[0]) {
 		t.Errorf("who may only look reads: %d %s", code, text)

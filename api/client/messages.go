@@ -96,7 +96,7 @@ func (c *Client) Quarantine(ctx context.Context, f wire.Filter, p Page) iter.Seq
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", filterQuery(f, p), nil)
 }
 
-// QuarantineWords is like QuarantineRead, but lists the newest messages first. It requires a single account.
+// QuarantineWords is like QuarantineRead, but lists the newest messages first.
 func (c *Client) QuarantineWords(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")

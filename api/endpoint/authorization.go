@@ -48,6 +48,7 @@ const (
 	customerOnlyMeta   = "private"      // see NotForStaff
 	recentLoginMeta    = "recent"       // see RequireRecentLogin
 	moveSourceMeta     = "move"         // see ForMoveSource
+	spamReleaseMeta    = "spam-release" // see ForSpamRelease
 	NoViewAuditMeta    = "glance"       // see WithoutViewAudit
 )
 
@@ -91,6 +92,14 @@ func NotForStaff(op huma.Operation) huma.Operation {
 func ForQuarantineUser(op huma.Operation) huma.Operation {
 	op.Metadata[quarantineUserMeta] = true
 	return ForMailboxUser(op)
+}
+
+// ForSpamRelease opens an endpoint to the help desk if api.helpdesk_release is set. The handler must limit such a caller
+// to releasing spam.
+func ForSpamRelease(op huma.Operation) huma.Operation {
+	op.Metadata[spamReleaseMeta] = true
+	op.Description += " With api.helpdesk_release, the help desk can call it to release spam."
+	return op
 }
 
 // ForMailboxUser opens an endpoint that has ForAccount to callers whose account is a user mailbox. By default, endpoints
@@ -166,6 +175,10 @@ func (c Caller) DenialReason(op *huma.Operation) string {
 		return c.Name + " must set up two-factor authentication first (portal.require_factor)"
 	case c.Scope == ScopeQuarantine && op.Metadata[quarantineUserMeta] != nil:
 		return ""
+	case c.ReleasesSpam() && op.Metadata[spamReleaseMeta] != nil:
+		return ""
+	case c.Scope == ScopeHelpdesk && op.Metadata[spamReleaseMeta] != nil:
+		return "the help desk can release spam only if an operator sets api.helpdesk_release"
 	case c.Partner != "" && op.Metadata[noPartnerMeta] != nil:
 		return "only the customer can do this, not a partner"
 	case op.Metadata[customerOnlyMeta] != nil && c.Session != nil && c.Session.Principal.Account() == "":

@@ -50,6 +50,8 @@ type Caller struct {
 	StaleLogin bool           // the login is too old for RequireRecentLogin
 	NeedsTOTP  bool           // the user must set up two-factor authentication first
 
+	HelpdeskRelease bool // the setting api.helpdesk_release; see ReleasesSpam
+
 	MoveToken string // the credential of a cluster that moves an account here; see ForMoveSource
 
 	TokenFirstSeen mail.Time // when this node first read the caller's account token; 0 for other callers
@@ -113,6 +115,9 @@ func ClientAddr(ctx context.Context) netip.Addr {
 func (c Caller) CanSeeQuarantinedContent() bool {
 	return c.Scope == ScopeQuarantine || c.Scope.Allows(ScopeAdmin)
 }
+
+// ReleasesSpam reports whether the caller is a help desk user who may release quarantined spam.
+func (c Caller) ReleasesSpam() bool { return c.Scope == ScopeHelpdesk && c.HelpdeskRelease }
 
 // CanSeeHistorySubjects reports whether the caller may see and search the subjects in the history. Subjects are message
 // content. Partners are excluded because the history also covers outbound mail and mail for the customer's mailbox.

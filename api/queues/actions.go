@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -67,6 +68,9 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 	if w.scope, err = newActionScope(c, req); err != nil {
 		return nil, err
 	}
+	if w.allowlister, err = h.newAllowlister(c, req, quarantine); err != nil {
+		return nil, err
+	}
 	if (len(req.IDs) > 0) == (req.Filter != nil || req.All) {
 		return nil, mail.Fail(mail.Invalid, "specify exactly one of ids, filter and all")
 	}
@@ -74,7 +78,7 @@ func (h *ActionHandler) runAction(ctx context.Context, req *wire.Action, quarant
 		if len(req.Queues)+len(req.Without) > 0 || req.Undo != nil || !req.At.IsZero() {
 			return nil, mail.Fail(mail.Invalid, "at, queues, without and undo require a filter and cannot be combined with ids")
 		}
-		ids, err := parseIDs(req.IDs)
+		ids, err := w.parseRefs(req.IDs)
 		if err != nil {
 			return nil, err
 		}
@@ -232,6 +236,9 @@ type actionWorker struct {
 	scope   actionScope
 	mailbox mail.Login // set if a mailbox user releases mail; training then affects only this mailbox
 
+	allowlister *allowlister                  // nil unless the action also allows the senders
+	onlyQueues  map[mail.ID][]spool.QueueName // see parseRefs
+
 	recipients int // number of recipients in the current batch
 
 	quarantine  bool // the action applies to quarantined mail, so "release" means release from quarantine
@@ -246,6 +253,7 @@ func (w *actionWorker) selectItems(hits []Hit) (out []spool.Item) {
 	var fallback []spool.Item
 	for i := range hits {
 		switch h := &hits[i]; {
+		case w.onlyQueues[h.ID] != nil && !slices.Contains(w.onlyQueues[h.ID], h.Queue):
 		case !w.scope.covers(h), w.rejectFormer(h):
 		case h.trash == nil && h.Queue.IsQuarantine() != w.quarantine:
 			fallback = append(fallback, h.item())
@@ -346,6 +354,9 @@ func (w *actionWorker) applyBatch(items []spool.Item) error {
 		return w.SendIfDue()
 	}
 	samples, err := w.trainingSamples(items)
+	if err == nil && w.allowlister != nil {
+		err = w.allowSenders(items)
+	}
 	if err != nil {
 		return w.abortError(err)
 	}

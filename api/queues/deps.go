@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -25,6 +26,7 @@ type Node interface {
 	ReleaseQuarantine(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
 	ForwardQuarantined(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
+	Lists() lists.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader
 	Quota() quota.Reader

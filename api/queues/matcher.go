@@ -40,7 +40,7 @@ type Matcher struct {
 
 	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
 	undo        *wire.Deed
-	newestFirst bool // list each queue in reverse order of arrival
+	newestFirst bool // list quarantined mail in reverse order of arrival
 
 	includeMailboxes bool // an action includes the mail stored in mailboxes; see namesMailbox
 	IncludeDeleted   bool // a search of the trash also returns what customers have deleted

@@ -30,15 +30,15 @@ func (h *QuarantineHandler) Register(a huma.API) {
 	const tag = "quarantine"
 	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", endpoint.ScopeRead))), h.listQuarantine)
 	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", endpoint.ScopeAdmin))), h.getQuarantined)
-	endpoint.Register(a, endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
-		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin))), h.actOnQuarantine)
+	endpoint.Register(a, endpoint.ForSpamRelease(endpoint.ForQuarantineUser(endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/quarantine/actions", tag, "act-on-quarantine",
+		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", endpoint.ScopeAdmin)))), h.actOnQuarantine)
 }
 
 func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	wire.Filter
 	After   string `query:"after" doc:"cursor: continue after this item, given as quarantine/LOGIN:QUEUE_ID"`
 	Limit   int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
-	Order   string `query:"order" enum:"newest,oldest" default:"oldest" doc:"sort order; newest requires a single account"`
+	Order   string `query:"order" enum:"newest,oldest" default:"oldest" doc:"oldest sorts by account and then by arrival; newest sorts by arrival alone"`
 	Preview bool   `query:"words" doc:"include the From header, subject and a preview, if the caller may read mail"`
 }) (*huma.StreamResponse, error) {
 	if err := restrictToQuarantine(&in.Filter); err != nil {
@@ -50,9 +50,7 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if m.newestFirst = in.Order == "newest"; m.newestFirst && m.queues == nil {
-		return nil, mail.Fail(mail.Invalid, "order: newest requires a single account; specify one")
-	}
+	m.newestFirst = in.Order == "newest"
 	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *Hit) any {
 		out := h.quarantinedToWire(c, match)
 		if preview {
@@ -82,6 +80,7 @@ func SignalsToWire(signals []policy.Signal) (out []wire.Signal) {
 
 func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
+	sum.Reason = HideWords(c, sum.Reason)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
 	out.Signals = SignalsToWire(policy.ParseSignals(sum.Reason))
@@ -134,6 +133,9 @@ func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Bod
 	if a := actionsByName[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
 	}
+	if endpoint.CallerOf(ctx).ReleasesSpam() && (actionsByName[req.Action] != spool.ActRelease || req.Learn || req.AllowSender) {
+		return nil, mail.Fail(mail.Denied, "the help desk can only release spam; ask an operator to remove mail, train the classifier or allow a sender")
+	}
 	if len(req.IDs) == 0 {
 		f := wire.Filter{}
 		if req.Filter != nil {
@@ -145,4 +147,18 @@ func (h *QuarantineHandler) actOnQuarantine(ctx context.Context, in *struct{ Bod
 		req.Filter = &f
 	}
 	return h.Actions.runAction(ctx, req, true)
+}
+
+// parseRefs parses the IDs of an action. For those in the form QUEUE:ID, which only the quarantine accepts, it records
+// the queues in w.onlyQueues.
+func (w *actionWorker) parseRefs(refs []string) ([]mail.ID, error) {
+	w.onlyQueues = map[mail.ID][]spool.QueueName{}
+	ids := make([]string, len(refs))
+	for i, ref := range refs {
+		ids[i] = ref
+		if item, err := parseCursor(ref); err == nil && w.quarantine && item.Queue.IsQuarantine() {
+			ids[i], w.onlyQueues[item.ID] = item.ID.String(), append(w.onlyQueues[item.ID], item.Queue)
+		}
+	}
+	return parseIDs(ids)
 }

@@ -29,9 +29,12 @@ type ReleaseGuard struct {
 	Defaults  func() policy.Settings
 }
 
-// denialReason returns why the caller may not release a message from quarantine, or "" if they may. A caller
-// without an account is the provider and may release any message.
+// denialReason returns why the caller may not release a message from quarantine, or "" if they may. Operators
+// may release any message.
 func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (string, error) {
+	if c.ReleasesSpam() {
+		return g.helpdeskDenialReason(msg)
+	}
 	if c.Account == "" {
 		return "", nil
 	}
@@ -46,6 +49,21 @@ func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (stri
 	}
 	b, err := g.Node.Policy().ReleaseRestriction(msg.Queue.Login(), to, msg.PrependHeaders, g.Defaults())
 	return denialTexts[b], err
+}
+
+// helpdeskDenialReason permits only mail that was quarantined for its spam score. The help desk cannot read a message,
+// so it cannot judge a forged or blocked sender either.
+func (g *ReleaseGuard) helpdeskDenialReason(msg *spool.Message) (string, error) {
+	sum, _, _, found := policy.CutSummary(msg.PrependHeaders)
+	if !found || sum.Verdict < policy.Quarantine || sum.Category != policy.CategorySpam || policy.CauseOf(sum.Reason, "") != policy.CauseOther {
+		return "the help desk can release only spam; ask an operator", nil
+	}
+	if g.WouldHold != nil {
+		if id, err := g.WouldHold(*msg); id != 0 || err != nil {
+			return "this message is held by " + id.String() + "; ask an operator", err
+		}
+	}
+	return "", nil
 }
 
 // checkRead returns mail.Denied for the content of a message that the caller may not release, because reading it
@@ -95,7 +113,7 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 		return w.filterSoleRecipient(c.Address, items)
 	}
 	endsRuleHold := !w.quarantine && w.cmd.Action != spool.ActRetry // every queue action except retry would end a rule's hold
-	if c.Account == "" || !endsRuleHold && (!w.quarantine || w.cmd.Action != spool.ActRelease) {
+	if c.Account == "" && !c.ReleasesSpam() || !endsRuleHold && (!w.quarantine || w.cmd.Action != spool.ActRelease) {
 		return items, nil
 	}
 	var out []spool.Item

@@ -42,7 +42,7 @@ func canHaveState(q spool.QueueName, state string) bool {
 // Hit is a search result: one copy of a message in a queue or in the trash.
 type Hit struct {
 	spool.Message
-	QueueRecord *spool.Queue // nil for a message in the trash
+	QueueRecord *spool.Queue // nil for a message in the trash, and from findNewest
 	trash       *spool.TrashEntry
 	state       string
 }
@@ -73,10 +73,13 @@ func messageState(m *spool.Message, q *spool.Queue, suspended bool, now mail.Tim
 // Cursor identifies the message after which a search continues.
 type Cursor = spool.Item
 
-// find yields the messages that match m, ordered by queue name and then by arrival.
+// find yields the messages that match m, ordered by queue name and then by arrival unless m.newestFirst is set.
 func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 	if wire.InTrash(m.State) {
 		return s.FindTrash(m, after, errp)
+	}
+	if m.newestFirst {
+		return s.findNewest(m, after, errp)
 	}
 	suspensions, err := s.Node.Spool().Suspensions()
 	if err != nil {
@@ -147,9 +150,6 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		}
 		return rd.Messages(q.Name, last.ID, err)
 	}, errp)
-	if m.newestFirst {
-		messages = rd.NewestFirst(q.Name, from, errp)
-	}
 	for msg := range messages {
 		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg, errp) {
 			if body.IsRemoteError(*errp) {

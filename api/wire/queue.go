@@ -277,7 +277,7 @@ type HeaderCheck struct {
 // Action is a request to apply an action to messages, which are selected by ID or by a filter.
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
-	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them"`
+	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them. For quarantined mail, quarantine/LOGIN:QUEUE_ID selects one account's copy"`
 	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
 	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"count the matching messages without changing them"`
@@ -294,6 +294,8 @@ type Action struct {
 	Undo    *Deed     `json:"undo,omitempty" doc:"restrict the action to messages affected by this earlier action"`
 
 	Learn bool `json:"learn,omitempty" doc:"for quarantined mail: train the account's classifier on released messages as ham and removed messages as spam. A mailbox user can set it only for a release, which trains their own mailbox. A release never trains on mail of a category in apart"`
+
+	AllowSender bool `json:"allow_sender,omitempty" doc:"for a release from quarantine by at most 100 ids: also add each authenticated From address to the account's allowlist. Not for mailbox users, single recipients or the help desk"`
 }
 
 // Deed identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.

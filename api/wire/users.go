@@ -111,6 +111,7 @@ type Me struct {
 	Own     bool         `json:"own,omitempty" doc:"the caller has a password that can be changed on this server"`
 
 	HistorySubjects bool `json:"history_subjects,omitempty" doc:"the caller can see and search subjects in the history"`
+	ReleasesSpam    bool `json:"releases_spam,omitempty" doc:"the caller is a help desk user who may release spam from quarantine"`
 
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }

@@ -86,6 +86,8 @@ type Progress struct {
 
 	MailboxCounts // actions only
 
+	Senders []SenderResult `json:"senders,omitempty" doc:"the results of allow_sender so far"`
+
 	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
 	Undo *Deed `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo

@@ -139,17 +139,28 @@ func (v *Verifier) IsForged(raw []byte) bool {
 
 func normalizeName(s string) string { return strings.ToLower(strings.TrimSuffix(s, ".")) }
 
+// PassedDomains returns the domains that passed SPF (as the envelope sender) or DKIM, and the author domains that passed
+// DMARC. results is the value of the Authentication-Results field in Report.Header.
+func PassedDomains(results string) (spfOrDKIM, dmarc []mail.Domain) {
+	return append(passDomains(results, "spf", "smtp.mailfrom"), passDomains(results, "dkim", "header.d")...), dmarcPassDomains(results)
+}
+
 // dmarcPassDomains returns the author domains with dmarc=pass in an ARC-Authentication-Results value.
 func dmarcPassDomains(results string) []mail.Domain {
+	return passDomains(results, "dmarc", "header.from")
+}
+
+// passDomains returns the domains in a property of the results in which a method passed.
+func passDomains(results, method, property string) []mail.Domain {
 	var out []mail.Domain
 	for part := range strings.SplitSeq(stripCommentsAndQuotes(results), ";") {
 		tokens := strings.Fields(part)
-		if len(tokens) == 0 || !strings.EqualFold(tokens[0], "dmarc=pass") {
+		if len(tokens) == 0 || !strings.EqualFold(tokens[0], method+"=pass") {
 			continue
 		}
 		for _, w := range tokens[1:] {
 			name, value, _ := strings.Cut(w, "=")
-			if d, err := parseDomain(value); err == nil && strings.EqualFold(name, "header.from") {
+			if d, err := parseDomain(value); err == nil && strings.EqualFold(name, property) {
 				out = append(out, d)
 			}
 		}

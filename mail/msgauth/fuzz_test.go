@@ -76,7 +76,7 @@ func FuzzMessage(f *testing.F) {
 		if p.ARC.Result == Pass {
 			t.Errorf("ARC passed for unsealed message %q", m)
 		}
-		dmarcPassDomains(results)
+		PassedDomains(results)
 		v.IsForged([]byte("Authentication-Results:" + results))
 	})
 }

@@ -53,11 +53,14 @@ code 3 means that nothing matched the flags.`,
 			}
 			t := a.Table(columns...)
 			var account mail.Login
-			for q, err := range list(c.Context(), filter, client.Page{Limit: max(0, limit)}) {
+			for q, err := range list(c.Context(), filter, client.Page{}) {
 				if err != nil {
 					return err
 				}
-				n++
+				if n++; limit > 0 && n > limit {
+					defer a.Note("more messages match; use --limit 0 to list all")
+					break
+				}
 				switch {
 				case idsOnly:
 					fmt.Fprintln(a.Out, q.QueueID)
@@ -152,7 +155,7 @@ func showQuarantined(a *cli.App, q *wire.Quarantined) error {
 // or ham, that the command offers as a flag.
 func quarantineAction(a *cli.App, action queuecmd.Action, class string) *cobra.Command {
 	var f queuecmd.FilterFlags
-	var dryRun, learn bool
+	var dryRun, learn, allowSender bool
 	var reason string
 	c := &cobra.Command{
 		Use:   action.Name + " {ID... | - | --account LOGIN | --sender SENDER | ... | " + queuecmd.AllKeyword + "}",
@@ -168,7 +171,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
   bsmtpd quarantine %[1]s 000000000S002 --%[2]s
   bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, action.Name, class),
 		RunE: func(c *cobra.Command, args []string) error {
-			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Learn: learn}
+			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Learn: learn, AllowSender: allowSender}
 			filter, err := f.Filter()
 			switch byFilter := f != (queuecmd.FilterFlags{}); {
 			case err != nil:
@@ -200,6 +203,7 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeywo
 	c.Flags().BoolVar(&learn, class, false, "also train the messages as "+classLabels[class])
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	if action == queuecmd.QuarantineReleaseAction {
+		c.Flags().BoolVar(&allowSender, "allow-sender", false, "also add the From address to the account's allowlist, if it passed SPF or DKIM")
 		c.Flags().Bool("yes", false, cli.YesHelp)
 	}
 	return c

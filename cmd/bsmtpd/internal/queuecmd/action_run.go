@@ -202,6 +202,7 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 		for category, n := range p.UnsafeByCategory {
 			total.AddUnsafe(category, n)
 		}
+		total.Senders = slices.Concat(before.Senders, p.Senders)
 		total.MailboxCounts = before.MailboxCounts
 		total.MailboxCounts.Add(p.MailboxCounts)
 		meter.Show(total.Done, expected)
@@ -286,6 +287,11 @@ func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun b
 	}
 	if total.Missing > 0 {
 		text += fmt.Sprintf("; %d not found", total.Missing)
+	}
+	for _, sender := range slices.Backward(total.Senders) {
+		if !a.JSON() {
+			defer a.Note("%s", output.Sanitize(sender.Describe(dryRun)))
+		}
 	}
 	if total.Unsafe > 0 && !a.JSON() {
 		defer a.Note("of these, %s", total.DescribeUnsafe())

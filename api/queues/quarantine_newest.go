@@ -1,0 +1,59 @@
+package queues
+
+import (
+	"container/heap"
+	"iter"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// newestHeap implements heap.Interface. The highest ID comes first, and the copies of a message are ordered by queue name.
+type newestHeap []spool.Item
+
+func (h newestHeap) Len() int      { return len(h) }
+func (h newestHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h newestHeap) Less(i, j int) bool {
+	return h[i].ID > h[j].ID || h[i].ID == h[j].ID && h[i].Queue < h[j].Queue
+}
+func (h *newestHeap) Push(item any) { *h = append(*h, item.(spool.Item)) }
+func (h *newestHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
+}
+
+// findNewest yields the quarantined messages that match m, newest first and without a QueueRecord. It merges the
+// quarantines, and keeps one ID of each in memory.
+func (s *Search) findNewest(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
+	return func(yield func(Hit) bool) {
+		rd, heads := s.Node.Spool(), &newestHeap{}
+		pushNext := func(q spool.QueueName, before mail.ID) {
+			for msg := range rd.NewestFirst(q, before, errp) {
+				heap.Push(heads, spool.Item{Queue: q, ID: msg.ID})
+				break
+			}
+		}
+		for q := range s.queuesToSearch(m, FirstQuarantine, errp) {
+			switch {
+			case q.Messages == 0 || !q.Name.IsQuarantine():
+			case after.ID != 0 && q.Name > after.Queue: // its copy of the cursor's message has not been listed yet
+				pushNext(q.Name, after.ID+1)
+			default:
+				pushNext(q.Name, after.ID)
+			}
+		}
+		for heads.Len() > 0 && (*errp == nil || mail.KindOf(*errp) == mail.Broken) {
+			item := heap.Pop(heads).(spool.Item)
+			msg, ok, err := rd.Message(item.Queue, item.ID)
+			if err != nil {
+				*errp = err
+			} else if ok && m.matches(&msg) && s.matchesClient(m, &msg, errp) && s.matchesSubject(m, &msg, errp) &&
+				!yield(Hit{Message: msg, state: wire.StateQuarantine}) {
+				return
+			}
+			pushNext(item.Queue, item.ID)
+		}
+	}
+}
