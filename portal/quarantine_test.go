@@ -68,3 +68,18 @@ func TestOnlyUsersWhoCanTrainAreOfferedNotSpam(t *testing.T) {
 		}
 	}
 }
+
+func TestActingOnEveryPageNeedsConfirmationAndKeepsTheFilter(t *testing.T) {
+	fx := newFixture(t, map[string]any{"POST /quarantine/actions": []any{wire.Progress{Seen: 30, Done: 30, Final: true}}})
+	fx.role, fx.account = "customer", "jansen"
+	form := url.Values{"all": {"drop"}, "matches": {"yes"}, "from": {"@shop.example"}}
+	_, text, _ := fx.request("/my/quarantine", form)
+	if !strings.Contains(text, "Delete 30 messages?") || !strings.Contains(text, `name="from" value="@shop.example"`) || len(fx.mutations) != 1 || !strings.Contains(fx.mutations[0], "dry_run") {
+		t.Fatalf("sent %s and showed %s", fx.mutations, text)
+	}
+	form.Set("at", "2026-12-01T10:00:00Z")
+	fx.request("/my/quarantine", form)
+	if sent := fx.mutations[1]; strings.Contains(sent, "dry_run") || !strings.Contains(sent, "@shop.example") || !strings.Contains(sent, form.Get("at")) {
+		t.Error(sent)
+	}
+}

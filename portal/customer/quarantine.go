@@ -1,9 +1,12 @@
 package customer
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -18,29 +21,41 @@ type quarantinePage struct {
 	To, From              string
 	Subject, Since, Until string
 	HasFilter             bool
+	Filter                url.Values // for actions on all matching messages
 	Messages              []wire.Quarantined
 	Next                  string
 	HasPrevious           bool
 	Query                 string // this page's query string, for returning to it after an action
 }
 
+// quarantineFilter reads the filter from the query or the posted form. It also returns the fields that are set.
+func quarantineFilter(req *web.Request) (f wire.Filter, fields url.Values, err error) {
+	fields = url.Values{}
+	for _, name := range []string{"to", "from", "subject", "since", "until"} {
+		if value := strings.TrimSpace(req.HTTP.FormValue(name)); value != "" {
+			fields.Set(name, value)
+		}
+	}
+	f = wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(fields.Get("to")), Sender: web.AddressPattern(fields.Get("from")), Subject: fields.Get("subject")}
+	f.Since, f.Until, err = req.Period()
+	return f, fields, err
+}
+
 func showQuarantine(req *web.Request) error {
 	p := &quarantinePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"},
 		To: req.Query("to"), From: req.Query("from"), HasPrevious: req.Query("after") != "", Query: req.HTTP.URL.RawQuery,
 		Subject: req.Query("subject"), Since: req.Query("since"), Until: req.Query("until")}
-	p.HasFilter = p.To+p.From+p.Subject+p.Since+p.Until != ""
-	f := wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From), Subject: p.Subject}
-	var more bool
-	var err error
-	if f.Since, f.Until, err = req.Period(); err != nil {
+	f, fields, err := quarantineFilter(req)
+	if err != nil {
 		return err
 	}
+	p.Filter, p.HasFilter = fields, len(fields) > 0
+	var more bool
 	if p.Messages, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
 		return err
 	}
 	if more {
-		last := p.Messages[len(p.Messages)-1]
-		p.Next = nextPageURL(req, "quarantine/"+string(last.Account)+":"+last.QueueID)
+		p.Next = nextPageURL(req, p.Messages[len(p.Messages)-1].Ref())
 	}
 	return req.Render("customer-quarantine", p)
 }
@@ -70,85 +85,112 @@ func showQuarantinedMessage(req *web.Request) error {
 	return req.Render("customer-quarantine-message", p)
 }
 
-// actOnQuarantine releases or removes quarantined messages: either the one whose button was pressed, or all the
-// checked ones. Mail that may be harmful is released only from the page of confirmRelease.
-func actOnQuarantine(req *web.Request) error {
+// parseQuarantineAction reads the posted action. It applies to the message whose button was pressed, to all matching
+// messages, or to the checked ones. selection holds the form fields that select the same messages again.
+func parseQuarantineAction(req *web.Request) (a wire.Action, selection url.Values, err error) {
 	if err := req.HTTP.ParseForm(); err != nil {
-		return mail.Fail(mail.Invalid, err.Error())
+		return a, nil, mail.Fail(mail.Invalid, err.Error())
 	}
 	f := req.HTTP.PostForm
-	returnURL := req.Base + "/quarantine"
-	if q := f.Get("back"); q != "" {
-		returnURL += "?" + q
+	a = wire.Action{Action: "release", Learn: req.Me.Role != "reader", AllowSender: f.Get("allow") != ""} // a mailbox user trains only their own mailbox
+	if f.Get("drop") != "" || f.Get("all") == "drop" {
+		a = wire.Action{Action: "remove"}
 	}
-	ownsAccount := req.Me.Role != "reader" && req.Me.Address == ""
-	a := wire.Action{Action: "release", Learn: req.Me.Role != "reader"} // a mailbox user trains only their own mailbox
-	switch {
-	case f.Get("free") != "":
-		a.IDs = []string{f.Get("free")}
-	case f.Get("let") != "":
-		a.IDs = []string{f.Get("let")}
-	case f.Get("drop") != "":
-		a.Action, a.Learn, a.IDs = "remove", false, []string{f.Get("drop")}
-	case f.Get("all") == "drop":
-		a.Action, a.Learn, a.IDs = "remove", false, f["id"]
+	switch id := cmp.Or(f.Get("drop"), f.Get("free"), f.Get("let"), f.Get("allow")); {
+	case id != "":
+		a.IDs = []string{id}
+	case f.Get("matches") != "":
+		a.Filter, a.Learn = &wire.Filter{}, false           // the user may not have seen these messages
+		a.At, _ = time.Parse(time.RFC3339Nano, f.Get("at")) // zero until confirmed
+		*a.Filter, selection, err = quarantineFilter(req)
+		selection.Set("matches", "yes")
+		selection.Set("at", time.Now().UTC().Format(time.RFC3339Nano)) // excludes mail that arrives after the count
+		return a, selection, err
 	default:
-		a.IDs = f["id"]
+		a.IDs = slices.Compact(slices.Sorted(slices.Values(f["id"])))
 	}
-	slices.Sort(a.IDs)
-	if a.IDs = slices.Compact(a.IDs); len(a.IDs) == 0 {
+	return a, url.Values{"id": a.IDs}, nil
+}
+
+// actOnQuarantine releases or removes quarantined messages. It asks for confirmation before it releases mail that may
+// be harmful, or acts on all matching messages.
+func actOnQuarantine(req *web.Request) error {
+	a, selection, err := parseQuarantineAction(req)
+	if err != nil {
+		return err
+	}
+	returnURL := strings.TrimSuffix(req.Base+"/quarantine?"+req.Form("back"), "?")
+	if len(a.IDs) == 0 && a.Filter == nil {
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
 	}
-	if a.Action == "release" && f.Get("all") != "let" {
-		preview, err := req.API.ActOnQuarantine(req.Ctx, wire.Action{Action: a.Action, IDs: a.IDs, DryRun: true}, nil)
+	if a.Filter != nil && a.At.IsZero() || a.Action == "release" && req.Form("all") != "let" {
+		preview, err := req.API.ActOnQuarantine(req.Ctx, wire.Action{Action: a.Action, IDs: a.IDs, Filter: a.Filter, DryRun: true}, nil)
 		if err != nil && mail.KindOf(err) != mail.Denied && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
-		if preview.Unsafe > 0 {
-			return confirmRelease(req, &releasePage{IDs: a.IDs, Total: preview.Done, Unsafe: preview.Unsafe, Back: returnURL, Query: f.Get("back")})
+		if a.Filter != nil && preview.Done == 0 {
+			return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.not-done-why")})
+		}
+		if preview.Unsafe > 0 || a.Filter != nil {
+			selection.Set("back", req.Form("back"))
+			return confirmQuarantineAction(req, a, &quarantineConfirmPage{Hidden: selection, Total: preview.Done, Unsafe: preview.Unsafe, Back: returnURL})
 		}
 	}
 	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
 	if err != nil && mail.KindOf(err) != mail.Denied && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
+	if result.Done == 0 && err != nil {
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text("quarantine.not-done") + " " + req.Text("quarantine.not-done-why")})
+	}
+	return req.RedirectWithNote(returnURL, quarantineNote(req, a, result))
+}
+
+// quarantineNote describes the result of an action.
+func quarantineNote(req *web.Request, a wire.Action, result wire.Progress) web.Note {
 	n := web.Note{Kind: "ok", Text: req.Text("quarantine.released", "count", result.Done)}
 	if a.Learn && result.Unsafe > 0 {
 		n.Text += " " + req.Text("quarantine.not-trained", "count", result.Unsafe)
 	}
 	if a.Action == "remove" {
 		n.Text = req.Text("quarantine.removed", "count", result.Done)
-		if ownsAccount && len(a.IDs) <= maxUndoIDs {
+		if ownsAccount := req.Me.Role != "reader" && req.Me.Address == ""; ownsAccount && a.Filter == nil && len(a.IDs) <= maxUndoIDs {
 			n.Undo, n.UndoLabel = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
 		}
 	}
-	switch {
-	case result.Done == 0 && err != nil:
-		n = web.Note{Kind: "wrong", Text: req.Text("quarantine.not-done") + " " + req.Text("quarantine.not-done-why")}
-	case result.Done < int64(len(a.IDs)):
+	if result.Done < max(result.Seen, int64(len(a.IDs))) {
 		n.Kind, n.Text = "look", n.Text+" "+req.Text("quarantine.rest")
 	}
-	return req.RedirectWithNote(returnURL, n)
+	for _, sender := range result.Senders {
+		n.Text += " " + req.Text("quarantine.sender-"+sender.Result, "whom", sender.Address)
+		n.Undo, n.UndoLabel = req.Base+"/senders", req.Text("senders.title")
+		if sender.Result != wire.SenderAllowed {
+			n.Kind = "look"
+		}
+	}
+	return n
 }
 
-// releasePage is the template data for confirming a release that includes mail that may be harmful.
-type releasePage struct {
+// quarantineConfirmPage is the template data for confirming an action on quarantined mail.
+type quarantineConfirmPage struct {
 	web.Frame
-	IDs           []string           // the whole selection
-	Total, Unsafe int64              // these count only the messages that the user may release
-	Messages      []wire.Quarantined // the unsafe ones
-	Back, Query   string
+	Remove, AllPages bool
+	Hidden           url.Values         // the whole selection
+	Total, Unsafe    int64              // these count only the messages that the user may act on
+	Messages         []wire.Quarantined // the unsafe ones, unless AllPages is set
+	Back             string
 }
 
-func confirmRelease(req *web.Request, p *releasePage) error {
+func confirmQuarantineAction(req *web.Request, a wire.Action, p *quarantineConfirmPage) error {
 	p.Frame = web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"}
-	for _, id := range p.IDs[:min(len(p.IDs), quarantinePageSize)] {
+	p.Remove, p.AllPages = a.Action == "remove", a.Filter != nil
+	for _, id := range a.IDs[:min(len(a.IDs), quarantinePageSize)] {
 		copies, _ := req.API.Quarantined(req.Ctx, id) // a message that cannot be listed is still counted in p.Unsafe
 		if len(copies) > 0 && copies[0].Apart != "" && copies[0].Barred == "" {
 			p.Messages = append(p.Messages, copies[0])
 		}
 	}
-	return req.Render("customer-quarantine-release", p)
+	return req.Render("customer-quarantine-confirm", p)
 }
 
 const maxUndoIDs = 25 // message IDs in the undo link of a web.Note

@@ -192,12 +192,15 @@ func actOnMessages(req *web.Request) error {
 	if err != nil {
 		return err
 	}
+	if req.Form("stay") != "" {
+		returnURL = fmt.Sprintf("%s/%d", folderPath(req, nav.Folder.ID), a.UIDs[0])
+	}
 	did := a.Action
 	if did == "not_junk" {
 		did = map[bool]string{true: "inbox", false: "unmark"}[nav.InJunk()]
 	}
 	n := web.Note{Kind: "ok", Text: req.Text("messages.did-"+did, "count", result.Done)}
-	if nav.Folder.IsWaiting() && result.Done > 0 && did != "seen" && did != "unseen" && did != "unmark" {
+	if nav.Folder.IsWaiting() && result.Done > 0 && !slices.Contains([]string{"seen", "unseen", "flag", "unflag", "unmark"}, did) {
 		n.Text += " " + req.Text("messages.not-pushed", "count", result.Done)
 	}
 	if result.Done < len(a.UIDs) {

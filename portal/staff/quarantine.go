@@ -2,6 +2,7 @@ package staff
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 // registerQuarantine registers the staff view of all customers' quarantined mail.
 func registerQuarantine(s *web.Site) {
 	s.HandleStaff("GET /quarantine", showQuarantine)
-	s.HandleOperatorForm("/quarantine/act", showQuarantineAction, actOnQuarantine)
+	s.HandleStaff("GET /quarantine/act", showQuarantineAction) // the API decides what the help desk may do
+	s.HandleStaff("POST /quarantine/act", actOnQuarantine)
 }
 
 const quarantinePageSize = 25 // small, because each message is opened to read its subject
@@ -42,19 +44,30 @@ func quarantineFilter(req *web.Request) (f wire.Filter, err error) {
 
 var quarantineFilterFields = []string{"account", "domain", "sender", "recipient", "subject", "since", "until"}
 
-func showQuarantine(req *web.Request) error {
-	p := &quarantinePage{Frame: web.Frame{Title: "Quarantine", Current: "quarantine"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: url.Values{}}
+// quarantineQuery returns the filter fields that are set in the query or the posted form.
+func quarantineQuery(req *web.Request) url.Values {
+	q := url.Values{}
 	for _, name := range quarantineFilterFields {
-		if value := req.Query(name); value != "" {
-			p.Query.Set(name, value)
-			p.HasFilter = true
+		if value := strings.TrimSpace(req.HTTP.FormValue(name)); value != "" {
+			q.Set(name, value)
 		}
 	}
+	return q
+}
+
+// quarantineURL returns the URL of the list from which an action was started.
+func quarantineURL(req *web.Request) string {
+	return strings.TrimSuffix("/quarantine?"+quarantineQuery(req).Encode(), "?")
+}
+
+func showQuarantine(req *web.Request) error {
+	p := &quarantinePage{Frame: web.Frame{Title: "Quarantine", Current: "quarantine"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: quarantineQuery(req)}
+	p.HasFilter = len(p.Query) > 0
 	var rows []wire.Quarantined
 	var more bool
 	f, err := quarantineFilter(req)
 	if err == nil {
-		rows, more, err = web.Collect(req.API.QuarantineRead(req.Ctx, f, client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
+		rows, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
 	}
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
 		p.Error = err.Error()
@@ -64,8 +77,7 @@ func showQuarantine(req *web.Request) error {
 		return err
 	}
 	if p.Rows = rows; more {
-		last := rows[len(rows)-1]
-		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {"quarantine/" + string(last.Account) + ":" + last.QueueID}}.Encode()
+		p.NextURL = urlWith(req, "after", rows[len(rows)-1].Ref())
 	}
 	if req.Query("after") != "" {
 		p.First = urlWith(req)
@@ -79,6 +91,9 @@ func showQuarantineAction(req *web.Request) error { return confirmQuarantineActi
 func parseQuarantineAction(req *web.Request) (wire.Action, error) {
 	req.HTTP.ParseForm()
 	a := wire.Action{Action: req.HTTP.FormValue("do"), IDs: req.HTTP.Form["id"], Learn: req.HTTP.FormValue("learn") != ""}
+	if a.Action == "allow" {
+		a.Action, a.AllowSender = "release", true
+	}
 	if req.HTTP.FormValue("all") != "" {
 		f, err := quarantineFilter(req)
 		if err != nil {
@@ -97,10 +112,13 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		return err
 	}
 	if len(a.IDs) == 0 && a.Filter == nil {
-		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
+		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
 	}
 	if a.Action != "release" && a.Action != "remove" {
 		return web.NotFound()
+	}
+	if a.Filter != nil && a.AllowSender {
+		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "To allow senders, select individual messages instead of all matches."})
 	}
 	if a.Filter != nil && a.At.IsZero() {
 		a.At = time.Now()
@@ -111,7 +129,7 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		return err
 	}
 	count := plural(req, int(result.Done), "message")
-	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Heading: "Release " + count + "?", Action: "/quarantine/act", Back: "/quarantine", Label: "Release " + count, Reason: "Reason",
+	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Heading: "Release " + count + "?", Action: "/quarantine/act", Back: quarantineURL(req), Label: "Release " + count, Reason: "Reason",
 		Effects: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
 	if a.Action == "remove" {
 		p.Heading, p.Label, p.Danger = "Remove "+count+"?", "Remove "+count, true
@@ -124,8 +142,17 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		p.Label, p.Danger = p.Label+" anyway", true
 		p.Effects = append(p.Effects, "This releases "+count+", of which "+result.DescribeUnsafe()+". Such mail never trains the classifier.")
 	}
+	for _, sender := range result.Senders {
+		p.Effects = append(p.Effects, "Sender: "+sender.Describe(true)+".")
+	}
+	if result.Barred > 0 {
+		barred := "The help desk can release only spam. Ask an operator about " + plural(req, int(result.Barred), "selected message") + "."
+		if p.Effects = append(p.Effects, barred); result.Done == 0 {
+			return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: barred})
+		}
+	}
 	if result.Done == 0 {
-		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})
+		return req.RedirectWithNote(quarantineURL(req), web.Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})
 	}
 	req.HTTP.ParseForm()
 	for _, name := range append([]string{"do", "learn", "all", "id"}, quarantineFilterFields...) {
@@ -138,6 +165,8 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	}
 	return renderConfirmation(req, p, formErr)
 }
+
+const maxNoteErrors = 3 // quoted in the note after an action
 
 func actOnQuarantine(req *web.Request) error {
 	a, err := parseQuarantineAction(req)
@@ -154,14 +183,22 @@ func actOnQuarantine(req *web.Request) error {
 	if a.Learn && result.Unsafe > 0 {
 		note.Text += " The classifier was not trained on " + plural(req, int(result.Unsafe), "unsafe message") + "."
 	}
+	if a.AllowSender {
+		refused := slices.DeleteFunc(slices.Clone(result.Senders), func(r wire.SenderResult) bool { return r.Result == wire.SenderAllowed })
+		note.Text += " " + plural(req, len(result.Senders)-len(refused), "sender") + " allowed."
+		if len(refused) > 0 {
+			note.Kind, note.Text = "look", note.Text+" "+plural(req, len(refused), "sender")+" not allowed ("+refused[0].Describe(false)+")."
+		}
+	}
 	if skipped := result.Seen - result.Done; skipped > 0 {
-		note.Kind, note.Text = "look", note.Text+" "+plural(req, int(skipped), "message")+" skipped: "
+		note.Kind, note.Text = "look", note.Text+" "+plural(req, int(skipped), "message")+" skipped. "
 		for i, e := range result.Errors {
-			if i == 3 {
+			if i == maxNoteErrors {
+				note.Text += "Select the remaining messages again to see their errors."
 				break
 			}
 			note.Text += e + ". "
 		}
 	}
-	return req.RedirectWithNote("/quarantine", note)
+	return req.RedirectWithNote(quarantineURL(req), note)
 }

@@ -88,6 +88,19 @@
   });
 }
 
+// Select all rows of a list. The checkbox also shows whether none, some or all of them are selected.
+for (const all of document.querySelectorAll("input[data-select-all]")) {
+  const rows = [...all.form.querySelectorAll(`input[type=checkbox][name="${all.dataset.selectAll}"]`)];
+  const update = () => {
+    all.checked = rows.every(row => row.checked);
+    all.indeterminate = !all.checked && rows.some(row => row.checked);
+  };
+  all.closest("label").hidden = rows.length === 0;
+  all.addEventListener("change", () => rows.forEach(row => { row.checked = all.checked; }));
+  all.form.addEventListener("change", update);
+  window.addEventListener("pageshow", update); // the browser may have restored a selection
+}
+
 // Refuse attachments that are too large as soon as they are chosen, instead of after the upload.
 for (const input of document.querySelectorAll("input[data-max-bytes]")) {
   input.form.addEventListener("change", event => {
