@@ -97,7 +97,7 @@ func (s *Server) connectResources() {
 		},
 	}
 	r.addresses = topology.Addresses{
-		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, SourceIPPool: d.SourceIPPool, ClientCert: d.ClientCert,
+		Node: d.Node, Host: d.Host, NodeName: d.Name, Hostname: d.Hostname, PushSourceIPs: d.PushSourceIPs, BindIPs: d.BindIPs, SourceIPPool: d.SourceIPPool, ClientCert: d.ClientCert,
 		Cluster: d.Cluster, ConfiguredMX: func() []string { return s.config().MXHosts },
 	}
 	r.sources = topology.SourceHandler{Node: d.Node, Addresses: &r.addresses}

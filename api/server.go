@@ -143,6 +143,8 @@ type Deps struct {
 	// PushSourceIPs returns this node's source IPs for pushes (guarantee B13). If it is nil, the operating system
 	// chooses. Any node may push, so customers need the addresses of all nodes; see topology.Addresses.PushSources.
 	PushSourceIPs func() []netip.Addr
+	// BindIPs returns the local addresses of pushes, which differ from PushSourceIPs behind NAT. It may be nil.
+	BindIPs func() []netip.Addr
 	// SourceIPPool returns this node's source IPs for outbound mail. If it is nil or returns none, those for pushes
 	// are used.
 	SourceIPPool func() []ippool.Status
@@ -268,6 +270,9 @@ func New(cfg Config, deps Deps) *Server {
 	}
 	if deps.PushSourceIPs == nil {
 		deps.PushSourceIPs = func() []netip.Addr { return nil }
+	}
+	if deps.BindIPs == nil {
+		deps.BindIPs = deps.PushSourceIPs
 	}
 	if deps.Admit == nil {
 		deps.Admit = func() error { return nil }

@@ -23,6 +23,7 @@ type Config struct {
 	ConnectionsPerDestination int             `key:"connections_per_destination" default:"20" doc:"Maximum number of concurrent connections to one set of remote MX hosts or to a smarthost that smarthost_rules chooses by destination, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
 	ConnectionsPerAccount     int             `key:"connections_per_account" default:"1" doc:"Number of parallel connections from one session to a customer's server. With 1, messages are delivered in order of arrival; with more, they may be reordered." reload:"yes"`
 	SourceAddresses           []string        `key:"source_addresses" default:"" doc:"Source IPs for deliveries, used in rotation. Customers must allow them in their firewalls. If all are in one address family, servers in the other family are not tried. If empty, the system chooses." reload:"yes"`
+	PublicAddresses           []netip.Addr    `key:"public_addresses" default:"" doc:"Source IPs as other servers see them if this node is behind NAT. They replace source_addresses in setup instructions, SPF records and DNSBL checks, but are never bound." reload:"yes"`
 	OwnNetworks               []string        `key:"own_networks" default:"" doc:"Private networks to which outbound mail may be delivered, such as 10.1.0.0/16. Outbound mail is never sent to other private addresses, loopback addresses or address literals, regardless of DNS. This check does not apply to customer routes or smarthosts." reload:"yes"`
 	AlwaysTLS                 []string        `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Remote mail servers that require TLS, by parent domain: google.com matches aspmx.l.google.com. For other servers, delivery falls back to cleartext if TLS is missing or broken, unless DANE or MTA-STS forbids it." reload:"yes"`
 	TLSReports                string          `key:"tls_reports" default:"" doc:"Sender and contact address for daily TLS reports to remote domains that request them (TLS-RPT, RFC 8460). Use a monitored mailbox. If empty, no reports are sent." reload:"yes"`
@@ -102,6 +103,11 @@ func (c Config) Check() error {
 	}
 	if _, err := smtpclient.ParseSources(c.SourceAddresses); err != nil {
 		errs = append(errs, err)
+	}
+	for _, a := range c.PublicAddresses {
+		if !a.IsGlobalUnicast() {
+			addErr("public_addresses: other servers cannot see %s; use a value such as 192.0.2.25", a)
+		}
 	}
 	if _, err := smtpclient.ParseOwnNetworks(c.OwnNetworks); err != nil {
 		errs = append(errs, err)

@@ -189,8 +189,16 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 	sch.wakeups.signal()
 }
 
-// Sources returns the configured source IPs. If there are none, the system chooses the source address.
-func (sch *Scheduler) Sources() []netip.Addr { return sch.conf.Load().sources.All() }
+// BindIPs returns the local addresses of deliveries. If there are none, the system chooses.
+func (sch *Scheduler) BindIPs() []netip.Addr { return sch.conf.Load().sources.All() }
+
+// Sources returns the source IPs that other servers see, if they are known. They differ from BindIPs behind NAT.
+func (sch *Scheduler) Sources() []netip.Addr {
+	if public := sch.conf.Load().PublicAddresses; len(public) > 0 {
+		return smtpclient.NewSources(public).All()
+	}
+	return sch.BindIPs()
+}
 
 // RelaysAll reports whether all outbound mail is sent through smarthosts.
 func (sch *Scheduler) RelaysAll() bool { return sch.conf.Load().RelaysAll() }

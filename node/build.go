@@ -132,7 +132,7 @@ func (n *Node) buildServices(b *buildState) error {
 	n.historyRetention.Store(int64(c.History.Retention))
 	n.historySubjects.Store(c.History.Subjects)
 	n.ldapSync = ldapsync.New(ldapsync.Deps{Host: h, Sources: sources.Reader{R: cl.Learned().R}, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Proposer: cl,
-		RouteGuards: n.routeGuard, SourceIPs: n.scheduler.sourceIPs, Now: cl.Now, Clustered: cl.Client() != nil, Log: n.log, Metrics: n.reg})
+		RouteGuards: n.routeGuard, SourceIPs: n.scheduler.bindIPs, Now: cl.Now, Clustered: cl.Client() != nil, Log: n.log, Metrics: n.reg})
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: stateAdapter{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
 		Learned: cl.Learned(), History: cl.History(), Spool: cl.Spool(), Folders: cl.Folders(), ListSync: n.ldapSync, Proposer: cl, ReadBarrier: b.readBarrier, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.scheduler.sources, RouteGuards: n.routeGuard, Lines: topology.Lines{Node: stateAdapter{cl}}, Log: n.log, Metrics: n.reg,
@@ -310,7 +310,7 @@ func (n *Node) buildAPI(b *buildState) {
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
 		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
 		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Adopt: n.adopt, Setup: n.describeSetup, Backups: n.backups,
-		PushSourceIPs: n.delivery.Sources, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect, ClientCert: n.clientCerts.Get,
+		PushSourceIPs: n.delivery.Sources, BindIPs: n.delivery.BindIPs, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect, ClientCert: n.clientCerts.Get,
 
 		UnmatchedLogins: clusteradmin.Admin{Node: cl}.UnmatchedLogins,
 

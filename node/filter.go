@@ -54,6 +54,14 @@ func (r *schedulerRef) sources() *smtpclient.Sources {
 	return nil
 }
 
+// bindIPs returns the local addresses of pushes, or nil during startup.
+func (r *schedulerRef) bindIPs() []netip.Addr {
+	if p := r.Load(); p != nil {
+		return p.BindIPs()
+	}
+	return nil
+}
+
 // sourceIPs returns a copy of the source IPs of pushes, for the status sent to other nodes. It returns nil only
 // during startup.
 func (r *schedulerRef) sourceIPs() []netip.Addr {

@@ -88,7 +88,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	// IPs are fixed.
 	mailboxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(unbound) > 0)
 	if err == nil && len(unbound) > 0 && !mailboxOnly {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first", strings.Join(unbound, ", ")))
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first, or delivery.public_addresses behind NAT", strings.Join(unbound, ", ")))
 	}
 	if err != nil {
 		return nil, err

@@ -23,6 +23,7 @@ type Addresses struct {
 	NodeName      string // this node's name
 	Hostname      string
 	PushSourceIPs func() []netip.Addr
+	BindIPs       func() []netip.Addr       // differ from PushSourceIPs behind NAT
 	ClientCert    smtpclient.ClientCertFunc // may be nil
 	SourceIPPool  func() []ippool.Status
 	Cluster       Cluster

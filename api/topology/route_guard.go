@@ -33,7 +33,7 @@ type cachedAddresses struct {
 
 // PushClient returns a client that connects to routes as a push would. Its connections end with ctx.
 func (t *Addresses) PushClient(ctx context.Context, connectTimeout, replyTimeout time.Duration) *smtpclient.Client {
-	return &smtpclient.Client{Host: t.Host, Self: &smtpclient.Identity{Hostname: t.Hostname, ClientCert: t.ClientCert}, Sources: smtpclient.NewSources(t.PushSourceIPs()),
+	return &smtpclient.Client{Host: t.Host, Self: &smtpclient.Identity{Hostname: t.Hostname, ClientCert: t.ClientCert}, Sources: smtpclient.NewSources(t.BindIPs()),
 		RouteGuards: t.RouteGuard, Lines: t.Lines(), ConnectTimeout: connectTimeout, GreetingTimeout: replyTimeout, ConnContext: ctx}
 }
 
@@ -103,7 +103,7 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err err
 	if err != nil && !errors.Is(err, nodes.ErrStandalone) {
 		return nil, fmt.Errorf("cannot determine the provider's own IP addresses: %w", err)
 	}
-	c.Members = append(c.Members, wire.ClusterMember{Sources: t.PushSourceIPs()})
+	c.Members = append(c.Members, wire.ClusterMember{Sources: slices.Concat(t.PushSourceIPs(), t.BindIPs())})
 	for _, a := range t.SourceIPPool() {
 		own = append(own, a.Address)
 	}

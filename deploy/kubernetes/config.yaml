@@ -34,6 +34,8 @@ data:
         listen: ["0.0.0.0:2110"]
         listen_tls: ["0.0.0.0:2995"]
         public: ["mx.example.net:995", "mx.example.net:110"]
+    delivery:
+      public_addresses: []            # the egress IPs, for "bsmtpd account advice" and SPF records
     login:
       radius:
         listen: ""                    # to enable, set 0.0.0.0:18130 and list the clients:

@@ -22,7 +22,7 @@ var (
 		"filter.rspamd.connections", "filter.rspamd.waiting", "filter.clamd.connections", "filter.clamd.waiting",
 		"filter.milters.connections", "filter.milters.waiting",
 		"delivery.sessions", "delivery.max_waiting", "delivery.connecting", "delivery.bandwidth", "delivery.source_addresses",
-		"access.test.source", "bounce.parallel", "signin.checks", "backup.every", "backup.s3",
+		"delivery.public_addresses", "access.test.source", "bounce.parallel", "signin.checks", "backup.every", "backup.s3",
 		"acme.challenges", "acme.listen", "acme.listen_tls", "acme.https", "acme.eab_key_id", "acme.eab_key",
 		"objects.access_key", "objects.secret_key", "objects.cache_size",
 	}

@@ -67,21 +67,44 @@ func (a addresses) sources() string {
 	if len(v4) == 0 && slices.ContainsFunc(a.local, netip.Addr.Is4) {
 		return ""
 	}
-	var list []string
-	for _, ip := range append(v4, family(netip.Addr.Is6)...) {
-		list = append(list, ip.String())
-	}
-	return strings.Join(list, ",")
+	return strings.Join(formatAddrs(append(v4, family(netip.Addr.Is6)...)), ",")
 }
 
-// warnOfSources warns if delivery.source_addresses is missing, or leaves the machine's IPv6 unused.
+// setting returns the setting that declares the node's source IPs. The value is empty if they are unknown. A machine
+// with a public IPv4 address is not behind NAT, even if its hostname still has the address of another server.
+func (a addresses) setting() (key, value string) {
+	own := filter(a.local, isPublic)
+	if a.sources() != "" || slices.ContainsFunc(own, netip.Addr.Is4) || !slices.ContainsFunc(a.named, netip.Addr.Is4) {
+		return "delivery.source_addresses", a.sources()
+	}
+	return "delivery.public_addresses", strings.Join(formatAddrs(filter(slices.Concat(a.named, own), netip.Addr.IsGlobalUnicast)), ",")
+}
+
+// sourceIPs returns the configured source IPs as other servers see them.
+func sourceIPs(c *config.Config) []string {
+	if len(c.Delivery.PublicAddresses) > 0 {
+		return formatAddrs(c.Delivery.PublicAddresses)
+	}
+	return c.Delivery.SourceAddresses
+}
+
+func formatAddrs(addrs []netip.Addr) (texts []string) {
+	for _, a := range addrs {
+		texts = append(texts, a.String())
+	}
+	return texts
+}
+
+// warnOfSources warns if the source IPs are not configured, or leave the machine's IPv6 unused.
 func (r *run) warnOfSources(c *config.Config, a addresses) {
-	const need = `"bsmtpd account advice" and "bsmtpd spf show" need delivery.source_addresses`
+	const need = `"bsmtpd account advice" and "bsmtpd spf show" need this node's source IPs`
+	key, value := a.setting()
 	switch configured := strings.Join(c.Delivery.SourceAddresses, ","); {
-	case configured == "" && a.sources() != "":
-		r.warn("%s; set it to [%s] in %s", need, a.sources(), r.configFile)
+	case len(c.Delivery.PublicAddresses) > 0:
+	case configured == "" && value != "":
+		r.warn("%s; set %s to [%s] in %s", need, key, value, r.configFile)
 	case configured == "":
-		r.warn("%s, but this machine is behind NAT or has several public addresses; in %s, list those of its own addresses that customers' servers see", need, r.configFile)
+		r.warn("%s, which cannot be detected; in %s, set delivery.source_addresses, or delivery.public_addresses behind NAT", need, r.configFile)
 	case !strings.Contains(configured, ":") && slices.ContainsFunc(filter(a.local, isPublic), netip.Addr.Is6):
 		r.warn("mail is delivered only over IPv4; to use IPv6 too, add a fixed address with AAAA and PTR records to delivery.source_addresses")
 	}

@@ -57,8 +57,8 @@ func (r *run) newPlan(ctx context.Context, in *config.Inheritance) (*plan, error
 	if err := r.render(p); err != nil {
 		return nil, err
 	}
-	if sources := r.addresses(ctx, p.config).sources(); sources != "" { // needs the configured resolver
-		p.values["delivery.source_addresses"] = sources
+	if key, value := r.addresses(ctx, p.config).setting(); value != "" && len(sourceIPs(p.config)) == 0 { // needs the configured resolver
+		p.values[key] = value
 	}
 	return p, r.render(p)
 }

@@ -245,12 +245,17 @@ func TestSourceAddressesNeverBreakDelivery(t *testing.T) {
 		{"one of several is published", "192.0.2.2", "192.0.2.1 192.0.2.2 2001:db8::1", "192.0.2.2"},
 		{"none of several is published", "", "192.0.2.1 192.0.2.2", ""},
 		{"temporary IPv6 address", "", "192.0.2.1 2001:db8::1 2001:db8::2", "192.0.2.1"},
-		{"NAT", "192.0.2.1", "10.0.0.1", ""},
+		{"NAT", "192.0.2.1", "10.0.0.1", "public 192.0.2.1"},
+		{"the name still leads to the old server", "192.0.2.1", "192.0.2.2", ""},
 		{"carrier-grade NAT", "", "100.64.0.1", ""},
-		{"NAT only for IPv4", "192.0.2.1 2001:db8::1", "10.0.0.1 2001:db8::1", ""},
+		{"NAT only for IPv4", "192.0.2.1 2001:db8::1", "10.0.0.1 2001:db8::1", "public 192.0.2.1,2001:db8::1"},
 		{"only IPv6", "", "2001:db8::1", "2001:db8::1"},
 	} {
-		if got := (addresses{parse(c.named), parse(c.local)}).sources(); got != c.want {
+		key, got := addresses{parse(c.named), parse(c.local)}.setting()
+		if key == "delivery.public_addresses" {
+			got = "public " + got
+		}
+		if got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

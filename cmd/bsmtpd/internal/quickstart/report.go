@@ -163,7 +163,7 @@ func (r *run) printSummary(c *config.Config) {
 	}
 	for _, line := range [][2]string{
 		{"Configuration", r.configFile}, {"Data", c.Node.DataDir}, {"Certificate", certificate}, {"Portal", cmp.Or(c.Portal.URL, "no URL set")},
-		{"Source IPs", cmp.Or(strings.Join(c.Delivery.SourceAddresses, ", "), "not set")}, {"sendmail", sendmailState(c.Relay.Pickup.Dir)},
+		{"Source IPs", cmp.Or(strings.Join(sourceIPs(c), ", "), "not set")}, {"sendmail", sendmailState(c.Relay.Pickup.Dir)},
 		{"Rspamd", cmp.Or(c.Filter.Rspamd.Address, "not found (optional)")}, {"clamd", cmp.Or(c.Filter.Clamd.Address, "not found (optional)")},
 	} {
 		r.printf("  %-14s %s\n", line[0], output.Sanitize(line[1]))

@@ -50,7 +50,7 @@ suspicious, and is a good choice for the first few weeks.`,
 				return err
 			}
 			if len(s.Sources) == 0 {
-				return errors.New("cannot generate a record because no source IPs are configured; set relay.pool or delivery.source_addresses first")
+				return errors.New("cannot generate a record because no source IPs are configured; set relay.pool or delivery.source_addresses first, or delivery.public_addresses behind NAT")
 			}
 			if s.Unknown != "" {
 				return fmt.Errorf("cannot generate a record without the published one: %s; try again later", s.Unknown)
