@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"unicode"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
@@ -102,22 +103,32 @@ func canAccess(name string, isDir bool) bool {
 }
 
 func permissionError(dir, deniedPath string) error {
-	currentUser, group := UserName(os.Geteuid()), groupName(os.Getegid())
+	currentUser, group := UserName(os.Geteuid()), GroupName(os.Getegid())
 	owner, err := fileOwner(deniedPath)
 	if err != nil { // a parent directory denies access
-		return fmt.Errorf("cannot access %s as user %s; give that user search permission on the parent directories (see namei -l %s)", deniedPath, currentUser, deniedPath)
+		return fmt.Errorf("cannot access %s as user %s; give that user search permission on the parent directories (see namei -l %s)", deniedPath, currentUser, ShellQuote(deniedPath))
 	}
 	dirOwner, err := fileOwner(dir)
-	chown := fmt.Sprintf("chown -R %s:%s %s", currentUser, group, dir)
+	chown := fmt.Sprintf("chown -R %s:%s %s", currentUser, group, ShellQuote(dir))
 	switch {
 	case owner == os.Geteuid():
-		return fmt.Errorf("%s is owned by the current user %s, but its permissions deny access; run: chmod -R u+rwX %s", deniedPath, currentUser, dir)
+		return fmt.Errorf("%s is owned by the current user %s, but its permissions deny access; run: chmod -R u+rwX %s", deniedPath, currentUser, ShellQuote(dir))
 	case err == nil && dirOwner != os.Geteuid() && dirOwner != 0:
 		return fmt.Errorf("%s is owned by %s, but this program runs as %s: run it as %s; "+
 			"or, to transfer the directory to %s, stop all processes that use it and run as root: %s",
 			deniedPath, UserName(owner), currentUser, UserName(dirOwner), currentUser, chown)
 	}
 	return fmt.Errorf("%s is owned by %s, but this program runs as %s; no data was lost. Run as root: %s", deniedPath, UserName(owner), currentUser, chown)
+}
+
+// ShellQuote quotes word for a shell if it contains special characters.
+func ShellQuote(word string) string {
+	if !strings.ContainsFunc(word, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_=./:,@+", r)
+	}) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 func fileOwner(name string) (uid int, err error) {
@@ -140,7 +151,8 @@ func UserName(uid int) string {
 	return strconv.Itoa(uid)
 }
 
-func groupName(gid int) string {
+// GroupName returns the name of the group gid, or the number if the group has no name.
+func GroupName(gid int) string {
 	if g, err := user.LookupGroupId(strconv.Itoa(gid)); err == nil {
 		return g.Name
 	}

@@ -4,13 +4,10 @@ import (
 	"cmp"
 	"io/fs"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
-	"unicode"
 
 	"bsmtpd/host"
 )
@@ -40,7 +37,7 @@ func (u User) AccessAdvice(name string) string {
 		fix.allowFile(name)
 	}
 	if len(fix.commands) == 0 {
-		return "check the access of user " + u.Name + ` with "namei -l ` + shellQuote(name) + `", and any ACL or security policy`
+		return "check the access of user " + u.Name + ` with "namei -l ` + host.ShellQuote(name) + `", and any ACL or security policy`
 	}
 	advice := `run "` + strings.Join(fix.commands, " && ") + `"`
 	if fix.needsRoot {
@@ -70,14 +67,14 @@ type accessFix struct {
 }
 
 func (f *accessFix) add(command, argument string) {
-	if command += " " + shellQuote(argument); !slices.Contains(f.commands, command) {
+	if command += " " + host.ShellQuote(argument); !slices.Contains(f.commands, command) {
 		f.commands = append(f.commands, command)
 	}
 }
 
 // giveToGroup gives a path to the user's group, with the given mode.
 func (f *accessFix) giveToGroup(name, mode string) {
-	f.add("chgrp "+shellQuote(groupName(f.user.gid)), name)
+	f.add("chgrp "+host.ShellQuote(host.GroupName(f.user.gid)), name)
 	f.add("chmod "+mode, name)
 	f.needsRoot = true
 }
@@ -91,7 +88,7 @@ func (f *accessFix) useGroup(info fs.FileInfo, permission fs.FileMode) bool {
 		return false
 	case slices.Contains(f.groups, gid):
 		return true
-	case groupName(int(gid)) != certGroup:
+	case host.GroupName(int(gid)) != certGroup:
 		return false
 	}
 	f.add("usermod -aG "+certGroup, f.user.Name)
@@ -143,21 +140,4 @@ func (f *accessFix) allowFile(name string) {
 	case info.Mode()&0o007 != 0:
 		f.add("chmod o-rwx", name)
 	}
-}
-
-// shellQuote quotes word for a shell if it contains special characters.
-func shellQuote(word string) string {
-	if !strings.ContainsFunc(word, func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_=./:,@+", r)
-	}) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
-func groupName(gid int) string {
-	if g, err := user.LookupGroupId(strconv.Itoa(gid)); err == nil {
-		return g.Name
-	}
-	return strconv.Itoa(gid)
 }

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
@@ -141,14 +141,7 @@ func Money(cents int64) string { return fmt.Sprintf("%d.%02d", cents/100, cents%
 func Score(f float64) string { return strconv.FormatFloat(f, 'f', 1, 64) }
 
 // ShellQuote sanitizes word and quotes it for a shell if it contains special characters.
-func ShellQuote(word string) string {
-	if !strings.ContainsFunc(word, func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_=./:,@+", r)
-	}) {
-		return Sanitize(word)
-	}
-	return "'" + strings.ReplaceAll(Sanitize(word), "'", `'\''`) + "'"
-}
+func ShellQuote(word string) string { return host.ShellQuote(Sanitize(word)) }
 
 // AbbreviateList returns the first item and the number of others, as in "anna@example.net +2".
 func AbbreviateList(items []string) string {
