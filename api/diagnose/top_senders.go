@@ -31,7 +31,7 @@ const (
 
 func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
 	Since time.Time `query:"since" doc:"start of the period; defaults to one hour ago"`
-	Limit int       `query:"limit" minimum:"1" maximum:"1000" default:"20"`
+	Limit int       `query:"limit" minimum:"1" default:"20"`
 }) (*endpoint.Response[wire.RelaySenders], error) {
 	now := h.Node.Now()
 	r := senderRanking{h: h, now: now, since: now.Add(-defaultSendersPeriod), byClient: map[relay.Client]*wire.RelaySender{}, seen: map[mail.ID]bool{}}

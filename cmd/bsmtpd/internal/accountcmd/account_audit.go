@@ -26,8 +26,8 @@ in the portal.`,
 		Args: cli.ExactArgs("LOGIN"),
 		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
 			t := a.Table(a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
-			n := 0
-			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
+			n, more := 0, true
+			for next := uint64(0); more && (limit <= 0 || n < limit); {
 				page, err := cl.Trail(c.Context(), login, next, auditPageSize(limit-n))
 				if mail.KindOf(err) == mail.NotFound {
 					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" shows who removed it and its last settings", err, login)
@@ -35,8 +35,10 @@ in the portal.`,
 				if err != nil {
 					return err
 				}
+				next, more = page.Next, page.Next > 0
 				for i := range page.Records {
 					if limit > 0 && n == limit {
+						more = true
 						break
 					}
 					r := &page.Records[i]
@@ -49,11 +51,11 @@ in the portal.`,
 					t.Row(output.Timestamp(r.At), r.By, r.Action, monitorcmd.AuditObject(r), r.Reason)
 					monitorcmd.AddAuditChanges(t, r, showValues)
 				}
-				next, more = page.Next, page.Next > 0
 			}
 			if n == 0 && !a.JSON() {
 				a.Note("no audit records found")
 			}
+			defer a.NoteMore(more)
 			return t.Flush()
 		}),
 	}

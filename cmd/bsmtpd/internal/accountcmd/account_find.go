@@ -3,6 +3,7 @@ package accountcmd
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,6 +27,9 @@ mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			t := a.Table("LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
 			n, cursor := 0, ""
+			if limit <= 0 {
+				limit = math.MaxInt
+			}
 			for n < limit {
 				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: cursor, Limit: min(limit-n, 500)})
 				if err != nil {
@@ -46,10 +50,11 @@ mailbox address or fixed IP address. The exit code is 3 if nothing matches.`,
 			if n == 0 {
 				return a.NoMatch("no account has %q in its login, contact, domains or addresses", args[0])
 			}
+			defer a.NoteMore(cursor != "")
 			return t.Flush()
 		}),
 	}
-	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results")
+	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results (0 for all)")
 	return c
 }
 

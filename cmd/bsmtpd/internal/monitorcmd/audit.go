@@ -47,13 +47,16 @@ func auditList(a *cli.App) *cobra.Command {
 				return err
 			}
 			t := a.Table(">NUMBER", a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
-			n := 0
+			n, more := 0, false
 			for r, err := range cl.Audit(c.Context(), client.AuditFilter{Object: object, By: by, Action: action}, client.Page{}) {
 				if err != nil {
 					return err
 				}
 				if r.At.Before(cutoff) {
 					break // all remaining records are older
+				}
+				if more = limit > 0 && n == limit; more {
+					break
 				}
 				if n++; a.JSON() {
 					if err := a.PrintJSON(r); err != nil {
@@ -63,13 +66,11 @@ func auditList(a *cli.App) *cobra.Command {
 					t.Row(fmt.Sprint(r.Seq), output.Timestamp(r.At), r.By, r.Action, AuditObject(&r), r.Reason)
 					AddAuditChanges(t, &r, showValues)
 				}
-				if n == limit {
-					break
-				}
 			}
 			if n == 0 && !a.JSON() {
 				a.Note("no audit records found")
 			}
+			defer a.NoteMore(more)
 			return t.Flush()
 		},
 	}

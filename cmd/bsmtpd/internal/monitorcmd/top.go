@@ -83,6 +83,7 @@ type topView struct {
 	Overview      *wire.Overview   `json:"overview"`      // nil until the first queue poll succeeds
 	LargestQueues []wire.QueueAge  `json:"deepest"`
 
+	moreQueues         int   // number of queues beyond LargestQueues
 	liveErr, queuesErr error // set if the last poll failed, so that the session or queue data is stale
 }
 
@@ -149,7 +150,7 @@ func (t *topPoller) pollQueues(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.view.queuesErr = err; err == nil {
-		t.view.Overview, t.view.LargestQueues = &o, largest.Rows
+		t.view.Overview, t.view.LargestQueues, t.view.moreQueues = &o, largest.Rows, int(largest.Left)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package monitorcmd
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -20,9 +21,9 @@ const maxTopProblems = 3
 func (v *topView) render(columns, height int) []output.ScreenLine {
 	lines := append(v.headerLines(), output.ScreenLine{})
 	lines = append(lines, v.nodeLines()...)
-	queues, sessions := v.queueLines(), v.sessionLines()
+	queues, sessions := v.queueLines(math.MaxInt), v.sessionLines()
 	if available := height - len(lines) - 2; height > 0 { // sessions get two thirds, and each list may use the other's spare lines
-		queues = queues[:min(len(queues), max(available/3, available-len(sessions), 0))]
+		queues = v.queueLines(max(available/3, available-len(sessions), 0))
 		if available -= len(queues); len(sessions) > available && available > 1 {
 			sessions = append(sessions[:available-1], output.ScreenLine{Text: fmt.Sprintf("… and %d more", v.openSessions()-(available-2))})
 		}
@@ -110,12 +111,18 @@ func (v *topView) members() []wire.ClusterMember {
 	return v.Overview.Members
 }
 
-func (v *topView) queueLines() []output.ScreenLine {
+// queueLines returns at most height lines. The last one counts the queues that are not shown, if there are any.
+func (v *topView) queueLines(height int) []output.ScreenLine {
 	rows := [][]string{{"QUEUE", ">MESSAGES", ">SIZE", ">OLDEST", "REASON"}}
 	for _, q := range v.LargestQueues {
 		rows = append(rows, []string{q.Name, fmt.Sprint(q.Messages), output.Size(q.Bytes), output.Age(v.Overview.At, q.Oldest), delayReasonLabels[q.Why]})
 	}
-	return alignRows(rows)
+	lines := alignRows(rows)
+	if height < 2 || v.moreQueues == 0 && len(lines) <= height {
+		return lines[:min(len(lines), height)]
+	}
+	shown := min(len(lines), height-1)
+	return append(lines[:shown], output.ScreenLine{Text: fmt.Sprintf("… and %d more: bsmtpd queue summary", v.moreQueues+len(lines)-shown)})
 }
 
 func (v *topView) sessionLines() []output.ScreenLine {

@@ -112,11 +112,12 @@ func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool,
 	if err != nil {
 		return 0, err
 	}
-	page := client.Page{Limit: max(0, limit)}
+	page, more := cli.PageFor(limit), false
+	defer func() { a.NoteMore(more) }()
 	if a.JSON() && !idsOnly {
-		return copyJSONLines(a, cl.MessageLines(ctx, filter, page))
+		return copyJSONLines(a, cli.Take(cl.MessageLines(ctx, filter, page), limit, &more))
 	}
-	return printMessages(a, cl.Messages(ctx, filter, page), idsOnly)
+	return printMessages(a, cli.Take(cl.Messages(ctx, filter, page), limit, &more), idsOnly)
 }
 
 // listByID prints the queue entries of the messages with the given IDs.

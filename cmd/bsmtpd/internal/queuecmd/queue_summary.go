@@ -134,6 +134,7 @@ func showSummary(a *cli.App, now time.Time, queues []*summaryRow, limit int, sep
 	if limit > 0 && len(queues) > limit {
 		shown = queues[:limit]
 	}
+	defer a.NoteMore(len(shown) < len(queues))
 	if a.JSON() {
 		for _, q := range shown {
 			if err := a.PrintJSON(q.summary); err != nil {

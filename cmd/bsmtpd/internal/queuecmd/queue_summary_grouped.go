@@ -48,6 +48,7 @@ func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, grou
 		}
 		shown += len(page.Rows)
 		if page.Left == 0 || limit > 0 && shown >= limit {
+			defer a.NoteMore(page.Left > 0)
 			if err := t.Flush(); err != nil || page.Left == 0 || a.JSON() || a.CSV() {
 				return err
 			}

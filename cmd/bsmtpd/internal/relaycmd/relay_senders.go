@@ -2,6 +2,7 @@ package relaycmd
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -37,8 +38,8 @@ Below the table are suggested commands for the first sender. The columns include
 			if err != nil {
 				return err
 			}
-			if limit < 1 || limit > 1000 {
-				return cli.Usagef("--limit %d: use 1 to 1000", limit)
+			if limit <= 0 {
+				limit = math.MaxInt32
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -48,6 +49,10 @@ Below the table are suggested commands for the first sender. The columns include
 			if err != nil {
 				return err
 			}
+			if report.Partial {
+				a.Note("incomplete results: too much mail to count; use a shorter period, such as --since 10m")
+			}
+			defer a.NoteMore(report.Left > 0)
 			if a.JSON() {
 				for _, s := range report.Senders {
 					if err := a.PrintJSON(s); err != nil {
@@ -60,14 +65,11 @@ Below the table are suggested commands for the first sender. The columns include
 		},
 	}
 	c.Flags().StringVar(&since, "since", "1h", "start time, such as 2h, yesterday, 14:30 or 2026-12-24")
-	c.Flags().IntVar(&limit, "limit", 20, "maximum number of senders")
+	c.Flags().IntVar(&limit, "limit", 20, "maximum number of senders (0 for all)")
 	return c
 }
 
 func showSenders(a *cli.App, report *wire.RelaySenders) error {
-	if report.Partial {
-		a.Note("incomplete results: too much mail to count; use a shorter period, such as --since 10m")
-	}
 	if len(report.Senders) == 0 {
 		a.Note("no outbound customer mail since %s", output.Timestamp(report.Since))
 		return nil
