@@ -21,6 +21,7 @@ var dutchComments = strings.NewReplacer(
 	"from the Scripts folder", "vanuit de map Scripts",
 	"export the recipient list to send to us", "exporteer de adreslijst om naar ons te sturen",
 	"an authoritative domain rejects unknown recipients", "een gezaghebbend domein weigert onbekende ontvangers",
+	"SPF not checked; see the domain's page in the portal", "SPF niet gecontroleerd; zie de pagina van het domein in het portaal",
 	"move spam to the Junk folder", "verplaats spam naar Ongewenste e-mail",
 	"skip rblsmtpd for these addresses; do not set RELAYCLIENT", "sla rblsmtpd over voor deze adressen; zet RELAYCLIENT niet",
 	"afterward, run", "voer daarna uit",

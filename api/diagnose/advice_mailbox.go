@@ -92,7 +92,7 @@ func (a *adviceBuilder) clientSetupParagraphs() []string {
 func (a *adviceBuilder) writeAutoconfig(domains []directory.Domain) {
 	domains = slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return d.IsPushed() })
 	var zone strings.Builder
-	for _, d := range domains[:min(len(domains), maxShownDomains)] {
+	for _, d := range domains {
 		for _, r := range a.ports.autoconfig.Records(d.Name) {
 			zone.WriteString(r.ZoneEntry())
 		}

@@ -15,7 +15,7 @@ import (
 // mxSnippet returns MX records, in zone file format, that point the domains to hosts.
 func mxSnippet(domains []directory.Domain, hosts []string) wire.Snippet {
 	var b strings.Builder
-	for _, d := range domains[:min(len(domains), maxShownDomains)] {
+	for _, d := range domains {
 		for _, mx := range dnsrecords.RecommendedMX(hosts, d.BackupMX, nil) {
 			fmt.Fprintf(&b, "%s. 3600 IN MX %d %s.\n", d.Name, mx.Pref, mx.Host)
 		}
@@ -48,10 +48,14 @@ func (h *AdviceHandler) missingSendingRecords(ctx context.Context, domains []dir
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
-	entries := make([]string, min(len(domains), maxShownDomains))
+	entries := make([]string, len(domains))
 	var wg sync.WaitGroup
 	for i := range entries {
 		d := &domains[i]
+		if i >= maxCheckedDomains {
+			entries[i] = fmt.Sprintf("; %s: SPF not checked; see the domain's page in the portal\n", d.Name) + h.unpublishedKeys(d.Login, d.Name)
+			continue
+		}
 		wg.Go(func() {
 			if spf := h.DNSChecks.AnalyzeSPF(ctx, d.Name, addrs); spf.Verdict == wire.Bad {
 				entries[i] = spf.Advised.Zone

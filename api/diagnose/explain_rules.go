@@ -15,9 +15,6 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxRulesShown limits the number of rules in an explanation.
-const maxRulesShown = 5
-
 // ruleCheck returns a check that describes a rule and the number of the account's messages that it holds. Customers
 // are not shown the rule's conditions, author or reason.
 func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, forCustomer bool) wire.Check {
@@ -54,7 +51,7 @@ func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, targets func(*ru
 		}
 	}
 	slices.SortStableFunc(out, func(a, b wire.Check) int { return severity(b.Verdict) - severity(a.Verdict) })
-	return out[:min(len(out), maxRulesShown)], err
+	return out, err
 }
 
 // checkRules reports the operator rules that affect an account's inbound mail.

@@ -206,7 +206,7 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 		return nil, err
 	}
 	var out []wire.Check
-	for _, r := range rejections[:min(len(rejections), maxRejectionsShown)] {
+	for _, r := range rejections {
 		if e.now.Sub(r.At) > outboundRejectionLookback {
 			break
 		}
@@ -399,7 +399,7 @@ func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
 		}
 	}
 	if more := len(e.queues) - maxQueuesShown; more > 0 {
-		out = append(out, endpoint.NewCheck("queue", wire.OK, "", "mail is also queued for %s", endpoint.Plural(more, "other domain")))
+		out = append(out, endpoint.NewCheck("queue", wire.OK, "", "mail is also queued for %s; the message history lists it", endpoint.Plural(more, "other domain")))
 	}
 	if e.partial {
 		out = append(out, endpoint.NewCheck("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxMessageScan))
