@@ -94,7 +94,7 @@ func (f *finder) findWithMessageID(query, text string) error {
 	id := mail.NormalizeMessageID(query)
 	byID := &finder{h: f.h, dir: f.dir}
 	if id != "" {
-		if err := byID.searchHistory("messages with the Message-ID "+id, &history.Query{MessageID: id}); err != nil {
+		if err := byID.searchHistory("messages with the Message-ID "+id, &history.Query{MessageID: id}, params{"message_id": id}); err != nil {
 			return err
 		}
 	}
@@ -108,6 +108,7 @@ func (f *finder) findWithMessageID(query, text string) error {
 	if len(byID.Hits) > 0 || strings.Contains(text, "@") && !strings.HasPrefix(text, "@") {
 		f.Looked = append(f.Looked, byID.Looked...)
 	}
+	f.More = append(f.More, byID.More...)
 	for _, hit := range byID.Hits {
 		f.addMessageHit(hit)
 	}
@@ -165,7 +166,7 @@ func (f *finder) findMessage(id history.AttemptID) error {
 		return err
 	}
 	if len(entries) > 0 {
-		f.addAttempt(tracking.EntryToWire(&entries[0]))
+		f.addAttempt(f.h.History.Row(&entries[0]))
 		return nil
 	}
 	if id.Seq != 0 {
@@ -183,7 +184,8 @@ func (f *finder) findMessage(id history.AttemptID) error {
 }
 
 func (f *finder) addAttempt(row wire.HistoryRow) {
-	f.addMessageHit(wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason})
+	f.addMessageHit(wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason,
+		InMailbox: row.InMailbox, InJunk: row.InJunk})
 }
 
 func (f *finder) addMessageHit(hit wire.Hit) {
@@ -192,8 +194,12 @@ func (f *finder) addMessageHit(hit wire.Hit) {
 	}
 }
 
+// params holds the query parameters of wire.MoreHits.
+type params = map[string]string
+
 // searchHistory adds the newest messages that match q to the results. It reads only one page of the history.
-func (f *finder) searchHistory(description string, q *history.Query) error {
+// all selects the same messages in GET /history.
+func (f *finder) searchHistory(description string, q *history.Query, all params) error {
 	q.AllAccounts = q.Login == ""
 	f.addSearched(description)
 	if err := f.h.History.SelectLogins(q); err != nil {
@@ -202,14 +208,14 @@ func (f *finder) searchHistory(description string, q *history.Query) error {
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
 	rows := make([]wire.HistoryRow, 0, len(page.Entries))
 	for i := range page.Entries {
-		rows = append(rows, tracking.EntryToWire(&page.Entries[i]))
+		rows = append(rows, f.h.History.Row(&page.Entries[i]))
 	}
 	messages := wire.Fold(rows)
 	for _, m := range messages[:min(len(messages), maxHits)] {
 		f.addAttempt(m.HistoryRow)
 	}
-	if err == nil && page.More && len(messages) < maxHits {
-		f.addHint("Only recent history was searched. Use the History page to search further back.")
+	if page.More || len(messages) > maxHits {
+		f.More = append(f.More, wire.MoreHits{Kind: wire.HitMessage, Text: description, Params: all, Partial: len(messages) <= maxHits})
 	}
 	return err
 }
@@ -234,10 +240,10 @@ func (f *finder) findEmail(text string) error {
 	} else if dest.Account != nil {
 		f.addAccount(dest.Account.Login, f.describeRecipient(dest, a))
 	}
-	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}); err != nil {
+	if err := f.searchHistory("messages to "+string(a), &history.Query{To: history.NewPattern(string(a))}, params{"to": string(a)}); err != nil {
 		return err
 	}
-	err = f.searchHistory("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))})
+	err = f.searchHistory("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))}, params{"from": string(a)})
 	if len(f.Hits) == 0 {
 		f.addHint("If this is a Message-ID, also search for the sender or recipient. Mail that was rejected before DATA is recorded without its Message-ID.")
 		f.addHint(mailingServiceHint)
@@ -287,10 +293,11 @@ func (f *finder) findDomain(d mail.Domain) error {
 	} else if ok && q.Messages > 0 {
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitQueue, Name: string(q.Name), Text: endpoint.Plural(int(q.Messages), "message")})
 	}
-	if err := f.searchHistory("messages from @"+string(d), &history.Query{From: history.NewPattern("@" + string(d))}); err != nil {
+	if err := f.searchHistory("messages from @"+string(d), &history.Query{From: history.NewPattern("@" + string(d))}, params{"from": "@" + string(d)}); err != nil {
 		return err
 	}
-	if err := f.searchHistory("outbound messages to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Direction: history.Outbound}); err != nil || len(f.Hits) > 0 {
+	if err := f.searchHistory("outbound messages to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Direction: history.Outbound},
+		params{"to": "@" + string(d), "way": "sent"}); err != nil || len(f.Hits) > 0 {
 		return err
 	}
 	return f.findParentDomain(d)
@@ -327,7 +334,7 @@ func (f *finder) findIP(ip netip.Addr) error {
 	} else if registered {
 		f.addAccount(c.Login, "has the sending server "+ip.String())
 	}
-	return f.searchHistory("messages received from "+ip.String(), &history.Query{Client: netip.PrefixFrom(ip, ip.BitLen())})
+	return f.searchHistory("messages received from "+ip.String(), &history.Query{Client: netip.PrefixFrom(ip, ip.BitLen())}, params{"client": ip.String()})
 }
 
 // findByPrefix searches for logins and domains that start with text.
@@ -346,8 +353,13 @@ func (f *finder) findByPrefix(text string) error {
 		f.addAccount(login, describeLogin(a))
 		return nil
 	}
+	more := false
 	for a := range f.dir.Accounts(login, &err) {
-		if !strings.HasPrefix(string(a.Login), text) || len(f.Hits) == maxHits {
+		if !strings.HasPrefix(string(a.Login), text) {
+			break
+		}
+		if len(f.Hits) == maxHits {
+			more = true
 			break
 		}
 		f.addAccount(a.Login, "")
@@ -357,10 +369,17 @@ func (f *finder) findByPrefix(text string) error {
 	}
 	f.addSearched(fmt.Sprintf("domains that begin with %q", text))
 	for d := range f.dir.Domains(mail.Domain(text), &err) {
-		if !strings.HasPrefix(string(d.Name), text) || len(f.Hits) >= 2*maxHits {
+		if !strings.HasPrefix(string(d.Name), text) {
+			break
+		}
+		if len(f.Hits) >= 2*maxHits {
+			more = true
 			break
 		}
 		f.addAccount(d.Login, "owns "+string(d.Name))
+	}
+	if more {
+		f.More = append(f.More, wire.MoreHits{Kind: wire.HitAccount, Text: fmt.Sprintf("customers that match %q", text), Params: params{"text": text}})
 	}
 	if len(f.Hits) == 0 {
 		f.addHint("To match any part of a name, search the customer list.")

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
 
@@ -14,6 +15,7 @@ import (
 type Node interface {
 	Spool() spool.Reader
 	Directory() directory.Reader
+	Folders() folders.Reader
 	History() history.Reader
 	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

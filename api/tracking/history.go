@@ -19,6 +19,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
 )
 
@@ -289,18 +290,34 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 	return out, nil
 }
 
-// historyRow converts a history entry for a caller. It sets InMailbox from the spool, because the history does not
-// distinguish a mailbox from a queue.
+// historyRow converts a history entry for a caller.
 func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
-	out := EntryToWire(e)
+	out := h.Row(e)
 	if h.KeepSubjects() && c.CanSeeSubjectsOf(e.Login) {
 		out.Subject = e.Headers.Subject
 	}
+	return out
+}
+
+// Row converts a history entry, without the subject. It sets InMailbox and InJunk from the spool, because the history
+// does not distinguish a mailbox from a queue.
+func (h *HistoryHandler) Row(e *history.Entry) wire.HistoryRow {
+	out := EntryToWire(e)
 	if e.State == history.StateWaiting && !e.Outbound {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
 	}
+	out.InJunk = out.InMailbox && e.Verdict == history.Tag && h.isInJunk(spool.Item{Queue: spool.MailboxQueue(e.Login), ID: e.AttemptID.ID})
 	return out
+}
+
+// isInJunk reports whether the filter filed a message in Junk, and the user has not moved it.
+func (h *HistoryHandler) isInJunk(it spool.Item) bool {
+	if copies, err := h.Node.Folders().Locations(it); err != nil || len(copies) > 0 {
+		return slices.ContainsFunc(copies, func(l folders.Location) bool { return l.Entry.AutoFiled })
+	}
+	m, ok, err := h.Node.Spool().Message(it.Queue, it.ID) // a mailbox has no folders until it is first opened
+	return err == nil && ok && m.IsJunk()
 }
 
 // EntryToWire converts a history entry to its API form, without the subject.

@@ -14,6 +14,16 @@ type Found struct {
 	Looked []string `json:"looked" doc:"the searches that were performed"`
 	Else   []string `json:"else,omitempty" doc:"suggestions for further searches"`
 	Ours   bool     `json:"ours,omitempty" doc:"the query is one of the provider's source IPs"`
+
+	More []MoreHits `json:"more,omitempty" doc:"the searches whose results are incomplete"`
+}
+
+// MoreHits describes a search that stopped at a limit, and the list that has all of its results.
+type MoreHits struct {
+	Kind    string            `json:"kind" enum:"account,message"`
+	Text    string            `json:"text" doc:"what was searched for"`
+	Params  map[string]string `json:"params" doc:"query parameters that list all results: of /customers for accounts, and of /history for messages"`
+	Partial bool              `json:"partial,omitempty" doc:"only recent history was searched, so it is unknown whether more results exist"`
 }
 
 // Values of Hit.Kind.
@@ -36,6 +46,8 @@ type Hit struct {
 	Account    mail.Login `json:"account,omitempty"`
 	State      string     `json:"state,omitempty" doc:"see HistoryRow"`
 	Verdict    string     `json:"verdict,omitempty" doc:"see HistoryRow; defer means a temporary rejection that the sender will retry"`
+	InMailbox  bool       `json:"in_mailbox,omitempty" doc:"see HistoryRow"`
+	InJunk     bool       `json:"in_junk,omitempty" doc:"see HistoryRow"`
 }
 
 // PutOff reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received

@@ -50,6 +50,7 @@ type HistoryRow struct {
 	Reply      string         `json:"reply,omitempty" doc:"SMTP reply, if the attempt was rejected or deferred"`
 	State      string         `json:"state" doc:"waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
 	InMailbox  bool           `json:"in_mailbox,omitempty" doc:"in state waiting: the message is in the account's mailbox and no delivery is pending"`
+	InJunk     bool           `json:"in_junk,omitempty" doc:"with in_mailbox: the filter filed the message in Junk, and the user has not moved it"`
 	Times      int64          `json:"times,omitempty" doc:"number of similar attempts aggregated into this entry"`
 	First      *time.Time     `json:"first,omitempty" doc:"time of the first aggregated attempt"`
 	Events     []HistoryEvent `json:"events,omitempty" doc:"events for the message, in chronological order"`

@@ -72,7 +72,7 @@ var importLimits = map[string]string{
 	"portal/customer":  "api/client api/wire mail portal/web",
 	"portal/login":     "api/client api/wire mail portal/web github.com/boombuler/barcode",
 	"portal/staff":     "api/client api/wire mail portal/web",
-	"portal/web":       "api/client api/wire internal/forwarded internal/i18n mail mail/idn",
+	"portal/web":       "api/client api/historyview api/wire internal/forwarded internal/i18n internal/textfile mail mail/idn",
 	"portal/mailboxes": "api/wire mail portal/web",
 	"portal/webhooks":  "api/client api/wire mail portal/web",
 

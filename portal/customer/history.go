@@ -20,24 +20,45 @@ type historyPage struct {
 	Q, Direction, State string
 	MessageID, Subject  string
 	Rows                []wire.Told
-	Next                string // URL of the next page; empty on the last page
-	HasPrevious         bool   // this is not the first page
+	Next                string     // URL of the next page; empty on the last page
+	First               string     // URL of the first page; empty on that page
+	Fields              web.Fields // the dates, and the error of the search form
 }
 
 func showHistory(req *web.Request) error {
 	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
 		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), MessageID: req.Query("message_id"), Subject: req.Query("subject"),
-		HasPrevious: req.Query("after") != ""}
+		Fields: web.NewFields("since", req.Query("since"), "until", req.Query("until"))}
 	if _, err := mail.ParseID(p.Q); err == nil { // a queue ID, as quoted in notifications
 		return req.Redirect(req.Base + "/history/" + url.PathEscape(p.Q))
 	}
 	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Direction, State: p.State, MessageID: p.MessageID, Subject: p.Subject}
+	var err error
+	switch f.Since, f.Until, err = req.Period(); {
+	case err != nil:
+	case p.MessageID == "" && isKnownMessageID(req, p.Q) && !hasHistory(req, f): // it looks like an address
+		q := req.HTTP.URL.Query()
+		q.Del("q")
+		q.Set("message_id", p.Q)
+		return req.Redirect(req.Base + "/history?" + q.Encode())
+	case req.WantsCSV():
+		err = req.ExportHistory(f)
+	default:
+		err = renderHistory(req, p, f)
+	}
+	if err != nil && mail.KindOf(err) == mail.Invalid {
+		return req.RenderFormError("customer-history", p, &p.Fields, err)
+	}
+	return err
+}
+
+func renderHistory(req *web.Request, p *historyPage, f wire.HistoryFilter) error {
 	found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
 	if err != nil {
 		return err
 	}
-	if len(found.Rows) == 0 && !p.HasPrevious && p.MessageID == "" && isKnownMessageID(req, p.Q) { // it looks like an address
-		return req.Redirect(req.Base + "/history?" + url.Values{"message_id": {p.Q}, "way": {p.Direction}, "state": {p.State}}.Encode())
+	if req.Query("after") != "" {
+		p.First = nextPageURL(req, "")
 	}
 	if p.Rows = found.Rows; found.Next != "" {
 		p.Next = nextPageURL(req, found.Next)
@@ -47,17 +68,21 @@ func showHistory(req *web.Request) error {
 
 // isKnownMessageID reports whether the customer's history has a message with the Message-ID text.
 func isKnownMessageID(req *web.Request, text string) bool {
-	if text == "" {
-		return false
-	}
-	rows, _, _ := web.Collect(req.API.History(req.Ctx, wire.HistoryFilter{Account: req.Login(), MessageID: text}, web.ClientPage("", 1)), 1)
+	return text != "" && hasHistory(req, wire.HistoryFilter{Account: req.Login(), MessageID: text})
+}
+
+// hasHistory reports whether a history entry matches f.
+func hasHistory(req *web.Request, f wire.HistoryFilter) bool {
+	rows, _, _ := web.Collect(req.API.History(req.Ctx, f, web.ClientPage("", 1)), 1)
 	return len(rows) > 0
 }
 
-// nextPageURL returns the current URL with its cursor set to after.
+// nextPageURL returns the current URL with its cursor set to after. An empty cursor selects the first page.
 func nextPageURL(req *web.Request, after string) string {
 	q := req.HTTP.URL.Query()
-	q.Set("after", after)
+	if q.Set("after", after); after == "" {
+		q.Del("after")
+	}
 	return req.HTTP.URL.Path + "?" + q.Encode()
 }
 

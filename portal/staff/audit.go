@@ -38,6 +38,7 @@ type auditPage struct {
 	First     string
 	HasFilter bool
 	Partial   bool
+	WaitURL   string // see waitURL
 }
 
 func showAudit(req *web.Request) error {
@@ -50,7 +51,7 @@ func showAudit(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.Partial = partial
+	p.Partial, p.WaitURL = partial, waitURL(req)
 	for _, r := range rows {
 		p.Rows = append(p.Rows, newAuditRow(r))
 	}

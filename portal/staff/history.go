@@ -3,6 +3,7 @@ package staff
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"bsmtpd/api/wire"
@@ -26,7 +27,10 @@ type historyPage struct {
 	First        string
 	HasFilter    bool // a criterion other than the period is set
 	Error        string
+	AllTimeURL   string   // the same search without a period; empty if it has none
 	Partial      bool     // the search timed out
+	WaitURL      string   // see waitURL
+	MoreDomains  int      // number of domains beyond LocalDomains
 	LocalDomains []string // the sending account's domains, to find its mail in other customers' histories
 }
 
@@ -36,34 +40,64 @@ var periodsByHours = map[string]time.Duration{"1": time.Hour, "24": 24 * time.Ho
 // maxSenderDomains limits historyPage.LocalDomains.
 const maxSenderDomains = 10
 
-func showHistory(req *web.Request) error {
-	p := &historyPage{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}}
+// readHistoryForm returns the filter of the search form, and selects the effective period in the form.
+func readHistoryForm(req *web.Request) (_ wire.HistoryFilter, err error) {
+	form := req.HTTP.Form
 	f := wire.HistoryFilter{Account: mail.Login(req.Query("account")), To: req.Query("to"), From: req.Query("from"), Client: req.Query("client"), State: req.Query("state"), Way: req.Query("way"),
 		MessageID: req.Query("message_id"), Subject: req.Query("subject")}
 	if verdict := req.Query("verdict"); verdict != "" {
 		f.Verdict = []string{verdict}
 	}
-	if f.MessageID != "" { // the form's default period would hide an older message
-		p.Fields.Values.Set("hours", "all")
-	} else if req.Query("hours") == "" && f.Account == "" {
-		p.Fields.Values.Set("hours", "24")
-	} else if f.Account != "" && req.Query("hours") == "" {
-		p.Fields.Values.Set("hours", "all")
+	if day := req.Query("day"); day != "" { // short for a range of one day
+		form.Set("since", day)
+		form.Set("until", day)
 	}
-	if d, ok := periodsByHours[p.Fields.Value("hours")]; ok {
+	f.Since, f.Until, err = req.Period()
+	d, recent := periodsByHours[req.Query("hours")]
+	switch {
+	case err != nil || !f.Since.IsZero() || !f.Until.IsZero():
+		form.Set("hours", "dates")
+	case f.MessageID != "": // the form's default period would hide an older message
+		form.Set("hours", "all")
+	case recent:
 		f.Since = time.Now().Add(-d)
+	case req.Query("hours") == "" && f.Account == "":
+		form.Set("hours", "24")
+		f.Since = time.Now().Add(-periodsByHours["24"])
+	default:
+		form.Set("hours", "all")
 	}
-	if day, err := time.ParseInLocation("2006-01-02", req.Query("day"), req.Site.Zone); err == nil {
-		f.Since, f.Until = day, day.AddDate(0, 0, 1)
+	return f, err
+}
+
+func showHistory(req *web.Request) error {
+	req.HTTP.ParseForm() // malformed parameters are ignored, as in Query
+	p := &historyPage{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: req.HTTP.Form}}
+	f, err := readHistoryForm(req)
+	switch {
+	case err != nil:
+	case req.WantsCSV():
+		err = req.ExportHistory(f)
+	default:
+		err = renderHistory(req, p, f)
 	}
+	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
+		p.Error = err.Error()
+		return req.RenderStatus("history", wire.StatusOf(mail.Invalid), p)
+	}
+	return err
+}
+
+func renderHistory(req *web.Request, p *historyPage, f wire.HistoryFilter) error {
 	for name, values := range p.Fields.Values {
-		p.HasFilter = p.HasFilter || name != "after" && name != "hours" && values[0] != ""
+		p.HasFilter = p.HasFilter || !slices.Contains([]string{"after", "hours", "since", "until", "day", "wait"}, name) && values[0] != ""
 	}
 	if f.Way == "sent" && f.Account != "" {
 		if a, err := req.API.Account(req.Ctx, f.Account); err == nil {
 			for _, d := range a.Domains[:min(len(a.Domains), maxSenderDomains)] {
 				p.LocalDomains = append(p.LocalDomains, string(d.Name))
 			}
+			p.MoreDomains = len(a.Domains) - len(p.LocalDomains)
 		}
 	}
 	next := ""
@@ -72,18 +106,17 @@ func showHistory(req *web.Request) error {
 		next = found.Next
 		return found.Rows, next != "", err
 	})
-	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
-		p.Error = err.Error()
-		return req.RenderStatus("history", wire.StatusOf(mail.Invalid), p)
-	}
 	if err != nil {
 		return err
 	}
-	if p.Rows, p.Partial = rows, partial; more {
-		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {next}}.Encode()
+	if p.Rows, p.Partial, p.WaitURL = rows, partial, waitURL(req); more {
+		p.NextURL = urlWith(req, "after", next)
 	}
 	if req.Query("after") != "" {
 		p.First = urlWith(req)
+	}
+	if p.Fields.Value("hours") != "all" {
+		p.AllTimeURL = urlWith(req, "hours", "all", "since", "", "until", "", "day", "")
 	}
 	return req.Render("history", p)
 }

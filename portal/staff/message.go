@@ -125,6 +125,9 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 		p.Timeline = append(p.Timeline, arrival)
 	}
 	verdict := timelineStep{At: r.Time, Title: verdictLabels[r.Verdict], Text: r.Reason, Reply: r.Reply}
+	if r.InJunk {
+		verdict.Title = "Tagged by the filter and filed in Junk"
+	}
 	if multiAccount {
 		verdict.Title += " for " + string(r.Account)
 	}

@@ -2,6 +2,7 @@ package staff
 
 import (
 	"context"
+	"net/http"
 	"time"
 
 	"bsmtpd/portal/web"
@@ -24,12 +25,28 @@ func urlWith(req *web.Request, pairs ...string) string {
 	return req.HTTP.URL.Path + "?" + q.Encode()
 }
 
-const searchTimeout = 3 * time.Second // some filters match one record in a million
+const (
+	searchTimeout     = 3 * time.Second  // some filters match one record in a million
+	longSearchTimeout = 50 * time.Second // below the usual timeout of a reverse proxy
+)
 
-// searchWithTimeout runs search for at most searchTimeout. On a timeout it returns the results so far and sets
-// partial.
+// waitURL returns the URL that repeats the current search with longSearchTimeout, or "" if that already applies.
+func waitURL(req *web.Request) string {
+	if req.Query("wait") != "" {
+		return ""
+	}
+	return urlWith(req, "wait", "1", "after", req.Query("after"))
+}
+
+// searchWithTimeout runs search for at most searchTimeout, or longer at a waitURL. On a timeout it returns the
+// results so far and sets partial.
 func searchWithTimeout[T any](req *web.Request, search func(*web.Request) ([]T, bool, error)) (out []T, more, partial bool, err error) {
-	ctx, cancel := context.WithTimeout(req.Ctx, searchTimeout)
+	timeout := searchTimeout
+	if req.Query("wait") != "" {
+		timeout = longSearchTimeout
+		http.NewResponseController(req.Writer).SetWriteDeadline(time.Now().Add(2 * timeout))
+	}
+	ctx, cancel := context.WithTimeout(req.Ctx, timeout)
 	defer cancel()
 	limited := *req
 	limited.Ctx = ctx

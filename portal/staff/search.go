@@ -44,16 +44,33 @@ func showSearch(req *web.Request) error {
 	}
 	for _, h := range p.Found.Hits {
 		state := h.State
-		if h.PutOff() {
+		switch {
+		case h.PutOff():
 			state = stateDeferred
+		case h.InJunk:
+			state = stateJunk
+		case h.InMailbox:
+			state = wire.StateMailbox
 		}
 		p.Rows = append(p.Rows, searchRow{h, hitLink(&h), stateBadges[state]})
 	}
 	p.Sender = matchedSender(p.Found)
-	if len(p.Rows) == 1 {
+	if len(p.Rows) == 1 && len(p.Found.More) == 0 {
 		return req.Redirect(p.Rows[0].Link)
 	}
 	return req.Render("find", p)
+}
+
+// MoreLink returns the URL of the list that has all results of an incomplete search.
+func (*searchPage) MoreLink(m wire.MoreHits) string {
+	if m.Kind == wire.HitAccount {
+		return "/customers?q=" + url.QueryEscape(m.Params["text"])
+	}
+	q := url.Values{"hours": {"all"}}
+	for name, value := range m.Params {
+		q.Set(name, value)
+	}
+	return "/history?" + q.Encode()
 }
 
 // matchedSender returns the query as ADDRESS or @DOMAIN if it matches the sender of a result, and "" otherwise.
@@ -87,11 +104,14 @@ type badge struct{ Label, Class string }
 // seen an error.
 const stateDeferred = "put off"
 
+// stateJunk is the state of a message that the filter filed in Junk.
+const stateJunk = "junk"
+
 // stateBadges maps message states, from both the history and the queues, to badges.
 var stateBadges = map[string]badge{
 	"waiting": {"queued", ""}, "delivered": {"delivered", "ok"}, "returned": {"bounced", "wrong"}, "removed": {"removed", "hold"},
 	"quarantined": {"quarantined", "hold"}, "expired": {"expired in quarantine", ""}, "refused": {"rejected", "wrong"}, stateDeferred: {"deferred, sender will retry", "busy"},
 	wire.StateActive: {"delivering", "busy"}, wire.StateDeferred: {"queued", ""}, wire.StateHold: {"on hold", "hold"},
 	wire.StateMailbox: {"in mailbox", ""}, wire.StateQuarantine: {"quarantined", "hold"}, wire.StateTrash: {"removed", "hold"},
-	wire.StateDeleted: {"deleted by the customer", "hold"},
+	wire.StateDeleted: {"deleted by the customer", "hold"}, stateJunk: {"filed in Junk", "hold"},
 }

@@ -16,6 +16,9 @@ func (req *Request) Period() (since, until time.Time, err error) {
 	}
 	if until, err = req.dateField("until"); !until.IsZero() {
 		until = until.AddDate(0, 0, 1).Add(-time.Microsecond)
+		if until.Before(since) {
+			err = mail.Fail(mail.Invalid, req.Text("list.bad-range"))
+		}
 	}
 	return since, until, err
 }

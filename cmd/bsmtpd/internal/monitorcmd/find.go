@@ -1,6 +1,8 @@
 package monitorcmd
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -31,6 +33,9 @@ Message-ID header. Exit code 3 means that nothing was found.`,
 				err = a.PrintJSON(f)
 			} else {
 				err = showFindResults(a, &f)
+			}
+			for _, m := range f.More {
+				noteMoreHits(a, m)
 			}
 			if err == nil && len(f.Hits) == 0 && !f.Ours {
 				return cli.ErrNoMatch
@@ -64,10 +69,38 @@ func showFindResults(a *cli.App, f *wire.Found) error {
 			timestamp = output.Timestamp(h.Time)
 		}
 		state := a.StateLabel(h.State)
-		if h.PutOff() {
+		switch {
+		case h.InJunk:
+			state = a.Label("in Junk", state)
+		case h.InMailbox:
+			state = a.Label("in mailbox", state)
+		case h.PutOff():
 			state = a.Label("deferred", "put off")
 		}
 		t.Row(h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
 	}
 	return t.Flush()
+}
+
+// noteMoreHits reports an incomplete search, with the command that lists all of its results.
+func noteMoreHits(a *cli.App, m wire.MoreHits) {
+	command := "bsmtpd history search"
+	if m.Kind == wire.HitAccount {
+		command = "bsmtpd account find"
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Params)) {
+		switch value := output.ShellQuote(m.Params[name]); name {
+		case "text":
+			command += " " + value
+		case "way":
+			command += " --" + value
+		default:
+			command += " --" + output.ShellQuote(strings.ReplaceAll(name, "_", "-")) + " " + value
+		}
+	}
+	finding := "there are more"
+	if m.Partial {
+		finding = "only recent history was searched for"
+	}
+	a.Note("%s %s; to list all: %s --limit 0", finding, output.Sanitize(m.Text), command)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/historyview"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -52,7 +53,7 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
 	s.StringVar(&f.account, "account", "", "match this account")
 	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
-	s.StringVar(&f.until, "until", "", "end time (same syntax as --since)")
+	s.StringVar(&f.until, "until", "", "end time (same syntax as --since); a date includes that whole day")
 	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these filter verdicts: "+strings.Join(Verdicts, ", "))
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
@@ -94,6 +95,9 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 	if out.Until, err = cli.ParseTime("--until", f.until, now, true); err != nil {
 		return out, err
 	}
+	if !out.Until.IsZero() && out.Until.Before(out.Since) {
+		return out, cli.Usagef("--until (%s) is before --since (%s)", output.Timestamp(out.Until), output.Timestamp(out.Since))
+	}
 	for _, v := range f.verdict {
 		if !slices.Contains(Verdicts, v) {
 			return out, cli.Usagef("--verdict %s: use %s", v, strings.Join(Verdicts, ", "))
@@ -130,7 +134,8 @@ account with --account.`,
   bsmtpd history search --domain jansen.example --from @shop.example
   bsmtpd history search --account jansen --state rejected --since 2h
   bsmtpd history search --account jansen --sent --state bounced
-  bsmtpd history search --client 192.0.2.0/24 --limit 0 -o json`,
+  bsmtpd history search --client 192.0.2.0/24 --limit 0 -o json
+  bsmtpd history search --since 2026-12-01 --until 2026-12-31 --limit 0 -o csv`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := searchHistory(c.Context(), a, &f, limit)
@@ -210,67 +215,72 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	if err != nil {
 		return 0, err
 	}
-	extra := 0
+	if !a.JSON() && !a.CSV() {
+		return printHistoryTable(ctx, a, cl, filter, limit)
+	}
+	t := a.Table(historyview.CSVHeader()...)
 	var newest time.Time
-	if limit > 0 && !a.JSON() {
-		extra = 1 // to detect whether there are more results
-	}
-	columns := []string{a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT")}
-	switch {
-	case a.CSV():
-		columns = append(columns, "SUBJECT", "MESSAGE ID")
-	case f.subject != "":
-		columns = append(columns, "SUBJECT")
-	}
-	t := a.Table(columns...)
-	addRows := func(groups []wire.Told) error {
-		for _, r := range groups {
-			cells := []string{output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
-				a.OptionalSize(r.Size), formatGroupOutcome(a, &r), r.Subject, r.MessageID}
-			t.Row(cells[:len(columns)]...)
-		}
-		return t.Err // for example, a closed pipe
-	}
-	if limit > 0 && !a.JSON() && !a.CSV() {
-		page, err := cl.HistoryTold(ctx, filter, "", limit)
-		if err = cmp.Or(addRows(page.Rows), err, t.Flush()); err == nil && page.Next != "" && len(page.Rows) > 0 {
-			printNextPageHint(a, page.Rows[0].Time, page.Until)
-		}
-		return len(page.Rows), err
-	}
-	var rows []wire.HistoryRow
-	flush := func() error {
-		groups := groupAttempts(a, rows)
-		rows = rows[:0]
-		return addRows(groups)
-	}
-	for r, err := range cl.History(ctx, filter, client.Page{Limit: max(0, limit) + extra}) {
+	for r, err := range cl.History(ctx, filter, cli.PageFor(limit)) {
 		if err != nil {
-			return n, cmp.Or(flush(), err)
+			return n, cmp.Or(t.Flush(), err)
 		}
 		if n++; n == 1 {
 			newest = r.Time
 		}
 		if limit > 0 && n > limit {
-			if err := cmp.Or(flush(), t.Flush()); err != nil {
-				return n, err
-			}
+			err := t.Flush()
 			printNextPageHint(a, newest, r.Time)
-			return n, nil
+			return n, err
 		}
 		if a.JSON() {
-			if err := a.PrintJSON(r); err != nil {
-				return n, err
-			}
-			continue
+			err = a.PrintJSON(r)
+		} else {
+			t.Row(historyview.CSVRow(&r, time.Local, output.Duration)...)
 		}
-		if rows = append(rows, r); len(rows) == historyBatchSize {
-			if err := flush(); err != nil {
-				return n, err
-			}
+		if err = cmp.Or(err, t.Err); err != nil {
+			return n, err
 		}
 	}
-	return n, cmp.Or(flush(), t.Flush())
+	return n, t.Flush()
+}
+
+// printHistoryTable prints one row for each message, with its attempts merged, and returns the number of rows.
+func printHistoryTable(ctx context.Context, a *cli.App, cl *client.Client, filter wire.HistoryFilter, limit int) (n int, err error) {
+	columns := []string{"TIME", "ID", "~FROM", "~TO", ">SIZE", "OUTCOME"}
+	if filter.Subject != "" {
+		columns = append(columns, "SUBJECT")
+	}
+	t := a.Table(columns...)
+	addRows := func(groups []wire.Told) error {
+		for _, r := range groups {
+			cells := []string{output.Timestamp(r.Time), r.ID, historyview.Sender(&r.HistoryRow), a.Recipients(r.Recipients),
+				a.OptionalSize(r.Size), formatGroupOutcome(a, &r), r.Subject}
+			t.Row(cells[:len(columns)]...)
+		}
+		n += len(groups)
+		return t.Err // for example, a closed pipe
+	}
+	if limit > 0 {
+		page, err := cl.HistoryTold(ctx, filter, "", limit)
+		if err = cmp.Or(addRows(page.Rows), err, t.Flush()); err == nil && page.Next != "" && n > 0 {
+			printNextPageHint(a, page.Rows[0].Time, page.Until)
+		}
+		return n, err
+	}
+	var rows []wire.HistoryRow
+	for r, readErr := range cl.History(ctx, filter, client.Page{}) {
+		if err = readErr; err != nil {
+			break
+		}
+		if rows = append(rows, r); len(rows) == historyBatchSize {
+			if err := addRows(wire.Fold(rows)); err != nil {
+				return n, err
+			}
+			rows = rows[:0]
+		}
+	}
+	err = cmp.Or(addRows(wire.Fold(rows)), err, t.Flush())
+	return n, err
 }
 
 // printNextPageHint explains how to see further results. During a flood, the whole page may fall within one second,
@@ -283,17 +293,6 @@ func printNextPageHint(a *cli.App, newest, until time.Time) {
 	a.Note("more results exist; use --limit 0 to show all, or --until %q for the next page", output.Timestamp(until))
 }
 
-// groupAttempts merges the attempts for each message into one row. CSV output keeps one row per attempt.
-func groupAttempts(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
-	if !a.CSV() {
-		return wire.Fold(rows)
-	}
-	for _, r := range rows {
-		out = append(out, wire.Told{HistoryRow: r})
-	}
-	return out
-}
-
 // formatGroupOutcome is like formatOutcome, but adds how often the message was deferred earlier.
 func formatGroupOutcome(a *cli.App, r *wire.Told) string {
 	earlierDeferrals := r.PutOffs
@@ -304,15 +303,6 @@ func formatGroupOutcome(a *cli.App, r *wire.Told) string {
 		return formatOutcome(a, &r.HistoryRow)
 	}
 	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), formatOutcome(a, &r.HistoryRow))
-}
-
-// historySender returns the sender of r. For an aggregate of many attempts, it returns their number and client
-// address.
-func historySender(r *wire.HistoryRow) string {
-	if r.Times > 0 {
-		return strings.TrimSpace(output.Plural(r.Times, "attempt") + " from " + cmp.Or(r.Client, "several networks"))
-	}
-	return cmp.Or(r.Sender, r.Client)
 }
 
 func historyShow(a *cli.App) *cobra.Command {
@@ -445,6 +435,9 @@ func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.His
 func nextStep(r *wire.HistoryRow) string {
 	switch r.State {
 	case "waiting":
+		if r.InJunk {
+			return "Filed in the Junk folder of the mailbox."
+		}
 		if r.InMailbox {
 			return "Stored in the mailbox until the customer fetches or deletes it."
 		}

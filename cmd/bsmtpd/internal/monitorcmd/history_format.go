@@ -3,8 +3,8 @@ package monitorcmd
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
+	"bsmtpd/api/historyview"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -15,55 +15,7 @@ const maxOutcomeWidth = 90
 
 // formatOutcome briefly describes the outcome of an attempt.
 func formatOutcome(a *cli.App, r *wire.HistoryRow) string {
-	var last wire.HistoryEvent
-	if len(r.Events) > 0 {
-		last = r.Events[len(r.Events)-1]
-	}
-	for _, e := range r.Events { // show the bounce, even if deliveries to other recipients followed
-		if r.State == "returned" && e.What == "returned" {
-			last = e
-		}
-	}
-	text, reason := r.State, last.Words
-	switch r.State {
-	case "waiting":
-		text, reason = "queued", ""
-		if r.InMailbox {
-			text = "in the mailbox"
-		}
-	case "delivered":
-		if last.What == "collected" {
-			text = "fetched"
-		}
-		text += " after " + output.Duration(last.Time.Sub(r.Time))
-	case "returned":
-		text = "BOUNCED"
-		delivered := r.Reached()
-		bounced := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(delivered, to) })
-		if len(bounced) < len(r.Recipients) {
-			text += " for " + a.Recipients(bounced)
-		}
-	case "removed":
-		text += " by " + last.By
-		if last.What == "deleted" {
-			text = "deleted by the customer"
-		}
-	case "quarantined":
-		text, reason = "QUARANTINED", cmp.Or(r.Reason, last.Words)
-	case "expired":
-		text, reason = "expired from quarantine", ""
-	case "refused":
-		text, reason = "REJECTED", cmp.Or(r.Reason, r.Reply)
-		if r.Verdict == "defer" {
-			text = "deferred, sender will retry"
-		}
-	}
-	if r.Verdict == "tag" {
-		text += ", tagged as spam"
-	}
-	if reason != "" {
-		text += ": " + reason
-	}
+	text := historyview.Outcome(r, a.Recipients, output.Duration)
 	if runes := []rune(text); len(runes) > maxOutcomeWidth && !a.CSV() {
 		text = string(runes[:maxOutcomeWidth-1]) + "…"
 	}
