@@ -6,12 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
 )
-
-const maxDomainChoices = 200 // domains in a drop-down list
 
 // filterPage is the template data for the spam filter settings.
 type filterPage struct {
@@ -63,7 +62,7 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 		return err
 	}
 	p := &filterPage{Frame: web.Frame{Title: req.Text("menu.filter"), Current: "filter"}, Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, InvalidKey: invalidKey}
-	if p.Domains, _, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage("", maxDomainChoices)), maxDomainChoices); err != nil {
+	if p.Domains, err = web.All(req.API.Domains(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
 	if !current.Filtered {
@@ -146,13 +145,13 @@ func updateFilter(req *web.Request) error {
 	return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("filter.saved")})
 }
 
-const maxListEntries = 200 // allowlist and blocklist entries shown
+const maxListEntries = 200 // allowlist and blocklist entries per page
 
 // sendersPage is the template data for the account's allowlist and blocklist.
 type sendersPage struct {
 	web.Frame
 	Entries           []wire.ListEntry
-	More              bool
+	Pager             web.Pager
 	Domains           []wire.Domain
 	Domain            string // Domain, Pattern, List and Reason are the submitted entry
 	Pattern           string
@@ -169,11 +168,11 @@ func showSenders(req *web.Request) error {
 func renderSenders(req *web.Request, status int, p *sendersPage) error {
 	p.Title, p.Current = req.Text("menu.senders"), "senders"
 	var err error
-	if p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, accountListFilter(req)), maxListEntries); err != nil {
+	if p.Entries, p.Pager, err = web.Paginate(req, req.Base+"/senders", req.API.Entries(req.Ctx, accountListFilter(req)), maxListEntries); err != nil {
 		return err
 	}
 	slices.SortStableFunc(p.Entries, func(a, b wire.ListEntry) int { return strings.Compare(a.List, b.List) })
-	if p.Domains, _, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage("", maxDomainChoices)), maxDomainChoices); err != nil {
+	if p.Domains, err = web.All(req.API.Domains(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
 	return req.RenderStatus("customer-senders", status, p)

@@ -5,12 +5,11 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
 )
-
-const maxSendingRows = 100
 
 // sendingPage is the template data for the outbound mail page.
 type sendingPage struct {
@@ -40,10 +39,10 @@ func renderSending(req *web.Request, formErr error) error {
 	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {
 		return err
 	}
-	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, req.Login(), web.ClientPage("", maxSendingRows)), maxSendingRows); err != nil {
+	if p.Servers, err = web.All(req.API.RelayServers(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
-	if p.Requests, _, err = web.Collect(req.API.RelayRequests(req.Ctx, req.Login()), maxSendingRows); err != nil {
+	if p.Requests, err = web.All(req.API.RelayRequests(req.Ctx, req.Login())); err != nil {
 		return err
 	}
 	for info, err := range req.API.Passwords(req.Ctx, req.Login()) {
@@ -63,7 +62,7 @@ func renderSending(req *web.Request, formErr error) error {
 			p.Limits = append(p.Limits, l)
 		}
 	}
-	if p.Forwards, _, err = web.Collect(req.API.Forwards(req.Ctx, req.Login(), web.ClientPage("", maxSendingRows)), maxSendingRows); err != nil {
+	if p.Forwards, err = web.All(req.API.Forwards(req.Ctx, req.Login(), client.Page{})); err != nil {
 		return err
 	}
 	if formErr != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/portal/web"
@@ -77,7 +78,7 @@ type removeServerPage struct {
 
 func confirmRemoveServer(req *web.Request) error {
 	name := strings.ToLower(req.Query("server"))
-	for s, err := range req.API.RelayServers(req.Ctx, req.Login(), web.ClientPage("", maxSendingRows)) {
+	for s, err := range req.API.RelayServers(req.Ctx, req.Login(), client.Page{}) {
 		if err != nil {
 			return err
 		}

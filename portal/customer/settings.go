@@ -42,7 +42,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	if p.TestResult == nil && p.RouteError == "" {
 		p.Route = p.Info.Route
 	}
-	p.Domains = p.Info.Domains[:min(len(p.Info.Domains), maxDomainChoices)]
+	p.Domains = p.Info.Domains
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}

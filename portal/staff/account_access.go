@@ -43,13 +43,13 @@ func loadAccessPage(req *web.Request) (*accessPage, error) {
 		return nil, err
 	}
 	p := &accessPage{Frame: web.Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, HasTOTP: a.Factor}
-	if p.Passwords, _, err = web.Collect(req.API.Passwords(req.Ctx, a.Login), 200); err != nil {
+	if p.Passwords, err = web.All(req.API.Passwords(req.Ctx, a.Login)); err != nil {
 		return nil, err
 	}
-	if p.Sessions, _, err = web.Collect(req.API.Sessions(req.Ctx, "account/"+string(a.Login)), 50); err != nil {
+	if p.Sessions, err = web.All(req.API.Sessions(req.Ctx, "account/"+string(a.Login))); err != nil {
 		return nil, err
 	}
-	users, _, err := web.Collect(req.API.People(req.Ctx, client.Page{}), 1000)
+	users, err := web.All(req.API.People(req.Ctx, client.Page{}))
 	for _, user := range users {
 		if user.Role == "partner" {
 			p.Partners = append(p.Partners, user.Name)
@@ -113,7 +113,7 @@ func endCustomerSessions(req *web.Request) error {
 	principal := "account/" + string(login)
 	id := req.Form("id")
 	if id != "" { // the posted session ID must belong to this customer
-		sessions, _, err := web.Collect(req.API.Sessions(req.Ctx, principal), 1000)
+		sessions, err := web.All(req.API.Sessions(req.Ctx, principal))
 		if err != nil {
 			return err
 		}
@@ -169,15 +169,13 @@ type forwardsPage struct {
 	Fields   web.Fields
 }
 
-const maxForwards = 1000 // the most that a customer can have
-
 func loadForwardsPage(req *web.Request) (*forwardsPage, error) {
 	a, err := loadAccount(req)
 	if err != nil {
 		return nil, err
 	}
 	p := &forwardsPage{Frame: web.Frame{Title: "Forwarding for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields()}
-	p.Forwards, _, err = web.Collect(req.API.Forwards(req.Ctx, a.Login, client.Page{}), maxForwards)
+	p.Forwards, err = web.All(req.API.Forwards(req.Ctx, a.Login, client.Page{}))
 	return p, err
 }
 

@@ -62,13 +62,39 @@ type domainPage struct {
 	Domain        wire.Domain
 	Check         wire.DomainCheck
 	Known         wire.Recipients
-	Unknown       []wire.KnownRecipient // a sample of the recipients that do not exist on the customer's server
+	Unknown       []wire.KnownRecipient // one page of the recipients that do not exist on the customer's server
+	UnknownNext   string                // cursor of the next page; empty on the last page
 	Keys          wire.DKIM
 	SPF           *wire.SPF
 	DNS           wire.DNSDomain
 	Fields        web.Fields
 	LookupAddress string // recipient that the user searched for
 	LookupResult  *wire.KnownRecipient
+}
+
+// Limits for one page of unknown recipients.
+const (
+	unknownPageSize  = 25
+	maxRecipientScan = 5000
+)
+
+// loadUnknown sets Unknown and UnknownNext.
+func (p *domainPage) loadUnknown(req *web.Request) error {
+	scanned, after := 0, req.Query("after")
+	for rcpt, err := range req.API.Recipients(req.Ctx, p.Domain.Name, false, client.Page{After: after}) {
+		if err != nil {
+			return err
+		}
+		unknown := rcpt.Standing == "unknown"
+		if scanned == maxRecipientScan || unknown && len(p.Unknown) == unknownPageSize {
+			p.UnknownNext = after
+			break
+		}
+		if scanned, after = scanned+1, string(rcpt.Address); unknown {
+			p.Unknown = append(p.Unknown, rcpt)
+		}
+	}
+	return nil
 }
 
 func domainPath(login mail.Login, d mail.Domain) string {
@@ -109,13 +135,8 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 	if spf, serr := req.API.SPF(req.Ctx, string(d.Name)); serr == nil {
 		p.SPF = &spf
 	}
-	for rcpt, err := range req.API.Recipients(req.Ctx, d.Name, false, client.Page{Limit: 200}) {
-		if err != nil {
-			return nil, err
-		}
-		if rcpt.Standing == "unknown" && len(p.Unknown) < 10 {
-			p.Unknown = append(p.Unknown, rcpt)
-		}
+	if err := p.loadUnknown(req); err != nil {
+		return nil, err
 	}
 	if p.LookupAddress != "" {
 		rcpt, err := req.API.Recipient(req.Ctx, d.Name, p.LookupAddress)

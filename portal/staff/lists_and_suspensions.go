@@ -22,7 +22,7 @@ func registerListsAndSuspensions(s *web.Site) {
 	s.HandleOperatorForm("/rules/resume", showResume, resumeDelivery)
 }
 
-const maxListEntries = 500 // per page; use the filter to find the rest
+const maxListEntries = 500 // per page
 
 // rulesPage is the template data of the page that lists sender list entries, suspensions and rules.
 type rulesPage struct {
@@ -31,7 +31,7 @@ type rulesPage struct {
 	Pattern           string
 	List              string
 	Entries           []wire.ListEntry
-	More              bool
+	Pager             web.Pager
 	Suspensions       []wire.Suspension
 	Rules             []wire.Rule
 	Fields            web.Fields
@@ -43,7 +43,7 @@ func loadRulesPage(req *web.Request) (*rulesPage, error) {
 	q := req.HTTP.URL.Query()
 	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Account: mail.Login(q.Get("account")), Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", q.Get("account"))}
 	var err error
-	p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
+	p.Entries, p.Pager, err = web.Paginate(req, "/rules", req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
 	if err != nil {
 		return nil, err
 	}

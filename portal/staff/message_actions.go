@@ -210,6 +210,7 @@ type actionPage struct {
 	Description string
 	Hidden      url.Values
 	Subjects    []subjectRow
+	Others      []subjectRow // the remaining subjects, which are collapsed
 	ByID        bool
 	Customers   int64
 	Reason      string
@@ -263,6 +264,7 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 	}
 	const maxSubjects = 12
 	if n := len(p.Subjects); n > maxSubjects { // keep the most frequent and the rarest, which may be selected by mistake
+		p.Others = p.Subjects[maxSubjects/2 : n-maxSubjects/2]
 		p.Subjects = slices.Concat(p.Subjects[:maxSubjects/2], p.Subjects[n-maxSubjects/2:])
 	}
 	return req.RenderStatus("message-confirm", status, p)

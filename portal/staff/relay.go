@@ -43,10 +43,10 @@ func loadRelayPage(req *web.Request) (*relayPage, error) {
 		return nil, err
 	}
 	p := &relayPage{fixFrame: fixFrame{web.Frame{Title: "Outbound mail for " + string(a.Login), Current: "customers"}}, Login: a.Login, Fields: web.NewFields()}
-	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, a.Login, client.Page{}), 1000); err != nil {
+	if p.Servers, err = web.All(req.API.RelayServers(req.Ctx, a.Login, client.Page{})); err != nil {
 		return nil, err
 	}
-	if p.Requests, _, err = web.Collect(req.API.RelayRequests(req.Ctx, a.Login), maxRequestsShown); err != nil {
+	if p.Requests, err = web.All(req.API.RelayRequests(req.Ctx, a.Login)); err != nil {
 		return nil, err
 	}
 	if p.Diagnosis, err = web.Optional(req.API.ExplainRelay(req.Ctx, string(a.Login))); err != nil {

@@ -15,12 +15,12 @@ const (
 type requestsPage struct {
 	web.Frame
 	Requests []wire.RelayRequest
-	More     bool
+	Pager    web.Pager
 }
 
 func showRelayRequests(req *web.Request) (err error) {
 	p := &requestsPage{Frame: web.Frame{Title: "Sending server requests", Current: "dashboard"}}
-	if p.Requests, p.More, err = web.Collect(req.API.PendingRelayRequests(req.Ctx), maxRequestsShown); err != nil {
+	if p.Requests, p.Pager, err = web.Paginate(req, requestsPath, req.API.PendingRelayRequests(req.Ctx), maxRequestsShown); err != nil {
 		return err
 	}
 	return req.Render("server-requests", p)

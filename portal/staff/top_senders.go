@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"math"
 	"strconv"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 type sendersPage struct {
 	web.Frame
 	Ranking wire.RelaySenders
+	Pager   web.Pager
 	Minutes int
 	Periods []rankingPeriod
 }
@@ -24,6 +26,8 @@ type rankingPeriod struct {
 
 var rankingPeriods = []rankingPeriod{{10, "10 minutes"}, {60, "hour"}, {24 * 60, "day"}}
 
+const sendersPageSize = 50
+
 // showTopSenders lists the customers who have recently sent the most outbound mail.
 func showTopSenders(req *web.Request) error {
 	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "dashboard"}, Minutes: 60, Periods: rankingPeriods}
@@ -31,7 +35,17 @@ func showTopSenders(req *web.Request) error {
 		p.Minutes = n
 	}
 	var err error
-	if p.Ranking, err = req.API.RelaySenders(req.Ctx, time.Now().Add(-time.Duration(p.Minutes)*time.Minute), 50); err != nil {
+	if p.Ranking, err = req.API.RelaySenders(req.Ctx, time.Now().Add(-time.Duration(p.Minutes)*time.Minute), math.MaxInt32); err != nil {
+		return err
+	}
+	senders := func(yield func(wire.RelaySender, error) bool) {
+		for _, s := range p.Ranking.Senders {
+			if !yield(s, nil) {
+				return
+			}
+		}
+	}
+	if p.Ranking.Senders, p.Pager, err = web.Paginate(req, "/senders", senders, sendersPageSize); err != nil {
 		return err
 	}
 	p.At = p.Ranking.At

@@ -37,7 +37,7 @@ func requireRecentOperator(s *web.Site, h web.Handler) http.HandlerFunc {
 // Maximum numbers of rows per page.
 const (
 	usersPageSize            = 100
-	maxSessions              = 100
+	sessionsPageSize         = 100
 	partnerCustomersPageSize = 50
 )
 
@@ -48,40 +48,32 @@ type usersPage struct {
 	Next     string // cursor of the next page; empty on the last page
 	After    string
 	Sessions []wire.SessionInfo // sessions of staff users and partners
+	Pager    web.Pager          // of Sessions
 	Issuer   string
 	Groups   web.SSO
-}
-
-// collectUpTo returns at most limit items of seq and reports whether there are more.
-func collectUpTo[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
-	for item, err := range seq {
-		if err != nil {
-			return nil, false, err
-		}
-		if len(out) == limit {
-			return out, true, nil
-		}
-		out = append(out, item)
-	}
-	return out, false, nil
 }
 
 func showUsers(req *web.Request) error {
 	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "users"}, After: req.Query("after")}
 	more := false
 	var err error
-	if p.Users, more, err = collectUpTo(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
+	if p.Users, more, err = web.Collect(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
 		return err
 	}
 	if more {
 		p.Next = p.Users[usersPageSize-1].Name
 	}
-	for _, kind := range []string{"person/", "oidc/"} {
-		sessions, _, err := collectUpTo(req.API.Sessions(req.Ctx, kind), maxSessions)
-		if err != nil {
-			return err
+	sessions := func(yield func(wire.SessionInfo, error) bool) {
+		for _, kind := range []string{"person/", "oidc/"} {
+			for s, err := range req.API.Sessions(req.Ctx, kind) {
+				if !yield(s, err) {
+					return
+				}
+			}
 		}
-		p.Sessions = append(p.Sessions, sessions...)
+	}
+	if p.Sessions, p.Pager, err = web.Paginate(req, "/people", sessions, sessionsPageSize); err != nil {
+		return err
 	}
 	p.Groups = req.Site.Settings().SSO
 	p.Issuer = p.Groups.Name
@@ -179,14 +171,14 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 	}
 	p.Title, p.Current = name, "users"
 	p.CanEdit, p.IsSelf = req.Me.Role == "operator", req.Me.Name == "person/"+name
-	if p.Sessions, _, err = collectUpTo(req.API.Sessions(req.Ctx, "person/"+name), maxSessions); err != nil {
+	if p.Sessions, err = web.All(req.API.Sessions(req.Ctx, "person/"+name)); err != nil {
 		return err
 	}
-	if p.Passkeys, _, err = collectUpTo(req.API.Passkeys(req.Ctx, "person/"+name), maxSessions); err != nil {
+	if p.Passkeys, err = web.All(req.API.Passkeys(req.Ctx, "person/"+name)); err != nil {
 		return err
 	}
 	if p.User.Role == "partner" {
-		customers, more, err := collectUpTo(req.API.Customers(req.Ctx, name, client.Page{After: req.Query("after"), Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
+		customers, more, err := web.Collect(req.API.Customers(req.Ctx, name, client.Page{After: req.Query("after"), Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
 		if err != nil {
 			return err
 		}
@@ -222,15 +214,15 @@ func confirmUserAction(req *web.Request) error {
 	default:
 		return web.NotFound()
 	}
-	sessions, _, err := collectUpTo(req.API.Sessions(req.Ctx, "person/"+p.Title), maxSessions)
+	sessions, err := web.All(req.API.Sessions(req.Ctx, "person/"+p.Title))
 	if err != nil {
 		return err
 	}
-	passkeys, _, err := collectUpTo(req.API.Passkeys(req.Ctx, "person/"+p.Title), maxSessions)
+	passkeys, err := web.All(req.API.Passkeys(req.Ctx, "person/"+p.Title))
 	if err != nil {
 		return err
 	}
-	customers, more, err := collectUpTo(req.API.Customers(req.Ctx, p.Title, client.Page{Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
+	customers, more, err := web.Collect(req.API.Customers(req.Ctx, p.Title, client.Page{Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
 	if err != nil {
 		return err
 	}

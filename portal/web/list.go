@@ -3,6 +3,8 @@ package web
 import (
 	"context"
 	"errors"
+	"math"
+	"strconv"
 	"strings"
 
 	"bsmtpd/api/client"
@@ -14,7 +16,8 @@ import (
 // ClientPage returns the pagination parameters for an API list request.
 func ClientPage(after string, limit int) client.Page { return client.Page{After: after, Limit: limit} }
 
-// Collect returns at most limit items of seq and reports whether there are more.
+// Collect returns at most limit items of seq and reports whether there are more. A page that shows the items must
+// then link to the rest.
 func Collect[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
 	for row, rerr := range seq {
 		if rerr != nil {
@@ -26,6 +29,49 @@ func Collect[T any](seq func(func(T, error) bool), limit int) (out []T, more boo
 		out = append(out, row)
 	}
 	return out, false, nil
+}
+
+// All returns all items of seq. Use it for lists whose length the server limits when items are added, such as an
+// account's forwards.
+func All[T any](seq func(func(T, error) bool)) ([]T, error) {
+	out, _, err := Collect(seq, math.MaxInt)
+	return out, err
+}
+
+// Pager is the data of the template "pager".
+type Pager struct {
+	First, Last       int    // positions of the first and last item shown, counted from 1
+	FirstURL, NextURL string // empty on the first and last page, respectively
+}
+
+// Paginate returns the page of seq that the query parameter "page" selects, or the last page if the list is shorter.
+// It serves lists for which the API has no cursor. path is the URL path that shows the list.
+func Paginate[T any](req *Request, path string, seq func(func(T, error) bool), size int) (out []T, p Pager, err error) {
+	wanted, _ := strconv.Atoi(req.Query("page")) // an invalid number selects the first page
+	link := func(page int) string {
+		q := req.HTTP.URL.Query()
+		q.Set("page", strconv.Itoa(page))
+		return path + "?" + q.Encode()
+	}
+	page := 1
+	for item, err := range seq {
+		if err != nil {
+			return nil, p, err
+		}
+		if len(out) == size {
+			if page >= wanted {
+				p.NextURL = link(page + 1)
+				break
+			}
+			page, out = page+1, out[:0]
+		}
+		out = append(out, item)
+	}
+	if page > 1 {
+		p.FirstURL = link(1)
+	}
+	p.First, p.Last = (page-1)*size+1, (page-1)*size+len(out)
+	return out, p, nil
 }
 
 // Optional ignores "not found" errors and timeouts, so that one missing part does not fail a whole page.

@@ -91,7 +91,7 @@ func renderEvents(req *web.Request, p *eventsPage, formErr error) (err error) {
 	if p.Feed, err = req.API.Feed(req.Ctx, p.Login); err != nil {
 		return err
 	}
-	if p.Hooks, _, err = web.Collect(req.API.Webhooks(req.Ctx, p.Login), maxWebhooks); err != nil {
+	if p.Hooks, err = web.All(req.API.Webhooks(req.Ctx, p.Login)); err != nil {
 		return err
 	}
 	if p.Feed.Kept > 0 {
@@ -190,7 +190,7 @@ type webhooksPage struct {
 	web.Frame
 	Feeds wire.Feed
 	Hooks []wire.Webhook
-	More  bool
+	Pager web.Pager
 }
 
 func showAllWebhooks(req *web.Request) (err error) {
@@ -198,7 +198,7 @@ func showAllWebhooks(req *web.Request) (err error) {
 	if p.Feeds, err = req.API.Feed(req.Ctx, ""); err != nil {
 		return err
 	}
-	if p.Hooks, p.More, err = web.Collect(req.API.Webhooks(req.Ctx, ""), maxWebhooks); err != nil {
+	if p.Hooks, p.Pager, err = web.Paginate(req, req.HTTP.URL.Path, req.API.Webhooks(req.Ctx, ""), maxWebhooks); err != nil {
 		return err
 	}
 	return req.Render("webhooks", p)
