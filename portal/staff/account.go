@@ -124,7 +124,7 @@ func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	if p.Outbound, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.LanguageName)); err != nil {
 		return err
 	}
-	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, login, client.Page{Limit: 20}), 20); err != nil {
+	if p.Servers, err = web.All(req.API.RelayServers(req.Ctx, login, client.Page{})); err != nil {
 		return err
 	}
 	month := time.Now().UTC()
