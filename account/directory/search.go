@@ -10,9 +10,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxIndexMatches limits the accounts that one search finds through their domains and fixed addresses.
-const maxIndexMatches = 10_000
-
 // Search returns up to limit accounts after the given login, in login order, that contain query in their login,
 // contact, aliases, RADIUS names, route host, inactive reason, domain names, fixed addresses or the addresses of
 // their user mailboxes. It filters on the raw bytes before decoding, so searching 100,000 accounts takes tens of
@@ -73,7 +70,7 @@ func (a *Account) containsText(query string) bool {
 }
 
 // searchIndexes finds accounts by domain name, fixed address, and the address or login of a user mailbox. It also
-// resolves an email address with Lookup.
+// resolves an email address with Lookup. The result has at most one entry per account.
 func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	out := map[mail.Login]bool{}
 	if query == "" {
@@ -110,9 +107,6 @@ func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 				out[mail.Login(v)] = true
 			} else if d, derr := domainTable.Decode(k, v); derr == nil {
 				out[d.Login] = true
-			}
-			if len(out) == maxIndexMatches {
-				return out, err
 			}
 		}
 	}
