@@ -174,7 +174,7 @@ type Deps struct {
 	NotReady func() []string
 	// Warnings returns problems that need an operator's attention but do not stop the node from serving. It may be
 	// nil.
-	Warnings func() []string
+	Warnings func() wire.Warnings
 	// Sandbox returns the restrictions that apply to the process. It may be nil.
 	Sandbox func() *wire.Confinement
 	// UnmatchedLogins returns the recent logins that matched no account, on all nodes. It may be nil.
@@ -279,7 +279,7 @@ func New(cfg Config, deps Deps) *Server {
 		deps.Admit = func() error { return nil }
 	}
 	if deps.Warnings == nil {
-		deps.Warnings = func() []string { return nil }
+		deps.Warnings = func() wire.Warnings { return nil }
 	}
 	if deps.NotReady == nil {
 		deps.NotReady = func() []string { return nil }

@@ -56,7 +56,7 @@ func TestReplicaMismatchIsReported(t *testing.T) {
 	}
 	write(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
 	wantWarning(compare(), "node "+mismatched.name+" differs from the majority")
-	if w := strings.Join(tc.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
+	if w := strings.Join(tc.leader().Warnings().Texts(), " "); !strings.Contains(w, "cluster resync") {
 		t.Errorf("warnings = %q", w)
 	}
 

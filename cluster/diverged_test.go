@@ -46,7 +46,7 @@ func (tc *testCluster) kill(tn *testNode) {
 func (tc *testCluster) waitWarning(tn *testNode, text string) {
 	tc.t.Helper()
 	tc.eventually(fmt.Sprintf("%s warns %q", tn.name, text), func() error {
-		if all := strings.Join(tn.Warnings(), "\n"); !strings.Contains(all, text) {
+		if all := strings.Join(tn.Warnings().Texts(), "\n"); !strings.Contains(all, text) {
 			return fmt.Errorf("warnings: %s", all)
 		}
 		return nil

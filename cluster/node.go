@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/consensus/clock"
 	"bsmtpd/cluster/consensus/logadapter"
 	"bsmtpd/cluster/consensus/raftlog"
@@ -68,7 +69,7 @@ type Options struct {
 	// NotReady returns the reasons why this node should receive no traffic, for SelfStatus.
 	NotReady func() []string
 	// Warnings returns the warnings that SelfStatus reports in addition to Node.Warnings. It may be nil.
-	Warnings func() []string
+	Warnings func() wire.Warnings
 	// SourceIPs returns the source addresses of this node's pushes, for SelfStatus. The result is nil if they are
 	// not known yet, and empty if the operating system chooses.
 	SourceIPs func() []netip.Addr

@@ -92,7 +92,7 @@ func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
 				}
 			}
 		}
-		if got, want := strings.Join(l.Warnings(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
+		if got, want := strings.Join(l.Warnings().Texts(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
 			t.Errorf("the warnings lack %q: %s", want, got)
 		}
 
@@ -126,7 +126,7 @@ func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
 			if _, err := l.Downgrade(t.Context(), "op"); err != nil {
 				t.Fatal(err)
 			}
-			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings(), "\n"), "spool downgrade") {
+			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings().Texts(), "\n"), "spool downgrade") {
 				t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
 			}
 			tc.eventually("the metric shows the deferral", func() error {

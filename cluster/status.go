@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/cluster/bodies/bodysync"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
@@ -60,6 +61,8 @@ type SelfStatus struct {
 	Warnings      []string        `json:"warnings,omitempty"`  // see Options.Warnings
 	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.SourceIPs; nil from older builds
 	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.IPPool; nil from older builds
+
+	WarningTopics []wire.Topic `json:"warning_topics,omitempty"` // of each of Warnings; nil from older builds
 
 	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
 
@@ -158,11 +161,13 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 	if id := n.certs.identity.Load(); id != nil {
 		s.CAFingerprint = pki.FingerprintOf(id.CA).String()
 	}
-	s.Warnings, s.Encryption, s.CatchUp = n.Warnings(), n.Encryption(), n.CatchUpProgress()
+	s.Encryption, s.CatchUp = n.Encryption(), n.CatchUpProgress()
 	s.UnmatchedLogins = n.unmatched.list()
+	warnings := n.Warnings()
 	if n.opts.Warnings != nil {
-		s.Warnings = append(s.Warnings, n.opts.Warnings()...)
+		warnings = append(warnings, n.opts.Warnings()...)
 	}
+	s.Warnings, s.WarningTopics = warnings.Texts(), warnings.Topics()
 	if n.opts.NotReady != nil {
 		s.NotReady = n.opts.NotReady()
 	}
@@ -182,14 +187,16 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 }
 
 // Warnings returns the problems that need an operator's attention but have not stopped the node.
-func (n *Node) Warnings() (out []string) {
+func (n *Node) Warnings() (out wire.Warnings) {
 	rollback, _ := n.RollbackWarning()
-	for _, w := range []string{rollback, n.oldMembersWarning(), n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning(), n.comparer.warning(), n.divergedPeersWarning(), n.logAgeWarning()} {
-		if w != "" {
-			out = append(out, w)
-		}
-	}
-	return append(append(out, n.keptWarnings()...), n.recovery.warnings()...)
+	out.Add(wire.TopicDivergence, rollback)
+	out.Add(wire.TopicVersions, n.oldMembersWarning())
+	out.Add(wire.TopicDamage, n.DamageWarning(), n.bodyRepair.Warning(), n.dropWarning())
+	out.Add(wire.TopicDivergence, n.comparer.warning(), n.divergedPeersWarning())
+	out.Add(wire.TopicMirror, n.logAgeWarning())
+	out.Add(wire.TopicDamage, n.keptWarnings()...)
+	out.Add(wire.TopicDivergence, n.recovery.warnings()...)
+	return out
 }
 
 func (n *Node) serveStatus(w http.ResponseWriter, r *http.Request) {

@@ -93,10 +93,12 @@ func (n *Node) catchUpText() string {
 const maxClockSkew = 10 * time.Second
 
 // warnings returns the problems that need an operator's attention but do not stop the node from serving.
-func (n *Node) warnings() []string { return append(n.cluster.Warnings(), n.componentWarnings()...) }
+func (n *Node) warnings() wire.Warnings {
+	return append(n.cluster.Warnings(), n.componentWarnings()...)
+}
 
 // advertisedWarnings returns the warnings that are sent to other nodes, so that an operator sees them on any node.
-func (n *Node) advertisedWarnings() []string {
+func (n *Node) advertisedWarnings() wire.Warnings {
 	if !n.ready.Load() { // the components may not exist yet
 		return nil
 	}
@@ -104,58 +106,58 @@ func (n *Node) advertisedWarnings() []string {
 }
 
 // componentWarnings returns the warnings of all components except the cluster.
-func (n *Node) componentWarnings() (out []string) {
+func (n *Node) componentWarnings() (out wire.Warnings) {
 	if n.testCopy {
 		return n.testCopyWarnings()
 	}
 	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // NotReady reports more severe conditions
-		out = append(out, wire.Refusing+err.Error())
+		out.Add(wire.TopicDisk, wire.Refusing+err.Error())
 	}
 	if n.configWatcher != nil {
-		out = append(out, n.configWatcher.Warnings()...)
+		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
 	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > maxClockSkew {
-		out = append(out, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
+		out.Add(wire.TopicClock, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
 	}
 	if n.opts.LogError != nil {
 		if err := n.opts.LogError(); err != nil {
-			out = append(out, fmt.Sprintf("this node is dropping log messages (%v): free up space for the log, or restart the server if the log reader has exited", err))
+			out.Add(wire.TopicLog, fmt.Sprintf("this node is dropping log messages (%v): free up space for the log, or restart the server if the log reader has exited", err))
 		}
 	}
-	out = append(out, n.keySource.Warnings()...)
+	out.Add(wire.TopicEncryption, n.keySource.Warnings()...)
 	if err := n.cluster.RekeyError(); err != nil {
-		out = append(out, wire.Unrewritten+err.Error())
+		out.Add(wire.TopicEncryption, wire.Unrewritten+err.Error())
 	}
-	out = append(out, n.sandboxWarnings()...)
-	out = append(out, n.smtpd.CertWarnings()...)
-	out = append(out, n.mailboxCertWarnings()...)
-	out = append(out, n.clientCerts.Warnings()...)
-	out = append(out, n.acme.Warnings()...)
-	out = append(out, n.api.CertificateWarnings()...)
-	out = append(out, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)
-	out = append(out, n.starttlsWarnings()...)
-	out = append(out, n.srsMX.Warnings()...)
-	out = append(out, n.forward.Warnings()...)
-	out = append(out, n.ipMonitor.Warnings()...)
-	out = append(out, n.dnsWatcher.Warnings()...)
-	out = append(out, n.ldapSync.Warnings()...)
-	out = append(out, n.port25.Warnings()...)
-	out = append(out, n.webhooks.Warnings()...)
+	out.Add(wire.TopicSandbox, n.sandboxWarnings()...)
+	out.Add(wire.TopicTLS, n.smtpd.CertWarnings()...)
+	out.Add(wire.TopicTLS, n.mailboxCertWarnings()...)
+	out.Add(wire.TopicTLS, n.clientCerts.Warnings()...)
+	out.Add(wire.TopicTLS, n.acme.Warnings()...)
+	out.Add(wire.TopicTLS, n.api.CertificateWarnings()...)
+	out.Add(wire.TopicExposure, config.ExposureWarnings(n.appliedConfig.Load(), n.ListenAddrs())...)
+	out.Add(wire.TopicTLS, n.starttlsWarnings()...)
+	out.Add(wire.TopicForwarding, n.srsMX.Warnings()...)
+	out.Add(wire.TopicForwarding, n.forward.Warnings()...)
+	out.Add(wire.TopicSourceIP, n.ipMonitor.Warnings()...)
+	out.Add(wire.TopicCustomerDNS, n.dnsWatcher.Warnings()...)
+	out.Add(wire.TopicLDAP, n.ldapSync.Warnings()...)
+	out.Add(wire.TopicPort25, n.port25.Warnings()...)
+	out.Add(wire.TopicWebhooks, n.webhooks.Warnings()...)
 	if err := n.owner.Lost(); err != nil {
-		out = append(out, err.Error())
+		out.Add(wire.TopicOwnership, err.Error())
 	}
-	out = append(out, n.backups.Warnings()...)
-	out = append(out, n.mover.Warnings()...)
-	out = append(out, n.objectsWarnings()...)
-	out = append(out, n.backups.VersioningWarnings()...)
-	out = append(out, n.postmaster.Warnings()...)
-	out = append(out, n.mirror.Load().Warnings()...)
+	out.Add(wire.TopicBackup, n.backups.Warnings()...)
+	out.Add(wire.TopicMoves, n.mover.Warnings()...)
+	out.Add(wire.TopicObjectStore, n.objectsWarnings()...)
+	out.Add(wire.TopicBackup, n.backups.VersioningWarnings()...)
+	out.Add(wire.TopicPostmaster, n.postmaster.Warnings()...)
+	out.Add(wire.TopicMirror, n.mirror.Load().Warnings()...)
 	if noDomains, err := n.cluster.Directory().HasNoDomains(); noDomains && err == nil && n.cluster.CatchUpProgress() == nil {
 		deferred := "all mail"
 		if len(n.opts.Config.Node.ProviderDomains) > 0 {
 			deferred = "all mail except to the provider's own addresses"
 		}
-		out = append(out, "no domains are configured, so "+deferred+" is deferred with 451: add or import domains (bsmtpd account import); "+
+		out.Add(wire.TopicNoDomains, "no domains are configured, so "+deferred+" is deferred with 451: add or import domains (bsmtpd account import); "+
 			"if domains existed before, check that this is the right data directory and cluster")
 	}
 	return out

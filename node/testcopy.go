@@ -55,6 +55,8 @@ func testCopyTiers(tiers []tier) (out []tier) {
 }
 
 // testCopyWarnings replaces Node.componentWarnings, most of which are about services that a test copy does not run.
-func (n *Node) testCopyWarnings() []string {
-	return append([]string{wire.TestCopyNotice}, n.keySource.Warnings()...)
+func (n *Node) testCopyWarnings() (out wire.Warnings) {
+	out.Add(wire.TopicTestCopy, wire.TestCopyNotice)
+	out.Add(wire.TopicEncryption, n.keySource.Warnings()...)
+	return out
 }

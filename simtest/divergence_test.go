@@ -57,7 +57,7 @@ func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
 				w.Sleep(time.Minute)
 				holder.Restart()
 				w.SleepUntil(2*time.Minute, "the node reports the recovery", func() bool {
-					return slices.ContainsFunc(holder.proc.node.Cluster().Warnings(), func(s string) bool { return strings.Contains(s, "none is left") })
+					return slices.ContainsFunc(holder.proc.node.Cluster().Warnings().Texts(), func(s string) bool { return strings.Contains(s, "none is left") })
 				})
 				if holder.metric("cluster_diverged", nil) != 1 {
 					w.Errorf("the metric does not show the divergence")

@@ -156,7 +156,7 @@ func TestADivergedNodeRecoversMailFromTheObjectStore(t *testing.T) {
 		w.SleepUntil(2*time.Minute, "the diverged node stops", holder.isDown)
 		holder.Restart()
 		w.SleepUntil(2*time.Minute, "the node reports the recovery", func() bool {
-			return slices.ContainsFunc(holder.proc.node.Cluster().Warnings(), func(s string) bool {
+			return slices.ContainsFunc(holder.proc.node.Cluster().Warnings().Texts(), func(s string) bool {
 				return strings.Contains(s, fmt.Sprint(len(onlyOnHolder), " messages that only it held"))
 			})
 		})

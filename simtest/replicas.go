@@ -30,7 +30,7 @@ func (ns *nodeSet) replicas() (out []replica) {
 		if rollback, _ := n.proc.node.Cluster().RollbackWarning(); rollback != "" && !n.restored { // simulated disks never lose synced data
 			ns.Errorf("%s wrongly reports lost log entries: %s", n.name, rollback)
 		}
-		for _, warning := range n.proc.node.Cluster().Warnings() { // the nodes also compare their own replicas
+		for _, warning := range n.proc.node.Cluster().Warnings().Texts() { // the nodes also compare their own replicas
 			if strings.Contains(warning, "replica") {
 				ns.reportViolation(7, "%s says: %s", n.name, warning)
 			}

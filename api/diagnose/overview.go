@@ -31,7 +31,7 @@ type OverviewHandler struct {
 	NodeName string // this node's name
 	Version  string
 	NotReady func() []string
-	Warnings func() []string
+	Warnings func() wire.Warnings
 	Admit    func() error
 	Disk     func() (Disk, error)                                       // may be nil
 	Flow     func(now mail.Time) (from mail.Time, minutes []spool.Flow) // may be nil

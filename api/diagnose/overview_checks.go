@@ -34,8 +34,8 @@ type healthChecker struct {
 	suspensions []spool.Suspension
 	rules       []wire.Rule
 
-	warnings       []string            // distinct node warnings, in the order first seen
-	nodesByWarning map[string][]string // the nodes that report each warning
+	warnings       wire.Warnings       // distinct node warnings, in the order first seen
+	nodesByWarning map[string][]string // the nodes that report each warning, by its text
 }
 
 // Warning thresholds.
@@ -72,22 +72,24 @@ func (c *healthChecker) run() []wire.Finding {
 	return c.findings
 }
 
-func (c *healthChecker) report(name string, v wire.Verdict, subject, finding, reason, advice string) {
-	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Why: reason, About: subject})
+func (c *healthChecker) report(topic wire.Topic, name string, v wire.Verdict, subject, finding, reason, advice string) {
+	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Topic: topic, Why: reason, About: subject})
 }
 
 // reportOK records a passed check, for which only the name is displayed.
-func (c *healthChecker) reportOK(name string) { c.report(name, wire.OK, "", "", "", "") }
+func (c *healthChecker) reportOK(name string) {
+	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: wire.OK}})
+}
 
 func (c *healthChecker) checkLeader() {
 	if c.system.cluster.Leader == "" {
-		c.report("leader", wire.Bad, "", "The cluster has no leader", "Mail is not being accepted or delivered. Sending servers will queue it and retry.",
+		c.report(wire.TopicQuorum, "leader", wire.Bad, "", "The cluster has no leader", "Mail is not being accepted or delivered. Sending servers will queue it and retry.",
 			"Start the missing nodes. A majority of the voters must be running and able to reach each other.")
 		return
 	}
 	c.reportOK("leader")
 	if c.system.cluster.TwoVotes() {
-		c.report("votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
+		c.report(wire.TopicQuorum, "votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
 			"Add a third node (a small one is enough), or make one node a non-voter (node.cluster.learner).")
 		return
 	}
@@ -97,52 +99,45 @@ func (c *healthChecker) checkLeader() {
 func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 	subject := "member/" + m.Node
 	if m.Node == c.h.NodeName { // bypass the cache, so that an operator sees the effect of a fix immediately
-		m.Reasons, m.Warnings = c.h.NotReady(), c.h.Warnings()
+		warnings := c.h.Warnings()
+		m.Reasons, m.Warnings, m.WarningTopics = c.h.NotReady(), warnings.Texts(), warnings.Topics()
 		m.Ready = len(m.Reasons) == 0
 	}
 	switch {
 	case !m.Reachable:
-		c.report("node "+m.Node, wire.Bad, subject, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
+		c.report(wire.TopicNode, "node "+m.Node, wire.Bad, subject, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
 		return
 	case !m.Ready && m.CatchUp != nil && m.CatchUp.Cause != "":
-		c.report("node "+m.Node, wire.Bad, subject, m.Node+" cannot catch up", strings.Join(m.Reasons, "; "), "Fix the reported cause. The node then resumes automatically.")
+		c.report(wire.TopicCatchUp, "node "+m.Node, wire.Bad, subject, m.Node+" cannot catch up", strings.Join(m.Reasons, "; "), "Fix the reported cause. The node then resumes automatically.")
 		return
 	case !m.Ready && m.CatchUp != nil:
-		c.report("node "+m.Node, wire.Warn, subject, m.Node+" is catching up", strings.Join(m.Reasons, "; "), "Wait, and keep the other nodes running. The node accepts mail when it has caught up.")
+		c.report(wire.TopicCatchUp, "node "+m.Node, wire.Warn, subject, m.Node+" is catching up", strings.Join(m.Reasons, "; "), "Wait, and keep the other nodes running. The node accepts mail when it has caught up.")
 	case !m.Ready && strings.Contains(strings.Join(m.Reasons, " "), wire.NoSpace):
-		c.report("node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), c.freeSpaceAdvice(m))
+		c.report(wire.TopicDisk, "node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), c.freeSpaceAdvice(m))
 		return
 	case !m.Ready:
-		c.report("node "+m.Node, wire.Bad, subject, m.Node+" is not accepting mail", strings.Join(m.Reasons, "; "), "Fix the reported problem on that node.")
+		c.report(wire.TopicNode, "node "+m.Node, wire.Bad, subject, m.Node+" is not accepting mail", strings.Join(m.Reasons, "; "), "Fix the reported problem on that node.")
 	default:
 		c.reportOK("node " + m.Node)
 	}
 	c.checkDisk(m)
 	if offset := time.Duration(m.ClockOffMS) * time.Millisecond; offset.Abs() > maxClockOffset {
-		c.report("clock of "+m.Node, wire.Warn, subject, fmt.Sprintf("The clock on %s is off by %s", m.Node, offset.Abs().Round(time.Second)),
+		c.report(wire.TopicClock, "clock of "+m.Node, wire.Warn, subject, fmt.Sprintf("The clock on %s is off by %s", m.Node, offset.Abs().Round(time.Second)),
 			"The node uses the other nodes' time until its clock is corrected.", "Check that NTP is running on the node.")
 	} else {
 		c.reportOK("clock of " + m.Node)
 	}
 	if remaining := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && remaining < certExpiryWarning {
-		c.report("certificate of "+m.Node, wire.Warn, subject, fmt.Sprintf("The cluster certificate of %s has not been renewed", m.Node),
+		c.report(wire.TopicNodeCertificate, "certificate of "+m.Node, wire.Warn, subject, fmt.Sprintf("The cluster certificate of %s has not been renewed", m.Node),
 			fmt.Sprintf("It expires in %s. The other nodes will then reject connections with this node.", formatAge(max(0, remaining))), "Check the node's log for the cause.")
 	}
-	for _, w := range m.Warnings {
-		if strings.HasPrefix(w, wire.Refusing) || strings.HasPrefix(w, wire.WrongClock) {
-			continue // already reported by the checks above
-		}
-		if c.nodesByWarning[w] == nil {
-			c.warnings = append(c.warnings, w)
-		}
-		c.nodesByWarning[w] = append(c.nodesByWarning[w], m.Node)
-	}
+	c.collectWarnings(m)
 	for _, p := range m.Pool {
 		if p.Fault == "clean" || p.Fault == "untried" {
 			continue
 		}
 		problem, advice := describeIPFault(p.Fault)
-		c.report("address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("Outbound IP %s on %s %s", p.Address, m.Node, problem),
+		c.report(wire.TopicSourceIP, "address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("Outbound IP %s on %s %s", p.Address, m.Node, problem),
 			strings.Join(p.Why, "; "), advice)
 	}
 }
@@ -163,21 +158,37 @@ func describeIPFault(fault string) (problem, advice string) {
 	return "is " + fault, ""
 }
 
+// collectWarnings adds a member's warnings to c.warnings. If an older node has the same warning as an upgraded one,
+// the topic comes from the latter.
+func (c *healthChecker) collectWarnings(m *wire.ClusterMember) {
+	for _, w := range m.WarningsWithTopics() {
+		if strings.HasPrefix(w.Text, wire.Refusing) || strings.HasPrefix(w.Text, wire.WrongClock) {
+			continue // checkMember reports these itself
+		}
+		if c.nodesByWarning[w.Text] == nil {
+			c.warnings = append(c.warnings, w)
+		} else if i := slices.Index(c.warnings, wire.Warning{Topic: wire.TopicOther, Text: w.Text}); i >= 0 {
+			c.warnings[i] = w
+		}
+		c.nodesByWarning[w.Text] = append(c.nodesByWarning[w.Text], m.Node)
+	}
+}
+
 // reportWarnings reports each node warning once, with the nodes that have it. Nodes have similar configurations, so
 // they often share warnings.
 func (c *healthChecker) reportWarnings() {
-	for _, w := range c.warnings {
-		nodes := c.nodesByWarning[w]
+	for _, warning := range c.warnings {
+		w, nodes := warning.Text, c.nodesByWarning[warning.Text]
 		if c.reportTLSWarning(w, nodes) {
 			continue
 		}
 		if strings.HasPrefix(w, wire.OldMembers) {
 			reason, advice, _ := strings.Cut(w, "; ")
-			c.report("protocol", wire.Bad, "member/"+nodes[0], "Mail is not accepted on "+strings.Join(nodes, ", "), reason, "To accept mail again: "+advice+".")
+			c.report(wire.TopicVersions, "protocol", wire.Bad, "member/"+nodes[0], "Mail is not accepted on "+strings.Join(nodes, ", "), reason, "To accept mail again: "+advice+".")
 			continue
 		}
 		finding := "Warning on " + strings.Join(nodes, ", ")
-		c.report("warning", wire.Warn, "member/"+nodes[0], finding, w, "")
+		c.report(warning.Topic, "warning", wire.Warn, "member/"+nodes[0], finding, w, "")
 	}
 }
 
@@ -189,7 +200,7 @@ func (c *healthChecker) checkVersions() {
 		}
 	}
 	if len(versions) > 1 {
-		c.report("versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(versions)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
+		c.report(wire.TopicVersions, "versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(versions)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
 		return
 	}
 	c.reportOK("versions")
@@ -223,7 +234,7 @@ func (c *healthChecker) checkSettings() {
 			values = append(values, fmt.Sprintf("%s: %s", strings.Join(nodes, ", "), cmp.Or(value, "not set")))
 		}
 		slices.Sort(values)
-		c.report("setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(values, "; "),
+		c.report(wire.TopicSettings, "setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(values, "; "),
 			"Configure the same value on every node. Otherwise, how a message is handled depends on the node that processes it.")
 	}
 	if consistent {
@@ -234,32 +245,32 @@ func (c *healthChecker) checkSettings() {
 func (c *healthChecker) checkQueues() {
 	stats := c.queues
 	if stats.unscheduled > 0 {
-		c.report("next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(stats.unscheduled), "queue")),
+		c.report(wire.TopicSchedule, "next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(stats.unscheduled), "queue")),
 			"The queue sweep will pick it up within hours.", "Retry all queues now, and report this as a bug.")
 	} else {
 		c.reportOK("next attempts")
 	}
 	if len(stats.refusing) > 0 {
-		c.report("servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", serversHave(int64(len(stats.refusing))), joinLogins(stats.refusing)),
+		c.report(wire.TopicRefusingServers, "servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", serversHave(int64(len(stats.refusing))), joinLogins(stats.refusing)),
 			"The mail stays queued until the problem is fixed.", "For the reason: bsmtpd account explain "+string(stats.refusing[0])+
 				". If many servers are affected at once, check whether your source IP is on a blocklist.")
 	} else {
 		c.reportOK("customers' servers")
 	}
 	if stats.smarthostRefused != "" {
-		c.report("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
+		c.report(wire.TopicSmarthost, "smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
 	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
-		c.report("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), joinLogins(deferringAll)),
+		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), joinLogins(deferringAll)),
 			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(deferringAll[0]))
 	}
 	if deferringSome := c.queues.deferringSome; len(deferringSome) > 0 {
-		c.report("mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", serversHave(int64(len(deferringSome))), joinLogins(deferringSome)),
+		c.report(wire.TopicDeferredMessages, "mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", serversHave(int64(len(deferringSome))), joinLogins(deferringSome)),
 			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(deferringSome[0]))
 	}
 	settings, _ := c.h.Node.Settings()
 	if age := c.now.Sub(c.system.lastSweep); c.system.lastSweep != 0 && settings.SweepInterval > 0 && age > maxMissedSweeps*settings.SweepInterval+time.Hour {
-		c.report("sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", formatAge(age)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
+		c.report(wire.TopicSchedule, "sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", formatAge(age)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
 	} else {
 		c.reportOK("sweeps")
 	}
@@ -295,7 +306,7 @@ func (c *healthChecker) checkSuspensions() {
 		if s.Hold.Reason != "" {
 			reason = fmt.Sprintf("Reason given by %s: %s", s.Hold.By, s.Hold.Reason)
 		}
-		c.report("delivery", wire.Bad, "suspensions", fmt.Sprintf("All delivery has been suspended for %s", formatAge(c.now.Sub(s.Hold.At))), reason, "To resume delivery: bsmtpd delivery resume all")
+		c.report(wire.TopicSuspension, "delivery", wire.Bad, "suspensions", fmt.Sprintf("All delivery has been suspended for %s", formatAge(c.now.Sub(s.Hold.At))), reason, "To resume delivery: bsmtpd delivery resume all")
 		return
 	}
 	c.reportOK("delivery")
@@ -322,7 +333,7 @@ func (c *healthChecker) checkSuspects() {
 	if more := len(names) - maxNamesShown; more > 0 {
 		names = append(names[:maxNamesShown], fmt.Sprintf("and %d more", more))
 	}
-	c.report("senders", wire.Warn, "senders", finding+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
+	c.report(wire.TopicSuspects, "senders", wire.Warn, "senders", finding+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
 }
 
 // checkServerRequests reports customers' requests for sending servers that await a decision.
@@ -333,7 +344,7 @@ func (c *healthChecker) checkServerRequests() {
 		names = append(names, fmt.Sprintf("%s (account %s)", q.Address, q.Login))
 	}
 	if len(names) > 0 {
-		c.report("server requests", wire.Warn, "requests", "Sending servers awaiting approval: "+joinNames(names, maxNamesShown),
+		c.report(wire.TopicServerRequests, "server requests", wire.Warn, "requests", "Sending servers awaiting approval: "+joinNames(names, maxNamesShown),
 			"They cannot relay until you approve them or they send their one-time code.", "Approve or refuse the requests: bsmtpd relay request list")
 	}
 }
@@ -349,7 +360,7 @@ func (c *healthChecker) checkNAS() {
 		if !silent {
 			continue
 		}
-		c.report("access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, formatAge(quiet)),
+		c.report(wire.TopicNAS, "access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, formatAge(quiet)),
 			fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", nas.started), "Check that its RADIUS accounting packets still reach a node.")
 		return
 	}
@@ -397,7 +408,7 @@ func (c *healthChecker) checkScanners() {
 			c.reportOK(name)
 			continue
 		}
-		c.report(name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
+		c.report(wire.TopicScanner, name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
 	}
 	for _, kind := range []struct{ gauge, key string }{{"dnsbl_off", "dnsbl"}, {"domain_list_off", "dnsbl_domains"}} {
 		for _, name := range slices.Sorted(maps.Keys(g[kind.gauge])) {
@@ -405,10 +416,10 @@ func (c *healthChecker) checkScanners() {
 				c.reportOK(name)
 				continue
 			}
-			c.report(name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "The log on "+node+" gives the reason. If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
+			c.report(wire.TopicDNSBL, name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "The log on "+node+" gives the reason. If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
 		}
 	}
 	if age := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; age > maxDigestDelay {
-		c.report("digests", wire.Warn, "member/"+node, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", formatAge(age)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
+		c.report(wire.TopicDigests, "digests", wire.Warn, "member/"+node, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", formatAge(age)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
 	}
 }

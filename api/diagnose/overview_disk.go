@@ -52,14 +52,14 @@ func (c *healthChecker) checkDisk(m *wire.ClusterMember) {
 		free = c.system.disk.Free
 	}
 	if reason := c.lowSpaceReason(m); reason != "" {
-		c.report(name, wire.Bad, "removed", m.Node+" is deferring new mail: disk nearly full", reason+". Sending servers will queue their mail and retry.", c.freeSpaceAdvice(m))
+		c.report(wire.TopicDisk, name, wire.Bad, "removed", m.Node+" is deferring new mail: disk nearly full", reason+". Sending servers will queue their mail and retry.", c.freeSpaceAdvice(m))
 		return
 	}
 	if free < 0 || free >= lowDiskBytes {
 		c.reportOK(name)
 		return
 	}
-	c.report(name, wire.Warn, "removed", fmt.Sprintf("Low disk space on %s: %s free", m.Node, mail.Size(free)), "The node stops accepting mail when the disk is nearly full.", c.freeSpaceAdvice(m))
+	c.report(wire.TopicDisk, name, wire.Warn, "removed", fmt.Sprintf("Low disk space on %s: %s free", m.Node, mail.Size(free)), "The node stops accepting mail when the disk is nearly full.", c.freeSpaceAdvice(m))
 }
 
 // lowSpaceReason returns why an otherwise healthy node is deferring new mail for lack of disk space, or "" if it is

@@ -86,7 +86,7 @@ func (c *healthChecker) checkProviderDNS(s Setup) {
 	}
 	findings := c.h.dnsCheck.get()
 	if findings == nil {
-		c.report("DNS records", wire.Warn, "", "The DNS records of this server are still being checked", "DNS is responding slowly.", "Check again in half a minute.")
+		c.report(wire.TopicProviderDNS, "DNS records", wire.Warn, "", "The DNS records of this server are still being checked", "DNS is responding slowly.", "Check again in half a minute.")
 	}
 	c.findings = append(c.findings, findings...)
 }
@@ -96,7 +96,7 @@ func (h *OverviewHandler) verifyProviderDNS(ctx context.Context) []wire.Finding 
 	var c healthChecker
 	hostname := strings.ToLower(strings.TrimSuffix(h.Addresses.Hostname, "."))
 	if !strings.Contains(hostname, ".") {
-		c.report("DNS records", wire.Warn, "", fmt.Sprintf("The host name %q is not fully qualified", hostname), "Many servers reject mail from such a host.", "Set node.hostname to the server's name in DNS.")
+		c.report(wire.TopicProviderDNS, "DNS records", wire.Warn, "", fmt.Sprintf("The host name %q is not fully qualified", hostname), "Many servers reject mail from such a host.", "Set node.hostname to the server's name in DNS.")
 		return c.findings
 	}
 	setup := h.Setup()
@@ -111,9 +111,9 @@ func (h *OverviewHandler) verifyProviderDNS(ctx context.Context) []wire.Finding 
 	var err error
 	switch check.DKIM, err = providerDKIMRecords(h.Node.Relay()); {
 	case err != nil:
-		c.report("DKIM records", wire.Warn, "", "The provider's DKIM keys cannot be read", err.Error(), "")
+		c.report(wire.TopicProviderDNS, "DKIM records", wire.Warn, "", "The provider's DKIM keys cannot be read", err.Error(), "")
 	case len(check.DKIM) == 0 && len(check.Domains) > 0:
-		c.report("DKIM records", wire.Warn, "", "The provider has no DKIM key", "Large receivers distrust unsigned mail.", "To create one: bsmtpd dkim add "+string(check.Domains[0]))
+		c.report(wire.TopicProviderDNS, "DKIM records", wire.Warn, "", "The provider has no DKIM key", "Large receivers distrust unsigned mail.", "To create one: bsmtpd dkim add "+string(check.Domains[0]))
 	}
 	c.reportDNSResults(check.Run(ctx))
 	return c.findings
@@ -157,13 +157,13 @@ func (c *healthChecker) reportDNSResults(results []dnsrecords.ProviderResult) {
 		}
 		switch name := string(kind) + " records"; {
 		case len(problems) > 0:
-			c.report(name, wire.Warn, "", fmt.Sprintf("The provider's %s are missing or incorrect", name), joinSome(problems), joinSome(remedies))
+			c.report(wire.TopicProviderDNS, name, wire.Warn, "", fmt.Sprintf("The provider's %s are missing or incorrect", name), joinSome(problems), joinSome(remedies))
 		case complete:
 			c.reportOK(name)
 		}
 	}
 	if len(failures) > 0 {
-		c.report("DNS records", wire.Warn, "", "Some of the provider's DNS records could not be checked", failures[0], "Check this server's resolver and the domain's name servers.")
+		c.report(wire.TopicProviderDNS, "DNS records", wire.Warn, "", "Some of the provider's DNS records could not be checked", failures[0], "Check this server's resolver and the domain's name servers.")
 	}
 }
 

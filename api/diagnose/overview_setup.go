@@ -42,12 +42,12 @@ func (c *healthChecker) checkBackup(s Setup) {
 	}
 	switch last, unusable := s.Recovery.Restorable, s.Recovery.Unusable; {
 	case unusable != nil && last == nil && s.MaxBackupAge > 0:
-		c.report("backup", wire.Warn, "", "No backup can be restored in full", "Accounts, keys and mail could be lost in a disaster.", "To get one: "+unusable.Advice+".")
+		c.report(wire.TopicBackup, "backup", wire.Warn, "", "No backup can be restored in full", "Accounts, keys and mail could be lost in a disaster.", "To get one: "+unusable.Advice+".")
 	case s.MaxBackupAge == 0, last == nil && s.Trial:
 	case last == nil:
-		c.report("backup", wire.Warn, "", "No backup has been made", "Accounts, keys and mail could not be restored after a disaster.", advice)
+		c.report(wire.TopicBackup, "backup", wire.Warn, "", "No backup has been made", "Accounts, keys and mail could not be restored after a disaster.", advice)
 	case c.now.Sub(mail.At(last.At)) > s.MaxBackupAge:
-		c.report("backup", wire.Warn, "", fmt.Sprintf("The last backup was %s ago", formatAge(c.now.Sub(mail.At(last.At)))),
+		c.report(wire.TopicBackup, "backup", wire.Warn, "", fmt.Sprintf("The last backup was %s ago", formatAge(c.now.Sub(mail.At(last.At)))),
 			"A restore would lose all mail and changes since then.", advice)
 	default:
 		c.reportOK("backup")
@@ -71,7 +71,7 @@ var tlsProblems = []struct {
 func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
 	for _, p := range tlsProblems {
 		if strings.Contains(warning, p.setting) && strings.Contains(warning, p.text) {
-			c.report("warning", p.verdict, "member/"+nodes[0], fmt.Sprintf(p.heading, strings.Join(nodes, ", ")), warning, "")
+			c.report(wire.TopicTLS, "warning", p.verdict, "member/"+nodes[0], fmt.Sprintf(p.heading, strings.Join(nodes, ", ")), warning, "")
 			return true
 		}
 	}
@@ -81,7 +81,7 @@ func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
 // reportTLSPassed lists the TLS checks as passed on a public server if no node has a warning about TLS.
 func (c *healthChecker) reportTLSPassed(s Setup) {
 	isTLS := func(w string) bool { return strings.Contains(w, "tls_cert") || strings.HasPrefix(w, "acme: ") }
-	if s.Public && !slices.ContainsFunc(c.warnings, isTLS) {
+	if s.Public && !slices.ContainsFunc(c.warnings.Texts(), isTLS) {
 		c.reportOK("STARTTLS")
 		c.reportOK("TLS certificates")
 	}

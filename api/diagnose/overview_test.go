@@ -98,9 +98,19 @@ func (emptyNode) Settings() (spool.Settings, directory.Limits) {
 
 func TestAnOldMemberIsAProblemWithAdvice(t *testing.T) {
 	const warning = wire.OldMembers + "22: n3 (version 13); upgrade each of them"
-	checker := healthChecker{warnings: []string{warning}, nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
+	checker := healthChecker{warnings: wire.Warnings{{Text: warning}}, nodesByWarning: map[string][]string{warning: {"n1", "n2"}}}
 	checker.reportWarnings()
 	if f := checker.findings[0]; f.Verdict != wire.Bad || !strings.Contains(f.Found, "n1, n2") || !strings.HasSuffix(f.Why, "n3 (version 13)") || !strings.Contains(f.Advice, "upgrade each") {
+		t.Errorf("%+v", f)
+	}
+}
+
+func TestWarningsOfOlderNodesGetATopic(t *testing.T) {
+	c := healthChecker{nodesByWarning: map[string][]string{}}
+	c.collectWarnings(&wire.ClusterMember{Node: "old", Warnings: []string{"shared", "own"}})
+	c.collectWarnings(&wire.ClusterMember{Node: "new", Warnings: []string{"shared"}, WarningTopics: []wire.Topic{wire.TopicLDAP}})
+	c.reportWarnings()
+	if f := c.findings; len(f) != 2 || f[0].Topic != wire.TopicLDAP || f[0].Found != "Warning on old, new" || f[1].Topic != wire.TopicOther {
 		t.Errorf("%+v", f)
 	}
 }

@@ -21,7 +21,7 @@ type StatusHandler struct {
 	NodeName      string // this node's name
 	Version       string
 	NotReady      func() []string
-	Warnings      func() []string
+	Warnings      func() wire.Warnings
 	Sandbox       func() *wire.Confinement // may be nil
 	Encryption    func() *wire.Encryption  // may be nil
 	Setup         func() Setup             // may be nil
@@ -41,7 +41,7 @@ func (h *StatusHandler) Register(a huma.API) {
 }
 
 func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Status], error) {
-	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings(), Leader: h.Leader()}
+	out := wire.Status{Node: h.NodeName, Version: h.Version, Started: h.Started.UTC(), Reasons: h.NotReady(), Warnings: h.Warnings().Texts(), Leader: h.Leader()}
 	out.Ready = len(out.Reasons) == 0
 	out.ProviderDomains = h.Node.Directory().ProviderDomains
 	if setting := h.Node.Directory().Delimiters.Setting(); setting != "+" {

@@ -72,6 +72,7 @@ type ClusterMember struct {
 	Ready            bool      `json:"ready" doc:"the node is accepting mail"`
 	Reasons          []string  `json:"reasons,omitempty" doc:"reasons why the node is not ready"`
 	Warnings         []string  `json:"warnings,omitempty" doc:"problems that need attention but do not affect readiness"`
+	WarningTopics    []Topic   `json:"warning_topics,omitempty" doc:"the kind of each warning, in the same order; absent if not reported"`
 	CertificateUntil time.Time `json:"certificate_until,omitzero" doc:"expiration time of the node certificate, which renews automatically after two thirds of its lifetime"`
 
 	Sources []netip.Addr `json:"sources,omitzero" doc:"source IPs for delivery to customers; empty if the operating system chooses, absent if not reported"`

@@ -26,6 +26,7 @@ type Overview struct {
 // Finding is the result of one health check in an Overview.
 type Finding struct {
 	Check
+	Topic Topic  `json:"topic,omitempty" doc:"the kind of problem, such as tls or backup; absent if the check passed"`
 	Why   string `json:"why,omitempty" doc:"impact of the finding"`
 	About string `json:"about,omitempty" doc:"the affected object: account/LOGIN, member/NODE, address/IP, reason/NAME, suspensions or removed"`
 }

@@ -61,8 +61,9 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 		return out
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
-	out.Warnings, out.Sources, out.Pool = s.Warnings, s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
 	out.Encryption, out.Confinement = EncryptionToWire(s.Encryption), SandboxToWire(s.Sandbox)
+	out.Warnings, out.WarningTopics = s.Warnings, s.WarningTopics
+	out.Sources, out.Pool = s.SourceIPs, topology.PoolToWire(m.Node, s.IPPool)
 	out.CatchUp = CatchUpToWire(s.CatchUp)
 	out.Lag = leaderIndex - min(leaderIndex, s.Applied)
 	out.ClockOffMS = m.ClockOffset.Milliseconds()
