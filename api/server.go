@@ -175,6 +175,8 @@ type Deps struct {
 	// Warnings returns problems that need an operator's attention but do not stop the node from serving. It may be
 	// nil.
 	Warnings func() wire.Warnings
+	// Affected returns the complete list that the warnings of a topic abbreviate. It may be nil.
+	Affected func(wire.Topic) []wire.Affected
 	// Sandbox returns the restrictions that apply to the process. It may be nil.
 	Sandbox func() *wire.Confinement
 	// UnmatchedLogins returns the recent logins that matched no account, on all nodes. It may be nil.
@@ -195,8 +197,8 @@ type Deps struct {
 	Disk func() (diagnose.Disk, error)
 	// Leader returns the name of the cluster's leader. It may be nil.
 	Leader func() string
-	// Flow returns the mail traffic for each minute up to now, and the time of the first minute. It may be nil.
-	Flow func(now mail.Time) (from mail.Time, minutes []spool.Flow)
+	// Flow returns the mail traffic of a period. It may be nil.
+	Flow diagnose.FlowFunc
 	// Replica reports how current this node's state is, and waits for it to catch up. If it is nil, the state is
 	// always current.
 	Replica endpoint.Replica

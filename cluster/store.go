@@ -3,6 +3,7 @@ package cluster
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
@@ -186,9 +187,9 @@ func (n *store) HasMirrors() bool {
 	return found
 }
 
-// Traffic returns the traffic of each minute of the last day, and the time of the first minute.
-func (n *store) Traffic(now mail.Time) (from mail.Time, minutes []spool.Flow) {
-	return n.trafficCounter.Minutes(now)
+// Traffic returns the traffic of the period that ends now. See traffic.Counter.Series.
+func (n *store) Traffic(now mail.Time, period time.Duration) (from mail.Time, step time.Duration, counts []spool.Flow) {
+	return n.trafficCounter.Series(now, period)
 }
 
 // AppliedIndex returns the index of the last log entry that this node has applied.

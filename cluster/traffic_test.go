@@ -10,7 +10,7 @@ import (
 
 // totalTraffic returns the start and the sum of the node's traffic counts for the last day.
 func (fx *fixture) totalTraffic() (from mail.Time, total spool.Flow) {
-	from, minutes := fx.node.Traffic(mail.At(time.Now()))
+	from, _, minutes := fx.node.Traffic(mail.At(time.Now()), 24*time.Hour)
 	for _, m := range minutes {
 		total.Add(m)
 	}

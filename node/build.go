@@ -304,7 +304,7 @@ func (n *Node) buildAPI(b *buildState) {
 		DefaultCerts: n.apiCerts(c), WithAutoconfig: n.withAutoconfig, MailClientSettings: n.mailClientSettings,
 		Orders: orderService{n}, Registrar: serverRegistrar{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
-		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
+		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Affected: n.affected, Admit: n.admit, Disk: n.diskUsage,
 		CheckSpace:   func() error { return n.diskSpace.Admit() },
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,

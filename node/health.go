@@ -162,3 +162,29 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	}
 	return out
 }
+
+// affected returns the complete list that the warnings of a topic abbreviate.
+func (n *Node) affected(topic wire.Topic) (out []wire.Affected) {
+	if n.testCopy || !n.ready.Load() { // the components may not exist
+		return nil
+	}
+	var domains []mail.Domain
+	switch topic {
+	case wire.TopicLDAP:
+		domains = n.ldapSync.AffectedDomains()
+	case wire.TopicMirror:
+		domains = n.mirror.Load().AffectedDomains()
+	case wire.TopicMoves:
+		for _, problem := range n.mover.Problems() {
+			out = append(out, wire.Affected{Text: problem})
+		}
+	}
+	for _, name := range domains {
+		item := wire.Affected{Text: string(name)}
+		if d, _ := n.cluster.Directory().Domain(name); d != nil { // an unreadable domain is listed without its account
+			item.Account = d.Login
+		}
+		out = append(out, item)
+	}
+	return out
+}

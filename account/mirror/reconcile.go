@@ -130,6 +130,14 @@ func (s *Service) Warnings() (warnings []string) {
 	return warnings
 }
 
+// AffectedDomains returns all domains that Warnings names or counts.
+func (s *Service) AffectedDomains() []mail.Domain {
+	if domains := s.affected.Load(); domains != nil {
+		return *domains
+	}
+	return nil
+}
+
 func (s *Service) reconcile(ctx context.Context) {
 	state := &s.reconciler
 	state.version, state.hour, state.secrets = s.Cluster.DirectoryVersion(), catalog.FirstLiveHour(s.Cluster.Now()), s.secrets.byID.Load()
@@ -162,7 +170,11 @@ func (s *Service) reconcile(ctx context.Context) {
 		warnings = append(warnings, fmt.Sprintf("no reachable node has the key for %s, so no copies are being made; "+
 			"start any nodes that are down, or after a restore set a new password for each mirror (bsmtpd mirror list)", describeMirrors(missing)))
 	}
-	warnings = append(warnings, s.unconfirmedWarnings(revoked)...)
+	unconfirmed, affected := s.unconfirmedWarnings(revoked)
+	warnings, affected = append(warnings, unconfirmed...), append(affected, missing...)
+	slices.Sort(affected)
+	affected = slices.Compact(affected)
+	s.affected.Store(&affected)
 	s.warnings.Store(&warnings)
 	state.pending = len(warnings)+len(revoked)+len(state.orphans) > 0
 }
@@ -231,8 +243,9 @@ func (s *Service) fetchMissing(ctx context.Context, live map[catalog.KeyID]mail.
 	return missing, err
 }
 
-// unconfirmedWarnings returns a warning for each other node that is late in confirming the destruction of a key.
-func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []string) {
+// unconfirmedWarnings returns a warning for each other node that is late in confirming the destruction of a key,
+// and the domains of those keys.
+func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []string, domains []mail.Domain) {
 	nodes, domainsByNode := s.Nodes(), map[string][]mail.Domain{}
 	for _, key := range revoked {
 		if s.Cluster.Now().Sub(key.At) < unconfirmedWarningDelay {
@@ -246,15 +259,15 @@ func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []
 	}
 	for _, node := range slices.Sorted(maps.Keys(domainsByNode)) {
 		warnings = append(warnings, fmt.Sprintf("node %s has not confirmed destroying the old key for %s; start the node, or wipe its disk and remove it from the cluster", node, describeMirrors(domainsByNode[node])))
+		domains = append(domains, domainsByNode[node]...)
 	}
-	return warnings
+	return warnings, domains
 }
 
 // describeMirrors names the mirrors of up to three domains, and counts the rest, for a warning.
 func describeMirrors(domains []mail.Domain) string {
 	const maxNames = 3
-	slices.Sort(domains)
-	domains = slices.Compact(domains)
+	domains = slices.Compact(slices.Sorted(slices.Values(domains)))
 	var names []string
 	for _, domain := range domains[:min(maxNames, len(domains))] {
 		names = append(names, string(domain))

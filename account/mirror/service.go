@@ -79,6 +79,7 @@ type Service struct {
 	jobs       chan *resendJob // capacity maxJobs
 	jobSlots   chan struct{}   // capacity maxJobs; holds a token for each pending or running job
 	warnings   atomic.Pointer[[]string]
+	affected   atomic.Pointer[[]mail.Domain] // see AffectedDomains
 	reconciler reconcilerState
 
 	copies *prometheus.CounterVec

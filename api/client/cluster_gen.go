@@ -4,6 +4,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 
@@ -127,4 +128,19 @@ func (c *Client) Live(ctx context.Context) (wire.Live, error) {
 // Overview calls GET /overview to get a system overview: problems and advice, queued mail by reason, traffic and nodes.
 func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
 	return call[wire.Overview](ctx, c, http.MethodGet, "/overview", nil, nil)
+}
+
+// Traffic calls GET /overview/traffic to count incoming and outgoing messages by minute or hour.
+func (c *Client) Traffic(ctx context.Context, hours int) (wire.FlowSeries, error) {
+	q := url.Values{}
+	q.Set("hours", fmt.Sprint(hours))
+	return call[wire.FlowSeries](ctx, c, http.MethodGet, "/overview/traffic", q, nil)
+}
+
+// TopicReport calls GET /overview/topics/{topic} to get the failed health checks of one topic, and what they affect.
+func (c *Client) TopicReport(ctx context.Context, topic string, offset, limit int) (wire.TopicReport, error) {
+	q := url.Values{}
+	q.Set("offset", fmt.Sprint(offset))
+	q.Set("limit", fmt.Sprint(limit))
+	return call[wire.TopicReport](ctx, c, http.MethodGet, "/overview/topics/"+esc(topic), q, nil)
 }

@@ -32,9 +32,10 @@ type OverviewHandler struct {
 	Version  string
 	NotReady func() []string
 	Warnings func() wire.Warnings
+	Affected func(wire.Topic) []wire.Affected // may be nil
 	Admit    func() error
-	Disk     func() (Disk, error)                                       // may be nil
-	Flow     func(now mail.Time) (from mail.Time, minutes []spool.Flow) // may be nil
+	Disk     func() (Disk, error) // may be nil
+	Flow     FlowFunc             // may be nil
 	Cluster  Cluster
 	Setup    func() Setup // nil disables the checks of the provider's own setup
 	DNS      host.DNS
@@ -53,6 +54,8 @@ type OverviewHandler struct {
 // RegisterOverview adds the overview endpoints to the API.
 func (h *OverviewHandler) RegisterOverview(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview/traffic", "status", "get-traffic", "Count incoming and outgoing messages by minute or hour", endpoint.ScopeRead)), h.getTraffic)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview/topics/{topic}", "status", "get-topic-report", "Get the failed health checks of one topic, and what they affect", endpoint.ScopeRead)), h.getTopicReport)
 }
 
 // overviewCaches holds the cached statistics of an OverviewHandler.
@@ -133,33 +136,59 @@ func (h *OverviewHandler) standaloneCluster() wire.Cluster {
 }
 
 func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Overview], error) {
-	stats, err := h.caches.queues.get(ctx)
+	c, err := h.checkHealth(ctx)
 	if err != nil {
 		return nil, err
 	}
-	system, err := h.caches.system.get(ctx)
-	if err != nil {
-		return nil, err
-	}
+	stats, system := c.queues, c.system
 	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flowToWire()}
-	out.UnmatchedLogins = system.unmatched
+	out.UnmatchedLogins, out.Recovery, out.Checks = system.unmatched, c.setup.Recovery, c.findings
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}
-	checker := healthChecker{h: h, queues: stats, system: system, now: h.Node.Now(), nodesByWarning: map[string][]string{}}
-	if h.Setup != nil {
-		checker.setup = h.Setup()
-		out.Recovery = checker.setup.Recovery
-	}
-	if checker.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // not cached, so that ending a suspension shows immediately
-		return nil, err
-	}
-	if checker.rules, _, err = h.Rulebook.AllRules(""); err != nil {
-		return nil, err
-	}
-	out.Checks = checker.run()
-	slices.SortStableFunc(out.Checks, func(x, y wire.Finding) int { return cmp.Compare(severity(y.Verdict), severity(x.Verdict)) })
 	return &endpoint.Response[wire.Overview]{Body: out}, nil
+}
+
+// checkHealth runs all checks, and sorts the findings by severity.
+func (h *OverviewHandler) checkHealth(ctx context.Context) (c *healthChecker, err error) {
+	c = &healthChecker{h: h, nodesByWarning: map[string][]string{}}
+	if c.queues, err = h.caches.queues.get(ctx); err != nil {
+		return nil, err
+	}
+	if c.system, err = h.caches.system.get(ctx); err != nil {
+		return nil, err
+	}
+	if c.now = h.Node.Now(); h.Setup != nil {
+		c.setup = h.Setup()
+	}
+	if c.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // not cached, so that ending a suspension shows immediately
+		return nil, err
+	}
+	if c.rules, _, err = h.Rulebook.AllRules(""); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(c.run(), func(x, y wire.Finding) int { return cmp.Compare(severity(y.Verdict), severity(x.Verdict)) })
+	return c, nil
+}
+
+func (h *OverviewHandler) getTopicReport(ctx context.Context, in *struct {
+	Topic  string `path:"topic" doc:"the topic of a finding in the overview"`
+	Offset int    `query:"offset" minimum:"0" doc:"number of affected items to skip"`
+	Limit  int    `query:"limit" minimum:"1" maximum:"1000" default:"50" doc:"maximum number of affected items"`
+}) (*endpoint.Response[wire.TopicReport], error) {
+	c, err := h.checkHealth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	topic := wire.Topic(in.Topic)
+	affected := c.affected[topic]
+	if h.Affected != nil {
+		affected = append(affected, h.Affected(topic)...)
+	}
+	out := wire.TopicReport{Findings: slices.DeleteFunc(c.findings, func(f wire.Finding) bool { return f.Topic != topic }), Total: len(affected)}
+	affected = affected[min(in.Offset, len(affected)):]
+	out.Affected = affected[:min(in.Limit, len(affected))]
+	return &endpoint.Response[wire.TopicReport]{Body: out}, nil
 }
 
 func severity(v wire.Verdict) int {
@@ -172,7 +201,7 @@ func (h *OverviewHandler) flowToWire() wire.Flow {
 	if h.Flow == nil {
 		return out
 	}
-	from, minutes := h.Flow(mail.At(time.Now()))
+	from, _, minutes := h.Flow(mail.At(time.Now()), 24*time.Hour)
 	out.From = from.Std()
 	for _, m := range minutes {
 		out.In, out.Out = append(out.In, m.In), append(out.Out, m.Out)
@@ -180,4 +209,21 @@ func (h *OverviewHandler) flowToWire() wire.Flow {
 		out.Refused += m.Rejected
 	}
 	return out
+}
+
+// FlowFunc returns the traffic in each step of the period that ends now, and the time at which the counts begin.
+type FlowFunc func(now mail.Time, period time.Duration) (from mail.Time, step time.Duration, counts []spool.Flow)
+
+func (h *OverviewHandler) getTraffic(_ context.Context, in *struct {
+	Hours int `query:"hours" minimum:"1" maximum:"720" default:"24" doc:"length of the period"`
+}) (*endpoint.Response[wire.FlowSeries], error) {
+	out := wire.FlowSeries{In: []int64{}, Out: []int64{}}
+	if h.Flow != nil {
+		from, step, counts := h.Flow(mail.At(time.Now()), time.Duration(in.Hours)*time.Hour)
+		out.From, out.StepMinutes = from.Std(), int(step/time.Minute)
+		for _, c := range counts {
+			out.In, out.Out, out.Rejected = append(out.In, c.In), append(out.Out, c.Out), out.Rejected+c.Rejected
+		}
+	}
+	return &endpoint.Response[wire.FlowSeries]{Body: out}, nil
 }

@@ -30,6 +30,7 @@ type healthChecker struct {
 	now      mail.Time
 	setup    Setup // the zero value if it is unknown
 	findings []wire.Finding
+	affected map[wire.Topic][]wire.Affected // the complete lists that findings abbreviate
 
 	suspensions []spool.Suspension
 	rules       []wire.Rule
@@ -74,6 +75,14 @@ func (c *healthChecker) run() []wire.Finding {
 
 func (c *healthChecker) report(topic wire.Topic, name string, v wire.Verdict, subject, finding, reason, advice string) {
 	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Topic: topic, Why: reason, About: subject})
+}
+
+// addAffected adds an item to the complete list of a topic.
+func (c *healthChecker) addAffected(topic wire.Topic, account mail.Login, text string) {
+	if c.affected == nil {
+		c.affected = map[wire.Topic][]wire.Affected{}
+	}
+	c.affected[topic] = append(c.affected[topic], wire.Affected{Account: account, Text: text})
 }
 
 // reportOK records a passed check, for which only the name is displayed.
@@ -251,7 +260,7 @@ func (c *healthChecker) checkQueues() {
 		c.reportOK("next attempts")
 	}
 	if len(stats.refusing) > 0 {
-		c.report(wire.TopicRefusingServers, "servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", serversHave(int64(len(stats.refusing))), joinLogins(stats.refusing)),
+		c.report(wire.TopicRefusingServers, "servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", serversHave(int64(len(stats.refusing))), c.listLogins(wire.TopicRefusingServers, stats.refusing)),
 			"The mail stays queued until the problem is fixed.", "For the reason: bsmtpd account explain "+string(stats.refusing[0])+
 				". If many servers are affected at once, check whether your source IP is on a blocklist.")
 	} else {
@@ -261,11 +270,11 @@ func (c *healthChecker) checkQueues() {
 		c.report(wire.TopicSmarthost, "smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
 	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
-		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), joinLogins(deferringAll)),
+		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), c.listLogins(wire.TopicDeferringServers, deferringAll)),
 			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(deferringAll[0]))
 	}
 	if deferringSome := c.queues.deferringSome; len(deferringSome) > 0 {
-		c.report(wire.TopicDeferredMessages, "mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", serversHave(int64(len(deferringSome))), joinLogins(deferringSome)),
+		c.report(wire.TopicDeferredMessages, "mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", serversHave(int64(len(deferringSome))), c.listLogins(wire.TopicDeferredMessages, deferringSome)),
 			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(deferringSome[0]))
 	}
 	settings, _ := c.h.Node.Settings()
@@ -276,11 +285,12 @@ func (c *healthChecker) checkQueues() {
 	}
 }
 
-// joinLogins joins up to maxNamesShown logins with commas, and appends the number of any others.
-func joinLogins(logins []mail.Login) string {
+// listLogins records the logins as affected. It returns up to maxNamesShown of them, and the number of any others.
+func (c *healthChecker) listLogins(topic wire.Topic, logins []mail.Login) string {
 	names := make([]string, len(logins))
 	for i := range logins {
 		names[i] = string(logins[i])
+		c.addAffected(topic, logins[i], "")
 	}
 	return joinNames(names, maxNamesShown)
 }
@@ -319,7 +329,9 @@ func (c *healthChecker) checkSuspects() {
 	var err error
 	for s := range c.h.Node.Relay().Reputations("", &err) {
 		if s.StatusAt(c.now) == relay.Suspect {
-			names = append(names, fmt.Sprintf("%s (account %s)", cmp.Or(s.Client.Server, "password login"), s.Client.Login))
+			server := cmp.Or(s.Client.Server, "password login")
+			names = append(names, fmt.Sprintf("%s (account %s)", server, s.Client.Login))
+			c.addAffected(wire.TopicSuspects, s.Client.Login, server)
 		}
 	}
 	if len(names) == 0 {
@@ -342,6 +354,7 @@ func (c *healthChecker) checkServerRequests() {
 	var err error
 	for q := range (registration.Reader{R: c.h.Node.Relay().R}).Pending(c.now, &err) {
 		names = append(names, fmt.Sprintf("%s (account %s)", q.Address, q.Login))
+		c.addAffected(wire.TopicServerRequests, q.Login, fmt.Sprint(q.Address))
 	}
 	if len(names) > 0 {
 		c.report(wire.TopicServerRequests, "server requests", wire.Warn, "requests", "Sending servers awaiting approval: "+joinNames(names, maxNamesShown),
@@ -354,19 +367,25 @@ const maxNamesShown = 5
 // checkNAS reports a NAS that has stopped sending login events. Its customers' mail then waits for the next
 // scheduled retry.
 func (c *healthChecker) checkNAS() {
-	for _, name := range slices.Sorted(maps.Keys(c.queues.presence.byNAS)) {
-		nas := c.queues.presence.byNAS[name]
-		quiet, silent := nas.silence(c.now)
-		if !silent {
-			continue
+	byNAS := c.queues.presence.byNAS
+	var silent []string
+	for _, name := range slices.Sorted(maps.Keys(byNAS)) {
+		if quiet, isSilent := byNAS[name].silence(c.now); isSilent {
+			silent = append(silent, name)
+			c.addAffected(wire.TopicNAS, "", fmt.Sprintf("NAS %s has reported no logins for %s", name, formatAge(quiet)))
 		}
-		c.report(wire.TopicNAS, "access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, formatAge(quiet)),
-			fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", nas.started), "Check that its RADIUS accounting packets still reach a node.")
+	}
+	if len(silent) == 0 {
+		if len(byNAS) > 0 {
+			c.reportOK("access servers")
+		}
 		return
 	}
-	if len(c.queues.presence.byNAS) > 0 {
-		c.reportOK("access servers")
+	reason := fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", byNAS[silent[0]].started)
+	if len(silent) > 1 {
+		reason += " Also silent: " + joinNames(silent[1:], maxNamesShown) + "."
 	}
+	c.report(wire.TopicNAS, "access server "+silent[0], wire.Bad, "logins", c.affected[wire.TopicNAS][0].Text, reason, "Check that its RADIUS accounting packets still reach a node.")
 }
 
 // gauges holds values of this node's metrics, by metric name and label value.

@@ -136,7 +136,8 @@ func providerDKIMRecords(state relay.Reader) (out []dnsrecords.Record, err error
 	return out, err
 }
 
-// reportDNSResults reports one finding for each kind of record, and one for all failed lookups.
+// reportDNSResults reports one finding for each kind of record, and one for all failed lookups. They name every
+// record, because only the configuration adds to their number.
 func (c *healthChecker) reportDNSResults(results []dnsrecords.ProviderResult) {
 	var kinds []dnsrecords.Kind
 	for _, r := range results {
@@ -150,20 +151,20 @@ func (c *healthChecker) reportDNSResults(results []dnsrecords.ProviderResult) {
 			switch {
 			case r.Kind != kind, r.State == dnsrecords.Correct:
 			case r.State == dnsrecords.Unknown:
-				failures, complete = append(failures, r.Reason), false
+				failures, complete = appendNew(failures, r.Reason), false
 			default:
 				problems, remedies = appendNew(problems, r.Reason), appendNew(remedies, dnsRemedy(r.ProviderRecord))
 			}
 		}
 		switch name := string(kind) + " records"; {
 		case len(problems) > 0:
-			c.report(wire.TopicProviderDNS, name, wire.Warn, "", fmt.Sprintf("The provider's %s are missing or incorrect", name), joinSome(problems), joinSome(remedies))
+			c.report(wire.TopicProviderDNS, name, wire.Warn, "", fmt.Sprintf("The provider's %s are missing or incorrect", name), strings.Join(problems, "; "), strings.Join(remedies, "; "))
 		case complete:
 			c.reportOK(name)
 		}
 	}
 	if len(failures) > 0 {
-		c.report(wire.TopicProviderDNS, "DNS records", wire.Warn, "", "Some of the provider's DNS records could not be checked", failures[0], "Check this server's resolver and the domain's name servers.")
+		c.report(wire.TopicProviderDNS, "DNS records", wire.Warn, "", "Some of the provider's DNS records could not be checked", strings.Join(failures, "; "), "Check this server's resolver and the domain's name servers.")
 	}
 }
 
@@ -186,12 +187,4 @@ func appendNew[T comparable](list []T, item T) []T {
 		return list
 	}
 	return append(list, item)
-}
-
-// joinSome joins up to maxNamesShown sentences, and appends the number of any others.
-func joinSome(sentences []string) string {
-	if more := len(sentences) - maxNamesShown; more > 0 {
-		sentences = append(sentences[:maxNamesShown:maxNamesShown], fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(sentences, "; ")
 }

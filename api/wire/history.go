@@ -107,6 +107,7 @@ type History struct {
 type FilterStats struct {
 	Days  []FilterDay   `json:"days" doc:"oldest first, ending with today; days beyond the history's retention period have no counts"`
 	Total VerdictCounts `json:"total"`
+	Since string        `json:"since,omitempty" doc:"the first day with data, at most a year ago; the zero counts of earlier days mean unknown"`
 }
 
 // FilterDay is one day of FilterStats.

@@ -82,6 +82,15 @@ type Flow struct {
 	Refused int64     `json:"refused" doc:"total attempts rejected in the period"`
 }
 
+// FlowSeries is the number of messages in each minute or hour of a period. The last interval is the current one.
+type FlowSeries struct {
+	From        time.Time `json:"from,omitzero" doc:"start of the data; later than requested, and possibly within the first interval, if the node has no earlier data"`
+	StepMinutes int       `json:"step_minutes" doc:"length of an interval: 1 for periods up to 24 hours, otherwise 60"`
+	In          []int64   `json:"in" doc:"messages added, counted once per queue or mailbox"`
+	Out         []int64   `json:"out" doc:"deliveries to destination servers"`
+	Rejected    int64     `json:"rejected" doc:"total attempts rejected in the period"`
+}
+
 // QueuesView holds the parameters of GET /waiting, which group, filter and sort the queue statistics.
 type QueuesView struct {
 	By    string `query:"by" enum:"queue,sender,client" default:"queue" doc:"group by queue, sender domain or client IP address"`

@@ -1,5 +1,7 @@
 package wire
 
+import "bsmtpd/mail"
+
 // Topic is the kind of a warning or a failed health check. The portal explains each one at /warnings/TOPIC. Later
 // releases may add topics.
 type Topic string
@@ -102,4 +104,17 @@ func (m *ClusterMember) WarningsWithTopics() (out Warnings) {
 		out.Add(topic, text)
 	}
 	return out
+}
+
+// TopicReport holds the current problems of one Topic.
+type TopicReport struct {
+	Findings []Finding  `json:"findings" doc:"the failed health checks, most severe first"`
+	Affected []Affected `json:"affected,omitempty" doc:"one page of the list that the findings abbreviate"`
+	Total    int        `json:"total" doc:"length of that list"`
+}
+
+// Affected is an account, server, domain or record that has a problem.
+type Affected struct {
+	Account mail.Login `json:"account,omitempty"`
+	Text    string     `json:"text,omitempty" doc:"what is affected; absent if it is the account as a whole"`
 }

@@ -1,10 +1,11 @@
-// Package traffic counts the mail that entered and left the queues in each minute of the last day. See [Counter].
+// Package traffic counts the mail that entered and left the queues, by minute and by hour. See [Counter].
 package traffic
 
 import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"time"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -16,7 +17,8 @@ const windowMinutes = 24 * 60
 
 const minute = mail.Time(60_000_000)
 
-// Counter counts the mail that entered and left the queues in each minute of the last day, for display.
+// Counter counts the mail that entered and left the queues in each minute of the last day and each hour of the
+// last 30 days, for display.
 //
 // Every node applies all log entries, so each counts independently. Mail is counted in the minute of its entry's
 // timestamp, even if the entry is replayed after a restart. The counts are written in the same transaction as the
@@ -25,6 +27,7 @@ const minute = mail.Time(60_000_000)
 //
 //	own/flow           the minute since which the counts are complete
 //	own/flow<slot, 2>  one minute, as varints: minute, in, out, quarantined, rejected
+//	own/flow/hours...  see hourly
 //
 // Counting restarts after a snapshot from another node is installed (cluster/snapshot_install.go), because a
 // snapshot does not show the traffic that led to it.
@@ -34,11 +37,12 @@ type Counter struct {
 	buckets    [windowMinutes]bucket
 	dirty      []int // indexes of the buckets that need to be written
 	sinceDirty bool  // since needs to be written
+	hours      hourly
 }
 
-// bucket holds the counts of one minute.
+// bucket holds the counts of one minute or hour.
 type bucket struct {
-	minute int64
+	minute int64 // its start
 	spool.Flow
 }
 
@@ -46,7 +50,7 @@ type bucket struct {
 func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.buckets, c.dirty = [windowMinutes]bucket{}, nil
+	c.buckets, c.dirty, c.hours = [windowMinutes]bucket{}, nil, hourly{}
 	c.since, c.sinceDirty = int64(now/minute), true
 	var err error
 	for k, v := range r.Scan([]byte(spool.TrafficPrefix), kv.PrefixEnd([]byte(spool.TrafficPrefix)), &err) {
@@ -62,13 +66,16 @@ func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 			c.since, c.sinceDirty = n[0], false
 			continue
 		}
-		if n[0] >= 0 {
+		if n[0] < 0 {
+			c.hours.load(k, n)
+		} else {
 			c.buckets[n[0]%windowMinutes] = bucket{n[0], spool.Flow{In: n[1], Out: n[2], Quarantined: n[3], Rejected: n[4]}}
 		}
 	}
 	if err != nil && !kv.IsDamage(err) { // counts after a damaged block restart at zero
 		return fmt.Errorf("read traffic statistics: %w", err)
 	}
+	c.hours.resume(c.buckets[:])
 	return nil
 }
 
@@ -89,6 +96,7 @@ func (c *Counter) Add(now mail.Time, flow spool.Flow) {
 		*b = bucket{minute: unixMinute}
 	}
 	b.Add(flow)
+	c.hours.add(unixMinute, flow)
 	if len(c.dirty) == 0 || c.dirty[len(c.dirty)-1] != slot {
 		c.dirty = append(c.dirty, slot)
 	}
@@ -103,37 +111,50 @@ func (c *Counter) Write(tx kv.Tx) error {
 	}
 	if c.sinceDirty {
 		c.sinceDirty = false
-		if err := tx.Set([]byte(spool.TrafficPrefix), binary.AppendVarint(nil, c.since)); err != nil {
+		if err := tx.Set([]byte(spool.TrafficPrefix), encode(c.since)); err != nil {
 			return err
 		}
 	}
 	for _, slot := range c.dirty {
 		b := &c.buckets[slot]
-		v := make([]byte, 0, 24)
-		for _, n := range [...]int64{b.minute, b.In, b.Out, b.Quarantined, b.Rejected} {
-			v = binary.AppendVarint(v, n)
-		}
-		if err := tx.Set(binary.BigEndian.AppendUint16([]byte(spool.TrafficPrefix), uint16(slot)), v); err != nil {
+		if err := tx.Set(slotKey(spool.TrafficPrefix, slot), encode(b.minute, b.In, b.Out, b.Quarantined, b.Rejected)); err != nil {
 			return err
 		}
 	}
 	c.dirty = c.dirty[:0]
-	return nil
+	return c.hours.write(tx)
 }
 
-// Minutes returns the counts for each minute up to now, and the time of the first minute. They cover one day, or
-// less if this node started counting more recently.
-func (c *Counter) Minutes(now mail.Time) (from mail.Time, minutes []spool.Flow) {
+func slotKey(prefix string, slot int) []byte {
+	return binary.BigEndian.AppendUint16([]byte(prefix), uint16(slot))
+}
+
+func encode(numbers ...int64) []byte {
+	v := make([]byte, 0, 24)
+	for _, n := range numbers {
+		v = binary.AppendVarint(v, n)
+	}
+	return v
+}
+
+// Series returns the counts of the period that ends now, and the time at which they begin. That is later if this node
+// started counting more recently. step is a minute for periods up to a day, and otherwise an hour.
+func (c *Counter) Series(now mail.Time, period time.Duration) (from mail.Time, step time.Duration, counts []spool.Flow) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	last := int64(now / minute)
-	first := max(c.since, last-windowMinutes+1)
-	for unixMinute := first; unixMinute <= last; unixMinute++ {
-		b := c.buckets[unixMinute%windowMinutes]
-		if b.minute != unixMinute {
+	minutes := min(int64(period/time.Minute), windowHours*hourMinutes)
+	ring, width, since := c.buckets[:], int64(1), c.since
+	if minutes > windowMinutes {
+		ring, width, since = c.hours.buckets[:], hourMinutes, max(since, c.hours.since)
+	}
+	last := int64(now/minute) / width
+	since = max(since, (last+1)*width-minutes)
+	for i := since / width; i <= last; i++ {
+		b := ring[i%int64(len(ring))]
+		if b.minute != i*width {
 			b = bucket{}
 		}
-		minutes = append(minutes, b.Flow)
+		counts = append(counts, b.Flow)
 	}
-	return mail.Time(first) * minute, minutes
+	return mail.Time(since) * minute, time.Duration(width) * time.Minute, counts
 }

@@ -132,7 +132,7 @@ func (s *Syncer) scan() (err error) {
 			continue
 		}
 		rejected.add(&src, now)
-		if p := src.Status.Problem; p != "" && (p != sources.Offline || now >= src.Status.Succeeded.Add(offlineGrace)) {
+		if isFailing(src.Status, now) {
 			failing = append(failing, src.Key.Domain)
 		}
 		presence, _ := s.presence(src.Key.Login) // without it, the schedule still applies
@@ -146,6 +146,22 @@ func (s *Syncer) scan() (err error) {
 		s.start(src, sources.Finish{By: sources.Actor})
 	}
 	return err
+}
+
+func isFailing(status sources.Status, now mail.Time) bool {
+	return status.Problem != "" && (status.Problem != sources.Offline || now >= status.Succeeded.Add(offlineGrace))
+}
+
+// AffectedDomains returns all domains that the leader's Warnings names or counts. It works on any node, and ignores
+// read errors, which the leader logs.
+func (s *Syncer) AffectedDomains() (domains []mail.Domain) {
+	now := s.deps.Now()
+	for src := range s.deps.Sources.Sources("", new(error)) {
+		if isFailing(src.Status, now) && !s.deps.Directory.IsFrozen(src.Key.Login) {
+			domains = append(domains, src.Key.Domain)
+		}
+	}
+	return domains
 }
 
 func lastLogin(p directory.Presence) (at mail.Time) {

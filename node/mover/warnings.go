@@ -33,16 +33,22 @@ type survey struct {
 	expires  time.Time
 }
 
-// Warnings describes the moves that need an operator, each with the next command. Only the leader reports those that
+// Problems describes the moves that need an operator, each with the next command. Only the leader reports those that
 // are running.
-func (s *Service) Warnings() (out []string) {
+func (s *Service) Problems() (out []string) {
 	for _, o := range s.runningMoves() {
 		if record, _ := s.moves().Job(o.Ref); record != nil {
 			out = appendText(out, s.runningWarning(o, record.Progress))
 		}
 	}
 	warnings, _ := s.surveyMoves()
-	if out = append(out, warnings...); len(out) > maxWarnings {
+	return append(out, warnings...)
+}
+
+// Warnings returns the first maxWarnings of Problems, and the number of any others.
+func (s *Service) Warnings() []string {
+	out := s.Problems()
+	if len(out) > maxWarnings {
 		out = append(out[:maxWarnings], fmt.Sprintf("%d more account moves have problems; see \"bsmtpd account moves\"", len(out)-maxWarnings))
 	}
 	return out

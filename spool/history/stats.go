@@ -39,6 +39,15 @@ func (r Reader) Counts(d Day, login mail.Login) (c Counts, err error) {
 	return c, err
 }
 
+// FirstCountedDay returns the oldest day that has statistics, or today if there is no earlier one.
+func (r Reader) FirstCountedDay(today Day) (Day, error) {
+	keys, err := kv.Keys(r.R, kv.Range{From: countsKey(0, ""), To: countsKey(today, "")}, 1)
+	if len(keys) == 0 || len(keys[0]) < len(countsPrefix)+4 {
+		return today, err
+	}
+	return Day(binary.BigEndian.Uint32(keys[0][len(countsPrefix):])), err
+}
+
 // count adds an inbound attempt to the statistics of its account and to the total.
 func (w *Writer) count(a *Attempt, at mail.Time) error {
 	if !w.CountVerdicts || a.Outbound || a.Verdict > Defer {
