@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/portal/staff"
 )
 
 var (
@@ -109,20 +108,18 @@ func TestAccountWarningsOfferAFix(t *testing.T) {
 func TestDashboardAndClusterWarningsOfferAFix(t *testing.T) {
 	responses := fixResponses()
 	fx := newFixture(t, responses)
-	for _, c := range []struct{ name, about, want string }{
-		{"leader", "", "/cluster"}, {"node n1", "member/n1", "/cluster"}, {"disk of n1", "removed", "do=purge"},
-		{"address 192.0.2.1", "address/192.0.2.1", "/cluster/pool"}, {"servers", "reason/refused", "why=refused"}, {"mail that is left", "", "older=12h"},
-		{"delivery", "suspensions", "/resume?scope=all"}, {"held", "rules", "/rules"}, {"senders", "senders", "/senders"}, {"server requests", "requests", "/senders/requests"}, {"access server a", "logins", "why=offline"},
+	for topic, want := range map[wire.Topic]string{
+		wire.TopicQuorum: "/cluster", wire.TopicNode: "/cluster", wire.TopicDisk: "do=purge", wire.TopicSourceIP: "/cluster/pool",
+		wire.TopicRefusingServers: "why=refused", wire.TopicDeferredMessages: "older=12h", wire.TopicSuspension: "/resume?scope=all", wire.TopicRules: "/rules",
+		wire.TopicSuspects: "/senders", wire.TopicServerRequests: "/senders/requests", wire.TopicNAS: "why=offline",
+		wire.TopicNoDomains: "/customers/new", wire.TopicCustomerDNS: "/dns", wire.TopicWebhooks: "/webhooks", wire.TopicPort25: "/port25/accept",
 	} {
-		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck(c.name)[0], About: c.about, Why: hostile}}}
-		checkFixes(t, fx, "/", c.want, fixCommand)
+		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck("any")[0], Topic: topic, Why: hostile}}}
+		checkFixes(t, fx, "/", want, fixCommand)
 	}
-	for _, p := range staff.CommandPages {
-		warning := hostile + "; run: " + p.Command
-		responses["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, About: "member/n1", Why: warning}}}
-		responses["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{warning}}}}
-		checkFixes(t, fx, "/", p.Fix.Path, p.Command)
-		checkFixes(t, fx, "/cluster", p.Fix.Path, p.Command)
+	for want, topics := range map[string][]wire.Topic{"/warnings/ldap": {wire.TopicLDAP}, "/warnings/other": nil, "/warnings/newer": {"newer"}} {
+		responses["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{hostile + "; run: " + fixCommand}, WarningTopics: topics}}}
+		checkFixes(t, fx, "/cluster", want, fixCommand)
 	}
 	pool := hostileValue[wire.RelayPool]()
 	pool.Addresses[0].Fault = "listed"

@@ -32,7 +32,7 @@ type fixture struct {
 
 var attrValuePattern = regexp.MustCompile(`="[^"]*"`)
 
-var resourcePattern = regexp.MustCompile(`^(GET /(?:accounts|domains|queues/\w+|quarantine|people|logins|messages)/)[^/?]+`)
+var resourcePattern = regexp.MustCompile(`^(GET /(?:accounts|domains|queues/\w+|quarantine|people|logins|messages|overview/topics)/)[^/?]+`)
 
 func newFixture(t *testing.T, responses map[string]any) *fixture {
 	fx := &fixture{t: t, role: "operator", responses: responses}
@@ -148,7 +148,7 @@ func defaultResponses() map[string]any {
 	watch := hostileValue[wire.DNSStatus]()
 	watch.Off = ""
 	return map[string]any{
-		"GET /history/stats": hostileValue[wire.FilterStats](),
+		"GET /history/stats": hostileValue[wire.FilterStats](), "GET /overview/traffic": wire.FlowSeries{}, "GET /overview/topics/*": hostileValue[wire.TopicReport](),
 
 		"GET /accounts/*/mailboxes": hostileValue[wire.UserMailboxes](), "GET /accounts/*/mailboxes/anna": mailbox,
 
@@ -176,7 +176,7 @@ var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/custo
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
 	"/customers/jansen/mailboxes", "/customers/jansen/mailboxes/anna", "/customers/jansen/mailboxes/anna/remove",
 	"/webhooks", "/customers/jansen/events", "/customers/jansen/events/webhooks/1",
-	"/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
+	"/warnings/tls", "/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
 	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/cases/1/close-line", "/customers/jansen/port25/reopen-line", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",
 	"/senders", "/senders?since=1440", "/cluster/pool", "/cluster/sources", "/cluster/sources/announce?addresses=%3Cscript%3Ealert(1)&from=2027-01-15", "/cluster/sources/withdraw?address=%3Cscript%3Ealert(1)", "/complaint", "/history", "/history?from=%3Cscript%3Ealert(1)&account=jansen", "/quarantine", "/rules", "/rules?all=1", "/rules?account=jansen", "/rules/remove?whom=%3Cscript%3Ealert(1)", "/cluster", "/cluster/transfer", "/cluster/nodes/n2/remove", "/cluster/rotate", "/audit", "/audit?object=%3Cscript%3Ealert(1)"}
 

@@ -33,11 +33,14 @@ type accountPage struct {
 	Account      wire.AccountInfo
 	Diagnosis    wire.Explain
 	Live         bool         // the diagnosis includes live checks of DNS and the customer's server
+	LiveURL      string       // this page with the live checks
 	Checking     bool         // the browser is about to reload the page with the live checks
 	Problems     []wire.Check // failed checks, most severe first
 	Passed       []wire.Check
 	Outbound     wire.RelayExplain
 	Servers      []wire.RelayServer
+	MoreServers  bool
+	FilterChart  *web.FilterChart
 	Usage        []wire.Usage
 	Quarantined  wire.QueueSummary
 	LanguageName string // the customer's locale, such as "en"
@@ -112,11 +115,19 @@ func showAccount(req *web.Request) error {
 	if err := p.loadPanels(req); err != nil {
 		return err
 	}
+	p.LiveURL = urlWith(req, "live", "1")
 	if p.Checking {
-		req.Writer.Header().Set("Refresh", "0; url="+customerPath(a.Login)+"?live=1")
+		next := p.LiveURL
+		if req.Query(web.FilterPeriods.Param) != "" { // stay at the chart whose period was just chosen
+			next += "#" + web.FilterPeriods.Anchor
+		}
+		req.Writer.Header().Set("Refresh", "0; url="+next)
 	}
 	return req.Render("account", p)
 }
+
+// maxPanelServers limits the sending servers on a customer's overview.
+const maxPanelServers = 20
 
 // loadPanels loads the data for the panels next to the diagnosis.
 func (p *accountPage) loadPanels(req *web.Request) (err error) {
@@ -124,9 +135,10 @@ func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	if p.Outbound, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.LanguageName)); err != nil {
 		return err
 	}
-	if p.Servers, err = web.All(req.API.RelayServers(req.Ctx, login, client.Page{})); err != nil {
+	if p.Servers, p.MoreServers, err = web.Collect(req.API.RelayServers(req.Ctx, login, client.Page{Limit: maxPanelServers + 1}), maxPanelServers); err != nil {
 		return err
 	}
+	p.FilterChart = req.FilterChart(login)
 	month := time.Now().UTC()
 	p.Usage, _, err = web.Collect(req.API.Usage(req.Ctx, wire.UsageFilter{Account: string(login), From: month.AddDate(0, -2, 1-month.Day()).Format("2006-01"), To: month.Format("2006-01")}), 3)
 	if err != nil {

@@ -9,10 +9,11 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerCluster registers the cluster pages: node status, leadership transfer, join tokens, node removal and key
-// rotation.
+// registerCluster registers the cluster pages: node status, warnings, leadership transfer, join tokens, node removal
+// and key rotation.
 func registerCluster(s *web.Site) {
 	s.HandleStaff("GET /cluster", showCluster)
+	s.HandleStaff("GET /warnings/{topic}", showWarningTopic)
 	s.HandleOperatorForm("/cluster/tokens", nil, createToken)
 	s.HandleOperatorForm("/cluster/tokens/drop", nil, revokeToken)
 	s.HandleOperatorForm("/cluster/transfer", showTransfer, transferLeadership)
@@ -35,10 +36,9 @@ type clusterPage struct {
 // nodeRow is a cluster member with its problems and warnings.
 type nodeRow struct {
 	wire.ClusterMember
-	Problems []string
-	Warnings []string
-
-	LowDisk bool
+	Problems     []string
+	ProblemTopic wire.Topic
+	Warnings     wire.Warnings
 }
 
 // Thresholds for the warnings on the cluster page.
@@ -51,24 +51,26 @@ const (
 )
 
 func newNodeRow(m wire.ClusterMember) nodeRow {
-	r := nodeRow{ClusterMember: m, Warnings: m.Warnings}
+	r := nodeRow{ClusterMember: m, ProblemTopic: wire.TopicNode, Warnings: m.WarningsWithTopics()}
+	if m.CatchUp != nil {
+		r.ProblemTopic = wire.TopicCatchUp
+	}
 	if !m.Reachable {
 		r.Problems = append(r.Problems, "Not responding.")
 		return r
 	}
 	r.Problems = append(r.Problems, m.Reasons...)
 	if m.Lag > maxLag && m.CatchUp == nil { // Reasons describes a catch-up
-		r.Warnings = append(r.Warnings, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
+		r.Warnings.Add(wire.TopicCatchUp, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
 	}
 	if skew := time.Duration(m.ClockOffMS) * time.Millisecond; skew > maxClockSkew || skew < -maxClockSkew {
-		r.Warnings = append(r.Warnings, "The clock is off by "+skew.String()+". Check time synchronization (NTP).")
+		r.Warnings.Add(wire.TopicClock, "The clock is off by "+skew.String()+". Check time synchronization (NTP).")
 	}
 	if m.DiskFree > 0 && m.DiskFree < minFreeSpace {
-		r.LowDisk = true
-		r.Warnings = append(r.Warnings, "The disk is nearly full. New mail is deferred before space runs out.")
+		r.Warnings.Add(wire.TopicDisk, "The disk is nearly full. New mail is deferred before space runs out.")
 	}
 	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < minCertValidity {
-		r.Warnings = append(r.Warnings, "The certificate expires soon and was not renewed automatically. Restart the node.")
+		r.Warnings.Add(wire.TopicNodeCertificate, "The certificate expires soon and was not renewed automatically. Restart the node.")
 	}
 	return r
 }

@@ -39,6 +39,7 @@ type dashboardPage struct {
 	Ages           []ageBar
 	Reasons        []reasonRow
 	Chart          *chart
+	NowIn, NowOut  int64 // messages per minute
 	FilterChart    *web.FilterChart
 	Nodes          string
 	FaultTolerance string
@@ -62,7 +63,11 @@ func Dashboard(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &dashboardPage{fixFrame: fixFrame{web.Frame{Title: "Dashboard", Current: "dashboard", At: o.At}}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, req.Site.Zone)}
+	p := &dashboardPage{fixFrame: fixFrame{web.Frame{Title: "Dashboard", Current: "dashboard", At: o.At}}, Overview: o, Ages: ageBars(o.Waiting.Ages)}
+	if p.Chart, err = loadChart(req, &o.Flow); err != nil {
+		return err
+	}
+	p.NowIn, p.NowOut = currentRate(o.Flow.In), currentRate(o.Flow.Out)
 	errs, warnings := 0, 0
 	for _, f := range o.Checks {
 		switch f.Verdict {

@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -46,76 +47,24 @@ func (f *fixFrame) permitted(fixes ...fixButton) []fixButton {
 
 func isProblem(c wire.Check) bool { return c.Verdict == wire.Warn || c.Verdict == wire.Bad }
 
-// Fixes returns the buttons for a dashboard finding. Names that include a node or an address are identified by About.
-func (p *dashboardPage) Fixes(f wire.Finding) []fixButton {
-	switch f.Name {
-	case "leader", "votes", "versions", "sweep":
-		return p.permitted(clusterLink)
-	case "mail that is left":
-		return p.permitted(staffLink("View queues", "/queues?older=12h"))
-	case "delivery":
-		return p.permitted(resumeLink("all"), suspensionsLink)
-	case "warning":
-		if fixes := p.NodeFixes(f.Why); len(fixes) > 0 {
-			return fixes
-		}
-	}
-	switch kind, name, _ := strings.Cut(f.About, "/"); kind {
-	case "account":
-		return p.permitted(staffLink("View customer", customerPath(mail.Login(name))))
-	case "member":
-		return p.permitted(clusterLink)
-	case "address":
-		return p.permitted(poolLink, sendersLink)
-	case "reason":
-		return p.permitted(staffLink("View queues", "/queues?why="+url.QueryEscape(name)))
-	case "logins":
-		return p.permitted(staffLink("View queues", "/queues?why="+wire.WaitsOffline))
-	case "rules":
-		return p.permitted(rulesLink)
-	case "senders":
-		return p.permitted(sendersLink)
-	case "requests":
-		return p.permitted(staffLink("View requests", requestsPath))
-	case "removed":
-		return p.DiskFixes()
-	}
-	return nil
+// TopicFixes returns the buttons for a warning of the dashboard or the cluster page. The first opens its explanation.
+func (f *fixFrame) TopicFixes(topic wire.Topic) []fixButton {
+	explanation := staffLink("Details and help", "/warnings/"+url.PathEscape(string(cmp.Or(topic, wire.TopicOther))))
+	fixes := slices.DeleteFunc(f.permitted(helpFor(topic).fixes...), func(x fixButton) bool { return x.Path == f.Path })
+	return append([]fixButton{explanation}, fixes...)
 }
 
-// DiskFixes returns the buttons for a low disk space warning.
-func (f *fixFrame) DiskFixes() []fixButton {
-	return f.permitted(purgeLink, staffLink("View queues", "/queues"))
-}
-
-// CommandPages maps commands to the pages that do the same.
-var CommandPages = []struct {
-	Command string
-	Fix     fixButton
-}{
-	{"bsmtpd account add", operatorLink("Add customer…", "/customers/new")},
-	{"bsmtpd account import", operatorLink("Add customer…", "/customers/new")},
-	{"bsmtpd dns list", staffLink("DNS monitoring", "/dns")},
-	{"bsmtpd events", staffLink("Events and webhooks", "/webhooks")},
-	{"bsmtpd port25 export --accept", operatorLink("Publish list…", "/port25/accept")},
-	{"bsmtpd port25 list", staffLink("View port 25 status", "/port25")},
-	{"bsmtpd recipients list", staffLink("View customers", "/customers")},
-}
-
-// NodeFixes returns the buttons for a node's warning. These warnings have no check name, so the command that they
-// recommend selects the page.
-func (f *fixFrame) NodeFixes(warning string) (fixes []fixButton) {
-	for _, p := range CommandPages {
-		if strings.Contains(warning, p.Command) {
-			fixes = append(fixes, p.Fix)
-		}
+// Describe returns the details of a finding in Found, and its advice.
+func (f *fixFrame) Describe(finding wire.Finding) wire.Check {
+	if finding.Name == "warning" {
+		return f.SplitWarning(finding.Why)
 	}
-	return f.permitted(fixes...)
+	return wire.Check{Found: finding.Why, Advice: finding.Advice}
 }
 
 // SplitWarning divides a node's warning at the clause with the first command, so that buttons fit between the
 // problem and the advice.
-func (*fixFrame) SplitWarning(warning string) wire.Check {
+func (f *fixFrame) SplitWarning(warning string) wire.Check {
 	first := web.SplitCommands(warning)[0]
 	if first.Command == "" {
 		return wire.Check{Found: warning}
@@ -123,6 +72,9 @@ func (*fixFrame) SplitWarning(warning string) wire.Check {
 	i := strings.LastIndex(first.Text, "; ")
 	if i < 0 {
 		i = strings.LastIndex(first.Text, ": ")
+	}
+	if i < 0 && !f.IsOperator() { // the help desk is not shown the advice
+		return wire.Check{Found: warning}
 	}
 	if i < 0 {
 		return wire.Check{Advice: warning}

@@ -1,6 +1,9 @@
 package web
 
 import (
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -33,4 +36,52 @@ func (req *Request) dateField(name string) (time.Time, error) {
 		return time.Time{}, mail.Fail(mail.Invalid, req.Text("list.bad-date"))
 	}
 	return day, nil
+}
+
+// ChartPeriods describes the periods that a chart offers.
+type ChartPeriods struct {
+	Param   string // the query parameter, which is also the unit: one of chartParams
+	Anchor  string // ID of the chart's heading
+	Choices []int
+}
+
+// chartParams lists the query parameters of all period selectors.
+var chartParams = []string{"hours", "days"}
+
+// PeriodLink is one choice in the template "period-selector".
+type PeriodLink struct {
+	Label, URL string
+	Current    bool
+}
+
+// Selected returns the period in the request's URL, or fallback if that is not one of the choices.
+func (p ChartPeriods) Selected(req *Request, fallback int) int {
+	if n, _ := strconv.Atoi(req.Query(p.Param)); slices.Contains(p.Choices, n) {
+		return n
+	}
+	return fallback
+}
+
+// Label returns the name of a period, such as "7 days".
+func (p ChartPeriods) Label(req *Request, n int) string {
+	unit := p.Param
+	if unit == "hours" && n > 24 {
+		unit, n = "days", n/24
+	}
+	return req.Text("period."+unit, "n", strconv.Itoa(n))
+}
+
+// Links returns the selector. Each link returns to the chart, and keeps the periods of the page's other charts.
+func (p ChartPeriods) Links(req *Request, selected int) (links []PeriodLink) {
+	q := url.Values{}
+	for _, name := range chartParams {
+		if value := req.Query(name); value != "" {
+			q.Set(name, value)
+		}
+	}
+	for _, n := range p.Choices {
+		q.Set(p.Param, strconv.Itoa(n))
+		links = append(links, PeriodLink{p.Label(req, n), "?" + q.Encode() + "#" + p.Anchor, n == selected})
+	}
+	return links
 }

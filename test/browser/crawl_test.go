@@ -25,7 +25,7 @@ var (
 	idRE          = regexp.MustCompile(`/[0-9A-V]{13}`)
 	uidRE         = regexp.MustCompile(`(/mail/\d+)/\d+`)
 	nameRE        = regexp.MustCompile(`^(/customers|/as|/queues/[a-z]+|/people|/domains)/[^/?]+`)
-	ignoredParams = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid"} // query parameters that pageKind ignores
+	ignoredParams = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid", "days"} // query parameters that pageKind ignores
 )
 
 // pageKind reduces a URL to a pattern without IDs and names. URLs with the same pattern use the same template.
