@@ -93,8 +93,6 @@ func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Respo
 	return &endpoint.Response[wire.FilterInForce]{Body: out}, err
 }
 
-const maxDomainsWithoutList = 100 // maximum returned; up to ten times as many domains are checked
-
 // domainsWithoutList returns the domains in scope that have recipients=listed but no recipient list, and therefore
 // accept every address.
 func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy.Settings) (out []mail.Domain, err error) {
@@ -108,7 +106,7 @@ func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy
 			return nil, err
 		}
 		names = names[:0]
-		for _, d := range domains[:min(len(domains), 10*maxDomainsWithoutList)] {
+		for _, d := range domains {
 			names = append(names, d.Name)
 		}
 	}
@@ -124,7 +122,7 @@ func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy
 		if err != nil {
 			return nil, err
 		}
-		if state.List.Addresses == 0 && policy.Resolve(layers...).Recipients == policy.Listed && len(out) < maxDomainsWithoutList {
+		if state.List.Addresses == 0 && policy.Resolve(layers...).Recipients == policy.Listed {
 			out = append(out, name)
 		}
 	}

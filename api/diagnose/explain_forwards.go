@@ -16,7 +16,6 @@ import (
 const (
 	forwardLookback   = 7 * 24 * time.Hour
 	maxForwardHistory = 500 // history entries searched
-	maxForwards       = 100 // forwards checked
 )
 
 // failedForward describes a forward whose destination rejects the mail.
@@ -34,9 +33,7 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 	var forwards []relay.Forward
 	var err error // ignored; the forward list reports corrupt records
 	for f := range e.h.Node.Relay().Forwards(e.acct.Login, &err) {
-		if forwards = append(forwards, f); len(forwards) == maxForwards {
-			break
-		}
+		forwards = append(forwards, f)
 	}
 	if len(forwards) == 0 {
 		return c, false

@@ -262,11 +262,15 @@ func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
 	for entry := range e.rejectedAttempts() {
 		replyText := entry.Reply + entry.Reason
 		viaSubmission := strings.Contains(replyText, notRegisteredText) // at the MX listener, a forger is rejected just like the customer
-		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) || len(seen) == maxRejectionsShown {
+		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) {
 			continue
 		}
 		if _, registered, err := e.h.Node.Relay().ClientAt(entry.Client); registered || err != nil {
 			continue // registered since then
+		}
+		if len(seen) == maxRejectionsShown {
+			out[len(out)-1].Found += fmt.Sprintf("; for further hosts, search the history for rejected mail from @%s", entry.From.Domain())
+			break
 		}
 		seen = append(seen, entry.Client)
 		advice := fmt.Sprintf("if this is the customer's server, register it: bsmtpd relay server add %s %s", e.acct.Login, entry.Client)

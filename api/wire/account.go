@@ -99,7 +99,7 @@ type FilterInForce struct {
 	Filtered bool            `json:"filtered" doc:"the spam filter is enabled for the account; otherwise only recipients=listed has any effect"`
 	Login    mail.Login      `json:"account"`
 	Settings []FilterSetting `json:"settings"`
-	Unlisted []mail.Domain   `json:"unlisted,omitempty" doc:"up to 100 domains that have recipients=listed but no recipient list, and therefore accept every address"`
+	Unlisted []mail.Domain   `json:"unlisted,omitempty" doc:"domains that have recipients=listed but no recipient list, and therefore accept every address"`
 
 	NoEffect string `json:"no_effect,omitempty" doc:"in the response to an update: the settings that have no effect, the reason and the fix"`
 }
