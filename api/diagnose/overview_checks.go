@@ -221,7 +221,7 @@ func (c *healthChecker) checkSettings() {
 	settings := map[string]map[string][]string{} // node names, by setting and value
 	for _, m := range c.system.cluster.Members {
 		rules := m.Rules
-		if len(rules) > 0 {
+		if len(rules) > 0 && m.Speaks < 23 {
 			rules = map[string]string{"node.recipient_delimiter": "+"} // fixed before protocol version 23
 			maps.Copy(rules, m.Rules)
 		}
@@ -244,7 +244,7 @@ func (c *healthChecker) checkSettings() {
 		}
 		slices.Sort(values)
 		c.report(wire.TopicSettings, "setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(values, "; "),
-			"Configure the same value on every node. Otherwise, how a message is handled depends on the node that processes it.")
+			"Configure the same value on every node, or the result depends on the node that does the work. If the difference is intended, list the setting in node.local_settings.")
 	}
 	if consistent {
 		c.reportOK("settings of all nodes")
