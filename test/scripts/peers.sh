@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
-# Rspamd, clamd, OpenDKIM, slapd, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB
-# download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it is
-# unpacked into .cache/exim. Debian has no S3 server, so micromamba installs MinIO from conda-forge into .cache/minio.
+# Rspamd, clamd, OpenDKIM, slapd, fetchmail, getmail, mpop, unbound, Knot, PHP, Roundcube, Chromium, headless LibreOffice
+# (a 104 MB download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it
+# is unpacked into .cache/exim. Debian has no S3 server, so micromamba installs MinIO from conda-forge into .cache/minio.
 # No service is started.
 #
 # Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
@@ -54,6 +54,8 @@ needs=(
 	"unbound unbound DANE with a resolver that validates"
 	"knotd knot DANE with zones that are signed"
 	"php php-cli mail sent by PHP"
+	"/usr/share/doc/roundcube-sqlite3/copyright roundcube-sqlite3 Roundcube in a browser"
+	"/var/lib/roundcube/plugins/markasjunk roundcube-plugins Roundcube in a browser"
 	"dkimverify python3-dkim signatures beside another program"
 	"chromium chromium the pages in a browser"
 	"debootstrap debootstrap the Debian package, installed"
@@ -95,6 +97,7 @@ install() { # install PACKAGE…, with no service started
 		printf '#!/bin/sh\nexit 101\n' >$policy && chmod 755 $policy
 	fi
 	echo "postfix postfix/main_mailer_type select No configuration" | debconf-set-selections 2>/dev/null
+	echo "roundcube-core roundcube/dbconfig-install boolean false" | debconf-set-selections 2>/dev/null # the test has its own database
 	apt-get install -y -q --no-install-recommends "$@" </dev/null >"$log" 2>&1
 	local status=$?
 	may_start_again
