@@ -58,7 +58,7 @@ code 3 means that nothing matched the flags.`,
 					return err
 				}
 				if n++; limit > 0 && n > limit {
-					defer a.Note("more messages match; use --limit 0 to list all")
+					defer a.NoteMore(true)
 					break
 				}
 				switch {
