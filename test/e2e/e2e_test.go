@@ -13,8 +13,9 @@ func TestMain(m *testing.M) { harness.Main(m.Run) }
 func TestQueuedMailIsDeliveredAfterARADIUSLogin(t *testing.T) {
 	const secret = "radius-secret"
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
-		"login.radius.clients": []harness.Settings{{"network": "127.0.0.1/32", "secret": secret}},
-		"spool.retry":          "1h", // only the login can cause the second attempt
+		"login.radius.clients":      []harness.Settings{{"network": "127.0.0.1/32", "secret": secret}},
+		"spool.retry":               "1h",                   // only the login can cause the second attempt
+		"delivery.public_addresses": []string{"192.0.2.25"}, // cannot be bound
 	}))
 	s.Start()
 
