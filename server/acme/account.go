@@ -24,11 +24,12 @@ func (m *Manager) account(ctx context.Context, client *acmeapi.Client) (acmeapi.
 	}
 	id := m.cfg.Directory + " " + thumbprint
 	account, err := m.register(ctx, client, keyOnly)
-	if isRejection(err) {
+	if err != nil {
 		existing, lookupErr := client.GetAccount(ctx, keyOnly)
 		if lookupErr == nil {
 			account, err = existing, nil
-		} else if url := m.store.loadAccounts()[id]; url != "" && problemType(lookupErr) != acmeapi.ProblemTypeAccountDoesNotExist {
+		} else if url := m.store.loadAccounts()[id]; url != "" && (isRejection(err) || isRejection(lookupErr)) &&
+			problemType(lookupErr) != acmeapi.ProblemTypeAccountDoesNotExist {
 			return acmeapi.Account{PrivateKey: key, Location: url, Status: acmeapi.StatusValid}, nil
 		}
 	}

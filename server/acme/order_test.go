@@ -129,6 +129,21 @@ func TestSingleUseAccountBinding(t *testing.T) {
 	}
 }
 
+func TestRenewalDoesNotDependOnRegisteringAgain(t *testing.T) {
+	for kind, status := range map[string]int{"serverInternal": 500, "rateLimited": 429} {
+		runWithCA(t, kind, func(f *fixture) {
+			f.ca.intercept = func(r caRequest) {
+				if r.path == "/account" && r.count > 1 && r.payload["onlyReturnExisting"] != true {
+					r.refuse(status, kind, "")
+				}
+			}
+			f.restart()
+			f.sleep(61 * day)
+			f.wantWarning("")
+		})
+	}
+}
+
 // failValidation makes a mockCA require a challenge, which fails.
 func failValidation(r caRequest) {
 	switch {
