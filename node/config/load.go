@@ -28,6 +28,10 @@ type Options struct {
 	Flags   map[string]string // by path: "smtpd.max_message" → "20MB"
 	DataDir string            // replaces the default of node.data_dir, unless empty
 	User    string            // name or UID of the server's user, if known; for advice about file permissions
+
+	// Starting makes it an error if the server cannot read a key file that it needs to start. Otherwise that is a
+	// warning, so that a renewed key with the wrong owner does not block reloads and offline commands.
+	Starting bool
 }
 
 // maxFileBytes is the maximum size of the configuration file.
@@ -63,6 +67,7 @@ type setting struct {
 type loader struct {
 	opts         Options
 	schema       *schema
+	root         reflect.Value // the configuration being loaded
 	layers       *viper.Viper
 	sources      map[string]string // source of each key and list element that is set, by path
 	problems     Problems
@@ -78,6 +83,7 @@ func newLoader(o Options, s *schema) *loader {
 func (l *loader) load(dst any) error {
 	o, s := l.opts, l.schema
 	root := reflect.ValueOf(dst).Elem()
+	l.root = root
 	s.setDefaults(root)
 	if o.File != "" {
 		if err := l.loadFile(); err != nil {

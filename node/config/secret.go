@@ -62,11 +62,23 @@ func (l *loader) checkKeyFile(key, file string) {
 	}
 	switch err := l.checkReadable(file); {
 	case err == nil:
-	case strings.HasSuffix(key, "credentials_file"): // the server starts without it
+	case !l.opts.Starting || !l.isNeededToStart(key):
 		l.fileWarnings = append(l.fileWarnings, key+": "+err.Error())
 	default:
 		l.addProblem(l.sourceOf(key), key, err.Error())
 	}
+}
+
+// isNeededToStart reports whether the server fails to start without the private file that a key names.
+func (l *loader) isNeededToStart(key string) bool {
+	isSet := func(path string) bool { return l.root.FieldByIndex(l.schema.keys[path].index).Len() > 0 }
+	switch key {
+	case "api.tls_key":
+		return isSet("api.address")
+	case "relay.tls_key":
+		return isSet("relay.listen") || isSet("relay.listen_tls") || isSet("relay.odmr.listen") || isSet("relay.odmr.listen_tls")
+	}
+	return !strings.HasSuffix(key, "credentials_file")
 }
 
 func (l *loader) readSecretFile(path, fileKey, file string, dst reflect.Value) {

@@ -54,7 +54,7 @@ check the data directory, and get a warning.`,
 			if err != nil {
 				return err
 			}
-			source.User = check.user
+			source.User, source.Starting = check.user, true
 			cfg, err := config.Load(source)
 			var problems config.Problems
 			switch {

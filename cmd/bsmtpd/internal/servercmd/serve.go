@@ -127,6 +127,7 @@ func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 // serve runs the server. It calls prepare before the data directory is opened. The sandbox cannot be undone, so
 // tests must run serve in a separate process.
 func serve(ctx context.Context, a *cli.App, source config.Options, joining bool, prepare func(*config.Config) error, init bool) (err error) {
+	source.Starting = true
 	if uid := os.Geteuid(); uid != 0 {
 		source.User = host.UserName(uid)
 	}
@@ -176,6 +177,7 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	for _, w := range configWarnings(a, conf, source.File) {
 		log.Warn("configuration warning", "why", w)
 	}
+	source.Starting = false // the node uses it for reloads
 	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: logWriter.Err, Version: cli.Version(), Init: init || created,
 		EnterSandbox: sandboxFunc(a.Host, source, conf, inherited)})
 	if err != nil {
