@@ -23,6 +23,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -192,12 +193,17 @@ func (sch *Scheduler) SetConfig(cfg Config) {
 // BindIPs returns the local addresses of deliveries. If there are none, the system chooses.
 func (sch *Scheduler) BindIPs() []netip.Addr { return sch.conf.Load().sources.All() }
 
-// Sources returns the source IPs that other servers see, if they are known. They differ from BindIPs behind NAT.
+// Sources returns the source IPs that other servers see, if they are known. Config.PublicAddresses replaces the
+// private addresses among BindIPs.
 func (sch *Scheduler) Sources() []netip.Addr {
-	if public := sch.conf.Load().PublicAddresses; len(public) > 0 {
-		return smtpclient.NewSources(public).All()
+	conf := sch.conf.Load()
+	addrs := smtpclient.NewSources(conf.PublicAddresses).All()
+	for _, a := range conf.sources.All() {
+		if len(conf.PublicAddresses) == 0 || smtpclient.IsAllowedAddr(a, nil) && !slices.Contains(addrs, a) {
+			addrs = append(addrs, a)
+		}
 	}
-	return sch.BindIPs()
+	return addrs
 }
 
 // RelaysAll reports whether all outbound mail is sent through smarthosts.

@@ -45,11 +45,11 @@ type schedulerRef struct {
 	atomic.Pointer[delivery.Scheduler]
 }
 
-// sources returns the source IPs of pushes, or nil during startup. Callouts use them too, because customers'
+// sources returns the local addresses of pushes, or nil during startup. Callouts use them too, because customers'
 // servers expect connections from these addresses.
 func (r *schedulerRef) sources() *smtpclient.Sources {
 	if p := r.Load(); p != nil {
-		return smtpclient.NewSources(p.Sources())
+		return smtpclient.NewSources(p.BindIPs())
 	}
 	return nil
 }
