@@ -53,31 +53,32 @@ func (a addresses) public() []netip.Addr {
 	return filter(a.local, isPublic)
 }
 
-// sources returns the value for delivery.source_addresses, or "" if no value is safe. The server binds these
-// addresses, so they must be its own, and it does not use an address family that has none.
-func (a addresses) sources() string {
-	own := filter(a.public(), func(ip netip.Addr) bool { return slices.Contains(a.local, ip) })
-	family := func(is func(netip.Addr) bool) []netip.Addr {
-		if addrs := filter(own, is); len(addrs) == 1 || len(a.named) > 0 {
-			return addrs
-		}
-		return nil // some of them may be temporary, or move between machines
-	}
-	v4 := family(netip.Addr.Is4)
-	if len(v4) == 0 && slices.ContainsFunc(a.local, netip.Addr.Is4) {
-		return ""
-	}
-	return strings.Join(formatAddrs(append(v4, family(netip.Addr.Is6)...)), ",")
-}
-
-// setting returns the setting that declares the node's source IPs. The value is empty if they are unknown. A machine
-// with a public IPv4 address is not behind NAT, even if its hostname still has the address of another server.
+// setting returns the setting that declares the node's source IPs. The value is empty if they are unknown.
+//
+// A bound address may not reach private networks, disables an address family that has none, and stops all delivery when
+// the machine loses it. Addresses are therefore bound only to choose among several public ones.
 func (a addresses) setting() (key, value string) {
-	own := filter(a.local, isPublic)
-	if a.sources() != "" || slices.ContainsFunc(own, netip.Addr.Is4) || !slices.ContainsFunc(a.named, netip.Addr.Is4) {
-		return "delivery.source_addresses", a.sources()
+	key = "delivery.public_addresses"
+	v4, v6 := filter(filter(a.local, isPublic), netip.Addr.Is4), filter(filter(a.local, isPublic), netip.Addr.Is6)
+	named4 := filter(filter(a.named, netip.Addr.Is4), netip.Addr.IsGlobalUnicast)
+	behindNAT := len(v4) == 0 && (len(named4) > 0 || slices.ContainsFunc(a.local, netip.Addr.Is4))
+	switch {
+	case behindNAT && len(named4) == 0:
+		return key, ""
+	case behindNAT:
+		return key, strings.Join(formatAddrs(append(named4, v6...)), ",")
 	}
-	return "delivery.public_addresses", strings.Join(formatAddrs(filter(slices.Concat(a.named, own), netip.Addr.IsGlobalUnicast)), ",")
+	var chosen []netip.Addr
+	for _, family := range [][]netip.Addr{v4, v6} {
+		if len(family) > 1 { // those without the name may be temporary, or move between machines
+			key = "delivery.source_addresses"
+			if family = filter(a.named, func(ip netip.Addr) bool { return slices.Contains(family, ip) }); len(family) == 0 {
+				return key, ""
+			}
+		}
+		chosen = append(chosen, family...)
+	}
+	return key, strings.Join(formatAddrs(chosen), ",")
 }
 
 // sourceIPs returns the configured source IPs as other servers see them.
@@ -105,7 +106,7 @@ func (r *run) warnOfSources(c *config.Config, a addresses) {
 		r.warn("%s; set %s to [%s] in %s", need, key, value, r.configFile)
 	case configured == "":
 		r.warn("%s, which cannot be detected; in %s, set delivery.source_addresses, or delivery.public_addresses behind NAT", need, r.configFile)
-	case !strings.Contains(configured, ":") && slices.ContainsFunc(filter(a.local, isPublic), netip.Addr.Is6):
+	case !strings.Contains(configured, ":") && slices.ContainsFunc(a.local, netip.Addr.Is6):
 		r.warn("mail is delivered only over IPv4; to use IPv6 too, add a fixed address with AAAA and PTR records to delivery.source_addresses")
 	}
 }

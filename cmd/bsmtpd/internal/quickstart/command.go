@@ -81,7 +81,7 @@ with a new join token. It then uses the configuration file as it is, including y
 	s.StringVar(&f.tlsCert, "tls-cert", "", "existing PEM certificate chain to use instead of ACME")
 	s.StringVar(&f.tlsKey, "tls-key", "", "PEM private key for --tls-cert")
 	s.StringSliceVar(&f.radiusClients, "radius-client", nil, "addresses or networks that send RADIUS accounting, besides localhost")
-	s.StringSliceVar(&f.ips, "ip", nil, "public IP addresses for the DNS records and, if this machine has them, for delivery (default: detected)")
+	s.StringSliceVar(&f.ips, "ip", nil, "public IP addresses for the DNS records and as source IPs (default: detected)")
 	s.StringArrayVar(&f.overrides, "set", nil, "further setting to write, as key=value")
 	s.StringVar(&f.config, "config", cmp.Or(a.Getenv("BSMTPD_CONFIG"), serviceConfig), "configuration file to write; secrets go in the same directory")
 	s.StringVar(&a.DataDir, "data", "", "data directory (default "+serviceDataDir+", or \"data\" next to another configuration file)")

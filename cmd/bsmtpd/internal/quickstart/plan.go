@@ -50,6 +50,9 @@ func (r *run) newPlan(ctx context.Context, in *config.Inheritance) (*plan, error
 		in = r.firstNodeRADIUS()
 	} else {
 		maps.Copy(p.values, in.KnownSettings())
+		if r.overrides["acme.eab_key_file"] != "" { // the two settings exclude each other
+			delete(p.values, "acme.eab_key")
+		}
 	}
 	if err := errors.Join(r.planRADIUS(p, in), r.planTLS(p, in)); err != nil {
 		return nil, err
@@ -211,6 +214,12 @@ func (r *run) planFile(p *plan, name string, generate func() ([]byte, error)) (p
 
 // write writes the planned files, and then the configuration.
 func (r *run) write(p *plan) error {
+	if r.noPickupDir {
+		delete(p.values, "relay.pickup.dir")
+		if err := r.render(p); err != nil {
+			return err
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.files)) {
 		if err := r.user.WriteFile(name, p.files[name]); err != nil {
 			return err

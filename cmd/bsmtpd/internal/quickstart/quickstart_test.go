@@ -116,15 +116,15 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 	m := newMachine(t)
 	m.write("bsmtpd.yaml", config.Template())
 	m.services = map[string]string{"127.0.0.1:11333": "HTTP/1.1 200 OK\r\n\r\npong\r\n", "/run/clamav/clamd.ctl": "something else", "127.0.0.1:3310": "PONG\x00"}
-	args := []string{"MX1.Example.NET.", "--postmaster", "Ops <Ops@EXAMPLE.net>", "--radius-client", "192.0.2.0/24", "--set", "quota.default=1GiB"}
+	args := []string{"MX1.Example.NET.", "--postmaster", "Ops <Ops@EXAMPLE.net>", "--radius-client", "192.0.2.0/24", "--set", "quota.default=1GiB", "--set", "delivery.public_addresses=192.0.2.25"}
 	first := m.mustRun(args...)
 	c := m.load()
 	if c.Node.Name != "mx1" || c.SMTPD.Postmaster != "ops@example.net" || c.SMTPD.Listen[0] != ":25" || c.Quota.Default != 1<<30 || c.Node.Cluster.Listen != "" ||
 		c.Filter.Rspamd.Address != "127.0.0.1:11333" || c.Filter.Clamd.Address != "127.0.0.1:3310" || len(c.Warnings()) > 0 {
 		t.Errorf("warnings %q, configuration:\n%s", c.Warnings(), m.read("bsmtpd.yaml"))
 	}
-	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey); err != nil || c.ACME.Enabled() || len(first.Warnings) != 2 {
-		t.Errorf("expected a self-signed certificate, and warnings about it and about NAT: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
+	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey); err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
+		t.Errorf("expected a self-signed certificate and a warning: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
 	}
 	if first.Operator.Password == "" || first.Mailbox.Password == "" || first.Records[0].Value != "192.0.2.25" ||
 		!slices.ContainsFunc(first.Records, func(r record) bool { return strings.HasPrefix(r.Value, "v=DKIM1") }) {
@@ -241,18 +241,20 @@ func TestSourceAddressesNeverBreakDelivery(t *testing.T) {
 		return addrs
 	}
 	for _, c := range []struct{ name, named, local, want string }{
-		{"not in DNS yet", "", "10.0.0.1 192.0.2.1 2001:db8::1", "192.0.2.1,2001:db8::1"},
-		{"one of several is published", "192.0.2.2", "192.0.2.1 192.0.2.2 2001:db8::1", "192.0.2.2"},
+		{"not in DNS yet", "", "10.0.0.1 192.0.2.1 2001:db8::1", "public 192.0.2.1,2001:db8::1"},
+		{"one of several is published", "192.0.2.2", "192.0.2.1 192.0.2.2 2001:db8::1", "192.0.2.2,2001:db8::1"},
+		{"no AAAA record", "192.0.2.1", "192.0.2.1 2001:db8::1", "public 192.0.2.1,2001:db8::1"},
+		{"private networks", "192.0.2.1", "192.0.2.1 10.0.0.1 fd00::1", "public 192.0.2.1"},
 		{"none of several is published", "", "192.0.2.1 192.0.2.2", ""},
-		{"temporary IPv6 address", "", "192.0.2.1 2001:db8::1 2001:db8::2", "192.0.2.1"},
+		{"temporary IPv6 address", "", "192.0.2.1 2001:db8::1 2001:db8::2", ""},
 		{"NAT", "192.0.2.1", "10.0.0.1", "public 192.0.2.1"},
-		{"the name still leads to the old server", "192.0.2.1", "192.0.2.2", ""},
+		{"the name still leads to the old server", "192.0.2.1", "192.0.2.2", "public 192.0.2.2"},
 		{"carrier-grade NAT", "", "100.64.0.1", ""},
 		{"NAT only for IPv4", "192.0.2.1 2001:db8::1", "10.0.0.1 2001:db8::1", "public 192.0.2.1,2001:db8::1"},
-		{"only IPv6", "", "2001:db8::1", "2001:db8::1"},
+		{"only IPv6", "", "2001:db8::1", "public 2001:db8::1"},
 	} {
 		key, got := addresses{parse(c.named), parse(c.local)}.setting()
-		if key == "delivery.public_addresses" {
+		if key == "delivery.public_addresses" && got != "" {
 			got = "public " + got
 		}
 		if got != c.want {
@@ -308,6 +310,30 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	r.warnOfDifferences(c, &in)
 	if w := r.result.Warnings; len(w) != 2 || !strings.HasSuffix(w[0], ": node.encryption.key_file, delivery.smarthost") || !strings.Contains(w[1], "unencrypted") {
 		t.Errorf("warnings: %q", w)
+	}
+}
+
+func TestAJoiningNodeCanHaveItsOwnAccountBinding(t *testing.T) {
+	m := newMachine(t)
+	m.write("eab", "b3du")
+	r := &run{app: cli.NewApp(nil, io.Discard, io.Discard, nil), detected: &addresses{}, options: options{
+		hostname: "mx2.example.net", configFile: m.path("bsmtpd.yaml"), dataDir: m.path("data"), invitation: &invitation{},
+		overrides: map[string]string{"acme.eab_key_id": "own", "acme.eab_key_file": m.path("eab")}}}
+	for _, settings := range []map[string]string{nil, {"acme.directory": "https://ca.example/dir", "acme.eab_key_id": "used", "acme.eab_key": "dXNlZA"}} {
+		if p, err := r.newPlan(t.Context(), &config.Inheritance{Settings: settings}); err != nil || p.config.ACME.EABKey != "b3du" {
+			t.Errorf("inheriting %v: the node does not use its own key; error: %v", settings, err)
+		}
+	}
+}
+
+func TestSendmailIsDisabledIfItsDirectoryCannotBeCreated(t *testing.T) {
+	m := newMachine(t)
+	if err := os.Symlink("data-pickup", m.path("data-pickup")); err != nil { // unlike permissions, a loop also stops root
+		t.Fatal(err)
+	}
+	out, err := m.run("mx1.example.net", "--postmaster", "ops@example.net")
+	if err != nil || m.load().Relay.Pickup.Dir != "" || !strings.Contains(out, sendmailState("")) {
+		t.Errorf("error %v, output:\n%s", err, out)
 	}
 }
 

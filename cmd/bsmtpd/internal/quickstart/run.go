@@ -32,6 +32,7 @@ type run struct {
 	rspamd, clamd  string     // addresses of the detected scanners
 	detected       *addresses // nil until run.addresses is called
 	stoppedService bool
+	noPickupDir    bool // the pickup directory could not be created
 	serving        bool // a server is already running with this configuration
 	result         result
 }
@@ -81,7 +82,8 @@ func (r *run) setUp(ctx context.Context) (*config.Config, error) {
 	if err := r.setUpFirstNode(ctx, p.config, false); err != nil {
 		return nil, err
 	}
-	return p.config, r.write(p)
+	err = r.write(p) // may replace p.config
+	return p.config, err
 }
 
 // readConfig returns the current configuration file, or nil if there is none.
@@ -122,7 +124,11 @@ func (r *run) prepare(ctx context.Context, conf *config.Config) error {
 	if err := r.user.MakeDataDir(r.dataDir); err != nil || conf.Relay.Pickup.Dir == "" {
 		return err
 	}
-	return r.user.MakePickupDir(conf.Relay.Pickup.Dir) // the service may not create it
+	if err := r.user.MakePickupDir(conf.Relay.Pickup.Dir); err != nil { // the service may not create it
+		r.noPickupDir = true
+		r.warn("the sendmail command will not work: %v; see relay.pickup.dir in doc/howto/relay.md", err)
+	}
+	return nil
 }
 
 // stopService stops the service if it runs on the data directory. It returns an error if another server does.
