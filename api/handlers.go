@@ -34,7 +34,7 @@ func (s *Server) newAPI(mux *http.ServeMux) huma.API {
 		Formats:                      map[string]huma.Format{"application/json": lenientJSONFormat(), "json": lenientJSONFormat()},
 		DefaultFormat:                "application/json",
 		RejectUnknownQueryParameters: true,
-		Transformers:                 []huma.Transformer{endpoint.TransformError},
+		Transformers:                 []huma.Transformer{endpoint.TransformError, endpoint.HideWords},
 	})
 	a.UseMiddleware(s.checkScope(a), s.catchUp(a), s.recheckSession(a), s.checkAccount(a))
 	return a

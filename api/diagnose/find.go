@@ -46,9 +46,8 @@ const (
 
 // finder collects the results of one free-text search.
 type finder struct {
-	h      *FindHandler
-	dir    directory.Reader
-	caller endpoint.Caller
+	h   *FindHandler
+	dir directory.Reader
 	wire.Found
 }
 
@@ -56,7 +55,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
 }) (*endpoint.Response[wire.Found], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
-	f := &finder{h: h, caller: endpoint.CallerOf(ctx), dir: h.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
+	f := &finder{h: h, dir: h.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
 		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}
@@ -167,7 +166,7 @@ func (f *finder) findMessage(id history.AttemptID) error {
 		return err
 	}
 	if len(entries) > 0 {
-		f.addAttempt(f.h.History.Row(f.caller, &entries[0]))
+		f.addAttempt(f.h.History.Row(&entries[0]))
 		return nil
 	}
 	if id.Seq != 0 {
@@ -209,7 +208,7 @@ func (f *finder) searchHistory(description string, q *history.Query, all params)
 	page, err := f.h.Node.History().Search(q, history.Cursor{}, maxAttemptScan)
 	rows := make([]wire.HistoryRow, 0, len(page.Entries))
 	for i := range page.Entries {
-		rows = append(rows, f.h.History.Row(f.caller, &page.Entries[i]))
+		rows = append(rows, f.h.History.Row(&page.Entries[i]))
 	}
 	messages := wire.Fold(rows)
 	for _, m := range messages[:min(len(messages), maxHits)] {

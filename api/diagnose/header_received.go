@@ -123,7 +123,7 @@ func (h *SenderHandler) findByQueueID(c endpoint.Caller, step hop) (*wire.Histor
 		if e.Client != step.client || delay < -maxClockSkew || delay > slices.Max(searchWindows) || tracking.HidesEntry(h.Node.Directory(), c, &e) {
 			continue
 		}
-		if row := tracking.EntryToWire(c, &e); found == nil || row.Sent { // a complaint is about the sender
+		if row := tracking.EntryToWire(&e); found == nil || row.Sent { // a complaint is about the sender
 			found = &row
 		}
 	}
@@ -144,7 +144,7 @@ func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, win
 	}
 	var last *wire.HistoryRow
 	for _, e := range slices.Backward(page.Entries) { // oldest first
-		if row := tracking.EntryToWire(c, &e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
+		if row := tracking.EntryToWire(&e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
 			if last = &row; !row.Time.Before(step.at) {
 				break
 			}
@@ -168,7 +168,7 @@ func (h *SenderHandler) warnIfAmbiguous(hops []hop, row *wire.HistoryRow, out *w
 	}
 	seen := map[string]bool{row.ID: true}
 	for _, e := range page.Entries {
-		if other := tracking.EntryToWire(endpoint.Caller{}, &e); other.State != "refused" {
+		if other := tracking.EntryToWire(&e); other.State != "refused" {
 			seen[other.ID] = true
 		}
 	}

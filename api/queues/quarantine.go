@@ -80,7 +80,6 @@ func SignalsToWire(signals []policy.Signal) (out []wire.Signal) {
 
 func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *Hit) *wire.Quarantined {
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
-	sum.Reason = HideWords(c, sum.Reason)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
 	out.Signals = SignalsToWire(policy.ParseSignals(sum.Reason))

@@ -12,7 +12,6 @@ import (
 
 	"bsmtpd/account/events"
 	"bsmtpd/api/endpoint"
-	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -163,9 +162,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 	out := wire.Events{Events: make([]wire.Event, 0, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
 	for i := range page.Events {
 		if !h.hidesEvent(endpoint.CallerOf(ctx), &page.Events[i]) {
-			e, c := page.Events[i], endpoint.CallerOf(ctx)
-			e.Reason, e.Reply = queues.HideWords(c, e.Reason), queues.HideWords(c, e.Reply)
-			out.Events = append(out.Events, h.eventToWire(f.Login, &e))
+			out.Events = append(out.Events, h.eventToWire(f.Login, &page.Events[i]))
 		}
 	}
 	return &endpoint.Response[wire.Events]{Body: out}, nil

@@ -292,7 +292,7 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 
 // historyRow converts a history entry for a caller.
 func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
-	out := h.Row(c, e)
+	out := h.Row(e)
 	if h.KeepSubjects() && c.CanSeeSubjectsOf(e.Login) {
 		out.Subject = e.Headers.Subject
 	}
@@ -301,8 +301,8 @@ func (h *HistoryHandler) historyRow(c endpoint.Caller, e *history.Entry) wire.Hi
 
 // Row converts a history entry, without the subject. It sets InMailbox and InJunk from the spool, because the history
 // does not distinguish a mailbox from a queue.
-func (h *HistoryHandler) Row(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
-	out := EntryToWire(c, e)
+func (h *HistoryHandler) Row(e *history.Entry) wire.HistoryRow {
+	out := EntryToWire(e)
 	if e.State == history.StateWaiting && !e.Outbound {
 		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
@@ -321,10 +321,10 @@ func (h *HistoryHandler) isInJunk(it spool.Item) bool {
 }
 
 // EntryToWire converts a history entry to its API form, without the subject.
-func EntryToWire(c endpoint.Caller, e *history.Entry) wire.HistoryRow {
+func EntryToWire(e *history.Entry) wire.HistoryRow {
 	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size, MessageID: e.Headers.MessageID,
-		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: queues.HideWords(c, e.Reason), Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: queues.HideWords(c, e.Reply), State: e.State.String(), Times: e.Count}
-	out.Signals = queues.SignalsToWire(policy.ParseSignals(out.Reason))
+		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
+	out.Signals = queues.SignalsToWire(policy.ParseSignals(e.Reason))
 	_, out.Callout = policy.CutCalloutRefusal(e.Reason)
 	if e.From.IsNull() && e.Count == 0 {
 		out.Sender = wire.NullSender

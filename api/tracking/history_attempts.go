@@ -76,7 +76,7 @@ func (h *HistoryHandler) deferralEvent(e *history.Entry, row wire.HistoryRow) (*
 	}
 	rows, reason := []wire.HistoryRow{row}, ""
 	for i := range page.Entries {
-		if earlier := EntryToWire(endpoint.Caller{}, &page.Entries[i]); earlier.ID != row.ID {
+		if earlier := EntryToWire(&page.Entries[i]); earlier.ID != row.ID {
 			if rows = append(rows, earlier); reason == "" && len(wire.Fold([]wire.HistoryRow{row, earlier})) == 1 {
 				reason = cmp.Or(earlier.Reply, earlier.Reason)
 			}
