@@ -22,6 +22,10 @@ const (
 const (
 	maxReferences   = 100 // IDs used from a References field: the first and the most recent ones
 	threadNodeBytes = 160 // estimated memory for a threadNode without its ID and subject
+
+	// maxLoopCheckDepth limits the ancestors that are visited for one link. Otherwise, crafted references would take
+	// quadratic time.
+	maxLoopCheckDepth = 1000
 )
 
 // threader is the ordering of THREAD.
@@ -61,13 +65,13 @@ func sortByDate(nodes []*threadNode) {
 	})
 }
 
-// setParent links n to parent, unless it already has one or that would create a loop.
+// setParent links n to parent, unless it already has one or that might create a loop.
 func (n *threadNode) setParent(parent *threadNode) {
 	if parent == nil || parent == n || n.parent != nil {
 		return
 	}
-	for p := parent; n.wasParent && p != nil; p = p.parent {
-		if p == n {
+	for p, depth := parent, 0; n.wasParent && p != nil; p, depth = p.parent, depth+1 {
+		if p == n || depth == maxLoopCheckDepth {
 			return
 		}
 	}
