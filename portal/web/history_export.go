@@ -2,6 +2,7 @@ package web
 
 import (
 	"net/http"
+	"regexp"
 	"time"
 
 	"bsmtpd/api/client"
@@ -13,6 +14,10 @@ import (
 
 // exportWriteTimeout applies to each write of an export. The search between two writes has no time limit.
 const exportWriteTimeout = time.Minute
+
+// embeddedFormula matches a formula after a semicolon. In many locales, including Dutch, a spreadsheet starts a new cell
+// there. textfile.Writer escapes only the start of a field.
+var embeddedFormula = regexp.MustCompile(`;([ "]*[-=+@＝＋－＠])`)
 
 // WantsCSV reports whether the user pressed the export button of a search form.
 func (req *Request) WantsCSV() bool { return req.Query("format") == "csv" }
@@ -53,7 +58,7 @@ func (req *Request) writeHistory(w *textfile.Writer, f wire.HistoryFilter) error
 		}
 		cells := historyview.CSVRow(&r, req.Site.Zone, formatDelay)
 		for i := range cells {
-			cells[i] = Sanitize(cells[i])
+			cells[i] = embeddedFormula.ReplaceAllString(Sanitize(cells[i]), ";'$1")
 		}
 		if err := w.Write(cells); err != nil {
 			return err
