@@ -28,6 +28,9 @@ func (r *run) addresses(ctx context.Context, c *config.Config) addresses {
 		addrs, _, _ := c.Delivery.WithResolver(r.app.Host).DNS.Addrs(ctx, r.hostname) // a new name does not resolve yet
 		r.detected.named = filter(addrs, isPublic)
 	}
+	if len(r.detected.public()) == 0 {
+		r.detected.named = c.Delivery.PublicAddresses
+	}
 	return *r.detected
 }
 
@@ -102,6 +105,9 @@ func (r *run) warnOfSources(c *config.Config, a addresses) {
 	key, value := a.setting()
 	switch configured := strings.Join(c.Delivery.SourceAddresses, ","); {
 	case len(c.Delivery.PublicAddresses) > 0:
+		if slices.ContainsFunc(r.ips, func(ip netip.Addr) bool { return !slices.Contains(c.Delivery.PublicAddresses, ip) }) {
+			r.warn("--ip differs from delivery.public_addresses; if mail leaves from that address, change the setting in %s", r.configFile)
+		}
 	case configured == "" && value != "":
 		r.warn("%s; set %s to [%s] in %s", need, key, value, r.configFile)
 	case configured == "":

@@ -231,7 +231,9 @@ func (r *run) warnOfDifferences(c *config.Config, in *config.Inheritance) {
 	if mx := c.API.MXHosts; len(mx) > 0 && !slices.Contains(mx, r.hostname) {
 		r.warn("api.mx_hosts does not list %s; if it is to be an MX host, add it there on every node and publish an MX record", r.hostname)
 	}
-	missing := in.MissingFrom(c)
+	missing := slices.DeleteFunc(in.MissingFrom(c), func(key string) bool { // warnOfSources knows which one this node needs
+		return key == "delivery.source_addresses" || key == "delivery.public_addresses"
+	})
 	if len(missing) > 0 {
 		r.warn("the member has settings that were not copied; add the required ones to %s before you start this node: %s", r.configFile, strings.Join(missing, ", "))
 	}
