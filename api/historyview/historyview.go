@@ -4,6 +4,7 @@ package historyview
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,10 @@ import (
 
 	"bsmtpd/api/wire"
 )
+
+// embeddedFormula matches a formula after a semicolon. In many locales, including Dutch, a spreadsheet starts a new cell
+// there. textfile.Writer escapes only the start of a field.
+var embeddedFormula = regexp.MustCompile(`;([ "\pC]*[-=+@＝＋－＠])`)
 
 // CSVHeader returns the names of the columns of CSVRow. They are part of the stable interface.
 func CSVHeader() []string {
@@ -25,7 +30,11 @@ func CSVRow(r *wire.HistoryRow, zone *time.Location, formatDelay func(time.Durat
 		size = strconv.FormatInt(r.Size, 10)
 	}
 	join := func(addresses []string) string { return strings.Join(addresses, " ") }
-	return []string{r.Time.In(zone).Format(time.DateTime), r.ID, Sender(r), join(r.Recipients), size, Outcome(r, join, formatDelay), r.Subject, r.MessageID}
+	cells := []string{r.Time.In(zone).Format(time.DateTime), r.ID, Sender(r), join(r.Recipients), size, Outcome(r, join, formatDelay), r.Subject, r.MessageID}
+	for i := range cells {
+		cells[i] = embeddedFormula.ReplaceAllString(cells[i], ";'$1")
+	}
+	return cells
 }
 
 // Sender returns the sender of r. For an aggregate of many attempts, it returns their number and client address.

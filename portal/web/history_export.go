@@ -2,7 +2,6 @@ package web
 
 import (
 	"net/http"
-	"regexp"
 	"time"
 
 	"bsmtpd/api/client"
@@ -14,10 +13,6 @@ import (
 
 // exportWriteTimeout applies to each write of an export. The search between two writes has no time limit.
 const exportWriteTimeout = time.Minute
-
-// embeddedFormula matches a formula after a semicolon. In many locales, including Dutch, a spreadsheet starts a new cell
-// there. textfile.Writer escapes only the start of a field.
-var embeddedFormula = regexp.MustCompile(`;([ "]*[-=+@＝＋－＠])`)
 
 // WantsCSV reports whether the user pressed the export button of a search form.
 func (req *Request) WantsCSV() bool { return req.Query("format") == "csv" }
@@ -45,7 +40,7 @@ func (req *Request) ExportHistory(f wire.HistoryFilter) error {
 }
 
 func (req *Request) writeHistory(w *textfile.Writer, f wire.HistoryFilter) error {
-	if err := w.Write(historyview.CSVHeader()); err != nil {
+	if err := w.Write(append(historyview.CSVHeader(), "account", "direction")); err != nil {
 		return err
 	}
 	formatDelay := func(d time.Duration) string { return mail.FormatDuration(max(0, d).Truncate(time.Second)) }
@@ -56,9 +51,13 @@ func (req *Request) writeHistory(w *textfile.Writer, f wire.HistoryFilter) error
 		if req.AsOf != nil {
 			break
 		}
-		cells := historyview.CSVRow(&r, req.Site.Zone, formatDelay)
+		direction := "inbound"
+		if r.Sent {
+			direction = "outbound"
+		}
+		cells := append(historyview.CSVRow(&r, req.Site.Zone, formatDelay), string(r.Account), direction)
 		for i := range cells {
-			cells[i] = embeddedFormula.ReplaceAllString(Sanitize(cells[i]), ";'$1")
+			cells[i] = Sanitize(cells[i])
 		}
 		if err := w.Write(cells); err != nil {
 			return err
