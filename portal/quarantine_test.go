@@ -72,7 +72,7 @@ func TestOnlyUsersWhoCanTrainAreOfferedNotSpam(t *testing.T) {
 func TestActingOnEveryPageNeedsConfirmationAndKeepsTheFilter(t *testing.T) {
 	fx := newFixture(t, map[string]any{"POST /quarantine/actions": []any{wire.Progress{Seen: 30, Done: 30, Final: true}}})
 	fx.role, fx.account = "customer", "jansen"
-	form := url.Values{"all": {"drop"}, "matches": {"yes"}, "from": {"@shop.example"}}
+	form := url.Values{"all": {"drop"}, "every_page": {"yes"}, "from": {"@shop.example"}}
 	_, text, _ := fx.request("/my/quarantine", form)
 	if !strings.Contains(text, "Delete 30 messages?") || !strings.Contains(text, `name="from" value="@shop.example"`) || len(fx.mutations) != 1 || !strings.Contains(fx.mutations[0], "dry_run") {
 		t.Fatalf("sent %s and showed %s", fx.mutations, text)

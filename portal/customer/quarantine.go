@@ -99,11 +99,11 @@ func parseQuarantineAction(req *web.Request) (a wire.Action, selection url.Value
 	switch id := cmp.Or(f.Get("drop"), f.Get("free"), f.Get("let"), f.Get("allow")); {
 	case id != "":
 		a.IDs = []string{id}
-	case f.Get("matches") != "":
+	case f.Get("every_page") != "":
 		a.Filter, a.Learn = &wire.Filter{}, false           // the user may not have seen these messages
 		a.At, _ = time.Parse(time.RFC3339Nano, f.Get("at")) // zero until confirmed
 		*a.Filter, selection, err = quarantineFilter(req)
-		selection.Set("matches", "yes")
+		selection.Set("every_page", "yes")
 		selection.Set("at", time.Now().UTC().Format(time.RFC3339Nano)) // excludes mail that arrives after the count
 		return a, selection, err
 	default:

@@ -1,6 +1,7 @@
 package staff
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -137,6 +138,9 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 	}
 	if a.Learn {
 		p.Effects[1] = map[string]string{"release": "These customers’ classifiers will be trained to treat similar mail as legitimate.", "remove": "These customers’ classifiers will be trained to treat similar mail as spam."}[a.Action]
+	}
+	if a.Filter != nil {
+		p.Effects = append(p.Effects, "This applies to every page of the list, for "+cmp.Or(req.HTTP.FormValue("account"), "all customers")+".")
 	}
 	if result.Unsafe > 0 {
 		p.Label, p.Danger = p.Label+" anyway", true
