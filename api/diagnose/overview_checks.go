@@ -244,7 +244,7 @@ func (c *healthChecker) checkSettings() {
 		}
 		slices.Sort(values)
 		c.report(wire.TopicSettings, "setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(values, "; "),
-			"Configure the same value on every node, or the result depends on the node that does the work. If the difference is intended, list the setting in node.local_settings.")
+			"Configure the same value on every node, including any secret files, and reload. If the difference is intended, list the setting in node.local_settings.")
 	}
 	if consistent {
 		c.reportOK("settings of all nodes")
