@@ -94,6 +94,9 @@ func (row AuditRow) Short() string {
 			parts = append(parts, f.Name+" "+f.After)
 			continue
 		}
+		if f.Name == "" && f.Before == "" { // the details of an action, such as the messages that were released
+			return row.Action + ": " + f.After
+		}
 		before, after := cmp.Or(f.Before, "none"), cmp.Or(f.After, "none")
 		parts = append(parts, strings.TrimSpace(f.Name+" "+before+" → "+after))
 	}

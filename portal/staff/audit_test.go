@@ -11,6 +11,9 @@ func TestTheAuditSaysWhatDiffers(t *testing.T) {
 	if got := c.Short(); got != "filtered none → yes; quota 20MiB → 1GiB" || c.Link != "/customers/jansen" {
 		t.Errorf("%q %q", got, c.Link)
 	}
+	if c = newAuditRow(wire.AuditRecord{Action: "release", After: "000000010O000"}); c.Short() != "release: 000000010O000" {
+		t.Errorf("%q", c.Short())
+	}
 	if c = newAuditRow(wire.AuditRecord{Before: "acme", After: "netwerkhulp"}); c.Short() != "acme → netwerkhulp" {
 		t.Errorf("%q", c.Short())
 	}
