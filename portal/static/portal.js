@@ -96,7 +96,10 @@ for (const all of document.querySelectorAll("input[data-select-all]")) {
     all.indeterminate = !all.checked && rows.some(row => row.checked);
   };
   all.closest("label").hidden = rows.length === 0;
-  all.addEventListener("change", () => rows.forEach(row => { row.checked = all.checked; }));
+  all.addEventListener("change", () => {
+    rows.forEach(row => { row.checked = all.checked; });
+    all.scrollIntoView({block: "nearest"}); // on a phone, the buttons that appear could cover it
+  });
   all.form.addEventListener("change", update);
   window.addEventListener("pageshow", update); // the browser may have restored a selection
 }
