@@ -64,7 +64,7 @@ func startRoundcube(t *testing.T) *roundcube {
 		"smtpd.tls_cert": cert, "smtpd.tls_key": key, "mailbox.pop3.listen": []string{},
 		"mailbox.imap.listen": []string{}, "mailbox.imap.listen_tls": []string{net.JoinHostPort("127.0.0.1", imap)},
 		"relay.listen": []string{}, "relay.listen_tls": []string{net.JoinHostPort("127.0.0.1", submission)}, "relay.spf.policy": "off",
-		"delivery.smarthost": r.smarthost.addr, "filter.ask.resolver": []string{"127.0.0.1:1"}}))
+		"delivery.smarthost": r.smarthost.addr, "delivery.resolver": []string{"127.0.0.1:1"}}))
 	r.server.Start()
 	for _, command := range []string{"account add office --plan paid --filtered", "domain add office.example --account office --kind catch-all",
 		"mailbox add --no-password --quota 1GiB " + roundcubeUser} {
