@@ -77,6 +77,7 @@ var unlinkedRequests = map[string][]string{
 	},
 	"jansen": {
 		"GET /my/domains", "GET /my/domains/jansen.example", "GET /my/quarantine/back?id=00000000ABC00", "GET /missing",
+		"POST /my/quarantine all=drop&every_page=yes",
 		"POST /my/mail/2 do=trash&uid=1", "POST /my/sending/secret server=office", "POST /my/domains/jansen.example/mirror/send again=1",
 	},
 }
