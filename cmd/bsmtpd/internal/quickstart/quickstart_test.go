@@ -370,9 +370,9 @@ func FuzzParseInvitation(f *testing.F) {
 
 func TestRepeatedRunReportsAnotherAddress(t *testing.T) {
 	m := newMachine(t)
-	m.mustRun("mx1.example.net", "--set", "delivery.public_addresses=192.0.2.1")
+	m.mustRun("mx1.example.net", "--postmaster", "ops@example.net", "--set", "delivery.public_addresses=192.0.2.1")
 	for ip, want := range map[string]bool{"192.0.2.1": false, "192.0.2.2": true} {
-		warnings := strings.Join(m.mustRun("mx1.example.net", "--ip", ip).Warnings, "\n")
+		warnings := strings.Join(m.mustRun("mx1.example.net", "--postmaster", "ops@example.net", "--ip", ip).Warnings, "\n")
 		if strings.Contains(warnings, "--ip differs") != want {
 			t.Errorf("--ip %s: %s", ip, warnings)
 		}
