@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -43,7 +44,7 @@ func (fx *fixture) backup() ([]byte, dump.Info) {
 }
 
 // restoreFixture restores a backup to disk and starts a node on it.
-func restoreFixture(t *testing.T, disk *vfs.MemFS, backup []byte) *fixture {
+func restoreFixture(t *testing.T, disk *crashfs.FS, backup []byte) *fixture {
 	t.Helper()
 	v := &fixture{t: t, disk: disk}
 	h, _ := offlineOptions(disk, "/data", "n1")
@@ -129,7 +130,7 @@ func TestABackupBecomesANewCluster(t *testing.T) {
 	old := fx.node.Identity().Cluster
 	fx.node.Close()
 
-	v := restoreFixture(t, vfs.NewCrashableMem(), backup)
+	v := restoreFixture(t, crashfs.New(), backup)
 	if v.hash() != want {
 		t.Error("the rows are not those of the backup")
 	}
@@ -230,8 +231,8 @@ func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 	backup, _ := fx.backup()
 	fx.node.Close()
 	for cut := int64(1); ; cut += 7 {
-		disk := vfs.NewCrashableMem()
-		var after *vfs.MemFS
+		disk := crashfs.New()
+		var after *crashfs.FS
 		count := &countingFS{FS: host.MemFS(disk)}
 		count.setHook(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
@@ -342,7 +343,7 @@ func TestRescuedNodeRunsStandalone(t *testing.T) {
 
 	for cut := int64(1); ; cut += 8 {
 		g := &fixture{t: t, disk: crashableCopy(t, before)}
-		var after *vfs.MemFS
+		var after *crashfs.FS
 		count := &countingFS{FS: host.MemFS(g.disk)}
 		count.setHook(cut, func() {
 			after = g.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
@@ -372,9 +373,9 @@ func TestRescuedNodeRunsStandalone(t *testing.T) {
 }
 
 // crashableCopy copies the data directory to a new disk, on which a crash can lose only later writes.
-func crashableCopy(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
+func crashableCopy(t *testing.T, from *crashfs.FS) *crashfs.FS {
 	t.Helper()
-	to := vfs.NewCrashableMem()
+	to := crashfs.New()
 	if ok, err := vfs.Clone(from, to, "/data", "/data", vfs.CloneSync); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
@@ -426,7 +427,7 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 40)
 	backup, _ := p.backup()
 	p.node.Close()
-	disk := vfs.NewCrashableMem()
+	disk := crashfs.New()
 	h, _ := offlineOptions(disk, "/data", "n2")
 	if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n2", Now: 1}, bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
@@ -492,7 +493,7 @@ func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 	}
 	for name, backup := range map[string][]byte{"without members": now.Bytes(), "with members": before.Bytes()} {
 		next := &testCluster{t: t, nodes: map[string]*testNode{}}
-		first := &testNode{name: "r1", address: freeAddress(t), disk: vfs.NewCrashableMem()}
+		first := &testNode{name: "r1", address: freeAddress(t), disk: crashfs.New()}
 		h, o := next.options(first)
 		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: o.Dir, Node: first.name, Now: 1}, bytes.NewReader(backup)); err != nil {
 			t.Fatal(name, err)

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -166,7 +167,7 @@ func TestPowerCutWhileRetainingAndPruning(t *testing.T) {
 				bodies[id] = testBody(n, 1000)
 			}
 		}
-		var after *vfs.MemFS
+		var after *crashfs.FS
 		disk.setHook(disk.n.Load()+cut, func() {
 			after = fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: int(cut*37) % 101, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
 		})

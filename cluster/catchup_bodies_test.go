@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -156,7 +157,7 @@ func TestWaitForAFollowerEndsWhenItIsRemoved(t *testing.T) {
 
 func TestLogIsKeptForAFollowerWithinTheFreeSpace(t *testing.T) {
 	t.Parallel()
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	h, o := fx.options(true)
 	disk := &usageFS{FS: h.FS}
 	h.FS, o.SegmentBytes, o.LogBytes = disk, 4<<10, 8<<10

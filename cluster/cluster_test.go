@@ -24,6 +24,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 )
 
 // testCluster is a cluster on the loopback interface, with in-memory or real disks.
@@ -38,7 +39,7 @@ type testNode struct {
 	*Node
 	name    string
 	address string
-	disk    *vfs.MemFS
+	disk    *crashfs.FS
 	slow    *slowFS // the wrapper through which the node accesses disk
 }
 
@@ -142,7 +143,7 @@ func (tc *testCluster) startNodes(count int) {
 
 func (tc *testCluster) join(name string) *testNode {
 	tc.t.Helper()
-	tn := &testNode{name: name, address: freeAddress(tc.t), disk: vfs.NewCrashableMem()}
+	tn := &testNode{name: name, address: freeAddress(tc.t), disk: crashfs.New()}
 	if len(tc.nodes) > 0 {
 		m := tc.anyNode()
 		var text string

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/crashfs"
 )
 
 // flipBit flips one bit of a file durably.
@@ -39,12 +40,12 @@ func flipBit(t testing.TB, disk vfs.FS, name string, at int64) {
 }
 
 // damageMiddleOf flips a bit on a stopped node's disk so that the middle record under prefix is unreadable.
-func damageMiddleOf(t testing.TB, disk *vfs.MemFS, prefix string) {
+func damageMiddleOf(t testing.TB, disk *crashfs.FS, prefix string) {
 	t.Helper()
 	damageMiddleOfEncrypted(t, disk, prefix, atrest.Keyring{})
 }
 
-func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, keyring atrest.Keyring) {
+func damageMiddleOfEncrypted(t testing.TB, disk *crashfs.FS, prefix string, keyring atrest.Keyring) {
 	t.Helper()
 	h, _ := offlineOptions(disk, "/data", "")
 	keyStore, err := datadir.Unlock(h, "/data", datadir.Identity{}, keyring)
@@ -113,7 +114,7 @@ func TestDamagedHistoryIsDroppedOnAnyRead(t *testing.T) {
 		"a backup": func(fx *fixture) {
 			fx.start(false)
 			backup, _ := fx.backup()
-			restoreFixture(fx.t, vfs.NewCrashableMem(), backup).node.Close()
+			restoreFixture(fx.t, crashfs.New(), backup).node.Close()
 		},
 		"a reader": func(fx *fixture) {
 			fx.start(false)

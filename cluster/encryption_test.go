@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -108,12 +109,12 @@ func plaintextFiles(disk vfs.FS) (names []string) {
 type crashRecorder struct {
 	mu      sync.Mutex
 	enabled bool
-	disks   []*vfs.MemFS
+	disks   []*crashfs.FS
 }
 
-func (r *crashRecorder) wrap(disk *vfs.MemFS) vfs.FS {
+func (r *crashRecorder) wrap(disk *crashfs.FS) vfs.FS {
 	rng := rand.New(rand.NewPCG(5, 6))
-	return errorfs.Wrap(lockedLinks{disk, &r.mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	return errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.enabled && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
@@ -121,19 +122,6 @@ func (r *crashRecorder) wrap(disk *vfs.MemFS) vfs.FS {
 		}
 		return nil
 	}))
-}
-
-// lockedLinks holds a mutex during Link. MemFS.Link acquires its read lock twice,
-// so it deadlocks with a concurrent CrashClone (pebble 2.1.7).
-type lockedLinks struct {
-	vfs.FS
-	mu *sync.Mutex
-}
-
-func (l lockedLinks) Link(oldname, newname string) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.FS.Link(oldname, newname)
 }
 
 func (r *crashRecorder) record(on bool) {
@@ -153,7 +141,7 @@ func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fx, cuts := &fixture{t: t, disk: vfs.NewCrashableMem()}, &crashRecorder{}
+				fx, cuts := &fixture{t: t, disk: crashfs.New()}, &crashRecorder{}
 				fx.must(fx.startWith(cuts.wrap(fx.disk), c.before))
 				bodies := fx.addSecretMail()
 				fx.waitRekeyed()
@@ -189,7 +177,7 @@ func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 
 func TestDMARCCountsFollowKeyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
 		defer fx.node.Close()
 		files, dir := fx.node.DMARCStore()
@@ -210,7 +198,7 @@ func TestDMARCCountsFollowKeyChanges(t *testing.T) {
 
 func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, testKeyring(1)))
 		bodies := fx.addSecretMail()
 		fx.crash(1)
@@ -249,7 +237,7 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 
 func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
 		bodies := fx.addSecretMail()
 		var plain, sealed bytes.Buffer
@@ -262,7 +250,7 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 			t.Errorf("%+v", info)
 		}
 		for _, backup := range [][]byte{plain.Bytes(), sealed.Bytes()} {
-			v := &fixture{t: t, disk: vfs.NewCrashableMem()}
+			v := &fixture{t: t, disk: crashfs.New()}
 			h, _ := v.options(false)
 			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Keyring: testKeyring(2, 1)}
 			if _, err := datadir.Restore(h, o, bytes.NewReader(backup[:len(backup)-1])); mail.KindOf(err) != mail.Broken || len(allFiles(v.disk, "/")) > 0 {
@@ -282,7 +270,7 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 
 func TestReceivedSnapshotIsEncryptedAndKeepsItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, testKeyring(1)))
 		defer fx.node.Close()
 		fx.addSecretMail()
@@ -307,7 +295,7 @@ func TestReceivedSnapshotIsEncryptedAndKeepsItsKey(t *testing.T) {
 func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, before := range []atrest.Keyring{{}, testKeyring(1)} {
-			fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+			fx := &fixture{t: t, disk: crashfs.New()}
 			fx.must(fx.startWith(fx.disk, before))
 			fx.must(fx.node.Close())
 			h, _ := fx.options(false)
@@ -320,7 +308,7 @@ func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
 
 func TestFailedKeyRotationAdvisesKeepingBothKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx, broken := &fixture{t: t, disk: vfs.NewCrashableMem()}, &atomic.Bool{}
+		fx, broken := &fixture{t: t, disk: crashfs.New()}, &atomic.Bool{}
 		fx.must(fx.startWith(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if broken.Load() && op.Kind == errorfs.OpFileSync && op.Path == "/data" {
 				return errorfs.ErrInjected
@@ -346,7 +334,7 @@ func TestFailedKeyRotationAdvisesKeepingBothKeys(t *testing.T) {
 
 func TestLogRekeyNeedsFreeSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})
 		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
 		defer fx.node.Close()

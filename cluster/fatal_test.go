@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -129,7 +130,7 @@ func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 
 // Open returns an error even for failures on which Pebble would exit the process.
 func TestOpenFailsIfStateStoreFails(t *testing.T) {
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	h, o := fx.options(false)
 	broken := &fatalFS{FS: h.FS}
 	broken.fail.Store(true)

@@ -11,8 +11,7 @@ import (
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"bsmtpd/test/crashfs"
 )
 
 // Headers added by the filter and quarantined copies survive a power cut and a restore. Verification accepts that
@@ -64,7 +63,7 @@ func TestFilteredMailSurvivesCrashAndRestore(t *testing.T) {
 	}
 	backup, _ := fx.backup()
 	fx.node.Close()
-	v := restoreFixture(t, vfs.NewCrashableMem(), backup)
+	v := restoreFixture(t, crashfs.New(), backup)
 	wantMessages(v, "from the backup")
 	v.node.Close()
 	v.wantVerified()

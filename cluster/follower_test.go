@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -58,7 +59,7 @@ func newPair(t *testing.T) *pair { return newPairWithTimeout(t, 0) }
 
 func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
 	t.Parallel() // the nodes mostly wait for each other
-	p := &pair{fixture: &fixture{t: t, disk: vfs.NewCrashableMem()}, election: election}
+	p := &pair{fixture: &fixture{t: t, disk: crashfs.New()}, election: election}
 	_, p.leaderTrans = raft.NewInmemTransportWithTimeout("n1", raftTimeout)
 	p.startLeader()
 	p.addAccount("jansen", 1<<30)
@@ -98,7 +99,7 @@ type follower struct {
 
 func (p *pair) newFollower(name string, entries ...*raft.Log) *follower {
 	p.t.Helper()
-	f := &follower{fixture: &fixture{t: p.t, disk: vfs.NewCrashableMem()}, name: name}
+	f := &follower{fixture: &fixture{t: p.t, disk: crashfs.New()}, name: name}
 	h, o := f.options(false)
 	id, err := datadir.New(h, o.Dir, name, 1)
 	if err != nil {
@@ -297,7 +298,7 @@ func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 		f := p.newFollower(fmt.Sprintf("f%d", number))
 		f.node.Close()
 		var mu sync.Mutex
-		var after *vfs.MemFS
+		var after *crashfs.FS
 		count := &countingFS{FS: host.MemFS(f.disk)}
 		f.fs = count
 		f.join(p)
@@ -502,7 +503,7 @@ func (f *noTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 }
 
 // offlineOptions returns a host and options for offline access to a data directory.
-func offlineOptions(disk *vfs.MemFS, dir, node string) (host.Host, Options) {
+func offlineOptions(disk vfs.FS, dir, node string) (host.Host, Options) {
 	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
 	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), SegmentBytes: 16 << 10, LogBytes: 16 << 10}
 }

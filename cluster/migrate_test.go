@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/bodies/prefetch"
 	"bsmtpd/cluster/disk/datadir"
@@ -22,6 +20,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 )
 
@@ -50,14 +49,14 @@ func readGzip(t *testing.T, name string) []byte {
 }
 
 // legacyDisk returns a disk with the data directory from data.tar.gz.
-func legacyDisk(t *testing.T) *vfs.MemFS {
+func legacyDisk(t *testing.T) *crashfs.FS {
 	t.Helper()
 	return diskFromArchive(t, "data.tar.gz")
 }
 
-func diskFromArchive(t *testing.T, archiveName string) *vfs.MemFS {
+func diskFromArchive(t *testing.T, archiveName string) *crashfs.FS {
 	t.Helper()
-	disk := vfs.NewCrashableMem()
+	disk := crashfs.New()
 	for r := tar.NewReader(bytes.NewReader(readGzip(t, archiveName))); ; {
 		h, err := r.Next()
 		if err == io.EOF {
@@ -186,11 +185,11 @@ func TestPowerCutDuringMigrationLosesNothing(t *testing.T) {
 }
 
 func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
-	fx := restoreFixture(t, vfs.NewCrashableMem(), readGzip(t, "backup.gz"))
+	fx := restoreFixture(t, crashfs.New(), readGzip(t, "backup.gz"))
 	fx.wantLegacyContents()
 	again, _ := fx.backup()
 	fx.node.Close()
-	fx = restoreFixture(t, vfs.NewCrashableMem(), again)
+	fx = restoreFixture(t, crashfs.New(), again)
 	fx.wantLegacyContents()
 	fx.node.Close()
 }

@@ -21,18 +21,19 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 )
 
 // fixture is a node on an in-memory disk that can lose unsynced data.
 type fixture struct {
 	t     *testing.T
-	disk  *vfs.MemFS
+	disk  *crashfs.FS
 	node  *Node
 	fatal chan error
 }
 
 func newFixture(t *testing.T) *fixture {
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	fx.start(false)
 	return fx
 }
@@ -189,7 +190,7 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 			}
 		})
 	}
-	v := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	v := &fixture{t: t, disk: crashfs.New()}
 	v.disk.MkdirAll("/data", 0o700)
 	v.start(true) // --init allows an empty directory
 	v.node.Close()

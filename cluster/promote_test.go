@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
 	"bsmtpd/cluster/members/bootstrap"
 	"bsmtpd/cluster/members/pki"
+	"bsmtpd/test/crashfs"
 )
 
 // requestJoin asks the leader to admit a node, and does not start the node.
@@ -28,7 +28,7 @@ func (tc *testCluster) requestJoin(ctx context.Context, tn *testNode) error {
 // The joining node answers status requests, but Raft's messages do not reach it.
 func TestJoiningNodeWithoutStateGetsNoVote(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
-	l, o := tc.leader(), &testNode{name: "n2", address: freeAddress(t), disk: vfs.NewCrashableMem()}
+	l, o := tc.leader(), &testNode{name: "n2", address: freeAddress(t), disk: crashfs.New()}
 	tc.eventually("n2 is admitted", func() error { return tc.requestJoin(t.Context(), o) })
 	h, opts := tc.options(o)
 	_, opts.transport = raft.NewInmemTransport("n2")
@@ -63,7 +63,7 @@ func TestJoiningNodeWithoutStateGetsNoVote(t *testing.T) {
 // A new node must not inherit the place of a removed node in the Raft configuration.
 func TestJoinWaitsUntilNameLeavesRaftConfiguration(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
-	l, o := tc.leader(), &testNode{name: "n2", address: freeAddress(t), disk: vfs.NewCrashableMem()}
+	l, o := tc.leader(), &testNode{name: "n2", address: freeAddress(t), disk: crashfs.New()}
 	var token pki.Token
 	tc.eventually("a token", func() (err error) {
 		token, err = l.NewToken(t.Context(), 1, time.Hour, "test")

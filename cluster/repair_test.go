@@ -15,6 +15,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -101,7 +102,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 }
 
 // loseState makes the state store unreadable.
-func loseState(t *testing.T, disk *vfs.MemFS) {
+func loseState(t *testing.T, disk *crashfs.FS) {
 	t.Helper()
 	if err := errors.Join(disk.RemoveAll("/data/state"), disk.MkdirAll("/data/state", 0o700)); err != nil {
 		t.Fatal(err)

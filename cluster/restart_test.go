@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cluster/disk/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -122,8 +123,8 @@ func (fx *fixture) hash() string {
 // After a power cut at any write of its first start, a node starts like a new one, except that it may need --init.
 func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 	for cut := int64(1); ; cut += 11 {
-		disk := vfs.NewCrashableMem()
-		var after *vfs.MemFS
+		disk := crashfs.New()
+		var after *crashfs.FS
 		count := &countingFS{FS: host.MemFS(disk)}
 		count.setHook(cut, func() {
 			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
@@ -179,14 +180,14 @@ func TestMismatchedLogAndStateAreRejected(t *testing.T) {
 	late := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	for _, c := range []struct {
 		name, want string
-		parts      map[string]*vfs.MemFS // subdirectories taken from another copy than base
-		base       *vfs.MemFS
+		parts      map[string]*crashfs.FS // subdirectories taken from another copy than base
+		base       *crashfs.FS
 	}{
-		{"rows from a backup, a newer log", "state store ends at entry", map[string]*vfs.MemFS{datadir.StateDir: early}, late},
-		{"a log from a backup, newer rows", "log ends at entry", map[string]*vfs.MemFS{datadir.LogDir: early, datadir.SnapshotDir: early}, late},
-		{"a snapshot newer than the rows", "a snapshot covers entry", map[string]*vfs.MemFS{datadir.SnapshotDir: late}, early},
-		{"no snapshot for a log that was cut", "no snapshot covers", map[string]*vfs.MemFS{datadir.SnapshotDir: nil}, late},
-		{"an old snapshot for a log that was cut", "no snapshot covers", map[string]*vfs.MemFS{datadir.SnapshotDir: early}, late},
+		{"rows from a backup, a newer log", "state store ends at entry", map[string]*crashfs.FS{datadir.StateDir: early}, late},
+		{"a log from a backup, newer rows", "log ends at entry", map[string]*crashfs.FS{datadir.LogDir: early, datadir.SnapshotDir: early}, late},
+		{"a snapshot newer than the rows", "a snapshot covers entry", map[string]*crashfs.FS{datadir.SnapshotDir: late}, early},
+		{"no snapshot for a log that was cut", "no snapshot covers", map[string]*crashfs.FS{datadir.SnapshotDir: nil}, late},
+		{"an old snapshot for a log that was cut", "no snapshot covers", map[string]*crashfs.FS{datadir.SnapshotDir: early}, late},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := &fixture{t: t, disk: c.base.CrashClone(vfs.CrashCloneCfg{})}

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -227,7 +228,7 @@ func TestAResyncKeepsTheOldStateAcrossACrashAtEveryStep(t *testing.T) {
 		}
 		return r
 	}
-	var crashed []*vfs.MemFS
+	var crashed []*crashfs.FS
 	want := begin(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync {
 			crashed = append(crashed, fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng}))

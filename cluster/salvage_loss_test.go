@@ -25,6 +25,7 @@ import (
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 // withoutEarlyLog replaces the node with one restored from its backup. All records are then in older
@@ -32,11 +33,11 @@ import (
 func (fx *fixture) withoutEarlyLog() {
 	backup, _ := fx.backup()
 	fx.node.Close()
-	*fx = *restoreFixture(fx.t, vfs.NewCrashableMem(), backup)
+	*fx = *restoreFixture(fx.t, crashfs.New(), backup)
 }
 
 // salvageAndOpen salvages a stopped node's disk, verifies the result, and opens it offline.
-func salvageAndOpen(t *testing.T, disk *vfs.MemFS, from string, keyring atrest.Keyring) (*fixture, *datadir.SalvageResult) {
+func salvageAndOpen(t *testing.T, disk *crashfs.FS, from string, keyring atrest.Keyring) (*fixture, *datadir.SalvageResult) {
 	t.Helper()
 	h, o := offlineOptions(disk, "/new", "")
 	o.Keyring = keyring
@@ -56,7 +57,7 @@ func salvageAndOpen(t *testing.T, disk *vfs.MemFS, from string, keyring atrest.K
 }
 
 // damageInLog flips a bit in the first occurrence of a string in the log.
-func damageInLog(t *testing.T, disk *vfs.MemFS, text string) {
+func damageInLog(t *testing.T, disk *crashfs.FS, text string) {
 	t.Helper()
 	for name, data := range allFiles(disk, "/data/log") {
 		if at := strings.Index(data, text); at >= 0 {
@@ -277,7 +278,7 @@ func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
 	sent, _ := fx.sendMail("acknowledged", "jansen")
 	fx.crash(1)
 	h, _ := offlineOptions(fx.disk, "/data", "n1")
-	disks := map[string]*vfs.MemFS{} // by their list of files
+	disks := map[string]*crashfs.FS{} // by their list of files
 	record := func() {
 		disk := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 2))})
 		names, _ := disk.List("/data")
@@ -322,7 +323,7 @@ func TestSalvageListsOldStatesThatItDoesNotRead(t *testing.T) {
 func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 	t.Parallel()
 	keyring := testKeyring(1)
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	start := func() {
 		h, o := fx.options(false)
 		o.Keyring = keyring

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 // moveToPack moves single-chunk bodies, local or remote, to a new pack in store.
@@ -50,7 +51,7 @@ func moveToPack(t *testing.T, n *Node, store objstore.Store, bodies map[mail.ID]
 // The last upload and a rewrite are only in the log, and the rewritten object is gone.
 func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	t.Parallel()
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	fx.start(false)
 	fx.addAccount("jansen", 1<<30)
 	store := objstore.NewDir(host.MemFS(vfs.NewMem()), "/objects")

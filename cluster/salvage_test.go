@@ -21,12 +21,13 @@ import (
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 )
 
 // salvageFixture is a crashed node's disk, and what is on it.
 type salvageFixture struct {
-	disk    *vfs.MemFS
+	disk    *crashfs.FS
 	bodies  map[string]spool.Item // the stored messages, by body
 	held    []mail.ID
 	deleted []string // bodies of purged messages
@@ -35,7 +36,7 @@ type salvageFixture struct {
 // newSalvageFixture fills a node in three rounds, which end up in older tables, in newer tables, and only in the
 // log. Each round deletes a part of the one before.
 func newSalvageFixture(t *testing.T, wholeLog bool) *salvageFixture {
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	start := func() {
 		fx.start(false)
 		if wholeLog {
@@ -98,7 +99,7 @@ func newSalvageFixture(t *testing.T, wholeLog bool) *salvageFixture {
 }
 
 // filesOf returns the content of the files that hold mail or records.
-func filesOf(disk *vfs.MemFS) map[string]string {
+func filesOf(disk *crashfs.FS) map[string]string {
 	all := map[string]string{}
 	for _, dir := range []string{"/data", "/data/state", "/data/log", "/data/shelf", "/data/snapshots"} {
 		names, _ := disk.List(dir)
@@ -112,7 +113,7 @@ func filesOf(disk *vfs.MemFS) map[string]string {
 }
 
 // salvage salvages a disk, and checks that every message is either kept or listed.
-func (s *salvageFixture) salvage(t *testing.T, disk *vfs.MemFS) (res *datadir.SalvageResult, missing int) {
+func (s *salvageFixture) salvage(t *testing.T, disk *crashfs.FS) (res *datadir.SalvageResult, missing int) {
 	t.Helper()
 	before := filesOf(disk)
 	h, o := offlineOptions(disk, "/new", "n1")
@@ -237,9 +238,9 @@ func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
 func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
 	t.Parallel()
 	s := newSalvageFixture(t, true)
-	for name, damage := range map[string]func(*vfs.MemFS){
-		"a damaged block": func(disk *vfs.MemFS) { damageMiddleOf(t, disk, "m/") },
-		"no state at all": func(disk *vfs.MemFS) { disk.RemoveAll("/data/state") },
+	for name, damage := range map[string]func(*crashfs.FS){
+		"a damaged block": func(disk *crashfs.FS) { damageMiddleOf(t, disk, "m/") },
+		"no state at all": func(disk *crashfs.FS) { disk.RemoveAll("/data/state") },
 	} {
 		disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
 		damage(disk)
@@ -254,7 +255,7 @@ func TestAnInterruptedSalvageIsRefusedAndCanBeRepeated(t *testing.T) {
 	fx.addAccount("jansen", 1<<20)
 	sent, _ := fx.sendMail("kept", "jansen")
 	fx.node.Close()
-	var cut *vfs.MemFS
+	var cut *crashfs.FS
 	h, _ := offlineOptions(fx.disk, "/new", "n1")
 	o := datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Progress: func(string, int64) { cut = fx.disk.CrashClone(vfs.CrashCloneCfg{}) }}
 	if _, err := datadir.Salvage(h, o); err != nil {

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -32,7 +33,7 @@ type refsFixture struct {
 	*fixture
 	keyring atrest.Keyring
 
-	behind    *vfs.MemFS
+	behind    *crashfs.FS
 	oldBodies map[mail.ID]string // the follower's mail
 	bodies    map[mail.ID]string // the leader's mail
 	lastOld   mail.ID            // a message at the end of the follower's log
@@ -41,7 +42,7 @@ type refsFixture struct {
 }
 
 func newRefsFixture(t *testing.T, keyring atrest.Keyring) *refsFixture {
-	fx := &refsFixture{fixture: &fixture{t: t, disk: vfs.NewCrashableMem()}, keyring: keyring, bodies: map[mail.ID]string{}}
+	fx := &refsFixture{fixture: &fixture{t: t, disk: crashfs.New()}, keyring: keyring, bodies: map[mail.ID]string{}}
 	n, err := Open(fx.hostAndOptions(fx.disk))
 	fx.must(err)
 	t.Cleanup(func() { n.Close() })
@@ -121,12 +122,12 @@ type refsFollower struct {
 	leader *refsFixture
 }
 
-func (fx *refsFixture) cloneBehind() *vfs.MemFS {
+func (fx *refsFixture) cloneBehind() *crashfs.FS {
 	return fx.behind.CrashClone(vfs.CrashCloneCfg{})
 }
 
 // open opens the stores of a follower as a start does. files is a wrapper around disk, or nil.
-func (fx *refsFixture) open(t *testing.T, disk *vfs.MemFS, files vfs.FS) *refsFollower {
+func (fx *refsFixture) open(t *testing.T, disk *crashfs.FS, files vfs.FS) *refsFollower {
 	t.Helper()
 	f := &refsFollower{fixture: &fixture{t: t, disk: disk}, leader: fx}
 	if files == nil {
@@ -142,7 +143,7 @@ func (fx *refsFixture) open(t *testing.T, disk *vfs.MemFS, files vfs.FS) *refsFo
 }
 
 // newFollower returns a follower that has fetched all chunks that it lacks. wrap may be nil.
-func (fx *refsFixture) newFollower(t *testing.T, wrap func(*vfs.MemFS) vfs.FS) *refsFollower {
+func (fx *refsFixture) newFollower(t *testing.T, wrap func(*crashfs.FS) vfs.FS) *refsFollower {
 	t.Helper()
 	disk := fx.cloneBehind()
 	var files vfs.FS
@@ -219,7 +220,7 @@ func (f *refsFollower) wantNoOrphans() {
 }
 
 // verifyDisk checks a stopped node, and returns the hash of its state.
-func (fx *refsFixture) verifyDisk(t *testing.T, disk *vfs.MemFS, dir string) (hash string) {
+func (fx *refsFixture) verifyDisk(t *testing.T, disk *crashfs.FS, dir string) (hash string) {
 	t.Helper()
 	h, o := fx.hostAndOptions(disk)
 	report, err := datadir.Verify(h, dir, o.Node, fx.keyring, nil)

@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -101,7 +102,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 
 	t.Run("no hard links", func(t *testing.T) {
 		disk := &unreadableFS{}
-		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return noRetentionFS{disk} })
+		f := fx.newFollower(t, func(d *crashfs.FS) vfs.FS { disk.FS = host.MemFS(d); return noRetentionFS{disk} })
 		sealed, _ := f.node.logs.SealedSegments()
 		disk.name.Store(segment.FileName(sealed[len(sealed)-1]))
 		if err := f.install(stream); err == nil || !strings.Contains(err.Error(), "preserve the mail") {
@@ -142,7 +143,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 	})
 
 	t.Run("truncation planned before the old log is deleted", func(t *testing.T) {
-		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { return d })
+		f := fx.newFollower(t, func(d *crashfs.FS) vfs.FS { return d })
 		sealed, _ := f.node.logs.SealedSegments()
 		f.must(f.install(stream))
 		for _, s := range f.node.retained.All() { // a truncation then needs the segment's file in the log
@@ -155,7 +156,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 
 	t.Run("during a truncation", func(t *testing.T) {
 		disk := &retainedHookFS{}
-		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = host.MemFS(d); return disk })
+		f := fx.newFollower(t, func(d *crashfs.FS) vfs.FS { disk.FS = host.MemFS(d); return disk })
 		sealed, _ := f.node.logs.SealedSegments()
 		epoch, retained := f.node.streams.currentEpoch(), f.node.retained.All()
 		installed := make(chan error, 1)
@@ -183,7 +184,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 	t.Run("free space", func(t *testing.T) {
 		disk := &smallDiskFS{}
 		disk.free.Store(16 << 20)
-		f := fx.newFollower(t, func(d *vfs.MemFS) vfs.FS { disk.FS = d; return disk })
+		f := fx.newFollower(t, func(d *crashfs.FS) vfs.FS { disk.FS = d; return disk })
 		disk.free.Store(1<<20 + 2*uint64(len(stream))) // not enough for the end of the log
 		if err := f.install(stream); mail.KindOf(err) != mail.Limit {
 			t.Errorf("on a full disk: %v", err)

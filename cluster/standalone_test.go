@@ -19,6 +19,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 )
 
@@ -41,7 +42,7 @@ func (fx *fixture) startAs(name string) {
 
 // powerCutsDuring runs op on disk, and returns what a power cut would have left before each step-th write and at the
 // end.
-func powerCutsDuring(disk *vfs.MemFS, step int64, op func(host.Host)) (cuts []*vfs.MemFS) {
+func powerCutsDuring(disk *crashfs.FS, step int64, op func(host.Host)) (cuts []*crashfs.FS) {
 	fs := &countingFS{FS: host.MemFS(disk)}
 	cut := func() {
 		cuts = append(cuts, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(len(cuts)), 7))}))
@@ -86,7 +87,7 @@ func TestRenameKeepsMailThroughPowerCuts(t *testing.T) {
 }
 
 func TestRenameBeforeTheFirstStart(t *testing.T) {
-	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
+	fx := &fixture{t: t, disk: crashfs.New()}
 	h, _ := fx.options(false)
 	if _, err := bootstrap.Init(h, "/data", "n1", time.Now()); err != nil {
 		t.Fatal(err)

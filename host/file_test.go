@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"bsmtpd/test/crashfs"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -64,7 +66,7 @@ func TestWriteFileIsAtomic(t *testing.T) {
 	for _, exists := range []bool{true, false} {
 		crashes, old := 0, 0
 		for seed := range uint64(200) {
-			disk := vfs.NewCrashableMem()
+			disk := crashfs.New()
 			if err := errors.Join(disk.MkdirAll("/d", 0o700), SyncDir(disk, "/")); err != nil {
 				t.Fatal(err)
 			}
@@ -74,7 +76,7 @@ func TestWriteFileIsAtomic(t *testing.T) {
 				}
 			}
 			rng := rand.New(rand.NewPCG(seed, 1))
-			var clones []*vfs.MemFS
+			var clones []*crashfs.FS
 			crash := func() {
 				clones = append(clones, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}))
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -22,7 +23,7 @@ import (
 // The Raft log directory is stored in a logDisk, and everything else in Pebble's crashable file system.
 type disk struct {
 	host.FS
-	mem *vfs.MemFS
+	mem *crashfs.FS
 	log *logDisk
 
 	linksLog bool // Raft log segments can be hard-linked, so that nodes retain them instead of copying mail out
@@ -39,9 +40,9 @@ type disk struct {
 }
 
 // newDisk returns an empty disk.
-func newDisk() *disk { return newDiskFrom(vfs.NewCrashableMem(), newLogDisk()) }
+func newDisk() *disk { return newDiskFrom(crashfs.New(), newLogDisk()) }
 
-func newDiskFrom(mem *vfs.MemFS, log *logDisk) *disk {
+func newDiskFrom(mem *crashfs.FS, log *logDisk) *disk {
 	return &disk{FS: host.MemFS(mem), mem: mem, log: log}
 }
 

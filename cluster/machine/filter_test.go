@@ -7,6 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -88,7 +89,7 @@ func TestMovedDomainLosesItsRecipientList(t *testing.T) {
 func TestLearnedStateSurvivesCrash(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	log := [][]byte{entryOf(at, accountCmd("a", 0), domainCmd("a", "a.example")), entryOf(at, trainingCmds(at)...)}
-	r := newReplica(t, vfs.NewCrashableMem())
+	r := newReplica(t, crashfs.New())
 	r.apply(1, log...)
 	before := r.hash()
 	if err := r.db.Flush(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -21,7 +22,7 @@ import (
 // replica is a Machine with its own in-memory state store.
 type replica struct {
 	t    *testing.T
-	disk *vfs.MemFS
+	disk vfs.FS
 	db   *kv.Store
 	m    *Machine
 }
@@ -34,7 +35,7 @@ func (quietLogger) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
 }
 
-func newReplica(t *testing.T, disk *vfs.MemFS) *replica {
+func newReplica(t *testing.T, disk vfs.FS) *replica {
 	t.Helper()
 	r := &replica{t: t, disk: disk}
 	var err error
@@ -77,10 +78,10 @@ func (r *replica) hash() string {
 }
 
 // crashAndRestart simulates a power failure that keeps a random part of the unsynced data, and returns the
-// restarted replica.
+// restarted replica. The disk must come from crashfs.New.
 func (r *replica) crashAndRestart(seed uint64) *replica {
 	r.t.Helper()
-	after := r.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 1))})
+	after := r.disk.(*crashfs.FS).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 1))})
 	r.close()
 	return newReplica(r.t, after)
 }
@@ -240,7 +241,7 @@ func TestReplicaCatchesUpAfterCrashAtAnyEntry(t *testing.T) {
 		entries := randomLog(seed+100, 150)
 		reference := newReplica(t, vfs.NewMem())
 		reference.apply(1, entries...)
-		r := newReplica(t, vfs.NewCrashableMem())
+		r := newReplica(t, crashfs.New())
 		if err := r.db.Flush(); err != nil {
 			t.Fatal(err)
 		}
@@ -344,7 +345,7 @@ func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 }
 
 func TestMachineTimeIsMonotonic(t *testing.T) {
-	r := newReplica(t, vfs.NewCrashableMem())
+	r := newReplica(t, crashfs.New())
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r.apply(1, entryOf(at, accountCmd("a", 1<<20)))
 	arrived := func() (last mail.Time) {

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/host/objstore/storetest"
+	"bsmtpd/test/crashfs"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -44,7 +45,7 @@ func withInjector(mem vfs.FS, inject func(errorfs.Op) error) *objstore.Dir {
 
 func TestDirSurvivesACrashAtEveryStep(t *testing.T) {
 	const name = "packs/ab/object"
-	mem, rng := vfs.NewCrashableMem(), rand.New(rand.NewPCG(1, 1))
+	mem, rng := crashfs.New(), rand.New(rand.NewPCG(1, 1))
 	var before, after []byte // nil for a missing object
 	crash := func(errorfs.Op) error {
 		for _, percent := range []int{0, 50, 100} {

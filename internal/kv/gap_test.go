@@ -10,13 +10,15 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/crashfs"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // newTwoLayerFS makes a database in which a newer table overwrites and deletes records of an older one.
-func newTwoLayerFS(t *testing.T) (fs *vfs.MemFS, older, current map[string]string) {
+func newTwoLayerFS(t *testing.T) (fs *crashfs.FS, older, current map[string]string) {
 	t.Helper()
-	fs, current = vfs.NewCrashableMem(), map[string]string{}
+	fs, current = crashfs.New(), map[string]string{}
 	s := openOn(t, fs, Options{})
 	defer s.Close()
 	random := rand.NewChaCha8([32]byte{})
@@ -61,7 +63,7 @@ func (testLogger) Errorf(string, ...any) {}
 
 // forEachBitFlip calls check with copies of fs that have one or two bits flipped in one file. The offsets cover all
 // parts of every table and blob file.
-func forEachBitFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) {
+func forEachBitFlip(t *testing.T, fs *crashfs.FS, check func(t *testing.T, fs vfs.FS)) {
 	names, _ := fs.List("db")
 	for _, name := range names {
 		if ext := path.Ext(name); ext != ".sst" && ext != ".blob" {

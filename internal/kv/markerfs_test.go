@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"bsmtpd/test/crashfs"
 	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,7 +16,7 @@ import (
 // records, whichever unsynced directory entries survive.
 func TestAPowerCutDuringAStart(t *testing.T) {
 	tier.LongUnderRace(t)
-	disk := vfs.NewCrashableMem()
+	disk := crashfs.New()
 	small := Options{Logger: quietLogger{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18}
 	open := func(fs vfs.FS) *Store {
 		o := small
@@ -38,7 +39,7 @@ func TestAPowerCutDuringAStart(t *testing.T) {
 	for cut, done := int64(1), false; !done; cut++ {
 		for seed := range uint64(20) {
 			run := disk.CrashClone(vfs.CrashCloneCfg{})
-			var crashed atomic.Pointer[vfs.MemFS]
+			var crashed atomic.Pointer[crashfs.FS]
 			counting := &countingFS{FS: run, onTrigger: func() {
 				crashed.Store(run.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), seed))}))
 			}}

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"bsmtpd/test/crashfs"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -232,8 +234,8 @@ func cutPowerDuringReplaceAround(t *testing.T) (hidden int) {
 	maps.Copy(old, unflushed)
 	changes := records{"a/00001": "new", "k/00001": "new", "k/00002": "", "x/00002": "new", "z/00001": "new"}
 	for cut, done := int64(1), false; !done; cut++ {
-		disk := vfs.NewCrashableMem()
-		var crashed atomic.Pointer[vfs.MemFS]
+		disk := crashfs.New()
+		var crashed atomic.Pointer[crashfs.FS]
 		crash := func() {
 			crashed.Store(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 1))}))
 		}

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"bsmtpd/test/crashfs"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -121,8 +123,8 @@ func TestFailedReplaceKeepsRecords(t *testing.T) {
 // Replace has returned.
 func TestPowerCutDuringReplace(t *testing.T) {
 	for cut := int64(1); ; cut++ {
-		disk := vfs.NewCrashableMem()
-		var crashed atomic.Pointer[vfs.MemFS]
+		disk := crashfs.New()
+		var crashed atomic.Pointer[crashfs.FS]
 		crash := func() {
 			crashed.Store(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 1))}))
 		}

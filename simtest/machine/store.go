@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"bsmtpd/internal/kv"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -109,16 +110,16 @@ func (m *sortedMap) Delete(key []byte) error {
 // crash. It is about a hundred times slower than memStore.
 type pebbleStore struct {
 	*kv.Store
-	fs *vfs.MemFS
+	fs *crashfs.FS
 }
 
 var _ store = (*pebbleStore)(nil)
 
-func newPebbleStore() *pebbleStore { return openPebbleStore(vfs.NewCrashableMem(), stateDir) }
+func newPebbleStore() *pebbleStore { return openPebbleStore(crashfs.New(), stateDir) }
 
 const stateDir = "state"
 
-func openPebbleStore(fs *vfs.MemFS, dir string) *pebbleStore {
+func openPebbleStore(fs *crashfs.FS, dir string) *pebbleStore {
 	db, err := kv.Open(dir, kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: panicLogger{}})
 	must(err)
 	return &pebbleStore{Store: db, fs: fs}
@@ -147,12 +148,12 @@ func (s *pebbleStore) snapshot() store {
 		dir += "x"
 	}
 	must(s.Checkpoint(dir))
-	fs := vfs.NewCrashableMem()
+	fs := crashfs.New()
 	copyDir(s.fs, fs, dir)
 	return openPebbleStore(fs, stateDir)
 }
 
-func copyDir(from, to *vfs.MemFS, dir string) {
+func copyDir(from, to *crashfs.FS, dir string) {
 	must(to.MkdirAll(stateDir, 0o700))
 	names, err := from.List(dir)
 	must(err)

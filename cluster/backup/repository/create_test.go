@@ -21,6 +21,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 func TestRestoreHasTheSameRecordsAsABackupFile(t *testing.T) {
@@ -34,13 +35,13 @@ func TestRestoreHasTheSameRecordsAsABackupFile(t *testing.T) {
 	_, err := s.node.Backup(t.Context(), &file)
 	must(t, err)
 
-	fromFile := vfs.NewMem()
+	fromFile := crashfs.New()
 	info, err := datadir.Restore(hostOf(fromFile), datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1}, &file)
 	must(t, err)
 	fromRepo, result, err := tryRestore(t, open(t, store, s.keyring), id, repository.RestoreOptions{})
 	must(t, err)
 	var hashes []string
-	for _, disk := range []*vfs.MemFS{fromFile, fromRepo} {
+	for _, disk := range []*crashfs.FS{fromFile, fromRepo} {
 		report, err := datadir.Verify(hostOf(disk), "/data", "n1", s.keyring, nil)
 		must(t, err)
 		hashes = append(hashes, report.Hash)
@@ -60,7 +61,7 @@ func TestRestoreCanSuspendDelivery(t *testing.T) {
 	var file bytes.Buffer
 	_, err := s.node.Backup(t.Context(), &file)
 	must(t, err)
-	disk := vfs.NewMem()
+	disk := crashfs.New()
 	_, err = datadir.Restore(hostOf(disk), datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, SuspendDelivery: true}, &file)
 	must(t, err)
 

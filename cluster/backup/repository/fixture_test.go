@@ -31,6 +31,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 const (
@@ -193,7 +194,7 @@ type mailSet map[mail.ID]string
 // server is a node on a disk in memory, with the mail that it should have.
 type server struct {
 	t       *testing.T
-	disk    *vfs.MemFS
+	disk    *crashfs.FS
 	node    *cluster.Node
 	keyring atrest.Keyring
 	rng     *rand.Rand
@@ -206,7 +207,7 @@ var hostSeed atomic.Uint64
 
 func newRand(string) *rand.Rand { return rand.New(rand.NewPCG(hostSeed.Add(1), 0)) }
 
-func hostOf(disk *vfs.MemFS) host.Host { return host.Host{FS: host.MemFS(disk), Rand: newRand} }
+func hostOf(disk vfs.FS) host.Host { return host.Host{FS: host.MemFS(disk), Rand: newRand} }
 
 func testKeyring(seeds ...uint64) (g atrest.Keyring) {
 	for _, seed := range seeds {
@@ -238,7 +239,7 @@ func wantWarning(t *testing.T, warnings []string, text string) {
 }
 
 func newServer(t *testing.T, keyring atrest.Keyring) *server {
-	s := startServer(t, vfs.NewCrashableMem(), keyring, mailSet{})
+	s := startServer(t, crashfs.New(), keyring, mailSet{})
 	results, err := command.Propose(t.Context(), s.node, directory.PutAccounts{By: "test", Items: []directory.PutAccount{
 		{Account: directory.Account{Login: testQueue.Login(), Quota: 1 << 40}}}})
 	must(t, err)
@@ -246,12 +247,12 @@ func newServer(t *testing.T, keyring atrest.Keyring) *server {
 	return s
 }
 
-func startServer(t *testing.T, disk *vfs.MemFS, keyring atrest.Keyring, messages mailSet) *server {
+func startServer(t *testing.T, disk *crashfs.FS, keyring atrest.Keyring, messages mailSet) *server {
 	t.Helper()
 	return startServerWith(t, disk, keyring, messages, newObjects())
 }
 
-func startServerWith(t *testing.T, disk *vfs.MemFS, keyring atrest.Keyring, messages mailSet, objects *testObjects) *server {
+func startServerWith(t *testing.T, disk *crashfs.FS, keyring atrest.Keyring, messages mailSet, objects *testObjects) *server {
 	t.Helper()
 	node, err := cluster.Open(hostOf(disk), cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 256 << 10, LogBytes: 256 << 10, Keyring: keyring,
 		ObjectStore: objects.Store, CheckObjectStore: objects.Check,
@@ -400,11 +401,11 @@ func wantNoGarbage(t *testing.T, store *memStore, keyring atrest.Keyring) {
 	}
 }
 
-func tryRestore(t *testing.T, r *repository.Repository, name string, o repository.RestoreOptions) (*vfs.MemFS, repository.RestoreResult, error) {
+func tryRestore(t *testing.T, r *repository.Repository, name string, o repository.RestoreOptions) (*crashfs.FS, repository.RestoreResult, error) {
 	t.Helper()
 	b, err := r.OpenBackup(t.Context(), name)
 	must(t, err)
-	disk := vfs.NewCrashableMem()
+	disk := crashfs.New()
 	o.Dir, o.Node, o.Now = "/data", "n1", mail.At(time.Now())
 	result, err := b.Restore(t.Context(), hostOf(disk), o)
 	return disk.CrashClone(vfs.CrashCloneCfg{}), result, err

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 // eachKindOfBackup runs a test with a repository and with a backup file. backUp makes a backup, and returns a
@@ -48,7 +49,7 @@ func eachKindOfBackup(t *testing.T, test func(t *testing.T, s *server, backUp fu
 			if _, err := s.node.Backup(t.Context(), &file); err != nil {
 				return nil, 0, err
 			}
-			disk := vfs.NewCrashableMem()
+			disk := crashfs.New()
 			info, err := datadir.Restore(hostOf(disk), datadir.RestoreOptions{Dir: "/data", Node: "n1"}, &file)
 			must(t, err)
 			return startServer(t, disk, s.keyring, s.mail), info.LostChunks, nil
@@ -210,7 +211,7 @@ func TestSnapshotWithRemoteMailIsNotRestored(t *testing.T) {
 }
 
 // objectsCheck verifies a data directory, and returns the check of the objects and whether all others passed.
-func objectsCheck(t *testing.T, disk *vfs.MemFS, objects *testObjects) (objectCheck datadir.Check, othersOK bool) {
+func objectsCheck(t *testing.T, disk *crashfs.FS, objects *testObjects) (objectCheck datadir.Check, othersOK bool) {
 	t.Helper()
 	report, err := datadir.VerifyWith(t.Context(), hostOf(disk), "/data", "n1", atrest.Keyring{}, datadir.VerifyOptions{
 		Objects: func(body.ObjectStore) (objscan.Objects, error) {

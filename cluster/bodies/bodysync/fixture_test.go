@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -59,7 +60,7 @@ func (n *network) prepare(follower string, number uint64) (*Coverage, error) {
 // member is a node with a real state store and a log in memory. It implements Replica.
 type member struct {
 	net      *network
-	disk     *vfs.MemFS
+	disk     *crashfs.FS
 	db       *kv.Store
 	mux      *http.ServeMux
 	follower *Follower
@@ -74,7 +75,7 @@ type member struct {
 }
 
 func (n *network) add(name string) *member {
-	m := &member{net: n, disk: vfs.NewCrashableMem(), entries: map[uint64][]byte{}, lock: make(chan struct{}, 1)}
+	m := &member{net: n, disk: crashfs.New(), entries: map[uint64][]byte{}, lock: make(chan struct{}, 1)}
 	m.free.Store(1 << 30)
 	n.members[name] = m
 	m.start()

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/host"
+	"bsmtpd/test/crashfs"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
@@ -24,7 +25,7 @@ import (
 // fixture is a log with small segments on an in-memory file system.
 type fixture struct {
 	t            *testing.T
-	fs           *vfs.MemFS
+	fs           *crashfs.FS
 	log          *Log
 	keys         *atrest.Keys
 	segmentBytes int
@@ -36,7 +37,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func newFixtureWith(t *testing.T, keys *atrest.Keys, segment int) *fixture {
-	f := &fixture{t: t, fs: vfs.NewCrashableMem(), keys: keys, segmentBytes: segment}
+	f := &fixture{t: t, fs: crashfs.New(), keys: keys, segmentBytes: segment}
 	f.fs.MkdirAll("log", 0o700)
 	f.open()
 	return f

@@ -17,6 +17,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 )
 
 func newRNG(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
@@ -77,8 +78,8 @@ func noop() error { return nil }
 
 // newEncryptedDir returns a directory whose data key 1 is wrapped with newKeyring(1), and a key derived from that
 // data key.
-func newEncryptedDir(t *testing.T) (disk *vfs.MemFS, fileKey [keyBytes]byte) {
-	disk = vfs.NewCrashableMem()
+func newEncryptedDir(t *testing.T) (disk *crashfs.FS, fileKey [keyBytes]byte) {
+	disk = crashfs.New()
 	s, err := Unlock(disk, "/", newKeyring(1), newRNG(9))
 	must(t, err)
 	_, err = s.Apply(newKeyring(1), false, noop)

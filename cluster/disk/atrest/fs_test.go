@@ -17,6 +17,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/crashfs"
 )
 
 const plaintext = "Dear Jansen, this is between us. "
@@ -139,7 +140,7 @@ func FuzzHeader(f *testing.F) {
 
 // This is how Pebble's manifest is rewritten. A power cut before any step loses no synced data.
 func TestAFileIsRewrittenWhileItIsReadAndWritten(t *testing.T) {
-	mem, keys, synced, rng := vfs.NewCrashableMem(), New(newRNG(1)), "", newRNG(5)
+	mem, keys, synced, rng := crashfs.New(), New(newRNG(1)), "", newRNG(5)
 	tracked, dump := vfstest.WithOpenFileTracking(mem)
 	fsys := keys.WrapFS(errorfs.Wrap(tracked, errorfs.InjectorFunc(func(errorfs.Op) error {
 		for _, percent := range []int{0, 50} {

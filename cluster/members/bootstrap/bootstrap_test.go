@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/simtest"
+	"bsmtpd/test/crashfs"
 )
 
 // fixture is a member that handles join requests, and the machine of a new node.
@@ -35,7 +36,7 @@ type fixture struct {
 	requests  int
 	dropReply bool          // fail the request after recording the admission
 	onRequest func()        // called for each join request
-	disk      *vfs.MemFS    // the new node's disk
+	disk      *crashfs.FS   // the new node's disk
 	host      host.Host     // the new node's host
 	addr      string        // the member's address
 	clockSkew time.Duration // how far the new node's clock is ahead
@@ -48,7 +49,7 @@ const testCluster = "00c0ffee00c0ffee"
 func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, net: simtest.NewNet(), disk: vfs.NewCrashableMem()}
+		f := &fixture{t: t, net: simtest.NewNet(), disk: crashfs.New()}
 		random := rand.NewChaCha8([32]byte{1})
 		var err error
 		if f.ca, err = pki.NewAuthority(random, testCluster, time.Now()); err != nil {
@@ -209,7 +210,7 @@ func TestALostAnswerCostsNoToken(t *testing.T) {
 // The key is on disk when the request arrives, so the node can retry after any later failure.
 func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		var crashed *vfs.MemFS
+		var crashed *crashfs.FS
 		f.onRequest = func() { crashed = f.disk.CrashClone(vfs.CrashCloneCfg{}) }
 		if _, err := f.requestJoin(); err != nil {
 			t.Fatal(err)

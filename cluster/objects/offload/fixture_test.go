@@ -27,6 +27,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/crashfs"
 )
 
 // The tests run real standalone nodes on in-memory disks, with a fake clock.
@@ -150,7 +151,7 @@ func (b readOnlyBucket) Delete(_ context.Context, name string) error {
 type fixture struct {
 	*Service
 	t      *testing.T
-	disk   *vfs.MemFS
+	disk   *crashfs.FS
 	node   *cluster.Node
 	stop   func()
 	stores sync.Map // by Config.Prefix
@@ -168,10 +169,10 @@ func testConfig() Config {
 }
 
 // newFixture starts a node on a disk, which may be nil for a new one.
-func newFixture(t *testing.T, disk *vfs.MemFS, store objstore.Store) *fixture {
+func newFixture(t *testing.T, disk *crashfs.FS, store objstore.Store) *fixture {
 	fx := &fixture{t: t, disk: disk, mail: map[spool.Item][]byte{}, logins: map[string]bool{}}
 	if disk == nil {
-		fx.disk = vfs.NewCrashableMem()
+		fx.disk = crashfs.New()
 	}
 	fx.stores.Store("", store)
 	fx.free.Store(testDiskBytes)
@@ -254,7 +255,7 @@ func (fx *fixture) addPeer(cfg Config, disk func() Disk) *Service {
 }
 
 // copyDisk returns what a power cut would leave on the disk.
-func (fx *fixture) copyDisk() *vfs.MemFS { return fx.disk.CrashClone(vfs.CrashCloneCfg{}) }
+func (fx *fixture) copyDisk() *crashfs.FS { return fx.disk.CrashClone(vfs.CrashCloneCfg{}) }
 
 func (fx *fixture) must(err error) {
 	fx.t.Helper()
