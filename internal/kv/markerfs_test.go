@@ -43,7 +43,7 @@ func TestAPowerCutDuringAStart(t *testing.T) {
 			counting := &countingFS{FS: run, onTrigger: func() {
 				crashed.Store(run.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), seed))}))
 			}}
-			counting.triggerAt.Store(cut)
+			counting.triggerAfter(cut)
 			s := open(counting)
 			b := s.Begin()
 			b.Set([]byte("k0002"), []byte("more"))
@@ -53,7 +53,7 @@ func TestAPowerCutDuringAStart(t *testing.T) {
 			if err := s.Flush(); err != nil {
 				t.Fatal(err)
 			}
-			counting.triggerAt.Store(-1)
+			counting.cancelTrigger()
 			updated := fmt.Sprint(dumpRecords(t, s))
 			if err := s.Close(); err != nil {
 				t.Fatal(err)

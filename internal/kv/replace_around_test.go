@@ -246,11 +246,11 @@ func cutPowerDuringReplaceAround(t *testing.T) (hidden int) {
 			t.Fatal(err)
 		}
 		unflushed.write(t, s)
-		counting.triggerAt.Store(counting.n.Load() + cut)
+		counting.triggerAfter(cut)
 		if err := s.ReplaceAround("tables", keptRange, changes.fill); err != nil {
 			t.Fatal(err)
 		}
-		counting.triggerAt.Store(-1)
+		counting.cancelTrigger()
 		if done = crashed.Load() == nil; done {
 			crash()
 		}

@@ -144,11 +144,11 @@ func TestPowerCutDuringReplace(t *testing.T) {
 			t.Fatal(err)
 		}
 		updated := fmt.Sprint(dumpRecords(t, s))
-		counting.triggerAt.Store(counting.n.Load() + cut)
+		counting.triggerAfter(cut)
 		if err := s.Replace("tables", fillN(20)); err != nil {
 			t.Fatal(err)
 		}
-		counting.triggerAt.Store(-1)
+		counting.cancelTrigger()
 		done := crashed.Load() == nil
 		if done {
 			crash()
@@ -213,15 +213,29 @@ func (quietLogger) Infof(string, ...any)         {}
 func (quietLogger) Errorf(string, ...any)        {}
 func (quietLogger) Fatalf(f string, args ...any) { panic(fmt.Sprintf(f, args...)) }
 
-// countingFS counts the operations that modify the disk, and calls onTrigger before operation number triggerAt.
+// countingFS counts the operations that modify the disk, and calls onTrigger before a chosen one.
 type countingFS struct {
 	vfs.FS
-	n, triggerAt atomic.Int64
-	onTrigger    func()
+	onTrigger func()
+
+	mu        sync.Mutex // held during onTrigger
+	remaining int64
 }
 
+// triggerAfter chooses the nth operation from now.
+func (c *countingFS) triggerAfter(n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remaining = n
+}
+
+// cancelTrigger prevents a call of onTrigger, or waits for one that a compaction has begun.
+func (c *countingFS) cancelTrigger() { c.triggerAfter(0) }
+
 func (c *countingFS) countOp() {
-	if c.n.Add(1) == c.triggerAt.Load() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.remaining--; c.remaining == 0 {
 		c.onTrigger()
 	}
 }
