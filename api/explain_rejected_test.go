@@ -47,3 +47,36 @@ func TestExplainReportsRejectedMail(t *testing.T) {
 		t.Error(e.Says)
 	}
 }
+
+// A spam run must not hide an earlier rejection or, beyond the limit of the scan, do so silently.
+func TestExplainLooksPastRejectedSpam(t *testing.T) {
+	fx := newHealthyFixture(t)
+	noError(t, fx.admin.PutForward(fx.ctx(), "sales@jansen.example", wire.PutForward{To: []mail.Address{"jan@else.example"}}))
+	const overQuota, spam = "there is no room: 9MiB of 10MiB are used", "its words (12.0)"
+	refuse := func(n int, reason string) {
+		for range n {
+			noError(t, fx.apply(func(txn *spool.Txn) error {
+				id := txn.NewID()
+				historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
+				return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason})
+			}))
+		}
+	}
+	want := func(name string, verdict wire.Verdict, text string) {
+		t.Helper()
+		e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "en", true, true)
+		noError(t, err)
+		if c := findCheck(t, e, name); c.Verdict != verdict || !strings.HasPrefix(c.Found, text) || c.Says == "" {
+			t.Errorf("got %+v, want %s: %s", c, verdict, text)
+		}
+	}
+	refuse(1, overQuota)
+	refuse(600, spam)
+	want("refused", wire.Warn, "1 message for this account was rejected")
+	want("forwards", wire.OK, "no forwarded mail has bounced recently")
+	refuse(4500, spam)
+	want("refused", wire.Skipped, "only the newest rejections were checked")
+	want("forwards", wire.OK, "no forwarded mail has bounced, but only the newest")
+	refuse(2, overQuota)
+	want("refused", wire.Warn, "at least 2 messages for this account were rejected")
+}

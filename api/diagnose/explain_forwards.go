@@ -12,11 +12,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Limits for checking the results of forwarded mail.
-const (
-	forwardLookback   = 7 * 24 * time.Hour
-	maxForwardHistory = 500 // history entries searched
-)
+// forwardLookback is the period in which the results of forwarded mail are checked.
+const forwardLookback = 7 * 24 * time.Hour
 
 // failedForward describes a forward whose destination rejects the mail.
 type failedForward struct {
@@ -38,7 +35,12 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 	if len(forwards) == 0 {
 		return c, false
 	}
-	if e.failedForward = e.findFailedForward(forwards); e.failedForward == nil {
+	var partial bool
+	switch e.failedForward, partial = e.findFailedForward(forwards); {
+	case e.failedForward == nil && partial:
+		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced, but only the newest messages were checked; "+
+			"for the rest: bsmtpd history search --account %s --state bounced", e.acct.Login), true
+	case e.failedForward == nil:
 		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
 	}
 	failure, v := e.failedForward, wire.Bad
@@ -46,19 +48,15 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 		v = wire.Warn
 	}
 	return endpoint.NewCheck("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", failure.from),
-		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, endpoint.Plural(failure.bounces, "message"), e.formatAgo(failure.lastBounce), failure.replyText), true
+		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, countMessages(failure.bounces, partial), e.formatAgo(failure.lastBounce), failure.replyText), true
 }
 
 // findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if
-// there is none.
-func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedForward {
+// there is none. partial is true if older messages were not checked.
+func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) (latest *failedForward, partial bool) {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardLookback)}
-	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxForwardHistory)
-	if err != nil {
-		return nil // best effort; a history search reports the error
-	}
 	failures, lastDelivered := map[mail.Address]*failedForward{}, map[mail.Address]mail.Time{}
-	for _, entry := range page.Entries {
+	for entry := range e.scanHistory(q, maxHistoryScan, &partial) {
 		for _, event := range entry.Events {
 			for _, to := range event.To {
 				switch event.Kind {
@@ -81,13 +79,12 @@ func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedFo
 			}
 		}
 	}
-	var latest *failedForward
 	for to, failure := range failures { // ties are broken arbitrarily
 		if failure.lastBounce > lastDelivered[to] && (latest == nil || failure.lastBounce > latest.lastBounce) {
 			latest = failure
 		}
 	}
-	return latest
+	return latest, partial
 }
 
 // findForward returns the existing forward through which a message reached the destination to, and the original

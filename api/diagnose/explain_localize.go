@@ -300,7 +300,9 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		}
 		return p
 	case "refused":
-		return phrase{count: int(t.rejected.count), age: t.elapsed(t.rejected.last.At), quote: i18n.Causes(t.locale)[string(t.rejected.cause)]}
+		if isProblem {
+			return phrase{count: int(t.rejected.count), age: t.elapsed(t.rejected.last.At), quote: i18n.Causes(t.locale)[string(t.rejected.cause)]}
+		}
 	case "next-attempt", "queue", "presence":
 		return t.queuePhrase(c)
 	case "quota":

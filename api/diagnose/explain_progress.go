@@ -8,10 +8,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-const (
-	progressPageSize = 500    // history entries per search
-	maxProgressCount = 20_000 // maximum deliveries counted
-)
+// maxProgressCount limits how many deliveries are counted.
+const maxProgressCount = 20_000
 
 // describeProgress describes the progress of the running delivery session, so that a user can distinguish a slow
 // server from a dead one.
@@ -34,21 +32,13 @@ func (e *inboundExplainer) describeProgress() string {
 // delivery.
 func (e *inboundExplainer) countSentSince(since mail.Time) (sent int) {
 	q := &history.Query{Login: e.acct.Login, State: history.StateDelivered, Direction: history.Inbound}
-	for cursor, more := (history.Cursor{}), true; more && sent < maxProgressCount; {
-		page, err := e.h.Node.History().Search(q, cursor, progressPageSize)
-		if err != nil {
-			return sent // best effort; a history search reports the error
+	for entry := range e.scanHistory(q, maxProgressCount, new(bool)) {
+		if events := entry.Events; len(events) == 0 || events[len(events)-1].At < since {
+			break
 		}
-		for i := range page.Entries {
-			events := page.Entries[i].Events
-			if len(events) == 0 || events[len(events)-1].At < since {
-				return sent
-			}
-			sent++
-		}
-		cursor, more = page.Next, page.More
+		sent++
 	}
-	return min(sent, maxProgressCount)
+	return sent
 }
 
 // formatAverage formats the duration total/n.
