@@ -23,13 +23,17 @@ const (
 	// postmasterQuota leaves space for years of notifications and of DMARC and TLS reports.
 	postmasterQuota = 1 << 30
 
-	tokenRetryInterval = 100 * time.Millisecond
+	retryInterval = 100 * time.Millisecond
+	leaderTimeout = 30 * time.Second
 )
 
 // provision creates what the first node needs in its data, through the admin socket. It keeps whatever exists.
 func (r *run) provision(ctx context.Context, conf *config.Config) error {
 	cl := client.Socket(r.app.Host.Net, r.adminSocket())
 	defer cl.Close()
+	if err := waitForLeader(ctx, cl); err != nil {
+		return err
+	}
 	if err := r.addDKIMKey(ctx, cl, conf.Relay.Sign.Domain); err != nil {
 		return fmt.Errorf("create the DKIM key: %w", err)
 	}
@@ -45,6 +49,20 @@ func (r *run) provision(ctx context.Context, conf *config.Config) error {
 		return fmt.Errorf("create the operator: %w", err)
 	}
 	return nil
+}
+
+// waitForLeader returns once the server can read current data, which after a restart requires an election.
+func waitForLeader(ctx context.Context, cl *client.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	for {
+		if _, err := cl.Person(ctx, operatorName); mail.KindOf(err) != mail.Unavailable && ctx.Err() == nil {
+			return nil // the next request reports any other error
+		}
+		if host.Sleep(ctx, retryInterval) != nil {
+			return mail.Fail(mail.Unavailable, "the server is not ready or cannot reach a cluster leader; check \"bsmtpd cluster status\", and run this command again")
+		}
+	}
 }
 
 func (r *run) addDKIMKey(ctx context.Context, cl *client.Client, domain mail.Domain) error {
@@ -151,7 +169,7 @@ func (r *run) invite(ctx context.Context, cl *client.Client, conf *config.Config
 	}
 	order := wire.ClusterTokenOrder{Uses: len(missing)}
 	token, err := cl.MakeClusterToken(ctx, order)
-	for mail.KindOf(err) == mail.Unavailable && host.Sleep(ctx, tokenRetryInterval) == nil { // until the cluster CA exists
+	for mail.KindOf(err) == mail.Unavailable && host.Sleep(ctx, retryInterval) == nil { // until the cluster CA exists
 		token, err = cl.MakeClusterToken(ctx, order)
 	}
 	if err != nil {
