@@ -195,16 +195,26 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 		return nil
 	}
 	cl.ReadStale(nil) // local data is sufficient, and avoids waiting for other nodes
+	partial := false
 	for _, placeholder := range placeholders {
+		scanned := 0
 		for name, err := range listCandidates(ctx, a, cl, c, placeholder, args, prefix) {
-			if err != nil || len(completions) >= maxCompletions {
+			if err != nil {
 				break
 			}
+			scanned++
 			id, _, _ := strings.Cut(name, "\t")
 			if strings.HasPrefix(id, prefix) && !slices.Contains(args, id) && !slices.Contains(completions, name) {
 				completions = append(completions, name)
 			}
+			if len(completions) > maxCompletions {
+				return cobra.AppendActiveHelp(completions[:maxCompletions], "There are more matches; type more of the name.")
+			}
 		}
+		partial = partial || scanned == maxScanned
+	}
+	if partial {
+		return cobra.AppendActiveHelp(completions, "There may be more matches; use the list or search command to find them.")
 	}
 	return completions
 }
@@ -212,7 +222,7 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 // listCandidates returns the possible values of a usage placeholder, such as LOGIN. Each is a name, optionally
 // followed by a tab and a description.
 func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command, placeholder string, args []string, prefix string) iter.Seq2[string, error] {
-	page := client.Page{After: cursorBefore(prefix), Limit: maxCompletions}
+	page := client.Page{After: cursorBefore(prefix), Limit: 2 * maxCompletions} // enough to tell whether there are more
 	switch placeholder {
 	case "LOGIN":
 		return mapNames(cl.Accounts(ctx, page), func(v wire.Account) string { return string(v.Login) })
