@@ -338,7 +338,7 @@ func EntryToWire(e *history.Entry) wire.HistoryRow {
 	if e.Count > 0 {
 		first := (e.At - mail.Time(e.Duration)).Std()
 		out.First = &first
-		if net, err := e.Client.Prefix(int(e.PrefixBits)); err == nil {
+		if net, err := e.Client.Prefix(int(e.PrefixBits)); err == nil && net.IsValid() {
 			out.Client = net.String()
 		}
 	}

@@ -120,13 +120,13 @@ func groupOf(a *history.Attempt) (k groupKey, bits int) {
 
 // addToAggregate counts an attempt in its group's aggregate. r.mu must be held.
 func (r *Recorder) addToAggregate(k groupKey, bits int, a *history.Attempt, now time.Time) {
-	agg := r.aggregates[k]
+	agg, reply := r.aggregates[k], a.Reply // the first reply is kept, because its status code identifies the cause
 	if agg == nil && len(r.aggregates) >= maxGroups {
 		k = groupKey{verdict: a.Verdict, reason: "various reasons"}
-		agg = r.aggregates[k]
+		agg, reply = r.aggregates[k], ""
 	}
 	if agg == nil {
-		agg = &aggregate{attempt: history.Attempt{Login: k.login, Outbound: k.outbound, Verdict: k.verdict, Reason: k.reason}, first: now}
+		agg = &aggregate{attempt: history.Attempt{Login: k.login, Outbound: k.outbound, Verdict: k.verdict, Reason: k.reason, Reply: reply}, first: now}
 		if net, err := a.Client.Unmap().Prefix(bits); err == nil && k.network != "" {
 			agg.attempt.Client, agg.attempt.PrefixBits = net.Addr(), uint8(bits)
 		}

@@ -161,3 +161,28 @@ func TestRecorderContinuesAfterWriteError(t *testing.T) {
 		t.Errorf("%d notes", len(s.batches))
 	}
 }
+
+// An overflow group has no account, and its attempts have different causes.
+func TestOnlyAnAccountsAggregateKeepsTheReply(t *testing.T) {
+	const reply = "552 5.2.3 message too large"
+	s := &fakeStore{}
+	run(t, s, func(r *Recorder) {
+		for network := range 2 * maxGroups {
+			a := refusedAttempt("jansen", network<<8)
+			a.Reply = reply
+			r.RecordRefusal(a)
+		}
+		time.Sleep(2 * aggregateWindow)
+	})
+	replies := map[mail.Login]string{}
+	for _, batch := range s.batches {
+		for _, a := range batch.Attempts {
+			if a.Count > 0 {
+				replies[a.Login] = a.Reply
+			}
+		}
+	}
+	if len(replies) != 2 || replies["jansen"] != reply || replies[""] != "" {
+		t.Errorf("replies by account: %q", replies)
+	}
+}
