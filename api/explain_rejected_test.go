@@ -53,12 +53,12 @@ func TestExplainLooksPastRejectedSpam(t *testing.T) {
 	fx := newHealthyFixture(t)
 	noError(t, fx.admin.PutForward(fx.ctx(), "sales@jansen.example", wire.PutForward{To: []mail.Address{"jan@else.example"}}))
 	const overQuota, spam = "there is no room: 9MiB of 10MiB are used", "its words (12.0)"
-	refuse := func(n int, reason string) {
+	record := func(n int, verdict history.Verdict, reason string) {
 		for range n {
 			noError(t, fx.apply(func(txn *spool.Txn) error {
 				id := txn.NewID()
 				historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
-				return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: history.Reject, Reason: reason})
+				return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@shop.example", To: []mail.Address{"info@jansen.example"}, Verdict: verdict, Reason: reason})
 			}))
 		}
 	}
@@ -70,13 +70,14 @@ func TestExplainLooksPastRejectedSpam(t *testing.T) {
 			t.Errorf("got %+v, want %s: %s", c, verdict, text)
 		}
 	}
-	refuse(1, overQuota)
-	refuse(600, spam)
+	record(1, history.Reject, overQuota)
+	record(600, history.Reject, spam)
 	want("refused", wire.Warn, "1 message for this account was rejected")
+	record(4500, history.Reject, spam)
+	want("refused", wire.Skipped, "not all recent rejections")
 	want("forwards", wire.OK, "no forwarded mail has bounced recently")
-	refuse(4500, spam)
-	want("refused", wire.Skipped, "only the newest rejections were checked")
-	want("forwards", wire.OK, "no forwarded mail has bounced, but only the newest")
-	refuse(2, overQuota)
+	record(2, history.Reject, overQuota)
 	want("refused", wire.Warn, "at least 2 messages for this account were rejected")
+	record(5001, history.Accept, "")
+	want("forwards", wire.Skipped, "no bounce was found, but not all")
 }

@@ -38,8 +38,8 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 	var partial bool
 	switch e.failedForward, partial = e.findFailedForward(forwards); {
 	case e.failedForward == nil && partial:
-		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced, but only the newest messages were checked; "+
-			"for the rest: bsmtpd history search --account %s --state bounced", e.acct.Login), true
+		return endpoint.NewCheck("forwards", wire.Skipped, "", "no bounce was found, but not all recent messages could be checked; "+
+			"to list bounces: bsmtpd history search --account %s --state bounced", e.acct.Login), true
 	case e.failedForward == nil:
 		return endpoint.NewCheck("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
 	}
@@ -54,7 +54,8 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 // findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if
 // there is none. partial is true if older messages were not checked.
 func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) (latest *failedForward, partial bool) {
-	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardLookback)}
+	const accepted = ^uint8(1<<history.Reject | 1<<history.Defer)
+	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Verdicts: accepted, Since: mail.At(e.now).Add(-forwardLookback)}
 	failures, lastDelivered := map[mail.Address]*failedForward{}, map[mail.Address]mail.Time{}
 	for entry := range e.scanHistory(q, maxHistoryScan, &partial) {
 		for _, event := range entry.Events {

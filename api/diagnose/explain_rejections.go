@@ -23,8 +23,8 @@ type rejectionStats struct {
 const inboundRejectionLookback = 24 * time.Hour
 
 // checkRejections warns about recent mail that was rejected because the account was over quota or disabled, or the
-// message was too large. Rejections of spam and unknown recipients are normal and are ignored. ok is false if there
-// was certainly no such mail.
+// message was too large. Rejections of spam and unknown recipients are normal and are ignored. ok is false if the
+// account's history has no such mail.
 func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, State: history.StateRefused, Since: mail.At(e.now).Add(-inboundRejectionLookback)}
 	var partial bool
@@ -39,10 +39,14 @@ func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
 	}
 	last, search := e.rejected.last, fmt.Sprintf("bsmtpd history search --account %s --verdict reject", e.acct.Login)
 	if last == nil {
-		return endpoint.NewCheck("refused", wire.Skipped, "", "only the newest rejections were checked, and they need no action; for the rest: %s", search), partial
+		return endpoint.NewCheck("refused", wire.Skipped, "", "not all recent rejections could be checked; to list them: %s --received --since 24h --limit 0", search), partial
+	}
+	when := e.formatAgo(last.At)
+	if last.From != "" { // an aggregate has no sender
+		when += " from " + string(last.From)
 	}
 	return endpoint.NewCheck("refused", wire.Warn, "the senders received an error; to list rejected mail: "+search,
-		"%s for this account %s rejected in the last 24 hours, most recently %s from %s: %s", countMessages(int(e.rejected.count), partial), wasWere(e.rejected.count), e.formatAgo(last.At), last.From, cmp.Or(last.Reply, last.Reason)), true
+		"%s for this account %s rejected in the last 24 hours, most recently %s: %s", countMessages(int(e.rejected.count), partial), wasWere(e.rejected.count), when, cmp.Or(last.Reply, last.Reason)), true
 }
 
 func wasWere(n int64) string {
