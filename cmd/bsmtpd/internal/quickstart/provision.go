@@ -31,7 +31,7 @@ const (
 func (r *run) provision(ctx context.Context, conf *config.Config) error {
 	cl := client.Socket(r.app.Host.Net, r.adminSocket())
 	defer cl.Close()
-	if err := waitForLeader(ctx, cl); err != nil {
+	if err := r.waitForLeader(ctx, cl); err != nil {
 		return err
 	}
 	if err := r.addDKIMKey(ctx, cl, conf.Relay.Sign.Domain); err != nil {
@@ -52,7 +52,7 @@ func (r *run) provision(ctx context.Context, conf *config.Config) error {
 }
 
 // waitForLeader returns once the server can read current data, which after a restart requires an election.
-func waitForLeader(ctx context.Context, cl *client.Client) error {
+func (r *run) waitForLeader(ctx context.Context, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
@@ -60,7 +60,7 @@ func waitForLeader(ctx context.Context, cl *client.Client) error {
 			return nil // the next request reports any other error
 		}
 		if host.Sleep(ctx, retryInterval) != nil {
-			return mail.Fail(mail.Unavailable, "the server is not ready or cannot reach a cluster leader; check \"bsmtpd cluster status\", and run this command again")
+			return fmt.Errorf("the server is not ready or has no quorum; check \"%s\", and run this command again", r.clientCommand("cluster status"))
 		}
 	}
 }

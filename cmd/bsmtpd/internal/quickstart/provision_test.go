@@ -34,11 +34,13 @@ func TestWaitForLeader(t *testing.T) {
 	defer server.Close()
 	cl := client.Socket(m, m.path("admin.sock"))
 	defer cl.Close()
+	var r run
+	r.dataDir = m.dir
 
-	if err := waitForLeader(ctx, cl); err != nil || requests.Load() != 3 {
+	if err := r.waitForLeader(ctx, cl); err != nil || requests.Load() != 3 {
 		t.Errorf("during an election: %v after %d requests", err, requests.Load())
 	}
-	if err := waitForLeader(ctx, cl); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster status") || strings.Contains(err.Error(), "--stale") {
+	if err := r.waitForLeader(ctx, cl); err == nil || !strings.Contains(err.Error(), "bsmtpd cluster status --data "+m.dir) || strings.Contains(err.Error(), "--stale") {
 		t.Errorf("without a quorum: %v", err)
 	}
 }
