@@ -200,6 +200,7 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 		scanned := 0
 		for name, err := range listCandidates(ctx, a, cl, c, placeholder, args, prefix) {
 			if err != nil {
+				partial = partial || scanned > 0
 				break
 			}
 			scanned++
@@ -207,8 +208,8 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 			if strings.HasPrefix(id, prefix) && !slices.Contains(args, id) && !slices.Contains(completions, name) {
 				completions = append(completions, name)
 			}
-			if len(completions) > maxCompletions {
-				return cobra.AppendActiveHelp(completions[:maxCompletions], "There are more matches; type more of the name.")
+			if len(completions) > maxCompletions { // the shell would insert the common prefix of an incomplete list
+				return cobra.AppendActiveHelp(nil, "There are too many matches; type more of the name.")
 			}
 		}
 		partial = partial || scanned == maxScanned
