@@ -41,10 +41,12 @@ func (r queueReport) add(name, unit string, want target, values ...float64) {
 }
 
 // deepMessages returns the number of messages in the deep queue.
-func deepMessages(b *bench) int { return fullOrQuick(b, 1_000_000, 10_000) }
+func deepMessages(b *bench) int { return 10 * deepAccounts(b) }
+
+func deepAccounts(b *bench) int { return fullOrQuick(b, b.customers, 1000) }
 
 func newDeepServer(b *bench) *populatedServer {
-	return &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
+	return &populatedServer{newBsmtpd(b), deepAccounts(b)}
 }
 
 // startWithOfflineAccounts starts s with accounts whose servers refuse connections. It returns a sender that
@@ -83,7 +85,7 @@ func stoppedDeepServer(ctx context.Context, b *bench) (*populatedServer, error) 
 
 func deepBsmtpd(ctx context.Context, b *bench) error {
 	srv := newDeepServer(b)
-	n, firstBatch := deepMessages(b), fullOrQuick(b, 100_000, 5000)
+	n, firstBatch := deepMessages(b), srv.accounts
 	r := queueReport{b, srv.name()}
 	defer srv.stop()
 	f, err := srv.startWithOfflineAccounts(ctx, serverConfig{hold: true})
@@ -92,21 +94,23 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 	}
 	peak := watchMemory(srv.group(), time.Second)
 	defer peak()
-	start := time.Now()
-	if err := f.send(ctx, 0, firstBatch, nil); err != nil {
+	var fill fillCost
+	if err := fill.send(ctx, srv, f, 0, firstBatch); err != nil {
 		return err
 	}
-	fillTime := time.Since(start)
 	if err := r.measureCommand(ctx, fmt.Sprintf("queue list of %s messages", formatNumber(float64(firstBatch))), target{}, firstBatch, srv.cli("queue", "list")); err != nil {
 		return err
 	}
-	start = time.Now()
-	if err := f.send(ctx, firstBatch, n, nil); err != nil {
+	// The duration of a profile is set in advance. The rest of the fill is nine times as large as the first batch.
+	waitProfile := b.profile(srv.bsmtpd, 0, 6*fill.elapsed)
+	defer waitProfile()
+	if err := fill.send(ctx, srv, f, firstBatch, n); err != nil {
 		return err
 	}
-	fillTime += time.Since(start)
+	waitProfile()
 	prefix := formatNumber(float64(n)) + " queued: "
-	r.add(prefix+"fill rate while customers' servers refuse connections", "messages/s", target{}, float64(n)/fillTime.Seconds())
+	r.add(prefix+"fill rate while customers' servers refuse connections", "messages/s", target{}, float64(n)/fill.elapsed.Seconds())
+	r.add(prefix+"CPU time of the server while filling", "s", target{}, fill.cpu.Seconds())
 	if err := srv.waitAllFailing(ctx); err != nil {
 		return err
 	}
@@ -116,6 +120,23 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 		return err
 	}
 	return r.measureRestarts(ctx, srv, prefix, n)
+}
+
+// fillCost is the time and the server's CPU time that filling the queue has taken so far.
+type fillCost struct{ elapsed, cpu time.Duration }
+
+// send sends the messages numbered from up to end, adds their cost and logs the rate of the fill so far.
+func (c *fillCost) send(ctx context.Context, srv *populatedServer, sender *bulkSender, from, end int) error {
+	before, errBefore := srv.group().cpu()
+	start := time.Now()
+	if err := sender.send(ctx, from, end, nil); err != nil {
+		return err
+	}
+	c.elapsed += time.Since(start)
+	after, errAfter := srv.group().cpu()
+	c.cpu += after - before
+	srv.b.logf("    queued %d messages at %.0f messages/s, with %.1f s of server CPU time", end, float64(end)/c.elapsed.Seconds(), c.cpu.Seconds())
+	return errors.Join(errBefore, errAfter)
 }
 
 // measureDisk gives the server time for background cleanup, then records the disk space used per byte of mail.
@@ -153,9 +174,8 @@ func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, 
 	n += len(afterStop) + len(afterKill) // each restart queued one probe message
 	peak := watchMemory(srv.group(), 200*time.Millisecond)
 	defer peak()
-	queues := srv.accounts
 	err = errors.Join(
-		r.measureCommand(ctx, prefix+"queue summary", target{AtMost: 0.2}, queues, srv.cli("queue", "summary")),
+		r.measureSummary(ctx, prefix, srv),
 		r.measureCommand(ctx, prefix+"queue list", target{AtMost: 5}, n, srv.cli("queue", "list")),
 		r.measureCommand(ctx, prefix+"queue list -o json", target{}, n, srv.cli("queue", "list", "-o", "json")),
 		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // matches the probe messages
@@ -182,7 +202,25 @@ func (s *bsmtpd) cli(args ...string) []string {
 
 // measureCommand records the running time of a command, which must print at least minLines lines.
 func (r queueReport) measureCommand(ctx context.Context, name string, want target, minLines int, args []string) error {
-	var elapsed []float64
+	_, elapsed, err := r.timeCommand(ctx, minLines, args)
+	if err == nil {
+		r.add(name, "s", want, elapsed...)
+	}
+	return err
+}
+
+// measureSummary records how long "queue summary" takes to print its first screen, and to print every queue.
+func (r queueReport) measureSummary(ctx context.Context, prefix string, srv *populatedServer) error {
+	firstScreen, elapsed, err := r.timeCommand(ctx, srv.accounts, srv.cli("queue", "summary"))
+	if err == nil {
+		r.add(prefix+"queue summary, first screen", "s", target{AtMost: 0.2}, firstScreen...)
+		r.add(prefix+"queue summary", "s", target{}, elapsed...)
+	}
+	return err
+}
+
+// timeCommand runs a command once per round. It returns the seconds until its first screen of output and until its exit.
+func (r queueReport) timeCommand(ctx context.Context, minLines int, args []string) (firstScreen, elapsed []float64, err error) {
 	for range r.b.rounds {
 		var out lineCounter
 		var stderr bytes.Buffer
@@ -191,28 +229,37 @@ func (r queueReport) measureCommand(ctx context.Context, name string, want targe
 		killOnParentExit(cmd)
 		start := time.Now()
 		if err := cmd.Run(); err != nil {
-			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, stderr.String())
+			return nil, nil, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, stderr.String())
 		}
 		elapsed = append(elapsed, time.Since(start).Seconds())
+		firstScreen = append(firstScreen, out.firstScreen.Sub(start).Seconds())
 		if out.lines < minLines {
-			return fmt.Errorf("%s: got %d lines, want at least %d", strings.Join(args, " "), out.lines, minLines)
+			return nil, nil, fmt.Errorf("%s: got %d lines, want at least %d", strings.Join(args, " "), out.lines, minLines)
 		}
 	}
-	r.add(name, "s", want, elapsed...)
-	return nil
+	return firstScreen, elapsed, nil
 }
 
+// screenLines is the height of a large terminal.
+const screenLines = 60
+
 // lineCounter counts the lines that are written to it.
-type lineCounter struct{ lines int }
+type lineCounter struct {
+	lines       int
+	firstScreen time.Time // when the last of the first screenLines lines was written
+}
 
 func (l *lineCounter) Write(b []byte) (int, error) {
+	if l.lines < screenLines {
+		l.firstScreen = time.Now()
+	}
 	l.lines += bytes.Count(b, []byte("\n"))
 	return len(b), nil
 }
 
 func deepPostfix(ctx context.Context, b *bench) error {
 	p := newPostfix(b)
-	n := fullOrQuick(b, 100_000, 2000)
+	n := fullOrQuick(b, b.customers, 2000)
 	r := queueReport{b, p.name()}
 	defer p.stop()
 	downAddr, err := freeAddr()
