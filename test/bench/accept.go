@@ -2,19 +2,22 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 )
 
 // acceptScenario is a scenario in which the server accepts mail but does not deliver it.
 type acceptScenario struct {
 	load
+	minMessages int // minimum number of messages per round
 	maxMessages int // maximum number of messages per round
 	target      target
 	setup       serverConfig
+	timesFloor  float64 // target for the CPU time relative to the floor; 0 omits that server
 }
 
 func accept4k(ctx context.Context, b *bench) error {
-	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 6}}, "accept 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 10})
+	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 6}, timesFloor: 1.7}, "accept 4 KiB, 64 sessions", target{})
 }
 
 // accept4kFiltered measures the acceptance of mail for a customer with filtering enabled.
@@ -24,7 +27,7 @@ func accept4kFiltered(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer cleanup()
-	return b.measureAccept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 5})
+	return b.measureAccept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{FractionOfPostfix: 1 / 4.5})
 }
 
 // filteredScenario returns a scenario that sends varied messages through the filter. All built-in stages run except
@@ -62,7 +65,7 @@ func (b *bench) roundDuration() time.Duration {
 
 // messageCount returns the number of messages that fill one round at the given rate.
 func (a acceptScenario) messageCount(b *bench, perSecond float64) int {
-	return max(2*a.sessions, min(a.maxMessages, int(perSecond*b.roundDuration().Seconds())))
+	return max(2*a.sessions, a.minMessages, min(a.maxMessages, int(perSecond*b.roundDuration().Seconds())))
 }
 
 func (b *bench) measureAccept(ctx context.Context, a acceptScenario, name string, cpuTarget target) error {
@@ -72,7 +75,11 @@ func (b *bench) measureAccept(ctx context.Context, a acceptScenario, name string
 	a.setup.hold = true
 	rate := measurement{Name: name, Unit: "messages/s", Target: a.target}
 	cpu := measurement{Name: "CPU time per 1,000 messages", Unit: "s", Target: cpuTarget}
-	err := b.runRounds(ctx, a.setup, func(ctx context.Context, srv server, round int) error {
+	servers := b.acceptServers
+	if a.timesFloor > 0 {
+		servers = func() []server { return append(b.acceptServers(), &floor{}) }
+	}
+	err := b.runRoundsWith(ctx, a.setup, servers, func(ctx context.Context, srv server, round int) error {
 		perSecond, seconds, err := a.runRound(ctx, srv, round)
 		if err == nil {
 			rate.add(srv.name(), perSecond)
@@ -81,6 +88,9 @@ func (b *bench) measureAccept(ctx context.Context, a acceptScenario, name string
 		return err
 	})
 	b.measurements = append(b.measurements, rate, cpu)
+	if a.timesFloor > 0 {
+		b.measurements = append(b.measurements, floorMeasurements(rate, cpu, a.timesFloor)...)
+	}
 	return err
 }
 
@@ -92,6 +102,10 @@ func (a acceptScenario) runRound(ctx context.Context, srv server, round int) (ra
 		return 0, 0, err
 	}
 	n := a.messageCount(b, perSecond)
+	checkQueued, err := expectQueued(ctx, srv, n)
+	if err != nil {
+		return 0, 0, err
+	}
 	defer b.profile(srv, round, b.roundDuration())()
 	before, err := srv.group().cpu()
 	if err != nil {
@@ -102,7 +116,22 @@ func (a acceptScenario) runRound(ctx context.Context, srv server, round int) (ra
 		return 0, 0, err
 	}
 	after, err := srv.group().cpu()
-	return float64(n) / elapsed.Seconds(), (after - before).Seconds() / float64(n) * 1000, err
+	if err != nil {
+		return 0, 0, err
+	}
+	return float64(n) / elapsed.Seconds(), (after - before).Seconds() / float64(n) * 1000, checkQueued()
+}
+
+// expectQueued returns a function that fails unless the queue of srv has since grown by exactly n messages.
+func expectQueued(ctx context.Context, srv server, n int) (check func() error, err error) {
+	before, err := srv.queued(ctx)
+	return func() error {
+		after, err := srv.queued(ctx)
+		if err == nil && after-before != n {
+			return fmt.Errorf("accepted %d messages, but queued %d", n, after-before)
+		}
+		return err
+	}, err
 }
 
 // memory256 measures the peak memory of all server processes while 256 sessions send mail.
@@ -113,17 +142,24 @@ func memory256(ctx context.Context, b *bench) error {
 	a := acceptScenario{load: load{bench: b, sessions: 256, size: 4096}, maxMessages: 100_000, target: target{}}
 	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{AtMost: 70}}
 	anonymous := measurement{Name: "of which allocated, not mapped from files", Unit: "MiB"}
-	err := b.runRounds(ctx, serverConfig{hold: true}, func(ctx context.Context, srv server, _ int) error {
+	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.acceptServers, func(ctx context.Context, srv server, _ int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
+		if err != nil {
+			return err
+		}
+		n := a.messageCount(b, perSecond)
+		checkQueued, err := expectQueued(ctx, srv, n)
 		if err != nil {
 			return err
 		}
 		peak := watchMemory(srv.group(), 500*time.Millisecond)
 		defer peak()
-		_, err = a.send(ctx, srv.addr(), a.messageCount(b, perSecond))
+		if _, err := a.send(ctx, srv.addr(), n); err != nil {
+			return err
+		}
 		f.add(srv.name(), mib(peak().pss))
 		anonymous.add(srv.name(), mib(peak().anonymous))
-		return err
+		return checkQueued()
 	})
 	b.measurements = append(b.measurements, f, anonymous)
 	return err

@@ -20,7 +20,7 @@ type bench struct {
 	out               io.Writer
 	quick             bool
 	rounds            int // measurements per server and scenario (-rounds)
-	skipPostfix       bool
+	skipPeers         bool
 	profiling         bool
 	customers         int // number of accounts in the large scenarios (-customers)
 	keepDir           bool
@@ -30,7 +30,8 @@ type bench struct {
 	machine           machineInfo
 	scenarioName      string // name of the running scenario
 	postfixSkipReason string // why Postfix is skipped; empty if it is measured
-	dirSeq            int    // number of directories created by newDir
+	eximSkipReason    string
+	dirSeq            int // number of directories created by newDir
 	measurements      []measurement
 	startedAt         time.Time
 
@@ -55,7 +56,7 @@ type skipError string
 
 func (s skipError) Error() string { return string(s) }
 
-// open creates the working directory in parent, checks whether Postfix is available, and builds bsmtpd unless a
+// open creates the working directory in parent, checks which peers are available, and builds bsmtpd unless a
 // binary was given.
 func (b *bench) open(ctx context.Context, parent string) error {
 	b.startedAt = time.Now()
@@ -70,8 +71,11 @@ func (b *bench) open(ctx context.Context, parent string) error {
 	if err := os.Chmod(b.dir, 0o755); err != nil {
 		return err
 	}
-	if b.postfixSkipReason = checkPostfix(b.skipPostfix); b.postfixSkipReason != "" {
+	if b.postfixSkipReason = b.checkPeer(postfixCommand, postfixMaster, "/usr/sbin/postqueue"); b.postfixSkipReason != "" {
 		b.logf("skipping Postfix: %s", b.postfixSkipReason)
+	}
+	if b.eximSkipReason = b.checkPeer(eximProgram); b.eximSkipReason != "" {
+		b.logf("skipping Exim: %s", b.eximSkipReason)
 	}
 	if b.binary == "" {
 		if b.binary, err = harness.Build("", filepath.Join(b.dir, "bsmtpd")); err != nil {
@@ -95,17 +99,16 @@ func raiseFileLimit() error {
 	return syscall.Setrlimit(syscall.RLIMIT_NOFILE, &l)
 }
 
-func checkPostfix(skip bool) string {
+// checkPeer returns why the server that needs the given files is not measured, or "" if it is.
+func (b *bench) checkPeer(files ...string) string {
 	switch {
-	case skip:
+	case b.skipPeers:
 		return "-alone"
 	case os.Geteuid() != 0:
 		return "requires root"
 	}
-	for _, f := range []string{postfixCommand, postfixMaster, "/usr/sbin/postqueue"} {
-		if _, err := os.Stat(f); err != nil {
-			return f + " not found; test/scripts/peers.sh installs it on Debian"
-		}
+	if err := requireFiles(files...); err != nil {
+		return err.Error()
 	}
 	return ""
 }
@@ -186,8 +189,8 @@ func fullOrQuick[T any](b *bench, full, quick T) T {
 	return full
 }
 
-// runRounds calls fn for each server in each round, always starting with an empty queue. Postfix and bsmtpd
-// alternate, so that changing background load on the machine affects both alike.
+// runRounds calls fn for each server in each round, always starting with an empty queue. The servers
+// alternate, so that changing background load on the machine affects all alike.
 func (b *bench) runRounds(ctx context.Context, s serverConfig, fn func(ctx context.Context, srv server, round int) error) error {
 	return b.runRoundsWith(ctx, s, b.servers, fn)
 }
@@ -219,6 +222,14 @@ func (b *bench) withServer(ctx context.Context, srv server, s serverConfig, fn f
 
 // servers returns the servers to compare, in the order in which they run.
 func (b *bench) servers() []server { return b.withPostfix(newBsmtpd(b)) }
+
+// acceptServers is like servers, for scenarios without delivery. It adds Exim.
+func (b *bench) acceptServers() []server {
+	if b.eximSkipReason == "" {
+		return append([]server{newExim(b)}, b.servers()...)
+	}
+	return b.servers()
+}
 
 // clusterServers is like servers, with a bsmtpd cluster instead of a single node.
 func (b *bench) clusterServers() []server { return b.withPostfix(newLocalCluster(b)) }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
@@ -25,6 +27,8 @@ type bsmtpd struct {
 	proc   *process
 	procs  *processGroup
 	log    *os.File
+
+	heldAccounts int // see serverConfig.accounts
 
 	// The remaining fields distinguish the nodes of a localCluster.
 	node         string         // node name; empty for a standalone server
@@ -46,7 +50,7 @@ func (s *bsmtpd) dataDir() string      { return filepath.Join(s.dir, "data") }
 // hugeQuota is a quota that no scenario reaches.
 const hugeQuota = 1 << 40
 
-// start starts a new node and creates the default customer.
+// start starts a new node and creates its accounts.
 func (s *bsmtpd) start(ctx context.Context, cfg serverConfig) error {
 	if err := s.configure(cfg); err != nil {
 		return err
@@ -54,7 +58,24 @@ func (s *bsmtpd) start(ctx context.Context, cfg serverConfig) error {
 	if err := s.launch(ctx); err != nil {
 		return err
 	}
+	if s.heldAccounts = cfg.accounts; s.heldAccounts > 0 {
+		return s.addHeldAccounts(ctx)
+	}
 	return s.addCustomer(ctx, cfg)
+}
+
+// addHeldAccounts imports the accounts of serverConfig.accounts, and puts their queues on hold.
+func (s *bsmtpd) addHeldAccounts(ctx context.Context) error {
+	populated := populatedServer{bsmtpd: s, accounts: s.heldAccounts}
+	if err := populated.importAccounts(ctx, func(int) string { return "127.0.0.1:1" }); err != nil {
+		return err
+	}
+	var holds errgroup.Group
+	holds.SetLimit(16)
+	for i := range s.heldAccounts {
+		holds.Go(func() error { return s.api.HoldQueue(ctx, "account/"+accountLogin(i), wire.QueueHold{Reason: "bench"}) })
+	}
+	return holds.Wait()
 }
 
 // addCustomer creates the default customer's account and domain, configured according to cfg.
@@ -99,13 +120,16 @@ func (s *bsmtpd) configure(cfg serverConfig) error {
 // lifts the limits meant for untrusted clients, as the Postfix configuration does.
 func (s *bsmtpd) writeConfig(cfg serverConfig) error {
 	settings := map[string]any{
-		"node.data_dir": s.dataDir(), "node.hostname": "mx.provider.example",
+		"node.data_dir": s.dataDir(), "node.hostname": serverHostname,
 		"smtpd.listen": []string{s.smtp}, "smtpd.max_per_address": 1000, "smtpd.max_messages": 1_000_000,
 		"login.radius.listen": s.radius, "login.files.dir": "", "api.address": "",
 		"delivery.sessions_per_network": 0,
 	}
 	if cfg.outbound {
 		settings["relay.listen"] = []string{s.smtp}
+	}
+	if cfg.tlsCert != "" {
+		settings["smtpd.tls_cert"], settings["smtpd.tls_key"] = cfg.tlsCert, cfg.tlsKey
 	}
 	if cfg.connections > 0 {
 		settings["delivery.connections_per_account"] = cfg.connections
@@ -202,6 +226,10 @@ func (s *bsmtpd) queue(ctx context.Context) (wire.QueueSummary, error) {
 }
 
 func (s *bsmtpd) queued(ctx context.Context) (int, error) {
+	if s.heldAccounts > 0 {
+		status, err := s.api.Status(ctx)
+		return int(status.Messages), err
+	}
 	q, err := s.queue(ctx)
 	return int(q.Messages), err
 }

@@ -29,6 +29,9 @@ type bulkSender struct {
 
 	// compose, if not nil, returns message i and its recipient, in place of size, to and messages.
 	compose func(i int) (m testMessage, to string)
+
+	// dialEach, if not nil, opens a new session for every message.
+	dialEach func(ctx context.Context, addr string) (*smtpConn, error)
 }
 
 // send sends the messages with numbers in [from, end). It returns nil early if stop is closed, and returns an error
@@ -51,15 +54,17 @@ func (s *bulkSender) send(ctx context.Context, from, end int, stop <-chan struct
 	return errors.Join(errs...)
 }
 
-// runWorker sends messages over one connection, taking their numbers from next.
-func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int64, end int, stop <-chan struct{}) error {
-	c, err := dialSMTP(ctx, s.addrs[worker%len(s.addrs)])
-	if err != nil {
-		return err
+// runWorker sends one message at a time, taking their numbers from next.
+func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int64, end int, stop <-chan struct{}) (err error) {
+	addr, rng := s.addrs[worker%len(s.addrs)], rand.New(rand.NewPCG(uint64(s.size), uint64(worker)))
+	var reused *smtpConn
+	if s.dialEach == nil {
+		if reused, err = dialSMTP(ctx, addr); err != nil {
+			return err
+		}
+		defer reused.Close()
+		defer context.AfterFunc(ctx, func() { reused.Close() })()
 	}
-	defer c.Close()
-	defer context.AfterFunc(ctx, func() { c.Close() })()
-	r, rng := c.r, rand.New(rand.NewPCG(uint64(s.size), uint64(worker)))
 	var lastData string
 	var terminated []byte // lastData followed by the end-of-data marker
 	for {
@@ -72,18 +77,39 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		}
 		i := int(next.Add(1)) - 1
 		if i >= end {
-			return exchange(c, r, "QUIT\r\n", "221")
+			if reused == nil {
+				return nil
+			}
+			return exchange(reused, reused.r, "QUIT\r\n", "221")
 		}
 		m, to := s.message(rng, i)
 		envelope := "MAIL FROM:<" + m.from + ">\r\nRCPT TO:<" + to + ">\r\nDATA\r\n"
 		if m.data != lastData { // copy a repeated message only once
 			lastData, terminated = m.data, append(append(terminated[:0], m.data...), ".\r\n"...)
 		}
-		if err := s.transact(c, r, envelope, terminated); err != nil {
+		if reused != nil {
+			err = s.transact(reused, reused.r, envelope, terminated)
+		} else {
+			err = s.transactInNewSession(ctx, addr, envelope, terminated)
+		}
+		if err != nil {
 			return err
 		}
 		s.accepted.Add(1)
 	}
+}
+
+func (s *bulkSender) transactInNewSession(ctx context.Context, addr, envelope string, data []byte) error {
+	c, err := s.dialEach(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	if err := s.transact(c, c.r, envelope, data); err != nil {
+		return err
+	}
+	return exchange(c, c.r, "QUIT\r\n", "221")
 }
 
 const deferralPause = 500 * time.Millisecond

@@ -85,7 +85,7 @@ func TestClusterLoginStormRespectsLimitsWithoutStarvation(t *testing.T) {
 	program := harness.Program(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	b := &bench{out: io.Discard, quick: true, rounds: 1, skipPostfix: true, binary: program}
+	b := &bench{out: io.Discard, quick: true, rounds: 1, skipPeers: true, binary: program}
 	if err := b.open(ctx, os.TempDir()); err != nil {
 		t.Fatal(err)
 	}

@@ -4,54 +4,65 @@ import (
 	"context"
 	"io"
 	"net"
+	"sync/atomic"
 
 	"github.com/emersion/go-smtp"
 )
 
-// protocolFloor sends the load of accept4k to a bare go-smtp server that discards all mail. Its figures show the cost
-// of the kernel's TCP stack, the SMTP library and smtp-source. The server runs in this process, which is otherwise idle.
-func protocolFloor(ctx context.Context, b *bench) error {
-	if err := requireFiles(smtpSource); err != nil {
-		return err
-	}
+// floor is a bare go-smtp server that discards all mail. Its figures show the cost of the kernel's TCP stack and the
+// SMTP library. It runs in this process, so the load must come from smtp-source.
+type floor struct {
+	noDelivery
+	srv      *smtp.Server
+	smtp     string
+	received atomic.Int64
+}
+
+var _ server = (*floor)(nil)
+
+func (f *floor) name() string         { return "floor" }
+func (f *floor) addr() string         { return f.smtp }
+func (f *floor) group() *processGroup { return &processGroup{self: true} }
+func (f *floor) stop()                { f.srv.Close() }
+
+func (f *floor) start(context.Context, serverConfig) error {
+	f.srv = smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return discardSession{&f.received}, nil }))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	srv := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return discardSession{}, nil }))
-	defer srv.Close()
-	go srv.Serve(listener)
-	addr := listener.Addr().String()
-	l := load{bench: b, sessions: 64, size: 4096}
-	perSecond, err := l.warmUp(ctx, addr, b.roundDuration()/10)
-	if err != nil {
-		return err
-	}
-	count := max(2*l.sessions, int(perSecond*b.roundDuration().Seconds()))
-	rate := measurement{Name: "bare go-smtp discards 4 KiB, 64 sessions", Unit: "messages/s"}
-	cpu := measurement{Name: "its CPU time per 1,000 messages", Unit: "s"}
-	for range b.rounds {
-		before := ownCPU()
-		elapsed, err := l.send(ctx, addr, count)
-		if err != nil {
-			return err
-		}
-		rate.add("bsmtpd", float64(count)/elapsed.Seconds())
-		cpu.add("bsmtpd", (ownCPU()-before).Seconds()/float64(count)*1000)
-	}
-	b.measurements = append(b.measurements, rate, cpu)
+	f.smtp = listener.Addr().String()
+	go f.srv.Serve(listener)
 	return nil
 }
 
-// discardSession accepts and discards every message.
-type discardSession struct{}
+// queued returns the number of discarded messages.
+func (f *floor) queued(context.Context) (int, error) { return int(f.received.Load()), nil }
+
+// floorMeasurements returns the rows for the floor's values in rate and cpu, and one that compares bsmtpd's CPU time
+// with the floor's in the same round.
+func floorMeasurements(rate, cpu measurement, atMost float64) []measurement {
+	relative := measurement{Name: "CPU time of bsmtpd, relative to the floor", Target: target{AtMost: atMost}}
+	for round := range min(len(cpu.Bsmtpd), len(cpu.floor)) {
+		relative.add("bsmtpd", cpu.Bsmtpd[round]/cpu.floor[round])
+	}
+	return []measurement{
+		{Name: "floor: bare go-smtp discards the same load", Unit: rate.Unit, Bsmtpd: rate.floor},
+		{Name: "floor: " + cpu.Name, Unit: cpu.Unit, Bsmtpd: cpu.floor},
+		relative,
+	}
+}
+
+// discardSession accepts, counts and discards every message.
+type discardSession struct{ received *atomic.Int64 }
 
 func (discardSession) Mail(string, *smtp.MailOptions) error { return nil }
 func (discardSession) Rcpt(string, *smtp.RcptOptions) error { return nil }
 func (discardSession) Reset()                               {}
 func (discardSession) Logout() error                        { return nil }
 
-func (discardSession) Data(r io.Reader) error {
+func (s discardSession) Data(r io.Reader) error {
+	s.received.Add(1)
 	_, err := io.Copy(io.Discard, r)
 	return err
 }

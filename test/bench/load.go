@@ -18,13 +18,17 @@ type load struct {
 	sessions int
 	size     int           // message size in bytes, including the header
 	messages []testMessage // if nil, smtp-source sends one message repeatedly
+	mx       *mxTraffic    // if not nil, replaces size and messages
 }
 
-// send sends count messages to the default customer over reused connections and returns the elapsed time. It uses
-// smtp-source if all messages are identical, and bulkSender otherwise.
+// send sends count messages and returns the elapsed time. Except for mxTraffic, they go to the default customer over
+// reused connections. It uses smtp-source if all messages are identical, and bulkSender otherwise.
 func (l load) send(ctx context.Context, addr string, count int) (time.Duration, error) {
-	if l.messages != nil {
+	if l.messages != nil || l.mx != nil {
 		f := bulkSender{addrs: []string{addr}, connections: min(l.sessions, count), messages: l.messages, to: func(int) string { return recipient }}
+		if l.mx != nil {
+			f.compose, f.dialEach = l.mx.compose, l.mx.dial
+		}
 		start := time.Now()
 		err := f.send(ctx, 0, count, nil)
 		return time.Since(start), err

@@ -23,18 +23,19 @@ type machineInfo struct {
 	Go      string `json:"go"`
 	Bsmtpd  string `json:"bsmtpd"`
 	Postfix string `json:"postfix"`
+	Exim    string `json:"exim"`
 	Load    string `json:"load" doc:"average over 1, 5 and 15 minutes before the run"`
 }
 
 func (m machineInfo) String() string {
-	return fmt.Sprintf("%s; %d × %s, %s memory, %s; Linux %s, %s; bsmtpd %s, Postfix %s; load before the run %s",
-		m.Time, m.Cores, m.CPU, m.Memory, m.Disk, m.Kernel, m.Go, m.Bsmtpd, m.Postfix, m.Load)
+	return fmt.Sprintf("%s; %d × %s, %s memory, %s; Linux %s, %s; bsmtpd %s, Postfix %s, Exim %s; load before the run %s",
+		m.Time, m.Cores, m.CPU, m.Memory, m.Disk, m.Kernel, m.Go, m.Bsmtpd, m.Postfix, m.Exim, m.Load)
 }
 
 func describeMachine(ctx context.Context, dir, binary string) machineInfo {
 	m := machineInfo{
 		Time: time.Now().UTC().Format("2006-01-02 15:04 UTC"), Cores: runtime.NumCPU(), Go: runtime.Version(),
-		CPU: "unknown processor", Postfix: "none", Bsmtpd: "unknown",
+		CPU: "unknown processor", Postfix: "none", Exim: "none", Bsmtpd: "unknown",
 	}
 	if b, err := os.ReadFile("/proc/cpuinfo"); err == nil {
 		for line := range strings.Lines(string(b)) {
@@ -55,6 +56,9 @@ func describeMachine(ctx context.Context, dir, binary string) machineInfo {
 	m.Bsmtpd = version(ctx, binary)
 	if out, err := exec.CommandContext(ctx, "/usr/sbin/postconf", "-d", "-h", "mail_version").Output(); err == nil {
 		m.Postfix = trimOutput(out, nil)
+	}
+	if out, err := exec.CommandContext(ctx, eximProgram, "-C", "/dev/null", "-bV").Output(); err == nil {
+		fmt.Sscanf(string(out), "Exim version %s", &m.Exim)
 	}
 	return m
 }

@@ -28,8 +28,9 @@ type scenario struct {
 // scenarios returns all scenarios in the order in which they run.
 func scenarios() []scenario {
 	return []scenario{
-		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; rate and CPU time", 5 * time.Minute, accept4k},
-		{"floor", "the load of accept4k, sent to a bare go-smtp server that discards it", 5 * time.Minute, protocolFloor},
+		{"mx", "accept mixed sizes for 10,000 accounts, one message per connection, STARTTLS with RSA-2048", 10 * time.Minute, mxRSA},
+		{"mx-ecdsa", "mx with an ECDSA P-256 certificate", 10 * time.Minute, mxECDSA},
+		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; also compared with a bare go-smtp server (floor)", 5 * time.Minute, accept4k},
 		{"accept4k-filtered", "accept4k with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
 		{"rspamd", "accept4k-filtered, compared with Postfix with Rspamd as a milter", 12 * time.Minute, compareWithRspamd},
 		{"engines", "accept 4 KiB with Rspamd and clamd scanning; overhead of the built-in filter stages", 8 * time.Minute, acceptWithScanners},
@@ -95,9 +96,9 @@ func run(args []string) error {
 	list := flags.Bool("list", false, "list the scenarios and exit")
 	flags.BoolVar(&b.quick, "quick", false, "run a smoke test with small counts and one round; the figures are not valid")
 	flags.IntVar(&b.rounds, "rounds", 0, "measure each server `N` times (default 3, or 1 with -quick)")
-	flags.BoolVar(&b.skipPostfix, "alone", false, "measure bsmtpd without Postfix")
+	flags.BoolVar(&b.skipPeers, "alone", false, "measure bsmtpd without Postfix and Exim")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
-	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, and 2*N messages in join3; storm duration scales with N")
+	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, N/10 in mx, and 2*N messages in join3; storm duration scales with N")
 	flags.Func("store", "keep `SIZE` of mail in mailboxes in the store-* scenarios (default 10GB, or 30MB with -quick)", func(text string) error {
 		size, err := mail.ParseSize(text)
 		if b.storeBytes = int64(size); err == nil && size < 10e6 {

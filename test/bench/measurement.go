@@ -16,18 +16,22 @@ type measurement struct {
 	Unit     string    `json:"unit"`
 	Bsmtpd   []float64 `json:"bsmtpd,omitempty"` // one value per round
 	Postfix  []float64 `json:"postfix,omitempty"`
+	Exim     []float64 `json:"exim,omitempty"`
 	Target   target    `json:"target,omitzero"`
 	Note     string    `json:"note,omitempty"`
 	Skipped  string    `json:"skipped,omitempty"` // why the scenario was skipped
 	Failed   string    `json:"failed,omitempty"`
+
+	floor []float64 // reported in separate rows; see floorMeasurements
 }
 
 // target is the performance goal of a measurement. Zero fields are ignored.
 type target struct {
-	AtLeast           float64 `json:"at_least,omitempty"`
-	AtMost            float64 `json:"at_most,omitempty"`
-	TimesPostfix      float64 `json:"times_postfix,omitempty"` // minimum ratio of bsmtpd to Postfix
-	FractionOfPostfix float64 `json:"part_postfix,omitempty"`  // maximum ratio of bsmtpd to Postfix
+	AtLeast            float64 `json:"at_least,omitempty"`
+	AtMost             float64 `json:"at_most,omitempty"`
+	TimesPostfix       float64 `json:"times_postfix,omitempty"`  // minimum ratio of bsmtpd to Postfix
+	FractionOfPostfix  float64 `json:"part_postfix,omitempty"`   // maximum ratio of bsmtpd to Postfix
+	FractionOfBestPeer float64 `json:"part_best_peer,omitempty"` // maximum ratio of bsmtpd to the better of Postfix and Exim
 }
 
 func (t target) String() string {
@@ -40,13 +44,15 @@ func (t target) String() string {
 		return "≥ " + formatNumber(t.TimesPostfix) + " × Postfix"
 	case t.FractionOfPostfix != 0:
 		return fmt.Sprintf("≤ 1/%s of Postfix", formatNumber(1/t.FractionOfPostfix))
+	case t.FractionOfBestPeer != 0:
+		return fmt.Sprintf("≤ 1/%s of the better peer", formatNumber(1/t.FractionOfBestPeer))
 	}
 	return ""
 }
 
 // targetMet returns "yes" or "no", or "" if there is no target or no data to compare with it.
 func (m measurement) targetMet() string {
-	t, value, ratio := m.Target, median(m.Bsmtpd), m.ratio()
+	t, value, ratio := m.Target, median(m.Bsmtpd), m.ratio(m.Postfix)
 	var ok bool
 	switch {
 	case len(m.Bsmtpd) == 0:
@@ -57,6 +63,9 @@ func (m measurement) targetMet() string {
 		ok = value <= t.AtMost
 	case ratio == 0:
 		return ""
+	case t.FractionOfBestPeer != 0 && len(m.Exim) > 0:
+		_, best := m.bestPeer()
+		ok = m.ratio(best) <= t.FractionOfBestPeer
 	case t.TimesPostfix != 0:
 		ok = ratio >= t.TimesPostfix
 	case t.FractionOfPostfix != 0:
@@ -70,9 +79,18 @@ func (m measurement) targetMet() string {
 	return "no"
 }
 
-// ratio returns bsmtpd's median divided by Postfix's, or 0 if either is missing.
-func (m measurement) ratio() float64 {
-	p := median(m.Postfix)
+// bestPeer returns the name and values of the peer with the better median: the higher rate, or else the lower cost.
+func (m measurement) bestPeer() (name string, values []float64) {
+	isRate, eximIsHigher := strings.HasSuffix(m.Unit, "/s"), median(m.Exim) > median(m.Postfix)
+	if len(m.Exim) > 0 && (len(m.Postfix) == 0 || eximIsHigher == isRate) {
+		return "Exim", m.Exim
+	}
+	return "Postfix", m.Postfix
+}
+
+// ratio returns bsmtpd's median divided by that of a peer's values, or 0 if either is missing.
+func (m measurement) ratio(peer []float64) float64 {
+	p := median(peer)
 	if p == 0 || len(m.Bsmtpd) == 0 {
 		return 0
 	}
@@ -81,9 +99,14 @@ func (m measurement) ratio() float64 {
 
 // add appends the named server's value for one round.
 func (m *measurement) add(server string, value float64) {
-	if server == "postfix" {
+	switch server {
+	case "postfix":
 		m.Postfix = append(m.Postfix, value)
-	} else {
+	case "exim":
+		m.Exim = append(m.Exim, value)
+	case "floor":
+		m.floor = append(m.floor, value)
+	default:
 		m.Bsmtpd = append(m.Bsmtpd, value)
 	}
 }
@@ -91,20 +114,10 @@ func (m *measurement) add(server string, value float64) {
 func (m measurement) String() string {
 	c := m.cells()
 	s := c[1] + ":"
-	if c[2] != "" {
-		s += " bsmtpd " + c[2]
-	}
-	if c[3] != "" {
-		s += " Postfix " + c[3]
-	}
-	if c[4] != "" {
-		s += ", ratio " + c[4]
-	}
-	if c[5] != "" {
-		s += "; target " + c[5]
-	}
-	if c[6] != "" {
-		s += ": " + c[6]
+	for i, label := range []string{" bsmtpd ", " Postfix ", " Exim ", ", ratio ", "; target ", ": "} {
+		if cell := c[2+i]; cell != "" {
+			s += label + cell
+		}
 	}
 	if m.Note != "" {
 		s += " (" + m.Note + ")"
@@ -113,14 +126,15 @@ func (m measurement) String() string {
 }
 
 // cells returns the measurement's table row, in the column order of tableHeader.
-func (m measurement) cells() [7]string {
+func (m measurement) cells() tableRow {
 	name := m.Name
 	if m.Unit != "" {
 		name += ", " + m.Unit
 	}
-	c := [7]string{m.Scenario, name, formatValues(m.Bsmtpd), formatValues(m.Postfix), "", m.Target.String(), m.targetMet()}
-	if r := m.ratio(); r != 0 {
-		c[4] = formatNumber(r)
+	c := tableRow{m.Scenario, name, formatValues(m.Bsmtpd), formatValues(m.Postfix), formatValues(m.Exim), "", m.Target.String(), m.targetMet()}
+	peer, values := m.bestPeer()
+	if r := m.ratio(values); r != 0 {
+		c[5] = formatNumber(r) + " × " + peer
 	}
 	switch {
 	case m.Skipped != "":

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"os/user"
@@ -71,11 +70,15 @@ func (p *postfix) configure(s serverConfig) error {
 	if err := os.WriteFile(p.path("etc/master.cf"), []byte(p.smtp+postfixServices), 0o644); err != nil {
 		return err
 	}
-	// "postfix check" also creates the queue directories.
-	if out, err := exec.Command(postfixCommand, "-c", p.path("etc"), "check").CombinedOutput(); err != nil {
-		return fmt.Errorf("postfix check: %w: %s", err, out)
+	if s.accounts > 0 {
+		build := exec.Command("/usr/sbin/postmap", "-c", p.path("etc"), "-i", "hash:"+p.path("etc/domains"))
+		build.Stdin = strings.NewReader(s.domainTable())
+		if err := runTool(build); err != nil {
+			return err
+		}
 	}
-	return nil
+	// "postfix check" also creates the queue directories.
+	return runTool(exec.Command(postfixCommand, "-c", p.path("etc"), "check"))
 }
 
 // launch starts Postfix on the existing queue and waits for its SMTP greeting.
@@ -116,11 +119,7 @@ func (p *postfix) isIdle(context.Context) (bool, error) {
 }
 
 func (p *postfix) flush(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, "/usr/sbin/postqueue", "-c", p.path("etc"), "-f").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("postqueue -f: %w: %s", err, out)
-	}
-	return nil
+	return runTool(exec.CommandContext(ctx, "/usr/sbin/postqueue", "-c", p.path("etc"), "-f"))
 }
 
 func (p *postfix) mainCF(s serverConfig) string {
@@ -140,8 +139,17 @@ func (p *postfix) mainCF(s serverConfig) string {
 	if s.outbound {
 		table = "texthash:" + p.path("etc/transports")
 	}
-	return strings.NewReplacer("$TABLE", table, "$DIR", p.dir, "$DOMAIN", customerDomain, "$HOST", host, "$PORT", port, "$HOLD", hold,
-		"$MOST", strconv.Itoa(maxConcurrency), "$FIRST", strconv.Itoa(initialConcurrency)).Replace(postfixMain)
+	domains, relay := customerDomain, "permit_mynetworks, reject"
+	if s.accounts > 0 {
+		domains, relay = "hash:"+p.path("etc/domains"), "reject_unauth_destination"
+	}
+	config := postfixMain
+	if s.tlsCert != "" {
+		config += postfixTLS
+	}
+	return strings.NewReplacer("$TABLE", table, "$DIR", p.dir, "$DOMAIN", domains, "$HOST", host, "$PORT", port, "$HOLD", hold,
+		"$RELAY", relay, "$CERT", s.tlsCert, "$KEY", s.tlsKey,
+		"$MOST", strconv.Itoa(maxConcurrency), "$FIRST", strconv.Itoa(initialConcurrency)).Replace(config)
 }
 
 const postfixMain = `compatibility_level = 3.6
@@ -158,7 +166,7 @@ inet_protocols = ipv4
 mynetworks = 127.0.0.0/8
 relay_domains = $DOMAIN
 transport_maps = $TABLE
-smtpd_relay_restrictions = permit_mynetworks, reject
+smtpd_relay_restrictions = $RELAY
 smtpd_recipient_restrictions = $HOLDpermit_mynetworks, reject
 smtpd_peername_lookup = no
 disable_dns_lookups = yes
@@ -179,6 +187,13 @@ mailbox_size_limit = 0
 smtpd_client_connection_count_limit = 0
 maillog_file_prefixes = $DIR
 maillog_file = $DIR/mail.log
+`
+
+// postfixTLS enables STARTTLS. Like the other servers, Postfix then issues no session tickets.
+const postfixTLS = `smtpd_tls_security_level = may
+smtpd_tls_chain_files = $KEY, $CERT
+smtpd_tls_always_issue_session_ids = no
+tls_ssl_options = NO_TICKET
 `
 
 const postfixServices = ` inet  n - n - - smtpd

@@ -17,7 +17,8 @@ import (
 type processGroup struct {
 	dir     string // cgroup directory; empty if there is no cgroup
 	v2      bool
-	rootPID int // the server's main process
+	rootPID int  // the server's main process
+	self    bool // the server runs in this process; only cpu applies
 }
 
 // newProcessGroup tries to create a child of this process's cgroup for CPU accounting, using the cpuacct controller
@@ -73,6 +74,8 @@ func (g *processGroup) command(path string, args ...string) *exec.Cmd {
 // cpu returns the total user and system CPU time that the group has used.
 func (g *processGroup) cpu() (time.Duration, error) {
 	switch {
+	case g.self:
+		return ownCPU(), nil
 	case g.dir == "":
 		return g.treeCPU()
 	case !g.v2:

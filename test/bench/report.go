@@ -10,7 +10,10 @@ import (
 	"unicode/utf8"
 )
 
-var tableHeader = [7]string{"scenario", "measure", "bsmtpd", "Postfix", "ratio", "target", "met"}
+// tableRow holds the cells of one row of the results table.
+type tableRow [8]string
+
+var tableHeader = tableRow{"scenario", "measure", "bsmtpd", "Postfix", "Exim", "ratio", "target", "met"}
 
 // report prints the table and writes it to results.json and results.md.
 func (b *bench) report() error {
@@ -51,11 +54,11 @@ func (b *bench) footnote() string {
 
 // table formats the results as aligned columns for a terminal.
 func (b *bench) table() string {
-	rows := [][7]string{tableHeader}
+	rows := []tableRow{tableHeader}
 	for _, f := range b.measurements {
 		rows = append(rows, f.cells())
 	}
-	var width [7]int
+	var width [len(tableHeader)]int
 	for _, r := range rows {
 		for i, c := range r {
 			if !strings.HasPrefix(c, "skipped") && !strings.HasPrefix(c, "failed") {
@@ -77,7 +80,7 @@ func (b *bench) table() string {
 // markdown formats the results as a Markdown table for doc/reference/benchmarks.md.
 func (b *bench) markdown() string {
 	var out strings.Builder
-	row := func(c [7]string) { out.WriteString("| " + strings.Join(c[:], " | ") + " |\n") }
+	row := func(c tableRow) { out.WriteString("| " + strings.Join(c[:], " | ") + " |\n") }
 	row(tableHeader)
 	out.WriteString("|" + strings.Repeat(" --- |", len(tableHeader)) + "\n")
 	for _, f := range b.measurements {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"os/exec"
 	"os/user"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,6 +25,8 @@ const (
 	sender         = "sender@src.example"
 )
 
+const serverHostname = "mx.provider.example"
+
 // serverConfig is the server configuration that a scenario needs.
 type serverConfig struct {
 	hold        bool           // hold accepted mail instead of delivering it
@@ -32,6 +36,18 @@ type serverConfig struct {
 	settings    map[string]any // additional bsmtpd settings, by key
 	outbound    bool           // the customer relays mail to remote domains
 	transports  string         // Postfix transport table for outbound mail, used instead of DNS
+
+	accounts        int    // accounts that replace the default customer, each with a domain and a held queue
+	tlsCert, tlsKey string // PEM files for STARTTLS; empty disables it
+}
+
+// domainTable returns the accounts' domains as input for postmap and exim_dbmbuild.
+func (s serverConfig) domainTable() string {
+	var table strings.Builder
+	for i := range s.accounts {
+		fmt.Fprintln(&table, accountDomain(i), "OK")
+	}
+	return table.String()
 }
 
 // server is a mail server being measured.
@@ -44,6 +60,20 @@ type server interface {
 	isIdle(ctx context.Context) (bool, error) // reports whether no delivery is in progress
 	flush(ctx context.Context) error          // triggers delivery of all queued mail
 	group() *processGroup
+}
+
+// noDelivery has the delivery methods of a server that only accepts mail.
+type noDelivery struct{}
+
+func (noDelivery) isIdle(context.Context) (bool, error) { return true, nil }
+func (noDelivery) flush(context.Context) error          { return errors.ErrUnsupported }
+
+// runTool runs cmd, and includes its output in any error.
+func runTool(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd, err, out)
+	}
+	return nil
 }
 
 // process is a child process of the benchmark.

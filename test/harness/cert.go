@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -20,6 +21,11 @@ func WriteSelfSignedCert(dir string, hosts ...string) (cert, key string, err err
 	if err != nil {
 		return "", "", err
 	}
+	return WriteCertForKey(dir, private, hosts...)
+}
+
+// WriteCertForKey is like WriteSelfSignedCert, but uses the given private key.
+func WriteCertForKey(dir string, private crypto.Signer, hosts ...string) (cert, key string, err error) {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: hosts[0]}, DNSNames: hosts,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
