@@ -21,10 +21,13 @@ func Allow(c *tls.Config) *tls.Config {
 	return c
 }
 
+// secureSuites holds the result of tls.CipherSuites, which allocates every element anew.
+var secureSuites = tls.CipherSuites()
+
 // InUse reports whether a completed handshake negotiated outdated TLS.
 func InUse(state tls.ConnectionState) bool {
 	return state.Version < tls.VersionTLS12 ||
-		!slices.ContainsFunc(tls.CipherSuites(), func(s *tls.CipherSuite) bool { return s.ID == state.CipherSuite })
+		!slices.ContainsFunc(secureSuites, func(s *tls.CipherSuite) bool { return s.ID == state.CipherSuite })
 }
 
 // IsMismatch reports whether a server's handshake failed because the client offered no acceptable version or cipher

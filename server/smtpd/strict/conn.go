@@ -146,6 +146,8 @@ type Conn struct {
 
 	msg message
 
+	argBuf [64]byte // holds a typical result of substitutePath
+
 	errorCount int // counts toward MaxErrors
 	junkCount  int // counts toward MaxJunkCommands
 }

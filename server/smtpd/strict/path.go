@@ -26,7 +26,7 @@ func (c *Conn) substitutePath(verb string, arg []byte) ([]byte, error) {
 		}
 		return nil, newFault(CauseSyntax, 501, status552, "expected "+verb+" "+prefix+"<address>")
 	}
-	b := append(append([]byte(nil), prefix...), "<somebody@somewhere>"...)
+	b := append(append(c.argBuf[:0], prefix...), "<a@b>"...)
 	if len(path) == 0 {
 		b = append(b[:len(prefix)], "<>"...)
 	}

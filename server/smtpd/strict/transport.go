@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	lineBufferSize = 8 << 10  // default size of the read buffer
-	dataBufferSize = 64 << 10 // its size while receiving a large message
-	flushThreshold = 4 << 10  // buffered replies are flushed at this size
-	lingerTime     = time.Second
-	lingerBytes    = 256 << 10
+	lineBufferSize  = 8 << 10  // default size of the read buffer
+	dataBufferSize  = 64 << 10 // its size while receiving a large message
+	flushThreshold  = 4 << 10  // buffered replies are flushed at this size
+	replyBufferSize = 256      // initial size of the reply buffer, which holds a typical EHLO reply
+	lingerTime      = time.Second
+	lingerBytes     = 256 << 10
 )
 
 // BufferPool reuses read buffers across connections. The zero value is ready for use.
@@ -71,6 +72,7 @@ type transport struct {
 func (t *transport) init(raw net.Conn, pool *BufferPool, cfg *Config) {
 	t.raw, t.conn, t.pool = raw, raw, pool
 	t.buf = pool.get(&pool.line, lineBufferSize)
+	t.out = make([]byte, 0, replyBufferSize)
 	t.idleTimeout = orDefault(cfg.IdleTimeout, 5*time.Minute)
 	t.writeTimeout = orDefault(cfg.WriteTimeout, time.Minute)
 	t.sessionDeadline = time.Now().Add(orDefault(cfg.SessionTimeout, 2*time.Hour))
