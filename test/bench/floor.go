@@ -39,8 +39,8 @@ func (f *floor) start(context.Context, serverConfig) error {
 // queued returns the number of discarded messages.
 func (f *floor) queued(context.Context) (int, error) { return int(f.received.Load()), nil }
 
-// floorMeasurements returns the rows for the floor's values in rate and cpu, and one that compares bsmtpd's CPU time
-// with the floor's in the same round.
+// floorMeasurements returns the rows for the floor's values in rate and cpu, and a row for bsmtpd's CPU time
+// relative to the floor's in the same round.
 func floorMeasurements(rate, cpu measurement, atMost float64) []measurement {
 	relative := measurement{Name: "CPU time of bsmtpd, relative to the floor", Target: target{AtMost: atMost}}
 	for round := range min(len(cpu.Bsmtpd), len(cpu.floor)) {

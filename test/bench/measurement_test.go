@@ -20,6 +20,8 @@ func TestTargetIsComparedWithMedian(t *testing.T) {
 		{"not five times Postfix", measurement{Bsmtpd: []float64{8_000}, Postfix: []float64{1_800}, Target: target{TimesPostfix: 5}}, "no"},
 		{"a third of Postfix", measurement{Bsmtpd: []float64{100}, Postfix: []float64{400}, Target: target{FractionOfPostfix: 1. / 3}}, "yes"},
 		{"more than a third", measurement{Bsmtpd: []float64{200}, Postfix: []float64{400}, Target: target{FractionOfPostfix: 1. / 3}}, "no"},
+		{"a third of Postfix, though Exim is better", measurement{Bsmtpd: []float64{1}, Postfix: []float64{4}, Exim: []float64{2}, Target: target{FractionOfPostfix: 1. / 3}}, "yes"},
+		{"not a third of the better peer", measurement{Bsmtpd: []float64{1}, Postfix: []float64{4}, Exim: []float64{2}, Target: target{FractionOfBestPeer: 1. / 3}}, "no"},
 		{"quick enough", measurement{Bsmtpd: []float64{3}, Target: target{AtMost: 3}}, "yes"},
 		{"too few", measurement{Bsmtpd: []float64{89.9}, Target: target{AtLeast: 90}}, "no"},
 		{"no Postfix to compare with", measurement{Bsmtpd: []float64{89.9}, Target: target{TimesPostfix: 5}}, ""},
@@ -27,6 +29,15 @@ func TestTargetIsComparedWithMedian(t *testing.T) {
 	} {
 		if got := c.f.targetMet(); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestRatioIsAgainstTheBetterPeer(t *testing.T) {
+	for unit, want := range map[string]string{"messages/s": "0.25 × Postfix", "s": "0.5 × Exim"} {
+		m := measurement{Unit: unit, Bsmtpd: []float64{1}, Postfix: []float64{4}, Exim: []float64{2}}
+		if got := m.cells()[5]; got != want {
+			t.Errorf("%s: %q, want %q", unit, got, want)
 		}
 	}
 }
