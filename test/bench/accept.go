@@ -142,6 +142,7 @@ func memory256(ctx context.Context, b *bench) error {
 	a := acceptScenario{load: load{bench: b, sessions: 256, size: 4096}, maxMessages: 100_000, target: target{}}
 	f := measurement{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{AtMost: 70}}
 	anonymous := measurement{Name: "of which allocated, not mapped from files", Unit: "MiB"}
+	processes := measurement{Name: "peak number of processes", Note: "a peer needs one for each session that it serves"}
 	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.acceptServers, func(ctx context.Context, srv server, _ int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {
@@ -159,9 +160,10 @@ func memory256(ctx context.Context, b *bench) error {
 		}
 		f.add(srv.name(), mib(peak().pss))
 		anonymous.add(srv.name(), mib(peak().anonymous))
+		processes.add(srv.name(), float64(peak().processes))
 		return checkQueued()
 	})
-	b.measurements = append(b.measurements, f, anonymous)
+	b.measurements = append(b.measurements, f, anonymous, processes)
 	return err
 }
 
