@@ -353,7 +353,7 @@ func (n *Node) openStores() error {
 	}
 	n.logs, err = raftlog.Open(raftlog.Options{
 		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, SegmentBytes: n.opts.SegmentBytes, LastIndex: last, SingleNode: n.opts.Listen == "", Retrier: n.diskRetrier, Logger: logadapter.Raft(n.log),
-		FatalError: n.Failed, Fail: n.fail, Compact: n.truncateLog, OnStored: n.metrics.observeSync,
+		FatalError: n.Failed, Fail: n.fail, Compact: n.truncateLog, OnStored: n.onStored,
 	})
 	if err != nil {
 		return err

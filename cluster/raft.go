@@ -99,8 +99,16 @@ func (n *Node) newTransport() raft.Transport {
 	n.trans = rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.link.Raft(), MaxPool: raftPoolSize, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
 		MaxRPCsInFlight: rafttransport.MaxRPCsInFlight,
-	}), n.interceptRPC)
+	}), n.interceptRPC, n.logs.LastIndex, n.stop)
 	return &guardedTransport{Transport: n.trans, node: n}
+}
+
+// onStored is called after each append to the Raft log.
+func (n *Node) onStored(entries int, elapsed time.Duration) {
+	n.metrics.observeSync(entries, elapsed)
+	if n.trans != nil {
+		n.trans.NotifyStored()
+	}
 }
 
 // resetPartialBootstrap undoes a bootstrap that was interrupted between Raft's first two writes, the term and the

@@ -34,6 +34,7 @@ type pipeline struct {
 	inner     raft.AppendPipeline
 	id        raft.ServerID
 	guard     Guard
+	idle      *idleFollowers
 	roundTrip func() time.Duration
 
 	requests  chan request // sent and not yet answered, oldest first
@@ -61,20 +62,24 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 }
 
 // Pipeline opens a pipeline to a distant follower, and calls guard for each request. For any other follower it returns
-// raft.ErrPipelineReplicationNotSupported, and Raft tries again after its next request.
+// raft.ErrPipelineReplicationNotSupported, and Raft tries again after its next successful request. That makes
+// it the place to pause replication to an idle follower.
 func (t *Transport) Pipeline(id raft.ServerID, target raft.ServerAddress, guard Guard) (raft.AppendPipeline, error) {
-	if t.RoundTrip(id) < MinPipelineRoundTrip {
+	if rtt, known := t.roundTrips.get(id); rtt < MinPipelineRoundTrip {
+		if known {
+			t.idle.pause(id, t.closed)
+		}
 		return nil, raft.ErrPipelineReplicationNotSupported
 	}
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(inner, id, guard, func() time.Duration { return t.RoundTrip(id) }), nil
+	return newPipeline(inner, id, guard, &t.idle, func() time.Duration { return t.RoundTrip(id) }), nil
 }
 
-func newPipeline(inner raft.AppendPipeline, id raft.ServerID, guard Guard, roundTrip func() time.Duration) *pipeline {
-	p := &pipeline{inner: inner, id: id, guard: guard, roundTrip: roundTrip, requests: make(chan request, MaxRPCsInFlight),
+func newPipeline(inner raft.AppendPipeline, id raft.ServerID, guard Guard, idle *idleFollowers, roundTrip func() time.Duration) *pipeline {
+	p := &pipeline{inner: inner, id: id, guard: guard, idle: idle, roundTrip: roundTrip, requests: make(chan request, MaxRPCsInFlight),
 		answered: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), ended: make(chan struct{})}
 	p.end = sync.OnceFunc(func() { close(p.ended) })
 	p.window.Store(1)
@@ -94,6 +99,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	if err != nil {
 		return nil, err
 	}
+	p.idle.sending(p.id, args)
 	p.inFlight.Add(1)
 	p.requests <- request{time.Now(), onResponse}
 	future, err := p.inner.AppendEntries(args, resp)
@@ -103,6 +109,9 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		case <-p.ended:
 			return future, nil
 		}
+	}
+	if err == nil {
+		p.idle.pause(p.id, p.ended)
 	}
 	return future, err
 }

@@ -46,7 +46,7 @@ func (d *distantFollower) Close() error                       { return nil }
 // responses after the first failure. It returns the responses read and the sender's error.
 func replicate(d *distantFollower, guard Guard, count uint64) (latencies []time.Duration, err error) {
 	d.done = make(chan raft.AppendFuture, count)
-	p := newPipeline(d, "follower", guard, func() time.Duration { return testRoundTrip })
+	p := newPipeline(d, "follower", guard, new(idleFollowers), func() time.Duration { return testRoundTrip })
 	defer p.Close()
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -140,7 +140,7 @@ func TestGuardPreventsAPipelinedRequest(t *testing.T) {
 }
 
 func TestQuorumRoundTrip(t *testing.T) {
-	trans := New(nil, nil)
+	trans := New(nil, nil, nil, nil)
 	servers := []raft.Server{{ID: "leader"}, {ID: "learner", Suffrage: raft.Nonvoter}, {ID: "near"}, {ID: "far"}}
 	heartbeats := func(id raft.ServerID, times ...time.Duration) {
 		for _, took := range times {

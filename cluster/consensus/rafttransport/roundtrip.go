@@ -50,9 +50,15 @@ func (r *roundTrips) get(id raft.ServerID) (rtt time.Duration, known bool) {
 
 // AppendEntries implements raft.Transport, and measures the duration of heartbeats.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	start := time.Now()
+	start, isHeartbeat := time.Now(), args.PrevLogEntry == 0 && len(args.Entries) == 0
+	if !isHeartbeat {
+		t.idle.sending(id, args)
+	}
 	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
-	if args.PrevLogEntry == 0 && len(args.Entries) == 0 {
+	if err != nil || !resp.Success { // the follower may have restarted, or have a higher term
+		t.idle.resume(id)
+	}
+	if isHeartbeat {
 		t.roundTrips.record(id, time.Since(start), err)
 	}
 	return err

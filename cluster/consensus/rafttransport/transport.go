@@ -1,6 +1,6 @@
 // Package rafttransport wraps Raft's network transport. [Transport] lets a node intercept incoming requests,
-// lets a follower learn of a commit without waiting for the leader's next request, and pipelines the requests to
-// distant followers.
+// lets a follower learn of a commit without waiting for the leader's next request, pipelines the requests to
+// distant followers, and pauses replication while the cluster is idle.
 package rafttransport
 
 import (
@@ -27,6 +27,7 @@ type Transport struct {
 	loop      sync.WaitGroup // forwardLoop
 
 	roundTrips roundTrips
+	idle       idleFollowers
 }
 
 var (
@@ -36,9 +37,11 @@ var (
 )
 
 // New wraps a transport. intercept is called first for each incoming request, and returns true if it has answered
-// it.
-func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool) *Transport {
-	return &Transport{NetworkTransport: inner, intercept: intercept, rpcs: make(chan raft.RPC), closed: make(chan struct{})}
+// it. lastIndex returns the end of the local log. stop must be closed before Raft shuts down, which otherwise waits
+// for paused replication.
+func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool, lastIndex func() (uint64, error), stop <-chan struct{}) *Transport {
+	return &Transport{NetworkTransport: inner, intercept: intercept, rpcs: make(chan raft.RPC), closed: make(chan struct{}),
+		idle: idleFollowers{lastIndex: lastIndex, stop: stop, resumed: map[raft.ServerID]chan struct{}{}}}
 }
 
 // Start begins to process requests from other nodes. The node's voting restrictions must be in place.

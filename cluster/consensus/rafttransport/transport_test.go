@@ -81,7 +81,7 @@ func testNotifyCommit(t *testing.T) {
 		l := &pipeLayer{name: raft.ServerAddress("node" + strconv.Itoa(i)), incoming: make(chan net.Conn), peers: peers, closed: make(chan struct{})}
 		peers[l.name] = l
 		trans[i] = New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: l, MaxPool: 3, Timeout: 10 * time.Second, MaxRPCsInFlight: 1, Logger: hclog.NewNullLogger()}), func(raft.RPC) bool { return false })
+			Stream: l, MaxPool: 3, Timeout: 10 * time.Second, MaxRPCsInFlight: 1, Logger: hclog.NewNullLogger()}), func(raft.RPC) bool { return false }, raft.NewInmemStore().LastIndex, nil)
 		trans[i].Start()
 		addr := trans[i].LocalAddr()
 		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(addr), Address: addr})
@@ -160,7 +160,7 @@ func TestCloseWaitsForAnInterceptedRequest(t *testing.T) {
 			time.Sleep(time.Second)
 			close(finished)
 			return true
-		})
+		}, nil, nil)
 		defer sender.Close()
 		receiver.Start()
 		go sender.RequestVote("receiver", "receiver", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
