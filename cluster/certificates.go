@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -224,6 +225,12 @@ func (n *membershipReconciler) hasOutdatedCA(id *pki.Identity) bool {
 	if err != nil || !ok || n.view.Load().fromPeerList {
 		return false
 	}
-	ca, err := pki.ParseAuthority(caPEM, n.identity.Cluster)
-	return err == nil && !ca.Cert.Equal(id.CA)
+	if n.caCert == nil || !bytes.Equal(caPEM, n.caPEM) { // parsing verifies a signature
+		ca, err := pki.ParseAuthority(caPEM, n.identity.Cluster)
+		if err != nil {
+			return false
+		}
+		n.caPEM, n.caCert = caPEM, ca.Cert
+	}
+	return !n.caCert.Equal(id.CA)
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,6 +38,9 @@ type membershipReconciler struct {
 	reportedOldMembers string        // see reportOldMembers
 	nextCert           *pki.Identity // latest result of signNextCert, or nil
 	recordedCert       *pki.Identity // latest certificate that recordReplacedCert has recorded
+
+	caPEM  []byte            // the CA that hasOutdatedCA parsed last
+	caCert *x509.Certificate // its certificate
 }
 
 func (n *membershipReconciler) reconcileLoop() {
