@@ -27,10 +27,11 @@ const maxPersonalRecipients = 50
 // author, or if unrelated people share the domain.
 func (f *Filter) reputationDomain(author mail.Address) mail.Domain {
 	d := author.Domain()
-	if d == "" || sender.IsShared(d) || ownership.AlignedWithAny(d, f.deps.Directory.ProviderDomains) {
+	org := sender.Organization(d)
+	if d == "" || sender.IsShared(org) || ownership.AlignedWithAny(d, f.deps.Directory.ProviderDomains) {
 		return ""
 	}
-	return sender.Organization(d)
+	return org
 }
 
 // learnReputation votes on the authenticated author's domain, once for each account. Only the content decides, so

@@ -63,11 +63,9 @@ var (
 		ziggo.nl kpnmail.nl planet.nl hetnet.nl home.nl xs4all.nl telenet.be skynet.be`)
 )
 
-// IsShared reports whether d belongs to a well-known public mailbox provider. One user's mail says nothing about the
-// others, so such a domain has no reputation.
-func IsShared(d mail.Domain) bool { return isSharedOrganization(Organization(d)) }
-
-func isSharedOrganization(org mail.Domain) bool {
+// IsShared reports whether an organizational domain belongs to a well-known public mailbox provider. One user's mail
+// says nothing about the others, so such a domain has no reputation.
+func IsShared(org mail.Domain) bool {
 	name, _, _ := strings.Cut(string(org), ".")
 	return slices.Contains(sharedNames, name) || slices.Contains(sharedDomains, string(org))
 }

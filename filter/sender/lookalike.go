@@ -39,7 +39,7 @@ const (
 // belongs to the same organization as any of them.
 func FindLookalike(d mail.Domain, own []mail.Domain) (best Lookalike) {
 	org := Organization(d)
-	if isSharedOrganization(org) {
+	if IsShared(org) {
 		return best
 	}
 	forms := formsOf(d, org)
