@@ -230,7 +230,7 @@ func roundtrip(ctx context.Context, b *bench) error {
 		idle := fullOrQuick(b, 20*time.Second, time.Second)
 		time.Sleep(idle)
 		after, err := c.procs.cpu()
-		r.add("idle: total CPU time of three nodes, per minute", "s", (after-before).Seconds()*60/idle.Seconds(), target{}, "")
+		r.add("idle: total CPU time of three nodes, per minute", "s", (after-before).Seconds()*60/idle.Seconds(), target{AtMost: 1}, "")
 		return err
 	})
 }

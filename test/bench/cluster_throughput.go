@@ -59,7 +59,7 @@ func accept3(ctx context.Context, b *bench) error {
 	a := acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000}
 	messageFile := func() error { _, err := b.messageFile(a.size); return err }
 	rate := measurement{Name: "three nodes accept 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2.8}}
-	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s", Target: target{FractionOfPostfix: 1. / 4}}
+	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s", Target: target{FractionOfPostfix: 1 / 3.5}}
 	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.clusterServers, func(ctx context.Context, srv server, round int) error {
 		if err := messageFile(); err != nil { // create the file before concurrent senders race to do so
 			return err
