@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
+	"strings"
+	"unicode"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -122,9 +125,25 @@ func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
 	return kv.ScanFunc(r.R, kv.Range{From: auditKey(after + 1), To: kv.PrefixEnd([]byte(auditPrefix))}, errp, decodeAuditRecord)
 }
 
+// The store scans only forward, so AuditNewest reads windows of records. They double in size between these limits.
+const (
+	minAuditWindow = 4
+	maxAuditWindow = 256
+)
+
 // AuditNewest iterates over the audit records before a sequence number, newest first. If before is 0, it starts at
 // the newest record.
 func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
+	return r.AuditMentioning("", before, errp)
+}
+
+// AuditMentioning is like AuditNewest, but may skip the records that do not contain text, ignoring case. That is much
+// faster than decoding them.
+func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Seq[AuditRecord] {
+	var needle []byte
+	if !strings.ContainsFunc(text, func(c rune) bool { return c > unicode.MaxASCII }) {
+		needle = appendLower(nil, []byte(text))
+	}
 	return func(yield func(AuditRecord) bool) {
 		last, err := lastAuditSeq(r.R)
 		if err != nil {
@@ -134,23 +153,32 @@ func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 		if before == 0 || before > last+1 {
 			before = last + 1
 		}
-		for seq := before - 1; seq > 0; seq-- {
-			v, err := r.R.Get(auditKey(seq))
+		var window []*AuditRecord
+		var folded []byte
+		for size, found := uint64(minAuditWindow), true; found && before > 1; size = min(2*size, maxAuditWindow) {
+			from := before - min(before, size)
+			window, found = window[:0], false // if there are no records, all older ones have been pruned too
+			for k, v := range r.R.Scan(auditKey(from), auditKey(before), &err) {
+				found = true
+				if folded = appendLower(folded[:0], v); !bytes.Contains(folded, needle) {
+					continue
+				}
+				if rec, err := decodeAuditRecord(k, v); err != nil {
+					*errp = err
+				} else {
+					window = append(window, rec)
+				}
+			}
 			if err != nil {
 				*errp = err
 				return
 			}
-			if v == nil { // this record and all older ones have been pruned
-				return
+			for _, rec := range slices.Backward(window) {
+				if !yield(*rec) {
+					return
+				}
 			}
-			rec, err := decodeAuditRecord(auditKey(seq), v)
-			if err != nil {
-				*errp = err
-				continue
-			}
-			if !yield(*rec) {
-				return
-			}
+			before = from
 		}
 	}
 }

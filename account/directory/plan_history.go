@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -39,13 +40,16 @@ func (r Reader) PlansSince(from mail.Time) (PlanHistory, error) {
 	return p, err
 }
 
-// PlansOf is like PlansSince for one account. The customer portal calls it, so for speed it decodes only records
-// that mention the account.
+// PlansOf is like PlansSince for one account. It reads only the account's copy of the audit log if that goes back to
+// from. Otherwise, as for the time of a former account with this login, it searches the provider's log.
 func (r Reader) PlansOf(login mail.Login, from mail.Time) (PlanHistory, error) {
 	p := PlanHistory{map[mail.Login][]planChange{}}
 	last, err := lastAuditSeq(r.R)
 	if err != nil {
 		return p, err
+	}
+	if own, ok := r.plansFromCopies(login, from, last); ok {
+		return own, nil
 	}
 	object, decodeErr := "account/"+string(login), error(nil)
 	var records []AuditRecord
@@ -65,6 +69,36 @@ func (r Reader) PlansOf(login mail.Login, from mail.Time) (PlanHistory, error) {
 		p.addChange(login, &records[i])
 	}
 	return p, cmp.Or(err, decodeErr)
+}
+
+// plansFromCopies implements PlansOf with the account's copy of the audit log, and reports whether that is complete and
+// readable. last is the sequence number of the provider's newest record.
+func (r Reader) plansFromCopies(login mail.Login, from mail.Time, last uint64) (p PlanHistory, ok bool) {
+	a, err := r.Account(login)
+	if err != nil || a == nil {
+		return p, false
+	}
+	copied, err := readCopiedRange(r.R)
+	if err != nil || copied.Last < last || copied.First > 1 && copied.Since >= from {
+		return p, false
+	}
+	if from <= a.LocalSince() { // a former account's plans are only in the provider's log
+		if retired, err := r.R.Get(joinKey(retiredPrefix, string(login))); err != nil || retired != nil {
+			return p, false
+		}
+		from = a.LocalSince()
+	}
+	p.changes = map[mail.Login][]planChange{}
+	prefix := loginPrefix(accountAuditPrefix, login)
+	for rec := range kv.ScanFunc(r.R, kv.Range{From: prefix, To: kv.PrefixEnd(prefix)}, &err, accountAuditTable.Decode) {
+		if ok = rec.At <= from; rec.At < from {
+			break
+		}
+		if rec.Object == "account/"+string(login) && strings.HasPrefix(rec.Action, "account ") {
+			p.addChange(login, &rec)
+		}
+	}
+	return p, ok && err == nil
 }
 
 func (p *PlanHistory) addChange(login mail.Login, rec *AuditRecord) {

@@ -51,11 +51,12 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 
 // appendLower appends src to dst, converting ASCII to lower case.
 func appendLower(dst, src []byte) []byte {
-	for _, c := range src {
-		if 'A' <= c && c <= 'Z' {
-			c += 'a' - 'A'
+	dst = append(dst, src...)
+	added := dst[len(dst)-len(src):]
+	for i, c := range added {
+		if c-'A' <= 'Z'-'A' {
+			added[i] = c + ('a' - 'A')
 		}
-		dst = append(dst, c)
 	}
 	return dst
 }

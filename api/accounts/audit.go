@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"strings"
@@ -47,7 +48,7 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 			if last != nil && last.Seq == 1 {
 				return func(func(directory.AuditRecord) bool) {} // 1 is the oldest record, and the cursor 0 would restart at the newest
 			}
-			return dir.AuditNewest(after, err)
+			return dir.AuditMentioning(cmp.Or(in.Object, in.By, in.Action), after, err)
 		}, errp)
 		return func(yield func(directory.AuditRecord) bool) {
 			for r := range records {

@@ -13,6 +13,9 @@ import (
 // maxHoldRecords limits how many audit records holdEvents reads for one message.
 const maxHoldRecords = 20_000
 
+// holdKinds maps audit actions to history events.
+var holdKinds = map[string]string{"queue hold": "held", "queue release": "let-go"}
+
 // holdEvents returns the holds and releases of a message or its queue, oldest first. They come from the audit log,
 // because the history does not record them.
 func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, err error) {
@@ -29,12 +32,15 @@ func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, 
 		if scanned++; scanned > maxHoldRecords || r.At < e.At {
 			break
 		}
-		kind := map[string]string{"queue hold": "held", "queue release": "let-go"}[r.Action]
+		kind := holdKinds[r.Action]
+		if kind == "" {
+			continue
+		}
 		namesMessage := slices.ContainsFunc(strings.Split(r.After, "\n"), func(item string) bool {
 			q, _, _ := strings.Cut(item, " ")
 			return strings.HasSuffix(item, id) && (e.Outbound || q == queue)
 		})
-		if kind == "" || !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
+		if !namesMessage && (e.Outbound || r.Object != queue || r.At > end) {
 			continue
 		}
 		out = append(out, wire.HistoryEvent{Time: r.At.Std(), What: kind, By: r.By, Words: r.Reason})
