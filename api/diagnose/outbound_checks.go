@@ -296,22 +296,26 @@ func (e *outboundExplainer) isCustomerIP(a netip.Addr) bool {
 
 // rejectedAttempts yields the last day's rejected attempts with a sender in the account's domains, including those
 // rejected before an account was identified. It is best effort and ignores errors, which a history search reports.
+// The search covers all accounts, so the checks share its result.
 func (e *outboundExplainer) rejectedAttempts() iter.Seq[*history.Entry] {
-	return func(yield func(*history.Entry) bool) {
-		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
-		for _, d := range domains[:min(len(domains), maxSenderDomains)] {
-			page, err := e.h.Node.History().Search(&history.Query{AllAccounts: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
-				Since: e.now.Add(-outboundRejectionLookback)}, history.Cursor{}, endpoint.PageSize)
-			if err != nil {
-				return
-			}
-			for i := range page.Entries {
-				if !yield(&page.Entries[i]) {
-					return
-				}
-			}
+	if e.rejected != nil {
+		return e.rejected
+	}
+	var found []*history.Entry
+	domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
+	for _, d := range domains[:min(len(domains), maxSenderDomains)] {
+		page, err := e.h.Node.History().Search(&history.Query{AllAccounts: true, From: history.NewPattern("@" + string(d.Name)), State: history.StateRefused,
+			Verdicts: 1<<history.Reject | 1<<history.Defer, // rules out queued mail without comparing its sender
+			Since:    e.now.Add(-outboundRejectionLookback)}, history.Cursor{}, endpoint.PageSize)
+		if err != nil {
+			break
+		}
+		for i := range page.Entries {
+			found = append(found, &page.Entries[i])
 		}
 	}
+	e.rejected = slices.Values(found)
+	return e.rejected
 }
 
 // wasAcceptedSince reports whether outbound mail was accepted after a rejection, with the same sender and, if the

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/history"
 	"bsmtpd/spool/listing"
 )
 
@@ -61,6 +63,8 @@ type outboundExplainer struct {
 	queues     []outboundQueue
 	heldByRule map[rulebook.ID]int64 // number of the account's outbound messages held by each rule
 	partial    bool                  // the queue scan stopped at maxMessageScan
+
+	rejected iter.Seq[*history.Entry] // see rejectedAttempts; nil until it is first called
 }
 
 // outboundQueue summarizes an account's mail in one outbound queue.

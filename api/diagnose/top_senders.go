@@ -102,6 +102,22 @@ func (r *senderRanking) countHistory(ctx context.Context, direction history.Dire
 	rd := r.h.Node.History()
 	clients := map[senderKey]relay.Client{}
 	q := &history.Query{AllAccounts: true, Direction: direction, Since: r.since}
+	external := 0 // attempts that were skipped without decoding them
+	if direction == history.Inbound {
+		isCustomer := map[netip.Addr]bool{}
+		q.KeepClient = func(addr netip.Addr) bool {
+			keep, known := isCustomer[addr]
+			if !known {
+				c, err := r.resolveClient(senderKey{addr: addr})
+				keep = c.Login != "" || err != nil // the loop below reports the error
+				isCustomer[addr] = keep
+			}
+			if !keep {
+				external++
+			}
+			return keep
+		}
+	}
 	for cursor, n := (history.Cursor{}), 0; ctx.Err() == nil; {
 		page, err := rd.Search(q, cursor, endpoint.PageSize)
 		if err != nil {
@@ -125,7 +141,7 @@ func (r *senderRanking) countHistory(ctx context.Context, direction history.Dire
 				r.add(clients[k], e)
 			}
 		}
-		if n += len(page.Entries); n >= maxSenderScan {
+		if n += len(page.Entries); n+external >= maxSenderScan {
 			r.partial = true
 			return nil
 		}

@@ -28,6 +28,10 @@ type Query struct {
 	State     State
 	Direction Direction
 
+	// KeepClient, if not nil, selects attempts by client address before they are decoded. It may be called twice for
+	// an attempt.
+	KeepClient func(netip.Addr) bool
+
 	MessageID string // see mail.NormalizeMessageID; case is ignored
 	Subject   string // part of the subject; case is ignored
 }
@@ -416,6 +420,11 @@ func (s *search) match(v []byte) bool {
 	client := r.take(uint64(r.byte()))
 	if q.Client.IsValid() && !s.matchClient(client, flags, v) {
 		return false
+	}
+	if q.KeepClient != nil {
+		if addr, _ := netip.AddrFromSlice(client); !q.KeepClient(addr) {
+			return false
+		}
 	}
 	from := r.text()
 	if !s.matchAddress(&q.From, from) {
