@@ -338,7 +338,9 @@ func (fx *fixture) Lists() lists.Reader { return lists.Reader{R: fx.store} }
 
 func (fx *fixture) Folders() folders.Reader { return folders.Reader{R: fx.store} }
 
-func (fx *fixture) Spool() spool.Reader { return spool.Reader{R: fx.store, Remote: fx.remote} }
+func (fx *fixture) Spool() spool.Reader {
+	return spool.Reader{R: messageCounter{fx.store, &fx.messageReads}, Remote: fx.remote}
+}
 
 func (fx *fixture) Directory() directory.Reader {
 	return directory.Reader{R: fx.store, ProviderDomains: []mail.Domain{"provider.example"}}

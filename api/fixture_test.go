@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,6 +36,8 @@ type fixture struct {
 	server *Server
 	admin  *client.Client // a client of the admin socket's handler
 	tcp    *httptest.Server
+
+	messageReads atomic.Int64 // see messageCounter
 
 	mu            sync.Mutex // guards the fields below
 	store         *kv.Store

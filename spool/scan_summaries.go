@@ -2,6 +2,7 @@ package spool
 
 import (
 	"iter"
+	"strings"
 
 	"bsmtpd/internal/cborscan"
 	"bsmtpd/mail"
@@ -15,9 +16,41 @@ type MessageSummary struct {
 	Size    int64
 }
 
-// Summaries is like AllMessages, but decodes only a MessageSummary, at about a fifth of the cost.
+// Summaries is like AllMessages, but decodes only a MessageSummary, at about a fifth of the cost. It skips mailboxes
+// and quarantines without reading them.
 func (r Reader) Summaries(err *error) iter.Seq[MessageSummary] {
-	return scanMessages(r, Item{}, err, decodeSummary)
+	return func(yield func(MessageSummary) bool) {
+		for _, prefix := range [...]string{accountPrefix, outboundPrefix} {
+			for m := range scanMessages(r, Item{Queue: QueueName(prefix)}, err, decodeSummary) {
+				if !strings.HasPrefix(string(m.Queue), prefix) {
+					break
+				}
+				if !yield(m) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// MessagesWhere is like AllMessages, but fully decodes and yields only the messages whose summary satisfies keep.
+func (r Reader) MessagesWhere(after Item, keep func(MessageSummary) bool, err *error) iter.Seq[Message] {
+	return func(yield func(Message) bool) {
+		var kept Message
+		decode := func(queue QueueName, id mail.ID, v []byte) (bool, error) {
+			s, err := decodeSummary(queue, id, v)
+			if err != nil || !keep(s) {
+				return false, err
+			}
+			kept, err = decodeMessage(queue, id, v)
+			return true, err
+		}
+		for isKept := range scanMessages(r, after, err, decode) {
+			if isKept && !yield(kept) {
+				return
+			}
+		}
+	}
 }
 
 // The CBOR map keys that decodeSummary reads in addition to arrivedField.

@@ -45,7 +45,7 @@ func (r Reader) Totals(now mail.Time) (Totals, error) {
 	if err != nil {
 		return t, err
 	}
-	t.Oldest, err = r.oldestArrival()
+	t.Oldest, err = r.oldestArrival(t.Account.Queues + t.Outbound.Queues)
 	return t, err
 }
 
@@ -80,23 +80,27 @@ func (t *Totals) add(q *Queue, now mail.Time) {
 // sweep repairs this.
 func (q *Queue) IsUnscheduled() bool { return q.Next == 0 && q.needsSchedule() }
 
-// maxOldestScan limits how many index entries oldestArrival reads before it falls back to oldestArrivalByQueue. It
-// may have to skip many, because mailboxes keep mail for years and quarantines can hold any number of messages.
+// maxOldestScan limits how many index entries oldestArrival reads if there are few queues.
 const maxOldestScan = 10_000
 
 // oldestArrival returns the arrival time of the oldest message awaiting SMTP delivery. IDs increase with time, so
-// that is the first such message in the ID index.
-func (r Reader) oldestArrival() (mail.Time, error) {
+// that is the first such message in the ID index. Any amount of mail in mailboxes and quarantines may precede it, so
+// the scan ends when a seek in each of the nonempty pushed queues would have been faster.
+func (r Reader) oldestArrival(queues int) (mail.Time, error) {
+	if queues == 0 {
+		return 0, nil
+	}
 	var err error
 	scanned := 0
-	for id, q := range r.scanIDIndex(&err) {
-		if scanned++; scanned > maxOldestScan {
+	lower, upper := prefixRange([]byte(idIndexPrefix))
+	for it := range r.scanIDIndex(lower, upper, &err) {
+		if scanned++; scanned > max(maxOldestScan, queues*KeysPerSeek) {
 			return r.oldestArrivalByQueue()
 		}
-		if !q.IsPushed() {
+		if !it.Queue.IsPushed() {
 			continue
 		}
-		m, ok, err := r.Message(q, id)
+		m, ok, err := r.Message(it.Queue, it.ID)
 		if mail.KindOf(err) == mail.Broken || err == nil && !ok {
 			continue
 		}
@@ -107,8 +111,8 @@ func (r Reader) oldestArrival() (mail.Time, error) {
 
 // oldestArrivalByQueue is like oldestArrival, but reads the first message of each queue.
 func (r Reader) oldestArrivalByQueue() (oldest mail.Time, err error) {
-	for q := range r.Queues("", &err) {
-		if q.Messages == 0 || !q.Name.IsPushed() {
+	for q := range r.QueueSizes("", &err) {
+		if !q.Name.IsPushed() {
 			continue
 		}
 		var merr error
@@ -128,13 +132,12 @@ func (r Reader) oldestArrivalByQueue() (oldest mail.Time, err error) {
 	return oldest, err
 }
 
-// scanIDIndex yields the ID and queue of every message, in order of ID.
-func (r Reader) scanIDIndex(err *error) iter.Seq2[mail.ID, QueueName] {
-	return func(yield func(mail.ID, QueueName) bool) {
-		lower, upper := prefixRange([]byte(idIndexPrefix))
+// scanIDIndex yields the messages in a key range of the ID index, in order of ID.
+func (r Reader) scanIDIndex(lower, upper []byte, err *error) iter.Seq[Item] {
+	return func(yield func(Item) bool) {
 		for k := range r.R.Scan(lower, upper, err) {
 			id, rest, kerr := cutU64(k[len(idIndexPrefix):])
-			if kerr == nil && !yield(mail.ID(id), QueueName(rest)) {
+			if kerr == nil && !yield(Item{Queue: QueueName(rest), ID: mail.ID(id)}) {
 				return
 			}
 		}

@@ -13,6 +13,15 @@ import (
 	"bsmtpd/mail"
 )
 
+// PreviewQueues calls GET /queues/preview to get the totals and the largest queues without reading every message.
+func (c *Client) PreviewQueues(ctx context.Context, sort string, mailboxes bool, limit int) (wire.QueuesPreview, error) {
+	q := url.Values{}
+	q.Set("sort", sort)
+	q.Set("mailboxes", fmt.Sprint(mailboxes))
+	q.Set("limit", fmt.Sprint(limit))
+	return call[wire.QueuesPreview](ctx, c, http.MethodGet, "/queues/preview", q, nil)
+}
+
 // QueuesIn calls GET /queues to list queues with their age distribution, like qshape. state is [wire.StateQuarantine],
 // or empty for the same result as [Client.Queues].
 func (c *Client) QueuesIn(ctx context.Context, state string, ages, empty bool, p Page) iter.Seq2[wire.QueueSummary, error] {

@@ -18,6 +18,12 @@ func (c *Client) Waiting(ctx context.Context, v wire.QueuesView) (wire.QueuesPag
 	return call[wire.QueuesPage](ctx, c, http.MethodGet, "/waiting", q, nil)
 }
 
+// QuickOverview is like Overview, but does not wait until a large queue has been counted by age; see
+// [wire.Overview.AgesPending].
+func (c *Client) QuickOverview(ctx context.Context) (wire.Overview, error) {
+	return call[wire.Overview](ctx, c, http.MethodGet, "/overview", url.Values{"quick": {"true"}}, nil)
+}
+
 // Text writes the decoded text and the attachment names of a message to w.
 func (c *Client) Text(ctx context.Context, w io.Writer, id string) error {
 	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", url.Values{"plain": {"true"}})

@@ -66,7 +66,8 @@ type overviewCaches struct {
 
 // Init creates the caches of queue statistics. Counting starts with the first request.
 func (h *OverviewHandler) Init() {
-	h.caches = overviewCaches{newStatsCache(h.CountQueues), newStatsCache(h.CountSenders), newStatsCache(h.countClients), newStatsCache(h.collectSystemStats)}
+	h.caches = overviewCaches{newStatsCache(h.CountQueues, restAfterScan), newStatsCache(h.CountSenders, restAfterScan),
+		newStatsCache(h.countClients, restAfterScan), newStatsCache(h.collectSystemStats, restAfterQuery)}
 	h.dnsCheck = &backgroundCheck{run: h.verifyProviderDNS}
 }
 
@@ -135,14 +136,21 @@ func (h *OverviewHandler) standaloneCluster() wire.Cluster {
 	return wire.Cluster{Node: h.NodeName, Leader: h.NodeName, Members: []wire.ClusterMember{m}}
 }
 
-func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Overview], error) {
-	c, err := h.checkHealth(ctx)
+func (h *OverviewHandler) overview(ctx context.Context, in *struct {
+	Quick bool `query:"quick" doc:"do not wait until a large queue has been counted by age; see ages_pending"`
+}) (*endpoint.Response[wire.Overview], error) {
+	getStats := h.caches.queues.get
+	if in.Quick {
+		getStats = h.quickQueueStats
+	}
+	c, err := h.checkHealth(ctx, getStats)
 	if err != nil {
 		return nil, err
 	}
 	stats, system := c.queues, c.system
 	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flowToWire()}
 	out.UnmatchedLogins, out.Recovery, out.Checks = system.unmatched, c.setup.Recovery, c.findings
+	out.AgesPending = stats.isOutline
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}
@@ -150,9 +158,9 @@ func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.
 }
 
 // checkHealth runs all checks, and sorts the findings by severity.
-func (h *OverviewHandler) checkHealth(ctx context.Context) (c *healthChecker, err error) {
+func (h *OverviewHandler) checkHealth(ctx context.Context, getStats func(context.Context) (*queueStats, error)) (c *healthChecker, err error) {
 	c = &healthChecker{h: h, nodesByWarning: map[string][]string{}}
-	if c.queues, err = h.caches.queues.get(ctx); err != nil {
+	if c.queues, err = getStats(ctx); err != nil {
 		return nil, err
 	}
 	if c.system, err = h.caches.system.get(ctx); err != nil {
@@ -176,7 +184,7 @@ func (h *OverviewHandler) getTopicReport(ctx context.Context, in *struct {
 	Offset int    `query:"offset" minimum:"0" doc:"number of affected items to skip"`
 	Limit  int    `query:"limit" minimum:"1" maximum:"1000" default:"50" doc:"maximum number of affected items"`
 }) (*endpoint.Response[wire.TopicReport], error) {
-	c, err := h.checkHealth(ctx)
+	c, err := h.checkHealth(ctx, h.quickQueueStats)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -26,18 +27,19 @@ type queueStats struct {
 	mailboxes        wire.Waiting // mail in mailboxes; not included in Total
 	quarantined      int64
 	unscheduled      int64
-	refusing         []mail.Login    // accounts whose server refuses all mail
-	smarthostRefused spool.QueueName // first outbound queue that a smarthost refuses; empty if there is none
-	deferringAll     []mail.Login    // accounts whose server has deferred all mail for over longDeferral
-	deferringSome    []mail.Login    // accounts whose server has deferred some mail for over longDeferral
-	rows             []wire.QueueAge // nonempty queues, except quarantines
+	refusing         []mail.Login     // accounts whose server refuses all mail
+	smarthostRefused spool.QueueName  // first outbound queue that a smarthost refuses; empty if there is none
+	deferringAll     []mail.Login     // accounts whose server has deferred all mail for over longDeferral
+	deferringSome    []mail.Login     // accounts whose server has deferred some mail for over longDeferral
+	rows             []*wire.QueueAge // nonempty queues, except quarantines
 	reasons          []wire.Reason
 	presence         presenceStats
+	isOutline        bool // see outlineQueues
 }
 
 // RegisterQueueStats adds the queue statistics endpoints to the API.
 func (h *OverviewHandler) RegisterQueueStats(a huma.API) {
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", endpoint.ScopeRead)), h.listQueueStats)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are normally at most ten seconds old", endpoint.ScopeRead)), h.listQueueStats)
 }
 
 // longDeferral is how long a customer's server may defer mail before the overview warns about it. Greylisting and a
@@ -50,20 +52,28 @@ var errStopped = errors.New("the server is shutting down")
 // CountQueues computes per-queue statistics by scanning every queue and message. It returns early if stop is
 // closed.
 func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error) {
+	out := &queueStats{}
+	return out, h.scanQueues(stop, out, func(scanner *queues.Scanner, q *spool.Queue) (*wire.QueueSummary, error) {
+		return scanner.Summarize(q, true)
+	})
+}
+
+// scanQueues adds the summary of every nonempty queue to out.
+func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summarize func(*queues.Scanner, *spool.Queue) (*wire.QueueSummary, error)) (err error) {
 	now := h.Node.Now()
-	out := &queueStats{at: time.Now()}
-	var err error
+	out.at = time.Now()
 	if out.presence, err = h.scanPresence(stop); err != nil {
-		return nil, err
+		return err
 	}
 	scanner, err := h.Summarizer.NewScanner(now)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer scanner.Close()
-	for q := range queues.AllQueues(h.Node.Spool(), "", &err) {
+	var q spool.Queue // declared here, so that it is allocated only once
+	for q = range h.Node.Spool().Queues("", &err) {
 		if isClosed(stop) {
-			return nil, errStopped
+			return errStopped
 		}
 		if q.Name.IsQuarantine() {
 			out.quarantined += q.Messages
@@ -72,9 +82,9 @@ func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error)
 		if q.Messages == 0 {
 			continue
 		}
-		sum, serr := scanner.Summarize(&q, true)
+		sum, serr := summarize(scanner, &q)
 		if serr != nil {
-			return nil, serr
+			return serr
 		}
 		if q.IsUnscheduled() {
 			out.unscheduled++
@@ -89,13 +99,17 @@ func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error)
 		} else if q.Name.IsAccount() && defersSome(&q, sum.Oldest) && now.Std().Sub(sum.Oldest) > longDeferral {
 			out.deferringSome = append(out.deferringSome, sum.Account)
 		}
-		out.add(toQueueAge(sum, out.presence.offline, now.Std()))
+		row := toQueueAge(sum, out.presence.offline, now.Std())
+		out.add(&row)
+		out.addReason(&row)
 	}
 	if err != nil && mail.KindOf(err) != mail.Broken {
-		return nil, err
+		return err
 	}
-	out.sumReasons()
-	return out, nil
+	slices.SortFunc(out.reasons, func(a, b wire.Reason) int {
+		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Name, b.Name))
+	})
+	return nil
 }
 
 // defersSome reports whether a queue's server has accepted other mail since the oldest message arrived. The server
@@ -105,14 +119,16 @@ func defersSome(q *spool.Queue, oldest time.Time) bool {
 		!spool.IsObjectFault(q.LastReason)
 }
 
-func (s *queueStats) add(row wire.QueueAge) {
-	s.rows = append(s.rows, row)
+func (s *queueStats) add(row *wire.QueueAge) {
+	if !s.isOutline {
+		s.rows = append(s.rows, new(*row))
+	}
 	if row.Why == wire.WaitsMailbox {
-		s.mailboxes.Add(&row)
+		s.mailboxes.Add(row)
 		return
 	}
 	t := &s.Total
-	t.Add(&row)
+	t.Add(row)
 	if spool.QueueName(row.Name).IsPushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
 		t.Oldest, t.OldestQueue, t.OldestFails = row.Oldest, row.Name, nil
 		if row.Failures > 0 {
@@ -121,26 +137,17 @@ func (s *queueStats) add(row wire.QueueAge) {
 	}
 }
 
-// sumReasons fills s.reasons with the number of queues and messages for each reason why mail is queued.
-func (s *queueStats) sumReasons() {
-	byReason := map[string]*wire.Reason{}
-	for i := range s.rows {
-		r := &s.rows[i]
-		if r.Why == wire.WaitsMailbox {
-			continue
-		}
-		if byReason[r.Why] == nil {
-			byReason[r.Why] = &wire.Reason{Name: r.Why}
-		}
-		byReason[r.Why].Queues++
-		byReason[r.Why].Messages += r.Messages
+// addReason counts a queue and its messages under the reason why they are queued.
+func (s *queueStats) addReason(row *wire.QueueAge) {
+	if row.Why == wire.WaitsMailbox {
+		return
 	}
-	for _, r := range byReason {
-		s.reasons = append(s.reasons, *r)
+	i := slices.IndexFunc(s.reasons, func(r wire.Reason) bool { return r.Name == row.Why })
+	if i < 0 {
+		i, s.reasons = len(s.reasons), append(s.reasons, wire.Reason{Name: row.Why})
 	}
-	slices.SortFunc(s.reasons, func(a, b wire.Reason) int {
-		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Name, b.Name))
-	})
+	s.reasons[i].Queues++
+	s.reasons[i].Messages += row.Messages
 }
 
 // toQueueAge converts a queue summary to a wire.QueueAge, choosing the main reason why its mail is queued.
@@ -205,7 +212,7 @@ func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*queueStats, error
 		if len(msg.From) == 0 {
 			return wire.NullSender, nil
 		}
-		return string(msg.From[strings.LastIndexByte(string(msg.From), '@')+1:]), nil
+		return string(msg.From[bytes.LastIndexByte(msg.From, '@')+1:]), nil
 	})
 }
 
@@ -218,15 +225,10 @@ func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spoo
 	rd := h.Node.Spool()
 	var err error
 	n := 0
-	for m := range rd.Summaries(&err) {
-		if m.Queue > queues.FirstQuarantine {
-			break
-		}
+	var m spool.MessageSummary // declared here, so that it is allocated only once
+	for m = range rd.Summaries(&err) {
 		if n++; n%endpoint.PageSize == 0 && isClosed(stop) {
 			return nil, errStopped
-		}
-		if m.Queue.IsMailbox() {
-			continue
 		}
 		name, nerr := groupBy(&m)
 		if nerr != nil {
@@ -253,7 +255,7 @@ func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spoo
 		return nil, err
 	}
 	for _, row := range byName {
-		out.add(*row)
+		out.add(row)
 	}
 	return out, nil
 }
@@ -293,9 +295,16 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 	out := wire.QueuesPage{At: stats.at, Rows: []wire.QueueAge{}}
 	name, text, cutoff := strings.ToLower(in.Name), strings.ToLower(in.Words), stats.at.Add(-minAge)
 	mailboxes := in.Why == wire.WaitsMailbox || strings.HasPrefix(name, queues.MailboxSection)
-	var rows []*wire.QueueAge
-	for i := range stats.rows {
-		r := &stats.rows[i]
+	sortKey := sortKeys[cmp.Or(in.Sort, "messages")]
+	value, afterName, _ := strings.Cut(in.After, queues.CursorSep)
+	afterKey, err := strconv.ParseInt(value, 10, 64)
+	if in.After != "" && err != nil {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the cursor from the previous page", in.After))
+	}
+	page := endpoint.Top[*wire.QueueAge]{N: in.Limit, Compare: func(a, b *wire.QueueAge) int {
+		return cmp.Or(cmp.Compare(sortKey(b), sortKey(a)), strings.Compare(a.Name, b.Name))
+	}}
+	for _, r := range stats.rows {
 		if r.Why == wire.WaitsMailbox && !mailboxes {
 			continue
 		}
@@ -303,38 +312,21 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 			text != "" && !strings.Contains(strings.ToLower(r.Words), text) {
 			continue
 		}
-		rows = append(rows, r)
+		if in.After == "" || cmp.Or(cmp.Compare(afterKey, sortKey(r)), strings.Compare(r.Name, afterName)) > 0 {
+			page.Add(r)
+			out.Left++
+		}
 		out.Total.Add(r)
 		if t := &out.Total; t.Oldest.IsZero() || r.Oldest.Before(t.Oldest) {
 			t.Oldest = r.Oldest
 		}
 	}
-	sortKey := sortKeys[cmp.Or(in.Sort, "messages")]
-	compare := func(a, b *wire.QueueAge) int {
-		return cmp.Or(cmp.Compare(sortKey(b), sortKey(a)), strings.Compare(a.Name, b.Name))
-	}
-	slices.SortFunc(rows, compare)
-	if in.After != "" {
-		value, name, _ := strings.Cut(in.After, queues.CursorSep)
-		n, err := strconv.ParseInt(value, 10, 64)
-		if err != nil {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the cursor from the previous page", in.After))
-		}
-		index, found := slices.BinarySearchFunc(rows, name, func(r *wire.QueueAge, name string) int {
-			return cmp.Or(cmp.Compare(n, sortKey(r)), strings.Compare(r.Name, name))
-		})
-		if found {
-			index++
-		}
-		rows = rows[index:]
-	}
-	for i, r := range rows {
-		if i == in.Limit {
-			last := rows[i-1]
-			out.Left, out.Next = int64(len(rows)-i), strconv.FormatInt(sortKey(last), 10)+queues.CursorSep+last.Name
-			break
-		}
+	for _, r := range page.Sorted() {
 		out.Rows = append(out.Rows, *r)
+	}
+	if out.Left -= int64(len(out.Rows)); out.Left > 0 {
+		last := &out.Rows[len(out.Rows)-1]
+		out.Next = strconv.FormatInt(sortKey(last), 10) + queues.CursorSep + last.Name
 	}
 	return &endpoint.Response[wire.QueuesPage]{Body: out}, nil
 }

@@ -14,10 +14,17 @@ const (
 	cacheIdleTimeout = time.Minute      // refreshing stops after this long without a request
 )
 
+// Values of statsCache.rest.
+const (
+	restAfterScan  = 3   // a scan uses at most a quarter of the time, which leaves the CPU to mail
+	restAfterQuery = 0.5 // a query mostly waits for other nodes
+)
+
 // statsCache recomputes a value in the background while it is being requested, so that only the first request has
 // to wait. An idle cache drops its value, which takes about 30 MB for 100,000 queues.
 type statsCache[T any] struct {
 	compute func(stop <-chan struct{}) (T, error) // returns early if stop is closed
+	rest    float64                               // minimum pause after a computation, as a multiple of its duration
 
 	stop chan struct{}
 	wg   sync.WaitGroup
@@ -31,20 +38,32 @@ type statsCache[T any] struct {
 	err     error
 }
 
-func newStatsCache[T any](compute func(stop <-chan struct{}) (T, error)) *statsCache[T] {
-	return &statsCache[T]{compute: compute, stop: make(chan struct{})}
+func newStatsCache[T any](compute func(stop <-chan struct{}) (T, error), rest float64) *statsCache[T] {
+	return &statsCache[T]{compute: compute, rest: rest, stop: make(chan struct{})}
 }
 
-// get returns the latest value. If the cache is idle, it starts the refresh loop and waits for the first result.
-func (c *statsCache[T]) get(ctx context.Context) (T, error) {
+// hasValue reports whether get would return without waiting.
+func (c *statsCache[T]) hasValue() bool {
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.running && isClosed(c.ready)
+}
+
+// start records a request, and starts the refresh loop if the cache is idle. It returns c.ready.
+func (c *statsCache[T]) start() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.lastGet = time.Now()
 	if !c.running && !c.closed {
 		c.running, c.ready = true, make(chan struct{})
 		c.wg.Go(c.run)
 	}
-	ready := c.ready
-	c.mu.Unlock()
+	return c.ready
+}
+
+// get returns the latest value. If the cache is idle, it starts the refresh loop and waits for the first result.
+func (c *statsCache[T]) get(ctx context.Context) (T, error) {
+	ready := c.start()
 	var zero T
 	if ready == nil {
 		return zero, mail.Fail(mail.Unavailable, "the server is shutting down")
@@ -73,11 +92,11 @@ func (c *statsCache[T]) run() {
 		}
 		c.mu.Unlock()
 		// Schedule the next computation to finish before this value reaches maxCacheAge. That holds unless a
-		// computation takes more than 4 seconds.
+		// scan takes more than 2 seconds, or a query more than 4.
 		select {
 		case <-c.stop:
 			return
-		case <-time.After(max(maxCacheAge-time.Second-2*elapsed, elapsed/2)):
+		case <-time.After(max(maxCacheAge-time.Second-2*elapsed, time.Duration(c.rest*float64(elapsed)))):
 		}
 		c.mu.Lock()
 		if time.Since(c.lastGet) > cacheIdleTimeout {

@@ -67,8 +67,11 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	if err != nil {
 		return nil, err
 	}
-	for q := range queues.AllQueues(h.Node.Spool(), "", &err) {
-		if q.Messages == 0 || q.Name.IsQuarantine() {
+	for q := range h.Node.Spool().Queues("", &err) {
+		if q.Name.IsQuarantine() { // quarantines sort last
+			break
+		}
+		if q.Messages == 0 {
 			continue
 		}
 		out.Queues++

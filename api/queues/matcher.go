@@ -128,12 +128,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 }
 
 func (m *Matcher) matches(msg *spool.Message) bool {
-	age := m.now.Sub(msg.Arrived)
-	if m.minAge > 0 && age < m.minAge || m.maxAge > 0 && age > m.maxAge || msg.Size < m.minSize || m.maxSize > 0 && msg.Size > m.maxSize ||
-		m.arrivedBy > 0 && msg.Arrived > m.arrivedBy || !m.sender.match(msg.From) || m.senderPattern != "" && !m.senderPattern.Matches(msg.From) {
-		return false
-	}
-	if msg.Arrived < m.since || m.until != 0 && msg.Arrived > m.until {
+	if !m.matchesSummary(msg.From, msg.Arrived, msg.Size) {
 		return false
 	}
 	if m.onlyRecipient != "" && !hasRecipient(msg, m.onlyRecipient) || m.rule != 0 && rulebook.HoldingRule(msg.Hold) != m.rule || m.isHidden != nil && m.isHidden(msg) {
@@ -148,6 +143,21 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 		}
 	}
 	return false
+}
+
+// matchesSummary tests the conditions that need only a spool.MessageSummary.
+func (m *Matcher) matchesSummary(from mail.Address, arrived mail.Time, size int64) bool {
+	age := m.now.Sub(arrived)
+	if m.minAge > 0 && age < m.minAge || m.maxAge > 0 && age > m.maxAge || size < m.minSize || m.maxSize > 0 && size > m.maxSize ||
+		m.arrivedBy > 0 && arrived > m.arrivedBy || arrived < m.since || m.until != 0 && arrived > m.until {
+		return false
+	}
+	return m.sender.match(from) && (m.senderPattern == "" || m.senderPattern.Matches(from))
+}
+
+// filtersSummaries reports whether matchesSummary may reject many messages.
+func (m *Matcher) filtersSummaries() bool {
+	return m.minAge > 0 || m.maxAge > 0 || m.minSize > 0 || m.maxSize > 0 || m.since != 0 || m.until != 0 || m.sender.text != "" || m.senderPattern != ""
 }
 
 // hasRecipient reports whether addr is a recipient of msg, ignoring case.

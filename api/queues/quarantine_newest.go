@@ -24,10 +24,62 @@ func (h *newestHeap) Pop() any {
 	return last
 }
 
-// findNewest yields the quarantined messages that match m, newest first and without a QueueRecord. It merges the
-// quarantines, and keeps one ID of each in memory.
+// findNewest yields the quarantined messages that match m, newest first and without a QueueRecord.
 func (s *Search) findNewest(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
+	items := s.mergeQuarantines
+	if m.queues == nil {
+		items = s.scanQuarantined
+	}
 	return func(yield func(Hit) bool) {
+		for item := range items(m, after, errp) {
+			if *errp != nil && mail.KindOf(*errp) != mail.Broken {
+				return
+			}
+			msg, ok, err := s.Node.Spool().Message(item.Queue, item.ID)
+			if err != nil {
+				*errp = err
+			} else if ok && m.matches(&msg) && s.matchesClient(m, &msg, errp) && s.matchesSubject(m, &msg, errp) &&
+				!yield(Hit{Message: msg, state: wire.StateQuarantine}) {
+				return
+			}
+		}
+	}
+}
+
+// scanQuarantined yields the messages of all quarantines, newest first. It reads them from the index of all mail, which
+// is fast if a fair share is quarantined. Once skipping other mail has cost as much as a seek in every quarantine, it
+// continues with mergeQuarantines.
+func (s *Search) scanQuarantined(m *Matcher, after Cursor, errp *error) iter.Seq[spool.Item] {
+	return func(yield func(spool.Item) bool) {
+		nextQuarantine, stop := iter.Pull(AllQueues(s.Node.Spool(), FirstQuarantine, errp))
+		defer stop()
+		before, skipped := after.ID, 0
+		if before != 0 {
+			before++ // the cursor's message may have more copies
+		}
+		for item := range s.Node.Spool().NewestItems(before, errp) {
+			switch {
+			case item.ID == after.ID && item.Queue <= after.Queue:
+			case item.Queue.IsQuarantine():
+				if !yield(item) {
+					return
+				}
+			default:
+				if skipped++; skipped%spool.KeysPerSeek != 0 {
+					continue
+				}
+				if _, ok := nextQuarantine(); !ok {
+					s.mergeQuarantines(m, item, errp)(yield)
+					return
+				}
+			}
+		}
+	}
+}
+
+// mergeQuarantines yields the messages of the quarantines that m covers, newest first. It keeps one ID of each in memory.
+func (s *Search) mergeQuarantines(m *Matcher, after Cursor, errp *error) iter.Seq[spool.Item] {
+	return func(yield func(spool.Item) bool) {
 		rd, heads := s.Node.Spool(), &newestHeap{}
 		pushNext := func(q spool.QueueName, before mail.ID) {
 			for msg := range rd.NewestFirst(q, before, errp) {
@@ -44,13 +96,9 @@ func (s *Search) findNewest(m *Matcher, after Cursor, errp *error) iter.Seq[Hit]
 				pushNext(q.Name, after.ID)
 			}
 		}
-		for heads.Len() > 0 && (*errp == nil || mail.KindOf(*errp) == mail.Broken) {
+		for heads.Len() > 0 {
 			item := heap.Pop(heads).(spool.Item)
-			msg, ok, err := rd.Message(item.Queue, item.ID)
-			if err != nil {
-				*errp = err
-			} else if ok && m.matches(&msg) && s.matchesClient(m, &msg, errp) && s.matchesSubject(m, &msg, errp) &&
-				!yield(Hit{Message: msg, state: wire.StateQuarantine}) {
+			if !yield(item) {
 				return
 			}
 			pushNext(item.Queue, item.ID)

@@ -32,6 +32,7 @@ type Handler struct {
 func (h *Handler) Register(a huma.API) {
 	const tag = "queues"
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", endpoint.ScopeRead)), h.listQueues)
+	endpoint.Register(a, endpoint.Operation("GET", "/queues/preview", tag, "preview-queues", "Get the totals and the largest queues without reading every message", endpoint.ScopeRead), h.previewQueues)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", endpoint.ScopeHelpdesk)), h.retryQueues)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", endpoint.ScopeRead)), h.getQueue)
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", endpoint.ScopeAdmin)), h.holdQueue)

@@ -39,6 +39,12 @@ func canHaveState(q spool.QueueName, state string) bool {
 	return q.IsQuarantine() == (state == wire.StateQuarantine) && (state == "" || q.IsMailbox() == (state == wire.StateMailbox))
 }
 
+// mayHaveStateNow reports whether the record of a queue allows that one of its messages is in the matcher's state.
+// The messages that are not held individually all have the same state.
+func mayHaveStateNow(q *spool.Queue, m *Matcher, suspensions Suspensions) bool {
+	return m.State == "" || q.Held > 0 || m.State == messageState(&spool.Message{}, q, suspensions.ActiveFor(q.Name, m.now) != nil, m.now)
+}
+
 // Hit is a search result: one copy of a message in a queue or in the trash.
 type Hit struct {
 	spool.Message
@@ -94,14 +100,14 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 	}
 	return func(yield func(Hit) bool) {
 		for q := range s.queuesToSearch(m, after.Queue, errp) {
-			if q.Messages == 0 || !canHaveState(q.Name, m.State) {
+			if q.Messages == 0 || !canHaveState(q.Name, m.State) || !mayHaveStateNow(&q, m, suspensions) {
 				continue
 			}
 			from := mail.ID(0)
 			if q.Name == after.Queue {
 				from = after.ID
 			}
-			if !s.findInQueue(m, &q, from, suspensions, errp, yield) {
+			if !s.findInQueue(m, new(q), from, suspensions, errp, yield) {
 				return
 			}
 		}
@@ -173,10 +179,16 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensions, errp *error) iter.Seq[Hit] {
 	rd := s.Node.Spool()
 	messages := endpoint.Paginate(endpoint.PageSize, func(last *spool.Message, err *error) iter.Seq[spool.Message] {
-		if last == nil {
-			return rd.AllMessages(after, err)
+		from := after
+		if last != nil {
+			from = spool.Item{Queue: last.Queue, ID: last.ID}
 		}
-		return rd.AllMessages(spool.Item{Queue: last.Queue, ID: last.ID}, err)
+		if !m.filtersSummaries() {
+			return rd.AllMessages(from, err)
+		}
+		return rd.MessagesWhere(from, func(s spool.MessageSummary) bool { // a quarantined message ends the search
+			return s.Queue > FirstQuarantine || m.matchesSummary(mail.Address(s.From), s.Arrived, s.Size)
+		}, err)
 	}, errp)
 	return func(yield func(Hit) bool) {
 		var queues *joinCursor[spool.Queue]

@@ -29,12 +29,8 @@ func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wi
 	if problem, ok, err := s.Node.Spool().Problem(q.Name); err == nil && ok {
 		addProblem(out, &problem)
 	}
-	var scanErr error
-	for a := range AgesByQueue(Arrivals(s.Node.Spool(), q.Name, true, !withAges, &scanErr), at) {
-		a.addTo(out, withAges)
-	}
-	if scanErr != nil && mail.KindOf(scanErr) != mail.Broken { // the message list reports corrupt records
-		return nil, scanErr
+	if err := s.AddAges(out, withAges, at); err != nil {
+		return nil, err
 	}
 	if out.Account != "" && !q.Name.IsQuarantine() { // the quarantine does not count toward the quota
 		acct, err := s.Node.Directory().Account(out.Account)
@@ -51,6 +47,18 @@ func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wi
 		}
 	}
 	return out, nil
+}
+
+// AddAges adds the arrival time of a queue's oldest message to its summary. If withBuckets is true, it reads all the
+// queue's messages, and also adds their ages and the number that are held.
+func (s *Summarizer) AddAges(out *wire.QueueSummary, withBuckets bool, now mail.Time) (err error) {
+	for a := range AgesByQueue(Arrivals(s.Node.Spool(), spool.QueueName(out.Queue), true, !withBuckets, &err), now) {
+		a.addTo(out, withBuckets)
+	}
+	if mail.KindOf(err) == mail.Broken { // the message list reports corrupt records
+		return nil
+	}
+	return err
 }
 
 func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) wire.QueueSummary {
@@ -157,10 +165,10 @@ func AgeBucket(age time.Duration) int {
 	return len(wire.Ages)
 }
 
-// summaryScanner summarizes many queues, which must be passed in name order. Looking up the account, usage,
+// Scanner summarizes many queues, which must be passed in name order. Looking up the account, usage,
 // suspension and ages would cost five reads per queue. The scanner instead reads those records sequentially
 // alongside the queues, which is far cheaper.
-type summaryScanner struct {
+type Scanner struct {
 	summarizer  *Summarizer
 	now         mail.Time
 	suspensions Suspensions
@@ -180,7 +188,7 @@ const (
 )
 
 // NewScanner returns a scanner that efficiently summarizes many queues in name order. The caller must close it.
-func (s *Summarizer) NewScanner(now mail.Time) (*summaryScanner, error) {
+func (s *Summarizer) NewScanner(now mail.Time) (*Scanner, error) {
 	suspensions, err := s.Node.Spool().Suspensions()
 	if err != nil {
 		return nil, err
@@ -190,30 +198,36 @@ func (s *Summarizer) NewScanner(now mail.Time) (*summaryScanner, error) {
 	for problem := range s.Node.Spool().Problems(&err) {
 		problems[problem.Queue] = problem
 	}
-	return &summaryScanner{summarizer: s, now: now, suspensions: suspensions, limits: limits, problems: problems}, err
+	return &Scanner{summarizer: s, now: now, suspensions: suspensions, limits: limits, problems: problems}, err
 }
 
-func (s *summaryScanner) Close() {
+// Close ends the scans.
+func (s *Scanner) Close() {
 	if s.ages != nil {
 		s.ages.stop()
 	}
 	s.closeSection()
 }
 
-func (s *summaryScanner) closeSection() {
+func (s *Scanner) closeSection() {
 	if s.accounts != nil {
 		s.accounts.stop()
 		s.siblings.stop()
 	}
 }
 
-// Summarize returns the summary of q, which is valid only until the next call.
-func (s *summaryScanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSummary, error) {
+// State is like Summarize, but reads no records, and therefore omits the quota, the ages and the held messages.
+func (s *Scanner) State(q *spool.Queue) *wire.QueueSummary {
 	s.summary = summaryToWire(q, s.suspensions.ActiveFor(q.Name, s.now), s.now)
-	out := &s.summary
 	if problem, ok := s.problems[q.Name]; ok {
-		addProblem(out, &problem)
+		addProblem(&s.summary, &problem)
 	}
+	return &s.summary
+}
+
+// Summarize returns the summary of q, which is valid only until the next call.
+func (s *Scanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSummary, error) {
+	out := s.State(q)
 	if out.Account != "" && !q.Name.IsQuarantine() {
 		s.openSection(q.Name)
 		used := q.Bytes
@@ -257,7 +271,7 @@ func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspensi
 
 // openSection opens the account and sibling cursors at q, unless they are already open for the section that q is
 // in.
-func (s *summaryScanner) openSection(q spool.QueueName) {
+func (s *Scanner) openSection(q spool.QueueName) {
 	section, other := accountSection, MailboxSection
 	if q.IsMailbox() {
 		section, other = MailboxSection, accountSection

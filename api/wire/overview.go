@@ -8,7 +8,7 @@ import (
 
 // Overview summarizes the system for operators: health checks, queued mail, traffic and nodes.
 type Overview struct {
-	At      time.Time       `json:"at" doc:"when the data was collected; at most ten seconds ago while it is being polled"`
+	At      time.Time       `json:"at" doc:"when the data was collected; at most ten seconds ago while it is being polled, unless counting takes over two seconds"`
 	Checks  []Finding       `json:"checks" doc:"health checks, most severe first"`
 	Waiting Waiting         `json:"waiting" doc:"mail in queues; mail in mailboxes and in quarantine is not included"`
 	Boxed   int64           `json:"in_mailboxes" doc:"messages stored in mailboxes; they are not counted as waiting"`
@@ -17,6 +17,8 @@ type Overview struct {
 	Flow    Flow            `json:"flow"`
 	Leader  string          `json:"leader,omitempty" doc:"current leader; empty if none is known, in which case no mail is accepted"`
 	Members []ClusterMember `json:"members" doc:"sorted by name"`
+
+	AgesPending bool `json:"ages_pending,omitempty" doc:"waiting has no ages and no oldest message yet; only with quick=true"`
 
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
 
@@ -110,6 +112,14 @@ type QueuesPage struct {
 	Rows  []QueueAge `json:"rows"`
 	Left  int64      `json:"left" doc:"number of remaining results"`
 	Next  string     `json:"next,omitempty" doc:"cursor for the next page"`
+}
+
+// QueuesPreview is the start of a sorted list of queues. Its totals exclude mailboxes and quarantines.
+type QueuesPreview struct {
+	Queues   int64          `json:"queues" doc:"non-empty queues, without mailboxes and quarantines"`
+	Messages int64          `json:"messages" doc:"messages in those queues"`
+	Bytes    int64          `json:"bytes"`
+	Rows     []QueueSummary `json:"rows" doc:"empty if the remaining queues hold so little mail that GET /queues is about as fast"`
 }
 
 // QueueAge holds the totals and age distribution of the mail in one queue, from one sender domain or from one

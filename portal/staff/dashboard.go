@@ -59,7 +59,7 @@ type reasonRow struct {
 
 // Dashboard serves the staff home page.
 func Dashboard(req *web.Request) error {
-	o, err := req.API.Overview(req.Ctx)
+	o, err := req.API.QuickOverview(req.Ctx)
 	if err != nil {
 		return err
 	}

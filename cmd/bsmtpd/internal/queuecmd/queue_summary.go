@@ -1,7 +1,6 @@
 package queuecmd
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,7 +24,8 @@ func queueSummary(a *cli.App) *cobra.Command {
 As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
 10, 20 and so on.
 
-Mailboxes are excluded from TOTAL, and are listed last unless you use --sort.
+Mailboxes are excluded from TOTAL, and are listed last unless you use --sort. With much
+mail, the first rows appear at once, and the ages of TOTAL follow the list as ALL.
 
 To find the source of a flood, use --by sender to group by sender domain, or --by client
 to group by client IP address.`,
@@ -58,6 +58,10 @@ to group by client IP address.`,
 			}
 			var queues []*summaryRow
 			now := time.Now()
+			p := summaryPrinter{a: a, now: now, limit: max(0, limit), separateMailboxes: state == "", keepOrder: c.Flags().Changed("sort")}
+			if err := p.preview(c.Context(), cl, sortBy); err != nil {
+				return err
+			}
 			for q, err := range cl.QueuesIn(c.Context(), state, true, false, client.Page{}) {
 				if err != nil {
 					return err
@@ -68,7 +72,7 @@ to group by client IP address.`,
 			if wire.InTrash(state) && len(queues) > 0 {
 				defer a.Note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", AllKeyword)
 			}
-			return showSummary(a, now, queues, limit, state == "", c.Flags().Changed("sort"))
+			return p.print(queues)
 		},
 	}
 	c.Flags().StringVar(&groupBy, "by", "queue", "group by queue, sender (domain) or client (IP address)")
@@ -79,7 +83,7 @@ to group by client IP address.`,
 }
 
 // summaryRow is one queue in the summary. It is formatted on arrival, while the server is still reading later
-// queues, because there may be 100,000 and none can be printed before all are sorted.
+// queues, because there may be 100,000 and they must be sorted before they are printed.
 type summaryRow struct {
 	name            string
 	messages, bytes int64
@@ -120,66 +124,6 @@ var summaryOrders = map[string]func(a, b *summaryRow) int{
 	"oldest":   func(a, b *summaryRow) int { return a.oldest.Compare(b.oldest) },
 	"quota":    func(a, b *summaryRow) int { return int(1000 * (b.quotaPercent - a.quotaPercent)) },
 	"name":     func(a, b *summaryRow) int { return strings.Compare(a.name, b.name) },
-}
-
-// showSummary prints queues. With separateMailboxes, mailboxes are not part of the total, and come last unless
-// keepOrder is set.
-func showSummary(a *cli.App, now time.Time, queues []*summaryRow, limit int, separateMailboxes, keepOrder bool) error {
-	isStored := func(q *summaryRow) bool { return separateMailboxes && q.mailbox }
-	waiting := slices.DeleteFunc(slices.Clone(queues), isStored)
-	if !keepOrder && !a.JSON() && !a.CSV() {
-		queues = slices.Concat(waiting, slices.DeleteFunc(queues, func(q *summaryRow) bool { return !isStored(q) }))
-	}
-	shown := queues
-	if limit > 0 && len(queues) > limit {
-		shown = queues[:limit]
-	}
-	defer a.NoteMore(len(shown) < len(queues))
-	if a.JSON() {
-		for _, q := range shown {
-			if err := a.PrintJSON(q.summary); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	if len(queues) == 0 {
-		a.Note("no queued messages")
-		return nil
-	}
-	textWidth := 0
-	for _, q := range shown[:min(len(shown), output.TableLookahead)] {
-		textWidth = max(textWidth, len(q.name)+len(q.state))
-	}
-	ages := fitAgeGroups(a, textWidth+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
-	t := a.Table(append(ages.columns("QUEUE"), ">QUOTA", "STATE")...)
-	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
-	for _, q := range waiting {
-		total.Messages += q.messages
-		total.Bytes += q.bytes
-		if total.Oldest.IsZero() || !q.oldest.IsZero() && q.oldest.Before(total.Oldest) {
-			total.Oldest = q.oldest
-		}
-		for i := range min(len(q.ages), len(total.Ages)) {
-			total.Ages[i] += q.ages[i]
-		}
-	}
-	if !a.CSV() { // a spreadsheet can compute its own totals
-		t.Row(newSummaryRow(a, now, &total).cells(ages)...)
-	}
-	for _, q := range shown {
-		if isStored(q) {
-			q.state = strings.TrimSuffix("stored, "+q.state, ", ")
-		}
-		t.Row(q.cells(ages)...)
-	}
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	if n := len(queues) - len(shown); n > 0 && !a.CSV() {
-		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(n), "more queue"))
-	}
-	return nil
 }
 
 // outcomeLabels explains the attempt outcomes whose names could mislead. For example, "done" includes a server that

@@ -1,10 +1,12 @@
 package queuecmd
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +22,63 @@ func failingQueue(i int, now time.Time) *wire.QueueSummary {
 		Oldest: now.Add(-7*time.Minute - time.Duration(i)*time.Millisecond), QuotaBytes: 1 << 20, UsedBytes: n * 4500, QuotaPercent: float64(n*4) / 10,
 		NextAttempt: now.Add(time.Hour), NextCause: "timer", Failing: true, Failures: 2, LastAttempt: now, LastCause: "timer", LastOutcome: "failed",
 		LastWords: "192.0.2.1:25 refused the connection: nothing is listening on port 25", LastRemote: "192.0.2.1:25"}
+}
+
+// firstWrite keeps the first write apart from the others.
+type firstWrite struct{ first, rest string }
+
+func (w *firstWrite) Write(b []byte) (int, error) {
+	if w.first == "" {
+		w.first = string(b)
+	} else {
+		w.rest += string(b)
+	}
+	return len(b), nil
+}
+
+func TestSummaryPrintsThePreviewFirstAndEachQueueOnce(t *testing.T) {
+	now := time.Now() // queues 0, 1 and 2 have 1, 8 and 15 messages
+	for _, c := range []struct {
+		hasPreview         bool
+		limit, first, rest string
+	}{
+		{true, "0", "QUEUE MESSAGES 5;TOTAL 24 -;account/a000002 15 14;", "account/a000001 8 7;account/a000000 1 0;QUEUE MESSAGES 5;ALL 24 21;"},
+		{true, "1", "QUEUE MESSAGES 5;TOTAL 24 -;account/a000002 15 14;", "and 2 more;QUEUE MESSAGES 5;ALL 24 21;"},
+		{false, "1", "QUEUE MESSAGES 5;TOTAL 24 21;account/a000002 15 14;and 2 more;", ""},
+	} {
+		mux := http.NewServeMux()
+		mux.HandleFunc(wire.Prefix+"/queues", func(w http.ResponseWriter, _ *http.Request) {
+			for i := range 3 {
+				json.NewEncoder(w).Encode(failingQueue(i, now))
+			}
+		})
+		if c.hasPreview {
+			mux.HandleFunc(wire.Prefix+"/queues/preview", func(w http.ResponseWriter, _ *http.Request) {
+				json.NewEncoder(w).Encode(wire.QueuesPreview{Queues: 3, Messages: 24, Rows: []wire.QueueSummary{*failingQueue(2, now)}})
+			})
+		}
+		server := httptest.NewServer(mux)
+		t.Cleanup(server.Close)
+		var out firstWrite
+		a := cli.NewApp(nil, &out, io.Discard, []string{"BSMTPD_SERVER=" + server.URL, "BSMTPD_TOKEN=secret"})
+		cmd := queueSummary(a)
+		cmd.SetArgs([]string{"--limit", c.limit})
+		err := cmd.ExecuteContext(t.Context())
+		a.Out.Flush()
+		if err != nil || firstColumns(out.first) != c.first || firstColumns(out.rest) != c.rest {
+			t.Errorf("%+v: %v; got\n%sand then\n%s", c, err, out.first, out.rest)
+		}
+	}
+}
+
+// firstColumns returns the first three words of each line, followed by a semicolon.
+func firstColumns(text string) (out string) {
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) >= 3 {
+			out += strings.Join(words[:3], " ") + ";"
+		}
+	}
+	return out
 }
 
 // BenchmarkQueueSummary measures the client's share of "queue summary" for 100,000 queues.
