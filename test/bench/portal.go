@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,12 +11,13 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
-// portalLatency measures the response times of operator and customer portal pages with 100,000 accounts and
-// 1,000,000 messages, just after a restart.
+// portalLatency measures the response times of operator and customer portal pages with the deep queue, just
+// after a restart.
 func portalLatency(ctx context.Context, b *bench) error {
 	addr, err := freeAddr()
 	if err != nil {
@@ -44,25 +46,36 @@ func portalLatency(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	report.add(prefix+"login and first load of / after a restart", "ms", target{}, time.Since(start).Seconds()*1000)
+	report.add(prefix+"login and first load of / after a restart", "ms", target{AtMost: 500}, time.Since(start).Seconds()*1000)
 	customerClient, err := srv.portalLogin(ctx, addr, login)
 	if err != nil {
 		return err
 	}
-	for _, p := range []struct {
-		client *portalClient
-		path   string
-	}{
-		{staff, "/"}, {staff, "/queues"}, {staff, "/queues?by=message"}, {staff, "/find?q=info%40" + login + ".example"}, {staff, "/customers"}, {staff, "/customers/" + login},
-		{staff, "/history"}, {staff, "/quarantine"}, {staff, "/audit"}, {customerClient, "/my/"}, {customerClient, "/my/history"}, {customerClient, "/my/quarantine"},
-	} {
-		latencies, err := p.client.timePage(ctx, p.path)
+	id := ""
+	for m, err := range srv.api.Messages(ctx, wire.Filter{Account: mail.Login(login)}, client.Page{Limit: 1}) {
 		if err != nil {
 			return err
 		}
-		report.add(prefix+strings.ReplaceAll(p.path, login, "LOGIN"), "ms", target{AtMost: 100}, latencies...)
+		id = m.QueueID
 	}
-	return nil
+	names := strings.NewReplacer("LOGIN", login, "DOMAIN", login+".example", "ID", id)
+	return errors.Join(report.measurePages(ctx, prefix, staff, staffPages, names),
+		report.measurePages(ctx, prefix, customerClient, customerPages, names),
+		report.measurePages(ctx, prefix, staff, scanningPages, names))
+}
+
+// measurePages records the response times of the space-separated paths. A page that fails does not stop the others.
+func (r queueReport) measurePages(ctx context.Context, prefix string, c *portalClient, paths string, names *strings.Replacer) (failures error) {
+	for path := range strings.FieldsSeq(paths) {
+		latencies, err := c.timePage(ctx, names.Replace(path))
+		if err != nil {
+			failures = errors.Join(failures, err)
+			continue
+		}
+		r.b.measurements = append(r.b.measurements, measurement{Name: prefix + path, Unit: "ms", Target: target{AtMost: 100}, Bsmtpd: latencies,
+			Note: "first load: " + formatNumber(latencies[0])})
+	}
+	return failures
 }
 
 // portalClient is an HTTP client with a portal session.
@@ -75,7 +88,7 @@ type portalClient struct {
 // it is created as an operator.
 func (s *populatedServer) portalLogin(ctx context.Context, addr, name string) (*portalClient, error) {
 	password := ""
-	if strings.HasPrefix(name, "c0") {
+	if strings.HasPrefix(name, "c") {
 		set, err := s.api.SetPassword(ctx, mail.Login(name), "", wire.SetPassword{})
 		if err != nil {
 			return nil, err
