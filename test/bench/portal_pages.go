@@ -1,6 +1,6 @@
 package main
 
-// The paths that the pages scenario requests. LOGIN, DOMAIN and ID stand for one account, its domain and one of its
+// Request paths of the pages scenario. LOGIN, DOMAIN and ID represent one account, its domain and one of its
 // messages. Pages about an object that the deep queue lacks, such as a webhook or an abuse case, are omitted.
 const (
 	staffPages = `/ /warnings/backup /queues /queues?sort=oldest /queues?name=LOGIN /queues?by=message /queues?by=message&state=hold

@@ -57,7 +57,7 @@ func (p *summaryPrinter) preview(ctx context.Context, cl *client.Client, sortBy 
 	return cmp.Or(p.printRows(total, rows), p.a.Out.Flush())
 }
 
-// print prints the sorted queues, except for those that preview has printed.
+// print prints the sorted queues, and skips the previewed ones.
 func (p *summaryPrinter) print(queues []*summaryRow) error {
 	a, total := p.a, p.total(queues)
 	queues = slices.DeleteFunc(queues, func(q *summaryRow) bool { return p.previewed[q.name] })
