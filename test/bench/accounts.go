@@ -79,6 +79,7 @@ func (b *bench) startWithQueuedMail(ctx context.Context, s *populatedServer, set
 // delivery has failed for every account.
 func (b *bench) queueOnePerAccount(ctx context.Context, s *populatedServer, addrs []string) error {
 	f := bulkSender{addrs: addrs, connections: 64, size: 4096, to: accountAddress}
+	cpuBefore, _ := s.group().cpu() // only for the log
 	start := time.Now()
 	if err := f.send(ctx, 0, s.accounts, nil); err != nil {
 		return err
@@ -86,7 +87,8 @@ func (b *bench) queueOnePerAccount(ctx context.Context, s *populatedServer, addr
 	if err := s.waitAllFailing(ctx); err != nil {
 		return err
 	}
-	b.logf("    queued mail for %d accounts in %s", s.accounts, time.Since(start).Round(time.Second))
+	cpuAfter, _ := s.group().cpu()
+	b.logf("    queued mail for %d accounts in %s, with %.1f s of CPU time", s.accounts, time.Since(start).Round(time.Second), (cpuAfter - cpuBefore).Seconds())
 	return nil
 }
 

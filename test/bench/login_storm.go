@@ -45,8 +45,11 @@ func newStormRun(b *bench, c *populatedServer, srv server, nodes ...*bsmtpd) *st
 	return r
 }
 
-// loginStorm simulates the end of a power outage: all customers log in within a minute, while new mail
-// arrives at a quarter of the maximum rate.
+// stormInboundRate is the new mail during a storm, in messages per second: 43 million a day. It is the same for every
+// build, so that a faster server does not get more load.
+const stormInboundRate = 500
+
+// loginStorm simulates the end of a power outage: all customers log in within a minute, while new mail arrives.
 func loginStorm(ctx context.Context, b *bench) error {
 	c := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 3000)}
 	defer c.stop()
@@ -99,7 +102,8 @@ func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 	if err != nil {
 		return err
 	}
-	inbound := &scheduledSender{addrs: r.smtpAddrs, rate: maxRate / 4, size: 4096}
+	r.add("maximum acceptance before the storm", "messages/s", maxRate, target{}, "")
+	inbound := &scheduledSender{addrs: r.smtpAddrs, rate: stormInboundRate, size: 4096}
 	stopInbound, err := inbound.start(ctx)
 	if err != nil {
 		return err
@@ -119,7 +123,7 @@ func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 	serverAfter, errAfter := r.srv.group().cpu()
 	elapsed := time.Since(start)
 	r.addLoginResults(start, loginTime)
-	r.addInboundResults(inbound, maxRate)
+	r.addInboundResults(inbound)
 	r.addCPU("server", serverAfter-serverBefore, elapsed)
 	r.addCPU("load generator", ownCPU()-generatorBefore, elapsed)
 	r.add("peak memory, RSS of all nodes", "MiB", mib(peak().rss), target{}, "")
@@ -196,7 +200,7 @@ func (r *stormRun) sendLogins(ctx context.Context) error {
 }
 
 // stormTimeout limits the time from the last login until all customers have received their mail.
-const stormTimeout = 3 * time.Minute
+const stormTimeout = 6 * time.Minute
 
 func (r *stormRun) waitAllServed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stormTimeout)
@@ -220,8 +224,8 @@ func (r *stormRun) addLoginResults(start time.Time, loginTime time.Duration) {
 	slices.Sort(latencies)
 	r.add("customers served", "", float64(r.served.Load()), target{AtLeast: float64(r.populated.accounts)}, "")
 	r.add("time until all logins are acknowledged", "s", loginTime.Seconds(), target{AtMost: r.duration.Seconds() * 1.05}, "")
-	r.add("time from first login to last customer served", "s", r.lastDelivery.Sub(start).Seconds(), target{AtMost: r.duration.Seconds() * 1.25}, "")
-	r.add("login to first byte, p50", "ms", quantile(latencies, 0.5), target{AtMost: 5000}, "")
+	r.add("time from first login to last customer served", "s", r.lastDelivery.Sub(start).Seconds(), target{AtMost: r.duration.Seconds() * 65 / 60}, "")
+	r.add("login to first byte, p50", "ms", quantile(latencies, 0.5), target{AtMost: 3000}, "")
 	r.add("login to first byte, p99", "ms", quantile(latencies, 0.99), target{}, fmt.Sprintf("max: %s", formatNumber(quantile(latencies, 1))))
 	if len(r.nodes) > 1 {
 		for _, s := range r.nodes {
@@ -230,8 +234,8 @@ func (r *stormRun) addLoginResults(start time.Time, loginTime time.Duration) {
 	}
 }
 
-func (r *stormRun) addInboundResults(s *scheduledSender, maxRate float64) {
-	r.add("new mail offered", "messages/s", s.rate, target{}, fmt.Sprintf("a quarter of the maximum, %s/s", formatNumber(maxRate)))
+func (r *stormRun) addInboundResults(s *scheduledSender) {
+	r.add("new mail offered", "messages/s", s.rate, target{}, "")
 	r.add("new mail accepted, p50", "ms", quantile(s.latencies, 0.5), target{}, "")
 	r.add("new mail accepted, p99", "ms", quantile(s.latencies, 0.99), target{AtMost: 250}, fmt.Sprintf("max: %s", formatNumber(quantile(s.latencies, 1))))
 	r.add("new mail deferred", "messages", float64(s.deferred), target{}, "")
