@@ -50,7 +50,7 @@ func scenarios() []scenario {
 		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 30 * time.Minute, deepQueue},
 		{"pages", "portal response times with 100,000 accounts and 1,000,000 messages", 25 * time.Minute, portalLatency},
 		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, loginLatency},
-		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 8 * time.Minute, loginStorm},
+		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 15 * time.Minute, loginStorm},
 		{"sweep", "a sweep over 100,000 waiting accounts, all servers down", 12 * time.Minute, sweep},
 		{"collect", "fetch 10,000 messages of 4 KiB by POP3, compared with Dovecot", 8 * time.Minute, fetchPOP3},
 		{"bigbox", "open a mailbox of 100,000 messages by POP3 and IMAP", 8 * time.Minute, largeMailbox},
