@@ -154,9 +154,21 @@ func checkFilesExist(listFiles func() map[string]uint64, fs vfs.FS, dir string) 
 	return nil
 }
 
-// CheckFiles reads every table block in the database and verifies its checksum. It does not read the values in blob
-// files.
-func (s *Store) CheckFiles() (err error) {
+// CheckFiles verifies the checksums of all keys in all tables, and of the value of each record.
+func (s *Store) CheckFiles() error {
+	err := s.checkLevels()
+	if !IsDamage(err) {
+		return err
+	}
+	// Pebble has also read the blob values of overwritten and deleted records. Nothing depends on those, and they
+	// remain until their table is compacted.
+	if gaps, gapErr := s.Gaps(); gapErr != nil || len(gaps) > 0 {
+		return err
+	}
+	return Each(s, Range{firstKey, endKey}, func(_, _ []byte) error { return nil })
+}
+
+func (s *Store) checkLevels() (err error) {
 	defer recoverBlobPanic(&err)
 	return wrapDamage(s.db.CheckLevels(nil))
 }

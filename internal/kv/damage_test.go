@@ -130,6 +130,9 @@ func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
 			if _, _, err := s.Last([]byte("a"), []byte(first+"\x00")); !IsDamage(err) {
 				t.Errorf("the last row up to a bad one: %v", err)
 			}
+			if err := s.CheckFiles(); !IsDamage(err) {
+				t.Errorf("CheckFiles returned %v", err)
+			}
 			if reports == 0 {
 				t.Error("the damage was not reported")
 			}
