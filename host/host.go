@@ -3,11 +3,11 @@
 // passes to each component. [System] provides the real one; simulations supply their own. Code that calls the
 // operating system belongs here.
 //
-// Time is not part of a Host. Service packages use package time, which testing/synctest can fake, and state
-// packages take the time as an argument.
+// A Host has no clock: services use package time, which testing/synctest can fake, and state packages are given the time.
 //
 // Sub-packages:
 //
+//	memory              the memory that the machine or container allows
 //	objstore            named objects that are written whole and read by range, in a directory
 //	objstore/remote     an object store that a client serves to the server
 //	objstore/s3         an object store in an S3-compatible bucket

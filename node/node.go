@@ -55,6 +55,7 @@ import (
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
 	"bsmtpd/mail/dmarcreport"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy/resolver"
@@ -82,6 +83,7 @@ type Options struct {
 	Log           *slog.Logger
 	Level         *slog.LevelVar // log level that a reload updates; may be nil
 	Version       string
+	Memory        mail.Size        // what the process may use; 0 if unknown
 	Init          bool             // allow initializing an empty data directory
 	SimulatedTime bool             // for simulated time: avoids periodic work while idle
 	Wall          func() time.Time // see cluster.Options
@@ -218,12 +220,13 @@ func (n *Node) openCluster() error {
 	if err != nil {
 		return err
 	}
+	store := c.Node.Store.FitMemory(n.opts.Memory)
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
 		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
 		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Delimiters: c.Node.Delimiters(), Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, StandaloneElectionTimeout: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
-		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
+		CacheBytes: int64(store.CacheSize), MemTableBytes: uint64(store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
 		OnFatal: func(err error) { n.fatalErr <- err },

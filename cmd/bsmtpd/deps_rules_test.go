@@ -11,7 +11,7 @@ package main_test
 // topFolders lists the top-level Go folders in import order. A package may import its own folder,
 // the folders above it, sharedPackages, commonModules and the third-party modules of its row.
 var topFolders = []topFolder{
-	{"host", "github.com/fsnotify/fsnotify github.com/miekg/dns github.com/minio/minio-go github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx"},
+	{"host", "github.com/KimMachineGun/automemlimit github.com/fsnotify/fsnotify github.com/miekg/dns github.com/minio/minio-go github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx"},
 	{"internal", "github.com/cockroachdb/pebble github.com/fxamacker/cbor"},
 	{"mail", "blitiri.com.ar/go/spf"},
 	{"quota", ""},
@@ -78,7 +78,7 @@ var importLimits = map[string]string{
 
 	// State packages import these.
 	"mail/idn":            "golang.org/x/net/idna golang.org/x/net/publicsuffix",
-	"internal/kv":         "github.com/cockroachdb/pebble github.com/fxamacker/cbor",
+	"internal/kv":         "internal/cborscan github.com/cockroachdb/pebble github.com/fxamacker/cbor",
 	"internal/textfile":   "golang.org/x/text/encoding",
 	"cluster/members/pki": "mail",
 

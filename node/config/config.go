@@ -236,8 +236,20 @@ type Raft struct {
 
 // Store holds the settings of the state store.
 type Store struct {
-	CacheSize    mail.Size `key:"cache_size" default:"64MiB" doc:"Size of the block cache."`
-	MemtableSize mail.Size `key:"memtable_size" default:"8MiB" doc:"Size of each in-memory write buffer (memtable). There are at most four."`
+	CacheSize    mail.Size `key:"cache_size" default:"0" doc:"Size of the block cache. With 0, it is 1/16 of the memory of the machine or container, or of GOMEMLIMIT if that is lower, from 16 to 128 MiB."`
+	MemtableSize mail.Size `key:"memtable_size" default:"0" doc:"Size of each in-memory write buffer (memtable). There are at most four. With 0, it is 1/128 of that memory, from 4 to 32 MiB."`
+}
+
+// assumedMemory replaces an unknown amount of memory.
+const assumedMemory = 1 << 30
+
+// FitMemory returns s with the automatic sizes filled in. memory is what the process may use, or 0 if that is unknown.
+func (s Store) FitMemory(memory mail.Size) Store {
+	memory = cmp.Or(memory, assumedMemory)
+	return Store{
+		CacheSize:    cmp.Or(s.CacheSize, min(max(memory/16, 16<<20), 128<<20)),
+		MemtableSize: cmp.Or(s.MemtableSize, min(max(memory/128, 4<<20), 32<<20)),
+	}
 }
 
 // minHardBytes is the lowest hard free space threshold. It covers one Raft log segment and the writes still in
@@ -282,8 +294,9 @@ func (n Node) Check() error {
 	errs.sizeRange("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
 	errs.sizeRange("raft.keep_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
 	errs.durationRange("raft.keep_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
-	errs.sizeRange("store.cache_size", n.Store.CacheSize, 1<<20, 1<<40)
-	errs.sizeRange("store.memtable_size", n.Store.MemtableSize, 1<<20, 1<<30)
+	store := n.Store.FitMemory(0)
+	errs.sizeRange("store.cache_size", store.CacheSize, 1<<20, 1<<40)
+	errs.sizeRange("store.memtable_size", store.MemtableSize, 1<<20, 1<<30)
 	errs.failIf(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)
 	return errors.Join(errs...)
 }

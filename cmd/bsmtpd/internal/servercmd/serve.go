@@ -19,6 +19,7 @@ import (
 
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/host"
+	"bsmtpd/host/memory"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
 )
@@ -179,7 +180,7 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	}
 	source.Starting = false // the node uses it for reloads
 	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: logWriter.Err, Version: cli.Version(), Init: init || created,
-		EnterSandbox: sandboxFunc(a.Host, source, conf, inherited)})
+		Memory: memory.Limit(), EnterSandbox: sandboxFunc(a.Host, source, conf, inherited)})
 	if err != nil {
 		return err
 	}
