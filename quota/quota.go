@@ -20,6 +20,8 @@ type Usage struct {
 
 func usageKey(login mail.Login) []byte { return append([]byte(usagePrefix), login...) }
 
+var decodeUsage = kv.NewDecoder[Usage]()
+
 // Get returns an account's usage. An empty account has no record, and zero usage.
 func Get(r kv.Reader, login mail.Login) (Usage, error) {
 	v, err := r.Get(usageKey(login))
@@ -27,7 +29,7 @@ func Get(r kv.Reader, login mail.Login) (Usage, error) {
 		return Usage{}, err
 	}
 	var u Usage
-	if err := kv.Decode(v, &u); err != nil {
+	if err := decodeUsage(v, &u); err != nil {
 		return Usage{}, &mail.Error{Op: "quota.Of", Kind: mail.Broken, Err: fmt.Errorf("usage of %s: %w", login, err)}
 	}
 	return u, nil
@@ -90,7 +92,7 @@ func (r Reader) All(err *error) iter.Seq2[mail.Login, Usage] {
 		for k, v := range r.R.Scan([]byte(usagePrefix), kv.PrefixEnd([]byte(usagePrefix)), err) {
 			login := mail.Login(k[len(usagePrefix):])
 			var u Usage
-			if derr := kv.Decode(v, &u); derr != nil {
+			if derr := decodeUsage(v, &u); derr != nil {
 				decodeErr = &mail.Error{Op: "quota.All", Kind: mail.Broken, Err: fmt.Errorf("usage of %s: %w", login, derr)}
 				continue
 			}

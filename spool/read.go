@@ -13,24 +13,39 @@ import (
 
 // Queue returns the record of a queue, and reports whether it exists.
 func (r Reader) Queue(name QueueName) (Queue, bool, error) {
+	q, exists, err := r.readQueue(name)
+	return *q, exists, err
+}
+
+func (r Reader) readQueue(name QueueName) (q *Queue, exists bool, err error) {
+	q = &Queue{Name: name}
 	v, err := r.R.Get(queueKey(name))
 	if err != nil || v == nil {
-		return Queue{Name: name}, false, err
+		return q, false, err
 	}
-	q, err := decodeQueue(name, v)
+	err = q.decode(name, v)
 	return q, err == nil, err
 }
 
-func decodeQueue(name QueueName, v []byte) (Queue, error) {
-	if q := (Queue{Name: name}); q.decodeFast(v) {
-		return q, nil
-	}
-	var q Queue
-	if err := kv.Decode(v, &q); err != nil {
-		return Queue{Name: name}, damagedError(fmt.Sprintf("queue %s", name), err)
+var (
+	queueDecoder   = kv.NewDecoder[Queue]()
+	messageDecoder = kv.NewDecoder[Message]()
+)
+
+func decodeQueue(name QueueName, v []byte) (q Queue, err error) {
+	err = q.decode(name, v)
+	return q, err
+}
+
+// decode replaces q with a stored record, or with an empty queue if that is damaged.
+func (q *Queue) decode(name QueueName, v []byte) error {
+	*q = Queue{}
+	if err := queueDecoder(v, q); err != nil {
+		*q = Queue{Name: name}
+		return damagedError(fmt.Sprintf("queue %s", name), err)
 	}
 	q.Name = name
-	return q, nil
+	return nil
 }
 
 // Queues yields the queues whose names sort after from, in order. It skips undecodable records and reports one in
@@ -42,9 +57,9 @@ func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 			lower = keyAfter(queueKey(from))
 		}
 		var decodeErr error
+		var q Queue
 		for k, v := range r.R.Scan(lower, upper, err) {
-			q, derr := decodeQueue(QueueName(k[len(queuePrefix):]), v)
-			if derr != nil {
+			if derr := q.decode(QueueName(k[len(queuePrefix):]), v); derr != nil {
 				decodeErr = derr
 				continue
 			}
@@ -70,7 +85,7 @@ func (r Reader) Message(queue QueueName, id mail.ID) (Message, bool, error) {
 
 func decodeMessage(queue QueueName, id mail.ID, v []byte) (Message, error) {
 	var m Message
-	if err := kv.Decode(v, &m); err != nil {
+	if err := messageDecoder(v, &m); err != nil {
 		return m, damagedError(fmt.Sprintf("message %s in queue %s", id, queue), err)
 	}
 	m.ID, m.Queue = id, queue

@@ -12,8 +12,11 @@ type QueueSize struct {
 	Messages, Bytes int64
 }
 
-// queueBytesField is the CBOR map key of Queue.Bytes. Only Queue.Messages precedes it.
-const queueBytesField = 2
+// The first CBOR map keys of a queue record.
+const (
+	queueMessagesField = 1
+	queueBytesField    = 2
+)
 
 // QueueSizes is like Queues, but omits empty queues and decodes only the start of each record. It does not detect
 // damaged records.
@@ -21,9 +24,12 @@ func (r Reader) QueueSizes(after QueueName, err *error) iter.Seq[QueueSize] {
 	return func(yield func(QueueSize) bool) {
 		_, upper := prefixRange([]byte(queuePrefix))
 		for k, v := range r.R.Scan(keyAfter(queueKey(after)), upper, err) {
-			var q Queue
+			var q QueueSize
 			cborscan.Value(v).Fields(func(field uint64, v cborscan.Value) bool {
-				return q.decodeField(field, v) && field < queueBytesField
+				if field == queueBytesField {
+					cborscan.Uint(v, &q.Bytes)
+				}
+				return field == queueMessagesField && cborscan.Uint(v, &q.Messages)
 			})
 			if q.Messages > 0 && !yield(QueueSize{QueueName(k[len(queuePrefix):]), q.Messages, q.Bytes}) {
 				return

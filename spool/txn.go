@@ -84,14 +84,14 @@ func (txn *Txn) addEffect(kind EffectKind, q QueueName, cause Cause) {
 
 // loadQueue reads a queue's record. It returns an empty Queue if there is none, and rebuilds a damaged one.
 func (txn *Txn) loadQueue(name QueueName) (*Queue, error) {
-	q, _, err := Reader{R: txn.Tx}.Queue(name)
+	q, _, err := Reader{R: txn.Tx}.readQueue(name)
 	if isUndecodable(err) {
 		return txn.rebuildQueue(name, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &q, nil
+	return q, nil
 }
 
 // putQueue stores a queue's record. It deletes an empty outbound queue that has no hold or live claim, even if its

@@ -35,12 +35,12 @@ func joinKey(prefix, rest string) []byte {
 }
 
 var (
-	accountTable      = kv.Table[Account]{Prefix: accountPrefix, DecodeError: damagedRecord}
-	domainTable       = kv.Table[Domain]{Prefix: domainPrefix, DecodeError: damagedRecord}
-	presenceTable     = kv.Table[Presence]{Prefix: presencePrefix, DecodeError: damagedRecord}
-	accessServerTable = kv.Table[accessServer]{Prefix: serverPrefix, DecodeError: damagedRecord}
+	accountTable      = kv.Table[Account]{Prefix: accountPrefix, Decoder: kv.NewDecoder[Account](), DecodeError: damagedRecord}
+	domainTable       = kv.Table[Domain]{Prefix: domainPrefix, Decoder: kv.NewDecoder[Domain](), DecodeError: damagedRecord}
+	presenceTable     = kv.Table[Presence]{Prefix: presencePrefix, Decoder: kv.NewDecoder[Presence](), DecodeError: damagedRecord}
+	accessServerTable = kv.Table[accessServer]{Prefix: serverPrefix, Decoder: kv.NewDecoder[accessServer](), DecodeError: damagedRecord}
 	announcementTable = kv.Table[Announcement]{Prefix: announcementPrefix, DecodeError: damagedRecord}
-	auditTable        = kv.Table[AuditRecord]{Prefix: auditPrefix, DecodeError: damagedRecord}
+	auditTable        = kv.Table[AuditRecord]{Prefix: auditPrefix, Decoder: kv.NewDecoder[AuditRecord](), DecodeError: damagedRecord}
 	accountAuditTable = kv.Table[AuditRecord]{Prefix: accountAuditPrefix, DecodeError: damagedRecord}
 )
 

@@ -20,17 +20,18 @@ import (
 // The WithBody variants also pass the message data that accompanies the command. The NoReply variants reply with None.
 
 func handleWithBody[C, R any](apply func(*txn, C, []byte) (R, error)) handler {
+	decode := kv.NewDecoder[C]()
 	return handler{
 		payloadType: reflect.TypeFor[C](),
 		replyType:   reflect.TypeFor[R](),
 		apply: func(tx *txn, c *Command) (any, error) {
 			var payload C
-			if err := kv.Decode(c.payload, &payload); err != nil {
+			if err := decode(c.payload, &payload); err != nil {
 				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // fatal: damaged or newer log
 			}
 			return apply(tx, payload, c.data)
 		},
-		checkPayload: func(payload []byte) error { return kv.Decode(payload, new(C)) },
+		checkPayload: func(payload []byte) error { return decode(payload, new(C)) },
 	}
 }
 

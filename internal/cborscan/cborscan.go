@@ -1,4 +1,4 @@
-// Package cborscan reads single fields of the records that kv.Encode writes, without reflection. It is for records
+// Package cborscan reads the records that kv.Encode writes, either single fields or a whole value. It is for records
 // that are read very often. Its functions return false for input in any other form. The caller then falls back to
 // kv.Decode, which determines whether the record is damaged.
 package cborscan
@@ -10,19 +10,21 @@ import (
 
 // The major types of CBOR (RFC 8949 section 3.1).
 const (
-	majorUint  = 0
-	majorBytes = 2
-	majorText  = 3
-	majorArray = 4
-	majorMap   = 5
-	majorTag   = 6
-	majorOther = 7
+	majorUint     = 0
+	majorNegative = 1
+	majorBytes    = 2
+	majorText     = 3
+	majorArray    = 4
+	majorMap      = 5
+	majorTag      = 6
+	majorOther    = 7
 )
 
-// The encodings of the Boolean values (RFC 8949 section 3.3).
+// The encodings of false, true and null (RFC 8949 section 3.3).
 const (
 	encodedFalse = 0xf4
 	encodedTrue  = 0xf5
+	encodedNull  = 0xf6
 )
 
 // maxInlineArgument is the largest argument that fits in the initial byte of a data item.
@@ -56,13 +58,6 @@ func (v Value) Fields(visit func(key uint64, value Value) bool) bool {
 func (v Value) Text() (text []byte, ok bool) {
 	major, _, off := head(v, 0)
 	return v[off:], off > 0 && major == majorText
-}
-
-// String stores a text string in *dst, and reports whether v is one.
-func String(v Value, dst *string) bool {
-	text, ok := v.Text()
-	*dst = string(text)
-	return ok
 }
 
 // Bool stores a Boolean in *dst, and reports whether v is one.

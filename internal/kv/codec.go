@@ -2,8 +2,11 @@ package kv
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/fxamacker/cbor/v2"
+
+	"bsmtpd/internal/cborscan"
 )
 
 // Limits on the input to Decode. No valid record or command comes near them.
@@ -44,6 +47,22 @@ func Decode(data []byte, v any) error {
 		return fmt.Errorf("decode %T: %w", v, err)
 	}
 	return nil
+}
+
+// Decoder is like Decode for a destination that is zero.
+type Decoder[T any] func(data []byte, dst *T) error
+
+// NewDecoder returns a Decoder for a type that is decoded for every message. It calls Decode only for unusual or
+// damaged input.
+func NewDecoder[T any]() Decoder[T] {
+	fast := sync.OnceValue(cborscan.NewDecoder[T])
+	return func(data []byte, dst *T) error {
+		if fast().Decode(data, dst) {
+			return nil
+		}
+		*dst = *new(T)
+		return Decode(data, dst)
+	}
 }
 
 // CheckLimits returns an error if data, which Encode has written, exceeds the limits of Decode. It is much faster

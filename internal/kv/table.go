@@ -7,6 +7,9 @@ import "iter"
 type Table[T any] struct {
 	Prefix string
 
+	// Decoder replaces Decode for records that are read very often. It may be nil.
+	Decoder Decoder[T]
+
 	// FromKey sets the fields of a record that are stored only in its key. It gets the key without the prefix,
 	// and may be nil.
 	FromKey func(record *T, name []byte)
@@ -41,7 +44,7 @@ func (Table[T]) Put(tx Tx, key []byte, record T) error { return tx.Set(key, Enco
 // Decode decodes a stored value. For a damaged one it returns nil and the error from t.DecodeError, if any.
 func (t Table[T]) Decode(key, value []byte) (*T, error) {
 	record := new(T)
-	if err := Decode(value, record); err != nil {
+	if err := t.decode(value, record); err != nil {
 		if t.DecodeError == nil {
 			return nil, nil
 		}
@@ -51,6 +54,13 @@ func (t Table[T]) Decode(key, value []byte) (*T, error) {
 		t.FromKey(record, key[len(t.Prefix):])
 	}
 	return record, nil
+}
+
+func (t Table[T]) decode(value []byte, record *T) error {
+	if t.Decoder != nil {
+		return t.Decoder(value, record)
+	}
+	return Decode(value, record)
 }
 
 // Scan yields the records in a range of the table's keys, in key order. It reports errors as ScanFunc does.
