@@ -14,12 +14,17 @@ import (
 // Batch is a Tx on a Store. Its writes are invisible to other readers until Commit.
 //
 // Most transactions only get and set single records, for which a map of the accessed keys is enough. Pebble's batch
-// index doubles the cost of a batch, so it is built only when needed, as for a scan. Until then, a record that is
-// set repeatedly, such as a queue record for each new message, is written only once.
+// index doubles the cost of a batch, so it is built only for a scan of the batch's own writes. Until then, a
+// record that is set repeatedly, such as a queue record for each new message, is written only once.
 type Batch struct {
-	store   *Store
-	b       *pebble.Batch
-	indexed bool
+	store         *Store
+	b             *pebble.Batch
+	indexed       bool
+	*batchBuffers // nil after Commit
+}
+
+// batchBuffers holds the records of a Batch. Later batches reuse it.
+type batchBuffers struct {
 	entries []batchEntry   // the accessed records
 	byKey   map[string]int // positions in entries
 	values  []byte         // backing array for the values in entries
@@ -37,16 +42,16 @@ type batchEntry struct {
 // maxCachedValueBytes is the size of the largest value that a Batch caches.
 const maxCachedValueBytes = 1 << 10
 
+// valueBufferBytes is the size of each buffer for cached values.
+const valueBufferBytes = 32 << 10
+
 var _ Tx = (*Batch)(nil)
 
 // maxRetainedBatchBytes is the size of the largest batch buffer that is kept for reuse.
 const maxRetainedBatchBytes = 2 << 20
 
-// BeginSized estimates the number of records from these values.
-const (
-	typicalRecordBytes     = 256
-	maxPreallocatedRecords = 256
-)
+// maxSmallBatch is the number of records up to which a batch's buffers are reused, and a scan searches them for writes.
+const maxSmallBatch = 2048
 
 // Begin starts a transaction, which the caller must end with Commit or Discard.
 func (s *Store) Begin() *Batch { return s.BeginSized(0) }
@@ -57,8 +62,11 @@ func (s *Store) Begin() *Batch { return s.BeginSized(0) }
 func (s *Store) BeginSized(bytes int) *Batch {
 	capacity := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
 	b := s.db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
-	records := min(bytes/typicalRecordBytes, maxPreallocatedRecords)
-	return &Batch{store: s, b: b, entries: make([]batchEntry, 0, records), byKey: make(map[string]int, records)}
+	buffers, _ := s.buffers.Get().(*batchBuffers)
+	if buffers == nil {
+		buffers = &batchBuffers{byKey: map[string]int{}}
+	}
+	return &Batch{store: s, b: b, batchBuffers: buffers}
 }
 
 // ensureIndexed converts the pebble batch to an indexed one, which supports reading its own writes.
@@ -85,6 +93,9 @@ func (tx *Batch) Get(key []byte) ([]byte, error) {
 		return bytes.Clone(tx.entries[i].value), nil
 	}
 	if !ok { // the batch has not written this key
+		if tx.store.sparse.excludes(key) {
+			return nil, nil
+		}
 		v, err := tx.store.recent.get(key, tx.store.live.get)
 		if err == nil && len(v) <= maxCachedValueBytes {
 			tx.entry(key).value = tx.copyValue(v)
@@ -99,23 +110,42 @@ func (tx *Batch) Get(key []byte) ([]byte, error) {
 
 // Scan implements Reader.
 func (tx *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
-	if e := tx.ensureIndexed(); e != nil {
-		*err = e
-		return func(func(k, v []byte) bool) {}
+	return func(yield func(k, v []byte) bool) {
+		if tx.store.sparse.excludesRange(Range{lower, upper}) {
+			return
+		}
+		if source, e := tx.sourceFor(lower, upper); e != nil {
+			*err = e
+		} else {
+			scan(source, lower, upper, err)(yield)
+		}
 	}
-	return scan(tx.b, lower, upper, err)
+}
+
+// sourceFor returns the store if the batch is known to have no write in a range, and otherwise the indexed batch.
+func (tx *Batch) sourceFor(lower, upper []byte) (iterSource, error) {
+	isInRange := func(e batchEntry) bool {
+		return e.written && e.key >= string(lower) && (upper == nil || e.key < string(upper))
+	}
+	if !tx.indexed && len(tx.entries) <= maxSmallBatch && !slices.ContainsFunc(tx.entries, isInRange) {
+		return tx.store.db, nil
+	}
+	err := tx.ensureIndexed()
+	return tx.b, err
 }
 
 // Last implements Reader.
 func (tx *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
-	if err := tx.ensureIndexed(); err != nil {
+	source, err := tx.sourceFor(lower, upper)
+	if err != nil {
 		return nil, nil, err
 	}
-	return last(tx.b, lower, upper)
+	return last(source, lower, upper)
 }
 
 // Set implements Tx; it copies key and value.
 func (tx *Batch) Set(key, value []byte) error {
+	tx.store.sparse.add(key)
 	if len(value) > maxCachedValueBytes {
 		e := tx.entry(key)
 		*e = batchEntry{key: e.key, batchOnly: true, written: true}
@@ -147,7 +177,7 @@ func (tx *Batch) copyValue(v []byte) []byte {
 		return nil
 	}
 	if len(v) >= cap(tx.values)-len(tx.values) {
-		tx.values = make([]byte, 0, 2*maxCachedValueBytes)
+		tx.values = make([]byte, 0, valueBufferBytes)
 	}
 	tx.values = append(tx.values, v...)
 	return slices.Clip(tx.values[len(tx.values)-len(v):])
@@ -197,6 +227,13 @@ func (tx *Batch) Commit() error {
 	if err := tx.store.recent.update(tx.entries, func() error { return tx.b.Commit(pebble.NoSync) }); err != nil {
 		return fmt.Errorf("commit to the state store: %w", err)
 	}
+	if len(tx.entries) <= maxSmallBatch {
+		clear(tx.byKey)
+		clear(tx.entries)
+		tx.entries, tx.values = tx.entries[:0], tx.values[:0]
+		tx.store.buffers.Put(tx.batchBuffers)
+	}
+	tx.batchBuffers = nil
 	return tx.b.Close()
 }
 

@@ -22,7 +22,7 @@ func TestBatchReadsItsOwnWrites(t *testing.T) {
 		}
 		defer s.Close()
 		committed := map[string]string{}
-		key := rapid.Map(rapid.IntRange(0, 12), func(i int) string { return fmt.Sprintf("k%02d", i) })
+		key := rapid.Map(rapid.IntRange(0, 12), func(i int) string { return fmt.Sprintf("k/%02d", i) })
 		value := rapid.Custom(func(t *rapid.T) string {
 			n := rapid.SampledFrom([]int{0, 1, 20, maxCachedValueBytes, maxCachedValueBytes + 1, 5000}).Draw(t, "length")
 			return string(bytes.Repeat([]byte{byte('a' + rapid.IntRange(0, 25).Draw(t, "letter"))}, n))
@@ -31,7 +31,9 @@ func TestBatchReadsItsOwnWrites(t *testing.T) {
 			b, want := s.Begin(), maps.Clone(committed)
 			for range rapid.IntRange(0, 20).Draw(t, "steps") {
 				k := key.Draw(t, "key")
-				switch rapid.SampledFrom([]string{"get", "get", "set", "set", "delete", "scan", "last"}).Draw(t, "step") {
+				switch rapid.SampledFrom([]string{"get", "get", "set", "set", "delete", "scan", "last", "index"}).Draw(t, "step") {
+				case "index":
+					loadSparseIndex(s, "k/")
 				case "get":
 					checkGet(t, b, k, want)
 					checkGet(t, s, k, committed)
@@ -79,7 +81,7 @@ func checkScan(t *rapid.T, r Reader, from string, want map[string]string) {
 	var err error
 	got := map[string]string{}
 	var order []string
-	for k, v := range r.Scan([]byte(from), []byte("l"), &err) {
+	for k, v := range r.Scan([]byte(from), PrefixEnd([]byte("k/")), &err) {
 		got[string(k)] = string(v)
 		order = append(order, string(k))
 	}

@@ -13,9 +13,11 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -63,6 +65,14 @@ type Options struct {
 // maxMemTables is the number of unflushed memtables at which writes stall.
 const maxMemTables = 4
 
+// With many accounts, each flush spans all keys, so each compaction of level 0 rewrites the whole next level. The
+// thresholds make that rarer, and Bloom filters keep the additional tables from slowing down lookups.
+const (
+	l0CompactionThreshold = 8
+	l0StopWritesThreshold = 48
+	bloomBitsPerKey       = 10
+)
+
 // targetTableBytes is the target size of a table, including the blob values to which it refers.
 const targetTableBytes = 64 << 20
 
@@ -82,6 +92,8 @@ type Store struct {
 	db       *pebble.DB
 	live     liveView
 	recent   recordCache
+	sparse   *sparseIndex
+	buffers  sync.Pool // of *batchBuffers
 	fs       vfs.FS
 	dir      string
 	splits   [][]byte
@@ -120,6 +132,7 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, errors.Join(fmt.Errorf("open the state store in %s: %w", dir, err), db.Close())
 	}
 	s := &Store{db: db, live: liveView{db: db}, fs: o.FS, dir: dir, splits: o.Splits, blobs: blobs, onDamage: o.OnDamage}
+	s.recent, s.sparse = newRecordCache(o.CacheBytes), newSparseIndex(&s.live)
 	blobs.enabled.Store(!o.ReadOnly && s.canOpenBlobFiles())
 	return s, nil
 }
@@ -131,6 +144,8 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 		DisableWAL:                  true,
 		MemTableSize:                o.MemTableBytes,
 		MemTableStopWritesThreshold: maxMemTables,
+		L0CompactionThreshold:       l0CompactionThreshold,
+		L0StopWritesThreshold:       l0StopWritesThreshold,
 		MaxOpenFiles:                o.OpenFiles,
 		FormatMajorVersion:          formatVersion,
 		ReadOnly:                    o.ReadOnly,
@@ -167,6 +182,8 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 	for i := range opts.TargetFileSizes {
 		opts.TargetFileSizes[i] = targetTableBytes
 	}
+	opts.Levels[0].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)    // the lower levels inherit it
+	opts.Levels[len(opts.Levels)-1].FilterPolicy = pebble.NoFilterPolicy // pebble's Get ignores filters in the last level
 	opts.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.UniformDBCompressionSettings(compression()) })
 	return opts
 }
@@ -197,6 +214,9 @@ var _ Reader = (*Store)(nil)
 
 // Get implements Reader on the newest committed state.
 func (s *Store) Get(key []byte) ([]byte, error) {
+	if s.sparse.excludes(key) {
+		return nil, nil
+	}
 	v, err := s.recent.get(key, s.live.get)
 	s.reportDamage(err)
 	return v, err
@@ -205,6 +225,9 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 // Scan implements Reader. It sees the state at the start of the iteration.
 func (s *Store) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
+		if s.sparse.excludesRange(Range{lower, upper}) {
+			return
+		}
 		scan(&s.live, lower, upper, err)(yield)
 		s.reportDamage(*err)
 	}
@@ -216,15 +239,18 @@ func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) {
 }
 
 // Snapshot is an immutable view of a Store. Close it promptly, because it keeps deleted records on disk.
-type Snapshot struct{ sn *pebble.Snapshot }
+type Snapshot struct {
+	sn      *pebble.Snapshot
+	filters *filterGuard
+}
 
 var _ Reader = (*Snapshot)(nil)
 
 // Snapshot returns a snapshot of the latest committed state.
-func (s *Store) Snapshot() *Snapshot { return &Snapshot{s.db.NewSnapshot()} }
+func (s *Store) Snapshot() *Snapshot { return &Snapshot{s.db.NewSnapshot(), &s.live.filters} }
 
 // Get implements Reader.
-func (s *Snapshot) Get(key []byte) ([]byte, error) { return get(s.sn, key) }
+func (s *Snapshot) Get(key []byte) ([]byte, error) { return s.filters.get(s.sn, key) }
 
 // Scan implements Reader.
 func (s *Snapshot) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -14,8 +13,9 @@ import (
 // therefore see the old records until the replacement is complete. They do not block, because the replacement waits
 // for the disk, which may be full.
 type liveView struct {
-	db  *pebble.DB
-	seq atomic.Uint64 // incremented when a replacement starts or ends; odd during one
+	db      *pebble.DB
+	filters filterGuard
+	seq     atomic.Uint64 // incremented when a replacement starts or ends; odd during one
 
 	mu     sync.RWMutex     // guards frozen; not held while records are read
 	frozen *pebble.Iterator // pins the old records during a replacement; otherwise nil
@@ -54,13 +54,9 @@ func (l *liveView) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 // overlaps the read.
 func (l *liveView) get(key []byte) ([]byte, error) {
 	if seq := l.seq.Load(); seq%2 == 0 {
-		if v, err := get(l.db, key); l.seq.Load() == seq {
+		if v, err := l.filters.get(l.db, key); l.seq.Load() == seq {
 			return v, err
 		}
 	}
-	found, v, err := last(l, key, append(slices.Clip(key), 0))
-	if found != nil && v == nil {
-		v = []byte{} // distinguish an empty value from a missing record
-	}
-	return v, err
+	return getByScan(l, key)
 }

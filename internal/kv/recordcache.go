@@ -2,12 +2,15 @@ package kv
 
 import (
 	"bytes"
-	"hash/crc32"
+	"hash/maphash"
 	"sync"
 )
 
-// recordCacheSlots is the number of records that a recordCache can hold.
-const recordCacheSlots = 4096
+// A recordCache has one slot for each blockBytesPerSlot of the block cache, up to maxRecordCacheSlots.
+const (
+	blockBytesPerSlot   = 4 << 10
+	maxRecordCacheSlots = 1 << 16
+)
 
 // maxSlotBytes is the size of the largest record, key included, that a recordCache holds.
 const maxSlotBytes = 512
@@ -16,8 +19,15 @@ const maxSlotBytes = 512
 // reads the same few settings, and a pebble lookup searches every memtable and level for them.
 //
 // A cached record is always the newest committed one. A writer empties and blocks the slots of its keys before it
-// commits, so readers also see each batch atomically. Each key maps to one slot. The zero value is ready for use.
-type recordCache struct{ slots [recordCacheSlots]cacheSlot }
+// commits, so readers also see each batch atomically. Each key maps to one slot.
+type recordCache struct {
+	seed  maphash.Seed
+	slots []cacheSlot
+}
+
+func newRecordCache(blockCacheBytes int64) recordCache {
+	return recordCache{maphash.MakeSeed(), make([]cacheSlot, min(1+blockCacheBytes/blockBytesPerSlot, maxRecordCacheSlots))}
+}
 
 type cacheSlot struct {
 	mu      sync.Mutex
@@ -29,7 +39,7 @@ type cacheSlot struct {
 }
 
 func (c *recordCache) slot(key []byte) *cacheSlot {
-	return &c.slots[crc32.ChecksumIEEE(key)%recordCacheSlots]
+	return &c.slots[uint32(maphash.Bytes(c.seed, key))%uint32(len(c.slots))]
 }
 
 // get returns the value for key as Reader.Get does. It calls read if the key is not cached.

@@ -35,7 +35,7 @@ func TestRecordCacheDropsAValueThatAWriteOverlapped(t *testing.T) {
 		{"replacement during a read", "stored", func(c *recordCache) { readOld(c, func() { c.suspend(); c.resume() }) }},
 		{"read during a replacement", "stored", func(c *recordCache) { c.suspend(); readOld(c, func() {}); c.resume() }},
 	} {
-		c := new(recordCache)
+		c := new(newRecordCache(0))
 		tc.run(c)
 		if got, _ := c.get(key, func([]byte) ([]byte, error) { return []byte("stored"), nil }); string(got) != tc.want {
 			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
