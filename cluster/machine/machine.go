@@ -176,10 +176,13 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error)
 		return mail.NewID(p.Index, m.replay.mapSeq(seq-1))
 	}
 	overlay := kv.NewOverlay(tx)
+	mtx := m.begin(overlay, protocol, history.Writer{}, newID)
+	hooks := mtx.Txn // the commands share one txn, because binding its callbacks takes many allocations
 	for i := range cmds {
 		hist := history.Writer{Tx: overlay, Now: m.now, CommandID: mail.NewID(p.Index, i), LastID: mail.NewID(p.Index, seq) - 1}
 		m.idBudget = max(idsPerCommand, spareSeqBase-seq-idsPerCommand*(len(cmds)-i-1))
-		reply, mtx, err := m.applyCommand(overlay, p.Index, protocol, hist, &cmds[i], newID)
+		m.reset(mtx, hooks, hist)
+		reply, err := m.applyCommand(overlay, mtx, p.Index, &cmds[i])
 		if err != nil {
 			return ApplyResult{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
 		}
@@ -191,7 +194,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error)
 				res.Recalled = append(res.Recalled, c.ChunkID)
 			}
 		}
-		if mtx != nil {
+		if reply.Err == nil {
 			res.Effects = append(res.Effects, mtx.Effects...)
 			res.Flow.Add(mtx.Flow)
 		}
@@ -217,14 +220,14 @@ func (m *Machine) setApplied(tx kv.Tx, index uint64) error {
 // not support.
 var ErrBuildTooOld = errors.New("this build is older than the build that wrote the data; upgrade it")
 
-// applyCommand applies one command and returns its reply and its transaction. If the command fails, its changes are
-// discarded and the transaction is nil. A non-nil error stops the node.
-func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist history.Writer, c *Command, newID func() mail.ID) (Reply, *txn, error) {
+// applyCommand applies one command in mtx, which writes to tx, and returns its reply. If the command fails, its changes
+// are discarded. A non-nil error stops the node.
+func (m *Machine) applyCommand(tx *kv.Overlay, mtx *txn, index uint64, c *Command) (Reply, error) {
 	spec, ok := commands[c.kind]
 	if !ok || c.version > spec.version {
-		return Reply{}, nil, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrBuildTooOld)
+		return Reply{}, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrBuildTooOld)
 	}
-	mtx := m.begin(tx, max(protocol, spec.protocol), hist, newID)
+	mtx.Protocol = max(mtx.Protocol, spec.protocol)
 	if m.BodiesInLog {
 		mtx.LocateChunk = func(chunk []byte) body.LogPos {
 			return body.NewLogPos(index, uint32(c.dataOffset), chunk)
@@ -256,12 +259,12 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 		// A file that is unreadable here may be intact on other nodes. Treating the error as the command's reply
 		// would make this replica diverge.
 		if kv.IsDamage(err) || !isCommandError(err) {
-			return Reply{}, nil, err
+			return Reply{}, err
 		}
-		return Reply{Err: err}, nil, nil
+		return Reply{Err: err}, nil
 	}
 	if err := tx.Apply(); err != nil {
-		return Reply{}, nil, err
+		return Reply{}, err
 	}
 	m.settings = *mtx.settings
 	if spec.props&accountCache != 0 {
@@ -280,17 +283,22 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	if err == nil && spec.props&moveStep != 0 {
 		m.hasMoves, err = directory.Reader{R: tx}.HasMoveStates()
 	}
-	return Reply{Value: value}, mtx, err
+	return Reply{Value: value}, err
 }
 
 // begin returns the transaction in which one command modifies tx.
 func (m *Machine) begin(tx kv.Tx, protocol int, hist history.Writer, newID func() mail.ID) *txn {
-	settings := m.settings
-	mtx := &txn{settings: &settings, history: hist, feeds: m.feeds, feedLogins: m.feedLogins, idBudget: m.idBudget}
+	mtx := new(txn)
+	m.reset(mtx, spool.Txn{Tx: tx, Protocol: max(protocol, FirstStampedProtocol-1), NewID: newID, Charge: mtx.charge, Refund: mtx.refund, OnDisposition: mtx.recordDisposition,
+		OnChange: mtx.onMessageChange, Folders: folderIndex{mtx}, LeasedUntil: mtx.leasedUntil, OfflineSince: mtx.offlineSince, OnResume: extendGrace}, hist)
+	return mtx
+}
+
+// reset prepares mtx for a command. hooks is its spool transaction as begin created it.
+func (m *Machine) reset(mtx *txn, hooks spool.Txn, hist history.Writer) {
+	*mtx = txn{Txn: hooks, settings: new(m.settings), history: hist, feeds: m.feeds, feedLogins: m.feedLogins, idBudget: m.idBudget}
+	mtx.Now, mtx.Settings = m.now, m.settings.Spool
 	if m.feeds != nil {
 		mtx.history.Observer = historyObserver{mtx}
 	}
-	mtx.Txn = spool.Txn{Tx: tx, Now: m.now, Settings: settings.Spool, Protocol: max(protocol, FirstStampedProtocol-1), NewID: newID, Charge: mtx.charge, Refund: mtx.refund, OnDisposition: mtx.recordDisposition,
-		OnChange: mtx.onMessageChange, Folders: folderIndex{mtx}, LeasedUntil: mtx.leasedUntil, OfflineSince: mtx.offlineSince, OnResume: extendGrace}
-	return mtx
 }
