@@ -120,20 +120,37 @@ func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, e
 	if o, err := datadir.LoadOrigin(n.db); err != nil || o.SupersedesLog(groups[0][0].MinIndex) {
 		return err
 	}
+	// Each flush adds a table that must be compacted. Truncating a retained segment frees no space, so it waits
+	// for the flush of a later group.
+	var pending uint64 // the last entry that is preserved but not yet truncated
 	for _, group := range groups {
-		err := n.preserveBodies(group, lowSpace)
+		allRetained, err := n.preserveBodies(group, lowSpace)
 		if readErr := (*logReadError)(nil); errors.As(err, &readErr) {
 			n.log.Error("cannot truncate the Raft log because it holds unreadable mail; retrying several times before the segment is set aside", "error", err)
-			return nil
+			break
 		}
 		if err != nil {
 			return fmt.Errorf("preserve queued mail before truncating the Raft log: %w", err)
 		}
-		if err := n.logs.TruncateFront(group[len(group)-1].MaxIndex); err != nil {
-			return err
+		if pending = group[len(group)-1].MaxIndex; !allRetained {
+			if err := n.flushAndTruncate(pending); err != nil {
+				return err
+			}
+			pending = 0
 		}
 	}
-	return nil
+	if pending == 0 {
+		return nil
+	}
+	return n.flushAndTruncate(pending)
+}
+
+// flushAndTruncate makes the work of preserveBodies durable, and then removes the entries up to last from the log.
+func (n *bodies) flushAndTruncate(last uint64) error {
+	if err := n.db.Flush(); err != nil {
+		return fmt.Errorf("preserve queued mail before truncating the Raft log: %w", err)
+	}
+	return n.logs.TruncateFront(last)
 }
 
 // keptSegments returns the number of segments that add up to Options.LogBytes.
@@ -155,9 +172,9 @@ func (n *bodies) truncatableSegments(last uint64) (groups [][]types.SegmentInfo)
 	return slices.Collect(slices.Chunk(sealed[:count], step))
 }
 
-// preserveBodies retains each segment or copies out its live chunks, and then flushes the state store so that the
-// segments can be removed from the log.
-func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) error {
+// preserveBodies retains each segment or copies out its live chunks. The result is durable after the next flush.
+func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) (allRetained bool, _ error) {
+	allRetained = true
 	for _, s := range group {
 		exhausted := n.readFailures.isExhausted(s.MinIndex)
 		retained, err := n.retainSegment(s, lowSpace, exhausted)
@@ -168,10 +185,11 @@ func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) error 
 			n.readFailures.add(s.MinIndex)
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
+		allRetained = allRetained && retained
 	}
-	return n.db.Flush()
+	return allRetained, nil
 }
 
 // logReadError is a failure to read part of the log. It may be temporary, as with network storage, or permanent, as
