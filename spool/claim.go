@@ -210,10 +210,6 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue, failed, delivered bool) error 
 	if q.isHeld(txn.Now) {
 		return txn.schedule(q, q.Hold.Until, CauseOperator)
 	}
-	hasNew, err := hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
-	if err != nil {
-		return err
-	}
 	switch {
 	case q.ReservedUntil > txn.Now:
 		return txn.schedule(q, q.ReservedUntil, moreUrgent(q.PendingCause, CauseTimer))
@@ -223,6 +219,12 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue, failed, delivered bool) error 
 		return txn.schedule(q, txn.Now, q.PendingCause)
 	case failed:
 		return txn.scheduleRetry(q, delivered)
+	}
+	hasNew, err := hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
+	if err != nil {
+		return err
+	}
+	switch {
 	case hasNew:
 		return txn.schedule(q, txn.Now, CauseNew)
 	case c.EarliestRetry != 0:
