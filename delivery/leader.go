@@ -108,7 +108,6 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 	sch.plan = newPlan(sch.conf.Load().limits(), sch.plan.destLimiter)
 	sch.mxCache = newMXCache()
 	sch.remotes = newRemoteSessions()
-	sch.moreDue = false
 	sch.backlog.Store(false)
 	if !isLeaderTerm(term) {
 		sch.Log.Info("delivery scheduler running as follower", "sessions", len(sch.sessions))
@@ -118,7 +117,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 		sch.plan.Adopt(s.item)
 	}
 	sch.adoptClaims(now)
-	sch.scanAt = now
+	sch.scan.requestFull(now)
 	sch.Log.Info("delivery scheduler running as leader", "sessions", len(sch.sessions), "elsewhere", len(sch.remotes.byQueue))
 }
 

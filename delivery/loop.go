@@ -47,7 +47,10 @@ func (sch *Scheduler) leaderStep(ctx context.Context, now time.Time) {
 	sch.pollLost(now)
 	sch.updateLimits(now)
 	if !sch.paused.Load() {
-		if !now.Before(sch.scanAt) || sch.moreDue && len(sch.plan.waiting) < lowWater {
+		if sch.scan.moreDue && len(sch.plan.waiting) < lowWater {
+			sch.scan.requestFull(now)
+		}
+		if !now.Before(sch.scan.at) {
 			sch.scanDue(now)
 		}
 		for _, it := range sch.plan.Next(sch.Now()) {
@@ -75,7 +78,7 @@ func (sch *Scheduler) nextStepAt() time.Time {
 	if !isLeaderTerm(sch.term) {
 		return time.Now().Add(scanInterval)
 	}
-	at := sch.scanAt
+	at := sch.scan.at
 	if sch.paused.Load() {
 		at = time.Now().Add(scanInterval)
 	}
@@ -132,7 +135,7 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 		}
 	}
 	if overflow {
-		sch.scanAt = sysNow
+		sch.scan.requestFull(sysNow)
 	}
 }
 
@@ -145,7 +148,7 @@ func (sch *Scheduler) scheduleBackoff(now mail.Time, name spool.QueueName) {
 	case q.Next <= now:
 		sch.schedule(now, planItem{Queue: name, Cause: q.Cause, At: q.Next})
 	default:
-		sch.scanAt = earlier(sch.scanAt, sch.systemTime(q.Next))
+		sch.expectDue(q.Next)
 	}
 }
 
@@ -168,49 +171,6 @@ func (sch *Scheduler) addToPlan(now mail.Time, it planItem) bool {
 		return true
 	}
 	sch.metrics.overflow.Inc()
-	sch.moreDue = true
+	sch.scan.moreDue = true
 	return false
 }
-
-// scanDue schedules the queues that are due according to the spool, which is authoritative; wakeups are only hints.
-// Queues that are already waiting or running do not count toward maxAddedPerScan, so the scan reaches the queues
-// after them.
-func (sch *Scheduler) scanDue(sysNow time.Time) {
-	now := sch.Now()
-	sch.moreDue = false
-	sch.scanAt = sysNow.Add(scanInterval)
-	added := 0
-	page, err := sch.State.Due(now, scanPageSize)
-	for err == nil && len(page) > 0 {
-		for _, d := range page {
-			if _, resolving := sch.mxCache.pending[d.Queue]; resolving || sch.plan.Contains(d.Queue) {
-				continue
-			}
-			if added++; !sch.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
-				return // the waiting list is full; a later scan adds the rest
-			}
-		}
-		if len(page) < scanPageSize {
-			break
-		}
-		if added >= maxAddedPerScan {
-			sch.moreDue = true
-			return
-		}
-		page, err = sch.State.DueAfter(page[len(page)-1], now, scanPageSize)
-	}
-	if err == nil {
-		// Scan again when the next queue becomes due.
-		page, err = sch.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, now.Add(scanInterval), 1)
-		if err == nil && len(page) > 0 {
-			sch.scanAt = sysNow.Add(page[0].At.Sub(now))
-		}
-	}
-	if err != nil {
-		sch.Log.Error("cannot read delivery schedule", "error", err)
-		sch.scanAt = sysNow.Add(claimRetryDelay)
-	}
-}
-
-// maxQueueName sorts after every queue's name.
-const maxQueueName = spool.QueueName("\xff")

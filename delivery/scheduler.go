@@ -46,7 +46,7 @@ const (
 	scanPageSize       = 1000            // schedule records read at a time
 	maxAddedPerScan    = 10_000          // a scan stops after adding this many queues
 	finalReportTimeout = 8 * time.Second // for the last results after StopTimeout; node.stop_timeout allows for it
-	scanInterval       = time.Minute     // maximum time between scans of the schedule
+	scanInterval       = time.Minute     // maximum time between full scans of the schedule
 	claimRetryDelay    = 5 * time.Second // retry delay after a claim could not be committed
 	lowWater           = 500             // an incomplete scan resumes when fewer queues are waiting
 	maxWakeups         = 200_000         // wakeups buffered between iterations of the loop
@@ -133,8 +133,7 @@ type Scheduler struct {
 	remoteEvents chan remoteEvent
 	results      chan session.Result
 	started      chan spool.QueueName // receives queues whose claim was granted or denied
-	scanAt       time.Time
-	moreDue      bool // the spool has due queues that were not added to the plan
+	scan         scanState
 	wg           sync.WaitGroup
 	reportCtx    context.Context // for the sessions' spool commands; outlives their connections
 }
@@ -311,7 +310,7 @@ func (sch *Scheduler) finishSession(res session.Result) {
 		return
 	}
 	if res.Next != 0 {
-		sch.scanAt = earlier(sch.scanAt, sch.systemTime(res.Next))
+		sch.expectDue(res.Next)
 	}
 	if res.StillClaimed && sch.watchClaim(res.Queue, now) {
 		return
