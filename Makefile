@@ -2,19 +2,34 @@
 
 GO ?= go
 BIN = bin/bsmtpd
+PACKAGED_BIN = bin/packaged/bsmtpd
+PGO ?= deploy/bsmtpd.pgo
 
-# Every target that builds the program goes through "build", so all of them share Go's build cache.
+# Every development build of the program goes through "build", so all of them share Go's build cache.
 # With -trimpath the cache also serves other checkouts.
 export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null))) -trimpath
 
 # Tests are built without cgo, because the external linker would slow down each of the many test binaries.
 test test-integration test-long lint fuzz sim: export CGO_ENABLED = 0
 
-.PHONY: build cache-notice install uninstall deb demo screens cluster provider \
+.PHONY: build packaged pgo cache-notice install uninstall deb demo screens cluster provider \
 	test test-integration test-long lint fuzz bench sim chaos clean
 
 build: cache-notice
 	$(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
+
+# packaged builds the program for install and deb, with profile-guided optimization (PGO).
+packaged:
+	@[ "$(PGO)" = off ] || echo "The first optimized build compiles all dependencies, which takes some minutes. PGO=off skips the optimization." >&2
+	$(GO) build -pgo=$(PGO) $(BUILD_FLAGS) -o "$(PACKAGED_BIN)" ./cmd/bsmtpd
+
+# pgo regenerates the profile from benchmarks. It needs an idle machine.
+PGO_SCENARIOS = mx,accept4k-filtered,through,storm
+comma = ,
+pgo:
+	rm -rf .cache/pgo
+	$(GO) run ./test/bench -only $(PGO_SCENARIOS) -alone -rounds 1 -profile -results .cache/pgo $(BENCH)
+	$(GO) run ./test/scripts/pgo deploy/bsmtpd.pgo $(patsubst %,.cache/pgo/%.pprof,$(subst $(comma), ,$(PGO_SCENARIOS)))
 
 # If the largest dependency is not in the build cache, nearly everything has to be compiled.
 cache-notice:
@@ -72,10 +87,10 @@ lint:
 fuzz:
 	test/scripts/fuzz.sh
 
-# bench measures bsmtpd and Postfix side by side; see doc/reference/benchmarks.md. It needs root and an idle
-# machine. Example: BENCH='-only accept4k -profile' make bench.
-bench:
-	$(GO) run ./test/bench $(BENCH)
+# bench measures bsmtpd, Postfix and Exim side by side; see doc/reference/benchmarks.md. It needs root and an idle
+# machine. Example: BENCH='-only accept4k -profile' make bench. PACKAGED=1 measures the packaged build.
+bench: $(if $(PACKAGED),packaged)
+	$(GO) run ./test/bench $(if $(PACKAGED),-bsmtpd "$(abspath $(PACKAGED_BIN))") $(BENCH)
 
 # sim runs many simulation seeds. Example: SEEDS=2000 DAYS=3 TEST=TestClusterWorld make sim.
 sim:

@@ -4,7 +4,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /out/bsmtpd ./cmd/bsmtpd
+RUN CGO_ENABLED=0 go build -trimpath -pgo=deploy/bsmtpd.pgo -ldflags=-s -o /out/bsmtpd ./cmd/bsmtpd
 
 FROM debian:bookworm-slim
 # CA certificates for verifying remote servers.

@@ -5,6 +5,7 @@
 #   VERSION      package version, such as v1.2.3 (default: the binary's version)
 #   MAINTAINER   "Name <address>" (default: the git user)
 #   OUT          output directory (default: bin)
+#   PGO          off builds without profile-guided optimization
 #   CGO_ENABLED  0 builds a static program, for systems with an older C library than this one
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -21,9 +22,9 @@ if git rev-parse HEAD >/dev/null 2>&1; then
 	export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 fi
 if [ -z "${PROGRAM:-}" ]; then
-	# These flags leave the compiled packages of "make build" valid, so only the link is repeated.
+	# These flags leave the compiled packages of "make packaged" valid, so only the link is repeated.
 	PROGRAM=$work/bsmtpd
-	make -s build BIN="$PROGRAM" BUILD_FLAGS="-buildvcs=$git -ldflags=-s"
+	make -s packaged PACKAGED_BIN="$PROGRAM" BUILD_FLAGS="-buildvcs=$git -ldflags=-s"
 fi
 PROGRAM=$(realpath "$PROGRAM")
 version=${VERSION:-$("$PROGRAM" --version | sed 's/.* //')}

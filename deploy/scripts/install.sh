@@ -3,7 +3,7 @@
 # and "make deb".
 #
 #   install.sh install|uninstall
-#   PROGRAM     prebuilt binary (default: bin/bsmtpd, rebuilt if outdated)
+#   PROGRAM     prebuilt binary (default: bin/packaged/bsmtpd, rebuilt if outdated)
 #   PREFIX      installation prefix (default: /usr/local)
 #   SYSCONFDIR  configuration root (default: /etc, or PREFIX/etc for a custom prefix)
 #   DESTDIR     staging directory; only copies files, without creating the user
@@ -23,7 +23,7 @@ zsh=$to/share/zsh/site-functions
 newer() { find . -type f -newer "$1" -not -path './.*' -not -path './bin/*' -not -path './data/*' -not -path './cluster-data/*' -not -name '*_test.go' -not -name '*.md' -print -quit; }
 
 find_program() {
-	program=$PWD/bin/bsmtpd
+	program=$PWD/bin/packaged/bsmtpd
 	if [ -n "${PROGRAM:-}" ]; then
 		program=$(realpath "$PROGRAM")
 		return
@@ -37,10 +37,15 @@ find_program() {
 	[ -n "$why" ] || return 0
 	# Under sudo there is often no go on the path.
 	if ! command -v "${GO:-go}" >/dev/null; then
-		echo "$program $why, and ${GO:-go} is not in PATH; run \"make build\" first, as a user with Go installed" >&2
+		if [ -x bin/bsmtpd ] && [ -z "$(newer bin/bsmtpd)" ]; then
+			echo "installing the development build bin/bsmtpd; for an optimized one, run \"make packaged\" first" >&2
+			program=$PWD/bin/bsmtpd
+			return
+		fi
+		echo "$program $why, and ${GO:-go} is not in PATH; run \"make packaged\" first, as a user with Go installed" >&2
 		exit 1
 	fi
-	make --no-print-directory build
+	make --no-print-directory packaged
 }
 
 put() { install -D -m "$1" "$2" "$3"; } # put MODE FILE WHERE
@@ -60,7 +65,7 @@ install_files() {
 	gzip -9n "$texts"/*.1
 	install -D -m 644 -t "$to/share/man/man1" "$texts"/*.1.gz
 	# The manual keeps the layout of the source tree, so that its relative links work.
-	find README.md CONTRIBUTING.md doc deploy -type f -not -name '*.go' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
+	find README.md CONTRIBUTING.md doc deploy -type f -not -name '*.go' -not -name '*.pgo' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
 		put 644 "$text" "$to/share/doc/bsmtpd/$text"
 		# Operators' configurations may include these files from contrib/, so they are installed there too.
 		case $text in deploy/freeradius/* | deploy/nftables/* | deploy/prometheus/*)
