@@ -38,6 +38,11 @@ func (r Reader) ListEnforced(scope Scope) (bool, error) {
 	if err != nil || mark == nil && scope.Domain == "" {
 		return false, err
 	}
+	if mark == nil { // usually the account has none either, so the settings do not matter
+		if inherited, err := r.R.Get(Scope{Login: scope.Login}.EnforcedKey()); inherited == nil {
+			return false, err
+		}
+	}
 	own, err := r.Settings(scope)
 	if err == nil && own[KeyRecipients] == "" && scope.Domain != "" {
 		return r.ListEnforced(Scope{Login: scope.Login})
