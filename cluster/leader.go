@@ -112,6 +112,9 @@ func (n *Node) leadershipLoop() {
 		case <-n.stop:
 			return
 		case isLeader := <-n.raft.LeaderCh():
+			if n.trans != nil {
+				n.trans.NotifyLeadership(isLeader)
+			}
 			if isLeader && n.beginTerm() {
 				n.log.Info("this node is now the leader", "term", n.raft.CurrentTerm())
 				n.setLeading(true)

@@ -20,7 +20,8 @@ type idleFollowers struct {
 	lastIndex func() (uint64, error) // of the local log
 	stop      <-chan struct{}        // closed to prevent pauses
 
-	mu      sync.Mutex // guards resumed
+	mu      sync.Mutex // guards the fields below
+	deposed bool
 	resumed map[raft.ServerID]chan struct{}
 }
 
@@ -34,7 +35,7 @@ func (f *idleFollowers) sending(id raft.ServerID, args *raft.AppendEntriesReques
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// The lock ensures that a new entry is either seen here or followed by resumeAll.
-	if last, err := f.lastIndex(); err == nil && last == args.PrevLogEntry && f.resumed[id] == nil {
+	if last, err := f.lastIndex(); err == nil && last == args.PrevLogEntry && f.resumed[id] == nil && !f.deposed {
 		f.resumed[id] = make(chan struct{})
 	}
 }
@@ -76,3 +77,12 @@ func (f *idleFollowers) resumeAll() {
 
 // NotifyStored resumes replication to idle followers. It must be called after each append to the local log.
 func (t *Transport) NotifyStored() { t.idle.resumeAll() }
+
+// NotifyLeadership must be called when this node gains or loses leadership. Raft stops its heartbeats only when
+// replication has ended, and a follower that still receives them refuses to elect another leader.
+func (t *Transport) NotifyLeadership(isLeader bool) {
+	t.idle.mu.Lock()
+	t.idle.deposed = !isLeader
+	t.idle.mu.Unlock()
+	t.idle.resumeAll()
+}

@@ -117,6 +117,12 @@ func TestReplicationPausesWhileIdle(t *testing.T) {
 				t.Error("a follower that may have restarted did not get the commit index")
 			}
 		})
+		run("no pause after losing leadership", func(t *testing.T, leader, follower *idleNode) {
+			leader.NotifyLeadership(false)
+			if time.Sleep(10 * testCommitTimeout); follower.requests.Load() < 2 {
+				t.Errorf("replication is still paused after %d requests", follower.requests.Load())
+			}
+		})
 		run("steps down for a higher term", func(t *testing.T, leader, follower *idleNode) {
 			follower.NotifyCommit(t.Context(), "c", leader.raft.CurrentTerm()+1, 1)
 			if time.Sleep(testElectionTimeout / 3); leader.raft.State() == raft.Leader {
