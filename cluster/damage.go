@@ -83,6 +83,11 @@ func (n *Node) dropDamage(readErr error) bool {
 		return false
 	}
 	gaps, err := n.db.Locate(d)
+	if err == nil && len(gaps) == 0 && n.db.HasDamagedFilter(d.File) {
+		n.metrics.badReads.Inc()
+		n.log.Error("a Bloom filter of the state store is damaged; no mail is affected, but check the disk", "error", d)
+		return true
+	}
 	allDropped := true
 	for i := 0; err == nil && i < len(gaps); i++ {
 		if e, ok := machine.ExpendableIn(gaps[i].Range); ok && (e.Isolated || !n.hasPeers()) {

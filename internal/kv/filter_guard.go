@@ -1,9 +1,13 @@
 package kv
 
 import (
+	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
 )
 
 // filterGuard keeps records readable if a table's Bloom filter is damaged. Pebble's Get would fail for every key in
@@ -35,4 +39,29 @@ func getByScan(r iterSource, key []byte) (value []byte, err error) {
 		break
 	}
 	return value, err
+}
+
+// HasDamagedFilter reports whether file is a current table whose Bloom filter cannot be read.
+func (s *Store) HasDamagedFilter(file string) bool {
+	runs, release := s.sortedRuns()
+	defer release()
+	return slices.ContainsFunc(slices.Concat(runs...), func(t sortedTable) bool { return t.file == file && t.hasDamagedFilter() })
+}
+
+func (t sortedTable) hasDamagedFilter() bool {
+	r, err := t.open()
+	if err != nil {
+		return false
+	}
+	defer r.close()
+	layout, err := r.reader.Layout()
+	if err != nil || len(layout.Filter) == 0 {
+		return false
+	}
+	b, err := r.reader.BlockReader().Read(context.Background(), block.NoReadEnv, nil, layout.Filter[0].Handle, blockkind.Filter,
+		func(*block.Metadata, []byte) error { return nil })
+	if err == nil {
+		b.Release()
+	}
+	return pebble.IsCorruptionError(err)
 }

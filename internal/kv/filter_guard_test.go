@@ -25,8 +25,12 @@ func TestDamagedBloomFilterHidesNoRecord(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		before := s.HasDamagedFilter(table.file)
 		f.WriteAt(make([]byte, 20), int64(layout.Filter[0].Offset))
 		f.Close()
+		if after := s.HasDamagedFilter(table.file); before || !after {
+			t.Errorf("HasDamagedFilter returned %v before the damage, and %v after it", before, after)
+		}
 	}
 	release()
 	s.Close()

@@ -267,7 +267,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	if err := db.CheckFiles(); err != nil {
 		v.reportDamagedBlocks(db, err)
 	} else {
-		v.pass("blocks", "all block checksums are valid")
+		v.pass("blocks", "the checksums of all records are valid")
 	}
 	c := Check{Name: "mail"}
 	lost, onlyTrash := false, true
