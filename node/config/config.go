@@ -237,18 +237,23 @@ type Raft struct {
 // Store holds the settings of the state store.
 type Store struct {
 	CacheSize    mail.Size `key:"cache_size" default:"0" doc:"Size of the block cache. With 0, it is 1/16 of the memory of the machine or container, or of GOMEMLIMIT if that is lower, from 16 to 128 MiB."`
-	MemtableSize mail.Size `key:"memtable_size" default:"0" doc:"Size of each in-memory write buffer (memtable). There are at most four. With 0, it is 1/128 of that memory, from 4 to 32 MiB."`
+	MemtableSize mail.Size `key:"memtable_size" default:"0" doc:"Size of each in-memory write buffer (memtable). There are at most four. With 0, it is 1/128 of that memory, from 4 to 32 MiB, and at most 1/8 of low_space.hard_bytes."`
 }
 
 // assumedMemory replaces an unknown amount of memory.
 const assumedMemory = 1 << 30
 
-// FitMemory returns s with the automatic sizes filled in. memory is what the process may use, or 0 if that is unknown.
-func (s Store) FitMemory(memory mail.Size) Store {
+// StoreSizes returns n.Store with the automatic sizes filled in. memory is what the process may use, or 0 if that is
+// unknown.
+func (n Node) StoreSizes(memory mail.Size) Store {
 	memory = cmp.Or(memory, assumedMemory)
+	memtable := min(memory/128, 32<<20)
+	if reserve := n.LowSpace.HardBytes; reserve > 0 { // all four must fit into half of the free space reserve
+		memtable = min(memtable, reserve/8)
+	}
 	return Store{
-		CacheSize:    cmp.Or(s.CacheSize, min(max(memory/16, 16<<20), 128<<20)),
-		MemtableSize: cmp.Or(s.MemtableSize, min(max(memory/128, 4<<20), 32<<20)),
+		CacheSize:    cmp.Or(n.Store.CacheSize, min(max(memory/16, 16<<20), 128<<20)),
+		MemtableSize: cmp.Or(n.Store.MemtableSize, max(memtable, 4<<20)),
 	}
 }
 
@@ -294,7 +299,7 @@ func (n Node) Check() error {
 	errs.sizeRange("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
 	errs.sizeRange("raft.keep_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
 	errs.durationRange("raft.keep_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
-	store := n.Store.FitMemory(0)
+	store := n.StoreSizes(0)
 	errs.sizeRange("store.cache_size", store.CacheSize, 1<<20, 1<<40)
 	errs.sizeRange("store.memtable_size", store.MemtableSize, 1<<20, 1<<30)
 	errs.failIf(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)

@@ -18,8 +18,11 @@ func TestStoreSizesFollowTheMemory(t *testing.T) {
 		{128 << 20, Store{CacheSize: 1 << 30}, Store{1 << 30, 4 << 20}},
 		{1 << 40, Store{MemtableSize: 1 << 20}, Store{128 << 20, 1 << 20}},
 	} {
-		if got := tc.set.FitMemory(tc.memory); got != tc.want {
+		if got := (Node{Store: tc.set}).StoreSizes(tc.memory); got != tc.want {
 			t.Errorf("%v with %s: got %v, want %v", tc.set, tc.memory, got, tc.want)
 		}
+	}
+	if got := (Node{LowSpace: LowSpace{HardBytes: minHardBytes}}).StoreSizes(1 << 40).MemtableSize; got != 16<<20 {
+		t.Errorf("with the lowest free space reserve, a memtable has %s", got)
 	}
 }
