@@ -160,7 +160,7 @@ func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Se
 			window, found = window[:0], false // if there are no records, all older ones have been pruned too
 			for k, v := range r.R.Scan(auditKey(from), auditKey(before), &err) {
 				found = true
-				if folded = appendLower(folded[:0], v); !bytes.Contains(folded, needle) {
+				if folded = appendLower(folded[:0], v); !bytes.Contains(folded, needle) && kv.CheckLimits(v) == nil { // malformed ones are reported
 					continue
 				}
 				if rec, err := decodeAuditRecord(k, v); err != nil {
