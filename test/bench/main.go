@@ -47,7 +47,7 @@ func scenarios() []scenario {
 		{"halfdead", "10 messages for each of 5,000 destinations, with and without 5,000 unresponsive destinations", 15 * time.Minute, relayHalfDead},
 		{"drain", "flush 20,000 queued messages of 4 KiB to one customer's server", 8 * time.Minute, drain},
 		{"line", "flush a queue over a 1 Mbit/s link with a 200 ms round trip", 8 * time.Minute, drainSlowLink},
-		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 30 * time.Minute, deepQueue},
+		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 45 * time.Minute, deepQueue},
 		{"pages", "portal response times with 100,000 accounts and 1,000,000 messages", 25 * time.Minute, portalLatency},
 		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, loginLatency},
 		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 15 * time.Minute, loginStorm},
@@ -98,7 +98,7 @@ func run(args []string) error {
 	flags.IntVar(&b.rounds, "rounds", 0, "measure each server `N` times (default 3, or 1 with -quick)")
 	flags.BoolVar(&b.skipPeers, "alone", false, "measure bsmtpd without Postfix and Exim")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
-	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm and sweep, N/5 in storm3, N/10 in mx, and 2*N messages in join3; storm duration scales with N")
+	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm, sweep, deep and pages, N/5 in storm3, N/10 in mx, and 2*N messages in join3; storm duration scales with N")
 	flags.Func("store", "keep `SIZE` of mail in mailboxes in the store-* scenarios (default 10GB, or 30MB with -quick)", func(text string) error {
 		size, err := mail.ParseSize(text)
 		if b.storeBytes = int64(size); err == nil && size < 10e6 {
