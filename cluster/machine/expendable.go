@@ -6,7 +6,6 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/record"
-	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
 )
 
@@ -27,14 +26,6 @@ func HistoryKeys() kv.Range { return kv.Prefix(history.Prefix) }
 // removedAccountKeys returns the key range of the markers that hide the history of a removed account from later
 // accounts with the same login.
 func removedAccountKeys() kv.Range { return kv.Prefix(history.TombstoneRecords.Prefix) }
-
-// SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
-// of the records, out of the blocks that mail depends on. They also give the body chunks their own files, which a
-// snapshot installation leaves in place.
-func SplitKeys() [][]byte {
-	chunksFrom, chunksTo := body.ChunkKeyRange()
-	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo}
-}
 
 // expendableKinds lists the expendable ranges that a key may belong to, in key order. Where kinds differ only in a tag
 // after the login, as the filter's caches and the recipient lists do, it has the ranges of the key's login.
