@@ -66,7 +66,7 @@ func (t *Table) Row(cells ...string) {
 	}
 	t.rows = append(t.rows, cells)
 	if t.widthsFixed || len(t.rows) > TableLookahead {
-		t.writeRows()
+		t.WriteRows()
 	}
 }
 
@@ -96,7 +96,7 @@ func (t *Table) Flush() error {
 		return t.csv.finish()
 	}
 	if t.rowCount > 0 {
-		t.writeRows()
+		t.WriteRows()
 	}
 	if t.truncated && t.Err == nil {
 		_, t.Err = io.WriteString(t.w, "(… marks truncated text; use a wider terminal or -o json)\n")
@@ -104,7 +104,8 @@ func (t *Table) Flush() error {
 	return t.Err
 }
 
-func (t *Table) writeRows() {
+// WriteRows writes the buffered rows of a text table, which fixes its column widths. More rows may follow.
+func (t *Table) WriteRows() {
 	if !t.widthsFixed {
 		for _, r := range t.rows {
 			if len(r) < len(t.widths) {

@@ -24,8 +24,10 @@ func queueSummary(a *cli.App) *cobra.Command {
 As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
 10, 20 and so on.
 
-Mailboxes are excluded from TOTAL, and are listed last unless you use --sort. With much
-mail, the first rows appear at once, and the ages of TOTAL follow the list as ALL.
+Mailboxes are excluded from TOTAL, and are listed last unless you use --sort.
+
+With much mail, a table that is sorted by messages, bytes or name starts before all ages
+are counted. TOTAL then shows dashes, and a final row, ALL, has the ages.
 
 To find the source of a flood, use --by sender to group by sender domain, or --by client
 to group by client IP address.`,

@@ -54,7 +54,9 @@ func (p *summaryPrinter) preview(ctx context.Context, cl *client.Client, sortBy 
 		total = newSummaryRow(p.a, p.now, &wire.QueueSummary{Queue: total.name, Messages: first.Messages, Bytes: first.Bytes})
 		total.age, total.state = "-", "ages follow the list"
 	}
-	return cmp.Or(p.printRows(total, rows), p.a.Out.Flush())
+	p.addRows(total, rows)
+	p.table.WriteRows()
+	return cmp.Or(p.table.Err, p.a.Out.Flush())
 }
 
 // print prints the sorted queues, and skips the previewed ones.
@@ -82,7 +84,8 @@ func (p *summaryPrinter) print(queues []*summaryRow) error {
 		a.Note("no queued messages")
 		return nil
 	}
-	if err := p.printRows(total, shown); err != nil {
+	p.addRows(total, shown)
+	if err := p.table.Flush(); err != nil {
 		return err
 	}
 	if n := len(queues) - len(shown); n > 0 && !a.CSV() {
@@ -99,8 +102,8 @@ func (p *summaryPrinter) print(queues []*summaryRow) error {
 	return t.Flush()
 }
 
-// printRows prints rows. The first call starts the table with the total.
-func (p *summaryPrinter) printRows(total *summaryRow, rows []*summaryRow) error {
+// addRows adds rows to the table. The first call starts the table with the total.
+func (p *summaryPrinter) addRows(total *summaryRow, rows []*summaryRow) {
 	if p.table == nil {
 		textWidth := 0
 		for _, q := range rows[:min(len(rows), output.TableLookahead)] {
@@ -110,7 +113,7 @@ func (p *summaryPrinter) printRows(total *summaryRow, rows []*summaryRow) error 
 		p.table = p.a.Table(append(p.ages.columns("QUEUE"), ">QUOTA", "STATE")...)
 		cells := total.cells(p.ages)
 		if p.agesPending {
-			copy(cells[2:], slices.Repeat([]string{"-"}, len(p.ages)))
+			copy(cells[2:], slices.Repeat([]string{"   -"}, len(p.ages))) // leaves space for the counts of later rows
 		}
 		if !p.a.CSV() { // a spreadsheet can compute its own totals
 			p.table.Row(cells...)
@@ -122,7 +125,6 @@ func (p *summaryPrinter) printRows(total *summaryRow, rows []*summaryRow) error 
 		}
 		p.table.Row(q.cells(p.ages)...)
 	}
-	return p.table.Flush()
 }
 
 func (p *summaryPrinter) total(queues []*summaryRow) *summaryRow {
