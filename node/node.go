@@ -221,6 +221,7 @@ func (n *Node) openCluster() error {
 		return err
 	}
 	store := c.Node.StoreSizes(n.opts.Memory)
+	n.log.Info("opening the state store", "cache_size", store.CacheSize, "memtable_size", store.MemtableSize)
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
 		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.advertisedWarnings, SourceIPs: n.scheduler.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.advertisedSettings, JoinSettings: n.joinSettings, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),

@@ -237,7 +237,7 @@ type Raft struct {
 // Store holds the settings of the state store.
 type Store struct {
 	CacheSize    mail.Size `key:"cache_size" default:"0" doc:"Size of the block cache. With 0, it is 1/16 of the memory of the machine or container, or of GOMEMLIMIT if that is lower, from 16 to 128 MiB."`
-	MemtableSize mail.Size `key:"memtable_size" default:"0" doc:"Size of each in-memory write buffer (memtable). There are at most four. With 0, it is 1/128 of that memory, from 4 to 32 MiB, and at most 1/8 of low_space.hard_bytes."`
+	MemtableSize mail.Size `key:"memtable_size" default:"0" doc:"Size of each in-memory write buffer (memtable). There are at most four. With 0, it is 1/128 of the available memory, from 4 to 32 MiB, and at most 1/8 of node.low_space.hard_bytes."`
 }
 
 // assumedMemory replaces an unknown amount of memory.
