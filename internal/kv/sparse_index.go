@@ -136,7 +136,7 @@ func (s *keySet) seek(live *liveView, key []byte) (next string, complete bool) {
 	return next, complete
 }
 
-// load adds the stored keys. It ignores a read error, which is returned to whoever reads the damaged records.
+// load adds the stored keys. It ignores a read error, because a read of the damaged records returns it.
 func (s *keySet) load(live *liveView) {
 	seq := live.seq.Load()
 	it, err := live.NewIter(&pebble.IterOptions{LowerBound: s.From, UpperBound: s.To})
