@@ -131,8 +131,12 @@ func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
 	s.start(victim)
 	s.wantRepaired(victim, 30)
 
-	// In a blob file.
+	// In blob files. A repair covers those of the table in which the damage was found, so there must be only one table.
 	s.copyOutAll(victim)
+	from, to := body.ChunkKeyRange()
+	if err := victim.db.Compact(t.Context(), from, to); err != nil {
+		t.Fatal(err)
+	}
 	victim.Close()
 	for name, data := range allFiles(victim.disk, "/data/state") {
 		if strings.HasSuffix(name, kv.BlobSuffix) {

@@ -314,12 +314,13 @@ func testPrefetchedChunks(t *testing.T, fx *refsFixture) {
 		f.wantOnlyOldChunks()
 	})
 
-	// The block of the applied index also has the record of the staged body, which is then salvaged as a message.
-	for damage, extra := range map[string]int{"": 0, "own/prefetch": 0, "0/applied": 1} {
+	// If the record of the staged body is lost, that body is salvaged as a message.
+	for damage, extra := range map[string]int{"": 0, "own/prefetch": 0, "0/applied": 0, "0/applied B/": 1} {
 		t.Run("salvage "+damage, func(t *testing.T) {
 			f := fx.newFollower(t, nil)
-			if f.must(f.node.closeStores()); damage != "" {
-				damageMiddleOf(t, f.disk, damage)
+			f.must(f.node.closeStores())
+			for _, prefix := range strings.Fields(damage) {
+				damageMiddleOf(t, f.disk, prefix)
 			}
 			h, _ := fx.hostAndOptions(f.disk)
 			res, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/new", Now: 1})
