@@ -195,3 +195,13 @@ func TestPowerCutWhileRetainingAndPruning(t *testing.T) {
 		fx.node.Close()
 	}
 }
+
+// Several retained segments share one flush of the state store, which must precede the truncation.
+func TestPowerCutJustAfterRetaining(t *testing.T) {
+	fx, ids := newRetainedFixture(t)
+	after := fx.disk.CrashClone(vfs.CrashCloneCfg{})
+	fx.node.Close()
+	fx.disk = after
+	fx.start(false)
+	fx.wantReadable(ids, 0)
+}
