@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode"
 
+	"bsmtpd/internal/cborscan"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -128,7 +129,7 @@ func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
 // The store scans only forward, so AuditNewest reads windows of records. They double in size between these limits.
 const (
 	minAuditWindow = 4
-	maxAuditWindow = 256
+	maxAuditWindow = 1024
 )
 
 // AuditNewest iterates over the audit records before a sequence number, newest first. If before is 0, it starts at
@@ -137,8 +138,8 @@ func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 	return r.AuditMentioning("", before, errp)
 }
 
-// AuditMentioning is like AuditNewest, but may skip the records that do not contain text, ignoring case. That is much
-// faster than decoding them.
+// AuditMentioning is like AuditNewest, but may skip the records whose By, Action and Object do not contain text,
+// ignoring case. That is much faster than decoding them.
 func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Seq[AuditRecord] {
 	var needle []byte
 	if !strings.ContainsFunc(text, func(c rune) bool { return c > unicode.MaxASCII }) {
@@ -155,12 +156,16 @@ func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Se
 		}
 		var window []*AuditRecord
 		var folded []byte
+		mentions := func(_ uint64, name []byte) bool {
+			folded = appendLower(folded[:0], name)
+			return bytes.Contains(folded, needle)
+		}
 		for size, found := uint64(minAuditWindow), true; found && before > 1; size = min(2*size, maxAuditWindow) {
 			from := before - min(before, size)
 			window, found = window[:0], false // if there are no records, all older ones have been pruned too
 			for k, v := range r.R.Scan(auditKey(from), auditKey(before), &err) {
 				found = true
-				if folded = appendLower(folded[:0], v); !bytes.Contains(folded, needle) && kv.CheckLimits(v) == nil { // malformed ones are reported
+				if len(needle) > 0 && !auditMayMatch(v, mentions) {
 					continue
 				}
 				if rec, err := decodeAuditRecord(k, v); err != nil {
@@ -181,6 +186,39 @@ func (r Reader) AuditMentioning(text string, before uint64, errp *error) iter.Se
 			before = from
 		}
 	}
+}
+
+// The CBOR map keys that auditMayMatch reads.
+const (
+	auditByField     = 2
+	auditActionField = 3
+	auditObjectField = 4
+)
+
+// auditMayMatch reports whether the By, Action or Object of an encoded record satisfies match. It also returns true
+// for a malformed record, so that decoding reports the damage.
+func auditMayMatch(record cborscan.Value, match func(field uint64, text []byte) bool) bool {
+	return !record.Fields(func(field uint64, v cborscan.Value) bool {
+		if field < auditByField || field > auditObjectField {
+			return true
+		}
+		text, ok := v.Text()
+		return ok && !match(field, text)
+	})
+}
+
+// auditedChanges iterates over the records whose Action ends in " set" or " remove", oldest first. It may yield
+// other records too.
+func (r Reader) auditedChanges(errp *error) iter.Seq[AuditRecord] {
+	isChange := func(field uint64, text []byte) bool {
+		return field == auditActionField && (bytes.HasSuffix(text, []byte(" set")) || bytes.HasSuffix(text, []byte(" remove")))
+	}
+	return kv.ScanFunc(r.R, kv.Range{From: auditKey(1), To: kv.PrefixEnd([]byte(auditPrefix))}, errp, func(key, value []byte) (*AuditRecord, error) {
+		if !auditMayMatch(value, isChange) {
+			return nil, nil
+		}
+		return decodeAuditRecord(key, value)
+	})
 }
 
 func decodeAuditRecord(key, value []byte) (*AuditRecord, error) {

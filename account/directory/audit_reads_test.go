@@ -79,9 +79,10 @@ func TestAuditSearchCrossesWindows(t *testing.T) {
 	fx := newFixture(t)
 	var got, want []uint64
 	for seq := uint64(1); seq <= 70; seq++ {
-		rec := AuditRecord{By: "person/bert"}
+		rec := AuditRecord{By: "person/bert", Reason: "for anna"}
 		if seq < 15 || seq > 60 {
-			rec.By, want = "person/Anna", slices.Insert(want, 0, seq)
+			field := []*string{&rec.By, &rec.Action, &rec.Object}[seq%3]
+			*field, want = "person/Anna", slices.Insert(want, 0, seq)
 		}
 		fx.appendAndCopyAudit(1, rec)
 	}

@@ -144,7 +144,7 @@ type auditedRoute struct {
 // customer or a partner.
 func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
 	routes := map[string]nexthop.Route{} // by AuditRecord.Object
-	for rec := range r.Audit(0, &err) {
+	for rec := range r.auditedChanges(&err) {
 		kind, verb, _ := strings.Cut(rec.Action, " ")
 		if kind != "account" && kind != "domain" || verb != "set" && verb != "remove" {
 			continue
