@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -206,66 +205,6 @@ func hasReplyClass(text string, class byte) bool {
 	return len(text) > 3 && text[0] == class && '0' <= text[1] && text[1] <= '9' && '0' <= text[2] && text[2] <= '9' && (text[3] == ' ' || text[3] == '-')
 }
 
-// CountSenders computes statistics on queued mail, grouped by sender domain.
-func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*queueStats, error) {
-	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
-		if len(msg.From) == 0 {
-			return wire.NullSender, nil
-		}
-		return string(msg.From[bytes.LastIndexByte(msg.From, '@')+1:]), nil
-	})
-}
-
-// countMessages computes statistics on queued mail, grouped by the name that groupBy returns. It skips mailboxes
-// and quarantines.
-func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spool.MessageSummary) (string, error)) (*queueStats, error) {
-	now := h.Node.Now()
-	out := &queueStats{at: time.Now()}
-	byName := map[string]*wire.QueueAge{}
-	rd := h.Node.Spool()
-	var err error
-	n := 0
-	var m spool.MessageSummary // declared here, so that it is allocated only once
-	for m = range rd.Summaries(&err) {
-		if n++; n%endpoint.PageSize == 0 && isClosed(stop) {
-			return nil, errStopped
-		}
-		name, nerr := groupBy(&m)
-		if nerr != nil {
-			return nil, nerr
-		}
-		row := byName[name]
-		if row == nil {
-			if len(byName) >= maxSenders {
-				name = otherSenders
-			}
-			if row = byName[name]; row == nil {
-				row = &wire.QueueAge{Name: name, Oldest: m.Arrived.Std()}
-				byName[name] = row
-			}
-		}
-		row.Messages++
-		row.Bytes += m.Size
-		row.Ages[queues.AgeBucket(now.Sub(m.Arrived))]++
-		if at := m.Arrived.Std(); at.Before(row.Oldest) {
-			row.Oldest = at
-		}
-	}
-	if err != nil && mail.KindOf(err) != mail.Broken {
-		return nil, err
-	}
-	for _, row := range byName {
-		out.add(row)
-	}
-	return out, nil
-}
-
-// At most maxSenders domains or clients are counted individually. The rest are grouped as otherSenders.
-const (
-	maxSenders   = 100_000
-	otherSenders = "others"
-)
-
 // sortKeys maps each value of wire.QueuesView.Sort to its sort key. Rows are sorted by descending key, then by
 // name.
 var sortKeys = map[string]func(*wire.QueueAge) int64{
@@ -329,21 +268,4 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 		out.Next = strconv.FormatInt(sortKey(last), 10) + queues.CursorSep + last.Name
 	}
 	return &endpoint.Response[wire.QueuesPage]{Body: out}, nil
-}
-
-// countClients computes statistics on queued mail, grouped by client IP address.
-func (h *OverviewHandler) countClients(stop <-chan struct{}) (*queueStats, error) {
-	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
-		addr, err := h.Search.ClientAddr(msg.ID, func() (*spool.Message, error) {
-			m, ok, err := h.Node.Spool().Message(msg.Queue, msg.ID)
-			if !ok {
-				return nil, err
-			}
-			return &m, err
-		})
-		if err != nil || !addr.IsValid() {
-			return wire.NoClient, err
-		}
-		return addr.String(), nil
-	})
 }

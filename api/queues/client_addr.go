@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"bsmtpd/api/endpoint"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
@@ -11,22 +12,41 @@ import (
 	"bsmtpd/spool/listing"
 )
 
-// ClientAddr returns the IP address of the SMTP client that sent a message, or the zero address if there is none,
-// as for a locally generated notice. It uses the history. If the history is disabled or has expired, it calls
-// loadMessage and parses the first Received header, which this server added. Corrupt data yields the zero address
-// here and is reported when the message is read.
-func (s *Search) ClientAddr(id mail.ID, loadMessage func() (*spool.Message, error)) (zero netip.Addr, err error) {
-	addr, err := s.Node.History().ClientAddr(id)
-	if addr.IsValid() || err != nil && mail.KindOf(err) != mail.Broken {
-		return addr.Unmap(), err
+// ClientAddrs returns the IP address of the SMTP client that sent each queued message, or the zero address if there is
+// none, as for a locally generated notice. messages must be in descending order of ID.
+func (s *Search) ClientAddrs(messages []spool.MessageSummary) ([]netip.Addr, error) {
+	ids := make([]mail.ID, len(messages))
+	for i, m := range messages {
+		ids[i] = m.ID
 	}
-	m, err := loadMessage()
-	if err != nil && mail.KindOf(err) != mail.Broken {
-		return zero, err
+	return s.clientAddrs(ids, func(i int) (spool.Message, bool, error) { return s.Node.Spool().Message(messages[i].Queue, ids[i]) })
+}
+
+// clientAddrs looks up client addresses in the history. If that is disabled or has expired, it calls loadMessage and
+// uses receivedFrom. Corrupt data yields the zero address here and is reported when the message is read. ids must be in
+// descending order.
+func (s *Search) clientAddrs(ids []mail.ID, loadMessage func(i int) (spool.Message, bool, error)) ([]netip.Addr, error) {
+	addrs, err := s.Node.History().ClientAddrs(ids...)
+	if endpoint.IgnoreCorrupt(err) != nil {
+		return nil, err
 	}
-	if err != nil || m == nil {
-		return zero, nil
+	for i := range addrs {
+		if addrs[i] = addrs[i].Unmap(); addrs[i].IsValid() {
+			continue
+		}
+		m, ok, err := loadMessage(i)
+		if err = endpoint.IgnoreCorrupt(err); ok && err == nil {
+			addrs[i], err = s.receivedFrom(&m)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
+	return addrs, nil
+}
+
+// receivedFrom returns the client address in a message's first Received header, which this server added.
+func (s *Search) receivedFrom(m *spool.Message) (zero netip.Addr, err error) {
 	header := mimeparse.Open(strings.NewReader(m.PrependHeaders), mimeparse.Primary).Header
 	if header.Get("Received") == "" { // it is prepended only if it has the queue ID
 		if header, err = listing.Header(s.Node.Spool(), m, "Received"); body.IsRemoteError(err) {
@@ -60,10 +80,10 @@ func (s *Search) matchesClient(m *Matcher, msg *spool.Message, errp *error) bool
 	if !m.client.IsValid() {
 		return true
 	}
-	addr, err := s.ClientAddr(msg.ID, func() (*spool.Message, error) { return msg, nil })
+	addrs, err := s.clientAddrs([]mail.ID{msg.ID}, func(int) (spool.Message, bool, error) { return *msg, true, nil })
 	if err != nil {
 		*errp = err
 		return false
 	}
-	return addr.IsValid() && m.client.Contains(addr)
+	return m.client.Contains(addrs[0])
 }

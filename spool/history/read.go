@@ -45,18 +45,51 @@ func (r Reader) Lookup(id AttemptID, login mail.Login, mailboxes ...mail.Login) 
 	return out, err
 }
 
-// ClientAddr returns the IP address of the client that sent a message. The address is invalid if it was never
-// recorded or has expired.
-func (r Reader) ClientAddr(id mail.ID) (addr netip.Addr, err error) {
-	lower := appendID([]byte(attemptPrefix), id)
-	for k, v := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
-		if key, ok := parseKey(k); !ok || key.attempt != (AttemptID{ID: id}) {
-			continue
+// ClientAddrs returns the IP address of the client that sent each message. ids must be in descending order, and may
+// repeat. An address is invalid if it was never recorded, has expired or cannot be decoded.
+func (r Reader) ClientAddrs(ids ...mail.ID) ([]netip.Addr, error) {
+	addrs := make([]netip.Addr, len(ids))
+	for done := 0; done < len(ids); {
+		n, err := r.scanClientAddrs(ids[done:], addrs[done:])
+		if err != nil {
+			return addrs, err
 		}
-		a, _, err := decodeAttempt(v)
-		return a.Client, err
+		done += n
 	}
-	return addr, err
+	return addrs, nil
+}
+
+// scanClientAddrs fills a prefix of addrs and returns its length, which is at least 1. It stops where a new seek is
+// faster. The keys sort by descending ID, like ids.
+func (r Reader) scanClientAddrs(ids []mail.ID, addrs []netip.Addr) (n int, err error) {
+	lower, last := appendID([]byte(attemptPrefix), ids[0]), appendID([]byte(attemptPrefix), ids[len(ids)-1])
+	skipped := 0
+	for k, v := range r.R.Scan(lower, kv.PrefixEnd(last), &err) {
+		key, ok := parseKey(k)
+		skipped++
+		for ok && n < len(ids) && ids[n] > key.attempt.ID { // the message has no record
+			n++
+		}
+		for ; ok && n < len(ids) && key.attempt == (AttemptID{ID: ids[n]}); n++ {
+			addrs[n], skipped = peekClient(v), 0
+		}
+		if n == len(ids) || n > 0 && skipped > maxSkipped {
+			return n, err
+		}
+	}
+	return len(ids), err
+}
+
+// peekClient returns the client address of an encoded attempt.
+func peekClient(v []byte) netip.Addr {
+	r := recordReader{b: v}
+	r.checkVersion()
+	r.take(2) // flags and verdict
+	r.time()
+	if addr, _ := netip.AddrFromSlice(r.take(uint64(r.byte()))); r.err == nil {
+		return addr
+	}
+	return netip.Addr{}
 }
 
 // decodeAttemptID decodes the part of an account index key that follows the login.
