@@ -16,15 +16,16 @@ const maxOutlineReads = 10 * queues.MaxQuickScan
 var errOutlineTooSlow = errors.New("the state of too many queues depends on their messages")
 
 // quickQueueStats returns the cached queue statistics. If there are none yet and counting would take long, it starts
-// the count and returns the result of outlineQueues instead.
+// the count and returns one result of outlineQueues until the count is complete.
 func (h *OverviewHandler) quickQueueStats(ctx context.Context) (*queueStats, error) {
 	cache := h.caches.queues
-	if !cache.hasValue() {
-		stats, err := h.outlineQueues(ctx.Done())
-		if err == nil && stats.Total.Messages+stats.mailboxes.Messages > queues.MaxQuickScan {
-			cache.start()
-			return stats, nil
-		}
+	if stats, ok, err := cache.peek(); ok {
+		return stats, err
+	}
+	stats, err := h.outlineQueues(ctx.Done())
+	if err == nil && stats.Total.Messages+stats.mailboxes.Messages > queues.MaxQuickScan {
+		cache.startWith(stats)
+		return stats, nil
 	}
 	return cache.get(ctx)
 }

@@ -34,6 +34,7 @@ type statsCache[T any] struct {
 	running bool
 	lastGet time.Time
 	ready   chan struct{} // closed once the first result is available
+	isSet   bool          // value is a result, or was given to startWith
 	value   T
 	err     error
 }
@@ -42,11 +43,23 @@ func newStatsCache[T any](compute func(stop <-chan struct{}) (T, error), rest fl
 	return &statsCache[T]{compute: compute, rest: rest, stop: make(chan struct{})}
 }
 
-// hasValue reports whether get would return without waiting.
-func (c *statsCache[T]) hasValue() bool {
+// peek returns the latest or interim value without waiting, and reports whether there is one. It keeps the refresh
+// loop running, but does not start it.
+func (c *statsCache[T]) peek() (value T, ok bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.running && isClosed(c.ready)
+	c.lastGet = time.Now()
+	return c.value, c.isSet, c.err
+}
+
+// startWith starts the refresh loop. Until its first result, peek returns interim.
+func (c *statsCache[T]) startWith(interim T) {
+	c.start()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.isSet {
+		c.value, c.isSet, c.err = interim, true, nil
+	}
 }
 
 // start records a request, and starts the refresh loop if the cache is idle. It returns c.ready.
@@ -84,7 +97,7 @@ func (c *statsCache[T]) run() {
 		v, err := c.compute(c.stop)
 		elapsed := time.Since(start)
 		c.mu.Lock()
-		c.value, c.err = v, err
+		c.value, c.isSet, c.err = v, true, err
 		select {
 		case <-c.ready:
 		default:
@@ -101,7 +114,7 @@ func (c *statsCache[T]) run() {
 		c.mu.Lock()
 		if time.Since(c.lastGet) > cacheIdleTimeout {
 			var zero T
-			c.value, c.running = zero, false
+			c.value, c.isSet, c.running = zero, false, false
 			c.mu.Unlock()
 			return
 		}
