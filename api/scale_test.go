@@ -152,6 +152,11 @@ func TestQuickOverviewLacksOnlyTheAges(t *testing.T) {
 	if n := fx.messageReads.Load(); n == 0 || n > 6 {
 		t.Errorf("read %d messages, want only those of three queues", n)
 	}
+	fx.messageReads.Store(0)
+	fx.admin.QuickOverview(fx.ctx())
+	if n := fx.messageReads.Load(); n != 0 {
+		t.Errorf("a second request read %d messages, want none", n)
+	}
 }
 
 func TestQuarantineIsListedNewestFirstAmongOtherMail(t *testing.T) {
@@ -168,5 +173,15 @@ func TestQuarantineIsListedNewestFirstAmongOtherMail(t *testing.T) {
 			t.Fatalf("after %q: got %+v\nwant %+v", after, got, want[i:])
 		}
 		after = want[i].Ref()
+	}
+}
+
+func TestHeldMailIncludesSuspendedQueues(t *testing.T) {
+	fx := newFixture(t)
+	fx.fillQueues("account", 3, 1)
+	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/a000", wire.QueueHold{Reason: "moving"}))
+	noError(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "account/a002", Reason: "not paid"}))
+	if got := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{State: wire.StateHold}, client.Page{})); len(got) != 2 {
+		t.Errorf("got %+v, want the messages of a000 and a002", got)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file reads single fields of message records. A record that it does not support is decoded as a whole, which
-// also detects any damage.
+// This file reads single fields of message and queue records. A record that it does not support is decoded as a whole,
+// which also detects any damage.
 
 // The CBOR map keys that decodeArrival reads.
 const (
@@ -42,4 +42,15 @@ func (a *Arrival) decodeFast(record cborscan.Value) bool {
 		}
 		return true
 	}) && a.Arrived != 0
+}
+
+// The CBOR map keys that lacksHolds looks for. Both fields are omitted when they are empty.
+const (
+	queueHoldField = 18 // Queue.Hold
+	queueHeldField = 21 // Queue.Held
+)
+
+// lacksHolds reports whether a queue record is well-formed, and has neither a hold nor a held message.
+func lacksHolds(record cborscan.Value) bool {
+	return record.Fields(func(field uint64, _ cborscan.Value) bool { return field != queueHoldField && field != queueHeldField })
 }

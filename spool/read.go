@@ -51,6 +51,16 @@ func (q *Queue) decode(name QueueName, v []byte) error {
 // Queues yields the queues whose names sort after from, in order. It skips undecodable records and reports one in
 // *err at the end.
 func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
+	return r.scanQueues(from, false, err)
+}
+
+// QueuesWithHolds is like Queues, but may skip the queues that have neither a hold nor a held message. That is faster
+// than decoding them, but detects less damage.
+func (r Reader) QueuesWithHolds(from QueueName, err *error) iter.Seq[Queue] {
+	return r.scanQueues(from, true, err)
+}
+
+func (r Reader) scanQueues(from QueueName, onlyHolds bool, err *error) iter.Seq[Queue] {
 	return func(yield func(Queue) bool) {
 		lower, upper := prefixRange([]byte(queuePrefix))
 		if from != "" {
@@ -59,6 +69,9 @@ func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 		var decodeErr error
 		var q Queue
 		for k, v := range r.R.Scan(lower, upper, err) {
+			if onlyHolds && lacksHolds(v) {
+				continue
+			}
 			if derr := q.decode(QueueName(k[len(queuePrefix):]), v); derr != nil {
 				decodeErr = derr
 				continue

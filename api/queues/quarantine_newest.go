@@ -87,7 +87,7 @@ func (s *Search) mergeQuarantines(m *Matcher, after Cursor, errp *error) iter.Se
 				break
 			}
 		}
-		for q := range s.queuesToSearch(m, FirstQuarantine, errp) {
+		for q := range s.queuesToSearch(m, FirstQuarantine, nil, errp) {
 			switch {
 			case q.Messages == 0 || !q.Name.IsQuarantine():
 			case after.ID != 0 && q.Name > after.Queue: // its copy of the cursor's message has not been listed yet

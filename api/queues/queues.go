@@ -78,11 +78,15 @@ func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 
 // AllQueues yields the queues whose names sort after the given one, reading them in pages.
 func AllQueues(rd spool.Reader, after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
+	return paginateQueues(rd.Queues, after, errp)
+}
+
+func paginateQueues(scan func(spool.QueueName, *error) iter.Seq[spool.Queue], after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
 	return endpoint.Paginate(endpoint.PageSize, func(last *spool.Queue, err *error) iter.Seq[spool.Queue] {
 		if last == nil {
-			return rd.Queues(after, err)
+			return scan(after, err)
 		}
-		return rd.Queues(last.Name, err)
+		return scan(last.Name, err)
 	}, errp)
 }
 

@@ -99,7 +99,7 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 		after.Queue = max(after.Queue, FirstQuarantine)
 	}
 	return func(yield func(Hit) bool) {
-		for q := range s.queuesToSearch(m, after.Queue, errp) {
+		for q := range s.queuesToSearch(m, after.Queue, suspensions, errp) {
 			if q.Messages == 0 || !canHaveState(q.Name, m.State) || !mayHaveStateNow(&q, m, suspensions) {
 				continue
 			}
@@ -117,8 +117,9 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] {
 // FirstQuarantine is a name that sorts before all quarantines and after all other queues.
 const FirstQuarantine spool.QueueName = "quarantine/"
 
-// queuesToSearch yields the queues that m covers, starting at from (inclusive).
-func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) iter.Seq[spool.Queue] {
+// queuesToSearch yields the queues that m covers, starting at from (inclusive). A search for held mail may skip
+// queues without holds. It cannot if there are suspensions, which hold mail without changing a queue's record.
+func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, suspensions Suspensions, errp *error) iter.Seq[spool.Queue] {
 	rd := s.Node.Spool()
 	return func(yield func(spool.Queue) bool) {
 		names := m.queues
@@ -138,7 +139,11 @@ func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) i
 		if m.queues != nil {
 			return
 		}
-		for q := range AllQueues(s.Node.Spool(), from, errp) {
+		scan := rd.Queues
+		if m.State == wire.StateHold && len(suspensions) == 0 {
+			scan = rd.QueuesWithHolds
+		}
+		for q := range paginateQueues(scan, from, errp) {
 			if !yield(q) {
 				return
 			}
