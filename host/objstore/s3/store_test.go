@@ -57,6 +57,12 @@ func (n *pipeNet) Addr() net.Addr { return &net.TCPAddr{} }
 // fakeService runs test with a fake clock and a store whose requests, numbered from 1, go to handle.
 func fakeService(t *testing.T, handle func(n int, w http.ResponseWriter, r *http.Request), test func(t *testing.T, s objstore.Store, requests *atomic.Int32)) {
 	t.Helper()
+	fakeServiceIn(t, "test", handle, test)
+}
+
+// fakeServiceIn is like fakeService, with the given value of the region setting.
+func fakeServiceIn(t *testing.T, region string, handle func(n int, w http.ResponseWriter, r *http.Request), test func(t *testing.T, s objstore.Store, requests *atomic.Int32)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var requests atomic.Int32
 		network := &pipeNet{conns: make(chan net.Conn), closed: make(chan struct{})}
@@ -64,7 +70,7 @@ func fakeService(t *testing.T, handle func(n int, w http.ResponseWriter, r *http
 		go server.Serve(network)
 		defer time.Sleep(time.Hour) // lets stalled handlers end
 		defer server.Close()
-		s, err := Open(host.Host{Net: network}, "http://s3.test/mail/p", Config{Region: "test", AccessKey: "id", SecretKey: "HIDDEN"}, nil)
+		s, err := Open(host.Host{Net: network}, "http://s3.test/mail/p", Config{Region: region, AccessKey: "id", SecretKey: "HIDDEN"}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,6 +188,44 @@ func TestFullStoreIsRecognizedByItsMessage(t *testing.T) {
 		}, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
 			if err := s.Put(t.Context(), "a", nil); !errors.Is(err, kind) {
 				t.Errorf("%s: %v", message, err)
+			}
+		})
+	}
+}
+
+// While MinIO starts, it reports no region. Afterward it rejects requests that are not signed for its own.
+func TestDiscoveredRegionIsCorrectedAndAConfiguredOneIsNot(t *testing.T) {
+	handle := func(_ int, w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Query().Has("location"):
+			io.WriteString(w, "<LocationConstraint/>")
+		case !strings.Contains(r.Header.Get("Authorization"), "/test-1/"):
+			w.WriteHeader(http.StatusBadRequest)
+			io.WriteString(w, "<Error><Code>AuthorizationHeaderMalformed</Code><Region>test-1</Region></Error>")
+		case r.Method == http.MethodDelete:
+			w.WriteHeader(http.StatusNoContent)
+		default:
+			w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+			io.WriteString(w, "<ListBucketResult/>")
+		}
+	}
+	for name, request := range map[string]func(context.Context, objstore.Store) error{
+		"put":    func(ctx context.Context, s objstore.Store) error { return s.Put(ctx, "a", []byte("x")) },
+		"delete": func(ctx context.Context, s objstore.Store) error { return s.Delete(ctx, "a") },
+		"list":   func(ctx context.Context, s objstore.Store) error { return s.List(ctx, "", nil) },
+		"get": func(ctx context.Context, s objstore.Store) error {
+			_, err := objstore.ReadAll(ctx, s, "a", 100)
+			return err
+		},
+	} {
+		fakeServiceIn(t, "", handle, func(t *testing.T, s objstore.Store, _ *atomic.Int32) {
+			if err := request(t.Context(), s); err != nil {
+				t.Errorf("%s without a configured region: %v", name, err)
+			}
+		})
+		fakeServiceIn(t, "other-2", handle, func(t *testing.T, s objstore.Store, requests *atomic.Int32) {
+			if err := request(t.Context(), s); !errors.Is(err, objstore.ErrInvalid) || requests.Load() != 1 {
+				t.Errorf("%s with the wrong region: %d requests: %v", name, requests.Load(), err)
 			}
 		})
 	}
