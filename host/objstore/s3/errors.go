@@ -140,11 +140,8 @@ func (s *Store) classifyResponse(e minio.ErrorResponse) failure {
 		return permanent(objstore.ErrDenied, "the clocks of this host and the service differ too much; synchronize them")
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect", "TemporaryRedirect", "IllegalLocationConstraintException":
 		if e.Region != "" {
-			f := permanent(objstore.ErrInvalid, "the bucket is in region %s; correct the s3 setting region or AWS_REGION", s.clean(e.Region))
-			// After these two replies, the S3 client replaces a discovered region, so the next attempt can succeed.
-			// MinIO reports the wrong region while it starts.
-			f.temporary = s.region == "" && (e.Code == "AuthorizationHeaderMalformed" || e.Code == "InvalidRegion")
-			return f
+			cause := fmt.Errorf("the bucket is in region %s; correct the s3 setting region or AWS_REGION (%s)", s.clean(e.Region), e.Code)
+			return failure{kind: objstore.ErrInvalid, cause: cause, temporary: s.updatesRegionAfter(e.Code)}
 		}
 		return failure{kind: objstore.ErrInvalid, cause: fmt.Errorf("check the region and the endpoint (%s)", reply)}
 	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded":

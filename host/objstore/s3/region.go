@@ -28,6 +28,14 @@ func checkRegion(endpoint url.URL, region string) error {
 	return nil
 }
 
+// updatesRegionAfter reports whether an error code makes the S3 client replace its cached region, so that a retry can
+// succeed. The client asks the service for the region unless the settings or the endpoint name it. MinIO's answer can
+// be wrong while it starts.
+func (s *Store) updatesRegionAfter(code string) bool {
+	isDiscovered := s.region == "" && s3utils.GetRegionFromURL(s.location.endpoint) == ""
+	return isDiscovered && (code == "AuthorizationHeaderMalformed" || code == "InvalidRegion")
+}
+
 // correctRegion sends a request for Amazon S3 to the region for which it is signed. The S3 client has a fixed list of
 // regions, and addresses us-east-1 for any other. The signature covers the host, so it is replaced too.
 func correctRegion(req *http.Request, k accessKeys) *http.Request {
