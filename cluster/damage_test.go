@@ -65,15 +65,17 @@ func damageMiddleOfEncrypted(t testing.TB, disk *crashfs.FS, prefix string, keyr
 		return kv.Each(db, kv.Prefix(prefix), func(key, _ []byte) error { keys = append(keys, key); return nil })
 	})
 	names, _ := disk.List("/data/state")
-	for _, name := range names {
-		name = "/data/state/" + name
-		info, _ := disk.Stat(name)
-		for at := int64(20); len(keys) > 0 && at < info.Size()-500 && (path.Ext(name) == ".sst" || path.Ext(name) == ".blob"); at += 1000 {
-			flipBit(t, disk, name, at)
-			if kv.IsDamage(read(func(db *kv.Store) error { _, err := db.Get(keys[len(keys)/2]); return err })) {
-				return
+	for _, step := range []int64{1000, 50} { // the last block of a table can be short
+		for _, name := range names {
+			name = "/data/state/" + name
+			info, _ := disk.Stat(name)
+			for at := int64(20); len(keys) > 0 && at < info.Size()-500 && (path.Ext(name) == ".sst" || path.Ext(name) == ".blob"); at += step {
+				flipBit(t, disk, name, at)
+				if kv.IsDamage(read(func(db *kv.Store) error { _, err := db.Get(keys[len(keys)/2]); return err })) {
+					return
+				}
+				flipBit(t, disk, name, at)
 			}
-			flipBit(t, disk, name, at)
 		}
 	}
 	t.Fatalf("none of the %d records below %q could be damaged", len(keys), prefix)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -48,7 +50,21 @@ func moveToPack(t *testing.T, n *Node, store objstore.Store, bodies map[mail.ID]
 	}
 }
 
-// The last upload and a rewrite are only in the log, and the rewritten object is gone.
+// compactState merges the tables on a stopped node's disk, so that their layout does not depend on when it flushed.
+func compactState(t *testing.T, disk *crashfs.FS) {
+	t.Helper()
+	h, _ := offlineOptions(disk, "/data", "")
+	db, err := datadir.OpenState(h.FS, "/data", datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
+	if err == nil {
+		err = errors.Join(db.Compact(t.Context(), []byte{0}, []byte{0xff}), db.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The last upload and a rewrite are only in the log, and the rewritten object is gone. The first uploads are flushed
+// separately, and are so few that both copies of their records would fit in one block.
 func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	t.Parallel()
 	fx := &fixture{t: t, disk: crashfs.New()}
@@ -71,6 +87,9 @@ func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	}
 	for i := 0; i < 390; i += 5 {
 		moveToPack(t, fx.node, store, bodies, ids[i:i+5])
+		if i == 20 {
+			fx.must(fx.node.db.Flush())
+		}
 	}
 	fx.node.Close()
 	fx.start(false)
@@ -85,6 +104,9 @@ func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	for _, prefixes := range []string{"", "0/applied", "Oa/", "Oc/", "Oi/", "Op/", "Os", "Oc/ Oi/"} {
 		t.Run(prefixes, func(t *testing.T) {
 			disk := fx.disk.CrashClone(vfs.CrashCloneCfg{})
+			if prefixes == "Oc/ Oi/" { // in small tables, these two blocks would also hold both copies of the packs' keys
+				compactState(t, disk)
+			}
 			for prefix := range strings.FieldsSeq(prefixes) {
 				damageMiddleOf(t, disk, prefix)
 			}

@@ -20,10 +20,10 @@ var stablePrefixes = []string{
 
 // SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
 // of the records, out of the blocks that mail depends on. They also give the body chunks their own files, which a
-// snapshot installation leaves in place.
+// snapshot installation leaves in place, and separate the two copies of the object store's records.
 func SplitKeys() [][]byte {
 	chunksFrom, chunksTo := body.ChunkKeyRange()
-	keys := [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo}
+	keys := [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo, body.RemoteSplitKey()}
 	for _, prefix := range stablePrefixes {
 		r := kv.Prefix(prefix)
 		keys = append(keys, r.From, r.To)

@@ -9,9 +9,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// The state has two copies of everything that reading a remote chunk needs, with keys that are far apart: the location
+// The state has two copies of everything that reading a remote chunk needs, in different files: the location
 // under remoteChunkPrefix and packIndexPrefix, and the store and the packs' keys under copyPrefix. A salvage restores
 // each from the other.
+
+// RemoteSplitKey returns a key that lies between the two copies of each record that a remote chunk needs. The state
+// store must begin a new file there, or one block of a small file would hold both copies.
+func RemoteSplitKey() []byte { return []byte(packIndexPrefix) }
 
 // UnknownStoreID is the ObjectStore.ID of a store whose record a salvage could not restore.
 const UnknownStoreID = "unknown"
