@@ -398,7 +398,7 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 	}
 }
 
-// In a small spool, one block holds the records and the index of all messages. Their bodies are lost too.
+// The records, the index and the bodies of all messages are lost.
 func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	t.Parallel()
 	const queue = "account/jansen"
@@ -421,6 +421,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	fx.start(false)
 	fx.must(errors.Join(fx.node.db.Flush(), fx.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
 	fx.node.Close()
+	damageMiddleOf(t, fx.disk, "i/")
 	damageMiddleOf(t, fx.disk, "m/")
 	for _, id := range []mail.ID{old, kept} { // their bodies are in different files
 		damageMiddleOf(t, fx.disk, string(body.ChunkKey(id, 0)))
@@ -434,5 +435,25 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 		return f.Kind == spool.FindingLost && f.ID == old.String() && f.Queue == queue
 	}) {
 		t.Errorf("message %s is not listed: %+v", old, res.Findings)
+	}
+}
+
+// Neither the log nor the history has the message, so only the index by ID names the queues of its copies.
+func TestSalvageKeepsEveryCopyIfASmallTableOfMessagesIsLost(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t)
+	fx.addAccount("jansen", 1<<20)
+	fx.addAccount("devries", 1<<20)
+	sent, err := fx.sendMail("shared", "jansen", "devries")
+	fx.must(err)
+	fx.withoutEarlyLog()
+	fx.node.Close()
+	compactState(t, fx.disk)
+	damageMiddleOf(t, fx.disk, "m/")
+	after, res := salvageAndOpen(t, fx.disk, "/data", atrest.Keyring{})
+	for _, queue := range []spool.QueueName{"account/jansen", "account/devries"} {
+		if got := after.readBody(queue, sent.ID); got != "shared" {
+			t.Errorf("the body in %s is %q: %+v", queue, got, res.Findings)
+		}
 	}
 }

@@ -104,7 +104,7 @@ func TestSalvageKeepsRemoteBodies(t *testing.T) {
 	for _, prefixes := range []string{"", "0/applied", "Oa/", "Oc/", "Oi/", "Op/", "Os", "Oc/ Oi/"} {
 		t.Run(prefixes, func(t *testing.T) {
 			disk := fx.disk.CrashClone(vfs.CrashCloneCfg{})
-			if prefixes == "Oc/ Oi/" { // in small tables, these two blocks would also hold both copies of the packs' keys
+			if prefixes == "Oc/ Oi/" { // in small tables, this damage would also destroy both copies of the packs' keys
 				compactState(t, disk)
 			}
 			for prefix := range strings.FieldsSeq(prefixes) {

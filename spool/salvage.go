@@ -174,7 +174,7 @@ func (s Salvage) restoreBodies(bodies body.Recount) error {
 }
 
 // indexUntraced restores the index records of messages whose record is lost too, for restoreEnvelopes.
-// In a small spool, one block holds both.
+// In a small table of an earlier release, one block can hold both.
 func (s Salvage) indexUntraced() error {
 	if !s.Gaps.Overlaps(kv.Prefix(messagePrefix)) || !s.Gaps.Overlaps(kv.Prefix(idIndexPrefix)) {
 		return nil

@@ -18,12 +18,15 @@ var stablePrefixes = []string{
 	"z",  // audit logs
 }
 
+// messagesSplitKey lies between the index of messages by ID and the messages' records.
+const messagesSplitKey = "m/"
+
 // SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
 // of the records, out of the blocks that mail depends on. They also give the body chunks their own files, which a
-// snapshot installation leaves in place, and separate the two copies of the object store's records.
+// snapshot installation leaves in place. Finally, they separate records that a salvage restores from each other.
 func SplitKeys() [][]byte {
 	chunksFrom, chunksTo := body.ChunkKeyRange()
-	keys := [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo, body.RemoteSplitKey()}
+	keys := [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To, chunksFrom, chunksTo, body.RemoteSplitKey(), []byte(messagesSplitKey)}
 	for _, prefix := range stablePrefixes {
 		r := kv.Prefix(prefix)
 		keys = append(keys, r.From, r.To)
