@@ -18,7 +18,8 @@ import (
 )
 
 // translatedTemplates lists the templates, other than customer-*, that exist in both languages.
-var translatedTemplates = []string{"error", "events", "login", "login-code", "login-link", "partner", "passkey", "profile", "rate-limit", "two-factor", "webhook"}
+var translatedTemplates = []string{"error", "events", "login", "login-code", "login-link", "mailbox", "mailbox-password", "mailbox-remove",
+	"mailboxes", "partner", "passkey", "profile", "rate-limit", "two-factor", "webhook"}
 
 // screenshots records the templates captured so far, as "LANGUAGE/TEMPLATE".
 type screenshots map[string]bool
@@ -36,11 +37,16 @@ func (s screenshots) capture(b *browserTab, user string) {
 		return
 	}
 	s[name] = true
+	b.saveScreenshot(name, chromedp.FullScreenshot(100))
+}
+
+func (b *browserTab) saveScreenshot(name string, screenshot chromedp.Action[[]byte]) {
+	b.t.Helper()
 	file := filepath.Join(*screenshotDir, name+".png")
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		b.t.Fatal(err)
 	}
-	if err := os.WriteFile(file, mustRun(b, chromedp.FullScreenshot(100)), 0o644); err != nil {
+	if err := os.WriteFile(file, mustRun(b, screenshot), 0o644); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -89,6 +95,7 @@ func TestScreens(t *testing.T) {
 		t.Skip("make screens")
 	}
 	fx, s := demo(t), screenshots{}
+	t.Run("README", func(t *testing.T) { captureConsole(t, fx) })
 	fx.cli(t, "rule", "add", "hold", "--subject", "*lottery*", "--reason", "spam run")
 	languages, styles := []displayMode{{language: "en"}, {language: "nl"}}, []displayMode{{narrow: true}, {dark: true}}
 	modes := map[string][]displayMode{"marloes": slices.Concat(languages[:1], styles), "anna": languages[:1], "netwerkhulp": languages, "jansen": slices.Concat(languages, styles)}
@@ -125,7 +132,59 @@ func TestScreens(t *testing.T) {
 			s.capture(b, "jansen")
 		})
 	}
+	// These change the sample data, so they come last.
+	t.Run("user mailbox", func(t *testing.T) { s.captureUserMailbox(t, fx, languages) })
+	t.Run("redelivery", func(t *testing.T) { s.captureRedelivery(t, fx, languages) })
 	s.checkComplete(t)
+}
+
+// captureConsole writes console.png, the README's picture: the Queues page down to the end of its table's form.
+func captureConsole(t *testing.T, fx *fixture) {
+	b := newTab(t, fx, displayMode{}).logIn("marloes")
+	b.open("/queues")
+	const width, margin = 1280, 13
+	bottom := mustRun(b, chromedp.Evaluate[int64](`Math.ceil(document.querySelector("main table").closest("form").getBoundingClientRect().bottom)`))
+	b.do(chromedp.EmulateViewport(width, bottom+margin))
+	b.saveScreenshot("console", chromedp.CaptureScreenshot())
+}
+
+// captureUserMailbox adds a user mailbox, and captures the pages of its user and of the account's owner.
+func (s screenshots) captureUserMailbox(t *testing.T, fx *fixture, modes []displayMode) {
+	const address, page = "sanne@jansen.example", "/my/mailboxes/sanne_jansen.example"
+	fx.addLogin(t, "mailbox", address, "mailbox", "add")
+	for _, mode := range modes {
+		b := newTab(t, fx, mode).logIn(address)
+		b.open("/my/forward")
+		s.capture(b, "sanne")
+	}
+	for _, mode := range modes {
+		b := newTab(t, fx, mode).logIn("jansen")
+		for _, line := range []string{"GET /my/mailboxes", "GET " + page, "GET " + page + "/remove", "POST " + page + "/password secret="} {
+			b.request(line)
+			s.capture(b, "jansen")
+		}
+	}
+}
+
+// captureRedelivery delivers mail of a mirrored domain, and captures the pages that offer to deliver it again.
+func (s screenshots) captureRedelivery(t *testing.T, fx *fixture, modes []displayMode) {
+	const sender = "bert@dakwerk.example"
+	fx.sendMail(t, sender, "Tekening van de dakkapel", sampleBody, "info@jansen.example")
+	fx.cli(t, "account", "set", "jansen", "--route", startCustomerServer(t, "").addr)
+	var delivered struct{ ID string }
+	harness.Retry(t, "the message is delivered", func() error {
+		found := harness.Run(t, "", harness.Program(t), "history", "search", "--from", sender, "--state", "delivered", "-o", "json", "--data", fx.Data)
+		return json.Unmarshal([]byte(found.Stdout), &delivered)
+	})
+	page := delivered.ID + "/again/jansen.example"
+	for _, mode := range modes {
+		b := newTab(t, fx, mode).logIn("jansen")
+		b.open("/my/history/" + page)
+		s.capture(b, "jansen")
+	}
+	b := newTab(t, fx, displayMode{}).logIn("marloes")
+	b.open("/messages/" + page)
+	s.capture(b, "marloes")
 }
 
 // rateLimitedFixture starts a server on which a customer may open one page per minute.
@@ -141,12 +200,18 @@ func rateLimitedFixture(t *testing.T) *fixture {
 func (fx *fixture) withCustomer(t *testing.T) *fixture {
 	t.Helper()
 	fx.cli(t, "account", "add", "jansen")
+	fx.addLogin(t, "customer", "jansen", "account", "password")
+	return fx
+}
+
+// addLogin runs a command that generates a password for name, and records the password for logIn.
+func (fx *fixture) addLogin(t *testing.T, role, name string, command ...string) {
+	t.Helper()
 	var generated struct{ Secret string }
-	if err := json.Unmarshal([]byte(fx.cli(t, "account", "password", "jansen", "--generate", "-o", "json")), &generated); err != nil {
+	if err := json.Unmarshal([]byte(fx.cli(t, append(command, name, "--generate", "-o", "json")...)), &generated); err != nil {
 		t.Fatal(err)
 	}
-	fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{"customer", "jansen", generated.Secret})
-	return fx
+	fx.Doors = append(fx.Doors, struct{ Role, Name, Password string }{role, name, generated.Secret})
 }
 
 func (s screenshots) checkComplete(t *testing.T) {
