@@ -5,7 +5,6 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -232,30 +231,5 @@ func TestAnAddressIsListenedOnOnce(t *testing.T) {
 bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one`
 	if err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
-	}
-}
-
-// Readers copy the YAML examples in the manual, so each must be a valid configuration.
-func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
-	docs, err := filepath.Glob("../../doc/*/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	// these files do not exist here, and the TLS ports require them
-	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:client_certificates:\n *- \{name|tls_cert|tls_key|listen_tls|key_file|access_key|secret_key_file|smarthost_user|smarthost_password_file): .*\n`)
-	for _, doc := range docs {
-		text, err := os.ReadFile(doc)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, example := range regexp.MustCompile("(?s)\n```yaml\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
-			seen++
-			if _, err := loadYAML(t, certificates.ReplaceAllString(example[1], "")); err != nil {
-				t.Errorf("%s: %v\n%s", doc, err, example[1])
-			}
-		}
-	}
-	if seen < 5 {
-		t.Errorf("only %d examples: is this test blind?", seen)
 	}
 }

@@ -1,9 +1,11 @@
-// Package manual reads the project's Markdown pages for the tests that compare them with the code. A [Block] is
-// one code block of a page.
+// Package manual reads the project's Markdown pages for the site generator and for the tests that compare them with
+// the code. A [Block] is one code block of a page, and a [Command] is one shell command in it.
 package manual
 
 import (
+	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -41,11 +43,20 @@ func Files(t testing.TB, root string, extensions ...string) map[string]string {
 	return files
 }
 
-// Block is a fenced code block.
-type Block struct{ Language, Text string }
+// Block is a fenced code block or a span of inline code.
+type Block struct {
+	Language, Text string
+	Inline         bool
+	Page           string // set by [Code]
+	Line           int    // where Text starts in the page
+}
+
+// Position returns the page and line of the block, for error messages.
+func (b Block) Position() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 
 var (
 	fence       = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```")
+	inlineCode  = regexp.MustCompile("``(?s:.+?)``|`[^`]+`")
 	link        = regexp.MustCompile(`\]\(([^:)#\s]*)(?:#([^)]*))?\)`)
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)`)
 	punctuation = regexp.MustCompile(`[^\w -]`)
@@ -53,10 +64,61 @@ var (
 
 // Blocks returns the fenced code blocks of a page in order.
 func Blocks(page string) (blocks []Block) {
-	for _, m := range fence.FindAllStringSubmatch(page, -1) {
-		blocks = append(blocks, Block{m[1], m[2]})
+	for _, m := range fence.FindAllStringSubmatchIndex(page, -1) {
+		blocks = append(blocks, Block{Language: page[m[2]:m[3]], Text: page[m[4]:m[5]], Line: lineAt(page, m[4])})
 	}
 	return blocks
+}
+
+func lineAt(page string, offset int) int { return 1 + strings.Count(page[:offset], "\n") }
+
+// blank overwrites the matches of pattern with spaces, which preserves offsets and line numbers.
+func blank(pattern *regexp.Regexp, page string) string {
+	return pattern.ReplaceAllStringFunc(page, func(match string) string {
+		text := []byte(match)
+		for i, c := range text {
+			if c != '\n' {
+				text[i] = ' '
+			}
+		}
+		return string(text)
+	})
+}
+
+// spans returns the inline code of a page in order.
+func spans(page string) (blocks []Block) {
+	for _, m := range inlineCode.FindAllStringIndex(blank(fence, page), -1) {
+		text := strings.Join(strings.Fields(strings.Trim(page[m[0]:m[1]], "`")), " ")
+		blocks = append(blocks, Block{Text: strings.ReplaceAll(text, `\|`, "|"), Inline: true, Line: lineAt(page, m[0])})
+	}
+	return blocks
+}
+
+// Code returns the code blocks and inline code of all pages below root.
+func Code(t testing.TB, root string) (blocks []Block) {
+	t.Helper()
+	pages := Pages(t, root)
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		for _, b := range append(Blocks(pages[name]), spans(pages[name])...) {
+			b.Page = name
+			blocks = append(blocks, b)
+		}
+	}
+	return blocks
+}
+
+// Link is a relative link or image in a page.
+type Link struct {
+	Path, Anchor string // Path is empty for a link within the page
+	Offset       int    // of Path in the page
+}
+
+// Links returns the relative links of a page in order.
+func Links(page string) (links []Link) {
+	for _, m := range link.FindAllStringSubmatchIndex(blank(inlineCode, blank(fence, page)), -1) {
+		links = append(links, Link{page[m[2]:m[3]], strings.TrimPrefix(page[m[3]:m[1]-1], "#"), m[2]})
+	}
+	return links
 }
 
 // Commands splits a shell block into commands, and joins their continuation lines.
@@ -76,20 +138,28 @@ func CheckLinks(t testing.TB, root string) {
 	t.Helper()
 	pages, seen := Pages(t, root), 0
 	for name, page := range pages {
-		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(page, ""), -1) {
+		for _, l := range Links(page) {
 			seen++
 			target := name
-			if m[1] != "" {
-				target = path.Join(path.Dir(name), m[1])
+			if l.Path != "" {
+				target = path.Join(path.Dir(name), l.Path)
 			}
 			if _, err := fs.Stat(os.DirFS(root), target); err != nil {
 				t.Errorf("%s links to %s, which does not exist", name, target)
-			} else if m[2] != "" && !HasAnchor(pages[target], m[2]) {
-				t.Errorf("%s links to %s#%s, but that page has no such heading", name, target, m[2])
+			} else if l.Anchor != "" && !HasAnchor(pages[target], l.Anchor) {
+				t.Errorf("%s links to %s#%s, but that page has no such heading", name, target, l.Anchor)
 			}
 		}
 	}
 	if seen == 0 {
 		t.Errorf("found no links in %s", root)
 	}
+}
+
+// MatchesAny reports whether a name in the manual, which may contain the wildcard *, matches one of the known names.
+func MatchesAny(name string, known []string) bool {
+	return slices.ContainsFunc(known, func(k string) bool {
+		matched, _ := path.Match(name, k) // a malformed pattern matches nothing
+		return matched
+	})
 }

@@ -31,11 +31,8 @@ func readFile(t *testing.T, name string) string {
 func TestLinksResolve(t *testing.T) { CheckLinks(t, root) }
 
 func TestTheREADMEListsEveryPage(t *testing.T) {
-	readme := readFile(t, "README.md")
-	for name := range Pages(t, root+"/doc") {
-		if !strings.Contains(readme, "(doc/"+name+")") {
-			t.Errorf("README.md does not link to doc/%s", name)
-		}
+	if _, err := Contents(os.DirFS(root)); err != nil {
+		t.Error(err)
 	}
 }
 
