@@ -12,7 +12,7 @@ export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLA
 # Tests are built without cgo, because the external linker would slow down each of the many test binaries.
 test test-integration test-long lint fuzz sim: export CGO_ENABLED = 0
 
-.PHONY: build packaged pgo cache-notice install uninstall deb demo screens cluster provider \
+.PHONY: build packaged pgo cache-notice install uninstall deb demo site screens cluster provider \
 	test test-integration test-long lint fuzz bench sim chaos clean
 
 build: cache-notice
@@ -50,11 +50,16 @@ deb:
 demo: build
 	bin/bsmtpd demo $(if $(KEEP),--keep)
 
+# site writes the manual as a searchable static site to .cache/site. It needs mdBook.
+site:
+	PATH="$(CURDIR)/.cache/mdbook/bin:$$PATH" $(GO) run ./test/scripts/site .cache/site
+
 # screens writes a screenshot of every portal page to .cache/screens. It needs Chromium.
+# To update the README's picture, copy console.png from there to doc.
 screens: build
 	rm -rf .cache/screens
 	BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd \
-		$(GO) test ./test/browser -run Screens -count=1 -v -screens $(CURDIR)/.cache/screens
+		$(GO) test ./test/browser -run Screens -count=1 -v -timeout 1h -screens $(CURDIR)/.cache/screens
 
 # cluster runs three nodes on 127.0.0.2 to 127.0.0.4 until Ctrl-C.
 cluster: build

@@ -19,6 +19,7 @@ const corpusVariable = "BSMTPD_TEST_CORPUS"
 //	corpus/PATH  a file or directory in the corpus
 //	axe          the axe-core script, which checks web pages for accessibility
 //	exim         the Exim binary
+//	mdbook       the binary of the mdBook site generator
 //	minio        the binary of the MinIO S3 server
 //
 // A relative corpus directory is relative to the module root.
@@ -38,10 +39,12 @@ func Path(t testing.TB, name string) string {
 		path, advice = ".cache/axe/axe.min.js", "run test/scripts/peers.sh, which downloads axe-core if npm is installed"
 	case name == "exim":
 		path, advice = ".cache/exim/usr/sbin/exim4", "run test/scripts/peers.sh as root, which unpacks Debian's exim4-daemon-light"
+	case name == "mdbook":
+		path, advice = ".cache/mdbook/bin/mdbook", "run test/scripts/peers.sh, which installs conda-forge's mdbook if micromamba is installed"
 	case name == "minio":
 		path, advice = ".cache/minio/bin/minio", "run test/scripts/peers.sh, which installs conda-forge's minio-server if micromamba is installed"
 	default:
-		t.Fatalf("unknown external test data %q; use corpus, corpus/PATH, axe, exim or minio", name)
+		t.Fatalf("unknown external test data %q; use corpus, corpus/PATH, axe, exim, mdbook or minio", name)
 	}
 	if !filepath.IsAbs(path) {
 		root, err := moduleRoot()

@@ -74,8 +74,9 @@ func TestPathSaysHowToGetMissingData(t *testing.T) {
 		{"corpus/spam", "skip: ", `"External test data" in CONTRIBUTING.md`},
 		{"axe", "skip: ", "test/scripts/peers.sh"},
 		{"exim", "skip: ", "test/scripts/peers.sh"},
+		{"mdbook", "skip: ", "micromamba"},
 		{"minio", "skip: ", "micromamba"},
-		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe, exim or minio"},
+		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe, exim, mdbook or minio"},
 	} {
 		if got := outcome(t, c.name); !strings.HasPrefix(got, c.prefix) || !strings.Contains(got, c.advice) {
 			t.Errorf("%s: got %q, want %q with %q", c.name, got, c.prefix, c.advice)

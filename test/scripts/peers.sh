@@ -2,8 +2,8 @@
 # Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
 # Rspamd, clamd, OpenDKIM, slapd, fetchmail, getmail, mpop, unbound, Knot, PHP, Roundcube, Chromium, headless LibreOffice
 # (a 104 MB download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it
-# is unpacked into .cache/exim. Debian has no S3 server, so micromamba installs MinIO from conda-forge into .cache/minio.
-# No service is started.
+# is unpacked into .cache/exim. Debian 12 has no S3 server and no mdBook, so micromamba installs MinIO and mdBook from
+# conda-forge into .cache/minio and .cache/mdbook. No service is started.
 #
 # Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
 # an argument. Tests that need them are skipped.
@@ -149,10 +149,17 @@ unpack_axe() {
 	rm -rf "$dir"
 }
 
-minio=$root/.cache/minio
-install_minio() {
-	rm -rf "$minio" && mkdir -p "$root/.cache" &&
-		micromamba create -y -q -p "$minio" --override-channels -c conda-forge minio-server </dev/null >"$log" 2>&1
+from_conda() { # from_conda PROGRAM PACKAGE WHAT: installs .cache/PROGRAM/bin/PROGRAM, without which WHAT is not tested
+	local prefix=$root/.cache/$1
+	if [ ! -x "$prefix/bin/$1" ] && command -v micromamba >/dev/null; then
+		echo "installing $2 into .cache/$1"
+		rm -rf "$prefix" && mkdir -p "$root/.cache"
+		if ! micromamba create -y -q -p "$prefix" --override-channels -c conda-forge "$2" </dev/null >"$log" 2>&1; then
+			echo "micromamba create failed; its last lines:"
+			tail -n 3 "$log"
+		fi
+	fi
+	[ -x "$prefix/bin/$1" ] || left_out "$3: no .cache/$1/bin/$1 (conda-forge package $2, which needs micromamba in PATH)"
 }
 
 runs_exim() { [ -x "$exim/usr/sbin/exim4" ] && "$exim/usr/sbin/exim4" -C /dev/null -bV >/dev/null 2>&1; }
@@ -194,14 +201,8 @@ if [ ! -e "$axe" ] && command -v npm >/dev/null; then
 		tail -n 3 "$log"
 	fi
 fi
-if [ ! -x "$minio/bin/minio" ] && command -v micromamba >/dev/null; then
-	echo "installing minio-server into .cache/minio"
-	if ! install_minio; then
-		echo "micromamba create failed; its last lines:"
-		tail -n 3 "$log"
-	fi
-fi
-[ -x "$minio/bin/minio" ] || left_out "a real S3 server: no .cache/minio/bin/minio (conda-forge package minio-server, which needs micromamba in PATH)"
+from_conda minio minio-server "a real S3 server"
+from_conda mdbook mdbook=0.5 "the manual as a site"
 [ -e "$axe" ] || left_out "whether everybody can use the pages: no .cache/axe/axe.min.js (npm package axe-core)"
 runs_exim || left_out "deliveries to a real Exim: no .cache/exim/usr/sbin/exim4 (Debian package exim4-daemon-light, unpacked)"
 exit 0
