@@ -35,8 +35,8 @@ func (p fakePort25) Disconnect(context.Context, mail.Login, *directory.Session, 
 
 func (fx *fixture) grantPort25(login mail.Login, address string) {
 	fx.t.Helper()
-	fx.must(nil, fx.admin.RequestAccess(fx.ctx(), login, wire.PutAccessRequest{Address: address, Ground: "third-party", Why: "asked"}))
-	fx.must(nil, fx.admin.DecideAccess(fx.ctx(), login, wire.PutAccessDecision{Address: address, Decision: "grant", Reason: "well kept"}))
+	fx.must(nil, fx.admin.RequestPort25(fx.ctx(), login, wire.PutPort25Request{Address: address, Ground: "third-party", Why: "asked"}))
+	fx.must(nil, fx.admin.DecidePort25(fx.ctx(), login, wire.PutPort25Decision{Address: address, Decision: "grant", Reason: "well kept"}))
 }
 
 func TestFirewallsGetTheListInThreeFormsAndNoneThatIsInDoubt(t *testing.T) {
@@ -62,7 +62,7 @@ func TestFirewallsGetTheListInThreeFormsAndNoneThatIsInDoubt(t *testing.T) {
 		t.Errorf("a table's name that is more than a name: %d %s", code, text)
 	}
 	for _, a := range []string{"192.0.2.10", "2001:db8::10"} {
-		noError(t, fx.admin.DecideAccess(fx.ctx(), "jansen", wire.PutAccessDecision{Address: a, Decision: "withdraw", Reason: "he has left"}))
+		noError(t, fx.admin.DecidePort25(fx.ctx(), "jansen", wire.PutPort25Decision{Address: a, Decision: "withdraw", Reason: "he has left"}))
 	}
 	if code, _ := export(""); code != 409 {
 		t.Errorf("a list that has become empty: %d", code)
@@ -76,7 +76,7 @@ func TestFirewallsGetTheListInThreeFormsAndNoneThatIsInDoubt(t *testing.T) {
 func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
-	c, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutAccessComplaint{Address: "192.0.2.10", Text: "Subject: pills\n" + strings.Repeat("é", port25.MaxComplaintBytes)})
+	c, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutPort25Complaint{Address: "192.0.2.10", Text: "Subject: pills\n" + strings.Repeat("é", port25.MaxComplaintBytes)})
 	if err != nil || fmt.Sprint(c.Blocks) != "[port relay]" || !strings.HasSuffix(c.Notes[0].Text, "é\n(the rest is left out)\n") {
 		t.Fatal(c.Blocks, err)
 	}
@@ -88,10 +88,10 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}
-	if _, text := fx.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?dns=false&probe=false", ""); strings.Contains(text, "open-relay") || !c.Cut() {
+	if _, text := fx.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?dns=false&probe=false", ""); strings.Contains(text, "open-relay") || !c.IsTruncated() {
 		t.Errorf("no test has found an open relay, and the complaint is cut: %s", text)
 	}
-	if _, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutAccessComplaint{Text: strings.Repeat("\x00\x01\xff picture", 99)}); err == nil {
+	if _, err := fx.admin.Complain(fx.ctx(), "jansen", wire.PutPort25Complaint{Text: strings.Repeat("\x00\x01\xff picture", 99)}); err == nil {
 		t.Error("what is no text is taken for a complaint")
 	}
 	noError(t, fx.setTokens("looks read "+digest("looks")))

@@ -19,13 +19,13 @@ import (
 func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
-	if _, err := fx.admin.Advice(fx.ctx(), "jansen", "", false); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "source_addresses") {
+	if _, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "", false); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "source_addresses") {
 		t.Errorf("without addresses: %v", err)
 	}
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
 	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.10")}
 	yes, nl := true, directory.LocaleNL
-	text := func(adv wire.Advice) string {
+	text := func(adv wire.SetupGuide) string {
 		all := adv.Text
 		for _, s := range adv.Sections {
 			all += "\n## " + s.Title + "\n" + strings.Join(s.Text, "\n")
@@ -38,9 +38,9 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 		}
 		return all
 	}
-	get := func(locale string) wire.Advice {
+	get := func(locale string) wire.SetupGuide {
 		t.Helper()
-		adv, err := fx.admin.Advice(fx.ctx(), "jansen", locale, true)
+		adv, err := fx.admin.SetupGuide(fx.ctx(), "jansen", locale, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,11 +87,11 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 	fx.addAccount("jansen")
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	fx.setDeps(func(d *Deps) { d.MaxMessageSize = func() int64 { return 50_000_000 } })
-	adv, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+	adv, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "en", false)
 	noError(t, err)
 	at := func(what string) int {
 		t.Helper()
-		i := slices.IndexFunc(adv.Sections, func(n wire.AdviceNote) bool { return strings.Contains(fmt.Sprint(n), what) })
+		i := slices.IndexFunc(adv.Sections, func(n wire.SetupSection) bool { return strings.Contains(fmt.Sprint(n), what) })
 		if i < 0 {
 			t.Fatalf("%q is not in %+v", what, adv)
 		}
@@ -128,9 +128,9 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	all := &staticCluster{members: []wire.ClusterMember{{Node: "n1", Sources: []netip.Addr{one}}, {Node: "n2", Sources: []netip.Addr{two, one}}}}
 	fx.setDeps(func(d *Deps) { d.Cluster = all })
 	const missing = "our server n3, n4, whose IP addresses are not shown"
-	advice := func() (wire.Advice, string) {
+	advice := func() (wire.SetupGuide, string) {
 		t.Helper()
-		adv, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+		adv, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "en", false)
 		noError(t, err)
 		return adv, fmt.Sprint(adv)
 	}
@@ -148,7 +148,7 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 		}
 	}
 	all.members[2].Sources = []netip.Addr{}
-	_, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+	_, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "en", false)
 	wantKind(t, err, mail.Conflict, "node n3 because it has no fixed source IP")
 	if s, err := fx.admin.Sources(fx.ctx()); err != nil || !slices.Equal(s.Addresses, []string{"203.0.113.1", "203.0.113.2"}) || !slices.Equal(s.Missing, []string{"n4", "n3"}) {
 		t.Errorf("the list for firewalls: %+v, %v", s, err)

@@ -45,7 +45,7 @@ func TestAddressesToComeAreInTheListBeforeTheirDay(t *testing.T) {
 	}
 	sources("[203.0.113.1]", "[{192.0.2.9 "+put.From+"}]")
 	for locale, want := range map[string]string{"en": "203.0.113.1, 192.0.2.9 (from " + from.Format("2 January 2006") + "). Exempt", "nl": "203.0.113.1, 192.0.2.9 (vanaf "} {
-		adv, err := fx.admin.Advice(fx.ctx(), "jansen", locale, false)
+		adv, err := fx.admin.SetupGuide(fx.ctx(), "jansen", locale, false)
 		if err != nil || !strings.Contains(fmt.Sprint(adv), want) || !strings.Contains(fmt.Sprint(adv), "saddr { 203.0.113.1, 192.0.2.9 }") {
 			t.Errorf("%s: %q is not in %v, %v", locale, want, adv, err)
 		}

@@ -88,6 +88,11 @@ func (s openAPISchema) goType() string {
 	case s.Items != nil:
 		return "[]" + s.Items.goType()
 	case s.Ref != "":
+		for goName, name := range schemaNames {
+			if name == path.Base(s.Ref) {
+				return "wire." + goName
+			}
+		}
 		return "wire." + path.Base(s.Ref)
 	}
 	return ""

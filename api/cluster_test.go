@@ -120,21 +120,21 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if err != nil || c.Leader != "n1" || len(c.Members) != 2 || c.Members[1].Reasons[0] != "it does not answer" {
 		t.Fatal(c, err)
 	}
-	if tok, err := fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{}); err != nil || tok.Token != "bsmtpd1_secret" {
+	if tok, err := fx.admin.CreateClusterToken(fx.ctx(), wire.ClusterTokenRequest{}); err != nil || tok.Token != "bsmtpd1_secret" {
 		t.Fatal(tok, err)
 	}
-	if _, err := fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{Uses: 4, LifeSeconds: 600}); err != nil {
+	if _, err := fx.admin.CreateClusterToken(fx.ctx(), wire.ClusterTokenRequest{Uses: 4, LifeSeconds: 600}); err != nil {
 		t.Fatal(err)
 	}
-	_, err = fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{Uses: 101})
+	_, err = fx.admin.CreateClusterToken(fx.ctx(), wire.ClusterTokenRequest{Uses: 101})
 	wantKind(t, err, mail.Invalid, "uses")
-	_, err = fx.admin.MakeClusterToken(fx.ctx(), wire.ClusterTokenOrder{LifeSeconds: 5})
+	_, err = fx.admin.CreateClusterToken(fx.ctx(), wire.ClusterTokenRequest{LifeSeconds: 5})
 	wantKind(t, err, mail.Invalid, "life_seconds")
 	all, err := fx.admin.ClusterTokens(fx.ctx())
 	if err != nil || len(all) != 1 || all[0].Token != "" || all[0].Used[0] != "n2" {
 		t.Fatal(all, err)
 	}
-	if err := fx.admin.DropClusterToken(fx.ctx(), "ab"); err != nil {
+	if err := fx.admin.RevokeClusterToken(fx.ctx(), "ab"); err != nil {
 		t.Fatal(err)
 	}
 	if l, err := fx.admin.Transfer(fx.ctx(), "n2"); err != nil || l.Leader != "n2" {
@@ -143,7 +143,7 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if err := fx.admin.Snapshot(fx.ctx()); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := fx.admin.Rotate(fx.ctx(), "stolen"); err != nil || r.Tokens[0] != "ab" || r.Pending[0] != "n2" {
+	if r, err := fx.admin.RotateCA(fx.ctx(), "stolen"); err != nil || r.Tokens[0] != "ab" || r.Pending[0] != "n2" {
 		t.Fatal(r, err)
 	}
 	if d, err := fx.admin.Downgrade(fx.ctx()); err != nil || d.Changed != 7 {

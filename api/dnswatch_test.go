@@ -52,7 +52,7 @@ func TestAFilterBypassIsExplainedAndItsNoticeCountedUntilSent(t *testing.T) {
 	if _, text := fx.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "bypass our filter") {
 		t.Error(text)
 	}
-	noError(t, fx.admin.DecideDNS(fx.ctx(), wire.DNSDeed{Action: "send"}))
+	noError(t, fx.admin.DecideDNS(fx.ctx(), wire.DNSAction{Action: "send"}))
 	if s, err := fx.admin.DNSStatus(fx.ctx()); err != nil || s.Waiting != 0 || s.Leaving != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}

@@ -59,7 +59,7 @@ func TestAnAccountWithMailboxDomainsNeedsNoServer(t *testing.T) {
 	}
 	_, err = fx.admin.ChangeRecipients(fx.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"shop"}})
 	wantKind(t, err, mail.Invalid, "--add-address")
-	advice, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+	advice, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "en", false)
 	if text := fmt.Sprint(advice); err != nil || !strings.Contains(text, "do not need your own mail server") || strings.Contains(text, "port 25") {
 		t.Errorf("%s, %v", text, err)
 	}

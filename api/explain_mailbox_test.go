@@ -25,7 +25,7 @@ func TestAnAccountWithoutDomainsAndServerIsAMailbox(t *testing.T) {
 		t.Errorf("%+v", e)
 	}
 	fx.wantCustomerText("domains", wire.OK)
-	advice, err := fx.admin.Advice(fx.ctx(), "jansen", "en", false)
+	advice, err := fx.admin.SetupGuide(fx.ctx(), "jansen", "en", false)
 	if err != nil || !strings.Contains(advice.Text, "jansen@provider.example is stored") || len(advice.Sections) != 1 {
 		t.Errorf("%+v, %v", advice, err)
 	}

@@ -67,21 +67,21 @@ func (f *fakeFilter) Train(_ context.Context, sample policy.TrainRequest, text p
 func TestFilterDryRunOnFiles(t *testing.T) {
 	fx := newFixture(t)
 	mbox := "From a Mon Jan  5 08:00:00 2026\nSubject: pills\n\nx\n\nFrom b Mon Jan  5 08:00:00 2026\nSubject: order\n\nx\n"
-	got := collect(t, fx.admin.TryFilter(fx.ctx(), strings.NewReader(mbox), client.FilterTry{To: "info@jansen.example", From: "<>", Client: "::ffff:192.0.2.7"}))
+	got := collect(t, fx.admin.TestFilter(fx.ctx(), strings.NewReader(mbox), client.FilterTestOptions{To: "info@jansen.example", From: "<>", Client: "::ffff:192.0.2.7"}))
 	if len(got) != 2 || got[0].Verdict != "tag" || got[0].Score != 6 || got[0].Reply != "452 4.7.1 later" || got[0].From != wire.NullSender || got[0].Client != "192.0.2.7" ||
 		!slices.Equal(got[0].Stages[1].Found, []string{"its words"}) || got[1].Verdict != "accept" {
 		t.Errorf("%+v", got)
 	}
-	got = collect(t, fx.admin.TryFilter(fx.ctx(), strings.NewReader("Subject: setup.exe\n\nx\n"), client.FilterTry{To: "info@jansen.example"}))
+	got = collect(t, fx.admin.TestFilter(fx.ctx(), strings.NewReader("Subject: setup.exe\n\nx\n"), client.FilterTestOptions{To: "info@jansen.example"}))
 	if len(got) != 1 || got[0].Answer != "550 5.7.1 no" || got[0].Fields != "" {
 		t.Errorf("refused, and with fields: %+v", got)
 	}
 	for file, want := range map[string]string{"": "empty", "Dear Anna,\n": "expected a header"} {
-		for _, err := range fx.admin.TryFilter(fx.ctx(), strings.NewReader(file), client.FilterTry{}) {
+		for _, err := range fx.admin.TestFilter(fx.ctx(), strings.NewReader(file), client.FilterTestOptions{}) {
 			wantKind(t, err, mail.Invalid, want)
 		}
 	}
-	for _, err := range fx.admin.TryFilter(fx.ctx(), strings.NewReader(mbox), client.FilterTry{Client: "mail.example.net"}) {
+	for _, err := range fx.admin.TestFilter(fx.ctx(), strings.NewReader(mbox), client.FilterTestOptions{Client: "mail.example.net"}) {
 		wantKind(t, err, mail.Invalid, "is not an IP address")
 	}
 }
@@ -89,18 +89,18 @@ func TestFilterDryRunOnFiles(t *testing.T) {
 func TestFilterTrainsOnFilesAndQueuedMail(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
-	p, err := fx.admin.TeachFilter(fx.ctx(), strings.NewReader("From a Mon Jan  5 08:00:00 2026\nSubject: pills\n\nx\n\nFrom b Mon Jan  5 08:00:00 2026\nSubject: empty\n\n"), "spam.mbox", client.Lesson{As: wire.Spam}, nil)
+	p, err := fx.admin.TrainFilter(fx.ctx(), strings.NewReader("From a Mon Jan  5 08:00:00 2026\nSubject: pills\n\nx\n\nFrom b Mon Jan  5 08:00:00 2026\nSubject: empty\n\n"), "spam.mbox", client.TrainOptions{As: wire.Spam}, nil)
 	if err != nil || p.Seen != 2 || p.Done != 1 || p.Failed != 1 || !strings.Contains(p.Errors[0], "nothing to learn") {
 		t.Errorf("%+v, %v", p, err)
 	}
-	p, err = fx.admin.TeachFilter(fx.ctx(), strings.NewReader("From a Mon Jan  5 08:00:00 2026\nSubject: new\n\nx\n\nFrom b Mon Jan  5 08:00:00 2026\nSubject: pills\n\n"), "spam.mbox", client.Lesson{As: wire.Spam, Back: true}, nil)
+	p, err = fx.admin.TrainFilter(fx.ctx(), strings.NewReader("From a Mon Jan  5 08:00:00 2026\nSubject: new\n\nx\n\nFrom b Mon Jan  5 08:00:00 2026\nSubject: pills\n\n"), "spam.mbox", client.TrainOptions{As: wire.Spam, Back: true}, nil)
 	if err != nil || p.Seen != 2 || p.Done != 1 || p.Missing != 1 {
 		t.Errorf("taken back: %+v, %v", p, err)
 	}
 	id := fx.enqueue("account/jansen", "a@else.example", "info@jansen.example", 100, 0)
-	noError(t, fx.admin.TeachMessage(fx.ctx(), id, client.Lesson{As: wire.Ham, Account: "jansen", Back: true}))
-	wantKind(t, fx.admin.TeachMessage(fx.ctx(), id, client.Lesson{As: wire.Ham, Account: "nobody"}), mail.NotFound, "nobody")
-	wantKind(t, fx.admin.TeachMessage(fx.ctx(), "000000000000G", client.Lesson{As: wire.Ham}), mail.NotFound, "is not in the queue")
+	noError(t, fx.admin.TrainMessage(fx.ctx(), id, client.TrainOptions{As: wire.Ham, Account: "jansen", Back: true}))
+	wantKind(t, fx.admin.TrainMessage(fx.ctx(), id, client.TrainOptions{As: wire.Ham, Account: "nobody"}), mail.NotFound, "nobody")
+	wantKind(t, fx.admin.TrainMessage(fx.ctx(), "000000000000G", client.TrainOptions{As: wire.Ham}), mail.NotFound, "is not in the queue")
 	if want := []string{"/spam: spam.mbox by admin.sock, 1", "/not spam: spam.mbox by admin.sock, 1", "jansen/not ham: message " + id + " by admin.sock, 0"}; !slices.Equal(fx.filter.samples, want) {
 		t.Errorf("taught %q, want %q", fx.filter.samples, want)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"bsmtpd/api/endpoint"
@@ -27,7 +28,7 @@ func (s *Server) newAPI(mux *http.ServeMux) huma.API {
 				Description: "Manage the accounts, domains, queues, delivery, logins and audit log of a bsmtpd node. " +
 					"Lists are returned as JSON lines, one value per line. A final line {\"problem\":…} means that the list is incomplete."},
 			Components: &huma.Components{
-				Schemas:         huma.NewMapRegistry("#/components/schemas/", huma.DefaultSchemaNamer),
+				Schemas:         huma.NewMapRegistry("#/components/schemas/", schemaName),
 				SecuritySchemes: map[string]*huma.SecurityScheme{"bearer": {Type: "http", Scheme: "bearer"}},
 			},
 		},
@@ -50,7 +51,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	doc := sync.OnceValue(s.newOpenAPIDocument)
 	s.local = s.withClientAddr(s.requireToken(apiHandler))
 	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
-		return promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
+		return promhttp.HandlerFor(prometheus.GathererFunc(s.gatherMetrics), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
 	}
 	tcpMux := http.NewServeMux()
 	s.registerPublic(tcpMux, doc)

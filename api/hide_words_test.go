@@ -52,7 +52,7 @@ func TestHelpdeskSeesNoWordsOfAMessage(t *testing.T) {
 		for _, path := range []string{"/history", "/history/" + id.String(), "/find?q=x@jansen.example", "/find?q=%3C1@jansen.example%3E", "/accounts/jansen/events", "/quarantine", "/queues"} {
 			responses[path] = fx.request(http.MethodGet, wire.Prefix+path, token, "").Body.String()
 		}
-		noError(t, fx.clientWithToken(token).Visit(fx.ctx(), "jansen", "ticket 4711"))
+		noError(t, fx.clientWithToken(token).Impersonate(fx.ctx(), "jansen", "ticket 4711"))
 		responses["as the customer"] = fx.request(http.MethodGet, wire.Prefix+"/history", token, "jansen").Body.String()
 		for path, text := range responses {
 			first, _, _ := strings.Cut(text, "\n")

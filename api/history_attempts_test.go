@@ -35,7 +35,7 @@ func TestHistoryShowsWhyAMessageIsLate(t *testing.T) {
 	}))
 	failAttempts(3)(fx)
 	attempts := func() string {
-		trace, err := fx.admin.Way(fx.ctx(), id.String())
+		trace, err := fx.admin.MessageHistory(fx.ctx(), id.String())
 		noError(t, err)
 		var out []string
 		for _, attempt := range trace.Rows[0].Tries {

@@ -39,7 +39,7 @@ func TestHistoryShowsWhoHeldTheMessage(t *testing.T) {
 	audit("queue hold", "account/pietersen", "", "another's")
 	audit("queue hold", "account/jansen", "", "his server is ill")
 	for i, want := range []string{"held looks odd; let-go ; held his server is ill", "held his server is ill"} {
-		trace, err := fx.admin.Way(fx.ctx(), ids[i].String())
+		trace, err := fx.admin.MessageHistory(fx.ctx(), ids[i].String())
 		noError(t, err)
 		var got []string
 		for _, h := range trace.Rows[0].Holds {

@@ -82,7 +82,7 @@ func TestTheHistoryIsSearched(t *testing.T) {
 		t.Errorf("%+v", many)
 	}
 	for _, r := range rows {
-		trace, err := fx.admin.Way(fx.ctx(), strings.ToLower(r.ID))
+		trace, err := fx.admin.MessageHistory(fx.ctx(), strings.ToLower(r.ID))
 		if err != nil || len(trace.Rows) != 1 || trace.Rows[0].Sender != r.Sender {
 			t.Errorf("%s: %+v, %v", r.ID, trace, err)
 		}

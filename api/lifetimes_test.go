@@ -29,8 +29,8 @@ func TestALifetimeThatBouncesQueuedMailNeedsConfirmation(t *testing.T) {
 			t.Fatalf("%+v, %v; its ages must be %q", d, err, want)
 		}
 	}
-	set := func(age string, bounces int64) (wire.DomainAges, error) {
-		return fx.admin.SetAges(fx.ctx(), "a.example", wire.AgesPatch{MaxAge: &age, Returns: bounces})
+	set := func(age string, bounces int64) (wire.DomainLifetimes, error) {
+		return fx.admin.SetLifetimes(fx.ctx(), "a.example", wire.LifetimesPatch{MaxAge: &age, Returns: bounces})
 	}
 	for _, wrong := range []string{"5", "2h", "400d", "soon"} {
 		if _, err := set(wrong, 9); mail.KindOf(err) != mail.Invalid {
@@ -77,7 +77,7 @@ func TestAJSONExportRestoresLifetimes(t *testing.T) {
 	row, _ := json.Marshal(before)
 	after := func(file, want string) {
 		t.Helper()
-		if _, err := fx.admin.SetAges(fx.ctx(), "jansen.example", wire.AgesPatch{MaxAge: new("5d")}); err != nil {
+		if _, err := fx.admin.SetLifetimes(fx.ctx(), "jansen.example", wire.LifetimesPatch{MaxAge: new("5d")}); err != nil {
 			t.Fatal(err)
 		}
 		update := fx.admin.UpdateDomains
@@ -100,17 +100,17 @@ func TestMailThatReachesTheAgeAfterItWasCountedIsNoConflict(t *testing.T) {
 	for _, age := range []time.Duration{72 * time.Hour, 48*time.Hour - 10*time.Minute} {
 		fx.enqueue("account/jansen", "s@world.example", "x@jansen.example", 100, age)
 	}
-	preview, err := fx.admin.SetAges(fx.ctx(), "jansen.example", wire.AgesPatch{MaxAge: new("2d"), DryRun: true})
+	preview, err := fx.admin.SetLifetimes(fx.ctx(), "jansen.example", wire.LifetimesPatch{MaxAge: new("2d"), DryRun: true})
 	if err != nil || preview.Returns != 1 {
 		t.Fatalf("%+v, %v", preview, err)
 	}
-	agreed := wire.AgesPatch{MaxAge: new("2d"), Returns: 1, Counted: preview.Counted}
+	agreed := wire.LifetimesPatch{MaxAge: new("2d"), Returns: 1, Counted: preview.Counted}
 	fx.clockOffset = 2 * time.Hour
-	if _, err := fx.admin.SetAges(fx.ctx(), "jansen.example", agreed); mail.KindOf(err) != mail.Conflict {
+	if _, err := fx.admin.SetLifetimes(fx.ctx(), "jansen.example", agreed); mail.KindOf(err) != mail.Conflict {
 		t.Errorf("a count of two hours ago holds: %v", err)
 	}
 	fx.clockOffset = 20 * time.Minute
-	if _, err := fx.admin.SetAges(fx.ctx(), "jansen.example", agreed); err != nil {
+	if _, err := fx.admin.SetLifetimes(fx.ctx(), "jansen.example", agreed); err != nil {
 		t.Error(err)
 	}
 }

@@ -103,7 +103,7 @@ func TestRiskyBlocklistEntriesNeedConfirmation(t *testing.T) {
 func TestEntriesAreFoundAndRemoved(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
-	put := func(e wire.ListEntry) wire.ListDone {
+	put := func(e wire.ListEntry) wire.ListResult {
 		t.Helper()
 		d, err := fx.admin.PutEntry(fx.ctx(), wire.ListPut{ListEntry: e})
 		if err != nil {

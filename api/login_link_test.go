@@ -17,7 +17,7 @@ func newLinkFixture(t *testing.T, contact mail.Address) *fixture {
 	fx := newRouteFixture(t)
 	fx.addAccount("bakker")
 	fx.addUser("acme", "partner")
-	fx.must(fx.admin.PutPerson(fx.ctx(), "acme", wire.PutPerson{Mail: "desk@acme.example"}))
+	fx.must(fx.admin.PutUser(fx.ctx(), "acme", wire.PutUser{Mail: "desk@acme.example"}))
 	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "box.example", Login: "jansen", Kind: "catch-all"}))
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
 	return fx
@@ -97,12 +97,12 @@ func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
 }
 
 func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
-	order := wire.RouteOrder{Route: "198.51.100.7"}
-	for name, set := range map[string]func(*fixture, *client.Client) (wire.RouteTrial, error){
-		"account": func(fx *fixture, c *client.Client) (wire.RouteTrial, error) {
+	order := wire.RouteRequest{Route: "198.51.100.7"}
+	for name, set := range map[string]func(*fixture, *client.Client) (wire.RouteTestResult, error){
+		"account": func(fx *fixture, c *client.Client) (wire.RouteTestResult, error) {
 			return c.SetAccountRoute(fx.ctx(), "jansen", order)
 		},
-		"domain": func(fx *fixture, c *client.Client) (wire.RouteTrial, error) {
+		"domain": func(fx *fixture, c *client.Client) (wire.RouteTestResult, error) {
 			return c.SetDomainRoute(fx.ctx(), "jansen.example", order)
 		},
 	} {
@@ -110,7 +110,7 @@ func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
 			fx := newLinkFixture(t, "it@jansen.example")
 			noError(t, fx.admin.SetPartner(fx.ctx(), "jansen", "acme"))
 			fx.must(set(fx, fx.logIn("acme", longPassword).For("jansen")))
-			noError(t, fx.admin.RemovePerson(fx.ctx(), "acme", ""))
+			noError(t, fx.admin.RemoveUser(fx.ctx(), "acme", ""))
 			fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Locale: ptr("nl")})) // an unrelated change
 			if token := fx.requestLink("jansen"); token != "" {
 				t.Error("a link was sent by the former partner's route")

@@ -76,7 +76,7 @@ func TestALoginEventIsRecordedAndShown(t *testing.T) {
 		t.Fatalf("%+v %v", r, err)
 	}
 
-	if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_doubles_total{way="session"} 1`) {
+	if _, text := fx.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_login_duplicates_total{way="session"} 1`) {
 		t.Error("the double login was not counted")
 	}
 	p, err := fx.admin.Login(fx.ctx(), "jansen")

@@ -191,8 +191,8 @@ func TestWhatOthersSeeOfAMailbox(t *testing.T) {
 				t.Errorf("%s searches the history for %+v: %+v", name, f, rows)
 			}
 		}
-		fx.must(c.Way(fx.ctx(), id))
-		if rows := collect(t, c.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{})); (len(rows) == 1) != (name == "staff") {
+		fx.must(c.MessageHistory(fx.ctx(), id))
+		if rows := collect(t, c.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{})); (len(rows) == 1) != (name == "staff") {
 			t.Errorf("%s lists the quarantine: %+v", name, rows)
 		}
 	}

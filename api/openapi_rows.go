@@ -9,10 +9,10 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// jsonLinesTypes lists the element types of JSON Lines responses. Operation summaries refer to them by name.
-var jsonLinesTypes = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
+// jsonLinesTypes lists the element types of JSON Lines responses. Operation summaries refer to them by schema name.
+var jsonLinesTypes = []any{wire.Port25Status{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTestResult{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
 	wire.BackupEvent{}, wire.ImportedMessage{}, wire.IndexedMessage{},
-	wire.ListEntry{}, wire.Mirror{}, wire.Move{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
+	wire.ListEntry{}, wire.Mirror{}, wire.Move{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.User{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
 	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayRequest{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
 
 var rowTypePattern = regexp.MustCompile(`JSON lines of (\w+)`)
@@ -22,7 +22,7 @@ var rowTypePattern = regexp.MustCompile(`JSON lines of (\w+)`)
 func describeJSONLines(doc *huma.OpenAPI) {
 	types := map[string]reflect.Type{}
 	for _, r := range jsonLinesTypes {
-		types[reflect.TypeOf(r).Name()] = reflect.TypeOf(r)
+		types[schemaName(reflect.TypeOf(r), "")] = reflect.TypeOf(r)
 	}
 	for _, path := range doc.Paths {
 		for _, op := range []*huma.Operation{path.Get, path.Put, path.Post, path.Patch, path.Delete} {

@@ -49,7 +49,7 @@ func (d device) register(name string, challenge []byte) wire.PutPasskey {
 }
 
 func (d device) assert(challenge []byte) wire.LogIn {
-	a := &wire.PasskeyAnswer{ID: d.ID, User: d.user}
+	a := &wire.PasskeyAssertion{ID: d.ID, User: d.user}
 	a.ClientData, a.Authenticator, a.Signature = d.Authenticate(challenge)
 	return wire.LogIn{Passkey: a}
 }
@@ -57,7 +57,7 @@ func (d device) assert(challenge []byte) wire.LogIn {
 // logInWithPasskey requests a challenge and logs in with d's assertion.
 func (fx *fixture) logInWithPasskey(d device) (*client.Client, error) {
 	fx.t.Helper()
-	q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+	q, err := fx.clientWithToken("").StartPasskeyLogin(fx.ctx())
 	fx.must(nil, err)
 	in, err := fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge))
 	return fx.clientWithToken(in.Token), err
@@ -70,7 +70,7 @@ func TestWhoHasAPasskeyNeedsNeitherPasswordNorCode(t *testing.T) {
 	fx.addAccount("jansen")
 	for name, password := range map[string]string{"marloes": longPassword, "jansen": "jansenjansen"} {
 		s := fx.logIn(name, password)
-		fx.must(s.PutFactor(fx.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
+		fx.must(s.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
 		d, err := fx.addPasskey(s, " my  telephone ")
 		fx.must(nil, err)
 		in, err := fx.logInWithPasskey(d)
@@ -100,7 +100,7 @@ func TestAnAssertionIsValidOnceAndForItsChallenge(t *testing.T) {
 	fx.must(nil, err)
 
 	newChallenge := func() []byte {
-		q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+		q, err := fx.clientWithToken("").StartPasskeyLogin(fx.ctx())
 		fx.must(nil, err)
 		return q.Challenge
 	}
@@ -131,9 +131,9 @@ func TestAnAssertionIsValidOnceAndForItsChallenge(t *testing.T) {
 func TestAPasskeyDoesNotBypassRevokedAccess(t *testing.T) {
 	yes, gone := true, "moved away"
 	for name, change := range map[string]func(fx *fixture){
-		"closed":  func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Closed: &yes})) },
-		"removed": func(fx *fixture) { noError(t, fx.admin.RemovePerson(fx.ctx(), "marloes", "")) },
-		"lost":    func(fx *fixture) { noError(t, fx.admin.DropPasskeys(fx.ctx(), "person/marloes", "", "stolen")) },
+		"closed":  func(fx *fixture) { fx.must(fx.admin.PutUser(fx.ctx(), "marloes", wire.PutUser{Closed: &yes})) },
+		"removed": func(fx *fixture) { noError(t, fx.admin.RemoveUser(fx.ctx(), "marloes", "")) },
+		"lost":    func(fx *fixture) { noError(t, fx.admin.RevokePasskeys(fx.ctx(), "person/marloes", "", "stolen")) },
 		"no site": func(fx *fixture) {
 			fx.setDeps(func(d *Deps) { d.PortalURL = func() string { return "https://192.0.2.1" } })
 		},
@@ -150,7 +150,7 @@ func TestAPasskeyDoesNotBypassRevokedAccess(t *testing.T) {
 		}
 		d, err := fx.addPasskey(fx.logIn(login, password), "telephone")
 		fx.must(nil, err)
-		q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
+		q, err := fx.clientWithToken("").StartPasskeyLogin(fx.ctx())
 		fx.must(nil, err)
 		change(fx)
 		if _, err := fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge)); err == nil {

@@ -37,7 +37,7 @@ func TestPartnerCannotReachMailInTheMailbox(t *testing.T) {
 			errOf(partner.Message(ctx, id)),
 			partner.Body(ctx, io.Discard, id, false),
 			partner.Body(ctx, io.Discard, id, true),
-			partner.TeachMessage(ctx, id, client.Lesson{As: wire.Spam}),
+			partner.TrainMessage(ctx, id, client.TrainOptions{As: wire.Spam}),
 		} {
 			wantKind(t, err, mail.NotFound, "is not in the queue")
 		}
@@ -97,7 +97,7 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 		if rows := collect(t, c.client.History(ctx, wire.HistoryFilter{}, client.Page{Limit: 1})); len(rows) != 1 || rows[0].ID != c.newest {
 			t.Errorf("%s: the history begins with %+v, want %s", c.name, rows, c.newest)
 		}
-		if _, err := c.client.Way(ctx, stored); (err == nil) != c.sees {
+		if _, err := c.client.MessageHistory(ctx, stored); (err == nil) != c.sees {
 			t.Errorf("%s: history by ID: %v", c.name, err)
 		}
 		if got, err := c.client.CheckHeader(ctx, header); err != nil || (got.Message != nil) != c.sees {

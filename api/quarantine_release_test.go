@@ -91,7 +91,7 @@ func TestHelpdeskReleasesOnlySpamAndOnlyIfEnabled(t *testing.T) {
 	}
 	wantKind(t, errOf(desk.Act(fx.ctx(), all, nil)), mail.Denied, "scope")
 	wantKind(t, errOf(desk.Quarantined(fx.ctx(), ids[0])), mail.Denied, "scope")
-	for _, q := range collect(t, desk.QuarantineWords(fx.ctx(), wire.Filter{}, client.Page{})) {
+	for _, q := range collect(t, desk.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{}, client.Page{})) {
 		if q.From+q.Subject+q.Words != "" || strings.Contains(q.Reason, "'") || (q.Barred == "") != (q.QueueID == ids[0]) {
 			t.Errorf("the help desk sees %+v", q)
 		}
@@ -117,7 +117,7 @@ func TestQuarantineListsEachCopyOnceNewestFirst(t *testing.T) {
 		page := client.Page{Limit: limit}
 		got = nil
 		for range len(want) + 1 {
-			for _, q := range collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{}, page)) {
+			for _, q := range collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{}, page)) {
 				got, page.After = append(got, q.Ref()), q.Ref()
 			}
 		}

@@ -265,11 +265,11 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	ids := []string{fx.quarantineSpam("jansen", "a", "x@jansen.example"), fx.quarantineSpam("jansen", "b", "x@jansen.example"), fx.quarantineSpam("jansen", "c", "x@jansen.example")}
-	first := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{Limit: 2}))
+	first := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{Limit: 2}))
 	if len(first) != 2 || first[0].QueueID != ids[2] || first[1].QueueID != ids[1] || first[0].Subject != "You have won" || first[0].Words != "Dear winner," {
 		t.Fatalf("%+v", first)
 	}
-	rest := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{After: "quarantine/jansen:" + ids[1]}))
+	rest := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{After: "quarantine/jansen:" + ids[1]}))
 	if len(rest) != 1 || rest[0].QueueID != ids[0] {
 		t.Fatalf("%+v", rest)
 	}

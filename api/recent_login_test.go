@@ -36,9 +36,9 @@ func TestCreatingASecretNeedsARecentLogin(t *testing.T) {
 			errs["password"] = errOf(c.SetPassword(ctx, "nobody", "", wire.SetPassword{}))
 			errs["import"] = errOf(c.ImportPasswords(ctx, strings.NewReader("nobody:*\n"), "f", true, nil))
 			errs["DKIM"] = errOf(c.AddDKIM(ctx, "nobody.example", wire.AddDKIM{}))
-			errs["cluster token"] = errOf(c.MakeClusterToken(ctx, wire.ClusterTokenOrder{}))
-			errs["authority"] = errOf(c.Rotate(ctx, ""))
-			errs["data key"] = errOf(c.ExchangeKey(ctx))
+			errs["cluster token"] = errOf(c.CreateClusterToken(ctx, wire.ClusterTokenRequest{}))
+			errs["authority"] = errOf(c.RotateCA(ctx, ""))
+			errs["data key"] = errOf(c.RotateKey(ctx))
 			errs["backup"] = errOf(c.Backup(ctx, io.Discard, nil))
 			errs["repository backup"] = c.CreateBackup(ctx, wire.CreateBackup{}, nil)
 			errs["account restore"] = c.RestoreAccount(ctx, wire.RestoreAccount{BackupAccount: wire.BackupAccount{Login: "nobody"}}, nil)
@@ -72,7 +72,7 @@ type fixedIssuer struct {
 
 func (fixedIssuer) Enabled() bool { return true }
 
-func (i fixedIssuer) Redeem(context.Context, wire.Issued) (identity.OIDCIdentity, error) {
+func (i fixedIssuer) Redeem(context.Context, wire.OIDCCallback) (identity.OIDCIdentity, error) {
 	return identity.OIDCIdentity{Issuer: "https://login.example", Subject: "17", Name: "anna", Role: users.Operator, AuthTime: i.authenticated}, nil
 }
 
@@ -96,7 +96,7 @@ func TestAnOpenIDLoginIsRecentByItsAuthTime(t *testing.T) {
 			issuer.authenticated = time.Now().Add(-c.age)
 		}
 		fx.setDeps(func(d *Deps) { d.OIDC = issuer })
-		in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Issued: &wire.Issued{}})
+		in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Issued: &wire.OIDCCallback{}})
 		fx.must(nil, err)
 		s := fx.clientWithToken(in.Token)
 		fx.clockOffset += c.later

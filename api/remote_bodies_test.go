@@ -26,13 +26,13 @@ func TestListsOfRemoteMailReadNoObject(t *testing.T) {
 	store := &remotetest.Store{}
 	fx, stored, _ := newRemoteFixture(t, store)
 	list := func() []any {
-		all, err := fx.admin.Letters(fx.ctx(), "jansen", 1, wire.LetterQuery{})
+		all, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{})
 		noError(t, err)
-		found, err := fx.admin.Letters(fx.ctx(), "jansen", 1, wire.LetterQuery{Words: "café", In: "subject"})
+		found, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{Words: "café", In: "subject"})
 		noError(t, err)
 		m, err := fx.admin.Message(fx.ctx(), stored)
 		noError(t, err)
-		quarantine := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}))
+		quarantine := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}))
 		if len(found.Letters) != 1 || len(quarantine) != 1 || quarantine[0].Words == "" || m.From == "" {
 			t.Fatalf("%+v, %+v, %+v", found, quarantine, m)
 		}
@@ -50,12 +50,12 @@ func TestAFailingObjectStoreIsATemporaryError(t *testing.T) {
 	store := &remotetest.Store{NoSummaries: true}
 	fx, stored, quarantined := newRemoteFixture(t, store)
 	store.Upload(t, remotetest.Direct(fx.apply), fx.Spool())
-	customer, place := fx.customerClient("jansen"), client.Place{Login: "jansen", Folder: 1, UID: 1}
+	customer, place := fx.customerClient("jansen"), client.MailRef{Login: "jansen", Folder: 1, UID: 1}
 	act := func(a wire.Action) error { _, err := fx.admin.ActOnQuarantine(fx.ctx(), a, nil); return err }
 	calls := []func() error{
-		func() error { _, err := fx.admin.Letter(fx.ctx(), place); return err },
+		func() error { _, err := fx.admin.MailMessage(fx.ctx(), place); return err },
 		func() error {
-			_, err := fx.admin.Letters(fx.ctx(), "jansen", 1, wire.LetterQuery{Words: "needle"})
+			_, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{Words: "needle"})
 			return err
 		},
 		func() error { return fx.admin.Body(fx.ctx(), io.Discard, stored, false) },
@@ -70,11 +70,11 @@ func TestAFailingObjectStoreIsATemporaryError(t *testing.T) {
 	for _, call := range calls {
 		wantKind(t, call(), mail.Unavailable, wire.ObjectStoreFailure+": "+remotetest.ErrDown.Error())
 	}
-	_, err := customer.LetterSource(fx.ctx(), place)
+	_, err := customer.MailSource(fx.ctx(), place)
 	if wantKind(t, err, mail.Unavailable, wire.ObjectStoreFailure); strings.Contains(err.Error(), remotetest.ErrDown.Error()) {
 		t.Errorf("the customer sees %q", err)
 	}
-	list, err := customer.Letters(fx.ctx(), "jansen", 1, wire.LetterQuery{})
+	list, err := customer.ListMail(fx.ctx(), "jansen", 1, wire.MailQuery{})
 	if err != nil || len(list.Letters) != 1 || !list.Letters[0].Unavailable || list.Letters[0].Damaged {
 		t.Errorf("%+v, %v", list, err)
 	}
@@ -92,8 +92,8 @@ func TestWebmailSearchPrefetchesRemoteMail(t *testing.T) {
 	}
 	store.Upload(t, remotetest.Direct(fx.apply), fx.Spool())
 	found, pages := 0, 0
-	for q := (wire.LetterQuery{Words: "needle"}); pages == 0 || q.Before != 0; pages++ {
-		page, err := fx.admin.Letters(fx.ctx(), "jansen", 1, q)
+	for q := (wire.MailQuery{Words: "needle"}); pages == 0 || q.Before != 0; pages++ {
+		page, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, q)
 		noError(t, err)
 		found, q.Before = found+len(page.Letters), page.Next
 	}

@@ -218,7 +218,7 @@ func TestRoutesAndAgesOfADomainWithoutPushesHaveNoEffect(t *testing.T) {
 		t.Errorf("%+v, %v", p, err)
 	}
 	for domain, inert := range map[mail.Domain]bool{"a.example": false, "b.example": true} {
-		ages, err := fx.admin.SetAges(fx.ctx(), domain, wire.AgesPatch{MaxAge: new("9d")})
+		ages, err := fx.admin.SetLifetimes(fx.ctx(), domain, wire.LifetimesPatch{MaxAge: new("9d")})
 		if err != nil || (ages.NoEffect != "") != inert {
 			t.Errorf("%s: %q, %v", domain, ages.NoEffect, err)
 		}

@@ -45,7 +45,7 @@ func TestASessionEndsWhenRadiusRejectsItsPassword(t *testing.T) {
 	fx.setDeps(func(d *Deps) { d.Auth = radiusAuthenticator{fakeAuthenticator{fx}, password} })
 	fx.addAccount("jansen")
 	plain := fx.logIn("jansen", "jansenjansen")
-	fx.must(plain.PutFactor(fx.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
+	fx.must(plain.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
 	half, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: "jansen", Password: "jansenjansen"})
 	fx.must(nil, err)
 	full, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Link: half.Link, Code: "right"})

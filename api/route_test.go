@@ -63,28 +63,30 @@ func newRouteFixture(t *testing.T) *fixture {
 
 func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 	for _, c := range []struct {
-		order   wire.RouteOrder
+		order   wire.RouteRequest
 		taken   bool
 		verdict wire.Verdict
 		last    string // the last check, with its advice
 	}{
-		{wire.RouteOrder{Route: "mail.jansen.example"}, true, wire.OK, "domain ok The server accepts mail for jansen.example"},
-		{wire.RouteOrder{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok The server accepts mail"},
-		{wire.RouteOrder{Route: "198.51.100.8"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
-		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix's default reply
-		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad The server does not accept mail"},
-		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad The server does not accept mail"},
-		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
-		{wire.RouteOrder{Route: "198.51.100.9"}, true, wire.Warn, "domain warn The server returned a temporary error for jansen.example: 450 4.2.0 Greylisted → Many"},
-		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn The server has no postmaster address in jansen.example"},
-		{wire.RouteOrder{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refused the connection: nothing is listening on port 26 → Start"},
-		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS lookup for nowhere.example failed: the name or record does not exist"},
+		{wire.RouteRequest{Route: "mail.jansen.example"}, true, wire.OK, "domain ok The server accepts mail for jansen.example"},
+		{wire.RouteRequest{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok The server accepts mail"},
+		{wire.RouteRequest{Route: "198.51.100.8"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
+		{wire.RouteRequest{Route: "198.51.100.6"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix's default reply
+		{wire.RouteRequest{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad The server does not accept mail"},
+		{wire.RouteRequest{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad The server does not accept mail"},
+		{wire.RouteRequest{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
+		{wire.RouteRequest{Route: "198.51.100.9"}, true, wire.Warn, "domain warn The server returned a temporary error for jansen.example: 450 4.2.0 Greylisted → Many"},
+		{wire.RouteRequest{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn The server has no postmaster address in jansen.example"},
+		{wire.RouteRequest{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refused the connection: nothing is listening on port 26 → Start"},
+		{wire.RouteRequest{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS lookup for nowhere.example failed: the name or record does not exist"},
 	} {
 		fx := newRouteFixture(t)
 		for _, kind := range []string{"account", "domain"} { // order matters: a domain with its own route no longer uses the account's
-			set := func() (wire.RouteTrial, error) { return fx.admin.SetAccountRoute(fx.ctx(), "jansen", c.order) }
+			set := func() (wire.RouteTestResult, error) { return fx.admin.SetAccountRoute(fx.ctx(), "jansen", c.order) }
 			if kind == "domain" {
-				set = func() (wire.RouteTrial, error) { return fx.admin.SetDomainRoute(fx.ctx(), "jansen.example", c.order) }
+				set = func() (wire.RouteTestResult, error) {
+					return fx.admin.SetDomainRoute(fx.ctx(), "jansen.example", c.order)
+				}
 			}
 			r, err := set()
 			if err != nil {

@@ -70,7 +70,7 @@ func TestRouteTestAndExplainShowARouteThatWorks(t *testing.T) {
 		"smtps://user@192.0.2.10:4650":             "smtps://user@192.0.2.10:4650/pin=" + pin,
 	} {
 		for _, locale := range []string{"en", "nl"} {
-			r, err := fx.admin.SetAccountRoute(fx.ctx(), "jansen", wire.RouteOrder{Route: route, DryRun: true, Locale: locale})
+			r, err := fx.admin.SetAccountRoute(fx.ctx(), "jansen", wire.RouteRequest{Route: route, DryRun: true, Locale: locale})
 			noError(t, err)
 			text := ""
 			for _, c := range r.Checks {
@@ -89,7 +89,7 @@ func TestRouteTestAndExplainShowARouteThatWorks(t *testing.T) {
 		}
 		fx.wantCustomerText("port25", wire.Bad)
 	}
-	r, err := fx.admin.SetAccountRoute(fx.ctx(), "jansen", wire.RouteOrder{Route: server + "/pin=" + pin})
+	r, err := fx.admin.SetAccountRoute(fx.ctx(), "jansen", wire.RouteRequest{Route: server + "/pin=" + pin})
 	if err != nil || !r.Taken || findCheck(t, fx.explain(), "port25").Verdict != wire.OK {
 		t.Errorf("the suggested route does not work: %+v, %v", r, err)
 	}

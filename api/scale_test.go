@@ -165,11 +165,11 @@ func TestQuarantineIsListedNewestFirstAmongOtherMail(t *testing.T) {
 		fx.fillQueues("quarantine", 3, 2)
 		fx.fillQueues("account", 30, other)
 	}
-	want := collect(t, fx.admin.QuarantineRead(fx.ctx(), wire.Filter{}, client.Page{}))
+	want := collect(t, fx.admin.QuarantinePreviews(fx.ctx(), wire.Filter{}, client.Page{}))
 	slices.SortStableFunc(want, func(a, b wire.Quarantined) int { return cmp.Compare(b.QueueID, a.QueueID) })
 	after := ""
 	for i := range 18 {
-		if got := collect(t, fx.admin.QuarantineWords(fx.ctx(), wire.Filter{}, client.Page{After: after})); !reflect.DeepEqual(got, want[i:]) {
+		if got := collect(t, fx.admin.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{}, client.Page{After: after})); !reflect.DeepEqual(got, want[i:]) {
 			t.Fatalf("after %q: got %+v\nwant %+v", after, got, want[i:])
 		}
 		after = want[i].Ref()

@@ -150,7 +150,7 @@ type Deps struct {
 	// Affected returns the complete list that the warnings of a topic abbreviate. It may be nil.
 	Affected func(wire.Topic) []wire.Affected
 	// Sandbox returns the restrictions that apply to the process. It may be nil.
-	Sandbox func() *wire.Confinement
+	Sandbox func() *wire.Sandbox
 	// UnmatchedLogins returns the recent logins that matched no account, on all nodes. It may be nil.
 	UnmatchedLogins diagnose.UnmatchedLoginsFunc
 	// Admit returns an error if the node cannot accept any new mail now. If it is nil, mail is always admitted.
@@ -291,7 +291,7 @@ func New(cfg Config, deps Deps) *Server {
 			panics: deps.Metrics.Counter("api_panics_total", "API requests that caused a panic. Each indicates a bug."),
 			logins: deps.Metrics.CounterVec("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (invalid "+
 				"login or address) or failed.", "source", "outcome"),
-			duplicateLogins: deps.Metrics.CounterVec("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
+			duplicateLogins: deps.Metrics.CounterVec("api_login_duplicates_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
 
 			rateLimited: deps.Metrics.CounterVec("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},

@@ -27,7 +27,7 @@ func (fx *fixture) clientWithToken(token string) *client.Client {
 // addUser adds a portal user whose password is longPassword.
 func (fx *fixture) addUser(name, role string) {
 	fx.t.Helper()
-	fx.must(fx.admin.PutPerson(fx.ctx(), name, wire.PutPerson{Role: role, Password: longPassword}))
+	fx.must(fx.admin.PutUser(fx.ctx(), name, wire.PutUser{Role: role, Password: longPassword}))
 }
 
 const longPassword = "a long password"
@@ -57,11 +57,11 @@ func TestSessionEndsWhenItsCredentialChanges(t *testing.T) {
 		login, password string
 		change          func(fx *fixture)
 	}{
-		"a person's password": {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Generate: true})) }},
-		"closed":              {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Closed: &yes})) }},
-		"another role":        {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})) }},
+		"a person's password": {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutUser(fx.ctx(), "marloes", wire.PutUser{Generate: true})) }},
+		"closed":              {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutUser(fx.ctx(), "marloes", wire.PutUser{Closed: &yes})) }},
+		"another role":        {"marloes", longPassword, func(fx *fixture) { fx.must(fx.admin.PutUser(fx.ctx(), "marloes", wire.PutUser{Role: "helpdesk"})) }},
 		"removed, made anew": {"marloes", longPassword, func(fx *fixture) {
-			fx.must(nil, fx.admin.RemovePerson(fx.ctx(), "marloes", ""))
+			fx.must(nil, fx.admin.RemoveUser(fx.ctx(), "marloes", ""))
 			fx.addUser("marloes", "operator")
 		}},
 		"a customer's password": {"jansen", "jansenjansen", func(fx *fixture) { fx.must(fx.admin.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{})) }},
@@ -183,7 +183,7 @@ func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
 	if got := customers(); got != "bakker " {
 		t.Errorf("the partner's remaining customers: %s", got)
 	}
-	noError(t, fx.admin.RemovePerson(fx.ctx(), "other", ""))
+	noError(t, fx.admin.RemoveUser(fx.ctx(), "other", ""))
 	fx.addUser("other", "partner")
 	if got := collect(t, fx.logIn("other", longPassword).Accounts(fx.ctx(), client.Page{})); len(got) != 0 {
 		t.Errorf("a new partner has the customers of the old one: %v", got)
@@ -201,7 +201,7 @@ func TestViewingAsACustomerIsReadOnly(t *testing.T) {
 	s := fx.logIn("marloes", longPassword)
 	_, err := s.For("jansen").Me(fx.ctx())
 	wantKind(t, err, mail.Denied, "first send POST")
-	noError(t, s.Visit(fx.ctx(), "jansen", "he phoned"))
+	noError(t, s.Impersonate(fx.ctx(), "jansen", "he phoned"))
 	me, err := s.For("jansen").Me(fx.ctx())
 	if err != nil || me.Account != "jansen" || me.Scope != "read" {
 		t.Fatalf("%+v, %v", me, err)
@@ -258,13 +258,13 @@ func TestASecondFactor(t *testing.T) {
 	fx := newFixture(t)
 	fx.addUser("marloes", "operator")
 	s := fx.logIn("marloes", longPassword)
-	f, err := s.NewFactor(fx.ctx())
+	f, err := s.NewTOTPSecret(fx.ctx())
 	fx.must(nil, err)
-	_, err = s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "wrong"})
+	_, err = s.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: f.Secret, Code: "wrong"})
 	wantKind(t, err, mail.Invalid, "phone's clock")
-	spare, err := s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
+	spare, err := s.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: f.Secret, Code: "right"})
 	fx.must(nil, err)
-	_, err = s.PutFactor(fx.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
+	_, err = s.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: f.Secret, Code: "right"})
 	wantKind(t, err, mail.Exists, "already")
 
 	open := fx.clientWithToken("")
@@ -297,12 +297,12 @@ func TestASecondFactor(t *testing.T) {
 
 	// The password changes between the two login steps.
 	link = half()
-	fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Password: longPassword + "!"}))
+	fx.must(fx.admin.PutUser(fx.ctx(), "marloes", wire.PutUser{Password: longPassword + "!"}))
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	wantKind(t, err, mail.Denied, "")
-	noError(t, fx.admin.DropFactor(fx.ctx(), "person/marloes", ""))
+	noError(t, fx.admin.Reset2FA(fx.ctx(), "person/marloes", ""))
 	s = fx.logIn("marloes", longPassword+"!")
-	wantKind(t, s.RemoveFactor(fx.ctx(), "right"), mail.NotFound, "two-factor authentication is not enabled")
+	wantKind(t, s.Disable2FA(fx.ctx(), "right"), mail.NotFound, "two-factor authentication is not enabled")
 }
 
 func TestRequired2FAMustBeSetUpFirst(t *testing.T) {
@@ -318,10 +318,10 @@ func TestRequired2FAMustBeSetUpFirst(t *testing.T) {
 	}
 	_, err = s.Status(fx.ctx())
 	wantKind(t, err, mail.Denied, "two-factor authentication first")
-	wantKind(t, s.Visit(fx.ctx(), "jansen", ""), mail.Denied, "two-factor authentication first")
+	wantKind(t, s.Impersonate(fx.ctx(), "jansen", ""), mail.Denied, "two-factor authentication first")
 	_, err = s.For("jansen").Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.Denied, "two-factor authentication first")
-	fx.must(s.PutFactor(fx.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
+	fx.must(s.Enable2FA(fx.ctx(), wire.Enable2FA{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
 	fx.must(s.Status(fx.ctx()))
 	if me, err := fx.logIn("acme", longPassword).Me(fx.ctx()); err != nil || me.Need {
 		t.Errorf("a partner: %+v, %v", me, err)
@@ -333,16 +333,16 @@ func TestGrantingAccessNeedsARecentLogin(t *testing.T) {
 	fx.addAccount("jansen")
 	fx.addUser("marloes", "operator")
 	s := fx.logIn("marloes", longPassword)
-	fx.must(s.PutPerson(fx.ctx(), "anna", wire.PutPerson{Role: "helpdesk"}))
+	fx.must(s.PutUser(fx.ctx(), "anna", wire.PutUser{Role: "helpdesk"}))
 	fx.clockOffset += identity.RecentLoginWindow + time.Second
-	_, put := s.PutPerson(fx.ctx(), "eve", wire.PutPerson{Role: "operator"})
-	_, factor := s.PutFactor(fx.ctx(), wire.PutFactor{Code: "right"})
-	for _, err := range []error{put, factor, s.RemovePerson(fx.ctx(), "anna", ""), s.DropFactor(fx.ctx(), "person/anna", ""), s.SetPartner(fx.ctx(), "jansen", "")} {
+	_, put := s.PutUser(fx.ctx(), "eve", wire.PutUser{Role: "operator"})
+	_, factor := s.Enable2FA(fx.ctx(), wire.Enable2FA{Code: "right"})
+	for _, err := range []error{put, factor, s.RemoveUser(fx.ctx(), "anna", ""), s.Reset2FA(fx.ctx(), "person/anna", ""), s.SetPartner(fx.ctx(), "jansen", "")} {
 		wantKind(t, err, mail.Denied, wire.LogInAgain)
 	}
 	noError(t, s.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "he asked"}))
-	fx.must(fx.admin.PutPerson(fx.ctx(), "pieter", wire.PutPerson{Role: "operator"}))
-	fx.must(fx.logIn("marloes", longPassword).PutPerson(fx.ctx(), "anna", wire.PutPerson{Role: "operator"}))
+	fx.must(fx.admin.PutUser(fx.ctx(), "pieter", wire.PutUser{Role: "operator"}))
+	fx.must(fx.logIn("marloes", longPassword).PutUser(fx.ctx(), "anna", wire.PutUser{Role: "operator"}))
 }
 
 // Login links go to the contact address, usually over the customer's route. Anyone who could change either could
@@ -361,8 +361,8 @@ func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
 	noError(t, s.SetContact(fx.ctx(), "jansen", own))
 	wantKind(t, s.SetContact(fx.ctx(), "jansen", evil), mail.Denied, wire.LogInAgain)
 	for _, err := range []error{
-		errOf(s.SetAccountRoute(fx.ctx(), "jansen", wire.RouteOrder{Route: "198.51.100.7"})),
-		errOf(s.SetDomainRoute(fx.ctx(), "jansen.example", wire.RouteOrder{Route: "198.51.100.7"})),
+		errOf(s.SetAccountRoute(fx.ctx(), "jansen", wire.RouteRequest{Route: "198.51.100.7"})),
+		errOf(s.SetDomainRoute(fx.ctx(), "jansen.example", wire.RouteRequest{Route: "198.51.100.7"})),
 	} {
 		wantKind(t, err, mail.Denied, wire.LogInAgain)
 	}
@@ -407,9 +407,9 @@ func TestUsersManageTheirOwnSessions(t *testing.T) {
 	one = fx.logIn("marloes", "another long one")
 	closed := true
 	for _, err := range []error{
-		one.RemovePerson(fx.ctx(), "marloes", ""),
-		errOf(one.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})),
-		errOf(one.PutPerson(fx.ctx(), "Marloes", wire.PutPerson{Closed: &closed})),
+		one.RemoveUser(fx.ctx(), "marloes", ""),
+		errOf(one.PutUser(fx.ctx(), "marloes", wire.PutUser{Role: "helpdesk"})),
+		errOf(one.PutUser(fx.ctx(), "Marloes", wire.PutUser{Closed: &closed})),
 	} {
 		wantKind(t, err, mail.Conflict, "your own access")
 	}
@@ -423,7 +423,7 @@ func TestAPasswordChangeNeedsTheOldPassword(t *testing.T) {
 	s := fx.logIn("jansen", "jansenjansen")
 	for _, old := range []string{"", "wrong"} {
 		_, err := s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: old})
-		wantKind(t, err, mail.Invalid, wire.WrongOld)
+		wantKind(t, err, mail.Invalid, wire.WrongCurrentPassword)
 	}
 	fx.must(s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: "jansenjansen"}))
 	// A customer who has forgotten the password can log in with an emailed link, and then has half an hour to
@@ -444,7 +444,7 @@ func TestAPasswordChangeNeedsTheOldPassword(t *testing.T) {
 	s = logInByLink()
 	fx.clockOffset += identity.RecentLoginWindow + time.Second
 	_, err := s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{})
-	wantKind(t, err, mail.Invalid, wire.WrongOld)
+	wantKind(t, err, mail.Invalid, wire.WrongCurrentPassword)
 }
 
 func TestSecretsAreNotLogged(t *testing.T) {

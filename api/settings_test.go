@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-func effectiveSetting(f wire.FilterInForce, key string) string {
+func effectiveSetting(f wire.EffectiveFilter, key string) string {
 	for _, s := range f.Settings {
 		if s.Key == key {
 			return s.Value + " of " + s.From
@@ -195,7 +195,7 @@ func TestAMissingRecipientListIsReported(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "two.example", Login: "jansen"}))
-	unlisted := func(f wire.FilterInForce, err error) string {
+	unlisted := func(f wire.EffectiveFilter, err error) string {
 		t.Helper()
 		fx.must(nil, err)
 		return fmt.Sprint(f.Unlisted)

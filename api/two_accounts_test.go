@@ -86,16 +86,16 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 		fx.must(fx.admin.PutLDAP(fx.ctx(), mail.Domain(login+".example"), wire.PutLDAP{LDAPSettings: wire.LDAPSettings{URL: "ldaps://dc." + login + ".example", BaseDN: "dc=" + login}}))
 		fx.addDNSFinding(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		fx.must(fx.admin.AddRelayServer(fx.ctx(), mail.Login(login), wire.AddRelayServer{Address: "198.51.100.7", Note: "server of " + login}))
-		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))
+		fx.must(fx.admin.Complain(fx.ctx(), mail.Login(login), wire.PutPort25Complaint{Text: "spam of " + login}))
 		fx.must(fx.admin.AddWebhook(fx.ctx(), mail.Login(login), wire.AddWebhook{URL: "https://" + login + ".example/events"}))
 		fx.must(fx.admin.AddUserMailbox(fx.ctx(), mail.Login(login), wire.AddUserMailbox{Address: mail.Address("pupil@" + login + ".example")}))
 		fx.publishLogin(mail.Login(login), login)
 		fx.quarantineSpam(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}
-	noError(t, fx.admin.RequestAccess(fx.ctx(), "jansen", wire.PutAccessRequest{Address: "192.0.2.10", Ground: "colocation", Why: "rack 12"}))
-	noError(t, fx.admin.DecideAccess(fx.ctx(), "jansen", wire.PutAccessDecision{Address: "192.0.2.10", Decision: "ask", Reason: "what does it run?"}))
-	for name, put := range map[string]wire.PutPerson{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
-		fx.must(fx.admin.PutPerson(fx.ctx(), name, put))
+	noError(t, fx.admin.RequestPort25(fx.ctx(), "jansen", wire.PutPort25Request{Address: "192.0.2.10", Ground: "colocation", Why: "rack 12"}))
+	noError(t, fx.admin.DecidePort25(fx.ctx(), "jansen", wire.PutPort25Decision{Address: "192.0.2.10", Decision: "ask", Reason: "what does it run?"}))
+	for name, put := range map[string]wire.PutUser{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
+		fx.must(fx.admin.PutUser(fx.ctx(), name, put))
 	}
 	for _, server := range []string{"192.0.2.10", "office"} {
 		noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", server, ""))

@@ -19,7 +19,7 @@ func TestPartnerViewsAppearInTheCustomersAuditLog(t *testing.T) {
 	acme := fx.logIn("acme", longPassword).For("jansen")
 	auditLog := func() (out string) {
 		t.Helper()
-		got, err := fx.admin.Trail(fx.ctx(), "jansen", 0, 100)
+		got, err := fx.admin.AccountAudit(fx.ctx(), "jansen", 0, 100)
 		fx.must(nil, err)
 		for _, r := range got.Records {
 			if r.By == "person/acme" {
@@ -37,7 +37,7 @@ func TestPartnerViewsAppearInTheCustomersAuditLog(t *testing.T) {
 	fx.must(acme.Explain(fx.ctx(), "jansen", false, false))
 	wantAudit("")
 	for range 2 {
-		if rows := collect(t, acme.QuarantineWords(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{})); len(rows) != 1 || rows[0].Words == "" {
+		if rows := collect(t, acme.QuarantinePreviewsNewestFirst(fx.ctx(), wire.Filter{Account: "jansen"}, client.Page{})); len(rows) != 1 || rows[0].Words == "" {
 			t.Fatalf("in quarantine: %+v", rows)
 		}
 	}

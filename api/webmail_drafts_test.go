@@ -34,7 +34,7 @@ func TestADraftOutlivesItsUploadsAndIsDeletedWhenSent(t *testing.T) {
 	b := fx.enableWebmail()
 	fx.enqueueBody("mailbox/jansen", "Subject: Offer\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nHello\r\n"+
 		"--b\r\nContent-Type: application/pdf; name=offer.pdf\r\n\r\noffer1\r\n--b\r\nContent-Type: application/pdf; name=secret.pdf\r\n\r\nsecret\r\n--b--\r\n")
-	d, err := fx.admin.ForwardDraft(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
+	d, err := fx.admin.ForwardDraft(fx.ctx(), client.MailRef{Login: "jansen", Folder: 1, UID: 1})
 	if err != nil || d.Subject != "Fwd: Offer" || len(d.Attachments) != 2 || !strings.HasSuffix(d.Text, "Subject: Offer\n\nHello\n") {
 		t.Fatalf("%+v, %v", d, err)
 	}
@@ -43,11 +43,11 @@ func TestADraftOutlivesItsUploadsAndIsDeletedWhenSent(t *testing.T) {
 	fx.must(fx.admin.SaveDraft(fx.ctx(), "jansen", d))
 
 	// The original is gone, and another node gets the same request, as after a double click.
-	fx.must(fx.admin.ActOnLetters(fx.ctx(), "jansen", 1, wire.LetterAction{Action: "trash", UIDs: []int64{1}}))
+	fx.must(fx.admin.ActOnMail(fx.ctx(), "jansen", 1, wire.MailAction{Action: "trash", UIDs: []int64{1}}))
 	fx.resetHandlers()
 	saved, err := fx.admin.SaveDraft(fx.ctx(), "jansen", d)
 	noError(t, err)
-	got, err := fx.admin.OpenDraft(fx.ctx(), client.Place{Login: "jansen", Folder: saved.Folder, UID: saved.UID})
+	got, err := fx.admin.OpenDraft(fx.ctx(), client.MailRef{Login: "jansen", Folder: saved.Folder, UID: saved.UID})
 	if err != nil || got.Draft != d.Draft || !slices.Equal(got.Attachments, d.Attachments) || got.Replaces != saved.DraftRef {
 		t.Fatalf("got %+v, %v\nwant %+v", got, err, d)
 	}
@@ -70,7 +70,7 @@ func TestADraftOutlivesItsUploadsAndIsDeletedWhenSent(t *testing.T) {
 			t.Errorf("%q present: want %v\n%s", text, want, b.sent[0])
 		}
 	}
-	own, err := fx.admin.Letter(fx.ctx(), client.Place{Login: "jansen", Folder: fx.specialFolder(wire.UseSent).ID, UID: 1})
+	own, err := fx.admin.MailMessage(fx.ctx(), client.MailRef{Login: "jansen", Folder: fx.specialFolder(wire.UseSent).ID, UID: 1})
 	if err != nil || len(own.Bcc) != 1 || len(own.Files) != 2 {
 		t.Errorf("copy in Sent: %+v, %v", own, err)
 	}
@@ -108,12 +108,12 @@ func TestOnlyDraftsAreReplaced(t *testing.T) {
 	fx.addAccount("jansen")
 	fx.enableWebmail()
 	fx.enqueueBody("mailbox/jansen", "To: anna@else.example\r\n\r\nFrom another client\r\n")
-	_, err := fx.admin.OpenDraft(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
+	_, err := fx.admin.OpenDraft(fx.ctx(), client.MailRef{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Invalid, "Drafts folder")
 
 	drafts := fx.specialFolder(wire.UseDrafts).ID
-	fx.must(fx.admin.ActOnLetters(fx.ctx(), "jansen", 1, wire.LetterAction{Action: "move", UIDs: []int64{1}, To: drafts}))
-	d, err := fx.admin.OpenDraft(fx.ctx(), client.Place{Login: "jansen", Folder: drafts, UID: 1})
+	fx.must(fx.admin.ActOnMail(fx.ctx(), "jansen", 1, wire.MailAction{Action: "move", UIDs: []int64{1}, To: drafts}))
+	d, err := fx.admin.OpenDraft(fx.ctx(), client.MailRef{Login: "jansen", Folder: drafts, UID: 1})
 	noError(t, err)
 	renumbered := d
 	renumbered.Replaces.UIDValidity++
@@ -131,8 +131,8 @@ func TestADraftWithOtherContentMovesToTrash(t *testing.T) {
 	fx.enableWebmail()
 	fx.enqueueBody("mailbox/jansen", "Reply-To: sales@jansen.example\r\nContent-Type: text/html\r\n\r\n<img src=\"data:image/png;base64,AAAA\">\r\n")
 	drafts := fx.specialFolder(wire.UseDrafts).ID
-	fx.must(fx.admin.ActOnLetters(fx.ctx(), "jansen", 1, wire.LetterAction{Action: "move", UIDs: []int64{1}, To: drafts}))
-	d, err := fx.admin.OpenDraft(fx.ctx(), client.Place{Login: "jansen", Folder: drafts, UID: 1})
+	fx.must(fx.admin.ActOnMail(fx.ctx(), "jansen", 1, wire.MailAction{Action: "move", UIDs: []int64{1}, To: drafts}))
+	d, err := fx.admin.OpenDraft(fx.ctx(), client.MailRef{Login: "jansen", Folder: drafts, UID: 1})
 	if err != nil || !d.OtherClient {
 		t.Fatal(d, err)
 	}

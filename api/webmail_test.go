@@ -116,8 +116,8 @@ func TestAFolderIsListedAndSearchedInPages(t *testing.T) {
 		{"desk0", "to", "6 4 2"}, {"anna", "from", "7 6 5 4 3 2 1"}, {"anna", "to", ""},
 	} {
 		var found []string
-		for q := (wire.LetterQuery{Limit: 2, Words: c.words, In: c.in}); ; {
-			got, err := fx.admin.Letters(fx.ctx(), "jansen", 1, q)
+		for q := (wire.MailQuery{Limit: 2, Words: c.words, In: c.in}); ; {
+			got, err := fx.admin.ListMail(fx.ctx(), "jansen", 1, q)
 			noError(t, err)
 			for _, l := range got.Letters {
 				found = append(found, strings.TrimPrefix(l.Subject, "Café "))
@@ -140,7 +140,7 @@ func TestWebmailReadSlotsAreSharedFairly(t *testing.T) {
 		fx.enqueueBody("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
 	}
 	for range 2 * webmail.MaxReadersPerAccount { // each request releases its read slot
-		page, err := fx.admin.LetterPage(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
+		page, err := fx.admin.MailHTML(fx.ctx(), client.MailRef{Login: "jansen", Folder: 1, UID: 1}, false)
 		noError(t, err)
 		fx.must(io.ReadAll(page))
 		page.Close()
@@ -148,12 +148,12 @@ func TestWebmailReadSlotsAreSharedFairly(t *testing.T) {
 	for range webmail.MaxReadersPerAccount {
 		fx.must(fx.server.resources.webmail.State.AcquireReadSlot("jansen"))
 	}
-	_, err := fx.admin.Letter(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
+	_, err := fx.admin.MailMessage(fx.ctx(), client.MailRef{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "too many concurrent")
 	for i := range webmail.MaxReaders { // enough other accounts to fill all slots if each got its maximum
 		fx.server.resources.webmail.State.AcquireReadSlot(mail.Login(rune('a' + i/webmail.MaxReadersPerAccount)))
 	}
-	fx.must(fx.admin.Letter(fx.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
+	fx.must(fx.admin.MailMessage(fx.ctx(), client.MailRef{Login: "bakker", Folder: 1, UID: 1}))
 }
 
 func TestAMessageIsSentOnce(t *testing.T) {
@@ -162,7 +162,7 @@ func TestAMessageIsSentOnce(t *testing.T) {
 	fx.addAccount("bakker")
 	b := fx.enableWebmail()
 	d := wire.Draft{Key: "k", From: "kees@bakker.example", To: "anna@else.example", Text: "Hello"}
-	send := func() (wire.LetterSent, error) { return fx.admin.SendLetter(fx.ctx(), "jansen", d) }
+	send := func() (wire.DraftSent, error) { return fx.admin.SendMail(fx.ctx(), "jansen", d) }
 	_, err := send()
 	wantKind(t, err, mail.Invalid, "from: ")
 

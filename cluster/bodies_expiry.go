@@ -101,7 +101,7 @@ func (n *Node) logAgeWarning() string {
 	if !overdue || !n.HasMirrors() {
 		return ""
 	}
-	return fmt.Sprintf("the Raft log still holds plaintext mail from %s ago, although domains use MailMirror (node.raft.keep_time); "+
+	return fmt.Sprintf("the Raft log still holds plaintext mail from %s ago, although domains use MailMirror (node.raft.retention_time); "+
 		"truncation requires a leader; if this persists, check the node's log output",
 		age(oldest.CreateTime).Round(time.Minute))
 }

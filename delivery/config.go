@@ -19,7 +19,7 @@ type Config struct {
 	Sessions                  int             `key:"sessions" default:"200" doc:"Maximum number of concurrent delivery sessions on this node. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
 	SessionsPerNetwork        int             `key:"sessions_per_network" default:"20" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
 	MaxWaiting                int             `key:"max_waiting" default:"200000" doc:"Maximum number of queues on the scheduler's waiting list. Further queues wait in the spool." reload:"yes"`
-	MaxConnecting             int             `key:"connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
+	MaxConnecting             int             `key:"max_connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3.2 seconds per address." reload:"yes"`
 	ConnectionsPerDestination int             `key:"connections_per_destination" default:"20" doc:"Maximum number of concurrent connections to one set of remote MX hosts or to a smarthost that smarthost_rules chooses by destination, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
 	ConnectionsPerAccount     int             `key:"connections_per_account" default:"1" doc:"Number of parallel connections from one session to a customer's server. With 1, messages are delivered in order of arrival; with more, they may be reordered." reload:"yes"`
 	SourceAddresses           []string        `key:"source_addresses" default:"" doc:"Source IPs for deliveries, used in rotation. Customers must allow them in their firewalls. If all are in one address family, servers in the other family are not tried. If empty, the system chooses." reload:"yes"`
@@ -27,27 +27,27 @@ type Config struct {
 	OwnNetworks               []string        `key:"own_networks" default:"" doc:"Private networks to which outbound mail may be delivered, such as 10.1.0.0/16. Outbound mail is never sent to other private addresses, loopback addresses or address literals, regardless of DNS. This check does not apply to customer routes or smarthosts." reload:"yes"`
 	AlwaysTLS                 []string        `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Remote mail servers that require TLS, by parent domain: google.com matches aspmx.l.google.com. For other servers, delivery falls back to cleartext if TLS is missing or broken, unless DANE or MTA-STS forbids it." reload:"yes"`
 	TLSReports                string          `key:"tls_reports" default:"" doc:"Sender and contact address for daily TLS reports to remote domains that request them (TLS-RPT, RFC 8460). Use a monitored mailbox. If empty, no reports are sent." reload:"yes"`
-	Resolver                  []string        `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
-	OutboundPort              int             `key:"out_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
+	Resolver                  []string        `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.lookups.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
+	OutboundPort              int             `key:"outbound_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
 	Smarthost                 string          `key:"smarthost" default:"" doc:"Smarthost (relayhost) for outbound mail that matches no entry of smarthost_rules, as a route: [smtps://][USER@]HOST[:PORT][/OPTION]... See doc/howto/relay.md. If empty, that mail is delivered to the MX hosts of the recipient's domain." reload:"yes"`
 	SmarthostUser             string          `key:"smarthost_user" default:"" doc:"User name for SMTP AUTH (PLAIN or LOGIN) at the smarthost. If authentication fails, mail is deferred." reload:"yes"`
 	SmarthostPassword         string          `key:"smarthost_password" default:"" secret:"yes" doc:"Password for the user at the smarthost." reload:"yes"`
 	SmarthostPasswordFile     string          `key:"smarthost_password_file" path:"read" default:"" doc:"File that contains the password, as an alternative to smarthost_password." reload:"yes"`
 	SmarthostTLS              string          `key:"smarthost_tls" default:"" doc:"TLS policy for the smarthost: verify (valid certificate), require (any certificate), opportunistic or none. If empty, it is verify with smarthost_user and opportunistic without. Any other value than verify lets an attacker on the network obtain the password. Port 465 uses implicit TLS." reload:"yes"`
 	SmarthostRules            []SmarthostRule `key:"smarthost_rules" doc:"Smarthosts for certain destinations or senders. The first matching entry applies. A message matches if its recipient matches domains or mx, and its sender matches senders or accounts. An omitted pair matches all mail." reload:"yes"`
-	ReplyRules                []string        `key:"replies" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
+	ReplyRules                []string        `key:"reply_rules" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
 	Bandwidth                 mail.Size       `key:"bandwidth" default:"0" doc:"Bandwidth limit for message data across all deliveries from this node, in bytes per second. 0 means no limit." reload:"yes"`
 	ConnectTimeout            time.Duration   `key:"connect_timeout" default:"10s" doc:"Timeout for connecting to one address." reload:"yes"`
 	GreetingTimeout           time.Duration   `key:"greeting_timeout" default:"5m" doc:"Timeout for the banner and for each reply before the first mail transaction (RFC 5321 section 4.5.3.2.1)." reload:"yes"`
 	CommandTimeout            time.Duration   `key:"command_timeout" default:"5m" doc:"Inactivity timeout during a mail transaction (RFC 5321 section 4.5.3.2)." reload:"yes"`
 	DataTimeout               time.Duration   `key:"data_timeout" default:"10m" doc:"Timeout for the reply to the end of message data (RFC 5321 section 4.5.3.2.6)." reload:"yes"`
-	SessionLimit              time.Duration   `key:"session_limit" default:"1h" doc:"Time from its first connection after which a session starts no new messages. The queue is then scheduled for a new session." reload:"yes"`
-	MessageLimit              time.Duration   `key:"message_limit" default:"6h" doc:"Time allowed after session_limit for messages in flight to finish. Sending 50 MB at 33.6 kbit/s takes three and a half hours." reload:"yes"`
+	SessionLimit              time.Duration   `key:"session_time_limit" default:"1h" doc:"Time from its first connection after which a session starts no new messages. The queue is then scheduled for a new session." reload:"yes"`
+	MessageLimit              time.Duration   `key:"message_time_limit" default:"6h" doc:"Time allowed after session_time_limit for messages in flight to finish. Sending 50 MB at 33.6 kbit/s takes three and a half hours." reload:"yes"`
 	Linger                    time.Duration   `key:"linger" default:"200ms" doc:"How long a session waits for more mail after emptying its queue. It does not wait if other queues need its slot." reload:"yes"`
 	WindowMessages            int             `key:"window_messages" default:"100" doc:"Maximum number of unacknowledged messages per connection. If the connection is lost, this many may be delivered twice." reload:"yes"`
 	WindowBytes               mail.Size       `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. The window starts at 64 KiB and grows while throughput improves." reload:"yes"`
-	ClaimTTL                  time.Duration   `key:"claim_life" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
-	ReportInterval            time.Duration   `key:"report_every" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
+	ClaimTTL                  time.Duration   `key:"claim_ttl" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
+	ReportInterval            time.Duration   `key:"report_interval" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
 	StopTimeout               time.Duration   `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
 	PixPause                  time.Duration   `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
 
@@ -65,10 +65,10 @@ func (c Config) Check() error {
 		{"sessions", c.Sessions, 1, 20_000},
 		{"sessions_per_network", c.SessionsPerNetwork, 0, 20_000},
 		{"max_waiting", c.MaxWaiting, 100, 10_000_000},
-		{"connecting", c.MaxConnecting, 0, 20_000},
+		{"max_connecting", c.MaxConnecting, 0, 20_000},
 		{"connections_per_destination", c.ConnectionsPerDestination, 1, 1000},
 		{"connections_per_account", c.ConnectionsPerAccount, 1, 50},
-		{"out_port", c.OutboundPort, 1, 65535},
+		{"outbound_port", c.OutboundPort, 1, 65535},
 		{"window_messages", c.WindowMessages, 1, 10_000},
 	} {
 		if n.value < n.lo || n.value > n.hi {
@@ -83,11 +83,11 @@ func (c Config) Check() error {
 		{"greeting_timeout", c.GreetingTimeout, time.Millisecond, time.Hour},
 		{"command_timeout", c.CommandTimeout, time.Millisecond, time.Hour},
 		{"data_timeout", c.DataTimeout, time.Millisecond, 2 * time.Hour},
-		{"session_limit", c.SessionLimit, time.Second, 7 * 24 * time.Hour},
-		{"message_limit", c.MessageLimit, time.Second, 7 * 24 * time.Hour},
+		{"session_time_limit", c.SessionLimit, time.Second, 7 * 24 * time.Hour},
+		{"message_time_limit", c.MessageLimit, time.Second, 7 * 24 * time.Hour},
 		{"linger", c.Linger, 0, 5 * time.Minute},
-		{"claim_life", c.ClaimTTL, 10 * time.Second, 24 * time.Hour},
-		{"report_every", c.ReportInterval, time.Millisecond, 10 * time.Second},
+		{"claim_ttl", c.ClaimTTL, 10 * time.Second, 24 * time.Hour},
+		{"report_interval", c.ReportInterval, time.Millisecond, 10 * time.Second},
 		{"stop_timeout", c.StopTimeout, 0, 10 * time.Minute},
 		{"pix_pause", c.PixPause, 0, time.Minute},
 	} {
@@ -116,7 +116,7 @@ func (c Config) Check() error {
 		errs = append(errs, err)
 	}
 	if _, err := providers.New(c.ReplyRules); err != nil {
-		addErr("replies: %w", err)
+		addErr("reply_rules: %w", err)
 	}
 	for _, d := range c.AlwaysTLS {
 		if _, err := mail.ParseDomain(d); err != nil {

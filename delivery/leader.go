@@ -124,7 +124,7 @@ func (sch *Scheduler) updateTerm(ctx context.Context, now time.Time) {
 // adoptClaims adds the sessions that a previous leader assigned to other nodes to the plan. They occupy their slots
 // until their claims are released or expire.
 func (sch *Scheduler) adoptClaims(sysNow time.Time) {
-	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_life may lie
+	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_ttl may lie
 	// beyond the scanned range. Their slots are then not counted, but the claims remain valid.
 	now := sch.Now()
 	end := now.Add(sch.conf.Load().ClaimTTL)

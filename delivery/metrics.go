@@ -29,8 +29,8 @@ func newMetrics(r *metric.Registry) *metrics {
 
 		waiting:       r.Gauge("delivery_waiting", "Queues on the scheduler's waiting list."),
 		running:       r.Gauge("delivery_running", "Active delivery sessions."),
-		runningRemote: r.Gauge("delivery_elsewhere", "Active delivery sessions on other nodes, as known to the leader."),
-		assigned: r.CounterVec("delivery_given_total",
+		runningRemote: r.Gauge("delivery_peer_sessions", "Active delivery sessions on other nodes, as known to the leader."),
+		assigned: r.CounterVec("delivery_dispatched_total",
 			"Delivery sessions assigned to other nodes, by result: ended, refused (reassigned to another node) or lost (contact was lost; "+
 				"the stored claim still applies).", "answer"),
 		startingLimit: r.Gauge("delivery_starting_limit", "Current limit on delivery sessions starting concurrently. It decreases while deliveries slow down incoming mail."),

@@ -168,7 +168,7 @@ func TestALargeMessageCostsLittleMemory(t *testing.T) {
 	temp := t.TempDir()
 	runCustomFixture(t, func(fx *fixture) { fx.keepBodies, fx.fs, fx.tempDir = false, host.System().FS, temp }, func(c *config.Config) {
 		c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage = "clamd:3310", 100_000_000
-		c.SMTPD.MaxMessage, c.SMTPD.MaxBodyMemory, c.SMTPD.SpillAt = 60_000_000, 4<<20, 1<<20
+		c.SMTPD.MaxMessage, c.SMTPD.MaxBodyMemory, c.SMTPD.BodyBufferSize = 60_000_000, 4<<20, 1<<20
 	}, func(fx *fixture) {
 		read := 0
 		fx.net.handle("clamd:3310", discardingClamd(&read))

@@ -41,7 +41,7 @@ func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 		fx.sendExpect(externalIP, anna, sampleMessage, smit, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists: one.bl.example, two.bl.example")
 		fx.sendExpect("203.0.113.8", anna, sampleMessage, smit, "250")
 		fx.sendExpect("203.0.113.9", anna, sampleMessage, smit, "250")
-		if n := fx.counterValue("dnsbl_answers_total", "error"); n != 2 {
+		if n := fx.counterValue("dnsbl_lookups_total", "error"); n != 2 {
 			t.Errorf("%v answers are counted as errors", n)
 		}
 		time.Sleep(20 * time.Minute) // let cached answers expire
@@ -51,7 +51,7 @@ func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 		if d := time.Since(start); d > 5*time.Second {
 			t.Errorf("the sender waited for %s", d)
 		}
-		if n := fx.counterValue("dnsbl_answers_total", "silent"); n == 0 {
+		if n := fx.counterValue("dnsbl_lookups_total", "silent"); n == 0 {
 			t.Error("unanswered DNSBL queries were not counted")
 		}
 		fx.dns.update(func() { fx.dns.hangs = false })

@@ -312,7 +312,7 @@ func TestScannerOutage(t *testing.T) {
 		if d := time.Since(start); d > time.Minute {
 			t.Errorf("the sender waited for %s", d)
 		}
-		if n := fx.counterValue("engine_messages_total", "late"); n != 1 {
+		if n := fx.counterValue("scanner_messages_total", "late"); n != 1 {
 			t.Errorf("%v are counted as late", n)
 		}
 		time.Sleep(time.Hour)
@@ -324,7 +324,7 @@ func TestVirusIsRejectedWhileAnotherScannerIsDown(t *testing.T) {
 	runFixture(t, func(c *config.Config) {
 		c.Filter.Clamd.Address = "clamd:3310"
 		c.Filter.Milters = []scanner.MilterConfig{{Name: "sieve", Address: "sieve:8890", Timeout: 30 * time.Second, MaxMessage: 50 << 20,
-			WhenDown: "defer", WhenTooLarge: "pass", Connections: 20, MaxWaiting: 200}}
+			UnavailableAction: "defer", OversizeAction: "pass", Connections: 20, MaxWaiting: 200}}
 	}, func(fx *fixture) {
 		fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: Test.Evil FOUND" }))
 		fx.addCustomer("jansen", true)

@@ -52,7 +52,7 @@ func NewRecorder(state learned.Reader, proposer command.Proposer, now func() mai
 		metrics: recorderMetrics{
 			replicated: r.Counter("filter_learned_total", "Filter observations from this node that were replicated to the cluster."),
 			failed:     r.Counter("filter_learn_failures_total", "Failed attempts to replicate filter observations. They are retried."),
-			dropped:    r.Counter("filter_unnoted_total", "Filter observations dropped because of overload. The affected senders are not delayed."),
+			dropped:    r.Counter("filter_observations_dropped_total", "Filter observations dropped because of overload. The affected senders are not delayed."),
 		}}
 }
 

@@ -75,7 +75,7 @@ func TestMailBeyondTheScannersLimit(t *testing.T) {
 		"strict":     {spool.QuarantineQueue("jansen"), true},
 	} {
 		runFixture(t, func(c *config.Config) {
-			c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage, c.Filter.Clamd.WhenTooLarge = "clamd:3310", 1<<20, setting
+			c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage, c.Filter.Clamd.OversizeAction = "clamd:3310", 1<<20, setting
 		}, func(fx *fixture) {
 			fx.net.handle("clamd:3310", fakeClamd(func(string) string { return "stream: OK" }))
 			fx.addCustomer("jansen", true)

@@ -48,7 +48,7 @@ func TestUpstreamMailIsAuthenticatedByItsOriginalClient(t *testing.T) {
 		for _, header := range []string{postfixReceived("203.0.113.8") + good, "Received: garbage\r\n" + good, local + good, "X-Originating-IP: [" + externalIP + "]\r\n"} {
 			fx.wantQueued(upstreamIP, header+sampleMessage, "jansen", true, "DMARC")
 		}
-		for _, other := range []string{"198.51.100.26", "10.0.0.1"} { // filter.trusted does not make a host upstream
+		for _, other := range []string{"198.51.100.26", "10.0.0.1"} { // filter.trusted_networks does not make a host upstream
 			fx.wantQueued(other, good+sampleMessage, "jansen", true, "DMARC")
 		}
 		saved := fx.wantQueued(upstreamIP, good+sampleMessage, "jansen", false, "").data

@@ -101,11 +101,11 @@ func (n *Node) build() error {
 		n.ruleEnforcer.SetLeader,
 		n.objects.SetLeader,
 	)
-	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
+	n.reg.GaugeFunc("tls_certificate_problems", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
 			return float64(len(n.smtpd.CertWarnings()) + len(n.mailboxCertWarnings()) + len(n.api.CertificateWarnings()) + len(n.clientCerts.Warnings()))
 		})
-	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
+	n.reg.GaugeFunc("encryption_key_mismatch", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
 		func() float64 { return float64(len(n.keySource.Warnings())) })
 	if n.opts.Source.FS != nil {
 		n.configWatcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
@@ -308,7 +308,7 @@ func (n *Node) buildAPI(b *buildState) {
 		CheckSpace:   func() error { return n.diskSpace.Admit() },
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
 		ServiceAddrs: func() diagnose.ServiceAddrs { return n.publicAddrs(c) }, MaxMessageSize: n.smtpd.MaxMessageBytes,
-		Sandbox:    func() *wire.Confinement { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
+		Sandbox:    func() *wire.Sandbox { return clusteradmin.SandboxToWire(n.sandbox.Load()) },
 		Encryption: n.encryptionStatus, RotateKey: n.rotateKey, Adopt: n.adopt, Setup: n.describeSetup, Backups: n.backups,
 		PushSourceIPs: n.delivery.Sources, BindIPs: n.delivery.BindIPs, SourceIPPool: n.ipMonitor.Addresses, InspectRemote: n.delivery.Inspect, ClientCert: n.clientCerts.Get,
 

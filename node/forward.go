@@ -12,7 +12,7 @@ import (
 
 // providerNames collects the provider's names that are configured outside the forwarding settings.
 func providerNames(c *config.Config) forward.Names {
-	names := forward.Names{DKIMDomain: c.Relay.Sign.Domain}
+	names := forward.Names{DKIMDomain: c.Relay.DKIM.Domain}
 	for _, a := range c.Relay.Pool {
 		if name, err := mail.ParseDomain(a.Name); err == nil {
 			names.HELO = append(names.HELO, name)

@@ -111,13 +111,13 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 		return n.testCopyWarnings()
 	}
 	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // NotReady reports more severe conditions
-		out.Add(wire.TopicDisk, wire.Refusing+err.Error())
+		out.Add(wire.TopicDisk, wire.LowSpaceWarning+err.Error())
 	}
 	if n.configWatcher != nil {
 		out.Add(wire.TopicConfig, n.configWatcher.Warnings()...)
 	}
 	if skew := n.cluster.ClockOffset().Round(time.Second); skew.Abs() > maxClockSkew {
-		out.Add(wire.TopicClock, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
+		out.Add(wire.TopicClock, fmt.Sprintf(wire.ClockSkewWarning+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", skew))
 	}
 	if n.opts.LogError != nil {
 		if err := n.opts.LogError(); err != nil {
@@ -126,7 +126,7 @@ func (n *Node) componentWarnings() (out wire.Warnings) {
 	}
 	out.Add(wire.TopicEncryption, n.keySource.Warnings()...)
 	if err := n.cluster.RekeyError(); err != nil {
-		out.Add(wire.TopicEncryption, wire.Unrewritten+err.Error())
+		out.Add(wire.TopicEncryption, wire.ReencryptionWarning+err.Error())
 	}
 	out.Add(wire.TopicSandbox, n.sandboxWarnings()...)
 	out.Add(wire.TopicTLS, n.smtpd.CertWarnings()...)

@@ -39,13 +39,13 @@ type oidcAdapter struct{ *oidc.Issuer }
 var _ identity.OIDCProvider = oidcAdapter{}
 
 // BeginLogin implements identity.OIDCProvider.
-func (s oidcAdapter) BeginLogin(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
+func (s oidcAdapter) BeginLogin(ctx context.Context, a wire.OIDCRequest) (out wire.OIDCRedirect, err error) {
 	out.URL, out.Keep, err = s.Issuer.AuthURL(ctx, a.Again)
 	return out, err
 }
 
 // Redeem implements identity.OIDCProvider.
-func (o oidcAdapter) Redeem(ctx context.Context, resp wire.Issued) (identity.OIDCIdentity, error) {
+func (o oidcAdapter) Redeem(ctx context.Context, resp wire.OIDCCallback) (identity.OIDCIdentity, error) {
 	claims, err := o.Issuer.Redeem(ctx, resp.Keep, resp.State, resp.Code)
 	out := identity.OIDCIdentity{Issuer: claims.Issuer, Subject: claims.Subject, Name: claims.Name, AuthTime: claims.AuthTime}
 	switch {

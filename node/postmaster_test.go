@@ -21,7 +21,7 @@ func startNode(t *testing.T, postmaster string) (*Node, func(directory.Account))
 	t.Helper()
 	h := host.System()
 	conf, err := config.Load(config.Options{FS: h.FS, DataDir: t.TempDir(), Flags: map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "", "login.radius.listen": "",
-		"node.provider_domains": "provider.example", "smtpd.postmaster": postmaster, "delivery.resolver": "127.0.0.1:9", "filter.ask.resolver": "127.0.0.1:9"}})
+		"node.provider_domains": "provider.example", "smtpd.postmaster": postmaster, "delivery.resolver": "127.0.0.1:9", "filter.lookups.resolver": "127.0.0.1:9"}})
 	if err != nil {
 		t.Fatal(err)
 	}

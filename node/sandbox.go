@@ -19,7 +19,7 @@ func (n *Node) enterSandbox() error {
 		return err
 	}
 	n.sandbox.Store(&status)
-	gauge := n.reg.GaugeVec("confined", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
+	gauge := n.reg.GaugeVec("sandbox_active", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
 		"If 0, see bsmtpd status.", "by")
 	for layer, active := range map[string]bool{"privileges": status.Unprivileged, "landlock": status.Landlock, "seccomp": status.Seccomp} {
 		if g := gauge.WithLabelValues(layer); active {

@@ -11,7 +11,7 @@ import (
 // The audit log page shows what changed and who changed it. A partner sees the customer's login instead of "you".
 func TestTheAuditLogShowsChangesAndActors(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/jansen/trail"] = wire.Trail{Records: []wire.AuditRecord{
+	responses["GET /accounts/jansen/trail"] = wire.AuditPage{Records: []wire.AuditRecord{
 		{By: "account/jansen", Action: "account set", Object: "account/jansen", Before: `{"login":"jansen","version":1,"route":"a.example"}`, After: `{"login":"jansen","version":2,"route":"b.example","filtered":true}`},
 		{By: "root@admin.sock", Action: "filter set", Object: "domain/jansen.example", Before: "spam=tag greylist=on", After: "spam=reject greylist=on"},
 		{By: "person/acme", Action: "message open", Object: "quarantine/jansen 000000000S002", After: `{"part":"text"}`}}}

@@ -12,7 +12,7 @@ import (
 // Blocking a sender does not stop their queued mail, so the confirmation must point that mail out.
 func TestBlockingASenderReportsQueuedMail(t *testing.T) {
 	responses := defaultResponses()
-	responses["PUT /lists"] = []any{wire.ListDone{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}
+	responses["PUT /lists"] = []any{wire.ListResult{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}
 	responses["POST /lists"] = responses["PUT /lists"]
 	responses["POST /messages/actions"] = []any{wire.Progress{Seen: 312, Done: 312, DryRun: true, Final: true}}
 	fx := newFixture(t, responses)

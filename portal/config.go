@@ -18,12 +18,12 @@ type Config struct {
 	URL      string   `key:"url" default:"" reload:"yes" doc:"Public URL of the portal, such as https://mail.example.net, used for links in notifications. Empty: notifications have no links, and login links and passkeys are disabled. Passkeys require https and a host name."`
 	Help     string   `key:"help" default:"" reload:"yes" doc:"Support text for the customer portal's footer, such as \"Questions? Call 020 555 01 40.\""`
 	HelpNL   string   `key:"help_nl" default:"" reload:"yes" doc:"Dutch version of portal.help. Empty: use portal.help."`
-	TimeZone string   `key:"zone" default:"" doc:"Time zone of the portal, such as Europe/Amsterdam. Empty: the system time zone."`
+	TimeZone string   `key:"time_zone" default:"" doc:"Time zone of the portal, such as Europe/Amsterdam. Empty: the system time zone."`
 	Proxies  []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, even if the portal is disabled. Loopback addresses are always trusted."`
 
 	Offers []Offer `key:"offers" reload:"yes" doc:"Upgrades that customers can order in the portal after seeing the price. An order takes effect immediately, is recorded with its price in the account's audit log, and is reported to smtpd.postmaster."`
 
-	Require2FA bool `key:"require_factor" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
+	Require2FA bool `key:"require_2fa" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
 	OIDC       OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
 }
 
@@ -78,7 +78,7 @@ func (c Config) Check() error {
 		}
 	}
 	if _, err := time.LoadLocation(c.TimeZone); err != nil {
-		errs = append(errs, fmt.Errorf("zone: unknown time zone %q; use a name such as Europe/Amsterdam", c.TimeZone))
+		errs = append(errs, fmt.Errorf("time_zone: unknown time zone %q; use a name such as Europe/Amsterdam", c.TimeZone))
 	}
 	if _, err := mail.ParseNetworks(c.Proxies); err != nil {
 		errs = append(errs, fmt.Errorf("proxies: %w", err))

@@ -12,11 +12,11 @@ import (
 
 // Message content and folder names are untrusted, and must be displayed as plain text.
 func TestUntrustedTextIsEscapedInWebmail(t *testing.T) {
-	mbox, msg := hostileValue[wire.Mailbox](), hostileValue[wire.Letter]()
+	mbox, msg := hostileValue[wire.Mailbox](), hostileValue[wire.MailMessage]()
 	mbox.Folders = append(mbox.Folders, wire.MailFolder{ID: 1, Name: hostile, Use: wire.UseTrash})
 	msg.Text += " https://else.example/'" + hostile
 	const base = " /accounts/jansen/mail"
-	fx := newFixture(t, map[string]any{"GET" + base: mbox, "GET" + base + "/folders/1/letters": hostileValue[wire.Letters](), "GET" + base + "/folders/3/letters/3": msg, "GET" + base + "/draft": hostileValue[wire.Draft](),
+	fx := newFixture(t, map[string]any{"GET" + base: mbox, "GET" + base + "/folders/1/letters": hostileValue[wire.MailList](), "GET" + base + "/folders/3/letters/3": msg, "GET" + base + "/draft": hostileValue[wire.Draft](),
 		"POST" + base + "/send": wire.Problem{Status: 422, Detail: hostile}, "POST" + base + "/folders": wire.Problem{Status: 422, Detail: hostile}})
 	fx.role, fx.account = "customer", "jansen"
 	const script = "<script>alert(1)</script></textarea><b>x"

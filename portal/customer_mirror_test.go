@@ -14,7 +14,7 @@ import (
 func TestACustomerMirrorsAndResendsMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	fx := startNode(t, map[string]string{"mirror.work_factor": "10", "relay.plans.currency": "EUR", "portal.zone": "Europe/Amsterdam"})
+	fx := startNode(t, map[string]string{"mirror.work_factor": "10", "relay.plans.currency": "EUR", "portal.time_zone": "Europe/Amsterdam"})
 	const base = "/my/domains/jansen.example/mirror"
 	b := fx.newBrowser().logIn("jansen", fx.addCustomer("jansen"))
 	b.get("/my/settings").wantPage("/my/settings", "MailMirror for jansen.example")

@@ -70,8 +70,8 @@ func TestACalloutRefusalIsShownOnce(t *testing.T) {
 // A customer who enters their server's private LAN address sees why it cannot be used and what to enter instead.
 func TestBlockedRouteShowsAdvice(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
-	responses["PUT /accounts/jansen/route"] = wire.RouteTrial{Route: "192.168.1.5:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "address", Verdict: wire.Bad, Found: "is an address within", Advice: "Give the address that"}}}
+	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.AuditPage{}
+	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Route: "192.168.1.5:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "address", Verdict: wire.Bad, Found: "is an address within", Advice: "Give the address that"}}}
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	code, text, _ := fx.request("/my/route", url.Values{"route": {"192.168.1.5"}})
@@ -83,7 +83,7 @@ func TestBlockedRouteShowsAdvice(t *testing.T) {
 // A customer who enters an undeliverable contact address gets a translated explanation of the problem.
 func TestAnUndeliverableContactShowsWhatToEnter(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
+	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.AuditPage{}
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	for reason, wantText := range map[string]string{wire.NoDot: "The domain is incomplete. Enter the full address, such as jan@jansen.example.", wire.NoSuchDomain: "The domain jansen does not exist", "has no @": "Enter a valid email address"} {

@@ -46,7 +46,7 @@ func TestHistoryDateRangeAppliesToPagesAndExport(t *testing.T) {
 }
 
 func TestFailedExportDoesNotLookComplete(t *testing.T) {
-	failure := wire.Ending{Problem: &wire.Problem{Status: 500, Detail: "disk error"}}
+	failure := wire.StreamFailure{Problem: &wire.Problem{Status: 500, Detail: "disk error"}}
 	fx := newFixture(t, map[string]any{"GET /history": []any{exportedRow, failure}})
 	if status, _, h := fx.request("/history?format=csv", nil); status != 500 || h.Get("Content-Disposition") != "" {
 		t.Errorf("early failure: status %d, headers %v", status, h)

@@ -60,7 +60,7 @@ func (fx *nodeFixture) sessions(principal string) (out []wire.SessionInfo) {
 func TestAWrongPasswordFiveTimes(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	fx := startNode(t, map[string]string{"signin.guesses": "7"})
+	fx := startNode(t, map[string]string{"auth.max_failures": "7"})
 	password := fx.addCustomer("jansen")
 	other := fx.addCustomer("bakker")
 	home := fx.newBrowser()
@@ -92,7 +92,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 func TestTwoFactorLogin(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	fx := startNode(t, map[string]string{"portal.require_factor": "true"})
+	fx := startNode(t, map[string]string{"portal.require_2fa": "true"})
 	fx.addCustomer("jansen")
 	marloes := fx.addUser("marloes", "operator")
 	b := fx.newBrowser()

@@ -59,7 +59,7 @@ func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 	t.Helper()
 	sys, data := host.System(), t.TempDir()
 	flags := map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "127.0.0.1:0", "login.radius.listen": "", "node.hostname": "mx1.provider.example",
-		"portal.url": portalURL, "portal.name": "Lijnwerk mail", "delivery.resolver": "127.0.0.1:9", "filter.ask.resolver": "127.0.0.1:9", "delivery.smarthost": "127.0.0.1:9"}
+		"portal.url": portalURL, "portal.name": "Lijnwerk mail", "delivery.resolver": "127.0.0.1:9", "filter.lookups.resolver": "127.0.0.1:9", "delivery.smarthost": "127.0.0.1:9"}
 	for k, v := range overrides {
 		flags[k] = v
 	}
@@ -116,7 +116,7 @@ func (fx *nodeFixture) addCustomer(login string) string {
 // addUser creates a staff user or partner and returns their password.
 func (fx *nodeFixture) addUser(name, role string) string {
 	fx.t.Helper()
-	created, err := fx.admin.PutPerson(fx.t.Context(), name, wire.PutPerson{Role: role, Generate: true})
+	created, err := fx.admin.PutUser(fx.t.Context(), name, wire.PutUser{Role: role, Generate: true})
 	fx.must(nil, err)
 	return created.Secret
 }

@@ -14,11 +14,11 @@ import (
 // A customer with an open relay sees what is blocked and why, and must confirm that they have emptied their
 // server's queue before a retest.
 func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
-	lines := []wire.AccessLine{{Text: "RCPT TO:<x@test.example>", Ours: true}, {Text: "250 <script>alert(1)", Wrong: true}}
-	open := wire.AccessCase{Number: 1, Address: "192.0.2.10", Relays: true, Blocks: []string{"port", "relay"}, Turn: "customer", Due: time.Unix(1e9, 0),
-		Notes: []wire.AccessNote{{Kind: "finding", Dialogue: lines}, {Kind: "complaint", Text: "Subject: <b>x\r\nTo: \u202ey"}}}
+	lines := []wire.RelayTestLine{{Text: "RCPT TO:<x@test.example>", Ours: true}, {Text: "250 <script>alert(1)", Wrong: true}}
+	open := wire.Port25Case{Number: 1, Address: "192.0.2.10", Relays: true, Blocks: []string{"port", "relay"}, Turn: "customer", Due: time.Unix(1e9, 0),
+		Notes: []wire.Port25Note{{Kind: "finding", Dialogue: lines}, {Kind: "complaint", Text: "Subject: <b>x\r\nTo: \u202ey"}}}
 	responses := defaultResponses()
-	responses["GET /accounts/*/access"] = wire.Access{Account: "jansen", Cases: []wire.AccessCase{open}, Servers: []wire.AccessServer{{Address: "192.0.2.10", Test: &wire.AccessTest{State: "open", Dialogue: lines}}}}
+	responses["GET /accounts/*/access"] = wire.Port25Status{Account: "jansen", Cases: []wire.Port25Case{open}, Servers: []wire.Port25Server{{Address: "192.0.2.10", Test: &wire.RelayTest{State: "open", Dialogue: lines}}}}
 	responses["GET /accounts/*/access/cases/1"] = open
 	responses["POST /accounts/jansen/access/requests"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "limit", Detail: "account jansen has 2 addresses"}
 	fx := newFixture(t, responses)
@@ -50,8 +50,8 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 
 func TestCustomerAnswersAQuestionAboutARequest(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/*/access"] = wire.Access{Account: "jansen", Exceptions: []wire.AccessException{
-		{Address: "192.0.2.10", State: "asked", NeedsInformation: true, Questions: []wire.AccessQuestion{{Text: "Which server?", Answer: "The <i>new one"}, {Text: "Who <b>runs it?"}}}}}
+	responses["GET /accounts/*/access"] = wire.Port25Status{Account: "jansen", Exceptions: []wire.Port25Exception{
+		{Address: "192.0.2.10", State: "asked", NeedsInformation: true, Questions: []wire.Port25Question{{Text: "Which server?", Answer: "The <i>new one"}, {Text: "Who <b>runs it?"}}}}}
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	_, text, _ := fx.request("/my/port25", nil)
@@ -68,8 +68,8 @@ func TestCustomerAnswersAQuestionAboutARequest(t *testing.T) {
 
 func TestOperatorClosesAndReopensALine(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /accounts/*/access/cases/1"] = wire.AccessCase{Number: 1, Listed: true, CanCloseLine: true, Notes: []wire.AccessNote{{Kind: "listing", Lists: []string{"relays.example"}}}}
-	responses["GET /accounts/*/access/cases/2"] = wire.AccessCase{Number: 2, Blocks: []string{"line"}, LineClosure: &wire.AccessClosure{By: "access", Reason: "<b>late"}}
+	responses["GET /accounts/*/access/cases/1"] = wire.Port25Case{Number: 1, Listed: true, CanCloseLine: true, Notes: []wire.Port25Note{{Kind: "listing", Lists: []string{"relays.example"}}}}
+	responses["GET /accounts/*/access/cases/2"] = wire.Port25Case{Number: 2, Blocks: []string{"line"}, LineClosure: &wire.Port25Closure{By: "access", Reason: "<b>late"}}
 	fx := newFixture(t, responses)
 	const base = "/customers/jansen/port25"
 	for path, wants := range map[string][]string{

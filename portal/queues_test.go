@@ -17,7 +17,7 @@ import (
 // Users paste the displayed commands into a shell, and a page's URL may come from an attacker, so query values must
 // be shell-quoted.
 func TestQueryValuesAreShellQuoted(t *testing.T) {
-	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}, "GET /quarantine": []any{}})
+	fx := newFixture(t, map[string]any{"GET /find": wire.SearchResults{}, "GET /quarantine": []any{}})
 	typed := url.QueryEscape("x; rm -rf ~ 'y")
 	for _, path := range []string{"/find?q=" + typed, "/quarantine?account=" + typed} {
 		if _, text, _ := fx.request(path, nil); !strings.Contains(html.UnescapeString(text), `'x; rm -rf ~ '\''y'`) {
@@ -35,7 +35,7 @@ func TestEmptySelectionRedirectsToQueues(t *testing.T) {
 
 // A confirmation note has a link only if the action can be undone.
 func TestANoteHasNoEmptyLink(t *testing.T) {
-	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}})
+	fx := newFixture(t, map[string]any{"GET /find": wire.SearchResults{}})
 	text, _ := json.Marshal(web.Note{Kind: "ok", Text: "Saved."})
 	r := httptest.NewRequest("GET", "/find?q=x", nil)
 	r.AddCookie(&http.Cookie{Name: web.SessionCookie, Value: "session_x"})

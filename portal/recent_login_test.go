@@ -53,7 +53,7 @@ func TestACustomerWithoutAPasswordLogsInAgainByLink(t *testing.T) {
 
 func TestTheAddressLimitIsNotShownAsWrongCodes(t *testing.T) {
 	t.Parallel()
-	fx := startNode(t, map[string]string{"signin.guesses": "3"})
+	fx := startNode(t, map[string]string{"auth.max_failures": "3"})
 	const secret = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 	password, b := fx.addUser("pieter", "operator"), fx.newBrowser()
 	b.logIn("pieter", password)

@@ -153,15 +153,15 @@ func defaultResponses() map[string]any {
 		"GET /accounts/*/mailboxes": hostileValue[wire.UserMailboxes](), "GET /accounts/*/mailboxes/anna": mailbox,
 
 		"GET /customers": hostileValue[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": hostileValue[wire.Explain](),
-		"GET /access": hostileLines[wire.Access](), "GET /access/summary": hostileValue[wire.AccessSummary](), "GET /accounts/*/access": hostileValue[wire.Access](), "GET /accounts/*/access/cases/1": hostileValue[wire.AccessCase](),
-		"GET /accounts/*/trail": hostileValue[wire.Trail](), "GET /relay/explain": hostileValue[wire.RelayExplain](), "GET /accounts/*/relay-servers": hostileLines[wire.RelayServer](),
+		"GET /access": hostileLines[wire.Port25Status](), "GET /access/summary": hostileValue[wire.Port25Summary](), "GET /accounts/*/access": hostileValue[wire.Port25Status](), "GET /accounts/*/access/cases/1": hostileValue[wire.Port25Case](),
+		"GET /accounts/*/trail": hostileValue[wire.AuditPage](), "GET /relay/explain": hostileValue[wire.RelayExplain](), "GET /accounts/*/relay-servers": hostileLines[wire.RelayServer](),
 		"GET /accounts/*/relay-requests": hostileLines[wire.RelayRequest](), "GET /relay/requests": hostileLines[wire.RelayRequest](),
 		"GET /accounts/*/relay-limits": hostileValue[wire.RelayLimits](), "GET /usage": hostileLines[wire.Usage](), "GET /queues/*/*": hostileValue[wire.QueueSummary](), "GET /queues/quarantine/*": hostileValue[wire.QueueSummary](),
-		"GET /accounts/*/filter": hostileValue[wire.FilterInForce](), "GET /accounts/*/passwords": hostileLines[wire.PasswordInfo](), "GET /sessions": hostileLines[wire.SessionInfo](), "GET /people": []any{wire.Person{Name: hostile, Role: "partner"}},
+		"GET /accounts/*/filter": hostileValue[wire.EffectiveFilter](), "GET /accounts/*/passwords": hostileLines[wire.PasswordInfo](), "GET /sessions": hostileLines[wire.SessionInfo](), "GET /people": []any{wire.User{Name: hostile, Role: "partner"}},
 		"GET /accounts/*/forwards": hostileLines[wire.Forward](), "GET /domains/*": domain, "GET /domains/*/check": hostileValue[wire.DomainCheck](), "GET /domains/*/recipients-summary": hostileValue[wire.Recipients](),
 		"GET /domains/*/removal": hostileValue[wire.RemovedDomain](), "GET /removed-domains": hostileLines[wire.RemovedDomain](),
-		"GET /domains/*/filter": hostileValue[wire.FilterInForce](), "GET /domains/*/recipients": hostileLines[wire.KnownRecipient](), "GET /domains/*/dkim": hostileValue[wire.DKIM](), "GET /domains/*/mirror": hostileValue[wire.Mirror](), "GET /domains/*/spf": hostileValue[wire.SPF](), "GET /history": hostileLines[wire.HistoryRow](),
-		"GET /rules": []wire.Rule{hostileValue[wire.Rule]()}, "GET /rules/7": hostileValue[wire.Rule](), "POST /rules/trials": hostileValue[wire.RuleTrial](),
+		"GET /domains/*/filter": hostileValue[wire.EffectiveFilter](), "GET /domains/*/recipients": hostileLines[wire.KnownRecipient](), "GET /domains/*/dkim": hostileValue[wire.DKIM](), "GET /domains/*/mirror": hostileValue[wire.Mirror](), "GET /domains/*/spf": hostileValue[wire.SPF](), "GET /history": hostileLines[wire.HistoryRow](),
+		"GET /rules": []wire.Rule{hostileValue[wire.Rule]()}, "GET /rules/7": hostileValue[wire.Rule](), "POST /rules/trials": hostileValue[wire.RuleTestResult](),
 		"GET /feeds": hostileValue[wire.Feed](), "GET /accounts/*/feed": hostileValue[wire.Feed](), "GET /accounts/*/events": hostileValue[wire.Events](), "GET /webhooks": hostileLines[wire.Webhook](), "GET /accounts/*/webhooks/1": hostileValue[wire.Webhook](),
 		"GET /live": hostileValue[wire.Live](), "GET /trace": hostileLines[wire.TraceLine](),
 		"GET /dns": watch, "GET /dns/domains": hostileLines[wire.DNSDomain](), "GET /domains/*/dns": hostileValue[wire.DNSDomain](),
@@ -240,8 +240,8 @@ func TestStaffForms(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen", Locale: "nl"}, Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
 	responses["POST /accounts"] = wire.Problem{Status: 409, Kind: "exists", Detail: "address 192.0.2.10 belongs to account bakker"}
-	responses["PUT /accounts/jansen/route"] = wire.RouteTrial{Route: "192.0.2.7:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "nothing listens", Advice: "start it"}}}
-	responses["PATCH /domains/jansen.example/ages"] = wire.DomainAges{MaxAge: "2d", Returns: 3}
+	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Route: "192.0.2.7:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "nothing listens", Advice: "start it"}}}
+	responses["PATCH /domains/jansen.example/ages"] = wire.DomainLifetimes{MaxAge: "2d", Returns: 3}
 	responses["PUT /accounts/jansen/password"] = wire.NewPassword{Account: "jansen", Name: "jansen", Secret: "made-up-secret"}
 	fx := newFixture(t, responses)
 	for _, c := range []struct {
@@ -317,7 +317,7 @@ func TestAPartnerSeesTheManagedAccount(t *testing.T) {
 func TestAnnouncedSourceIPShowsStartDate(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /relay/explain"], responses["GET /accounts/*/relay-limits"] = wire.RelayExplain{}, wire.RelayLimits{}
-	responses["GET /delivery/sources"] = wire.Sources{Addresses: []string{"192.0.2.1"}, Ahead: []wire.SourceAhead{{Address: "192.0.2.9", From: "2027-01-15"}, {Address: hostile, From: hostile}}}
+	responses["GET /delivery/sources"] = wire.Sources{Addresses: []string{"192.0.2.1"}, Ahead: []wire.AnnouncedSource{{Address: "192.0.2.9", From: "2027-01-15"}, {Address: hostile, From: hostile}}}
 	fx := newFixture(t, responses)
 	fx.role, fx.account = "customer", "jansen"
 	code, text, _ := fx.request("/my/sending", nil)
@@ -329,7 +329,7 @@ func TestAnnouncedSourceIPShowsStartDate(t *testing.T) {
 // Snippets are labeled from the catalog, or with the API's name if the catalog has no entry.
 func TestACustomerSeesServerSetupAdvice(t *testing.T) {
 	responses := defaultResponses()
-	adv := wire.Advice{Account: "jansen", Sections: []wire.AdviceNote{{Title: "Ask for your mail"}}}
+	adv := wire.SetupGuide{Account: "jansen", Sections: []wire.SetupSection{{Title: "Ask for your mail"}}}
 	for _, program := range []string{"postfix", "fetchmail, which asks by ETRN", "microsoft365, later", hostile} {
 		adv.Sections[0].Snippets = append(adv.Sections[0].Snippets, wire.Snippet{For: program, Text: "x"})
 	}
@@ -420,7 +420,7 @@ func TestDeferredMailIsNotShownAsRejected(t *testing.T) {
 	hit := wire.Hit{Kind: wire.HitMessage, Name: deferred.ID, State: deferred.State, Verdict: deferred.Verdict}
 	responses := defaultResponses()
 	responses["GET /history"], responses["GET /history/"+deferred.ID] = []any{deferred}, wire.History{Rows: []wire.HistoryRow{deferred}}
-	responses["GET /messages/*"], responses["GET /find"] = wire.Problem{Status: 404, Kind: "not-found"}, wire.Found{Query: "x", Hits: []wire.Hit{hit, hit}}
+	responses["GET /messages/*"], responses["GET /find"] = wire.Problem{Status: 404, Kind: "not-found"}, wire.SearchResults{Query: "x", Hits: []wire.Hit{hit, hit}}
 	fx := newFixture(t, responses)
 	for path, wantText := range map[string]string{"/history": "deferred, sender will retry", "/find?q=x": "deferred, sender will retry", "/messages/" + deferred.ID: "<b>Deferred</b>",
 		"/as/jansen/history": ">Deferred<", "/as/jansen/history/" + deferred.ID: "retries automatically"} {

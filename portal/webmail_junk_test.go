@@ -76,7 +76,7 @@ func (fx *nodeFixture) waitForTraining(t *testing.T, message, to string) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for trained := false; !trained; time.Sleep(10 * time.Millisecond) { // training may finish after the request
-		for result, err := range fx.admin.TryFilter(t.Context(), strings.NewReader(message), client.FilterTry{To: to}) {
+		for result, err := range fx.admin.TestFilter(t.Context(), strings.NewReader(message), client.FilterTestOptions{To: to}) {
 			fx.must(nil, err)
 			for _, stage := range result.Stages {
 				trained = trained || stage.Name == "moves" && len(stage.Found) > 0

@@ -56,7 +56,7 @@ func TestACustomerReadsAndOrganizesMail(t *testing.T) {
 	}
 	for path, remote := range map[string]bool{"/my/mail/1/1/html": false, "/my/mail/1/1/html?pictures=1": true} {
 		header, text := b.fetch(path)
-		if header.Get("Content-Security-Policy") != wire.LetterPolicy(remote) || !strings.Contains(text, "Dear Kees") || strings.Contains(text, "x()") || strings.Contains(text, "spy") != remote {
+		if header.Get("Content-Security-Policy") != wire.MailContentSecurityPolicy(remote) || !strings.Contains(text, "Dear Kees") || strings.Contains(text, "x()") || strings.Contains(text, "spy") != remote {
 			t.Errorf("%s: %v\n%s", path, header, text)
 		}
 	}

@@ -19,9 +19,9 @@ func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 	RunCluster(t, 3, 1, nil, func(w *World) {
 		w.AddAccount("jansen")
 		senderMX := w.AddRemoteMX(senderDomain)
-		setLifetimes := func(p wire.AgesPatch) {
+		setLifetimes := func(p wire.LifetimesPatch) {
 			w.mustCallAPI("domain set", func(ctx context.Context, c *client.Client) error {
-				_, err := c.SetAges(ctx, "jansen.example", p)
+				_, err := c.SetLifetimes(ctx, "jansen.example", p)
 				return err
 			})
 		}
@@ -31,7 +31,7 @@ func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 			w.Sleep(time.Minute)
 			leader.Start()
 		}
-		setLifetimes(wire.AgesPatch{DelayAfter: new("1h")})
+		setLifetimes(wire.LifetimesPatch{DelayAfter: new("1h")})
 		w.SetOffline("jansen")
 		w.SendMail(1, "jansen")[0].AllowLoss()
 		expectAfter := func(d time.Duration, queued int64, dsns ...string) {
@@ -58,7 +58,7 @@ func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 			n.StartAsync()
 		}
 		expectAfter(2*time.Minute, 1, "Action: delayed")
-		setLifetimes(wire.AgesPatch{MaxAge: new("1d"), Returns: 1})
+		setLifetimes(wire.LifetimesPatch{MaxAge: new("1d"), Returns: 1})
 		crashLeader()
 		expectAfter(15*time.Minute, 0, "Action: delayed", "451 4.4.7 mail for jansen.example expires after 24h")
 	})

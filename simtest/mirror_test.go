@@ -106,7 +106,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		}
 		w.mustResend(backup, wire.MirrorCount{Send: 17, Waiting: 1})
 		w.Sleep(10 * time.Second)
-		if m := w.getMirror(); m.Sending.State != wire.SendingRuns || m.Sending.Done < 4 || m.Sending.Done > 5 {
+		if m := w.getMirror(); m.Sending.State != wire.RedeliveryRunning || m.Sending.Done < 4 || m.Sending.Done > 5 {
 			w.Errorf("while the customer's server is offline: %+v", m.Sending)
 		}
 		w.must("post", w.Send(w.NewMessage(300_000, "jansen"))) // quota is left for new mail
@@ -245,7 +245,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 		w.Sleep(5 * time.Minute)
 		w.SendMail(1)
 		w.Sleep(4*time.Hour - 5*time.Minute)
-		if dirs := slices.Concat(dirsContaining(1), dirsContaining(2), dirsContaining(4)); len(dirs) > 0 || w.hasWarning("keep_time") {
+		if dirs := slices.Concat(dirsContaining(1), dirsContaining(2), dirsContaining(4)); len(dirs) > 0 || w.hasWarning("retention_time") {
 			w.reportViolation(11, "delivered mail stands in clear in %v", dirs)
 		}
 		w.Crash()
@@ -286,7 +286,7 @@ func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 				w.SetOnline("jansen")
 				w.nas.Login("jansen")
 				w.Sleep(time.Second)
-				if m := w.getMirror(); len(s.Deliveries()) != 3 || m.Copies != 3 || w.hasWarning("keep_time") {
+				if m := w.getMirror(); len(s.Deliveries()) != 3 || m.Copies != 3 || w.hasWarning("retention_time") {
 					w.Errorf("%d messages, %+v", len(s.Deliveries()), m)
 				}
 			})
@@ -462,7 +462,7 @@ func TestResendWaitsForQuotaAndLeavesSomeForNewMail(t *testing.T) {
 		}
 		w.SetOnline("jansen")
 		w.Sleep(6 * time.Minute)
-		if m := w.getMirror(); m.Sending.State != wire.SendingFinished || m.Sending.Done != 2 || len(s.Deliveries()) != 4 {
+		if m := w.getMirror(); m.Sending.State != wire.RedeliveryFinished || m.Sending.Done != 2 || len(s.Deliveries()) != 4 {
 			w.Errorf("the customer has %v; %+v", s.MessageNumbers(), m.Sending)
 		}
 	})
@@ -508,7 +508,7 @@ func TestOneMessageIsDeliveredAgain(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				details, err := c.Way(ctx, row.ID)
+				details, err := c.MessageHistory(ctx, row.ID)
 				if rows = append(rows, details.Rows...); err != nil {
 					return err
 				}

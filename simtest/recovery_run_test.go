@@ -110,7 +110,7 @@ func newRecoveryRun(w *World) *recoveryRun {
 		useObjectStore(c)
 		c.Objects.Prefix, c.Objects.MoveAfter = s.name+"-0/", 0
 		c.Backup.Repo, c.Backup.S3 = "s3://"+objectBucket+"/"+s.repoPrefix(), c.Objects.Config
-		c.Backup.Every, c.Backup.Keep = 10*time.Minute, backup.Retention{Last: 3}
+		c.Backup.Interval, c.Backup.Keep = 10*time.Minute, backup.Retention{Last: 3}
 		c.Mailbox.POP3.Listen, c.Mailbox.PlaintextFrom = []string{"0.0.0.0:110"}, []string{senderAddr.String()}
 	}
 	w.Go(r.serveProxy)

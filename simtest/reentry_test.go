@@ -69,7 +69,7 @@ func TestAMirrorDoesNotBypassAHold(t *testing.T) {
 		w.actOnMail("remove", wire.Filter{Rule: rule.ID})
 		w.Sleep(2 * time.Minute) // the rule is deleted
 		resend()
-		if rules := w.allRules(); len(rules) != 1 || !rules[0].Forgotten() || rules[0].Held != 1 {
+		if rules := w.allRules(); len(rules) != 1 || !rules[0].HasLeftoverHolds() || rules[0].Held != 1 {
 			w.Fatalf("with a copy of held mail that was removed, the rules are %+v", rules)
 		}
 		w.actOnMail("release", wire.Filter{Rule: rule.ID})
@@ -90,7 +90,7 @@ func TestRequeuedMailIsNotStrandedByARuleThatHasGone(t *testing.T) {
 			w.Requeue(id)
 			w.Sleep(2 * time.Minute)
 			if rules := w.allRules(); action == "hold" {
-				if len(rules) != 1 || rules[0].ID != rule.ID || !rules[0].Forgotten() {
+				if len(rules) != 1 || rules[0].ID != rule.ID || !rules[0].HasLeftoverHolds() {
 					w.Fatalf("the rule of the held message is not listed: %+v", rules)
 				}
 				w.wantHeld("requeued", 1, 1)
@@ -142,7 +142,7 @@ func TestANewRuleLeavesStoredMailAlone(t *testing.T) {
 		for action, accepted := range map[string]int64{"hold": 1, "suspend": 0} {
 			terms := wire.RuleTerms{Action: action, Account: "jansen"}
 			w.mustCallAPI("dry run", func(ctx context.Context, c *client.Client) error {
-				dry, err := c.TryRule(ctx, wire.NewRule{RuleTerms: terms})
+				dry, err := c.TestRule(ctx, wire.NewRule{RuleTerms: terms})
 				if dry.Queued != 0 || dry.Taken != accepted {
 					w.Errorf("dry run of %s: %+v", action, dry)
 				}

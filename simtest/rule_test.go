@@ -70,7 +70,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		}
 
 		w.Sleep(time.Until(held.Until) + 2*time.Second)
-		if rules := w.allRules(); len(jansen.Deliveries()) != 8 || len(pietersen.Deliveries()) != 0 || len(rules) != 2 || !rules[0].Forgotten() || w.cluster.leader().metric("rules_ended_holding", nil) != 1 {
+		if rules := w.allRules(); len(jansen.Deliveries()) != 8 || len(pietersen.Deliveries()) != 0 || len(rules) != 2 || !rules[0].HasLeftoverHolds() || w.cluster.leader().metric("rules_ended_holding", nil) != 1 {
 			w.Fatalf("after the rules expired, %d and %d messages were delivered; %+v", len(jansen.Deliveries()), len(pietersen.Deliveries()), rules)
 		}
 		w.mustCallAPI("release", func(ctx context.Context, c *client.Client) error {

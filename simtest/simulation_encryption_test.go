@@ -39,7 +39,7 @@ func (sim *simulation) rotateKey() {
 		n.CrashAfter(1 + sim.rng.IntN(1<<(3+sim.rng.IntN(5))))
 	}
 	err = n.callAPI(func(ctx context.Context, a *client.Client) error {
-		_, err := a.ExchangeKey(ctx)
+		_, err := a.RotateKey(ctx)
 		return err
 	})
 	if n.logEvent("exchanges its key: %v", err); err == nil {

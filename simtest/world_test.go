@@ -32,7 +32,7 @@ func TestWorld(t *testing.T) {
 				sim.waitForReencryption()
 				checkMirror()
 				sim.checkStore()
-				if w.cluster.Metric("log_brought_home_bytes_total") > 0 {
+				if w.cluster.Metric("raft_compaction_copied_bytes_total") > 0 {
 					w.countFault("mail comes home before the log is cut")
 				}
 				t.Log(w.Summary())
@@ -97,7 +97,7 @@ func randomDeliveryConfig(seed uint64) func(*config.Config) {
 		d.SessionLimit = []time.Duration{5 * time.Second, time.Hour}[rng.IntN(2)]
 		d.ReportInterval = []time.Duration{time.Millisecond, 50 * time.Millisecond, 2 * time.Second}[rng.IntN(3)]
 		d.SessionsPerNetwork = []int{2, 20}[rng.IntN(2)]
-		conf.SMTPD.SpillAt = 16 << 10
+		conf.SMTPD.BodyBufferSize = 16 << 10
 	}
 }
 

@@ -30,7 +30,7 @@ import (
 // Records under s/, e/, te/ and g/ with a malformed key are dropped. The sweep rewrites the schedule.
 
 // rebuiltClaimTTL is how long a queue with a rebuilt record counts as claimed, because a session may still be
-// running. It equals the default of delivery.claim_life.
+// running. It equals the default of delivery.claim_ttl.
 const rebuiltClaimTTL = 10 * time.Minute
 
 // rebuiltClaimNode is the placeholder node name in the claim of a rebuilt queue.

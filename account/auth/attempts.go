@@ -108,7 +108,7 @@ func (g *guessLimiter) isExempt(cfg *settings, id *identity, from netip.Addr, ca
 	if id.account == nil || !g.isKnownSource(loginSource{id.Login, network, id.Server == ""}) {
 		return false
 	}
-	key, capacity := "remembered "+string(id.Login)+" "+network.String(), float64(cfg.MaxGuesses)*limitMultiplier*limitMultiplier
+	key, capacity := "remembered "+string(id.Login)+" "+network.String(), float64(cfg.MaxFailures)*limitMultiplier*limitMultiplier
 	b := g.buckets[key]
 	if b == nil {
 		if cached {

@@ -84,7 +84,7 @@ const quickHash = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
 
 func TestConcurrentCorrectLoginsAllSucceed(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.cfg.MaxGuesses, f.cfg.CacheTTL = 3, 0
+		f.cfg.MaxFailures, f.cfg.CacheTTL = 3, 0
 		f.auth.SetConfig(f.cfg)
 		for i := range 10 {
 			f.putAccount(mail.Login(fmt.Sprint("a", i)))
@@ -241,7 +241,7 @@ func TestASendingSecretGivesNoFurtherGuessesAtTheMainPassword(t *testing.T) {
 		f.setPassword("jansen", "goed 1")
 		f.setPassword("jansen/office", "goed office")
 		f.login("jansen/office", "goed office")
-		for name, want := range map[string]int{"jansen": f.cfg.MaxGuesses, "jansen/office": f.cfg.MaxGuesses * limitMultiplier} {
+		for name, want := range map[string]int{"jansen": f.cfg.MaxFailures, "jansen/office": f.cfg.MaxFailures * limitMultiplier} {
 			id, err := f.auth.lookup(name)
 			if remaining, _ := f.auth.limiter.remaining(f.auth.settings.Load(), &id, customerAddr); err != nil || remaining != want {
 				f.t.Errorf("%s has %d tries (%v), want %d", name, remaining, err, want)

@@ -95,10 +95,10 @@ type metrics struct {
 // New returns an Authenticator and registers its metrics.
 func New(c Config, deps Deps) *Authenticator {
 	a := &Authenticator{deps: deps, hashSlots: make(chan struct{}, c.MaxChecks), rand: host.RandReader(deps.Host.Rand("signin")), metrics: metrics{
-		attempts: deps.Metrics.CounterVecWithValues("signin_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
+		attempts: deps.Metrics.CounterVecWithValues("auth_attempts_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
 			"revoked), slowed (rate limited without a check) or failed (could not be checked).", "result", "right", "wrong", "closed", "slowed", "failed"),
-		checks:   deps.Metrics.Counter("signin_checks_total", "Password checks that were not answered from the cache."),
-		guessing: deps.Metrics.CounterVecWithValues("signin_guessing_total", "Times that password guessing triggered the rate limit, for one client address or for one account across many addresses.", "by", "address", "account"),
+		checks:   deps.Metrics.Counter("auth_password_checks_total", "Password checks that were not answered from the cache."),
+		guessing: deps.Metrics.CounterVecWithValues("auth_rate_limited_total", "Times that password guessing triggered the rate limit, for one client address or for one account across many addresses.", "by", "address", "account"),
 	}}
 	a.attempts, a.hashShares = newSemaphores(maxAttempts), newSemaphores(max(1, c.MaxChecks-1))
 	a.cache.init(a.randomBytes(32))

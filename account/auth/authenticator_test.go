@@ -180,7 +180,7 @@ func TestServersThatLogInForEachMessageCostOneCheckEach(t *testing.T) {
 	}
 	wg.Wait()
 	// At most two checks of the same password can run at the same moment.
-	if n := f.metricValue("signin_checks_total"); n < servers || n > 2*servers {
+	if n := f.metricValue("auth_password_checks_total"); n < servers || n > 2*servers {
 		t.Errorf("%v passwords were computed for %d logins by %d accounts", n, 10*servers*messages, servers)
 	}
 }
@@ -218,15 +218,15 @@ func TestGuessingIsLimitedWithoutLockingOutCustomer(t *testing.T) {
 			}
 			return limited
 		}
-		if n := guess(otherAddr, 100); n < 75 || f.metricValue("signin_guessing_total") != 1 || !strings.Contains(f.log.String(), "198.51.100.7/32") {
-			t.Errorf("of 100 guesses from one address %d were refused unseen; alarms %v; log %s", n, f.metricValue("signin_guessing_total"), f.log.String())
+		if n := guess(otherAddr, 100); n < 75 || f.metricValue("auth_rate_limited_total") != 1 || !strings.Contains(f.log.String(), "198.51.100.7/32") {
+			t.Errorf("of 100 guesses from one address %d were refused unseen; alarms %v; log %s", n, f.metricValue("auth_rate_limited_total"), f.log.String())
 		}
 		// A neighboring address is not affected by the limit.
 		f.wantLogin("jansen", "goed zo", netip.MustParseAddr("198.51.100.8"), "jansen")
 		for i := range 100 {
 			guess(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 5)
 		}
-		if got := f.metricValue("signin_guessing_total"); got != 2 {
+		if got := f.metricValue("auth_rate_limited_total"); got != 2 {
 			t.Errorf("%v alarms after guesses from everywhere, want a second one", got)
 		}
 		time.Sleep(11 * time.Minute) // the cached acceptance has expired
@@ -244,7 +244,7 @@ func TestTheSameWrongPasswordCountsOnce(t *testing.T) {
 			f.wantLogin("jansen", "van vorig jaar", customerAddr, "denied")
 		}
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
-		if n := f.metricValue("signin_checks_total"); n != 2 {
+		if n := f.metricValue("auth_password_checks_total"); n != 2 {
 			t.Errorf("%v passwords were computed, want 2", n)
 		}
 	})

@@ -56,7 +56,7 @@ func newFixture(t testing.TB) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fixture{t: t, store: store, reg: metric.New(), cfg: Config{MaxChecks: 2, CacheTTL: 10 * time.Minute, MaxGuesses: 20, Radius: RadiusConfig{Timeout: 100 * time.Millisecond}}}
+	f := &fixture{t: t, store: store, reg: metric.New(), cfg: Config{MaxChecks: 2, CacheTTL: 10 * time.Minute, MaxFailures: 20, Radius: RadiusConfig{Timeout: 100 * time.Millisecond}}}
 	t.Cleanup(func() { store.Close() })
 	f.auth = New(f.cfg, Deps{Host: host.System(), Hostname: "mx.example", Secrets: credentials.Reader{R: store},
 		Directory: directory.Reader{R: store, ProviderDomains: []mail.Domain{"provider.example"}}, Proposer: f,

@@ -75,11 +75,11 @@ func (g *guessLimiter) capacities(cfg *settings, id *identity, from netip.Addr) 
 	}
 	n := clientNetwork(from)
 	if id.account != nil && g.isKnownSource(loginSource{id.Login, n, id.Server == ""}) {
-		return map[string]float64{"address " + n.String(): float64(cfg.MaxGuesses) * limitMultiplier}
+		return map[string]float64{"address " + n.String(): float64(cfg.MaxFailures) * limitMultiplier}
 	}
-	out := map[string]float64{"address " + n.String(): float64(cfg.MaxGuesses)}
+	out := map[string]float64{"address " + n.String(): float64(cfg.MaxFailures)}
 	if id.account != nil {
-		out["account "+string(id.Login)] = float64(cfg.MaxGuesses) * limitMultiplier
+		out["account "+string(id.Login)] = float64(cfg.MaxFailures) * limitMultiplier
 	}
 	return out
 }

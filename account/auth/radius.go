@@ -248,7 +248,7 @@ func checkMessageAuthenticator(response, secret, request []byte, strict bool) er
 		return nil
 	}
 	if strict {
-		return errors.New("the response has no Message-Authenticator; upgrade the RADIUS server, or set signin.radius.authenticator to false")
+		return errors.New("the response has no Message-Authenticator; upgrade the RADIUS server, or set auth.radius.require_message_authenticator to false")
 	}
 	return nil
 }

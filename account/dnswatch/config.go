@@ -12,11 +12,11 @@ import (
 type Config struct {
 	Enabled         bool          `key:"enabled" default:"true" reload:"yes" doc:"Monitor the DNS records of customer domains and notify their owners of problems. Requires api.mx_hosts and two resolvers; \"bsmtpd dns status\" shows what is missing."`
 	Resolvers       []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two resolvers with a public view of DNS, with optional ports. The first working resolver handles all lookups, and the next must confirm any problem. If empty, delivery.resolver is used, or else the system resolvers."`
-	ScanInterval    time.Duration `key:"every" default:"24h" reload:"yes" doc:"How often each domain is checked. A scan checks one domain per second, or more if needed to finish within three quarters of this interval."`
-	RecheckInterval time.Duration `key:"again" default:"30m" reload:"yes" doc:"Interval between the two checks that must agree before a domain is reported as misconfigured or fixed."`
-	RemindAfter     time.Duration `key:"remind" default:"7d" reload:"yes" doc:"Send one reminder if the records are unchanged this long after the notification. 0 disables reminders."`
+	ScanInterval    time.Duration `key:"interval" default:"24h" reload:"yes" doc:"How often each domain is checked. A scan checks one domain per second, or more if needed to finish within three quarters of this interval."`
+	RecheckInterval time.Duration `key:"recheck_interval" default:"30m" reload:"yes" doc:"Interval between the two checks that must agree before a domain is reported as misconfigured or fixed."`
+	RemindAfter     time.Duration `key:"remind_after" default:"7d" reload:"yes" doc:"Send one reminder if the records are unchanged this long after the notification. 0 disables reminders."`
 	Grace           time.Duration `key:"grace" default:"3d" reload:"yes" doc:"Grace period without notifications for a newly added domain, which may still be migrating. 0 disables the grace period."`
-	MaxDailyNotices int           `key:"most_letters" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
+	MaxDailyNotices int           `key:"max_daily_notifications" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
 }
 
 // maxResolvers limits the resolvers used, and so the time spent on a domain whose name servers do not respond.
@@ -32,9 +32,9 @@ func (c Config) Check() error {
 		v, from, to time.Duration
 		allowed     string
 	}{
-		{"every", c.ScanInterval, time.Second, 30 * day, "1s to 30d"},
-		{"again", c.RecheckInterval, 100 * time.Millisecond, day, "100ms to 24h"},
-		{"remind", c.RemindAfter, 0, 365 * day, "0 to 365d"},
+		{"interval", c.ScanInterval, time.Second, 30 * day, "1s to 30d"},
+		{"recheck_interval", c.RecheckInterval, 100 * time.Millisecond, day, "100ms to 24h"},
+		{"remind_after", c.RemindAfter, 0, 365 * day, "0 to 365d"},
 		{"grace", c.Grace, 0, 365 * day, "0 to 365d"},
 	} {
 		if d.v < d.from || d.v > d.to {
@@ -42,7 +42,7 @@ func (c Config) Check() error {
 		}
 	}
 	if c.MaxDailyNotices < 0 {
-		errs = append(errs, fmt.Errorf("most_letters: %d is not allowed; use 0 or more", c.MaxDailyNotices))
+		errs = append(errs, fmt.Errorf("max_daily_notifications: %d is not allowed; use 0 or more", c.MaxDailyNotices))
 	}
 	return errors.Join(errs...)
 }

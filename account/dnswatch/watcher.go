@@ -36,11 +36,11 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		checks: r.CounterVecWithValues("dns_looks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
-		notices: r.CounterVecWithValues("dns_letters_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
+		checks: r.CounterVecWithValues("dns_checks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
+		notices: r.CounterVecWithValues("dns_notifications_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
 			string(findings.NoticeChange), string(findings.NoticeReminder), string(findings.NoticeFixed), string(findings.NoticeRemoval)),
 		domains: r.GaugeVec("dns_domains", "Domains whose DNS is not verified as correct, by state: wrong, doubted (unconfirmed) or unknown. Reported by the leader only.", "state"),
-		held:    r.Gauge("dns_letters_held", "DNS notifications held for operator review because the daily limit was exceeded. Reported by the leader only."),
+		held:    r.Gauge("dns_notifications_held", "DNS notifications held for operator review because the daily limit was exceeded. Reported by the leader only."),
 	}
 }
 

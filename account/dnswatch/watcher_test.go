@@ -338,11 +338,11 @@ func TestNoRemovalNoticeDuringGrace(t *testing.T) {
 
 func TestConfigValidation(t *testing.T) {
 	for wantErr, change := range map[string]func(*Config){
-		"resolvers: 1 listed":      func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
-		"is listed twice":          func(c *Config) { c.Resolvers = []string{"192.0.2.53", "192.0.2.53:53"} },
-		"is not an IP address":     func(c *Config) { c.Resolvers = []string{"ns.example", "192.0.2.53"} },
-		"again: 0s is not allowed": func(c *Config) { c.RecheckInterval = 0 },
-		"most_letters: -1":         func(c *Config) { c.MaxDailyNotices = -1 },
+		"resolvers: 1 listed":                 func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
+		"is listed twice":                     func(c *Config) { c.Resolvers = []string{"192.0.2.53", "192.0.2.53:53"} },
+		"is not an IP address":                func(c *Config) { c.Resolvers = []string{"ns.example", "192.0.2.53"} },
+		"recheck_interval: 0s is not allowed": func(c *Config) { c.RecheckInterval = 0 },
+		"max_daily_notifications: -1":         func(c *Config) { c.MaxDailyNotices = -1 },
 	} {
 		c := Config{ScanInterval: scanInterval, RecheckInterval: time.Minute}
 		if change(&c); c.Check() == nil || !strings.Contains(c.Check().Error(), wantErr) {

@@ -172,7 +172,7 @@ func (s *Service) Configure(ctx context.Context, c catalog.Configure, password s
 		return err
 	}
 	if maxRetention := s.cfg.Load().MaxRetention; c.Retention > maxRetention && (old == nil || c.Retention != old.Retention) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: the maximum retention period is %g days (mirror.max_keep)", math.Floor(maxRetention.Hours()/24*100)/100))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: the maximum retention period is %g days (mirror.max_retention)", math.Floor(maxRetention.Hours()/24*100)/100))
 	}
 	if password != "" {
 		if *c.Key, err = s.newKey(ctx, normalizePassword(password)); err != nil {

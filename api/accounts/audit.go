@@ -81,7 +81,7 @@ func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 	endpoint.LoginPath
 	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
-}) (*endpoint.Response[wire.Trail], error) {
+}) (*endpoint.Response[wire.AuditPage], error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
@@ -90,9 +90,9 @@ func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken { // return the records that are not corrupt
 		return nil, err
 	}
-	out := wire.Trail{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}
+	out := wire.AuditPage{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}
 	for i := range page.Records {
 		out.Records = append(out.Records, auditToWire(&page.Records[i]))
 	}
-	return &endpoint.Response[wire.Trail]{Body: out}, nil
+	return &endpoint.Response[wire.AuditPage]{Body: out}, nil
 }

@@ -31,7 +31,7 @@ func lostMailboxesWarning(dir directory.Reader, d, old *directory.Domain) string
 	if len(mailboxes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the mailboxes of %s (%d) stay with account %s as removed mailboxes; their mail is destroyed after spool.trash_life unless the domain returns to that account",
+	return fmt.Sprintf("the mailboxes of %s (%d) stay with account %s as removed mailboxes; their mail is destroyed after spool.trash_retention unless the domain returns to that account",
 		d.Name, len(mailboxes), old.Login)
 }
 

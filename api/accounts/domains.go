@@ -42,7 +42,7 @@ func (h *DomainHandler) RegisterDomains(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", endpoint.ScopeAdmin), h.putDomain)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", endpoint.ScopeAdmin), h.PatchDomain)
 	endpoint.Register(a, endpoint.Operation("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", endpoint.ScopeAdmin), h.setLifetimes)
-	endpoint.Register(a, endpoint.Operation("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_life", endpoint.ScopeAdmin), h.removeDomain)
+	endpoint.Register(a, endpoint.Operation("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_retention", endpoint.ScopeAdmin), h.removeDomain)
 }
 
 func (h *DomainHandler) listDomains(ctx context.Context, in *struct {

@@ -33,7 +33,7 @@ func (h *SettingsHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", endpoint.ScopeAdmin)), h.setDomainFilter)
 }
 
-func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.EffectiveFilter], error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (h *SettingsHandler) getAccountFilter(_ context.Context, in *endpoint.Login
 func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.Filters
-}) (*endpoint.Response[wire.FilterInForce], error) {
+}) (*endpoint.Response[wire.EffectiveFilter], error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (h *SettingsHandler) setAccountFilter(ctx context.Context, in *struct {
 	return h.setFilter(ctx, policy.Scope{Login: login}, in.Body)
 }
 
-func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.EffectiveFilter], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (h *SettingsHandler) getDomainFilter(_ context.Context, in *endpoint.Domain
 func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.Filters
-}) (*endpoint.Response[wire.FilterInForce], error) {
+}) (*endpoint.Response[wire.EffectiveFilter], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 
 // effectiveSettings returns the effective value of every filter setting. A domain's settings override the
 // account's, which override the provider's.
-func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Response[wire.EffectiveFilter], error) {
 	acct, err := h.Node.Directory().Account(scope.Login)
 	if acct, err = endpoint.RequireFound(acct, err, "account", scope.Login); err != nil {
 		return nil, err
@@ -84,13 +84,13 @@ func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Respo
 	}
 	layerNames := []string{"domain", "account", "provider", "provider"}
 	layerNames = layerNames[len(layerNames)-1-len(layers):]
-	out := wire.FilterInForce{Filtered: acct.Filtered, Login: scope.Login}
+	out := wire.EffectiveFilter{Filtered: acct.Filtered, Login: scope.Login}
 	for _, setting := range policy.AllSettings() {
 		value, layer := setting.Effective(layers...)
 		out.Settings = append(out.Settings, wire.FilterSetting{Key: setting.Key, Group: string(setting.Group), Value: value, From: layerNames[layer], Does: setting.Description, Values: setting.Values})
 	}
 	out.Unlisted, err = h.domainsWithoutList(scope, layers)
-	return &endpoint.Response[wire.FilterInForce]{Body: out}, err
+	return &endpoint.Response[wire.EffectiveFilter]{Body: out}, err
 }
 
 // domainsWithoutList returns the domains in scope that have recipients=listed but no recipient list, and therefore

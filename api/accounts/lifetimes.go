@@ -96,8 +96,8 @@ const dryRunCountTTL = time.Hour
 
 func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 	endpoint.DomainPath
-	Body wire.AgesPatch
-}) (*endpoint.Response[wire.DomainAges], error) {
+	Body wire.LifetimesPatch
+}) (*endpoint.Response[wire.DomainLifetimes], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.DomainAges]{Body: wire.DomainAges{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}}, nil
+	return &endpoint.Response[wire.DomainLifetimes]{Body: wire.DomainLifetimes{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}}, nil
 }
 
 // writeWithLifetimes writes a domain and the lifetimes given in w. It fails if they would bounce queued mail,

@@ -157,7 +157,7 @@ func (h *SettingsHandler) keepDormant(scope policy.Scope, settings wire.Filters,
 
 // setFilter serves the endpoints that change only filter settings. A request that names nothing but
 // recipients=listed activates a dormant setting.
-func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, requested wire.Filters) (*endpoint.Response[wire.FilterInForce], error) {
+func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, requested wire.Filters) (*endpoint.Response[wire.EffectiveFilter], error) {
 	settings := requested
 	if len(settings) > 1 {
 		settings = h.keepDormant(scope, settings, true)

@@ -132,12 +132,12 @@ func recipientsPath(domain mail.Domain) string {
 
 // SetAccountFilter changes the given spam filter settings of an account and returns the effective settings. An
 // empty value restores the provider's default.
-func (c *Client) SetAccountFilter(ctx context.Context, login mail.Login, f wire.Filters) (wire.FilterInForce, error) {
-	return call[wire.FilterInForce](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login))+"/filter", nil, f)
+func (c *Client) SetAccountFilter(ctx context.Context, login mail.Login, f wire.Filters) (wire.EffectiveFilter, error) {
+	return call[wire.EffectiveFilter](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login))+"/filter", nil, f)
 }
 
 // SetDomainFilter changes the given spam filter settings of a domain and returns the effective settings. An empty
 // value restores the account's setting.
-func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.FilterInForce, error) {
-	return call[wire.FilterInForce](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
+func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.EffectiveFilter, error) {
+	return call[wire.EffectiveFilter](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
 }

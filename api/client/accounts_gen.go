@@ -118,8 +118,8 @@ func (c *Client) EndMoveForwarding(ctx context.Context, login mail.Login, force 
 
 // AccountFilter calls GET /accounts/{login}/filter to get an account's spam filter settings, each with its value,
 // source and description.
-func (c *Client) AccountFilter(ctx context.Context, login mail.Login) (wire.FilterInForce, error) {
-	return call[wire.FilterInForce](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/filter", nil, nil)
+func (c *Client) AccountFilter(ctx context.Context, login mail.Login) (wire.EffectiveFilter, error) {
+	return call[wire.EffectiveFilter](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/filter", nil, nil)
 }
 
 // SendLogin calls POST /logins to report that a customer went online or offline.
@@ -167,10 +167,10 @@ func (c *Client) RemovePassword(ctx context.Context, login mail.Login, atrn bool
 	return err
 }
 
-// Visit calls POST /accounts/{login}/visits to view the portal as a customer for the rest of the session; this is
+// Impersonate calls POST /accounts/{login}/visits to view the portal as a customer for the rest of the session; this is
 // recorded in the account's audit log.
-func (c *Client) Visit(ctx context.Context, login mail.Login, reason string) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/visits", nil, wire.Visit{Reason: reason})
+func (c *Client) Impersonate(ctx context.Context, login mail.Login, reason string) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/visits", nil, wire.Impersonation{Reason: reason})
 	return err
 }
 
@@ -183,21 +183,21 @@ func (c *Client) SetPartner(ctx context.Context, login mail.Login, partner strin
 
 // SetAccountRoute calls PUT /accounts/{login}/route to test a new route for an account, and save it if the server
 // accepts the account's mail.
-func (c *Client) SetAccountRoute(ctx context.Context, login mail.Login, r wire.RouteOrder) (wire.RouteTrial, error) {
-	return call[wire.RouteTrial](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/route", nil, r)
+func (c *Client) SetAccountRoute(ctx context.Context, login mail.Login, r wire.RouteRequest) (wire.RouteTestResult, error) {
+	return call[wire.RouteTestResult](ctx, c, http.MethodPut, "/accounts/"+esc(string(login))+"/route", nil, r)
 }
 
 // PutEntry calls POST /lists to block or allow a sender, domain, client or network. The allowlist does not bypass
 // attachment, macro or virus checks; to allow file types, see set-domain-filter.
-func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListDone, error) {
-	return call[wire.ListDone](ctx, c, http.MethodPost, "/lists", nil, p)
+func (c *Client) PutEntry(ctx context.Context, p wire.ListPut) (wire.ListResult, error) {
+	return call[wire.ListResult](ctx, c, http.MethodPost, "/lists", nil, p)
 }
 
-// Advice calls GET /accounts/{login}/advice to get setup instructions for the customer, in the account's language. An
-// empty locale selects the account's language.
-func (c *Client) Advice(ctx context.Context, login mail.Login, locale string, dns bool) (wire.Advice, error) {
+// SetupGuide calls GET /accounts/{login}/advice to get setup instructions for the customer, in the account's language.
+// An empty locale selects the account's language.
+func (c *Client) SetupGuide(ctx context.Context, login mail.Login, locale string, dns bool) (wire.SetupGuide, error) {
 	q := url.Values{}
 	q.Set("dns", fmt.Sprint(dns))
 	add(q, "locale", locale)
-	return call[wire.Advice](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
+	return call[wire.SetupGuide](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/advice", q, nil)
 }

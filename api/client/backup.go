@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Fetched describes a downloaded backup.
-type Fetched struct {
+// BackupDownload describes a downloaded backup.
+type BackupDownload struct {
 	Bytes     int64
 	SHA256    string // hexadecimal
 	Encrypted bool
@@ -24,7 +24,7 @@ type Fetched struct {
 // Backup downloads a backup of the whole cluster to w. If onProgress is not nil, it is called with the bytes
 // received so far and the total, which is -1 if unknown. A nil error means that the backup is complete and its
 // checksum matches.
-func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, total int64)) (result Fetched, err error) {
+func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, total int64)) (result BackupDownload, err error) {
 	resp, err := c.send(ctx, http.MethodGet, "/cluster/backup", nil, nil)
 	if err != nil {
 		return result, err

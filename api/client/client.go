@@ -235,7 +235,7 @@ func problemError(p *wire.Problem) error {
 		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.RateLimited{Text: p.Detail, RetryAfter: wait}}
 	}
 	if p.Tries != nil {
-		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.WrongLogIn{Text: p.Detail, Tries: *p.Tries}}
+		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.LoginError{Text: p.Detail, Tries: *p.Tries}}
 	}
 	return mail.Fail(mail.ParseKind(p.Kind), p.Detail)
 }
@@ -296,7 +296,7 @@ func streamLines(ctx context.Context, c *Client, method, path string, query url.
 		scanner := bufio.NewScanner(resp.Body)
 		scanner.Buffer(make([]byte, 0, 64<<10), maxLineBytes)
 		for scanner.Scan() {
-			var end wire.Ending
+			var end wire.StreamFailure
 			if bytes.HasPrefix(scanner.Bytes(), []byte(`{"problem":`)) && json.Unmarshal(scanner.Bytes(), &end) == nil && end.Problem != nil {
 				yield(nil, problemError(end.Problem))
 				return

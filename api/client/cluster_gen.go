@@ -72,13 +72,13 @@ func (c *Client) ClusterTokens(ctx context.Context) ([]wire.ClusterToken, error)
 	return call[[]wire.ClusterToken](ctx, c, http.MethodGet, "/cluster/tokens", nil, nil)
 }
 
-// MakeClusterToken calls POST /cluster/tokens to create a join token.
-func (c *Client) MakeClusterToken(ctx context.Context, o wire.ClusterTokenOrder) (wire.ClusterToken, error) {
+// CreateClusterToken calls POST /cluster/tokens to create a join token.
+func (c *Client) CreateClusterToken(ctx context.Context, o wire.ClusterTokenRequest) (wire.ClusterToken, error) {
 	return call[wire.ClusterToken](ctx, c, http.MethodPost, "/cluster/tokens", nil, o)
 }
 
-// DropClusterToken calls DELETE /cluster/tokens/{id} to revoke a join token.
-func (c *Client) DropClusterToken(ctx context.Context, id string) error {
+// RevokeClusterToken calls DELETE /cluster/tokens/{id} to revoke a join token.
+func (c *Client) RevokeClusterToken(ctx context.Context, id string) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/cluster/tokens/"+esc(id), nil, nil)
 	return err
 }
@@ -97,8 +97,8 @@ func (c *Client) Transfer(ctx context.Context, to string) (wire.ClusterLeader, e
 	return call[wire.ClusterLeader](ctx, c, http.MethodPost, "/cluster/transfer", nil, wire.ClusterTransfer{To: to})
 }
 
-// Rotate calls POST /cluster/rotate to rotate the cluster CA.
-func (c *Client) Rotate(ctx context.Context, reason string) (wire.ClusterRotated, error) {
+// RotateCA calls POST /cluster/rotate to rotate the cluster CA.
+func (c *Client) RotateCA(ctx context.Context, reason string) (wire.ClusterRotated, error) {
 	return call[wire.ClusterRotated](ctx, c, http.MethodPost, "/cluster/rotate", nil, wire.ClusterRotate{Reason: reason})
 }
 
@@ -114,9 +114,9 @@ func (c *Client) Snapshot(ctx context.Context) error {
 	return err
 }
 
-// ExchangeKey calls POST /key/exchange to rotate this node's encryption key to the first key from its key file or
+// RotateKey calls POST /key/exchange to rotate this node's encryption key to the first key from its key file or
 // command, with a new data key; files are re-encrypted in the background.
-func (c *Client) ExchangeKey(ctx context.Context) (wire.Encryption, error) {
+func (c *Client) RotateKey(ctx context.Context) (wire.Encryption, error) {
 	return call[wire.Encryption](ctx, c, http.MethodPost, "/key/exchange", nil, nil)
 }
 

@@ -39,10 +39,10 @@ func (c *Client) Withdraw(ctx context.Context, address, reason string) error {
 	return err
 }
 
-// Travel calls GET /delivery/travel/{domain} to check the route and TLS policy for a remote domain by connecting to its
-// mail servers.
-func (c *Client) Travel(ctx context.Context, d mail.Domain) (wire.Travel, error) {
-	return call[wire.Travel](ctx, c, http.MethodGet, "/delivery/travel/"+esc(string(d)), nil, nil)
+// CheckOutbound calls GET /delivery/travel/{domain} to check the route and TLS policy for a remote domain by connecting
+// to its mail servers.
+func (c *Client) CheckOutbound(ctx context.Context, d mail.Domain) (wire.OutboundCheck, error) {
+	return call[wire.OutboundCheck](ctx, c, http.MethodGet, "/delivery/travel/"+esc(string(d)), nil, nil)
 }
 
 // DKIM calls GET /domains/{domain}/dkim to get a domain's DKIM keys and the DNS records to publish.
@@ -61,9 +61,9 @@ func (c *Client) ImportDKIM(ctx context.Context, domain, selector string, k wire
 	return call[wire.DKIM](ctx, c, http.MethodPut, "/domains/"+esc(domain)+"/dkim/"+esc(selector), nil, k)
 }
 
-// SignDKIM calls POST /domains/{domain}/dkim/{selector}/sign to activate a DKIM key whose DNS record is published.
-func (c *Client) SignDKIM(ctx context.Context, domain, selector string, force bool) error {
-	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim/"+esc(selector)+"/sign", nil, wire.SignDKIM{Force: force})
+// ActivateDKIM calls POST /domains/{domain}/dkim/{selector}/sign to activate a DKIM key whose DNS record is published.
+func (c *Client) ActivateDKIM(ctx context.Context, domain, selector string, force bool) error {
+	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/domains/"+esc(domain)+"/dkim/"+esc(selector)+"/sign", nil, wire.ActivateDKIM{Force: force})
 	return err
 }
 
@@ -195,14 +195,14 @@ func (c *Client) AddRule(ctx context.Context, r wire.NewRule) (wire.Rule, error)
 	return call[wire.Rule](ctx, c, http.MethodPost, "/rules", nil, r)
 }
 
-// TryRule calls POST /rules/trials to dry-run a rule against the last 24 hours of history and the current queues.
-func (c *Client) TryRule(ctx context.Context, r wire.NewRule) (wire.RuleTrial, error) {
-	return call[wire.RuleTrial](ctx, c, http.MethodPost, "/rules/trials", nil, r)
+// TestRule calls POST /rules/trials to dry-run a rule against the last 24 hours of history and the current queues.
+func (c *Client) TestRule(ctx context.Context, r wire.NewRule) (wire.RuleTestResult, error) {
+	return call[wire.RuleTestResult](ctx, c, http.MethodPost, "/rules/trials", nil, r)
 }
 
 // ExtendRule calls PATCH /rules/{rule} to change a rule's expiration time. life is the new duration, counted from now.
 func (c *Client) ExtendRule(ctx context.Context, id uint64, life string) (wire.Rule, error) {
-	return call[wire.Rule](ctx, c, http.MethodPatch, "/rules/"+esc(fmt.Sprint(id)), nil, wire.RuleLife{For: life})
+	return call[wire.Rule](ctx, c, http.MethodPatch, "/rules/"+esc(fmt.Sprint(id)), nil, wire.RuleTTL{For: life})
 }
 
 // RemoveRule calls DELETE /rules/{rule} to end a rule; suspended mail resumes delivery, and held mail stays on hold

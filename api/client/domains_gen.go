@@ -37,7 +37,7 @@ func (c *Client) SetDomain(ctx context.Context, name mail.Domain, p wire.DomainP
 }
 
 // RemoveDomain calls DELETE /domains/{domain} to remove a domain; its queued mail stays with the account, and its keys,
-// forwards and mirror are kept for spool.trash_life.
+// forwards and mirror are kept for spool.trash_retention.
 func (c *Client) RemoveDomain(ctx context.Context, name mail.Domain) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/domains/"+esc(string(name)), nil, nil)
 	return err
@@ -96,13 +96,13 @@ func (c *Client) SyncLDAP(ctx context.Context, domain mail.Domain, s wire.SyncLD
 }
 
 // DomainFilter calls GET /domains/{domain}/filter to get a domain's spam filter settings.
-func (c *Client) DomainFilter(ctx context.Context, name mail.Domain) (wire.FilterInForce, error) {
-	return call[wire.FilterInForce](ctx, c, http.MethodGet, "/domains/"+esc(string(name))+"/filter", nil, nil)
+func (c *Client) DomainFilter(ctx context.Context, name mail.Domain) (wire.EffectiveFilter, error) {
+	return call[wire.EffectiveFilter](ctx, c, http.MethodGet, "/domains/"+esc(string(name))+"/filter", nil, nil)
 }
 
-// SetAges calls PATCH /domains/{domain}/ages to set a domain's delay warning time and queue lifetime.
-func (c *Client) SetAges(ctx context.Context, name mail.Domain, p wire.AgesPatch) (wire.DomainAges, error) {
-	return call[wire.DomainAges](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/ages", nil, p)
+// SetLifetimes calls PATCH /domains/{domain}/ages to set a domain's delay warning time and queue lifetime.
+func (c *Client) SetLifetimes(ctx context.Context, name mail.Domain, p wire.LifetimesPatch) (wire.DomainLifetimes, error) {
+	return call[wire.DomainLifetimes](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/ages", nil, p)
 }
 
 // DNSStatus calls GET /dns to get the DNS monitoring status, including whether notifications are on hold.
@@ -128,7 +128,7 @@ func (c *Client) DNSDomain(ctx context.Context, name mail.Domain, live bool) (wi
 }
 
 // DecideDNS calls POST /dns/actions to send or skip pending DNS notifications, or recheck all domains.
-func (c *Client) DecideDNS(ctx context.Context, d wire.DNSDeed) error {
+func (c *Client) DecideDNS(ctx context.Context, d wire.DNSAction) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/dns/actions", nil, d)
 	return err
 }
@@ -204,12 +204,12 @@ func (c *Client) PurgeDomain(ctx context.Context, login mail.Login, name mail.Do
 
 // SetAddressRoute calls PUT /domains/{domain}/address-routes to test a route for some addresses of a domain, and save
 // it if the server accepts them; or remove their route.
-func (c *Client) SetAddressRoute(ctx context.Context, d mail.Domain, r wire.AddressRouteOrder) (wire.RouteTrial, error) {
-	return call[wire.RouteTrial](ctx, c, http.MethodPut, "/domains/"+esc(string(d))+"/address-routes", nil, r)
+func (c *Client) SetAddressRoute(ctx context.Context, d mail.Domain, r wire.AddressRouteRequest) (wire.RouteTestResult, error) {
+	return call[wire.RouteTestResult](ctx, c, http.MethodPut, "/domains/"+esc(string(d))+"/address-routes", nil, r)
 }
 
 // SetDomainRoute calls PUT /domains/{domain}/route to test a new route for a domain, and save it if the server accepts
 // the domain's mail.
-func (c *Client) SetDomainRoute(ctx context.Context, d mail.Domain, r wire.RouteOrder) (wire.RouteTrial, error) {
-	return call[wire.RouteTrial](ctx, c, http.MethodPut, "/domains/"+esc(string(d))+"/route", nil, r)
+func (c *Client) SetDomainRoute(ctx context.Context, d mail.Domain, r wire.RouteRequest) (wire.RouteTestResult, error) {
+	return call[wire.RouteTestResult](ctx, c, http.MethodPut, "/domains/"+esc(string(d))+"/route", nil, r)
 }

@@ -39,11 +39,11 @@ func TestBackup(t *testing.T) {
 	size := int64(len(backupData))
 	for _, tc := range []struct {
 		header, value string
-		want          client.Fetched
+		want          client.BackupDownload
 		wantTotal     int64
 	}{
-		{wire.BackupBytes, backupSize, client.Fetched{Bytes: size, SHA256: backupSum}, size},
-		{wire.BackupEncrypted, "true", client.Fetched{Bytes: size, SHA256: backupSum, Encrypted: true, About: `{"index":7}`}, -1},
+		{wire.BackupBytes, backupSize, client.BackupDownload{Bytes: size, SHA256: backupSum}, size},
+		{wire.BackupEncrypted, "true", client.BackupDownload{Bytes: size, SHA256: backupSum, Encrypted: true, About: `{"index":7}`}, -1},
 	} {
 		t.Run(tc.header, func(t *testing.T) {
 			c, _ := serve(t, sendBackup(tc.header, tc.value, backupData, backupSum))
@@ -119,7 +119,7 @@ func TestAttachmentFileName(t *testing.T) {
 			w.Header().Set("Content-Disposition", disposition)
 			io.WriteString(w, "content")
 		})
-		file, err := c.LetterFile(t.Context(), client.Place{Login: "alice", Folder: 1, UID: 2}, 3)
+		file, err := c.Attachment(t.Context(), client.MailRef{Login: "alice", Folder: 1, UID: 2}, 3)
 		check(t, err)
 		content, err := io.ReadAll(file)
 		file.Close()

@@ -36,10 +36,10 @@ func (c *Client) Webhook(ctx context.Context, login mail.Login, number int64) (w
 	return call[wire.Webhook](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/webhooks/"+esc(fmt.Sprint(number)), nil, nil)
 }
 
-// TryWebhook calls POST /accounts/{login}/webhooks/{webhook}/calls to send a test event to a webhook, or redeliver an
+// TestWebhook calls POST /accounts/{login}/webhooks/{webhook}/calls to send a test event to a webhook, or redeliver an
 // event. An empty event sends the test event.
-func (c *Client) TryWebhook(ctx context.Context, login mail.Login, number int64, event string) (wire.WebhookCall, error) {
-	return call[wire.WebhookCall](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/webhooks/"+esc(fmt.Sprint(number))+"/calls", nil, wire.TryWebhook{Event: event})
+func (c *Client) TestWebhook(ctx context.Context, login mail.Login, number int64, event string) (wire.WebhookDelivery, error) {
+	return call[wire.WebhookDelivery](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/webhooks/"+esc(fmt.Sprint(number))+"/calls", nil, wire.TestWebhook{Event: event})
 }
 
 // RotateWebhook calls POST /accounts/{login}/webhooks/{webhook}/rotate to rotate a webhook's secret; the new secret is

@@ -38,36 +38,36 @@ func (c *Client) Entries(ctx context.Context, f ListFilter) iter.Seq2[wire.ListE
 }
 
 // RemoveEntry removes the allowlist or blocklist entry whose pattern is f.Whom.
-func (c *Client) RemoveEntry(ctx context.Context, f ListFilter, reason string) (wire.ListDone, error) {
+func (c *Client) RemoveEntry(ctx context.Context, f ListFilter, reason string) (wire.ListResult, error) {
 	q := f.query()
 	add(q, "reason", reason)
-	return call[wire.ListDone](ctx, c, http.MethodDelete, "/lists", q, nil)
+	return call[wire.ListResult](ctx, c, http.MethodDelete, "/lists", q, nil)
 }
 
-// TryFilter runs the spam filter on each message in a file as a dry run. Fields that are empty in q are taken from
+// TestFilter runs the spam filter on each message in a file as a dry run. Fields that are empty in q are taken from
 // the message headers.
-func (c *Client) TryFilter(ctx context.Context, file io.Reader, q FilterTry) iter.Seq2[wire.FilterTrial, error] {
+func (c *Client) TestFilter(ctx context.Context, file io.Reader, q FilterTestOptions) iter.Seq2[wire.FilterTestResult, error] {
 	v := url.Values{}
 	add(v, "to", q.To)
 	add(v, "domain", q.Domain)
 	add(v, "from", q.From)
 	add(v, "client", q.Client)
 	add(v, "helo", q.Helo)
-	return rows[wire.FilterTrial](ctx, c, http.MethodPost, "/filter/trials", v, file)
+	return rows[wire.FilterTestResult](ctx, c, http.MethodPost, "/filter/trials", v, file)
 }
 
-// FilterTry is the envelope and SMTP client for a filter dry run. Domain is a customer domain to use instead of To,
-// and Client is an IP address.
-type FilterTry struct{ To, Domain, From, Client, Helo string }
+// FilterTestOptions is the envelope and SMTP client for a filter dry run. Domain is a customer domain to use instead of
+// To, and Client is an IP address.
+type FilterTestOptions struct{ To, Domain, From, Client, Helo string }
 
-// Lesson holds the parameters for training the spam classifier.
-type Lesson struct {
+// TrainOptions holds the parameters for training the spam classifier.
+type TrainOptions struct {
 	As      string     // wire.Spam or wire.Ham
 	Account mail.Login // the account to train; if empty, all accounts or the caller's own
 	Back    bool       // undo earlier training
 }
 
-func (l Lesson) query() url.Values {
+func (l TrainOptions) query() url.Values {
 	q := url.Values{"as": {l.As}}
 	add(q, "account", string(l.Account))
 	if l.Back {
@@ -76,16 +76,16 @@ func (l Lesson) query() url.Values {
 	return q
 }
 
-// TeachFilter trains the spam classifier on the messages in a file. name identifies the file in error messages and
+// TrainFilter trains the spam classifier on the messages in a file. name identifies the file in error messages and
 // the audit log.
-func (c *Client) TeachFilter(ctx context.Context, file io.Reader, name string, l Lesson, onProgress func(wire.Progress)) (wire.Progress, error) {
+func (c *Client) TrainFilter(ctx context.Context, file io.Reader, name string, l TrainOptions, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := l.query()
 	add(q, "name", name)
 	return callWithProgress(ctx, c, "/filter/lessons", q, file, onProgress)
 }
 
-// TeachMessage trains the spam classifier on the stored message with the given queue ID, which may be in any queue.
-func (c *Client) TeachMessage(ctx context.Context, id string, l Lesson) error {
+// TrainMessage trains the spam classifier on the stored message with the given queue ID, which may be in any queue.
+func (c *Client) TrainMessage(ctx context.Context, id string, l TrainOptions) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/messages/"+esc(id)+"/lesson", l.query(), nil)
 	return err
 }

@@ -7,9 +7,10 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// ToldPage is a page of the message history in which the attempts to send each message are merged into one row.
-type ToldPage struct {
-	Rows  []wire.Told
+// MergedHistoryPage is a page of the message history in which the attempts to send each message are merged into one
+// row.
+type MergedHistoryPage struct {
+	Rows  []wire.MergedHistoryRow
 	Next  string    // cursor for the next page; empty on the last page
 	Until time.Time // time of the newest attempt after this page
 }
@@ -18,11 +19,11 @@ type ToldPage struct {
 // retried all night.
 const maxAttemptsPerRow = 20
 
-// HistoryTold returns up to limit rows of the message history, starting after a cursor. Deferred attempts are
-// merged with their retry (see wire.Fold), so it may read more entries than it returns. On error, it also returns
-// the rows read so far.
-func (c *Client) HistoryTold(ctx context.Context, f wire.HistoryFilter, after string, limit int) (out ToldPage, err error) {
-	var folder wire.Folder
+// MergedHistory returns up to limit rows of the message history, starting after a cursor. Deferred attempts are
+// merged with their retry (see wire.MergeHistory), so it may read more entries than it returns. On error, it also
+// returns the rows read so far.
+func (c *Client) MergedHistory(ctx context.Context, f wire.HistoryFilter, after string, limit int) (out MergedHistoryPage, err error) {
+	var folder wire.HistoryMerger
 	defer func() { out.Rows = folder.Rows }()
 	for scanned := 0; ; {
 		n := 0

@@ -96,17 +96,17 @@ func (c *Client) Quarantine(ctx context.Context, f wire.Filter, p Page) iter.Seq
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", filterQuery(f, p), nil)
 }
 
-// QuarantineWords is like QuarantineRead, but lists the newest messages first.
-func (c *Client) QuarantineWords(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
+// QuarantinePreviewsNewestFirst is like QuarantinePreviews, but lists the newest messages first.
+func (c *Client) QuarantinePreviewsNewestFirst(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")
 	q.Set("order", "newest")
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
 }
 
-// QuarantineRead is like Quarantine, but includes the From header, subject and a text preview of each message if
+// QuarantinePreviews is like Quarantine, but includes the From header, subject and a text preview of each message if
 // the caller may read mail.
-func (c *Client) QuarantineRead(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
+func (c *Client) QuarantinePreviews(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)

@@ -43,8 +43,8 @@ func (c *Client) Message(ctx context.Context, id string) (wire.Message, error) {
 	return call[wire.Message](ctx, c, http.MethodGet, "/messages/"+esc(id), nil, nil)
 }
 
-// Way calls GET /history/{id} to get a history entry with all its events.
-func (c *Client) Way(ctx context.Context, id string) (wire.History, error) {
+// MessageHistory calls GET /history/{id} to get a history entry with all its events.
+func (c *Client) MessageHistory(ctx context.Context, id string) (wire.History, error) {
 	return call[wire.History](ctx, c, http.MethodGet, "/history/"+esc(id), nil, nil)
 }
 
@@ -76,10 +76,10 @@ func (c *Client) CheckHeader(ctx context.Context, f wire.HeaderFields) (wire.Hea
 
 // Find calls GET /find to search for customers and recent messages by email address, domain, login, IP address, queue
 // ID or Message-ID.
-func (c *Client) Find(ctx context.Context, text string) (wire.Found, error) {
+func (c *Client) Find(ctx context.Context, text string) (wire.SearchResults, error) {
 	q := url.Values{}
 	q.Set("q", text)
-	return call[wire.Found](ctx, c, http.MethodGet, "/find", q, nil)
+	return call[wire.SearchResults](ctx, c, http.MethodGet, "/find", q, nil)
 }
 
 // Select calls POST /messages/selections to preview the messages that an action would affect: count, owners and
@@ -98,16 +98,16 @@ func (c *Client) AddFolder(ctx context.Context, login mail.Login, name string) (
 	return call[wire.MailFolder](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/folders", nil, wire.NewFolder{Name: name})
 }
 
-// ActOnLetters calls POST /accounts/{login}/mail/folders/{folder}/actions to flag, move or delete messages in a folder;
-// a failed request may be partially applied.
-func (c *Client) ActOnLetters(ctx context.Context, login mail.Login, folder int64, a wire.LetterAction) (wire.LettersDone, error) {
-	return call[wire.LettersDone](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/folders/"+esc(fmt.Sprint(folder))+"/actions", nil, a)
+// ActOnMail calls POST /accounts/{login}/mail/folders/{folder}/actions to flag, move or delete messages in a folder; a
+// failed request may be partially applied.
+func (c *Client) ActOnMail(ctx context.Context, login mail.Login, folder int64, a wire.MailAction) (wire.MailActionResult, error) {
+	return call[wire.MailActionResult](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/folders/"+esc(fmt.Sprint(folder))+"/actions", nil, a)
 }
 
 // SendDraft calls POST /accounts/{login}/mail/send to send a message as an authenticated submission from the account,
 // to all recipients or none.
-func (c *Client) SendDraft(ctx context.Context, login mail.Login, d wire.DraftMessage) (wire.LetterSent, error) {
-	return call[wire.LetterSent](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/send", nil, d)
+func (c *Client) SendDraft(ctx context.Context, login mail.Login, d wire.DraftMessage) (wire.DraftSent, error) {
+	return call[wire.DraftSent](ctx, c, http.MethodPost, "/accounts/"+esc(string(login))+"/mail/send", nil, d)
 }
 
 // SaveDraft calls POST /accounts/{login}/mail/drafts to save a message in the Drafts folder, replacing its earlier

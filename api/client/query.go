@@ -54,12 +54,12 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter, p Page) iter.Seq2[wir
 	return rows[wire.AuditRecord](ctx, c, http.MethodGet, "/audit", q, nil)
 }
 
-// Trail returns a page of an account's audit log of changes and views, newest first. next is the Next field of the
-// previous page, or 0 for the first page.
-func (c *Client) Trail(ctx context.Context, login mail.Login, next uint64, limit int) (wire.Trail, error) {
+// AccountAudit returns a page of an account's audit log of changes and views, newest first. next is the Next field of
+// the previous page, or 0 for the first page.
+func (c *Client) AccountAudit(ctx context.Context, login mail.Login, next uint64, limit int) (wire.AuditPage, error) {
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
 	if next > 0 {
 		q.Set("after", strconv.FormatUint(next, 10))
 	}
-	return call[wire.Trail](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/trail", q, nil)
+	return call[wire.AuditPage](ctx, c, http.MethodGet, "/accounts/"+esc(string(login))+"/trail", q, nil)
 }

@@ -27,7 +27,7 @@ func TestPathSegmentsAreEscaped(t *testing.T) {
 		"DELETE /accounts/NAME":                       func() error { return c.RemoveAccount(ctx, name) },
 		"GET /accounts/NAME/feed":                     func() error { return errorOf(c.Feed(ctx, name)) },
 		"DELETE /accounts/NAME/webhooks/3":            func() error { return c.RemoveWebhook(ctx, name, 3) },
-		"GET /accounts/NAME/mail/folders/1/letters/2": func() error { return errorOf(c.Letter(ctx, client.Place{Login: name, Folder: 1, UID: 2})) },
+		"GET /accounts/NAME/mail/folders/1/letters/2": func() error { return errorOf(c.MailMessage(ctx, client.MailRef{Login: name, Folder: 1, UID: 2})) },
 		"DELETE /domains/NAME":                        func() error { return c.RemoveDomain(ctx, name) },
 		"GET /domains/NAME/recipients/NAME":           func() error { return errorOf(c.Recipient(ctx, name, name)) },
 		"GET /domains/NAME/mirror":                    func() error { return errorOf(c.Mirror(ctx, name)) },
@@ -69,7 +69,7 @@ func TestQueryParameters(t *testing.T) {
 		"GET /accounts/alice/events?after=0&types=a%2Cb&wait=30": func() error {
 			return errorOf(c.Events(ctx, "alice", client.EventQuery{After: "0", Types: []string{"a", "b"}, Wait: 30 * time.Second}))
 		},
-		"GET /accounts/alice/trail?after=7&limit=10": func() error { return errorOf(c.Trail(ctx, "alice", 7, 10)) },
+		"GET /accounts/alice/trail?after=7&limit=10": func() error { return errorOf(c.AccountAudit(ctx, "alice", 7, 10)) },
 		"GET /messages/1/body?headers=true":          func() error { return c.Body(ctx, io.Discard, "1", true) },
 	} {
 		check(t, call())

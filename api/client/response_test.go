@@ -55,7 +55,7 @@ func TestErrorResponses(t *testing.T) {
 				errorOf(c.Status(ctx)),
 				errorOf(collect(t, c.Accounts(ctx, client.Page{}))),
 				errorOf(c.Act(ctx, wire.Action{}, nil)),
-				errorOf(c.LetterSource(ctx, client.Place{Login: "alice"})),
+				errorOf(c.MailSource(ctx, client.MailRef{Login: "alice"})),
 				errorOf(c.Backup(ctx, io.Discard, nil)),
 				c.PutForward(ctx, "info@example.org", wire.PutForward{}),
 				c.Body(ctx, io.Discard, "1", false),
@@ -81,8 +81,8 @@ func TestFailedLoginReportsRemainingAttempts(t *testing.T) {
 	c, _ := serve(t, respond(http.StatusUnauthorized, `{"kind":"denied","detail":"wrong password","tries":{"left":2,"wait":60}}`))
 	_, err := c.Status(t.Context())
 	wantError(t, err, mail.Denied, "wrong password")
-	var failed *wire.WrongLogIn
-	if !errors.As(err, &failed) || failed.Tries != (wire.Tries{Left: 2, Wait: 60}) {
+	var failed *wire.LoginError
+	if !errors.As(err, &failed) || failed.Tries != (wire.AttemptsLeft{Left: 2, Wait: 60}) {
 		t.Errorf("cause = %#v, want 2 attempts left and a wait of 60 seconds", failed)
 	}
 }

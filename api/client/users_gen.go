@@ -71,9 +71,9 @@ func (c *Client) ChangePassword(ctx context.Context, p wire.OwnPassword) error {
 	return err
 }
 
-// AskIssuer calls POST /sessions/issuer to get the OpenID Connect authorization URL for staff single sign-on.
-func (c *Client) AskIssuer(ctx context.Context, a wire.Ask) (wire.Asked, error) {
-	return call[wire.Asked](ctx, c, http.MethodPost, "/sessions/issuer", nil, a)
+// StartOIDCLogin calls POST /sessions/issuer to get the OpenID Connect authorization URL for staff single sign-on.
+func (c *Client) StartOIDCLogin(ctx context.Context, a wire.OIDCRequest) (wire.OIDCRedirect, error) {
+	return call[wire.OIDCRedirect](ctx, c, http.MethodPost, "/sessions/issuer", nil, a)
 }
 
 // Customers calls GET /people/{name}/customers to list a partner's accounts.
@@ -81,27 +81,27 @@ func (c *Client) Customers(ctx context.Context, partner string, p Page) iter.Seq
 	return rows[wire.PartnerCustomer](ctx, c, http.MethodGet, "/people/"+esc(partner)+"/customers", p.query(), nil)
 }
 
-// NewFactor calls POST /me/factor to generate a 2FA secret; it takes effect once confirmed.
-func (c *Client) NewFactor(ctx context.Context) (wire.Factor, error) {
-	return call[wire.Factor](ctx, c, http.MethodPost, "/me/factor", nil, nil)
+// NewTOTPSecret calls POST /me/factor to generate a 2FA secret; it takes effect once confirmed.
+func (c *Client) NewTOTPSecret(ctx context.Context) (wire.TOTPSecret, error) {
+	return call[wire.TOTPSecret](ctx, c, http.MethodPost, "/me/factor", nil, nil)
 }
 
-// PutFactor calls PUT /me/factor to confirm 2FA setup with a code, and get recovery codes.
-func (c *Client) PutFactor(ctx context.Context, p wire.PutFactor) (wire.SpareCodes, error) {
-	return call[wire.SpareCodes](ctx, c, http.MethodPut, "/me/factor", nil, p)
+// Enable2FA calls PUT /me/factor to confirm 2FA setup with a code, and get recovery codes.
+func (c *Client) Enable2FA(ctx context.Context, p wire.Enable2FA) (wire.RecoveryCodes, error) {
+	return call[wire.RecoveryCodes](ctx, c, http.MethodPut, "/me/factor", nil, p)
 }
 
-// RemoveFactor calls DELETE /me/factor to disable your two-factor authentication; requires a code.
-func (c *Client) RemoveFactor(ctx context.Context, code string) error {
+// Disable2FA calls DELETE /me/factor to disable your two-factor authentication; requires a code.
+func (c *Client) Disable2FA(ctx context.Context, code string) error {
 	q := url.Values{}
 	q.Set("code", code)
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/me/factor", q, nil)
 	return err
 }
 
-// AskPasskey calls POST /sessions/passkeys to get a WebAuthn challenge for logging in with a passkey.
-func (c *Client) AskPasskey(ctx context.Context) (wire.PasskeyQuestion, error) {
-	return call[wire.PasskeyQuestion](ctx, c, http.MethodPost, "/sessions/passkeys", nil, nil)
+// StartPasskeyLogin calls POST /sessions/passkeys to get a WebAuthn challenge for logging in with a passkey.
+func (c *Client) StartPasskeyLogin(ctx context.Context) (wire.PasskeyChallenge, error) {
+	return call[wire.PasskeyChallenge](ctx, c, http.MethodPost, "/sessions/passkeys", nil, nil)
 }
 
 // OwnPasskeys calls GET /me/passkeys to list your passkeys.
@@ -110,8 +110,8 @@ func (c *Client) OwnPasskeys(ctx context.Context) iter.Seq2[wire.Passkey, error]
 }
 
 // NewPasskey calls POST /me/passkeys to get a WebAuthn challenge for registering a passkey.
-func (c *Client) NewPasskey(ctx context.Context) (wire.NewPasskeyQuestion, error) {
-	return call[wire.NewPasskeyQuestion](ctx, c, http.MethodPost, "/me/passkeys", nil, nil)
+func (c *Client) NewPasskey(ctx context.Context) (wire.PasskeyCreationOptions, error) {
+	return call[wire.PasskeyCreationOptions](ctx, c, http.MethodPost, "/me/passkeys", nil, nil)
 }
 
 // PutPasskey calls PUT /me/passkeys to register a passkey with the browser's response to the challenge.
@@ -135,8 +135,8 @@ func (c *Client) Passkeys(ctx context.Context, who string) iter.Seq2[wire.Passke
 	return rows[wire.Passkey](ctx, c, http.MethodGet, "/passkeys", q, nil)
 }
 
-// DropPasskeys calls DELETE /passkeys to remove one or all of a user's passkeys. An empty id selects all passkeys.
-func (c *Client) DropPasskeys(ctx context.Context, who, id, reason string) error {
+// RevokePasskeys calls DELETE /passkeys to remove one or all of a user's passkeys. An empty id selects all passkeys.
+func (c *Client) RevokePasskeys(ctx context.Context, who, id, reason string) error {
 	q := url.Values{}
 	q.Set("who", who)
 	add(q, "id", id)
@@ -145,32 +145,32 @@ func (c *Client) DropPasskeys(ctx context.Context, who, id, reason string) error
 	return err
 }
 
-// People calls GET /people to list portal users (staff and partners).
-func (c *Client) People(ctx context.Context, p Page) iter.Seq2[wire.Person, error] {
-	return rows[wire.Person](ctx, c, http.MethodGet, "/people", p.query(), nil)
+// Users calls GET /people to list portal users (staff and partners).
+func (c *Client) Users(ctx context.Context, p Page) iter.Seq2[wire.User, error] {
+	return rows[wire.User](ctx, c, http.MethodGet, "/people", p.query(), nil)
 }
 
-// Person calls GET /people/{name} to get a portal user.
-func (c *Client) Person(ctx context.Context, name string) (wire.Person, error) {
-	return call[wire.Person](ctx, c, http.MethodGet, "/people/"+esc(name), nil, nil)
+// User calls GET /people/{name} to get a portal user.
+func (c *Client) User(ctx context.Context, name string) (wire.User, error) {
+	return call[wire.User](ctx, c, http.MethodGet, "/people/"+esc(name), nil, nil)
 }
 
-// PutPerson calls PUT /people/{name} to add or update a portal user.
-func (c *Client) PutPerson(ctx context.Context, name string, p wire.PutPerson) (wire.NewPassword, error) {
+// PutUser calls PUT /people/{name} to add or update a portal user.
+func (c *Client) PutUser(ctx context.Context, name string, p wire.PutUser) (wire.NewPassword, error) {
 	return call[wire.NewPassword](ctx, c, http.MethodPut, "/people/"+esc(name), nil, p)
 }
 
-// RemovePerson calls DELETE /people/{name} to remove a portal user and revoke their sessions.
-func (c *Client) RemovePerson(ctx context.Context, name, reason string) error {
+// RemoveUser calls DELETE /people/{name} to remove a portal user and revoke their sessions.
+func (c *Client) RemoveUser(ctx context.Context, name, reason string) error {
 	q := url.Values{}
 	add(q, "reason", reason)
 	_, err := call[wire.Empty](ctx, c, http.MethodDelete, "/people/"+esc(name), q, nil)
 	return err
 }
 
-// DropFactor calls DELETE /factors to reset a user's two-factor authentication. who has the format used in
+// Reset2FA calls DELETE /factors to reset a user's two-factor authentication. who has the format used in
 // [wire.SessionInfo].
-func (c *Client) DropFactor(ctx context.Context, who, reason string) error {
+func (c *Client) Reset2FA(ctx context.Context, who, reason string) error {
 	q := url.Values{}
 	q.Set("who", who)
 	add(q, "reason", reason)

@@ -19,27 +19,27 @@ func folderPath(login mail.Login, folder int64) string {
 	return fmt.Sprintf("%s/folders/%d", mailPath(login), folder)
 }
 
-// Place identifies a message in an account's mailbox by folder ID and UID.
-type Place struct {
+// MailRef identifies a message in an account's mailbox by folder ID and UID.
+type MailRef struct {
 	Login       mail.Login
 	Folder, UID int64
 }
 
-func (p Place) path() string {
+func (p MailRef) path() string {
 	return fmt.Sprintf("%s/letters/%d", folderPath(p.Login, p.Folder), p.UID)
 }
 
-// Letters lists or searches the messages in a folder, one page at a time.
-func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, filter wire.LetterQuery) (wire.Letters, error) {
+// ListMail lists or searches the messages in a folder, one page at a time.
+func (c *Client) ListMail(ctx context.Context, login mail.Login, folder int64, filter wire.MailQuery) (wire.MailList, error) {
 	q := url.Values{"before": {strconv.FormatInt(filter.Before, 10)}, "limit": {strconv.Itoa(filter.Limit)}}
 	add(q, "words", filter.Words)
 	add(q, "in", filter.In)
-	return call[wire.Letters](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
+	return call[wire.MailList](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
 }
 
-// Letter returns a mailbox message, decoded for display. It does not mark the message as seen.
-func (c *Client) Letter(ctx context.Context, msg Place) (wire.Letter, error) {
-	return call[wire.Letter](ctx, c, http.MethodGet, msg.path(), nil, nil)
+// MailMessage returns a mailbox message, decoded for display. It does not mark the message as seen.
+func (c *Client) MailMessage(ctx context.Context, msg MailRef) (wire.MailMessage, error) {
+	return call[wire.MailMessage](ctx, c, http.MethodGet, msg.path(), nil, nil)
 }
 
 // Download is a streamed response body. The caller must close it.
@@ -53,44 +53,44 @@ func (c *Client) download(ctx context.Context, path string, q url.Values) (Downl
 	if err != nil {
 		return Download{}, err
 	}
-	_, params, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // absent for LetterPage
+	_, params, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // absent for MailHTML
 	return Download{resp.Body, params["filename"]}, nil
 }
 
-// LetterPage returns a message as sanitized HTML, which must be served with the Content Security Policy from
-// wire.LetterPolicy.
-func (c *Client) LetterPage(ctx context.Context, msg Place, remoteImages bool) (Download, error) {
+// MailHTML returns a message as sanitized HTML, which must be served with the Content Security Policy from
+// wire.MailContentSecurityPolicy.
+func (c *Client) MailHTML(ctx context.Context, msg MailRef, remoteImages bool) (Download, error) {
 	return c.download(ctx, msg.path()+"/html", url.Values{"remote_pictures": {strconv.FormatBool(remoteImages)}})
 }
 
-// LetterSource returns the raw source of a mailbox message.
-func (c *Client) LetterSource(ctx context.Context, msg Place) (Download, error) {
+// MailSource returns the raw source of a mailbox message.
+func (c *Client) MailSource(ctx context.Context, msg MailRef) (Download, error) {
 	return c.download(ctx, msg.path()+"/source", nil)
 }
 
-// LetterFile returns the attachment with the given part number.
-func (c *Client) LetterFile(ctx context.Context, msg Place, part int64) (Download, error) {
+// Attachment returns the attachment with the given part number.
+func (c *Client) Attachment(ctx context.Context, msg MailRef, part int64) (Download, error) {
 	return c.download(ctx, fmt.Sprintf("%s/files/%d", msg.path(), part), nil)
 }
 
 // Draft returns a prefilled reply to original, or a new message if original.UID is 0. If replyAll is true, the
 // reply also goes to the other recipients.
-func (c *Client) Draft(ctx context.Context, original Place, replyAll bool) (wire.Draft, error) {
+func (c *Client) Draft(ctx context.Context, original MailRef, replyAll bool) (wire.Draft, error) {
 	q := url.Values{"folder": {strconv.FormatInt(original.Folder, 10)}, "uid": {strconv.FormatInt(original.UID, 10)}, "all": {strconv.FormatBool(replyAll)}}
 	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(original.Login)+"/draft", q, nil)
 }
 
 // ForwardDraft returns a prefilled message that forwards original with its attachments.
-func (c *Client) ForwardDraft(ctx context.Context, original Place) (wire.DraftMessage, error) {
+func (c *Client) ForwardDraft(ctx context.Context, original MailRef) (wire.DraftMessage, error) {
 	return c.draftFrom(ctx, original, "forward")
 }
 
 // OpenDraft returns a message in the Drafts folder for editing.
-func (c *Client) OpenDraft(ctx context.Context, saved Place) (wire.DraftMessage, error) {
+func (c *Client) OpenDraft(ctx context.Context, saved MailRef) (wire.DraftMessage, error) {
 	return c.draftFrom(ctx, saved, "edit")
 }
 
-func (c *Client) draftFrom(ctx context.Context, msg Place, mode string) (wire.DraftMessage, error) {
+func (c *Client) draftFrom(ctx context.Context, msg MailRef, mode string) (wire.DraftMessage, error) {
 	q := url.Values{"folder": {strconv.FormatInt(msg.Folder, 10)}, "uid": {strconv.FormatInt(msg.UID, 10)}, "mode": {mode}}
 	return call[wire.DraftMessage](ctx, c, http.MethodGet, mailPath(msg.Login)+"/draft", q, nil)
 }
@@ -101,7 +101,7 @@ func (c *Client) UploadFile(ctx context.Context, login mail.Login, name, content
 	return call[wire.DraftFile](ctx, c, http.MethodPost, mailPath(login)+"/uploads", url.Values{"name": {name}, "type": {contentType}}, content)
 }
 
-// SendLetter is like SendDraft, for a message without attachments.
-func (c *Client) SendLetter(ctx context.Context, login mail.Login, d wire.Draft) (wire.LetterSent, error) {
+// SendMail is like SendDraft, for a message without attachments.
+func (c *Client) SendMail(ctx context.Context, login mail.Login, d wire.Draft) (wire.DraftSent, error) {
 	return c.SendDraft(ctx, login, wire.DraftMessage{Draft: d})
 }

@@ -59,21 +59,21 @@ func (h *AdviceHandler) Register(a huma.API) {
 type adviceBuilder struct {
 	catalog      i18n.Catalog
 	replacer     *strings.Replacer
-	serverType   string // see wire.Advice.Server
+	serverType   string // see wire.SetupGuide.Server
 	sources      []wire.Snippet
 	mxHosts      []string // hostnames for MX records, most preferred first
 	maxSize      int64    // largest accepted message in bytes; 0 if unknown
 	mailboxOnly  bool     // see needsNoServer
 	providerAddr string   // the account's email address at the provider's domain
 	ports        mailboxPorts
-	out          wire.Advice
+	out          wire.SetupGuide
 }
 
 func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	DNS    bool   `query:"dns" default:"true" doc:"check the account's domains for host names that spammers guess, such as mail and mx"`
 	Locale string `query:"locale" enum:"en,nl" doc:"language to use instead of the account's"`
-}) (*endpoint.Response[wire.Advice], error) {
+}) (*endpoint.Response[wire.SetupGuide], error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 		return nil, err
 	}
 	a := adviceBuilder{catalog: i18n.Parse(adviceEN), serverType: detectServerType(q.LastBanner), sources: topology.Snippets(topology.WithUpcoming(addrs, upcoming))}
-	a.out = wire.Advice{Account: login, Locale: in.Locale, Server: a.serverType, Missing: missing}
+	a.out = wire.SetupGuide{Account: login, Locale: in.Locale, Server: a.serverType, Missing: missing}
 	if in.Locale == "" {
 		a.out.Locale = string(acct.Locale)
 	}
@@ -126,7 +126,7 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	return &endpoint.Response[wire.Advice]{Body: a.out}, nil
+	return &endpoint.Response[wire.SetupGuide]{Body: a.out}, nil
 }
 
 const maxShownDomains = 5
@@ -230,7 +230,7 @@ func (a *adviceBuilder) addSection(title string, paragraphs []string, snippets [
 	if a.out.Locale == string(directory.LocaleNL) {
 		snippets = withDutchComments(snippets)
 	}
-	n := wire.AdviceNote{Title: a.text(title + "-title"), Snippets: snippets}
+	n := wire.SetupSection{Title: a.text(title + "-title"), Snippets: snippets}
 	for _, p := range paragraphs {
 		n.Text = append(n.Text, a.text(p))
 	}

@@ -288,7 +288,7 @@ func (e *inboundExplainer) checkPresence() wire.Check {
 	case e.presenceErr != nil:
 		return endpoint.NewCheck("presence", wire.Warn, "this does not prevent delivery", "%v", e.presenceErr)
 	case timedOut:
-		return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
+		return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice()+"; check that the NAS sends Stop and Interim-Update packets (login.session_ttl)",
 			"the customer's session timed out without an accounting Stop; its last update was %s", e.formatAgo(session.LastSeen))
 	case p.LastEvent == 0:
 		return endpoint.NewCheck("presence", wire.Skipped, e.noLoginAdvice(), "the customer's online status is unknown")

@@ -95,7 +95,7 @@ func (e *outboundExplainer) checkRules() ([]wire.Check, error) {
 func (c *healthChecker) checkRules() {
 	for i := range c.rules {
 		switch r := &c.rules[i]; {
-		case r.Forgotten():
+		case r.HasLeftoverHolds():
 			finding, advice := filtering.DescribeLeftoverHolds(r)
 			c.report(wire.TopicRules, "held", wire.Warn, "rules", "R"+finding[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
 		case !r.Ended && r.RuleTerms == wire.RuleTerms{Action: r.Action, Way: r.Way, Reply: r.Reply, Permanent: r.Permanent, Rate: r.Rate}:

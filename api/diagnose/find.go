@@ -48,14 +48,14 @@ const (
 type finder struct {
 	h   *FindHandler
 	dir directory.Reader
-	wire.Found
+	wire.SearchResults
 }
 
 func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	Query string `query:"q" required:"true" maxLength:"1000" doc:"an email address, domain, login, IP address, queue ID or Message-ID"`
-}) (*endpoint.Response[wire.Found], error) {
+}) (*endpoint.Response[wire.SearchResults], error) {
 	text := strings.Trim(endpoint.ExtractAddress(in.Query), "<>\"', ")
-	f := &finder{h: h, dir: h.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
+	f := &finder{h: h, dir: h.Node.Directory(), SearchResults: wire.SearchResults{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
 		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address, queue ID or Message-ID")
 	}
@@ -68,7 +68,7 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken { // a corrupt record does not hide the other results
 		return nil, err
 	}
-	return &endpoint.Response[wire.Found]{Body: f.Found}, nil
+	return &endpoint.Response[wire.SearchResults]{Body: f.SearchResults}, nil
 }
 
 // isSourceIP reports whether ip is one of the cluster's source IPs for pushes or outbound mail. Unreachable nodes
@@ -210,7 +210,7 @@ func (f *finder) searchHistory(description string, q *history.Query, all params)
 	for i := range page.Entries {
 		rows = append(rows, f.h.History.Row(&page.Entries[i]))
 	}
-	messages := wire.Fold(rows)
+	messages := wire.MergeHistory(rows)
 	for _, m := range messages[:min(len(messages), maxHits)] {
 		f.addAttempt(m.HistoryRow)
 	}

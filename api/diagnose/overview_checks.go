@@ -97,7 +97,7 @@ func (c *healthChecker) checkLeader() {
 		return
 	}
 	c.reportOK("leader")
-	if c.system.cluster.TwoVotes() {
+	if c.system.cluster.HasTwoVoters() {
 		c.report(wire.TopicQuorum, "votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
 			"Add a third node (a small one is enough), or make one node a non-voter (node.cluster.learner).")
 		return
@@ -171,7 +171,7 @@ func describeIPFault(fault string) (problem, advice string) {
 // the topic comes from the latter.
 func (c *healthChecker) collectWarnings(m *wire.ClusterMember) {
 	for _, w := range m.WarningsWithTopics() {
-		if strings.HasPrefix(w.Text, wire.Refusing) || strings.HasPrefix(w.Text, wire.WrongClock) {
+		if strings.HasPrefix(w.Text, wire.LowSpaceWarning) || strings.HasPrefix(w.Text, wire.ClockSkewWarning) {
 			continue // checkMember reports these itself
 		}
 		if c.nodesByWarning[w.Text] == nil {
@@ -254,7 +254,7 @@ func (c *healthChecker) checkSettings() {
 func (c *healthChecker) checkQueues() {
 	stats := c.queues
 	if stats.unscheduled > 0 {
-		c.report(wire.TopicSchedule, "next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(stats.unscheduled), "queue")),
+		c.report(wire.TopicSchedule, "next attempts", wire.Bad, "reason/"+wire.WaitsDue, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", endpoint.Plural(int(stats.unscheduled), "queue")),
 			"The queue sweep will pick it up within hours.", "Retry all queues now, and report this as a bug.")
 	} else {
 		c.reportOK("next attempts")
@@ -270,7 +270,7 @@ func (c *healthChecker) checkQueues() {
 		c.report(wire.TopicSmarthost, "smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "A smarthost is refusing all mail", "Its mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(stats.smarthostRefused))
 	}
 	if deferringAll := c.queues.deferringAll; len(deferringAll) > 0 {
-		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), c.listLogins(wire.TopicDeferringServers, deferringAll)),
+		c.report(wire.TopicDeferringServers, "servers that say later", wire.Warn, "reason/"+wire.WaitsDeferred, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", serversHave(int64(len(deferringAll))), c.listLogins(wire.TopicDeferringServers, deferringAll)),
 			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(deferringAll[0]))
 	}
 	if deferringSome := c.queues.deferringSome; len(deferringSome) > 0 {
@@ -391,7 +391,7 @@ func (c *healthChecker) checkNAS() {
 // gauges holds values of this node's metrics, by metric name and label value.
 type gauges map[string]map[string]float64
 
-var watchedGauges = []string{"engine_works", "dnsbl_off", "domain_list_off", "quarantine_untold_seconds"}
+var watchedGauges = []string{"scanner_up", "dnsbl_disabled", "dnsbl_domain_disabled", "quarantine_digest_lag_seconds"}
 
 func (h *OverviewHandler) readGauges() gauges {
 	out := gauges{}
@@ -422,23 +422,23 @@ const maxDigestDelay = 30 * time.Hour
 func (c *healthChecker) checkScanners() {
 	node := c.h.NodeName
 	g := c.system.gauges
-	for _, name := range slices.Sorted(maps.Keys(g["engine_works"])) {
-		if g["engine_works"][name] != 0 {
+	for _, name := range slices.Sorted(maps.Keys(g["scanner_up"])) {
+		if g["scanner_up"][name] != 0 {
 			c.reportOK(name)
 			continue
 		}
-		c.report(wire.TopicScanner, name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
+		c.report(wire.TopicScanner, name, wire.Bad, "member/"+node, fmt.Sprintf("%s is not scanning mail on %s", name, node), "Mail is deferred or accepted unscanned, depending on the unavailable_action setting.", "Check that the scanner is running. The log on "+node+" shows the error.")
 	}
-	for _, kind := range []struct{ gauge, key string }{{"dnsbl_off", "dnsbl"}, {"domain_list_off", "dnsbl_domains"}} {
+	for _, kind := range []struct{ gauge, key string }{{"dnsbl_disabled", "dnsbl"}, {"dnsbl_domain_disabled", "dnsbl_domains"}} {
 		for _, name := range slices.Sorted(maps.Keys(g[kind.gauge])) {
 			if g[kind.gauge][name] == 0 {
 				c.reportOK(name)
 				continue
 			}
-			c.report(wire.TopicDNSBL, name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "The log on "+node+" gives the reason. If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask."+kind.key+".")
+			c.report(wire.TopicDNSBL, name, wire.Warn, "member/"+node, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "The log on "+node+" gives the reason. If the list blocks your resolver, run your own (filter.lookups.resolver). If the list has shut down, remove it from filter.lookups."+kind.key+".")
 		}
 	}
-	if age := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; age > maxDigestDelay {
+	if age := time.Duration(g["quarantine_digest_lag_seconds"][""]) * time.Second; age > maxDigestDelay {
 		c.report(wire.TopicDigests, "digests", wire.Warn, "member/"+node, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", formatAge(age)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
 	}
 }

@@ -72,7 +72,7 @@ func (c *healthChecker) lowSpaceReason(m *wire.ClusterMember) string {
 		return ""
 	}
 	for _, w := range m.Warnings {
-		if reason, ok := strings.CutPrefix(w, wire.Refusing); ok {
+		if reason, ok := strings.CutPrefix(w, wire.LowSpaceWarning); ok {
 			return reason
 		}
 	}

@@ -66,7 +66,7 @@ func TestOtherNodesWarningsAreReported(t *testing.T) {
 	checker := healthChecker{h: h, queues: &queueStats{}, system: &systemStats{}, nodesByWarning: map[string][]string{}}
 	const typo, expired = "the configuration has mistakes, and a restart would fail", "the certificate has ended"
 	checker.system.cluster = wire.Cluster{Leader: "n2", Members: []wire.ClusterMember{
-		member("n2", typo, expired), member("n3", expired, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB"),
+		member("n2", typo, expired), member("n3", expired, wire.ClockSkewWarning+"1h ahead"), member("n4", wire.LowSpaceWarning+"900MiB free, the mark is 1GiB"),
 		{Node: "n5", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies"}},
 		{Node: "n6", Reachable: true, DiskFree: -1, CatchUp: &wire.CatchUp{Phase: "bodies", Cause: "disk_space"}}}}
 	checker.run()

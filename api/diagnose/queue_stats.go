@@ -93,7 +93,7 @@ func (h *OverviewHandler) scanQueues(stop <-chan struct{}, out *queueStats, summ
 		} else if sum.Refuses != "" {
 			out.refusing = append(out.refusing, sum.Account)
 		}
-		if q.Name.IsAccount() && sum.Refuses == "" && sum.LeavesAll() && now.Std().Sub(sum.Oldest) > longDeferral {
+		if q.Name.IsAccount() && sum.Refuses == "" && sum.AcceptsNothing() && now.Std().Sub(sum.Oldest) > longDeferral {
 			out.deferringAll = append(out.deferringAll, sum.Account)
 		} else if q.Name.IsAccount() && defersSome(&q, sum.Oldest) && now.Std().Sub(sum.Oldest) > longDeferral {
 			out.deferringSome = append(out.deferringSome, sum.Account)
@@ -166,7 +166,7 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 		out.Why, out.Words = wire.WaitsHeld, "all messages are individually on hold"
 	case q.Refuses != "":
 		out.Why, out.Since, out.Words = wire.WaitsRefused, q.RefusesSince, q.RefusesWords
-	case q.Active != "" && !q.Failing && !q.LeavesAll():
+	case q.Active != "" && !q.Failing && !q.AcceptsNothing():
 		out.Why = wire.WaitsPushing
 	case isOffline && q.Account != "":
 		out.Why, out.Since = wire.WaitsOffline, offlineSince.Std()
@@ -176,7 +176,7 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 			out.Since = q.FailingSince()
 		}
 	default:
-		out.Why = wire.WaitsTurn
+		out.Why = wire.WaitsDue
 	}
 	return out
 }
@@ -187,11 +187,11 @@ func classifyReason(text string, failing bool) string {
 	case spool.IsObjectFault(text):
 		return wire.WaitsStorage
 	case hasReplyClass(text, '4'):
-		return wire.WaitsLater
+		return wire.WaitsDeferred
 	case hasReplyClass(text, '5'):
 		return wire.WaitsDenied
 	case !failing:
-		return wire.WaitsTurn
+		return wire.WaitsDue
 	case strings.Contains(text, "refused"):
 		return wire.WaitsClosed
 	case strings.Contains(text, "timed out") || strings.Contains(text, "timeout") || strings.Contains(text, "deadline"):

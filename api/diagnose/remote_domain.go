@@ -20,7 +20,7 @@ const inspectRemoteTimeout = 90 * time.Second
 // and any problems.
 func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	Domain string `path:"domain"`
-}) (*endpoint.Response[wire.Travel], error) {
+}) (*endpoint.Response[wire.OutboundCheck], error) {
 	d, err := mail.ParseDomain(idn.ToASCII(in.Domain))
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, err.Error())
@@ -36,14 +36,14 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	}
 	ctx, cancel := context.WithTimeout(ctx, inspectRemoteTimeout)
 	defer cancel()
-	out := wire.Travel{Domain: d, Servers: []wire.TravelServer{}}
+	out := wire.OutboundCheck{Domain: d, Servers: []wire.OutboundServer{}}
 	results, err := h.InspectRemote(ctx, d)
 	if err != nil {
 		out.Problem = err.Error()
 	}
 	usable := map[string]bool{} // by rule
 	for _, r := range results {
-		server := wire.TravelServer{Host: r.Host, NextHop: r.NextHop, Rule: r.Rule, Policy: r.Policy, Owner: r.PolicyDomain, Text: r.PolicyText, Must: r.Enforced, TLS: r.TLS, Names: r.DNSNames, Issuer: r.Issuer, Until: r.NotAfter, Problem: r.Problem, Remark: r.Warning}
+		server := wire.OutboundServer{Host: r.Host, NextHop: r.NextHop, Rule: r.Rule, Policy: r.Policy, Owner: r.PolicyDomain, Text: r.PolicyText, Must: r.Enforced, TLS: r.TLS, Names: r.DNSNames, Issuer: r.Issuer, Until: r.NotAfter, Problem: r.Problem, Remark: r.Warning}
 		if r.Remote.IsValid() {
 			server.Remote = r.Remote.String()
 		}
@@ -51,5 +51,5 @@ func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 		out.Servers = append(out.Servers, server)
 	}
 	out.Arrives = len(usable) > 0 && !slices.Contains(slices.Collect(maps.Values(usable)), false)
-	return &endpoint.Response[wire.Travel]{Body: out}, nil
+	return &endpoint.Response[wire.OutboundCheck]{Body: out}, nil
 }

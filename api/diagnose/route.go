@@ -47,8 +47,8 @@ func (h *RouteHandler) Register(a huma.API) {
 
 func (h *RouteHandler) setAccountRoute(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.RouteOrder
-}) (*endpoint.Response[wire.RouteTrial], error) {
+	Body wire.RouteRequest
+}) (*endpoint.Response[wire.RouteTestResult], error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), in.Login)
 	if err != nil {
 		return nil, err
@@ -92,8 +92,8 @@ func (h *RouteHandler) lookupDomain(name string) (*directory.Domain, *directory.
 
 func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	endpoint.DomainPath
-	Body wire.RouteOrder
-}) (*endpoint.Response[wire.RouteTrial], error) {
+	Body wire.RouteRequest
+}) (*endpoint.Response[wire.RouteTestResult], error) {
 	d, acct, err := h.lookupDomain(in.Domain)
 	if err != nil {
 		return nil, err
@@ -116,8 +116,8 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 
 func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 	endpoint.DomainPath
-	Body wire.AddressRouteOrder
-}) (*endpoint.Response[wire.RouteTrial], error) {
+	Body wire.AddressRouteRequest
+}) (*endpoint.Response[wire.RouteTestResult], error) {
 	old, acct, err := h.lookupDomain(in.Domain)
 	if err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 				err = save()
 			}
 		}
-		return &endpoint.Response[wire.RouteTrial]{Body: wire.RouteTrial{Taken: !req.DryRun, Verdict: wire.Skipped, Checks: []wire.Check{}}}, err
+		return &endpoint.Response[wire.RouteTestResult]{Body: wire.RouteTestResult{Taken: !req.DryRun, Verdict: wire.Skipped, Checks: []wire.Check{}}}, err
 	}
 	var route *directory.AddressRoute
 	var addresses []string
@@ -158,7 +158,7 @@ func (h *RouteHandler) setAddressRoute(ctx context.Context, in *struct {
 }
 
 // requestedRoute returns the route of a request with its password, or a mail.Invalid error.
-func requestedRoute(req *wire.RouteOrder) (nexthop.Route, error) {
+func requestedRoute(req *wire.RouteRequest) (nexthop.Route, error) {
 	route, err := nexthop.Parse(req.Route)
 	if err == nil {
 		route.Password = req.RoutePassword
@@ -172,7 +172,7 @@ func requestedRoute(req *wire.RouteOrder) (nexthop.Route, error) {
 
 // testAndSave tests whether the route of acct or d accepts mail for domains, which may also be addresses. Unless
 // the request is a dry run, it then calls save if the test did not fail or the provider forces the change.
-func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []string, save func() error) (*endpoint.Response[wire.RouteTrial], error) {
+func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteRequest, acct *directory.Account, d *directory.Domain, domains []string, save func() error) (*endpoint.Response[wire.RouteTestResult], error) {
 	c := endpoint.CallerOf(ctx)
 	if req.Anyway && c.Account != "" {
 		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")
@@ -190,15 +190,15 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, ac
 	if fallback, stricter := accounts.StricterFallback(acct, d); stricter && c.Account == "" { // customers cannot change it
 		t.addCheck("fallback", wire.Warn, "fallback", "fallback", "fixed", fallback.String())
 	}
-	out := wire.RouteTrial{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
+	out := wire.RouteTestResult{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
 	for _, check := range t.checks {
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
 	}
 	if req.DryRun || out.Verdict == wire.Bad && !req.Anyway {
-		return &endpoint.Response[wire.RouteTrial]{Body: out}, nil
+		return &endpoint.Response[wire.RouteTestResult]{Body: out}, nil
 	}
 	out.Taken = true
-	return &endpoint.Response[wire.RouteTrial]{Body: out}, save()
+	return &endpoint.Response[wire.RouteTestResult]{Body: out}, save()
 }
 
 // Per-node limits on route tests by customers.

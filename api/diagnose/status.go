@@ -22,9 +22,9 @@ type StatusHandler struct {
 	Version       string
 	NotReady      func() []string
 	Warnings      func() wire.Warnings
-	Sandbox       func() *wire.Confinement // may be nil
-	Encryption    func() *wire.Encryption  // may be nil
-	Setup         func() Setup             // may be nil
+	Sandbox       func() *wire.Sandbox    // may be nil
+	Encryption    func() *wire.Encryption // may be nil
+	Setup         func() Setup            // may be nil
 	Leader        func() string
 	Started       time.Time
 	TokenWarnings func() []string
@@ -129,7 +129,7 @@ func (h *StatusHandler) addRules(out *wire.Status) error {
 		out.Warnings = append(out.Warnings, corrupt.Error())
 	}
 	for i := range rules {
-		if rules[i].Forgotten() {
+		if rules[i].HasLeftoverHolds() {
 			finding, advice := filtering.DescribeLeftoverHolds(&rules[i])
 			out.Warnings = append(out.Warnings, finding+": "+advice)
 		}

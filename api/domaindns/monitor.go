@@ -164,7 +164,7 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.DNSDomain]{Body: out}, nil
 }
 
-func (h *MonitorHandler) actOnDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
+func (h *MonitorHandler) actOnDNS(ctx context.Context, in *struct{ Body wire.DNSAction }) (*struct{}, error) {
 	if reason := DisabledReason(h.DNS); reason != "" {
 		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+reason)
 	}

@@ -172,7 +172,7 @@ func (c Caller) DenialReason(op *huma.Operation) string {
 	}
 	switch {
 	case c.NeedsTOTP:
-		return c.Name + " must set up two-factor authentication first (portal.require_factor)"
+		return c.Name + " must set up two-factor authentication first (portal.require_2fa)"
 	case c.Scope == ScopeQuarantine && op.Metadata[quarantineUserMeta] != nil:
 		return ""
 	case c.ReleasesSpam() && op.Metadata[spamReleaseMeta] != nil:

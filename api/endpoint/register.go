@@ -81,7 +81,7 @@ func ProblemOf(err error) *wire.Problem {
 	}
 	status := wire.StatusOf(kind)
 	p := &wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: err.Error()}
-	var loginErr *wire.WrongLogIn
+	var loginErr *wire.LoginError
 	if errors.As(err, &loginErr) {
 		p.Tries = &loginErr.Tries
 	}

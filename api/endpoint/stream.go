@@ -63,7 +63,7 @@ func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error)
 			return out.emit(v)
 		}
 		if err := cmp.Or(f(emit, out.Flush), checkRevoked(ctx.Context())); err != nil && out.err == nil {
-			out.emit(wire.Ending{Problem: ProblemOf(cmp.Or(checkRevoked(ctx.Context()), hideStoreDetails(ctx.Context(), err)))})
+			out.emit(wire.StreamFailure{Problem: ProblemOf(cmp.Or(checkRevoked(ctx.Context()), hideStoreDetails(ctx.Context(), err)))})
 		}
 		out.Flush()
 	}}

@@ -154,8 +154,8 @@ func messageFromBytes(b []byte) policy.Message {
 	return policy.Message{Open: func() io.Reader { return bytes.NewReader(b) }, Size: int64(len(b))}
 }
 
-func dryRunToWire(result *policy.DryRunResult) wire.FilterTrial {
-	out := wire.FilterTrial{Helo: result.Client.Helo, From: cmp.Or(string(result.Client.From), wire.NullSender), To: string(result.To), Account: result.Login, Guessed: result.FromHeader,
+func dryRunToWire(result *policy.DryRunResult) wire.FilterTestResult {
+	out := wire.FilterTestResult{Helo: result.Client.Helo, From: cmp.Or(string(result.Client.From), wire.NullSender), To: string(result.To), Account: result.Login, Guessed: result.FromHeader,
 		Filtered: result.Filtered, Stages: make([]wire.FilterStage, 0, len(result.Steps))}
 	if a := result.Client.Addr.Addr(); a.IsValid() {
 		out.Client = a.String()

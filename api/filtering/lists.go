@@ -155,7 +155,7 @@ func entryToWire(e *lists.Entry) *wire.ListEntry {
 		Until: e.Until.Std(), By: e.By, At: e.At.Std()}
 }
 
-func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPut }) (*endpoint.Response[wire.ListDone], error) {
+func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPut }) (*endpoint.Response[wire.ListResult], error) {
 	b, c := &in.Body, endpoint.CallerOf(ctx)
 	pattern, err := endpoint.ParseListPattern(b.Whom)
 	if err != nil {
@@ -179,12 +179,12 @@ func (h *ListHandler) putEntry(ctx context.Context, in *struct{ Body wire.ListPu
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
-		return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{}))}}, nil
+		return &endpoint.Response[wire.ListResult]{Body: wire.ListResult{Entry: *entryToWire(&e), Was: entryToWire(cmp.Or(old, &lists.Entry{}))}}, nil
 	}
 	return h.proposeItem(ctx, lists.Item{Entry: e})
 }
 
-func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoint.Response[wire.ListDone], error) {
+func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoint.Response[wire.ListResult], error) {
 	results, err := command.Propose(ctx, h.Node, lists.Put{Items: []lists.Item{item}, By: endpoint.CallerOf(ctx).Name})
 	if err == nil && len(results) != 1 {
 		err = fmt.Errorf("the node returned %d results for one entry", len(results))
@@ -195,7 +195,7 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Previous)}}, nil
+	return &endpoint.Response[wire.ListResult]{Body: wire.ListResult{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Previous)}}, nil
 }
 
 // checkRiskyEntry returns mail.Conflict for an entry that is probably a mistake: its pattern is very broad, or it
@@ -236,7 +236,7 @@ func (h *ListHandler) removeEntry(ctx context.Context, in *struct {
 	Pattern string `query:"whom" required:"true"`
 	List    string `query:"list" enum:"block,allow" doc:"remove the entry only if it is on this list; either list if empty"`
 	Reason  string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
-}) (*endpoint.Response[wire.ListDone], error) {
+}) (*endpoint.Response[wire.ListResult], error) {
 	pattern, err := endpoint.ParseListPattern(in.Pattern)
 	if err != nil {
 		return nil, err

@@ -165,24 +165,24 @@ func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule
 	return &endpoint.Response[wire.Rule]{Body: h.ruleToWire(&r)}, err
 }
 
-func (h *RuleHandler) dryRunRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTrial], error) {
+func (h *RuleHandler) dryRunRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*endpoint.Response[wire.RuleTestResult], error) {
 	terms, err := h.parseRule(&in.Body)
 	if err != nil {
 		return nil, err
 	}
 	result, err := h.DryRunRule(ctx, terms)
-	out := wire.RuleTrial{Does: terms.ActionText(), About: terms.When.String(), Since: result.Since.Std(), Looked: result.Scanned, Taken: result.Accepted, Refused: result.Rejected, PutOff: result.Deferred, Queued: result.Queued,
+	out := wire.RuleTestResult{Does: terms.ActionText(), About: terms.When.String(), Since: result.Since.Std(), Looked: result.Scanned, Taken: result.Accepted, Refused: result.Rejected, PutOff: result.Deferred, Queued: result.Queued,
 		Examples: []wire.RuleExample{}, Unknown: append([]string{}, result.Caveats...)}
 	for _, e := range result.Examples {
 		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.ToAccount, e.Mail.FromAccount),
 			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
 	}
-	return &endpoint.Response[wire.RuleTrial]{Body: out}, err
+	return &endpoint.Response[wire.RuleTestResult]{Body: out}, err
 }
 
 func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	RulePath
-	Body wire.RuleLife
+	Body wire.RuleTTL
 }) (*endpoint.Response[wire.Rule], error) {
 	lifetime, err := rulebook.ParseLifetime(in.Body.For)
 	if err != nil {

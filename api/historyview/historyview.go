@@ -79,7 +79,7 @@ func Outcome(r *wire.HistoryRow, formatAddresses func([]string) string, formatDe
 	case "returned":
 		text = "BOUNCED"
 		delivered := r.Reached()
-		bounced := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(delivered, to) })
+		bounced := slices.DeleteFunc(r.RecipientsWithEvent("returned"), func(to string) bool { return slices.Contains(delivered, to) })
 		if len(bounced) < len(r.Recipients) {
 			text += " for " + formatAddresses(bounced)
 		}

@@ -24,9 +24,9 @@ type OIDCProvider interface {
 	// Enabled reports whether an issuer is currently configured.
 	Enabled() bool
 	// BeginLogin returns the authorization URL at which the user authenticates.
-	BeginLogin(context.Context, wire.Ask) (wire.Asked, error)
+	BeginLogin(context.Context, wire.OIDCRequest) (wire.OIDCRedirect, error)
 	// Redeem exchanges an authorization response with the issuer for the user's identity.
-	Redeem(context.Context, wire.Issued) (OIDCIdentity, error)
+	Redeem(context.Context, wire.OIDCCallback) (OIDCIdentity, error)
 }
 
 // OIDCIdentity is a user authenticated by an OpenID Connect issuer. Issuer and Subject identify the user; the other
@@ -87,7 +87,7 @@ func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr
 		text = BadCredentialsText
 	}
 	remaining, wait := h.Auth.RemainingAttempts(req.Name, clientAddr)
-	return &mail.Error{Kind: kind, Err: &wire.WrongLogIn{Text: text, Tries: wire.Tries{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}}}
+	return &mail.Error{Kind: kind, Err: &wire.LoginError{Text: text, Tries: wire.AttemptsLeft{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}}}
 }
 
 // authenticate identifies a user by password, login link, passkey or OpenID Connect, and returns the command that
@@ -178,7 +178,7 @@ func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.Star
 	return err
 }
 
-func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.StartSession, callback *wire.Issued) error {
+func (h *SessionHandler) authenticateOIDC(ctx context.Context, start *users.StartSession, callback *wire.OIDCCallback) error {
 	if h.OIDC == nil || !h.OIDC.Enabled() {
 		return oidcDisabledError()
 	}
@@ -197,12 +197,12 @@ func oidcDisabledError() error {
 	return mail.Fail(mail.NotFound, "single sign-on is not configured; see the setting portal.oidc")
 }
 
-func (h *SessionHandler) startOIDCLogin(ctx context.Context, in *struct{ Body wire.Ask }) (*endpoint.Response[wire.Asked], error) {
+func (h *SessionHandler) startOIDCLogin(ctx context.Context, in *struct{ Body wire.OIDCRequest }) (*endpoint.Response[wire.OIDCRedirect], error) {
 	if h.OIDC == nil || !h.OIDC.Enabled() {
 		return nil, oidcDisabledError()
 	}
 	out, err := h.OIDC.BeginLogin(ctx, in.Body)
-	return &endpoint.Response[wire.Asked]{Body: out}, err
+	return &endpoint.Response[wire.OIDCRedirect]{Body: out}, err
 }
 
 func addrString(a netip.Addr) string {

@@ -63,7 +63,7 @@ func (h *SessionHandler) challengeKeys() (out [][]byte, err error) {
 	return out, nil
 }
 
-func (h *SessionHandler) newChallenge(purpose string) (challenge wire.PasskeyQuestion, err error) {
+func (h *SessionHandler) newChallenge(purpose string) (challenge wire.PasskeyChallenge, err error) {
 	rp, err := h.relyingParty()
 	if err != nil {
 		return challenge, err
@@ -73,7 +73,7 @@ func (h *SessionHandler) newChallenge(purpose string) (challenge wire.PasskeyQue
 		return challenge, err
 	}
 	random := sha256.Sum256([]byte(h.Hasher.GenerateSecret()))
-	return wire.PasskeyQuestion{Host: rp.Host, Challenge: webauthn.NewChallenge(keys[0], purpose, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
+	return wire.PasskeyChallenge{Host: rp.Host, Challenge: webauthn.NewChallenge(keys[0], purpose, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
 }
 
 // verifyChallenge checks that the challenge in a browser's client data was issued by this cluster for purpose. It
@@ -88,13 +88,13 @@ func (h *SessionHandler) verifyChallenge(clientData []byte, purpose string) (cha
 	return challenge, issued, err
 }
 
-func (h *SessionHandler) beginPasskeyLogin(context.Context, *struct{}) (*endpoint.Response[wire.PasskeyQuestion], error) {
+func (h *SessionHandler) beginPasskeyLogin(context.Context, *struct{}) (*endpoint.Response[wire.PasskeyChallenge], error) {
 	challenge, err := h.newChallenge(loginPurpose)
-	return &endpoint.Response[wire.PasskeyQuestion]{Body: challenge}, err
+	return &endpoint.Response[wire.PasskeyChallenge]{Body: challenge}, err
 }
 
 // authenticatePasskey verifies a WebAuthn assertion and fills in start for the passkey's owner.
-func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.PasskeyAnswer) error {
+func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.PasskeyAssertion) error {
 	rp, err := h.relyingParty()
 	if err != nil {
 		return err
@@ -171,12 +171,12 @@ func sessionForPasskeys(ctx context.Context) (*users.Session, error) {
 	return session, err
 }
 
-func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.NewPasskeyQuestion], error) {
+func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.PasskeyCreationOptions], error) {
 	session, err := sessionForPasskeys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.NewPasskeyQuestion{User: userHandle(session.Principal, session.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
+	out := wire.PasskeyCreationOptions{User: userHandle(session.Principal, session.OwnerCreated), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
 	out.Name = userName(ctx, session)
 	if out.PasskeyQuestion, err = h.newChallenge(string(session.Digest[:])); err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct
 	for p := range h.passkeysOf(session.Principal, session.OwnerCreated, &err) {
 		out.Have = append(out.Have, p.ID)
 	}
-	return &endpoint.Response[wire.NewPasskeyQuestion]{Body: out}, endpoint.IgnoreCorrupt(err)
+	return &endpoint.Response[wire.PasskeyCreationOptions]{Body: out}, endpoint.IgnoreCorrupt(err)
 }
 
 // passkeysOf yields a principal's passkeys, omitting those of a former account or user with the same name.
@@ -205,8 +205,8 @@ func (h *SessionHandler) registerPasskey(ctx context.Context, in *struct{ Body w
 	}
 	b := &in.Body
 	name := strings.Join(strings.Fields(b.Name), " ")
-	if n := utf8.RuneCountInString(name); n == 0 || n > wire.MostPasskeyName {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: the passkey name must be 1 to %d characters long", wire.MostPasskeyName))
+	if n := utf8.RuneCountInString(name); n == 0 || n > wire.MaxPasskeyNameLength {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: the passkey name must be 1 to %d characters long", wire.MaxPasskeyNameLength))
 	}
 	rp, err := h.relyingParty()
 	if err != nil {

@@ -177,8 +177,8 @@ func (h *PasswordHandler) StoreSecret(ctx context.Context, s Secret) error {
 
 func validatePassword(login mail.Login, password string) error {
 	switch {
-	case utf8.RuneCountInString(password) < wire.LeastPassword:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastPassword))
+	case utf8.RuneCountInString(password) < wire.MinPasswordLength:
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.MinPasswordLength))
 	case password == string(login):
 		return mail.Fail(mail.Invalid, "the password must not be the same as the login")
 	case len(password) > pwhash.MaxPasswordBytes:

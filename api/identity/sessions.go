@@ -199,7 +199,7 @@ func (h *SessionHandler) logOut(ctx context.Context, _ *struct{}) (*struct{}, er
 
 func (h *SessionHandler) viewAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.Visit
+	Body wire.Impersonation
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {

@@ -64,13 +64,13 @@ func recoveryCodeDigest(code string) users.Digest {
 	return sha256.Sum256([]byte(strings.ToLower(strings.Join(strings.FieldsFunc(code, func(r rune) bool { return r == ' ' || r == '-' || r == '\t' }), ""))))
 }
 
-func (h *SessionHandler) newTOTP(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.Factor], error) {
+func (h *SessionHandler) newTOTP(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.TOTPSecret], error) {
 	session, err := sessionForTOTP(ctx)
 	if err != nil {
 		return nil, err
 	}
 	secret := string(h.Auth.NewTOTPSecret())
-	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, userName(ctx, session), secret)}}, nil
+	return &endpoint.Response[wire.TOTPSecret]{Body: wire.TOTPSecret{Secret: secret, URL: wire.TOTPURL(h.Hostname, userName(ctx, session), secret)}}, nil
 }
 
 // userName returns the name with which the caller logs in, for authenticator apps and passkeys to show.
@@ -88,7 +88,7 @@ func sessionForTOTP(ctx context.Context) (*users.Session, error) {
 	return session, err
 }
 
-func (h *SessionHandler) enableTOTP(ctx context.Context, in *struct{ Body wire.PutFactor }) (*endpoint.Response[wire.SpareCodes], error) {
+func (h *SessionHandler) enableTOTP(ctx context.Context, in *struct{ Body wire.Enable2FA }) (*endpoint.Response[wire.RecoveryCodes], error) {
 	session, err := sessionForTOTP(ctx)
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (h *SessionHandler) enableTOTP(ctx context.Context, in *struct{ Body wire.P
 	for _, code := range codes {
 		c.RecoveryCodes = append(c.RecoveryCodes, recoveryCodeDigest(code))
 	}
-	return &endpoint.Response[wire.SpareCodes]{Body: wire.SpareCodes{Codes: codes}}, command.Do(ctx, h.Store, c)
+	return &endpoint.Response[wire.RecoveryCodes]{Body: wire.RecoveryCodes{Codes: codes}}, command.Do(ctx, h.Store, c)
 }
 
 func (h *SessionHandler) disableTOTP(ctx context.Context, in *struct {

@@ -91,22 +91,22 @@ func (h *UserHandler) listUsers(_ context.Context, in *endpoint.Page) (*huma.Str
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.User] { return reader.Users(in.After, errp) }, in.Limit, func(user users.User) any { return h.userToWire(&user) }), nil
 }
 
-func (h *UserHandler) getUser(_ context.Context, in *UserPath) (*endpoint.Response[wire.Person], error) {
+func (h *UserHandler) getUser(_ context.Context, in *UserPath) (*endpoint.Response[wire.User], error) {
 	user, err := h.Store.Users().User(in.Name)
 	if user, err = endpoint.RequireFound(user, err, "user", in.Name); err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.Person]{Body: h.userToWire(user)}, nil
+	return &endpoint.Response[wire.User]{Body: h.userToWire(user)}, nil
 }
 
-func (h *UserHandler) userToWire(user *users.User) wire.Person {
+func (h *UserHandler) userToWire(user *users.User) wire.User {
 	totp, _ := h.Store.Users().TOTP(users.UserPrincipal(user.Name)) // an error is reported when the user logs in
-	return wire.Person{Name: user.Name, Role: string(user.Role), Mail: user.Email, Closed: user.Disabled, Factor: totp != nil && totp.OwnerCreated == user.Created, Made: user.Created.Std(), Since: user.PasswordSetAt.Std()}
+	return wire.User{Name: user.Name, Role: string(user.Role), Mail: user.Email, Closed: user.Disabled, Factor: totp != nil && totp.OwnerCreated == user.Created, Made: user.Created.Std(), Since: user.PasswordSetAt.Std()}
 }
 
 func (h *UserHandler) putUser(ctx context.Context, in *struct {
 	UserPath
-	Body wire.PutPerson
+	Body wire.PutUser
 }) (*passwordResponse, error) {
 	name, err := users.CheckName(in.Name)
 	if err != nil {
@@ -161,8 +161,8 @@ func checkSelfLockout(c endpoint.Caller, name string, losesAccess bool) error {
 }
 
 func validateUserPassword(name, password string) error {
-	if utf8.RuneCountInString(password) < wire.LeastOwnPassword {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastOwnPassword))
+	if utf8.RuneCountInString(password) < wire.MinStaffPasswordLength {
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.MinStaffPasswordLength))
 	}
 	return validatePassword(mail.Login(name), password)
 }
@@ -196,10 +196,10 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 }
 
 // oldPasswordError converts an authentication failure during a password change to the validation error
-// wire.WrongOld.
+// wire.WrongCurrentPassword.
 func oldPasswordError(err error) error {
 	if mail.KindOf(err) == mail.Denied {
-		return mail.Fail(mail.Invalid, wire.WrongOld)
+		return mail.Fail(mail.Invalid, wire.WrongCurrentPassword)
 	}
 	return err
 }

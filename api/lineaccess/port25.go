@@ -103,8 +103,8 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 	if in.Pending {
 		scan = h.Enforcer.Reader().ActiveRecords
 	}
-	seq := func(errp *error) iter.Seq[wire.Access] {
-		return func(yield func(wire.Access) bool) {
+	seq := func(errp *error) iter.Seq[wire.Port25Status] {
+		return func(yield func(wire.Port25Status) bool) {
 			fetch := func(after **port25.Record, errp *error) iter.Seq[*port25.Record] {
 				if after == nil {
 					return scan(mail.Login(in.After), errp)
@@ -116,29 +116,29 @@ func (h *Handler) listAccess(_ context.Context, in *struct {
 					continue
 				}
 				out := h.recordToWire(rec)
-				failed := slices.ContainsFunc(out.Sessions, func(s wire.AccessSession) bool { return s.Failed != "" })
+				failed := slices.ContainsFunc(out.Sessions, func(s wire.Port25Session) bool { return s.Failed != "" })
 				if (!in.Pending || rec.HasOpenItems() || failed) && !yield(out) {
 					return
 				}
 			}
 		}
 	}
-	return endpoint.List(h.Streams, seq, in.Limit, func(a wire.Access) any { return a }), nil
+	return endpoint.List(h.Streams, seq, in.Limit, func(a wire.Port25Status) any { return a }), nil
 }
 
-func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Access], error) {
+func (h *Handler) getAccess(_ context.Context, in *endpoint.LoginPath) (*endpoint.Response[wire.Port25Status], error) {
 	rec, err := h.lookupRecord(in.Login)
 	if err != nil {
 		return nil, err
 	}
 	out := h.recordToWire(rec)
 	out.Servers, err = h.serversToWire(rec)
-	return &endpoint.Response[wire.Access]{Body: out}, err
+	return &endpoint.Response[wire.Port25Status]{Body: out}, err
 }
 
 func (h *Handler) setAccessLine(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessLine
+	Body wire.PutLineType
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
@@ -149,7 +149,7 @@ func (h *Handler) setAccessLine(ctx context.Context, in *struct {
 
 func (h *Handler) requestAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessRequest
+	Body wire.PutPort25Request
 }) (*struct{}, error) {
 	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
 	if err != nil {
@@ -162,7 +162,7 @@ var decisionStates = map[string]port25.ExceptionState{"grant": port25.Granted, "
 
 func (h *Handler) decideAccess(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessDecision
+	Body wire.PutPort25Decision
 }) (*struct{}, error) {
 	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
 	if err != nil {
@@ -176,7 +176,7 @@ func (h *Handler) decideAccess(ctx context.Context, in *struct {
 
 func (h *Handler) answerQuestion(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessAnswer
+	Body wire.PutPort25Answer
 }) (*struct{}, error) {
 	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
 	if err != nil {
@@ -187,7 +187,7 @@ func (h *Handler) answerQuestion(ctx context.Context, in *struct {
 
 func (h *Handler) testRelay(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessTest
+	Body wire.PutRelayTest
 }) (*struct{}, error) {
 	login, a, err := parseLoginAndAddr(in.Login, in.Body.Address)
 	if err == nil {
@@ -202,8 +202,8 @@ func (h *Handler) testRelay(ctx context.Context, in *struct {
 
 func (h *Handler) addComplaint(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.PutAccessComplaint
-}) (*endpoint.Response[wire.AccessCase], error) {
+	Body wire.PutPort25Complaint
+}) (*endpoint.Response[wire.Port25Case], error) {
 	c := port25.AddComplaint{Text: in.Body.Text, By: endpoint.CallerOf(ctx).Name}
 	var err error
 	if c.Login, err = endpoint.ParseLogin(in.Login); in.Body.Address != "" {
@@ -217,7 +217,7 @@ func (h *Handler) addComplaint(ctx context.Context, in *struct {
 		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
 	}
 	if len(c.Text) > port25.MaxComplaintBytes { // truncate rather than delay the block; the headers come first
-		const truncationMark = wire.ComplaintCut
+		const truncationMark = wire.ComplaintTruncated
 		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaintBytes-len(truncationMark)], "") + truncationMark
 	}
 	result, err := h.Enforcer.Propose(ctx, c)
@@ -240,7 +240,7 @@ func isText(s string) bool {
 	return controls <= 1+len(s)/bytesPerControl
 }
 
-func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response[wire.AccessCase], error) {
+func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response[wire.Port25Case], error) {
 	rec, err := h.lookupRecord(in.Login)
 	if err != nil {
 		return nil, err
@@ -255,14 +255,14 @@ func (h *Handler) getCase(ctx context.Context, in *CasePath) (*endpoint.Response
 		if n.Kind == port25.NoteComplaint && endpoint.CallerOf(ctx).Scope != endpoint.ScopeAdmin {
 			n.Text = ""
 		}
-		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: transcriptToWire(n.Transcript), Lists: n.Blocklists})
+		out.Notes = append(out.Notes, wire.Port25Note{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: transcriptToWire(n.Transcript), Lists: n.Blocklists})
 	}
-	return &endpoint.Response[wire.AccessCase]{Body: out}, err
+	return &endpoint.Response[wire.Port25Case]{Body: out}, err
 }
 
 func (h *Handler) addComment(ctx context.Context, in *struct {
 	CasePath
-	Body wire.PutAccessNote
+	Body wire.PutPort25Note
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
@@ -274,7 +274,7 @@ func (h *Handler) addComment(ctx context.Context, in *struct {
 
 func (h *Handler) closeCase(ctx context.Context, in *struct {
 	CasePath
-	Body wire.CloseAccessCase
+	Body wire.ClosePort25Case
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {

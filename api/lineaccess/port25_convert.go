@@ -12,15 +12,15 @@ import (
 
 // This file converts port 25 records to their API form.
 
-func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
+func (h *Handler) recordToWire(rec *port25.Record) wire.Port25Status {
 	now := h.Node.Now()
-	out := wire.Access{Account: rec.Login, Home: rec.HomeOffice, Exceptions: []wire.AccessException{}, Cases: []wire.AccessCase{}}
+	out := wire.Port25Status{Account: rec.Login, Home: rec.HomeOffice, Exceptions: []wire.Port25Exception{}, Cases: []wire.Port25Case{}}
 	for _, x := range rec.Exceptions {
-		item := wire.AccessException{Address: x.Address.String(), Ground: string(x.Category), Why: x.Justification, State: string(x.State), Open: h.isOpen(rec, x.Address),
+		item := wire.Port25Exception{Address: x.Address.String(), Ground: string(x.Category), Why: x.Justification, State: string(x.State), Open: h.isOpen(rec, x.Address),
 			Asked: x.RequestedAt.Std(), AskedBy: x.RequestedBy, Decided: x.DecidedAt.Std(), DecidedBy: x.DecidedBy, Reason: x.Reason}
 		item.Due, item.Late, item.NeedsInformation = x.Due().Std(), x.IsLate(now), x.AwaitsCustomer()
 		for _, q := range x.Questions {
-			item.Questions = append(item.Questions, wire.AccessQuestion{Text: q.Text, Asked: q.AskedAt.Std(), AskedBy: q.AskedBy, Answer: q.Answer, Answered: q.AnsweredAt.Std(), AnsweredBy: q.AnsweredBy})
+			item.Questions = append(item.Questions, wire.Port25Question{Text: q.Text, Asked: q.AskedAt.Std(), AskedBy: q.AskedBy, Answer: q.Answer, Answered: q.AnsweredAt.Std(), AnsweredBy: q.AnsweredBy})
 		}
 		out.Exceptions = append(out.Exceptions, item)
 	}
@@ -29,7 +29,7 @@ func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
 	}
 	sessions, _ := h.onlineSessionsWithID(rec.Login) // the login list reports a corrupt record
 	for _, item := range sessions {
-		session := wire.AccessSession{NAS: item.NAS, ID: item.ID}
+		session := wire.Port25Session{NAS: item.NAS, ID: item.ID}
 		if p := rec.Filter.ResultFor(&item); p != nil {
 			session.Filtered, session.Failed = rec.Filter.On && p.Failure == "", p.Failure
 		}
@@ -45,8 +45,8 @@ func (h *Handler) isOpen(rec *port25.Record, a netip.Addr) bool {
 }
 
 // CaseToWire converts an abuse case to its API form, without its notes.
-func CaseToWire(rec *port25.Record, c *port25.Case, now mail.Time) wire.AccessCase {
-	out := wire.AccessCase{Number: c.Number, Opened: c.Opened.Std(), Abused: c.HasComplaint, Relays: c.OpenRelayForm != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason,
+func CaseToWire(rec *port25.Record, c *port25.Case, now mail.Time) wire.Port25Case {
+	out := wire.Port25Case{Number: c.Number, Opened: c.Opened.Std(), Abused: c.HasComplaint, Relays: c.OpenRelayForm != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason,
 		Listed: c.Listed, CanCloseLine: rec.CanCloseLine() && c.IsOverdue(now)}
 	if c.Address.IsValid() {
 		out.Address = c.Address.String()
@@ -66,20 +66,20 @@ func CaseToWire(rec *port25.Record, c *port25.Case, now mail.Time) wire.AccessCa
 	}
 	if rec.Blocks(c).Line {
 		out.Blocks = append(out.Blocks, "line")
-		out.LineClosure = &wire.AccessClosure{At: c.Closure.At.Std(), By: c.Closure.By, Reason: c.Closure.Reason}
+		out.LineClosure = &wire.Port25Closure{At: c.Closure.At.Std(), By: c.Closure.By, Reason: c.Closure.Reason}
 	}
 	return out
 }
 
-func transcriptToWire(lines []port25.TranscriptLine) (out []wire.AccessLine) {
+func transcriptToWire(lines []port25.TranscriptLine) (out []wire.RelayTestLine) {
 	for _, l := range lines {
-		out = append(out, wire.AccessLine{Text: l.Text, Ours: l.FromClient, Wrong: l.ShouldReject})
+		out = append(out, wire.RelayTestLine{Text: l.Text, Ours: l.FromClient, Wrong: l.ShouldReject})
 	}
 	return out
 }
 
 // serversToWire returns an account's IP addresses, each with its latest open relay test.
-func (h *Handler) serversToWire(rec *port25.Record) (out []wire.AccessServer, err error) {
+func (h *Handler) serversToWire(rec *port25.Record) (out []wire.Port25Server, err error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(rec.Login))
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (h *Handler) serversToWire(rec *port25.Record) (out []wire.AccessServer, er
 		return nil, err
 	}
 	for _, a := range addrs {
-		item := wire.AccessServer{Address: a.String(), Open: h.isOpen(rec, a)}
+		item := wire.Port25Server{Address: a.String(), Open: h.isOpen(rec, a)}
 		if reason := h.Enforcer.CheckTestable(a); reason != nil {
 			item.Untestable = reason.Error()
 		}
@@ -103,7 +103,7 @@ func (h *Handler) serversToWire(rec *port25.Record) (out []wire.AccessServer, er
 			if err != nil {
 				return nil, err
 			}
-			item.Test = &wire.AccessTest{State: string(t.Stage), Since: t.Since.Std(), Cause: string(t.Cause), Lists: t.Blocklists, Dialogue: transcriptToWire(lines)}
+			item.Test = &wire.RelayTest{State: string(t.Stage), Since: t.Since.Std(), Cause: string(t.Cause), Lists: t.Blocklists, Dialogue: transcriptToWire(lines)}
 			if t.Stage == port25.StageInconclusive {
 				item.Test.Doubt = string(t.Inconclusive)
 			}

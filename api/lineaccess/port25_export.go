@@ -13,9 +13,9 @@ import (
 	"bsmtpd/mail"
 )
 
-func (h *Handler) getSummary(context.Context, *struct{}) (*endpoint.Response[wire.AccessSummary], error) {
+func (h *Handler) getSummary(context.Context, *struct{}) (*endpoint.Response[wire.Port25Summary], error) {
 	export, err := h.Enforcer.Reader().Export()
-	return &endpoint.Response[wire.AccessSummary]{Body: wire.AccessSummary{Open: len(export.Open), Blocked: export.Blocked, Doubt: export.WithholdReason()}}, err
+	return &endpoint.Response[wire.Port25Summary]{Body: wire.Port25Summary{Open: len(export.Open), Blocked: export.Blocked, Doubt: export.WithholdReason()}}, err
 }
 
 func (h *Handler) acceptExport(ctx context.Context, _ *struct{}) (*struct{}, error) {
@@ -52,7 +52,7 @@ func (h *Handler) exportAccess(_ context.Context, in *struct {
 		writeNFTSet(&b, export.Open, in.Table, "port25_v4", "ipv4_addr", netip.Addr.Is4)
 		writeNFTSet(&b, export.Open, in.Table, "port25_v6", "ipv6_addr", netip.Addr.Is6)
 	case "json":
-		out := wire.AccessExport{At: h.Node.Now().Std(), Addresses: []wire.OpenAddress{}}
+		out := wire.Port25Export{At: h.Node.Now().Std(), Addresses: []wire.OpenAddress{}}
 		for _, entry := range export.Open {
 			out.Addresses = append(out.Addresses, wire.OpenAddress{Address: entry.Address.String(), Account: entry.Login, Ground: string(entry.Category)})
 		}

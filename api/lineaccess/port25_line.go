@@ -17,7 +17,7 @@ const closedLineMessage = "This line is closed because of an unresolved abuse ca
 
 func (h *Handler) closeLine(ctx context.Context, in *struct {
 	CasePath
-	Body wire.CloseAccessLine
+	Body wire.CloseLine
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
@@ -28,7 +28,7 @@ func (h *Handler) closeLine(ctx context.Context, in *struct {
 
 func (h *Handler) reopenLine(ctx context.Context, in *struct {
 	endpoint.LoginPath
-	Body wire.ReopenAccessLine
+	Body wire.ReopenLine
 }) (*struct{}, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {

@@ -57,7 +57,7 @@ func (p calendarProperty) time(isEnd bool) string {
 }
 
 // parseEvent returns the first event in an iCalendar object, and its description. It returns nil if there is none.
-func parseEvent(calendar string) (event *wire.LetterEvent, description string) {
+func parseEvent(calendar string) (event *wire.CalendarEvent, description string) {
 	var method string
 	var props map[string]calendarProperty // nil before the event
 	depth := 0                            // of components in the event, such as alarms
@@ -89,7 +89,7 @@ func parseEvent(calendar string) (event *wire.LetterEvent, description string) {
 	}
 	organizer := props["ORGANIZER"]
 	_, address, _ := strings.Cut(organizer.value, ":") // a mailto URL
-	event = &wire.LetterEvent{
+	event = &wire.CalendarEvent{
 		Summary:   sanitizeLine(props["SUMMARY"].text(), maxSubject),
 		Start:     props["DTSTART"].time(false),
 		End:       props["DTEND"].time(true),

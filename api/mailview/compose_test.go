@@ -136,7 +136,7 @@ func TestATruncatedAttachmentFailsTheMessage(t *testing.T) {
 
 func reopen(t testing.TB, data string) wire.DraftMessage {
 	t.Helper()
-	var msg wire.Letter
+	var msg wire.MailMessage
 	if err := Read(open(data), &msg); err != nil {
 		t.Fatal(err)
 	}

@@ -251,12 +251,12 @@ const invitation = "BEGIN:VCALENDAR\r\nMETHOD:CANCEL\r\nBEGIN:VTIMEZONE\r\nDTSTA
 
 func TestInvitation(t *testing.T) {
 	l := read(t, multipart("alternative", "\r\ntext", typed("text/calendar", invitation)))
-	want := wire.LetterEvent{Summary: "Lunch, late", Start: "2026-03-05 14:00 W. Europe Standard Time", End: "2026-03-05 14:00 UTC", Location: "Delft",
+	want := wire.CalendarEvent{Summary: "Lunch, late", Start: "2026-03-05 14:00 W. Europe Standard Time", End: "2026-03-05 14:00 UTC", Location: "Delft",
 		Organizer: wire.Correspondent{Name: "Bakker: Anna", Address: "anna@example.net"}, Canceled: true}
 	if l.Event == nil || *l.Event != want || l.Text != "text" || len(l.Files) != 1 || l.Files[0].Name != "part-3.ics" {
 		t.Errorf("%+v in %+v", l.Event, l)
 	}
-	if e, _ := parseEvent("BEGIN:VEVENT\nDTSTART;VALUE=DATE:20260305\nDTEND;VALUE=DATE:20260306\n"); *e != (wire.LetterEvent{Start: "2026-03-05"}) {
+	if e, _ := parseEvent("BEGIN:VEVENT\nDTSTART;VALUE=DATE:20260305\nDTEND;VALUE=DATE:20260306\n"); *e != (wire.CalendarEvent{Start: "2026-03-05"}) {
 		t.Errorf("a whole day: %+v", e)
 	}
 }

@@ -58,7 +58,7 @@ func keepFilesWhole(m *mimeparse.Message) *mimeparse.Message {
 
 // Reopen returns a saved draft for editing. msg is the result of Read, and m is the same message, on which Next has
 // not been called. The caller adds the attachments.
-func Reopen(msg *wire.Letter, m *mimeparse.Message) wire.DraftMessage {
+func Reopen(msg *wire.MailMessage, m *mimeparse.Message) wire.DraftMessage {
 	h, state := decodeRawFields(m.Header), draftState(m.Header)
 	number := func(name string) int64 {
 		n, _ := strconv.ParseUint(state.Get(name), 10, 32) // a damaged value identifies no message

@@ -37,7 +37,7 @@ const pageHeader = `<!doctype html><html><head><meta charset="utf-8"><meta name=
 	`</style></head><body>`
 
 // Sanitizer removes unsafe content from HTML. It is the first line of defense; the Content Security Policy of
-// wire.LetterPolicy is the second. It is safe for concurrent use.
+// wire.MailContentSecurityPolicy is the second. It is safe for concurrent use.
 type Sanitizer struct{ policy *bluemonday.Policy }
 
 // NewSanitizer returns a Sanitizer that keeps text, tables, links and images. Their URLs and styles are filtered

@@ -23,7 +23,7 @@ func open(raw string) *mimeparse.Message {
 	return mimeparse.Open(strings.NewReader(raw), mimeparse.Primary)
 }
 
-func read(t testing.TB, raw string) (l wire.Letter) {
+func read(t testing.TB, raw string) (l wire.MailMessage) {
 	t.Helper()
 	if err := Read(open(raw), &l); err != nil {
 		t.Fatal(err)
@@ -176,7 +176,7 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	var l wire.Letter
+	var l wire.MailMessage
 	err := Read(large(), &l)
 	p, perr := sanitizer.Page(large())
 	runtime.ReadMemStats(&after)

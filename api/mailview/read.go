@@ -67,7 +67,7 @@ func ListFields() []string {
 
 // ReadHeader sets the Subject, To and From of out from a message header. If the header has no From address,
 // out.From is unchanged.
-func ReadHeader(h mimeparse.Header, out *wire.LetterHead) {
+func ReadHeader(h mimeparse.Header, out *wire.MailSummary) {
 	h = decodeRawFields(h)
 	out.Subject, out.To = sanitizeLine(h.Decoded("Subject"), maxSubject), correspondents(h, "To")
 	if from := correspondents(h, "From"); len(from) > 0 {
@@ -77,7 +77,7 @@ func ReadHeader(h mimeparse.Header, out *wire.LetterHead) {
 
 // reader collects the text and the attachments of a message for Read.
 type reader struct {
-	out         *wire.Letter
+	out         *wire.MailMessage
 	outline     outline
 	sizes       []*int64 // of out.Files; a container's size is known only after its parts
 	description string   // of out.Event
@@ -86,7 +86,7 @@ type reader struct {
 }
 
 // Read fills out with the header fields, text and attachment list of m. The caller must not have called m.Next.
-func Read(m *mimeparse.Message, out *wire.Letter) error {
+func Read(m *mimeparse.Message, out *wire.MailMessage) error {
 	h := decodeRawFields(m.Header)
 	ReadHeader(h, &out.LetterHead)
 	out.Cc, out.Bcc, out.ReplyTo = correspondents(h, "Cc"), correspondents(h, "Bcc"), correspondents(h, "Reply-To")
@@ -164,8 +164,8 @@ func (r *reader) addFile(p *part) {
 }
 
 // file describes an attachment, without its size. The result does not keep the part's header in memory.
-func (p *part) file() wire.LetterFile {
-	f := wire.LetterFile{Part: p.number, Within: p.within, Name: strings.Clone(p.fileName()), Type: strings.Clone(sanitizeLine(p.mediaType, maxName))}
+func (p *part) file() wire.Attachment {
+	f := wire.Attachment{Part: p.number, Within: p.within, Name: strings.Clone(p.fileName()), Type: strings.Clone(sanitizeLine(p.mediaType, maxName))}
 	if name := p.displayName(); name != f.Name {
 		f.DisplayName = strings.Clone(name)
 	}
@@ -174,13 +174,13 @@ func (p *part) file() wire.LetterFile {
 
 // Attachments yields the name, type and content of each file that a copy of the message needs. An attached message
 // or a winmail.dat file is one file. A message in smime.p7m yields its own attachments instead of that file.
-func Attachments(m *mimeparse.Message) iter.Seq2[wire.LetterFile, io.Reader] {
-	return func(yield func(wire.LetterFile, io.Reader) bool) {
+func Attachments(m *mimeparse.Message) iter.Seq2[wire.Attachment, io.Reader] {
+	return func(yield func(wire.Attachment, io.Reader) bool) {
 		for p := range walk(keepFilesWhole(m)) {
 			if !p.isAttachment() || p.number == 1 && p.wrapper == attachment.SignedData {
 				continue
 			}
-			if f := p.file(); !yield(wire.LetterFile{Name: f.Name, Type: f.Type}, p.content) {
+			if f := p.file(); !yield(wire.Attachment{Name: f.Name, Type: f.Type}, p.content) {
 				return
 			}
 			io.Copy(io.Discard, p.content) // keeps a container closed

@@ -17,7 +17,7 @@ const maxQuotedBytes = 32 << 10 // size of the text quoted in a reply
 
 // Reply returns a draft reply to msg, whose header is h. If replyAll is true, the other recipients are added to Cc.
 // isOwn reports whether an address belongs to the replying user. From is left empty unless the user wrote msg.
-func Reply(msg *wire.Letter, h mimeparse.Header, replyAll bool, isOwn func(mail.Address) bool) wire.Draft {
+func Reply(msg *wire.MailMessage, h mimeparse.Header, replyAll bool, isOwn func(mail.Address) bool) wire.Draft {
 	d := wire.Draft{Subject: msg.Subject, Text: quote(msg.Text)}
 	if !strings.HasPrefix(strings.ToLower(d.Subject), "re:") {
 		d.Subject = "Re: " + d.Subject
@@ -72,7 +72,7 @@ func quote(text string) string {
 }
 
 // Forward returns a draft that forwards the text of msg, whose header is h. The caller adds the attachments.
-func Forward(msg *wire.Letter, h mimeparse.Header) wire.Draft {
+func Forward(msg *wire.MailMessage, h mimeparse.Header) wire.Draft {
 	d := wire.Draft{Subject: msg.Subject, Text: wire.ForwardedLine + "\n"}
 	if !strings.HasPrefix(strings.ToLower(d.Subject), "fwd:") {
 		d.Subject = "Fwd: " + d.Subject
@@ -98,11 +98,11 @@ func Forward(msg *wire.Letter, h mimeparse.Header) wire.Draft {
 }
 
 // FileLister yields the name, type and content of a message's attachments.
-type FileLister func(*mimeparse.Message) iter.Seq2[wire.LetterFile, io.Reader]
+type FileLister func(*mimeparse.Message) iter.Seq2[wire.Attachment, io.Reader]
 
 // ForwardedFiles returns the FileLister for a forward of msg. A winmail.dat file is replaced by the files in it,
 // which only Outlook could otherwise open. If there is one in which Read found no files, all stay as they are.
-func ForwardedFiles(msg *wire.Letter) FileLister {
+func ForwardedFiles(msg *wire.MailMessage) FileLister {
 	opened := map[int]bool{}
 	for _, f := range msg.Files {
 		opened[f.Within] = true
@@ -116,8 +116,8 @@ func ForwardedFiles(msg *wire.Letter) FileLister {
 }
 
 // UnpackedAttachments is like Attachments, but yields the files in a winmail.dat file instead of that file.
-func UnpackedAttachments(m *mimeparse.Message) iter.Seq2[wire.LetterFile, io.Reader] {
-	return func(yield func(wire.LetterFile, io.Reader) bool) {
+func UnpackedAttachments(m *mimeparse.Message) iter.Seq2[wire.Attachment, io.Reader] {
+	return func(yield func(wire.Attachment, io.Reader) bool) {
 		for p := range walk(keepFilesWhole(m)) {
 			if !p.isAttachment() || p.wrapper == attachment.TNEF || p.number == 1 && p.wrapper == attachment.SignedData {
 				continue

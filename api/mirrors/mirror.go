@@ -111,7 +111,7 @@ func (h *Handler) mirrorToWire(login mail.Login, domain mail.Domain, m *catalog.
 	out.Copies, out.Bytes, out.Missed, out.LastMissed = state.Copies, state.Bytes, state.Missed, state.LastMissed.Std()
 	out.LockedUntil = state.LockedUntil(h.Node.Now()).Std()
 	if job := state.Resend; job != nil {
-		out.Sending = &wire.MirrorSending{State: cmp.Or(string(job.OutcomeAt(h.Node.Now())), wire.SendingRuns), Began: job.Started.Std(), Since: job.Since.Std(), Until: job.Until.Std(),
+		out.Sending = &wire.MirrorRedelivery{State: cmp.Or(string(job.OutcomeAt(h.Node.Now())), wire.RedeliveryRunning), Began: job.Started.Std(), Since: job.Since.Std(), Until: job.Until.Std(),
 			Total: job.Total, Done: job.Done, TooLarge: job.TooLarge, Unreadable: job.Unreadable}
 	}
 	return out, err

@@ -130,7 +130,7 @@ func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*e
 	return &endpoint.Response[[]wire.ClusterToken]{Body: out}, err
 }
 
-func (h *ClusterHandler) createClusterToken(ctx context.Context, in *struct{ Body wire.ClusterTokenOrder }) (*endpoint.Response[wire.ClusterToken], error) {
+func (h *ClusterHandler) createClusterToken(ctx context.Context, in *struct{ Body wire.ClusterTokenRequest }) (*endpoint.Response[wire.ClusterToken], error) {
 	lifetime := cmp.Or(time.Duration(in.Body.LifeSeconds)*time.Second, defaultTokenLifetime)
 	t, err := h.Cluster.CreateToken(ctx, cmp.Or(in.Body.Uses, 1), lifetime, endpoint.CallerOf(ctx).Name)
 	return &endpoint.Response[wire.ClusterToken]{Body: t}, err

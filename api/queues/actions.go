@@ -125,7 +125,7 @@ func (w *actionWorker) setUndo(since mail.Time) {
 	switch w.cmd.Action {
 	case spool.ActHold, spool.ActBounce, spool.ActRemove:
 		if w.Done > 0 && !w.dryRun {
-			w.Undo = &wire.Deed{By: w.cmd.By, Since: since.Std(), Until: until.Std()}
+			w.Undo = &wire.ActionRef{By: w.cmd.By, Since: since.Std(), Until: until.Std()}
 		}
 	}
 }

@@ -39,7 +39,7 @@ type Matcher struct {
 	onlyRecipient mail.Address // if set, only messages with this recipient
 
 	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
-	undo        *wire.Deed
+	undo        *wire.ActionRef
 	newestFirst bool // list quarantined mail in reverse order of arrival
 
 	includeMailboxes bool // an action includes the mail stored in mailboxes; see namesMailbox
@@ -113,7 +113,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		return nil, endpoint.Invalid(fmt.Errorf("max_age: %w", err))
 	}
 	switch f.State {
-	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned:
+	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateBounced:
 	case wire.StateDeleted:
 		if !c.CanSeeDeleted() {
 			return nil, deletedDeniedError()

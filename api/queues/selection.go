@@ -72,7 +72,7 @@ func (m *Matcher) isSelected(h *Hit) bool {
 
 func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wire.Action }) (*endpoint.Response[wire.Selection], error) {
 	c, now := endpoint.CallerOf(ctx), h.Node.Now().Std()
-	sel := &selectionBuilder{h: h, byQueue: map[spool.QueueName]*wire.Chosen{}, stride: 1, now: mail.At(now)}
+	sel := &selectionBuilder{h: h, byQueue: map[spool.QueueName]*wire.QueueSelection{}, stride: 1, now: mail.At(now)}
 	sel.At = now
 	if !in.Body.At.IsZero() {
 		sel.At = in.Body.At
@@ -126,7 +126,7 @@ type selectionBuilder struct {
 	h       *ActionHandler
 	scope   actionScope
 	now     mail.Time
-	byQueue map[spool.QueueName]*wire.Chosen
+	byQueue map[spool.QueueName]*wire.QueueSelection
 	sample  []spool.Message // evenly spaced sample: every stride-th message
 	stride  int64
 }
@@ -134,7 +134,7 @@ type selectionBuilder struct {
 func (sel *selectionBuilder) add(h *Hit) {
 	q := sel.byQueue[h.Queue]
 	if q == nil {
-		q = &wire.Chosen{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}
+		q = &wire.QueueSelection{Queue: string(h.Queue), Account: h.Queue.Login(), First: h.Arrived.Std()}
 		if h.QueueRecord != nil {
 			q.Stay = h.QueueRecord.Messages
 			if cl := h.QueueRecord.Claim; cl != nil && cl.Until > sel.now {
@@ -161,13 +161,13 @@ func (sel *selectionBuilder) add(h *Hit) {
 }
 
 func (sel *selectionBuilder) build() wire.Selection {
-	sel.Queues, sel.Subjects = []wire.Chosen{}, []wire.Subject{}
+	sel.Queues, sel.Subjects = []wire.QueueSelection{}, []wire.Subject{}
 	settings, _ := sel.h.Node.Settings()
 	sel.Kept = int64(settings.TrashRetention / time.Second)
 	for _, q := range sel.byQueue {
 		sel.Queues = append(sel.Queues, *q)
 	}
-	slices.SortFunc(sel.Queues, func(a, b wire.Chosen) int {
+	slices.SortFunc(sel.Queues, func(a, b wire.QueueSelection) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Queue, b.Queue))
 	})
 	sel.All = int64(len(sel.Queues))

@@ -87,7 +87,7 @@ func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[Hit] 
 	return func(yield func(Hit) bool) {
 		for _, source := range sources {
 			for r := range source {
-				if m.State == wire.StateReturned && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
+				if m.State == wire.StateBounced && len(r.Bounced) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
 				if h := trashHit(&r); m.matches(&h.Message) && s.matchesClient(m, &h.Message, errp) && !yield(h) || body.IsRemoteError(*errp) {

@@ -148,7 +148,7 @@ func (h *DKIMHandler) addDKIM(ctx context.Context, in *struct {
 
 func (h *DKIMHandler) activateDKIM(ctx context.Context, in *struct {
 	SelectorPath
-	Body wire.SignDKIM
+	Body wire.ActivateDKIM
 }) (*struct{}, error) {
 	login, domain, err := h.domainOwner(in.Domain)
 	if err != nil {

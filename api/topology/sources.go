@@ -31,7 +31,7 @@ func (h *SourceHandler) listSources(ctx context.Context, _ *struct{}) (*endpoint
 		out.Snippets = Snippets(WithUpcoming(addrs, upcoming))
 	}
 	for _, a := range upcoming {
-		out.Ahead = append(out.Ahead, wire.SourceAhead{Address: a.Addr.String(), From: a.From.Std().Format(time.DateOnly)})
+		out.Ahead = append(out.Ahead, wire.AnnouncedSource{Address: a.Addr.String(), From: a.From.Std().Format(time.DateOnly)})
 	}
 	return &endpoint.Response[wire.Sources]{Body: out}, nil
 }

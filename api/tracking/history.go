@@ -269,7 +269,7 @@ func (h *HistoryHandler) mirroredDomains(e *history.Entry, row *wire.HistoryRow)
 		return nil, nil
 	}
 	seen := map[mail.Domain]bool{}
-	for _, to := range row.Those("delivered", "collected") {
+	for _, to := range row.RecipientsWithEvent("delivered", "collected") {
 		domain, err := h.Node.Directory().HostedName(mail.Address(to).Domain())
 		if err != nil || seen[domain] {
 			continue

@@ -77,13 +77,13 @@ func (h *HistoryHandler) deferralEvent(e *history.Entry, row wire.HistoryRow) (*
 	rows, reason := []wire.HistoryRow{row}, ""
 	for i := range page.Entries {
 		if earlier := EntryToWire(&page.Entries[i]); earlier.ID != row.ID {
-			if rows = append(rows, earlier); reason == "" && len(wire.Fold([]wire.HistoryRow{row, earlier})) == 1 {
+			if rows = append(rows, earlier); reason == "" && len(wire.MergeHistory([]wire.HistoryRow{row, earlier})) == 1 {
 				reason = cmp.Or(earlier.Reply, earlier.Reason)
 			}
 		}
 	}
-	folded := wire.Fold(rows)[0]
-	if row.PutOff() {
+	folded := wire.MergeHistory(rows)[0]
+	if row.IsDeferred() {
 		folded.PutOffs--
 	}
 	if folded.PutOffs <= 0 {

@@ -96,7 +96,7 @@ func (h *EventHandler) emitWebhooks(ctx context.Context, login mail.Login, emit 
 	for _, hook := range hooks {
 		out := h.webhookToWire(ctx, f, hook)
 		if hook.LastAttempt.At != 0 {
-			out.Calls = []wire.WebhookCall{attemptToWire(ctx, login, &hook.LastAttempt)}
+			out.Calls = []wire.WebhookDelivery{attemptToWire(ctx, login, &hook.LastAttempt)}
 		}
 		if err := emit(out); err != nil {
 			return err
@@ -181,8 +181,8 @@ func (h *EventHandler) removeWebhook(ctx context.Context, in *WebhookPath) (*str
 
 func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 	WebhookPath
-	Body wire.TryWebhook
-}) (*endpoint.Response[wire.WebhookCall], error) {
+	Body wire.TestWebhook
+}) (*endpoint.Response[wire.WebhookDelivery], error) {
 	f, hook, err := h.lookupWebhook(in.WebhookPath)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (h *EventHandler) testWebhook(ctx context.Context, in *struct {
 		}
 	}
 	attempt, err := h.Events.DeliverNow(ctx, hook, &e, endpoint.CallerOf(ctx).Name)
-	return &endpoint.Response[wire.WebhookCall]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
+	return &endpoint.Response[wire.WebhookDelivery]{Body: attemptToWire(ctx, hook.Login, &attempt)}, err
 }
 
 func (h *EventHandler) rotateWebhook(ctx context.Context, in *struct {
@@ -256,8 +256,8 @@ func (h *EventHandler) webhookToWire(ctx context.Context, f *events.Feed, hook *
 	return out
 }
 
-func attemptToWire(ctx context.Context, login mail.Login, a *events.Attempt) wire.WebhookCall {
-	out := wire.WebhookCall{Time: a.At.Std(), Event: a.Event.Cursor(login), Type: string(a.Kind), Taken: a.Succeeded(), Status: int64(a.Status), Words: a.Response,
+func attemptToWire(ctx context.Context, login mail.Login, a *events.Attempt) wire.WebhookDelivery {
+	out := wire.WebhookDelivery{Time: a.At.Std(), Event: a.Event.Cursor(login), Type: string(a.Kind), Taken: a.Succeeded(), Status: int64(a.Status), Words: a.Response,
 		Millis: a.Duration.Milliseconds(), By: a.By}
 	if endpoint.CallerOf(ctx).Partner != "" && a.Status != 0 { // a redirect or a 404 page may repeat the URL
 		out.Words = ""

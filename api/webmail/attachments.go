@@ -244,7 +244,7 @@ func (h *Handler) findAttachments(mbox *mailbox.Mailbox, d *wire.DraftMessage, l
 }
 
 // extractAttachments adds the files that are missing from set to the upload store and to set.
-func (h *Handler) extractAttachments(login mail.Login, files iter.Seq2[wire.LetterFile, io.Reader], set *attachmentSet, limit int64) error {
+func (h *Handler) extractAttachments(login mail.Login, files iter.Seq2[wire.Attachment, io.Reader], set *attachmentSet, limit int64) error {
 	for _, content := range files {
 		u, err := h.copyToTemp(login, content, maxExtractedBytes)
 		if err != nil {

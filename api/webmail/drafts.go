@@ -85,7 +85,7 @@ func (h *Handler) receivesAt(login mail.Login, a mail.Address) bool {
 }
 
 // reopenDraft returns msg, which must be in the Drafts folder, for editing.
-func (h *Handler) reopenDraft(mbox *mailbox.Mailbox, f folders.Folder, msg *wire.Letter) (d wire.DraftMessage, err error) {
+func (h *Handler) reopenDraft(mbox *mailbox.Mailbox, f folders.Folder, msg *wire.MailMessage) (d wire.DraftMessage, err error) {
 	if drafts, err := specialFolder(mbox, folders.Drafts); err != nil || drafts.ID != f.ID {
 		return d, cmp.Or(err, error(mail.Fail(mail.Invalid, "folder: only a message in the Drafts folder can be edited")))
 	}
@@ -177,7 +177,7 @@ func (h *Handler) removeDrafts(ctx context.Context, mbox *mailbox.Mailbox, d *wi
 		_, deleteErr = mbox.Delete(ctx, ref, seen, false)
 	}
 	if len(unseen) > 0 {
-		_, moveErr = moveMessages(ctx, mbox, ref, unseen, &wire.LetterAction{Action: "trash"})
+		_, moveErr = moveMessages(ctx, mbox, ref, unseen, &wire.MailAction{Action: "trash"})
 	}
 	if err := errors.Join(deleteErr, moveErr); err != nil {
 		h.Log.Warn("cannot remove an old webmail draft", "account", string(mbox.Login), "error", err)

@@ -34,7 +34,7 @@ const (
 
 // openedMessage is a message in a folder, with a reader positioned at the start of its content.
 type openedMessage struct {
-	summary wire.LetterHead
+	summary wire.MailSummary
 	from    mail.Address // envelope sender
 	stored  *mailbox.Message
 	data    io.Reader
@@ -43,7 +43,7 @@ type openedMessage struct {
 // openEntry opens the message of a folder entry. Even on error, o.summary contains the entry's own metadata.
 // If fields are named, o.data may have only those header fields, which avoids a read from the object store.
 func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry, fields ...string) (o openedMessage, err error) {
-	o.summary = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
+	o.summary = wire.MailSummary{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
 	o.summary.Flagged = e.FlagSet.Flags&folders.Flagged != 0
 	if !folders.IsPlaceholder(e.To) {
 		o.summary.Recipient = e.To
@@ -64,8 +64,8 @@ func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry, 
 
 func (h *Handler) listMessages(ctx context.Context, in *struct {
 	FolderPath
-	wire.LetterQuery
-}) (*endpoint.Response[wire.Letters], error) {
+	wire.MailQuery
+}) (*endpoint.Response[wire.MailList], error) {
 	mbox, f, err := h.openFolder(ctx, in.FolderPath)
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 		}
 		defer release()
 	}
-	out := wire.Letters{Letters: []wire.LetterHead{}}
+	out := wire.MailList{Letters: []wire.MailSummary{}}
 	search, start, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
 	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // reused for every message
 	var bytesRead int64
@@ -112,7 +112,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 			out.Letters = append(out.Letters, o.summary)
 		}
 	}
-	return &endpoint.Response[wire.Letters]{Body: out}, cmp.Or(err, ctx.Err())
+	return &endpoint.Response[wire.MailList]{Body: out}, cmp.Or(err, ctx.Err())
 }
 
 // hasAttachment reports whether a listed message has an attachment, without reading from the object store.
@@ -181,7 +181,7 @@ func (h *Handler) openMessage(ctx context.Context, in MessagePath) (*mailbox.Mai
 }
 
 // readMessage returns a message decoded for display, and its header.
-func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter, mimeparse.Header, error) {
+func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.MailMessage, mimeparse.Header, error) {
 	mbox, o, err := h.openMessage(ctx, in)
 	if err != nil {
 		return nil, nil, err
@@ -191,7 +191,7 @@ func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter
 		return nil, nil, err
 	}
 	defer release()
-	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.Letter{LetterHead: o.summary}
+	m, out := mimeparse.Open(o.data, mimeparse.Primary), &wire.MailMessage{LetterHead: o.summary}
 	var ignored error // a damaged neighbor must not hide this message
 	folder, uid := folders.FolderID(in.Folder), folders.UID(in.UID)
 	out.Older = firstListed(mbox, folder, mbox.NewestFirst(folder, uid, &ignored))
@@ -199,13 +199,13 @@ func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter
 	return out, m.Header, mailview.Read(m, out)
 }
 
-func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Response[wire.Letter], error) {
+func (h *Handler) getMessage(ctx context.Context, in *MessagePath) (*endpoint.Response[wire.MailMessage], error) {
 	msg, header, err := h.readMessage(ctx, *in)
 	if err != nil {
 		return nil, err
 	}
 	msg.Cut = msg.Cut || mailview.OmitsAddresses(header)
-	return &endpoint.Response[wire.Letter]{Body: *msg}, nil
+	return &endpoint.Response[wire.MailMessage]{Body: *msg}, nil
 }
 
 func (h *Handler) getMessageHTML(ctx context.Context, in *struct {
@@ -226,7 +226,7 @@ func (h *Handler) getMessageHTML(ctx context.Context, in *struct {
 		release()
 		return nil, err
 	}
-	header := map[string]string{"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": wire.LetterPolicy(in.Remote)}
+	header := map[string]string{"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": wire.MailContentSecurityPolicy(in.Remote)}
 	return h.streamResponse(header, func(w io.Writer) error {
 		defer release() // the page stays in memory until it is written
 		return page.Write(w, in.Remote)

@@ -41,13 +41,13 @@ type sendDeduper struct {
 // sendCall is a running or completed send.
 type sendCall struct {
 	done   chan struct{} // closed once result and err are set
-	result wire.LetterSent
+	result wire.DraftSent
 	err    error
 }
 
 // once calls send unless a call with the same key is running or has succeeded. In that case it returns that call's
 // result, with Again set. A failed send can be retried.
-func (s *sendDeduper) once(key string, send func() (wire.LetterSent, error)) (wire.LetterSent, error) {
+func (s *sendDeduper) once(key string, send func() (wire.DraftSent, error)) (wire.DraftSent, error) {
 	s.mu.Lock()
 	call := s.byKey[key]
 	first := call == nil
@@ -87,7 +87,7 @@ func (h *Handler) maySendAs(login mail.Login, a mail.Address) (bool, error) {
 // account's address at the provider. It returns "" if there is none.
 func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 	for _, header := range newestHeaders(mbox, folders.Sent, 1) {
-		var head wire.LetterHead
+		var head wire.MailSummary
 		mailview.ReadHeader(header, &head)
 		if a, err := mail.ParseAddress(head.From.Address); err == nil {
 			if ok, _ := h.maySendAs(mbox.Login, a); ok {
@@ -127,7 +127,7 @@ type draftRequest struct {
 	Body wire.DraftMessage
 }
 
-func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.Response[wire.LetterSent], error) {
+func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.Response[wire.DraftSent], error) {
 	mbox, err := h.openMailbox(ctx, in.LoginPath)
 	if err != nil {
 		return nil, err
@@ -143,30 +143,30 @@ func (h *Handler) sendMessage(ctx context.Context, in *draftRequest) (*endpoint.
 	}
 	// A send continues after its client has disconnected, because the second request of a double click waits for it.
 	ctx = context.WithoutCancel(ctx)
-	out, err := h.State.sends.once(string(mbox.Login)+" "+msg.MessageID, func() (wire.LetterSent, error) { return h.submit(ctx, mbox, d, msg) })
+	out, err := h.State.sends.once(string(mbox.Login)+" "+msg.MessageID, func() (wire.DraftSent, error) { return h.submit(ctx, mbox, d, msg) })
 	if err == nil && out.Again {
 		h.removeDrafts(ctx, mbox, d, msg, 0)
 	}
-	return &endpoint.Response[wire.LetterSent]{Body: out}, err
+	return &endpoint.Response[wire.DraftSent]{Body: out}, err
 }
 
 // submit sends a message unless it is already in the Sent folder. It then saves a copy and deletes the draft.
-func (h *Handler) submit(ctx context.Context, mbox *mailbox.Mailbox, d *wire.DraftMessage, msg *mailview.Message) (wire.LetterSent, error) {
+func (h *Handler) submit(ctx context.Context, mbox *mailbox.Mailbox, d *wire.DraftMessage, msg *mailview.Message) (wire.DraftSent, error) {
 	for _, header := range newestHeaders(mbox, folders.Sent, maxSentChecked) {
 		if header.Get("Message-ID") == msg.MessageID {
-			return wire.LetterSent{Again: true}, nil
+			return wire.DraftSent{Again: true}, nil
 		}
 	}
 	files, err := h.openAttachments(mbox, d)
 	if err != nil {
-		return wire.LetterSent{}, err
+		return wire.DraftSent{}, err
 	}
 	defer files.release()
 	clientAddr, _ := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr) // zero for the admin socket
 	data, size := msg.Open(files.content)
 	id, err := h.Submit(mbox.Login, clientAddr, msg.From, msg.To, data, size)
 	if err != nil {
-		return wire.LetterSent{}, err
+		return wire.DraftSent{}, err
 	}
 	files.markStored()
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
@@ -176,7 +176,7 @@ func (h *Handler) submit(ctx context.Context, mbox *mailbox.Mailbox, d *wire.Dra
 		_, _, err = appendCopy(ctx, mbox, folders.Sent, msg, files)
 	}
 	flagOriginal(ctx, mbox, d)
-	return wire.LetterSent{QueueID: id.String(), NoCopy: h.copyFailure(mbox, err)}, nil
+	return wire.DraftSent{QueueID: id.String(), NoCopy: h.copyFailure(mbox, err)}, nil
 }
 
 // appendCopy stores the author's copy of a message in the Sent or Drafts folder.

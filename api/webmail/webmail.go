@@ -235,8 +235,8 @@ func ensureSpecialFolder(ctx context.Context, mbox *mailbox.Mailbox, use folders
 
 func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 	FolderPath
-	Body wire.LetterAction
-}) (*endpoint.Response[wire.LettersDone], error) {
+	Body wire.MailAction
+}) (*endpoint.Response[wire.MailActionResult], error) {
 	mbox, f, err := h.openFolder(ctx, in.FolderPath)
 	if err != nil {
 		return nil, err
@@ -267,7 +267,7 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 	default:
 		uids, err = moveMessages(ctx, mbox, ref, uids, &in.Body)
 	}
-	return &endpoint.Response[wire.LettersDone]{Body: wire.LettersDone{Done: len(uids)}}, err
+	return &endpoint.Response[wire.MailActionResult]{Body: wire.MailActionResult{Done: len(uids)}}, err
 }
 
 // reportJunk moves messages to the Junk folder if junk is true. Otherwise it removes their spam mark, and moves them to
@@ -299,7 +299,7 @@ func reportJunk(ctx context.Context, mbox *mailbox.Mailbox, from folders.Ref, ui
 	return uids, nil
 }
 
-func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.Ref, uids []folders.UID, a *wire.LetterAction) ([]folders.UID, error) {
+func moveMessages(ctx context.Context, mbox *mailbox.Mailbox, from folders.Ref, uids []folders.UID, a *wire.MailAction) ([]folders.UID, error) {
 	to := folders.FolderID(a.To)
 	if a.Action == "trash" {
 		trash, err := ensureSpecialFolder(ctx, mbox, folders.Trash)

@@ -94,8 +94,8 @@ type AccountPatch struct {
 // Filters maps the keys of spam filter settings to their values, as in {"spam":"quarantine","greylist":"off"}.
 type Filters map[string]string
 
-// FilterInForce lists the effective spam filter settings of an account or domain.
-type FilterInForce struct {
+// EffectiveFilter lists the effective spam filter settings of an account or domain.
+type EffectiveFilter struct {
 	Filtered bool            `json:"filtered" doc:"the spam filter is enabled for the account; otherwise only recipients=listed has any effect"`
 	Login    mail.Login      `json:"account"`
 	Settings []FilterSetting `json:"settings"`
@@ -151,8 +151,8 @@ type Domain struct {
 	AddressRoutes []AddressRoute `json:"address_routes,omitzero" doc:"addresses with a route of their own (split delivery). Unchanged if omitted from a PUT; an empty list removes all"`
 }
 
-// DomainAges holds a domain's delay warning time and queue lifetime. It is the response to an AgesPatch.
-type DomainAges struct {
+// DomainLifetimes holds a domain's delay warning time and queue lifetime. It is the response to a LifetimesPatch.
+type DomainLifetimes struct {
 	DelayAfter   string    `json:"delay_after,omitempty" example:"4h" doc:"time after which the sender gets a single delay warning; empty for never"`
 	MaxAge       string    `json:"max_age,omitempty" example:"5d" doc:"queue lifetime, after which a message bounces; empty for no limit"`
 	Returns      int64     `json:"returns" doc:"queued messages that bounce because they are older than the new or lowered max_age"`
@@ -161,8 +161,8 @@ type DomainAges struct {
 	NoEffect     string    `json:"no_effect,omitempty" doc:"why these settings have no effect for the domain"`
 }
 
-// AgesPatch changes a domain's delay warning time and queue lifetime; nil fields are unchanged.
-type AgesPatch struct {
+// LifetimesPatch changes a domain's delay warning time and queue lifetime; nil fields are unchanged.
+type LifetimesPatch struct {
 	DelayAfter *string   `json:"delay_after,omitempty" doc:"delay warning time, 1h to 365d; empty or none for no warning"`
 	MaxAge     *string   `json:"max_age,omitempty" doc:"queue lifetime, 1d to 365d; empty or none for no limit"`
 	Returns    int64     `json:"returns,omitempty" doc:"maximum number of queued messages that this change may bounce; above that, the request fails with 409"`

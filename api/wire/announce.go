@@ -24,8 +24,8 @@ type Announcement struct {
 	Done      time.Time `json:"done,omitzero" doc:"completion time"`
 }
 
-// SourceAhead is an announced future source IP and its start date.
-type SourceAhead struct {
+// AnnouncedSource is an announced future source IP and its start date.
+type AnnouncedSource struct {
 	Address string `json:"address"`
 	From    string `json:"from" doc:"start date in UTC, such as 2027-01-15"`
 }

@@ -21,9 +21,9 @@ type Cluster struct {
 	Backup *ClusterBackup `json:"backup,omitempty" doc:"the last complete backup; absent if none is recorded"`
 }
 
-// TwoVotes reports whether the cluster has exactly two voters. A quorum then needs both, so the cluster is less
+// HasTwoVoters reports whether the cluster has exactly two voters. A quorum then needs both, so the cluster is less
 // available than a single node.
-func (c Cluster) TwoVotes() bool {
+func (c Cluster) HasTwoVoters() bool {
 	n := 0
 	for _, m := range c.Members {
 		if m.Role == RoleLeader || m.Role == RoleVoter {
@@ -51,8 +51,8 @@ const (
 	RoleJoining = "joining" // admitted, but still catching up
 )
 
-// NoAnswer is the first element of ClusterMember.Reasons for an unreachable member.
-const NoAnswer = "it does not answer"
+// MemberUnreachable is the first element of ClusterMember.Reasons for an unreachable member.
+const MemberUnreachable = "it does not answer"
 
 // ClusterMember is the status of one node.
 type ClusterMember struct {
@@ -83,7 +83,7 @@ type ClusterMember struct {
 
 	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled or not reported"`
 
-	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
+	Confinement *Sandbox `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 
 	CatchUp *CatchUp `json:"catch_up,omitempty" doc:"progress of a node that is new or has missed too much of the Raft log; absent otherwise"`
 }
@@ -142,8 +142,8 @@ type ClusterToken struct {
 	Token   string    `json:"token,omitempty" doc:"the token secret; returned only on creation"`
 }
 
-// ClusterTokenOrder is a request to create a join token.
-type ClusterTokenOrder struct {
+// ClusterTokenRequest is a request to create a join token.
+type ClusterTokenRequest struct {
 	Uses        int   `json:"uses,omitempty" minimum:"1" maximum:"100" doc:"number of nodes that can join with this token; defaults to 1"`
 	LifeSeconds int64 `json:"life_seconds,omitempty" minimum:"60" maximum:"2592000" doc:"token lifetime (TTL) in seconds; defaults to one hour"`
 }

@@ -7,15 +7,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Retold holds the sender and recipient of a message that was forwarded inline without its original headers, as
+// InlineForward holds the sender and recipient of a message that was forwarded inline without its original headers, as
 // Outlook and other clients do.
-type Retold struct{ From, To string }
+type InlineForward struct{ From, To string }
 
 // maxForwardedHeaderGap is the maximum number of lines from the From line to the To line of an inline forward.
 const maxForwardedHeaderGap = 8
 
-// RetoldIn returns the addresses of the first inline-forwarded message in text, or nil if there is none.
-func RetoldIn(text string) *Retold {
+// FindInlineForward returns the addresses of the first inline-forwarded message in text, or nil if there is none.
+func FindInlineForward(text string) *InlineForward {
 	var from string
 	linesSinceFrom := 0
 	for line := range strings.Lines(text) {
@@ -32,7 +32,7 @@ func RetoldIn(text string) *Retold {
 			}
 		case "to", "aan", "an", "à":
 			if a != "" && from != "" && linesSinceFrom <= maxForwardedHeaderGap {
-				return &Retold{from, a}
+				return &InlineForward{from, a}
 			}
 		}
 	}

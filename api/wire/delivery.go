@@ -18,10 +18,10 @@ type Suspension struct {
 // Sources lists the source IPs from which the nodes push mail (guarantee B13), with sample configuration that
 // allows only those addresses through a customer's firewall or mail server.
 type Sources struct {
-	Addresses []string      `json:"addresses" doc:"source IPs; empty if none are configured and the operating system chooses"`
-	Ahead     []SourceAhead `json:"ahead,omitempty" doc:"announced future source IPs, which the snippets already include"`
-	Snippets  []Snippet     `json:"snippets"`
-	Missing   []string      `json:"missing,omitempty" doc:"delivering nodes whose source IPs are unknown, because they did not report them or have none configured"`
+	Addresses []string          `json:"addresses" doc:"source IPs; empty if none are configured and the operating system chooses"`
+	Ahead     []AnnouncedSource `json:"ahead,omitempty" doc:"announced future source IPs, which the snippets already include"`
+	Snippets  []Snippet         `json:"snippets"`
+	Missing   []string          `json:"missing,omitempty" doc:"delivering nodes whose source IPs are unknown, because they did not report them or have none configured"`
 }
 
 // Snippet is sample configuration for a customer's mail server, firewall or DNS.
@@ -68,7 +68,7 @@ type LoginResult struct {
 type Presence struct {
 	Login    mail.Login `json:"login"`
 	Online   bool       `json:"online"`
-	Missed   bool       `json:"missed,omitempty" doc:"assumed offline because no event arrived within login.session_life (missed accounting Stop)"`
+	Missed   bool       `json:"missed,omitempty" doc:"assumed offline because no event arrived within login.session_ttl (missed accounting Stop)"`
 	Since    time.Time  `json:"since,omitzero"`
 	Last     time.Time  `json:"last,omitzero" doc:"time of the last event"`
 	Sessions []Session  `json:"sessions"`
@@ -86,7 +86,7 @@ type Session struct {
 	Since   time.Time `json:"since,omitzero"`
 	Last    time.Time `json:"last,omitzero" doc:"time of the session's last event"`
 	Stopped time.Time `json:"stopped,omitzero"`
-	Missed  bool      `json:"missed,omitempty" doc:"the accounting Stop was missed, so stopped is last plus login.session_life"`
+	Missed  bool      `json:"missed,omitempty" doc:"the accounting Stop was missed, so stopped is last plus login.session_ttl"`
 }
 
 // AuditRecord is an audit log entry for one action by a user or program.
@@ -101,8 +101,8 @@ type AuditRecord struct {
 	Reason string    `json:"reason,omitempty"`
 }
 
-// Trail is a page of an account's audit log, which records changes and views.
-type Trail struct {
+// AuditPage is a page of an account's audit log, which records changes and views.
+type AuditPage struct {
 	Records []AuditRecord `json:"records"` // newest first
 	Next    uint64        `json:"next,omitempty" doc:"cursor for older records; absent if there are none"`
 	Since   time.Time     `json:"since,omitzero" doc:"earliest time covered by this response"`
@@ -146,7 +146,7 @@ type Status struct {
 
 	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`
 
-	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
+	Confinement *Sandbox `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
 }

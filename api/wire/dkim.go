@@ -45,7 +45,7 @@ type ImportDKIM struct {
 	PrivateKey string `json:"private_key" doc:"an unencrypted RSA key of 1024 to 4096 bits, as PEM or base64 DER"`
 }
 
-// SignDKIM is a request to activate a DKIM key.
-type SignDKIM struct {
+// ActivateDKIM is a request to activate a DKIM key.
+type ActivateDKIM struct {
 	Force bool `json:"force,omitempty" doc:"activate the key regardless of its DNS records"`
 }

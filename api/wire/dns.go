@@ -55,8 +55,8 @@ type DNSRecord struct {
 	Wanted  []string `json:"wanted" doc:"records that should replace the incorrect ones; empty if there is no replacement"`
 }
 
-// DNSDeed is an operator's request to send or skip the pending DNS notifications, or to recheck all domains.
-type DNSDeed struct {
+// DNSAction is an operator's request to send or skip the pending DNS notifications, or to recheck all domains.
+type DNSAction struct {
 	Action string `json:"action" enum:"send,skip,round" doc:"send: send all pending notifications regardless of the limit; skip: discard them; round: recheck all domains"`
 	Reason string `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 }

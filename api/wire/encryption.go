@@ -15,13 +15,13 @@ type Encryption struct {
 	LeftBytes int64  `json:"left_bytes" doc:"bytes left to rewrite"`
 }
 
-// Unrewritten is the prefix of the warning from a node that has failed to re-encrypt or decrypt its files and is
-// retrying.
-const Unrewritten = "encryption at rest cannot go on with its work, and tries again: "
+// ReencryptionWarning is the prefix of the warning from a node that has failed to re-encrypt or decrypt its files and
+// is retrying.
+const ReencryptionWarning = "encryption at rest cannot go on with its work, and tries again: "
 
-// Unstartable is the prefix of the warning from a node that could not restart, because its encryption key is not
+// RestartWarning is the prefix of the warning from a node that could not restart, because its encryption key is not
 // available from the configured source.
-const Unstartable = "a restart would fail: "
+const RestartWarning = "a restart would fail: "
 
 // String returns a one-line summary for display, or "" if e is nil, which means that encryption is off.
 func (e *Encryption) String() string {

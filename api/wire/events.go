@@ -84,12 +84,12 @@ type Webhook struct {
 	NextTry  time.Time `json:"next_try,omitzero"`
 	OldUntil time.Time `json:"old_secret_until,omitzero" doc:"requests are also signed with the previous secret until this time"`
 
-	Secret string        `json:"secret,omitempty" doc:"signing secret; returned only when it is generated"`
-	Calls  []WebhookCall `json:"calls,omitempty" doc:"recent deliveries, newest first; lists include only the latest"`
+	Secret string            `json:"secret,omitempty" doc:"signing secret; returned only when it is generated"`
+	Calls  []WebhookDelivery `json:"calls,omitempty" doc:"recent deliveries, newest first; lists include only the latest"`
 }
 
-// WebhookCall is one attempt to deliver an event to a webhook.
-type WebhookCall struct {
+// WebhookDelivery is one attempt to deliver an event to a webhook.
+type WebhookDelivery struct {
 	Time   time.Time `json:"time"`
 	Event  string    `json:"event" doc:"event ID"`
 	Type   string    `json:"type"`
@@ -106,8 +106,8 @@ type AddWebhook struct {
 	Types []string `json:"types,omitempty" doc:"event types to deliver; all if empty"`
 }
 
-// TryWebhook is a request to send a test event to a webhook, or to redeliver an event.
-type TryWebhook struct {
+// TestWebhook is a request to send a test event to a webhook, or to redeliver an event.
+type TestWebhook struct {
 	Event string `json:"event,omitempty" doc:"ID of the event to redeliver; if empty, a test event is sent"`
 }
 

@@ -6,9 +6,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// FilterTrial is the result of a dry run of the spam filter on one message. A dry run stores, greylists and caches
+// FilterTestResult is the result of a dry run of the spam filter on one message. A dry run stores, greylists and caches
 // nothing.
-type FilterTrial struct {
+type FilterTestResult struct {
 	Client  string     `json:"client,omitempty" doc:"client IP address; if empty, it is unknown and the checks that need it were skipped"`
 	Helo    string     `json:"helo,omitempty"`
 	From    string     `json:"from" doc:"envelope sender"`
@@ -62,18 +62,18 @@ const (
 	Ham  = "ham"
 )
 
-// Advice holds the setup instructions for a customer's DNS and mail server, in the customer's language.
-type Advice struct {
-	Account  mail.Login   `json:"account"`
-	Locale   string       `json:"locale"`
-	Server   string       `json:"server,omitempty" doc:"the customer's server software, detected from its banner: postfix, exim, exchange, microsoft365 or qmail; empty if unknown"`
-	Text     string       `json:"text" doc:"introduction"`
-	Sections []AdviceNote `json:"sections"`
-	Missing  []string     `json:"missing,omitempty" doc:"nodes that did not report their source IPs; wait until they do, or the customer's server will reject their mail"`
+// SetupGuide holds the setup instructions for a customer's DNS and mail server, in the customer's language.
+type SetupGuide struct {
+	Account  mail.Login     `json:"account"`
+	Locale   string         `json:"locale"`
+	Server   string         `json:"server,omitempty" doc:"the customer's server software, detected from its banner: postfix, exim, exchange, microsoft365 or qmail; empty if unknown"`
+	Text     string         `json:"text" doc:"introduction"`
+	Sections []SetupSection `json:"sections"`
+	Missing  []string       `json:"missing,omitempty" doc:"nodes that did not report their source IPs; wait until they do, or the customer's server will reject their mail"`
 }
 
-// AdviceNote is one section of the setup instructions.
-type AdviceNote struct {
+// SetupSection is one section of the setup instructions.
+type SetupSection struct {
 	Title    string    `json:"title"`
 	Text     []string  `json:"text" doc:"paragraphs"`
 	Snippets []Snippet `json:"snippets,omitempty" doc:"sample configurations, with those for the customer's server software first"`

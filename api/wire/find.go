@@ -6,9 +6,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// Found is the result of a search for an email address, domain, login, IP address, queue ID or
+// SearchResults is the result of a search for an email address, domain, login, IP address, queue ID or
 // Message-ID.
-type Found struct {
+type SearchResults struct {
 	Query  string   `json:"query"`
 	Hits   []Hit    `json:"hits" doc:"accounts, then queues, then messages, newest first"`
 	Looked []string `json:"looked" doc:"the searches that were performed"`
@@ -50,6 +50,6 @@ type Hit struct {
 	InJunk     bool       `json:"in_junk,omitempty" doc:"see HistoryRow"`
 }
 
-// PutOff reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
+// IsDeferred reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
 // no bounce.
-func (h *Hit) PutOff() bool { return h.State == "refused" && h.Verdict == "defer" }
+func (h *Hit) IsDeferred() bool { return h.State == "refused" && h.Verdict == "defer" }

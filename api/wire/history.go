@@ -59,13 +59,13 @@ type HistoryRow struct {
 	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
 }
 
-// PutOff reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
+// IsDeferred reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
 // no bounce.
-func (r *HistoryRow) PutOff() bool { return r.State == "refused" && r.Verdict == "defer" }
+func (r *HistoryRow) IsDeferred() bool { return r.State == "refused" && r.Verdict == "defer" }
 
-// Those returns the recipients that have an event of one of the given kinds, such as "delivered", in the order of
-// r.Recipients.
-func (r *HistoryRow) Those(kinds ...string) (recipients []string) {
+// RecipientsWithEvent returns the recipients that have an event of one of the given kinds, such as "delivered", in the
+// order of r.Recipients.
+func (r *HistoryRow) RecipientsWithEvent(kinds ...string) (recipients []string) {
 	for _, to := range r.Recipients {
 		if slices.ContainsFunc(r.Events, func(e HistoryEvent) bool {
 			return slices.Contains(kinds, e.What) && (len(e.Recipients) == 0 || slices.Contains(e.Recipients, to))
@@ -77,11 +77,11 @@ func (r *HistoryRow) Those(kinds ...string) (recipients []string) {
 }
 
 // Reached returns the recipients for whom the message was delivered or fetched.
-func (r *HistoryRow) Reached() []string { return r.Those("delivered", "collected") }
+func (r *HistoryRow) Reached() []string { return r.RecipientsWithEvent("delivered", "collected") }
 
-// Partly returns the number of recipients reached by a partially delivered message, regardless of its State. It
-// returns 0 if all or none were reached.
-func (r *HistoryRow) Partly() int {
+// PartialDelivery returns the number of recipients reached by a partially delivered message, regardless of its State.
+// It returns 0 if all or none were reached.
+func (r *HistoryRow) PartialDelivery() int {
 	if n := len(r.Reached()); n < len(r.Recipients) {
 		return n
 	}

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Told is a history entry merged with the earlier deferred attempts to send the same message, so that users see one
-// row per message.
-type Told struct {
+// MergedHistoryRow is a history entry merged with the earlier deferred attempts to send the same message, so that users
+// see one row per message.
+type MergedHistoryRow struct {
 	HistoryRow
 	PutOffs int       // number of deferred attempts
 	Since   time.Time // time of the first deferred attempt
@@ -20,26 +20,26 @@ const (
 	sameAttemptWindow = 30 * time.Second
 )
 
-// Fold merges the attempts to send each message into one row. rows must be ordered newest first, as the API returns
-// them. The deferrals of two messages with the same sender and recipient are indistinguishable before DATA, so they
-// may all be attributed to the later message.
-func Fold(rows []HistoryRow) []Told {
-	var f Folder
+// MergeHistory merges the attempts to send each message into one row. rows must be ordered newest first, as the API
+// returns them. The deferrals of two messages with the same sender and recipient are indistinguishable before DATA, so
+// they may all be attributed to the later message.
+func MergeHistory(rows []HistoryRow) []MergedHistoryRow {
+	var f HistoryMerger
 	for i := range rows {
 		f.Add(&rows[i])
 	}
 	return f.Rows
 }
 
-// Folder performs Fold incrementally, one entry at a time. It is unrelated to mail folders.
-type Folder struct{ Rows []Told }
+// HistoryMerger performs MergeHistory incrementally, one entry at a time. It is unrelated to mail folders.
+type HistoryMerger struct{ Rows []MergedHistoryRow }
 
 // Has reports whether Add would merge r into an existing row.
-func (f *Folder) Has(r *HistoryRow) bool { return f.findRetry(r) >= 0 }
+func (f *HistoryMerger) Has(r *HistoryRow) bool { return f.findRetry(r) >= 0 }
 
 // findRetry returns the index of the row that is a retry of the deferred attempt r, or -1 if there is none.
-func (f *Folder) findRetry(r *HistoryRow) int {
-	if !r.PutOff() || r.Times != 0 {
+func (f *HistoryMerger) findRetry(r *HistoryRow) int {
+	if !r.IsDeferred() || r.Times != 0 {
 		return -1
 	}
 	i := len(f.Rows) - 1
@@ -50,7 +50,7 @@ func (f *Folder) findRetry(r *HistoryRow) int {
 }
 
 // Add merges r into an existing row or appends a new row. Entries must be added newest first.
-func (f *Folder) Add(r *HistoryRow) {
+func (f *HistoryMerger) Add(r *HistoryRow) {
 	if i := f.findRetry(r); i >= 0 {
 		t := &f.Rows[i]
 		if t.PutOffs == 0 || t.Since.Sub(r.Time) > sameAttemptWindow {
@@ -59,15 +59,15 @@ func (f *Folder) Add(r *HistoryRow) {
 		t.Since = r.Time
 		return
 	}
-	t := Told{HistoryRow: *r}
-	if r.PutOff() {
+	t := MergedHistoryRow{HistoryRow: *r}
+	if r.IsDeferred() {
 		t.PutOffs, t.Since = 1, r.Time
 	}
 	f.Rows = append(f.Rows, t)
 }
 
 // isRetryOf reports whether t appears to be the same message as the earlier deferred attempt r.
-func (t *Told) isRetryOf(r *HistoryRow) bool {
+func (t *MergedHistoryRow) isRetryOf(r *HistoryRow) bool {
 	last := t.Time
 	if t.PutOffs > 0 {
 		last = t.Since

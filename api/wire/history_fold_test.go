@@ -30,7 +30,7 @@ func TestTheAttemptsAtAMessageAreOneRow(t *testing.T) {
 	addAttempt("12:00:00", "anna", "defer", "refused", 900, "info")
 	addAttempt("12:20:00", "anna", "defer", "refused", 900, "info")
 	var got []string
-	for _, r := range Fold(rows) {
+	for _, r := range MergeHistory(rows) {
 		got = append(got, fmt.Sprintf("%s %s %s %d %s", r.Time.Format("15:04"), r.Sender, r.State, r.PutOffs, r.Since.Format("15:04")))
 	}
 	want := []string{"12:20 anna refused 2 12:00", "11:00 anna delivered 0 00:00", "10:31 anna delivered 2 10:02", "10:09 bob refused 1 10:09", "00:30 anna refused 1 00:30"}

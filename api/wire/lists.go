@@ -32,8 +32,8 @@ type ListPut struct {
 	DryRun bool `json:"dry_run,omitempty" doc:"validate the entry without saving it"`
 }
 
-// ListDone is the result of adding or removing a blocklist or allowlist entry.
-type ListDone struct {
+// ListResult is the result of adding or removing a blocklist or allowlist entry.
+type ListResult struct {
 	Entry ListEntry  `json:"entry" doc:"the entry as stored"`
 	Was   *ListEntry `json:"was,omitempty" doc:"the entry that was replaced"`
 }

@@ -29,10 +29,10 @@ type Mirror struct {
 	Missed     int64     `json:"missed,omitempty" doc:"messages accepted without being mirrored since the password was set"`
 	LastMissed time.Time `json:"last_missed,omitzero"`
 
-	LockedUntil time.Time      `json:"locked_until,omitzero" doc:"end of the lockout after too many incorrect passwords"`
-	Sending     *MirrorSending `json:"sending,omitempty" doc:"the most recent redelivery"`
-	Unconfirmed []string       `json:"unconfirmed,omitempty" doc:"nodes that have not yet confirmed the destruction of an old key"`
-	Offer       *MirrorOffer   `json:"offer,omitempty" doc:"available options; omitted from lists"`
+	LockedUntil time.Time         `json:"locked_until,omitzero" doc:"end of the lockout after too many incorrect passwords"`
+	Sending     *MirrorRedelivery `json:"sending,omitempty" doc:"the most recent redelivery"`
+	Unconfirmed []string          `json:"unconfirmed,omitempty" doc:"nodes that have not yet confirmed the destruction of an old key"`
+	Offer       *MirrorOffer      `json:"offer,omitempty" doc:"available options; omitted from lists"`
 }
 
 // MirrorOffer lists the options available for a mirror.
@@ -74,8 +74,8 @@ type MirrorCount struct {
 	Removed    int64 `json:"removed" doc:"copies skipped because the original was removed from the queue"`
 }
 
-// MirrorSending is the progress of a redelivery from a mirror.
-type MirrorSending struct {
+// MirrorRedelivery is the progress of a redelivery from a mirror.
+type MirrorRedelivery struct {
 	State string    `json:"state" enum:"running,finished,stalled,interrupted" doc:"stalled: the account is full and its queue is not draining. Repeat the request to resume a stalled or interrupted redelivery"`
 	Began time.Time `json:"began"`
 	Since time.Time `json:"since,omitzero"`
@@ -87,11 +87,11 @@ type MirrorSending struct {
 	Unreadable int64 `json:"unreadable,omitempty" doc:"copies skipped because they have expired or are corrupt"`
 }
 
-// Values of MirrorSending.State.
+// Values of MirrorRedelivery.State.
 const (
-	SendingRuns     = "running"
-	SendingFinished = "finished"
-	SendingStalled  = "stalled"
+	RedeliveryRunning  = "running"
+	RedeliveryFinished = "finished"
+	RedeliveryStalled  = "stalled"
 )
 
 // MirrorUsage is the usage and price of a domain's mirror for one month.

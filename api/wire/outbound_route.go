@@ -6,16 +6,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// Travel is the result of checking the mail servers and TLS policy of a remote domain.
-type Travel struct {
-	Domain  mail.Domain    `json:"domain"`
-	Arrives bool           `json:"arrives" doc:"mail can be delivered to at least one server of each next hop"`
-	Problem string         `json:"problem,omitempty" doc:"why no server could be tried"`
-	Servers []TravelServer `json:"servers" doc:"the domain's mail servers, in delivery order"`
+// OutboundCheck is the result of checking the mail servers and TLS policy of a remote domain.
+type OutboundCheck struct {
+	Domain  mail.Domain      `json:"domain"`
+	Arrives bool             `json:"arrives" doc:"mail can be delivered to at least one server of each next hop"`
+	Problem string           `json:"problem,omitempty" doc:"why no server could be tried"`
+	Servers []OutboundServer `json:"servers" doc:"the domain's mail servers, in delivery order"`
 }
 
-// TravelServer is the result of connecting to one mail server of a remote domain.
-type TravelServer struct {
+// OutboundServer is the result of connecting to one mail server of a remote domain.
+type OutboundServer struct {
 	Host    string    `json:"host"`
 	Remote  string    `json:"remote,omitempty" doc:"remote address; absent if the server did not respond"`
 	NextHop string    `json:"next_hop,omitempty" doc:"the smarthost's route, or direct; absent if no smarthost is configured"`

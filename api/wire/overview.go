@@ -54,18 +54,18 @@ type Failing struct {
 
 // Reasons why mail is queued, used in Reason.Name and QueueAge.Why.
 const (
-	WaitsHeld    = "held"    // the mail is on hold or delivery is suspended
-	WaitsRefused = "refused" // the server refuses all mail
-	WaitsOffline = "offline"
-	WaitsTimeout = "timeout"
-	WaitsClosed  = "closed" // connection refused
-	WaitsLater   = "later"  // 4xx reply
-	WaitsDenied  = "denied" // 5xx reply
-	WaitsFailing = "failing"
-	WaitsStorage = "storage" // the mail cannot be read from the object store
-	WaitsPushing = "pushing"
-	WaitsMailbox = "mailbox" // stored until the customer fetches it
-	WaitsTurn    = "turn"    // a delivery attempt is due
+	WaitsHeld     = "held"    // the mail is on hold or delivery is suspended
+	WaitsRefused  = "refused" // the server refuses all mail
+	WaitsOffline  = "offline"
+	WaitsTimeout  = "timeout"
+	WaitsClosed   = "closed" // connection refused
+	WaitsDeferred = "later"  // 4xx reply
+	WaitsDenied   = "denied" // 5xx reply
+	WaitsFailing  = "failing"
+	WaitsStorage  = "storage" // the mail cannot be read from the object store
+	WaitsPushing  = "pushing"
+	WaitsMailbox  = "mailbox" // stored until the customer fetches it
+	WaitsDue      = "turn"    // a delivery attempt is due
 )
 
 // Reason counts the queues and messages that are waiting for one reason.

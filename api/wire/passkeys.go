@@ -36,23 +36,23 @@ type Passkey struct {
 	Used  time.Time `json:"used,omitzero" doc:"time of the last login with this passkey"`
 }
 
-// PasskeyQuestion is the WebAuthn challenge for a passkey login (navigator.credentials.get).
-type PasskeyQuestion struct {
+// PasskeyChallenge is the WebAuthn challenge for a passkey login (navigator.credentials.get).
+type PasskeyChallenge struct {
 	Challenge []byte `json:"challenge"`
 	Host      string `json:"host" doc:"relying party ID"`
 }
 
-// NewPasskeyQuestion holds the WebAuthn options for registering a passkey (navigator.credentials.create). The
+// PasskeyCreationOptions holds the WebAuthn options for registering a passkey (navigator.credentials.create). The
 // authenticator must create a discoverable credential and perform user verification.
-type NewPasskeyQuestion struct {
-	PasskeyQuestion
-	User       []byte   `json:"user" doc:"opaque WebAuthn user handle"`
-	Name       string   `json:"name"`
-	Algorithms []int    `json:"algorithms" doc:"COSE algorithm identifiers"`
-	Have       [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
+type PasskeyCreationOptions struct {
+	PasskeyQuestion          // a PasskeyChallenge; the alias keeps the released field name
+	User            []byte   `json:"user" doc:"opaque WebAuthn user handle"`
+	Name            string   `json:"name"`
+	Algorithms      []int    `json:"algorithms" doc:"COSE algorithm identifiers"`
+	Have            [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
 }
 
-// PutPasskey is a request to register a passkey, with the browser's response to a NewPasskeyQuestion.
+// PutPasskey is a request to register a passkey, with the browser's response to a PasskeyCreationOptions.
 type PutPasskey struct {
 	Name          string `json:"name" doc:"name chosen by the user" example:"my phone"`
 	ClientData    []byte `json:"client_data" doc:"response.clientDataJSON"`
@@ -60,8 +60,8 @@ type PutPasskey struct {
 	Key           []byte `json:"public_key" doc:"response.getPublicKey()"`
 }
 
-// PasskeyAnswer is the WebAuthn assertion with which a browser responds to a PasskeyQuestion.
-type PasskeyAnswer struct {
+// PasskeyAssertion is the WebAuthn assertion with which a browser responds to a PasskeyChallenge.
+type PasskeyAssertion struct {
 	ID            []byte `json:"id" doc:"rawId"`
 	ClientData    []byte `json:"client_data" doc:"response.clientDataJSON"`
 	Authenticator []byte `json:"authenticator_data" doc:"response.authenticatorData"`
@@ -69,5 +69,5 @@ type PasskeyAnswer struct {
 	User          []byte `json:"user,omitempty" doc:"response.userHandle"`
 }
 
-// MostPasskeyName is the maximum length of a passkey's name, in characters.
-const MostPasskeyName = 40
+// MaxPasskeyNameLength is the maximum length of a passkey's name, in characters.
+const MaxPasskeyNameLength = 40

@@ -15,7 +15,7 @@ type SetPassword struct {
 	ATRN     bool   `json:"atrn,omitempty" doc:"generate the ATRN secret instead, which is valid only for fetching mail by ATRN"`
 }
 
-// NewPassword is the response to SetPassword and PutPerson.
+// NewPassword is the response to SetPassword and PutUser.
 type NewPassword struct {
 	Account mail.Login `json:"account"`
 	Name    string     `json:"name" doc:"username: the login, or LOGIN/SERVER for a sending account"`

@@ -7,18 +7,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// Access is an account's port 25 status: its exceptions, abuse cases and blocks.
-type Access struct {
+// Port25Status is an account's port 25 status: its exceptions, abuse cases and blocks.
+type Port25Status struct {
 	Account    mail.Login        `json:"account"`
 	Home       bool              `json:"home,omitempty" doc:"this is a home office line, which is not eligible for a port 25 exception"`
-	Exceptions []AccessException `json:"exceptions"`
-	Cases      []AccessCase      `json:"cases" doc:"abuse cases, newest first"`
-	Servers    []AccessServer    `json:"servers,omitempty" doc:"the account's IP addresses; omitted when listing all accounts"`
-	Sessions   []AccessSession   `json:"sessions,omitempty" doc:"online sessions that have a session ID"`
+	Exceptions []Port25Exception `json:"exceptions"`
+	Cases      []Port25Case      `json:"cases" doc:"abuse cases, newest first"`
+	Servers    []Port25Server    `json:"servers,omitempty" doc:"the account's IP addresses; omitted when listing all accounts"`
+	Sessions   []Port25Session   `json:"sessions,omitempty" doc:"online sessions that have a session ID"`
 }
 
-// AccessException is a request to open port 25 for an IP address, and the decision on it.
-type AccessException struct {
+// Port25Exception is a request to open port 25 for an IP address, and the decision on it.
+type Port25Exception struct {
 	Address   string    `json:"address"`
 	Ground    string    `json:"ground" enum:"partner,colocation,third-party" doc:"request category"`
 	Why       string    `json:"why" doc:"the customer's justification"`
@@ -33,11 +33,11 @@ type AccessException struct {
 	Reason    string    `json:"reason,omitempty"`
 
 	NeedsInformation bool             `json:"needs_information,omitempty" doc:"the request is waiting for the customer to answer the last question; its state is asked, and it has no deadline"`
-	Questions        []AccessQuestion `json:"questions,omitempty" doc:"the provider's requests for more information, oldest first"`
+	Questions        []Port25Question `json:"questions,omitempty" doc:"the provider's requests for more information, oldest first"`
 }
 
-// AccessQuestion is a request for more information about a requested exception, with the customer's answer.
-type AccessQuestion struct {
+// Port25Question is a request for more information about a requested exception, with the customer's answer.
+type Port25Question struct {
 	Text       string    `json:"text"`
 	Asked      time.Time `json:"asked"`
 	AskedBy    string    `json:"asked_by"`
@@ -46,8 +46,8 @@ type AccessQuestion struct {
 	AnsweredBy string    `json:"answered_by,omitempty"`
 }
 
-// AccessCase is an abuse case, opened by a complaint, a listing or the detection of an open relay.
-type AccessCase struct {
+// Port25Case is an abuse case, opened by a complaint, a listing or the detection of an open relay.
+type Port25Case struct {
 	Number   int          `json:"number" doc:"case number within the account"`
 	Address  string       `json:"address,omitempty" doc:"IP address; empty if the case covers the whole account"`
 	Opened   time.Time    `json:"opened"`
@@ -60,62 +60,62 @@ type AccessCase struct {
 	Closed   time.Time    `json:"closed,omitzero"`
 	ClosedBy string       `json:"closed_by,omitempty" doc:"who closed the case; access means an automatic close after a successful test"`
 	Reason   string       `json:"reason,omitempty"`
-	Notes    []AccessNote `json:"notes,omitempty" doc:"comments; included only when a single case is requested"`
+	Notes    []Port25Note `json:"notes,omitempty" doc:"comments; included only when a single case is requested"`
 
 	Listed       bool           `json:"listed,omitempty" doc:"the address was found on an open relay list"`
 	CanCloseLine bool           `json:"can_close_line,omitempty" doc:"the account has an ADSL line that is still open, and the customer is overdue"`
-	LineClosure  *AccessClosure `json:"line_closure,omitempty" doc:"present while the case keeps the account's line closed"`
+	LineClosure  *Port25Closure `json:"line_closure,omitempty" doc:"present while the case keeps the account's line closed"`
 }
 
-// AccessClosure describes the closing of an ADSL line.
-type AccessClosure struct {
+// Port25Closure describes the closing of an ADSL line.
+type Port25Closure struct {
 	At     time.Time `json:"at"`
 	By     string    `json:"by" doc:"who closed the line; access means that it was closed automatically"`
 	Reason string    `json:"reason"`
 }
 
-// AccessNote is a complaint, test result, listing or comment in an abuse case.
-type AccessNote struct {
-	Kind     string       `json:"kind" enum:"complaint,finding,answer,remark,listing" doc:"finding: open relay test result; listing: entry on an open relay list; answer: comment by the customer; remark: comment by the provider, visible to the customer"`
-	At       time.Time    `json:"at"`
-	By       string       `json:"by"`
-	Text     string       `json:"text,omitempty" doc:"comment text; the text of a complaint is message content and requires scope admin"`
-	Dialogue []AccessLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
-	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
+// Port25Note is a complaint, test result, listing or comment in an abuse case.
+type Port25Note struct {
+	Kind     string          `json:"kind" enum:"complaint,finding,answer,remark,listing" doc:"finding: open relay test result; listing: entry on an open relay list; answer: comment by the customer; remark: comment by the provider, visible to the customer"`
+	At       time.Time       `json:"at"`
+	By       string          `json:"by"`
+	Text     string          `json:"text,omitempty" doc:"comment text; the text of a complaint is message content and requires scope admin"`
+	Dialogue []RelayTestLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
+	Lists    []string        `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
 }
 
-// AccessLine is one line of the SMTP transcript of an open relay test.
-type AccessLine struct {
+// RelayTestLine is one line of the SMTP transcript of an open relay test.
+type RelayTestLine struct {
 	Text  string `json:"text"`
 	Ours  bool   `json:"ours,omitempty" doc:"the line was sent by the test client"`
 	Wrong bool   `json:"wrong,omitempty" doc:"the server should have rejected the command at this point"`
 }
 
-// AccessServer is the port 25 status of one of an account's IP addresses.
-type AccessServer struct {
-	Address    string      `json:"address"`
-	Open       bool        `json:"open" doc:"port 25 is open for this address"`
-	Untestable string      `json:"untestable,omitempty" doc:"reason why the address cannot be tested"`
-	Test       *AccessTest `json:"test,omitempty" doc:"the latest open relay test"`
+// Port25Server is the port 25 status of one of an account's IP addresses.
+type Port25Server struct {
+	Address    string     `json:"address"`
+	Open       bool       `json:"open" doc:"port 25 is open for this address"`
+	Untestable string     `json:"untestable,omitempty" doc:"reason why the address cannot be tested"`
+	Test       *RelayTest `json:"test,omitempty" doc:"the latest open relay test"`
 }
 
-// AccessTest is an open relay test.
-type AccessTest struct {
-	State    string       `json:"state" enum:"wanted,running,waiting,open,closed,unknown" doc:"wanted: requested; waiting: the server accepted a test message, which has an hour to arrive; open: open relay; closed: not an open relay"`
-	Since    time.Time    `json:"since"`
-	Cause    string       `json:"cause" enum:"request,complaint,routine,listing"`
-	Doubt    string       `json:"doubt,omitempty" enum:"unreached,unclear,takes,not-his,broken" doc:"why the result is unknown. unreached: no response; unclear: neither accepted nor rejected; takes: accepted, but nothing arrived; not-his: the address no longer belongs to the account; broken: the test was interrupted"`
-	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
-	Dialogue []AccessLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
+// RelayTest is an open relay test.
+type RelayTest struct {
+	State    string          `json:"state" enum:"wanted,running,waiting,open,closed,unknown" doc:"wanted: requested; waiting: the server accepted a test message, which has an hour to arrive; open: open relay; closed: not an open relay"`
+	Since    time.Time       `json:"since"`
+	Cause    string          `json:"cause" enum:"request,complaint,routine,listing"`
+	Doubt    string          `json:"doubt,omitempty" enum:"unreached,unclear,takes,not-his,broken" doc:"why the result is unknown. unreached: no response; unclear: neither accepted nor rejected; takes: accepted, but nothing arrived; not-his: the address no longer belongs to the account; broken: the test was interrupted"`
+	Lists    []string        `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
+	Dialogue []RelayTestLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
 }
 
-// UnderWay reports whether the test has no result yet.
-func (t *AccessTest) UnderWay() bool {
+// IsRunning reports whether the test has no result yet.
+func (t *RelayTest) IsRunning() bool {
 	return t.State == "wanted" || t.State == "running" || t.State == "waiting"
 }
 
-// AccessDoubts maps each value of AccessTest.Doubt to an explanation of why the test was inconclusive.
-var AccessDoubts = map[string]string{
+// InconclusiveReasons maps each value of RelayTest.Doubt to an explanation of why the test was inconclusive.
+var InconclusiveReasons = map[string]string{
 	"unreached": "no server responded",
 	"unclear":   "the server neither accepted the message nor rejected the recipient; it may have blocked the test host or may require TLS",
 	"takes":     "the server accepted mail for an external recipient, or a test that it previously relayed, but no message arrived",
@@ -123,79 +123,79 @@ var AccessDoubts = map[string]string{
 	"broken":    "the test was interrupted",
 }
 
-// AccessSession is the packet filter status of a customer's online session.
-type AccessSession struct {
+// Port25Session is the packet filter status of a customer's online session.
+type Port25Session struct {
 	NAS      string `json:"nas"`
 	ID       string `json:"id"`
 	Filtered bool   `json:"filtered,omitempty" doc:"the NAS confirmed that the packet filter is applied"`
 	Failed   string `json:"failed,omitempty" doc:"reason why the packet filter could not be updated, or the session of a closed line could not be ended"`
 }
 
-// PutAccessRequest is a request for a port 25 exception.
-type PutAccessRequest struct {
+// PutPort25Request is a request for a port 25 exception.
+type PutPort25Request struct {
 	Address string `json:"address"`
 	Ground  string `json:"ground" doc:"request category: partner, colocation or third-party"`
 	Why     string `json:"why" doc:"justification for the request"`
 }
 
-// PutAccessDecision is a request to grant, deny or revoke a port 25 exception, or to ask for more information.
-type PutAccessDecision struct {
+// PutPort25Decision is a request to grant, deny or revoke a port 25 exception, or to ask for more information.
+type PutPort25Decision struct {
 	Address  string `json:"address"`
 	Decision string `json:"decision" enum:"grant,refuse,withdraw,ask" doc:"ask: more information is needed from the customer"`
 	Reason   string `json:"reason" doc:"reason or question, visible to the customer"`
 }
 
-// PutAccessAnswer is the customer's answer to a request for more information.
-type PutAccessAnswer struct {
+// PutPort25Answer is the customer's answer to a request for more information.
+type PutPort25Answer struct {
 	Address string `json:"address"`
 	Text    string `json:"text"`
 }
 
-// PutAccessLine is a request to set an account's line type: home office or business.
-type PutAccessLine struct {
+// PutLineType is a request to set an account's line type: home office or business.
+type PutLineType struct {
 	Home bool `json:"home" doc:"true for a home office line"`
 }
 
-// PutAccessTest is a request to run an open relay test.
-type PutAccessTest struct {
+// PutRelayTest is a request to run an open relay test.
+type PutRelayTest struct {
 	Address      string `json:"address"`
 	QueueEmptied bool   `json:"queue_emptied,omitempty" doc:"the spam has been removed from the server's own queue; required to lift a block"`
 }
 
-// PutAccessComplaint is a request to file an abuse complaint, which blocks the IP address or the whole account.
-type PutAccessComplaint struct {
+// PutPort25Complaint is a request to file an abuse complaint, which blocks the IP address or the whole account.
+type PutPort25Complaint struct {
 	Address string `json:"address,omitempty" doc:"IP address; empty for the whole account"`
 	Text    string `json:"text" doc:"the complaint with full headers, visible to the customer"`
 }
 
-// ComplaintCut is appended to the text of a complaint that was truncated.
-const ComplaintCut = "\n(the rest is left out)\n"
+// ComplaintTruncated is appended to the text of a complaint that was truncated.
+const ComplaintTruncated = "\n(the rest is left out)\n"
 
-// Cut reports whether the last note of the case is a truncated complaint.
-func (c *AccessCase) Cut() bool {
-	return len(c.Notes) > 0 && strings.HasSuffix(c.Notes[len(c.Notes)-1].Text, ComplaintCut)
+// IsTruncated reports whether the last note of the case is a truncated complaint.
+func (c *Port25Case) IsTruncated() bool {
+	return len(c.Notes) > 0 && strings.HasSuffix(c.Notes[len(c.Notes)-1].Text, ComplaintTruncated)
 }
 
-// PutAccessNote is a request to add a comment to an abuse case.
-type PutAccessNote struct {
+// PutPort25Note is a request to add a comment to an abuse case.
+type PutPort25Note struct {
 	Text     string `json:"text"`
 	Customer bool   `json:"customer,omitempty" doc:"record the comment as the customer's reply, received by email or phone; implied for callers restricted to an account"`
 }
 
-// CloseAccessCase is a request to close an abuse case and lift its blocks.
-type CloseAccessCase struct {
+// ClosePort25Case is a request to close an abuse case and lift its blocks.
+type ClosePort25Case struct {
 	Reason string `json:"reason" doc:"reason, visible to the customer"`
 	Anyway bool   `json:"anyway,omitempty" doc:"force: close the case even though the server is an open relay and has not passed a test since"`
 }
 
-// CloseAccessLine is a request to close an ADSL line because of an abuse case.
-type CloseAccessLine struct {
+// CloseLine is a request to close an ADSL line because of an abuse case.
+type CloseLine struct {
 	Reason string `json:"reason" doc:"reason, visible to the customer"`
 	Force  bool   `json:"force,omitempty" doc:"close the line even though the customer is not overdue"`
 }
 
-// ReopenAccessLine is a request to reopen a closed ADSL line.
-type ReopenAccessLine struct {
+// ReopenLine is a request to reopen a closed ADSL line.
+type ReopenLine struct {
 	Reason string `json:"reason" doc:"reason for the audit log"`
 }
 
@@ -213,15 +213,15 @@ type Disconnected struct {
 	Was     bool   `json:"was" doc:"the session existed; false if the NAS reported no such session and nothing changed"`
 }
 
-// AccessSummary summarizes the port 25 firewall export.
-type AccessSummary struct {
+// Port25Summary summarizes the port 25 firewall export.
+type Port25Summary struct {
 	Open    int    `json:"open" doc:"number of addresses with port 25 open"`
 	Blocked int    `json:"blocked" doc:"number of addresses whose exception is blocked by an abuse case"`
 	Doubt   string `json:"doubt,omitempty" doc:"reason why the export is withheld until an operator accepts it"`
 }
 
-// AccessExport is the firewall export in JSON format: the IP addresses for which port 25 is open.
-type AccessExport struct {
+// Port25Export is the firewall export in JSON format: the IP addresses for which port 25 is open.
+type Port25Export struct {
 	At        time.Time     `json:"at"`
 	Addresses []OpenAddress `json:"addresses"`
 }

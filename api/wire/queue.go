@@ -23,12 +23,12 @@ const (
 // it into the mailbox: see Action.Deleted.
 const StateDeleted = "deleted"
 
-// StateReturned selects the bounced messages in the trash. It is valid only in a Filter.
-const StateReturned = "returned"
+// StateBounced selects the bounced messages in the trash. It is valid only in a Filter.
+const StateBounced = "returned"
 
 // InTrash reports whether state denotes removed, bounced or deleted mail, which can be requeued.
 func InTrash(state string) bool {
-	return state == StateTrash || state == StateReturned || state == StateDeleted
+	return state == StateTrash || state == StateBounced || state == StateDeleted
 }
 
 // QueueRow is one message in one queue. Its JSON names follow Postfix's postqueue -j.
@@ -166,9 +166,9 @@ func (q *QueueSummary) FailingSince() time.Time {
 	return q.Oldest
 }
 
-// LeavesAll reports whether the server's last reply was 4xx or 5xx and it has accepted nothing since the oldest
+// AcceptsNothing reports whether the server's last reply was 4xx or 5xx and it has accepted nothing since the oldest
 // message arrived. An attempt in progress does not change the result.
-func (q *QueueSummary) LeavesAll() bool {
+func (q *QueueSummary) AcceptsNothing() bool {
 	refused := len(q.LastWords) > 3 && (q.LastWords[0] == '4' || q.LastWords[0] == '5') && (q.LastWords[3] == ' ' || q.LastWords[3] == '-')
 	return refused && q.Oldest.Before(q.LastAttempt) && q.LastSuccess.Before(q.Oldest)
 }
@@ -288,18 +288,18 @@ type Action struct {
 	FormerAccount bool `json:"former_account,omitempty" doc:"requeue: also restore the mail of a removed account into the account that has its login now. Use it only if both are the same customer. Not for customers"`
 
 	// At, Queues, Without and Undo narrow a filter, typically after a preview (see Selection).
-	At      time.Time `json:"at,omitzero" doc:"evaluate the filter as of this time; ages are relative to it, and later arrivals are excluded"`
-	Queues  []string  `json:"queues,omitempty" maxItems:"10000" doc:"restrict the action to these queues"`
-	Without []string  `json:"without,omitempty" maxItems:"1000" doc:"queue IDs to exclude"`
-	Undo    *Deed     `json:"undo,omitempty" doc:"restrict the action to messages affected by this earlier action"`
+	At      time.Time  `json:"at,omitzero" doc:"evaluate the filter as of this time; ages are relative to it, and later arrivals are excluded"`
+	Queues  []string   `json:"queues,omitempty" maxItems:"10000" doc:"restrict the action to these queues"`
+	Without []string   `json:"without,omitempty" maxItems:"1000" doc:"queue IDs to exclude"`
+	Undo    *ActionRef `json:"undo,omitempty" doc:"restrict the action to messages affected by this earlier action"`
 
 	Learn bool `json:"learn,omitempty" doc:"for quarantined mail: train the account's classifier on released messages as ham and removed messages as spam. A mailbox user can set it only for a release, which trains their own mailbox. A release never trains on mail of a category in apart"`
 
 	AllowSender bool `json:"allow_sender,omitempty" doc:"for a release from quarantine by at most 100 ids: also add each authenticated From address to the account's allowlist. Not for mailbox users, single recipients or the help desk"`
 }
 
-// Deed identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.
-type Deed struct {
+// ActionRef identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.
+type ActionRef struct {
 	By    string    `json:"by"`
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
@@ -307,15 +307,15 @@ type Deed struct {
 
 // Selection is a preview of the messages that an Action would affect.
 type Selection struct {
-	At       time.Time `json:"at" doc:"pass this value with the action to restrict it to the previewed messages"`
-	Messages int64     `json:"messages"`
-	Bytes    int64     `json:"bytes"`
-	Queues   []Chosen  `json:"queues" doc:"up to 100 queues, by descending message count"`
-	All      int64     `json:"all" doc:"total number of affected queues"`
-	Pushing  int64     `json:"pushing" doc:"affected queues with an active delivery session; messages in transit may still arrive"`
-	Subjects []Subject `json:"subjects" doc:"subjects from a sample of the messages, most frequent first"`
-	Looked   int64     `json:"looked" doc:"number of messages sampled for subjects"`
-	Kept     int64     `json:"kept" doc:"seconds for which removed mail can be restored"`
+	At       time.Time        `json:"at" doc:"pass this value with the action to restrict it to the previewed messages"`
+	Messages int64            `json:"messages"`
+	Bytes    int64            `json:"bytes"`
+	Queues   []QueueSelection `json:"queues" doc:"up to 100 queues, by descending message count"`
+	All      int64            `json:"all" doc:"total number of affected queues"`
+	Pushing  int64            `json:"pushing" doc:"affected queues with an active delivery session; messages in transit may still arrive"`
+	Subjects []Subject        `json:"subjects" doc:"subjects from a sample of the messages, most frequent first"`
+	Looked   int64            `json:"looked" doc:"number of messages sampled for subjects"`
+	Kept     int64            `json:"kept" doc:"seconds for which removed mail can be restored"`
 
 	MailboxCounts
 }
@@ -334,8 +334,8 @@ func (c *MailboxCounts) Add(other MailboxCounts) {
 	c.Deleted += other.Deleted
 }
 
-// Chosen summarizes the messages of a Selection in one queue.
-type Chosen struct {
+// QueueSelection summarizes the messages of a Selection in one queue.
+type QueueSelection struct {
 	Queue    string     `json:"queue"`
 	Account  mail.Login `json:"account,omitempty"`
 	Messages int64      `json:"messages"`

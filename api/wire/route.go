@@ -1,7 +1,7 @@
 package wire
 
-// RouteOrder is a request to test a new route and save it.
-type RouteOrder struct {
+// RouteRequest is a request to test a new route and save it.
+type RouteRequest struct {
 	Route  string `json:"route" doc:"in the format of an account's route. Only operators can use LMTP or a client certificate. If empty, a domain uses the account's route, and an account uses its first fixed IP address, port 25" example:"mail.jansen.example:2525"`
 	DryRun bool   `json:"dry_run,omitempty" doc:"test the route without saving it"`
 	Anyway bool   `json:"anyway,omitempty" doc:"force: save the route even if the test fails; provider only"`
@@ -17,15 +17,15 @@ type AddressRoute struct {
 	RoutePassword string   `json:"route_password,omitempty" writeOnly:"true" doc:"as in Account"`
 }
 
-// AddressRouteOrder requests a test of a route for some addresses in a domain. An empty route removes their route
+// AddressRouteRequest requests a test of a route for some addresses in a domain. An empty route removes their route
 // without a test.
-type AddressRouteOrder struct {
-	Addresses []string `json:"addresses" doc:"as in AddressRoute"`
-	RouteOrder
+type AddressRouteRequest struct {
+	Addresses  []string `json:"addresses" doc:"as in AddressRoute"`
+	RouteOrder          // a RouteRequest; the alias keeps the released field name
 }
 
-// RouteTrial is the result of a route test.
-type RouteTrial struct {
+// RouteTestResult is the result of a route test.
+type RouteTestResult struct {
 	Route   string  `json:"route" doc:"the tested route, including the port"`
 	Taken   bool    `json:"taken" doc:"the route was saved"`
 	Verdict Verdict `json:"verdict" enum:"skip,ok,warn,bad"`

@@ -34,8 +34,8 @@ type NewRule struct {
 	All    bool   `json:"all,omitempty" doc:"confirm that the rule has no restricting conditions"`
 }
 
-// RuleLife is a request to change a rule's expiration time.
-type RuleLife struct {
+// RuleTTL is a request to change a rule's expiration time.
+type RuleTTL struct {
 	For string `json:"for" minLength:"1" doc:"time from now until the rule expires, such as 30m, 4h, 7d or never"`
 }
 
@@ -58,12 +58,12 @@ type Rule struct {
 	Held      int64     `json:"held" doc:"messages currently held or suspended by the rule"`
 }
 
-// Forgotten reports whether the rule has ended but still holds mail. For a suspend rule this is true only briefly,
-// unless a node is at an older protocol version.
-func (r Rule) Forgotten() bool { return r.Ended && r.Held > 0 }
+// HasLeftoverHolds reports whether the rule has ended but still holds mail. For a suspend rule this is true only
+// briefly, unless a node is at an older protocol version.
+func (r Rule) HasLeftoverHolds() bool { return r.Ended && r.Held > 0 }
 
-// RuleTrial is the result of a dry run of a rule against the history and the queues.
-type RuleTrial struct {
+// RuleTestResult is the result of a dry run of a rule against the history and the queues.
+type RuleTestResult struct {
 	Does  string    `json:"does" doc:"description of the action"`
 	About string    `json:"about" doc:"description of the conditions"`
 	Since time.Time `json:"since" doc:"start of the history period searched"`

@@ -2,8 +2,8 @@ package wire
 
 import "strings"
 
-// Confinement is a node's sandbox status: the privileges that it has dropped and the restrictions in effect.
-type Confinement struct {
+// Sandbox is a node's sandbox status: the privileges that it has dropped and the restrictions in effect.
+type Sandbox struct {
 	User          string   `json:"user" doc:"the user that the process runs as"`
 	Root          bool     `json:"root"`
 	Capabilities  []string `json:"capabilities" doc:"remaining Linux capabilities, such as net_bind_service"`
@@ -17,10 +17,10 @@ type Confinement struct {
 	WhyNoSeccomp  string   `json:"why_no_seccomp,omitempty"`
 }
 
-func (c *Confinement) isComplete() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
+func (c *Sandbox) isComplete() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
 
-// Word returns whether the node is sandboxed: "yes", "partly", "no", or "unknown" if c is nil.
-func (c *Confinement) Word() string {
+// State returns whether the node is sandboxed: "yes", "partly", "no", or "unknown" if c is nil.
+func (c *Sandbox) State() string {
 	switch {
 	case c == nil:
 		return "unknown"
@@ -33,7 +33,7 @@ func (c *Confinement) Word() string {
 }
 
 // describeUser returns the process's user and remaining capabilities.
-func (c *Confinement) describeUser() string {
+func (c *Sandbox) describeUser() string {
 	switch n := len(c.Capabilities); {
 	case n == 0:
 		return c.User + ", no capabilities"
@@ -43,8 +43,8 @@ func (c *Confinement) describeUser() string {
 	return c.User + ", with " + strings.Join(c.Capabilities, " ")
 }
 
-// Lacks lists the missing sandbox features, each with the reason.
-func (c *Confinement) Lacks() (out []string) {
+// MissingFeatures lists the missing sandbox features, each with the reason.
+func (c *Sandbox) MissingFeatures() (out []string) {
 	if c == nil {
 		return nil
 	}
@@ -60,8 +60,8 @@ func (c *Confinement) Lacks() (out []string) {
 	return out
 }
 
-// Has describes the process's user and the active sandbox features.
-func (c *Confinement) Has() string {
+// ActiveFeatures describes the process's user and the active sandbox features.
+func (c *Sandbox) ActiveFeatures() string {
 	parts := []string{"user " + c.describeUser()}
 	if c.Landlock {
 		parts = append(parts, "landlock")
@@ -73,9 +73,9 @@ func (c *Confinement) Has() string {
 }
 
 // String returns a one-line summary that combines Word, Has and Lacks.
-func (c *Confinement) String() string {
+func (c *Sandbox) String() string {
 	if c == nil {
-		return c.Word()
+		return c.State()
 	}
-	return c.Word() + ": " + strings.Join(append([]string{c.Has()}, c.Lacks()...), "; ")
+	return c.State() + ": " + strings.Join(append([]string{c.ActiveFeatures()}, c.MissingFeatures()...), "; ")
 }

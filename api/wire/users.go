@@ -12,8 +12,8 @@ import (
 // select a customer, and staff to get the customer's view.
 const ForHeader = "Bsmtpd-Account"
 
-// Person is a portal user: a staff member or a partner.
-type Person struct {
+// User is a portal user: a staff member or a partner.
+type User struct {
 	Name   string       `json:"name" example:"marloes"`
 	Role   string       `json:"role" doc:"operator: full access; helpdesk: can view everything except message content, and retry queues; partner: customer access to assigned accounts"`
 	Mail   mail.Address `json:"mail,omitempty"`
@@ -23,8 +23,8 @@ type Person struct {
 	Since  time.Time    `json:"since,omitzero" doc:"when the password was set"`
 }
 
-// PutPerson is a request to add or update a portal user. Omitted fields are unchanged.
-type PutPerson struct {
+// PutUser is a request to add or update a portal user. Omitted fields are unchanged.
+type PutUser struct {
 	Role     string       `json:"role,omitempty" enum:"operator,helpdesk,partner"`
 	Mail     mail.Address `json:"mail,omitempty"`
 	Closed   *bool        `json:"closed,omitempty" doc:"disable the user"`
@@ -36,34 +36,34 @@ type PutPerson struct {
 // LogInAgain is the error text for a session whose login is too old for an endpoint that requires a recent login.
 const LogInAgain = "log in again first: this needs a log-in of the last half hour"
 
-// WrongLogIn is the error for a failed login, with the number of attempts left.
-type WrongLogIn struct {
+// LoginError is the error for a failed login, with the number of attempts left.
+type LoginError struct {
 	Text  string
-	Tries Tries
+	Tries AttemptsLeft
 }
 
 // Error returns the server's error text.
-func (e *WrongLogIn) Error() string { return e.Text }
+func (e *LoginError) Error() string { return e.Text }
 
-// Tries is the number of login attempts left before the rate limit applies.
-type Tries struct {
+// AttemptsLeft is the number of login attempts left before the rate limit applies.
+type AttemptsLeft struct {
 	Left int `json:"left" doc:"remaining login attempts; -1 if unlimited"`
 	Wait int `json:"wait" doc:"seconds until the next attempt is allowed, if none remain"`
 }
 
-// Ask is a request for the OpenID Connect authorization URL.
-type Ask struct {
+// OIDCRequest is a request for the OpenID Connect authorization URL.
+type OIDCRequest struct {
 	Again bool `json:"again,omitempty" doc:"force reauthentication at the identity provider"`
 }
 
-// Asked is the response to Ask, which starts an OpenID Connect login.
-type Asked struct {
+// OIDCRedirect is the response to OIDCRequest, which starts an OpenID Connect login.
+type OIDCRedirect struct {
 	URL  string `json:"url" doc:"authorization URL to redirect the browser to"`
 	Keep string `json:"keep" doc:"state that the browser must keep and present with the identity provider's response"`
 }
 
-// Issued is the identity provider's authorization response, which completes an OpenID Connect login.
-type Issued struct {
+// OIDCCallback is the identity provider's authorization response, which completes an OpenID Connect login.
+type OIDCCallback struct {
 	Keep  string `json:"keep" doc:"the value of keep that was returned with the authorization URL"`
 	State string `json:"state"`
 	Code  string `json:"code"`
@@ -76,8 +76,8 @@ type LogIn struct {
 	Link     string `json:"link,omitempty" doc:"instead of name and password: the token from an emailed login link or from the previous login step"`
 	Code     string `json:"code,omitempty" doc:"a 2FA code or recovery code"`
 
-	Issued  *Issued        `json:"issued,omitempty" doc:"instead of name and password: the OpenID Connect response"`
-	Passkey *PasskeyAnswer `json:"passkey,omitempty" doc:"instead of name and password: the passkey assertion"`
+	Issued  *OIDCCallback     `json:"issued,omitempty" doc:"instead of name and password: the OpenID Connect response"`
+	Passkey *PasskeyAssertion `json:"passkey,omitempty" doc:"instead of name and password: the passkey assertion"`
 }
 
 // LoggedIn is the response to LogIn: a session token, or a link token if a 2FA code is still required.
@@ -132,46 +132,46 @@ type SessionInfo struct {
 	Name  string    `json:"name,omitempty" doc:"the user's name at the identity provider"`
 }
 
-// Factor is a new TOTP secret for two-factor authentication, which takes effect once confirmed with PutFactor.
-type Factor struct {
+// TOTPSecret is a new TOTP secret for two-factor authentication, which takes effect once confirmed with Enable2FA.
+type TOTPSecret struct {
 	Secret string `json:"secret" doc:"TOTP secret for the authenticator app, in base32"`
 	URL    string `json:"url" doc:"the secret as an otpauth URL, for a QR code"`
 }
 
-// FactorURL returns the otpauth URL that configures an authenticator app; see
+// TOTPURL returns the otpauth URL that configures an authenticator app; see
 // https://github.com/google/google-authenticator/wiki/Key-Uri-Format. Spaces are encoded as %20, because some apps
 // display a plus sign literally.
-func FactorURL(issuer, name, secret string) string {
+func TOTPURL(issuer, name, secret string) string {
 	issuer = strings.ReplaceAll(issuer, ":", " ")
 	return "otpauth://totp/" + url.PathEscape(issuer+":"+name) + "?secret=" + url.QueryEscape(secret) + "&issuer=" + url.PathEscape(issuer)
 }
 
-// Minimum password lengths in characters. LeastPassword applies to customers. LeastOwnPassword applies to staff and
-// partners, who can see other people's data.
+// Minimum password lengths in characters. MinPasswordLength applies to customers. MinStaffPasswordLength applies to
+// staff and partners, who can see other people's data.
 const (
-	LeastPassword    = 8
-	LeastOwnPassword = 12
+	MinPasswordLength      = 8
+	MinStaffPasswordLength = 12
 )
 
-// PutFactor is a request to enable two-factor authentication.
-type PutFactor struct {
+// Enable2FA is a request to enable two-factor authentication.
+type Enable2FA struct {
 	Secret string `json:"secret"`
 	Code   string `json:"code" doc:"current code from the authenticator app"`
 }
 
-// SpareCodes holds 2FA recovery codes. Each can be used once in place of a TOTP code.
-type SpareCodes struct {
+// RecoveryCodes holds 2FA recovery codes. Each can be used once in place of a TOTP code.
+type RecoveryCodes struct {
 	Codes []string `json:"codes" doc:"2FA recovery codes"`
 }
 
-// Visit is a staff user's request to view the portal as a customer. The reason is recorded in the account's audit
-// log.
-type Visit struct {
+// Impersonation is a staff user's request to view the portal as a customer. The reason is recorded in the account's
+// audit log.
+type Impersonation struct {
 	Reason string `json:"reason,omitempty" maxLength:"200"`
 }
 
-// WrongOld is the error text for a password change with an incorrect current password.
-const WrongOld = "old: that is not the password until now"
+// WrongCurrentPassword is the error text for a password change with an incorrect current password.
+const WrongCurrentPassword = "old: that is not the password until now"
 
 // PartnerCustomer is an account assigned to a partner.
 type PartnerCustomer struct {

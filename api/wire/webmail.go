@@ -52,8 +52,8 @@ type Correspondent struct {
 	Address string `json:"address,omitempty"`
 }
 
-// LetterHead is the summary of a message in a folder listing.
-type LetterHead struct {
+// MailSummary is the summary of a message in a folder listing.
+type MailSummary struct {
 	UID       int64           `json:"uid" doc:"message UID, ascending within the folder"`
 	From      Correspondent   `json:"from"`
 	To        []Correspondent `json:"to,omitempty" doc:"addresses in the To header"`
@@ -72,44 +72,44 @@ type LetterHead struct {
 	Unavailable bool `json:"unavailable,omitempty" doc:"the header cannot be read from the object store right now, so only the envelope is listed"`
 }
 
-// LetterQuery holds the parameters for listing or searching the messages in a folder.
-type LetterQuery struct {
+// MailQuery holds the parameters for listing or searching the messages in a folder.
+type MailQuery struct {
 	Before int64  `query:"before" minimum:"0" maximum:"4294967295" doc:"cursor: the value of next in the previous response"`
 	Limit  int    `query:"limit" minimum:"0" maximum:"200" doc:"maximum number of results; 0 for the default of 50"`
 	Words  string `query:"words" maxLength:"200" doc:"case-insensitive search terms, all of which must match"`
 	In     string `query:"in" enum:"from,to,subject,text" doc:"field to search; all if empty"`
 }
 
-// Letters is a page of the messages in a folder, newest first.
-type Letters struct {
-	Letters []LetterHead `json:"letters" doc:"messages, newest first"`
-	Next    int64        `json:"next,omitempty" doc:"cursor for older messages, to pass in the before parameter. A search may return a cursor with few or no results"`
-	Looked  int64        `json:"looked" doc:"number of messages scanned"`
-	Reached time.Time    `json:"reached,omitzero" doc:"arrival time of the last message scanned"`
+// MailList is a page of the messages in a folder, newest first.
+type MailList struct {
+	Letters []MailSummary `json:"letters" doc:"messages, newest first"`
+	Next    int64         `json:"next,omitempty" doc:"cursor for older messages, to pass in the before parameter. A search may return a cursor with few or no results"`
+	Looked  int64         `json:"looked" doc:"number of messages scanned"`
+	Reached time.Time     `json:"reached,omitzero" doc:"arrival time of the last message scanned"`
 }
 
-// Letter is a mailbox message, decoded for display.
-type Letter struct {
-	LetterHead
-	Cc       []Correspondent `json:"cc,omitempty"`
-	Bcc      []Correspondent `json:"bcc,omitempty"`
-	ReplyTo  []Correspondent `json:"reply_to,omitempty"`
-	Text     string          `json:"text" doc:"the body as plain text"`
-	Cut      bool            `json:"cut,omitempty" doc:"the text, an address list or the attachment list is truncated"`
-	HTML     bool            `json:"html,omitempty" doc:"an HTML version is available"`
-	Pictures bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
-	Files    []LetterFile    `json:"files,omitempty"`
+// MailMessage is a mailbox message, decoded for display.
+type MailMessage struct {
+	LetterHead                 // a MailSummary; the alias keeps the released field name
+	Cc         []Correspondent `json:"cc,omitempty"`
+	Bcc        []Correspondent `json:"bcc,omitempty"`
+	ReplyTo    []Correspondent `json:"reply_to,omitempty"`
+	Text       string          `json:"text" doc:"the body as plain text"`
+	Cut        bool            `json:"cut,omitempty" doc:"the text, an address list or the attachment list is truncated"`
+	HTML       bool            `json:"html,omitempty" doc:"an HTML version is available"`
+	Pictures   bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
+	Files      []Attachment    `json:"files,omitempty"`
 
-	Event     *LetterEvent `json:"event,omitempty" doc:"the first event of a calendar invitation"`
-	Signed    bool         `json:"signed,omitempty" doc:"the message has an S/MIME or OpenPGP signature. The signature is not verified"`
-	Encrypted bool         `json:"encrypted,omitempty" doc:"the message is encrypted with S/MIME or OpenPGP, so its text is not available"`
+	Event     *CalendarEvent `json:"event,omitempty" doc:"the first event of a calendar invitation"`
+	Signed    bool           `json:"signed,omitempty" doc:"the message has an S/MIME or OpenPGP signature. The signature is not verified"`
+	Encrypted bool           `json:"encrypted,omitempty" doc:"the message is encrypted with S/MIME or OpenPGP, so its text is not available"`
 
 	Newer int64 `json:"newer,omitempty" doc:"UID of the preceding message in the folder's list"`
 	Older int64 `json:"older,omitempty" doc:"UID of the following message in the folder's list"`
 }
 
-// LetterEvent is the calendar event in a message.
-type LetterEvent struct {
+// CalendarEvent is the calendar event in a message.
+type CalendarEvent struct {
 	Summary   string        `json:"summary,omitempty"`
 	Start     string        `json:"start,omitempty" doc:"for display: a date, or a time and the sender's time zone, such as 2026-03-05 14:00 Europe/Amsterdam"`
 	End       string        `json:"end,omitempty" doc:"like start; a date is the last day of the event"`
@@ -119,8 +119,8 @@ type LetterEvent struct {
 	Canceled  bool          `json:"canceled,omitempty"`
 }
 
-// LetterFile describes an attachment of a message.
-type LetterFile struct {
+// Attachment describes an attachment of a message.
+type Attachment struct {
 	Part int    `json:"part" doc:"part number within the message"`
 	Name string `json:"name" doc:"name under which to save the file; it has no directory separators"`
 	Type string `json:"type" doc:"content type declared by the sender"`
@@ -140,10 +140,10 @@ func DownloadDisposition(name string) string {
 	return mime.FormatMediaType("attachment", map[string]string{"filename": name})
 }
 
-// LetterPolicy returns the Content-Security-Policy for displaying a message as HTML. The page runs no scripts, has
-// an opaque origin, and loads no remote resources except images if remoteImages is true. Its links may open a new
-// window.
-func LetterPolicy(remoteImages bool) string {
+// MailContentSecurityPolicy returns the Content-Security-Policy for displaying a message as HTML. The page runs no
+// scripts, has an opaque origin, and loads no remote resources except images if remoteImages is true. Its links may
+// open a new window.
+func MailContentSecurityPolicy(remoteImages bool) string {
 	imgSrc := "data:"
 	if remoteImages {
 		imgSrc += " https:"
@@ -152,8 +152,8 @@ func LetterPolicy(remoteImages bool) string {
 		"; form-action 'none'; frame-ancestors 'self'; base-uri 'none'"
 }
 
-// LetterAction is a request to flag, move or delete messages in one folder.
-type LetterAction struct {
+// MailAction is a request to flag, move or delete messages in one folder.
+type MailAction struct {
 	Action string  `json:"action" enum:"seen,unseen,flag,unflag,move,junk,not_junk,trash,delete" doc:"junk moves to the Junk folder. not_junk removes the spam mark, and moves from the Junk folder to the inbox. delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
 	UIDs   []int64 `json:"uids" minItems:"1" maxItems:"500"`
 	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"destination folder ID for move"`
@@ -161,8 +161,8 @@ type LetterAction struct {
 	UIDValidity uint32 `json:"uid_validity,omitempty" doc:"the folder's uid_validity when the UIDs were read; the action fails if an import has renumbered the folder since"`
 }
 
-// LettersDone is the response to LetterAction.
-type LettersDone struct {
+// MailActionResult is the response to MailAction.
+type MailActionResult struct {
 	Done int `json:"done" doc:"number of messages affected; the rest no longer existed"`
 }
 
@@ -225,8 +225,8 @@ type DraftSaved struct {
 	Key    string `json:"key" doc:"the draft's key, generated if the request had none"`
 }
 
-// LetterSent is the result of sending a Draft.
-type LetterSent struct {
+// DraftSent is the result of sending a Draft.
+type DraftSent struct {
 	QueueID string `json:"queue_id,omitempty"`
 	Again   bool   `json:"again,omitempty" doc:"the message had already been sent and was not sent again"`
 	NoCopy  string `json:"no_copy,omitempty" doc:"why no copy was saved in the Sent folder; the message was still sent"`

@@ -3,7 +3,7 @@
 // [Problem], and long-running operations stream [Progress].
 //
 // Sizes are in bytes and times are in RFC 3339 format, unless a field documents otherwise. The exported names are
-// part of the stable interface; doc/reference/glossary.md maps the unusual ones to standard terms.
+// part of the stable interface; doc/reference/glossary.md explains the unusual field names.
 package wire
 
 import (
@@ -29,20 +29,20 @@ const (
 	MaxProgressErrors = 100    // errors per line of Progress
 )
 
-// Problem is the body of an error response (RFC 9457). A stream that fails sends it in an Ending.
+// Problem is the body of an error response (RFC 9457). A stream that fails sends it in a StreamFailure.
 type Problem struct {
-	Title  string   `json:"title,omitempty"`
-	Status int      `json:"status"`           // HTTP status code
-	Kind   string   `json:"kind"`             // name of a mail.Kind, such as "not-found"
-	Detail string   `json:"detail,omitempty"` // the error and how to fix it
-	Errors []string `json:"errors,omitempty"` // one error for each invalid field
-	Tries  *Tries   `json:"tries,omitempty" doc:"remaining attempts after a failed login"`
+	Title  string        `json:"title,omitempty"`
+	Status int           `json:"status"`           // HTTP status code
+	Kind   string        `json:"kind"`             // name of a mail.Kind, such as "not-found"
+	Detail string        `json:"detail,omitempty"` // the error and how to fix it
+	Errors []string      `json:"errors,omitempty"` // one error for each invalid field
+	Tries  *AttemptsLeft `json:"tries,omitempty" doc:"remaining attempts after a failed login"`
 
 	RetryAfter int `json:"retry_after,omitempty" doc:"set if the rate limit rejected the request: nothing was done, and it can be repeated after this many seconds"`
 }
 
-// Ending is the last line of a stream that failed partway. All earlier lines are complete.
-type Ending struct {
+// StreamFailure is the last line of a stream that failed partway. All earlier lines are complete.
+type StreamFailure struct {
 	Problem *Problem `json:"problem"`
 }
 
@@ -52,8 +52,8 @@ const NoSpace = "the mail store is out of space"
 // ObjectStoreFailure is part of the error for a message that cannot be read from the object store right now.
 const ObjectStoreFailure = "cannot read the message from the object store"
 
-// Refusing is the prefix of the warning from a node that defers new mail because its disk is nearly full.
-const Refusing = "new mail is refused: "
+// LowSpaceWarning is the prefix of the warning from a node that defers new mail because its disk is nearly full.
+const LowSpaceWarning = "new mail is refused: "
 
 // OldMembers is the prefix of the warning from a node that defers new mail because other members are too old.
 const OldMembers = "new mail is deferred while a member is below protocol version "
@@ -61,8 +61,8 @@ const OldMembers = "new mail is deferred while a member is below protocol versio
 // NoSTARTTLS is the prefix of the warning from a node whose public MX listener has no certificate.
 const NoSTARTTLS = "STARTTLS is not offered"
 
-// WrongClock is the prefix of the warning from a node whose clock differs from that of most other nodes.
-const WrongClock = "the clock of this machine is "
+// ClockSkewWarning is the prefix of the warning from a node whose clock differs from that of most other nodes.
+const ClockSkewWarning = "the clock of this machine is "
 
 // Progress is a progress report for an import or a bulk action.
 type Progress struct {
@@ -90,7 +90,7 @@ type Progress struct {
 
 	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
-	Undo *Deed `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo
+	Undo *ActionRef `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo
 
 	// The remaining fields are set only for imports.
 	Unchanged int64    `json:"unchanged,omitempty"` // items in Done that already matched the file

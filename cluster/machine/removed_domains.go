@@ -15,7 +15,8 @@ import (
 )
 
 // A domain that leaves an account keeps its DKIM keys, forwards, address routes, recipient list, filter settings
-// and mirror for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
+// and mirror for spool.trash_retention. They are restored if the domain returns to the same account. See
+// doc/design/queue.md.
 
 // retainDomain saves a domain's data before detachDomain deletes the active records.
 // mailboxes is the number of user mailboxes that were removed with it.

@@ -46,17 +46,17 @@ func (s Settings) Check() error {
 		name       string
 		value, min int64
 	}{
-		{"retry", int64(s.Spool.Retry), 1},
-		{"sweep", int64(s.Spool.SweepInterval), 1},
+		{"retry_interval", int64(s.Spool.Retry), 1},
+		{"sweep_interval", int64(s.Spool.SweepInterval), 1},
 		{"login_window", int64(s.Spool.LoginWindow), 0},
-		{"out_retry_first", int64(s.Spool.OutboundRetryMin), 1},
-		{"out_retry_max", int64(s.Spool.OutboundRetryMax), int64(s.Spool.OutboundRetryMin)},
-		{"out_life", int64(s.Spool.OutboundLifetime), 1},
-		{"stage_life", int64(s.Spool.StageTTL), 1},
-		{"trash_life", int64(s.Spool.TrashRetention), 0},
+		{"outbound_retry_min", int64(s.Spool.OutboundRetryMin), 1},
+		{"outbound_retry_max", int64(s.Spool.OutboundRetryMax), int64(s.Spool.OutboundRetryMin)},
+		{"outbound_queue_lifetime", int64(s.Spool.OutboundLifetime), 1},
+		{"incomplete_body_ttl", int64(s.Spool.StageTTL), 1},
+		{"trash_retention", int64(s.Spool.TrashRetention), 0},
 		{"quota", s.Limits.Quota, 1},
 		{"quota_filtered", s.Limits.QuotaFiltered, 1},
-		{"session_life", int64(s.Limits.SessionLifetime), 0},
+		{"session_ttl", int64(s.Limits.SessionLifetime), 0},
 	} {
 		if d.value < d.min {
 			errs = append(errs, fmt.Errorf("%s: %d is below %d", d.name, d.value, d.min))

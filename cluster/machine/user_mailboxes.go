@@ -57,7 +57,7 @@ func deleteMailboxes(tx *txn, c directory.RemoveAccount) (done bool, err error) 
 			if m.RemovedWithDomain {
 				purge = "domain purge " + string(m.PrimaryAddress().Domain())
 			}
-			err = mail.Fail(mail.Conflict, fmt.Sprintf("the removed mailbox %s of account %s still holds mail; wait until spool.trash_life has passed, "+
+			err = mail.Fail(mail.Conflict, fmt.Sprintf("the removed mailbox %s of account %s still holds mail; wait until spool.trash_retention has passed, "+
 				`or destroy the mail with "bsmtpd %s"`, m.PrimaryAddress(), c.Login, purge))
 		}
 		if err != nil {

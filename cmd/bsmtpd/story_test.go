@@ -198,7 +198,7 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 	argv := []string{"bsmtpd", "serve"}
 	for _, s := range append([]string{"node.hostname=mx.provider.example", "node.provider_domains=provider.example",
 		"smtpd.listen=127.0.0.1:0", "relay.listen=localhost:0", "api.address=", "login.radius.listen=",
-		"delivery.resolver=" + resolver, "filter.ask.resolver=" + resolver, "delivery.smarthost=" + f.smtpListener.Addr().String()}, settings...) {
+		"delivery.resolver=" + resolver, "filter.lookups.resolver=" + resolver, "delivery.smarthost=" + f.smtpListener.Addr().String()}, settings...) {
 		argv = append(argv, "--set", s)
 	}
 	p, err := harness.Start(argv, "BSMTPD_DATA="+ts.Getenv("BSMTPD_DATA"), "TZ=UTC")

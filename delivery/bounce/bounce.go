@@ -44,15 +44,15 @@ const (
 
 // Config holds the settings for DSNs.
 type Config struct {
-	Locale     string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
-	MaxReturn  mail.Size     `key:"max_return" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
-	From       string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
-	PerSender  int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, with at most one per message, to limit backscatter to forged senders. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
-	DelayAfter time.Duration `key:"delay_after" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
-	Parallel   int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
+	Locale           string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
+	MaxOriginalSize  mail.Size     `key:"max_original_size" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages, and in DKIM-signed DSNs, only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
+	From             string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
+	PerSender        int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, with at most one per message, to limit backscatter to forged senders. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
+	DelayWarningTime time.Duration `key:"delay_warning_time" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
+	Parallel         int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
 }
 
-// maxReturnLimit is the largest allowed Config.MaxReturn. It bounds the memory used to compose one DSN.
+// maxReturnLimit is the largest allowed Config.MaxOriginalSize. It bounds the memory used to compose one DSN.
 const maxReturnLimit = 10 << 20
 
 const maxDelayAfter = 30 * 24 * time.Hour
@@ -63,14 +63,14 @@ func (c Config) Check() error {
 	if !mailgen.Locale(c.Locale).Valid() {
 		errs = append(errs, fmt.Errorf("locale: unknown language %q; use en or nl", c.Locale))
 	}
-	if c.MaxReturn < 0 || c.MaxReturn > maxReturnLimit {
-		errs = append(errs, fmt.Errorf("max_return: %s is not allowed; use 0 to %s", c.MaxReturn, mail.Size(maxReturnLimit)))
+	if c.MaxOriginalSize < 0 || c.MaxOriginalSize > maxReturnLimit {
+		errs = append(errs, fmt.Errorf("max_original_size: %s is not allowed; use 0 to %s", c.MaxOriginalSize, mail.Size(maxReturnLimit)))
 	}
 	if c.PerSender < 0 || c.PerSender > 1e6 {
 		errs = append(errs, fmt.Errorf("per_sender: %d is not allowed; use 0 to 1000000", c.PerSender))
 	}
-	if c.DelayAfter != 0 && (c.DelayAfter < time.Minute || c.DelayAfter > maxDelayAfter) {
-		errs = append(errs, fmt.Errorf("delay_after: %s is not allowed; use 1m to 30d, or 0 to disable delay warnings", c.DelayAfter))
+	if c.DelayWarningTime != 0 && (c.DelayWarningTime < time.Minute || c.DelayWarningTime > maxDelayAfter) {
+		errs = append(errs, fmt.Errorf("delay_warning_time: %s is not allowed; use 1m to 30d, or 0 to disable delay warnings", c.DelayWarningTime))
 	}
 	if c.Parallel < 1 || c.Parallel > 64 {
 		errs = append(errs, fmt.Errorf("parallel: %d is not allowed; use 1 to 64", c.Parallel))
@@ -174,7 +174,7 @@ type metrics struct {
 func New(cfg Config, d Deps) *Service {
 	s := &Service{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
-		discarded: d.Metrics.CounterVec("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
+		discarded: d.Metrics.CounterVec("bounce_discarded_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
 			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
 		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender reached the hourly bounce.per_sender limit, which delays further DSNs."),
 		retried: d.Metrics.Counter("bounce_retried_total", "Failed attempts to queue a DSN. Each is retried."),
@@ -408,7 +408,7 @@ func (s *Service) options(locale mailgen.Locale) Options {
 		locale = mailgen.Locale(cfg.Locale)
 	}
 	return Options{Hostname: s.deps.Hostname, From: cfg.From, Locale: locale, Now: mail.At(time.Now()),
-		Boundary: s.newBoundary(), MaxReturn: int64(cfg.MaxReturn), Advice: s.deps.Advice}
+		Boundary: s.newBoundary(), MaxReturn: int64(cfg.MaxOriginalSize), Advice: s.deps.Advice}
 }
 
 // ComposeUnqueued composes a DSN for a message that was never queued.

@@ -62,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, destinations: map[mail.Address]directory.Destination{}, faults: faults{enqueueErr: map[mail.Address]error{},
 		refusals: map[mail.Address]spool.Refusal{}, resolveErr: map[mail.Address]error{}}}
 	log := slog.New(slog.NewTextHandler(&f.log, nil))
-	f.server = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
+	f.server = New(Config{Locale: "en", MaxOriginalSize: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
 		Host:  host.Host{Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Spool: f, Queue: f, Resolver: f, FormerMailbox: noFormerMailbox, Admit: f.admit, Metrics: metric.New(), Log: log, MailLog: metric.NewMailLog(log)})
 	return f
@@ -418,12 +418,12 @@ func TestAllPagesOfDSNsAreSent(t *testing.T) {
 }
 
 func TestConfigSaysWhatIsNotAllowed(t *testing.T) {
-	good := Config{Locale: "nl", MaxReturn: 0, Parallel: 1, From: "Post <post@example.net>"}
+	good := Config{Locale: "nl", MaxOriginalSize: 0, Parallel: 1, From: "Post <post@example.net>"}
 	if err := good.Check(); err != nil {
 		t.Error(err)
 	}
-	err := Config{Locale: "fr", MaxReturn: 1 << 40, From: "a\nb"}.Check()
-	for _, want := range []string{`locale: unknown language "fr"`, "max_return: 1TiB", "parallel: 0", `from: "a\nb"`} {
+	err := Config{Locale: "fr", MaxOriginalSize: 1 << 40, From: "a\nb"}.Check()
+	for _, want := range []string{`locale: unknown language "fr"`, "max_original_size: 1TiB", "parallel: 0", `from: "a\nb"`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %s", err, want)
 		}

@@ -65,8 +65,8 @@ func (s *scanState) endScan(now mail.Time, warned int, err error) {
 	}
 }
 
-// DelayAfter returns the current Config.DelayAfter.
-func (s *Service) DelayAfter() time.Duration { return s.config().DelayAfter }
+// DelayAfter returns the current Config.DelayWarningTime.
+func (s *Service) DelayAfter() time.Duration { return s.config().DelayWarningTime }
 
 // RunOnce scans for delayed mail if a scan is due. If it is interrupted, the next call does the remaining work.
 func (w *DelayWarner) RunOnce(ctx context.Context) error {

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/delivery/session"
 )
 
-// ElectionTimeout is the node.cluster.election setting, which scales the timeouts below.
+// ElectionTimeout is the node.cluster.election_timeout setting, which scales the timeouts below.
 //
 // A node without contact to a leader stops delivering in stages, and the leader reassigns its queues shortly
 // afterward. The constants apply to the default setting and grow in proportion to a longer one.
@@ -20,7 +20,7 @@ const (
 	deadAfter = 1500 * time.Millisecond // silence after which a node that refuses connections counts as down
 )
 
-// defaultElectionTimeout is the default of node.cluster.election.
+// defaultElectionTimeout is the default of node.cluster.election_timeout.
 const defaultElectionTimeout = 750 * time.Millisecond
 
 // scale multiplies d by the ratio of t to the default. The result is never less than d.

@@ -80,7 +80,7 @@ type Digester struct {
 
 // NewDigester returns a Digester and registers its metric.
 func NewDigester(deps DigesterDeps) *Digester {
-	d := &Digester{deps: deps, pendingAge: deps.Metrics.Gauge("quarantine_untold_seconds",
+	d := &Digester{deps: deps, pendingAge: deps.Metrics.Gauge("quarantine_digest_lag_seconds",
 		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
 			"A value well over one day means that digests are not being sent.")}
 	if deps.UserAddress == nil {

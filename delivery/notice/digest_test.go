@@ -177,7 +177,7 @@ func (f *digestFixture) wantDigests(n int, when string) {
 func (f *digestFixture) pendingAge(i int) float64 {
 	f.Helper()
 	all, err := f.nodes[i].deps.Metrics.Gatherer().Gather()
-	if err != nil || len(all) != 1 || all[0].GetName() != "bsmtpd_quarantine_untold_seconds" {
+	if err != nil || len(all) != 1 || all[0].GetName() != "bsmtpd_quarantine_digest_lag_seconds" {
 		f.Fatal(all, err)
 	}
 	return all[0].GetMetric()[0].GetGauge().GetValue()

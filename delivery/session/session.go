@@ -211,7 +211,7 @@ func (s *Session) deliver() {
 // errStuck is the cause with which the watchdog cancels a stalled session.
 var errStuck = errors.New(spool.FaultStuck)
 
-var errTooLong = errors.New("the session ran longer than session_limit plus message_limit")
+var errTooLong = errors.New("the session ran longer than session_time_limit plus message_time_limit")
 
 // recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {

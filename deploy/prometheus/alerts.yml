@@ -12,14 +12,14 @@ groups:
           action: "Run 'systemctl status bsmtpd' and check the last log lines."
 
       - alert: BsmtpdDiskFull
-        expr: bsmtpd_space_state == 2
+        expr: bsmtpd_disk_space_state == 2
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is out of disk space: new mail is deferred and delivery is paused"
           action: "Free up space on the file system of node.data_dir. The node resumes automatically."
 
       - alert: BsmtpdDiskLow
-        expr: bsmtpd_space_state == 1
+        expr: bsmtpd_disk_space_state == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -27,7 +27,7 @@ groups:
           action: "Free up space. Run 'bsmtpd status --all' to see what uses it."
 
       - alert: BsmtpdDiskFillsUp
-        expr: predict_linear(bsmtpd_space_free_bytes[6h], 24 * 3600) < 0
+        expr: predict_linear(bsmtpd_disk_free_bytes[6h], 24 * 3600) < 0
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -43,19 +43,19 @@ groups:
           action: "Find the queues marked BAD in 'bsmtpd queue summary', then run 'bsmtpd account explain LOGIN'. If there are many, check whether your source IP is on a DNSBL."
 
       - alert: BsmtpdPasswordsGuessed
-        expr: increase(bsmtpd_signin_guessing_total[1h]) > 0
+        expr: increase(bsmtpd_auth_rate_limited_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "Password guessing detected on {{ $labels.instance }}"
           action: "Logins are rate limited automatically. Search the log for 'password guessing' to find the IP address or account."
 
       - alert: BsmtpdPasswordsUnknown
-        expr: increase(bsmtpd_signin_total{result="failed"}[10m]) > 5
+        expr: increase(bsmtpd_auth_attempts_total{result="failed"}[10m]) > 5
         for: 10m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot verify passwords, so customer logins are failing"
-          action: "Check the log and the RADIUS servers in signin.radius."
+          action: "Check the log and the RADIUS servers in auth.radius."
 
       - alert: BsmtpdPanics
         expr: >-
@@ -69,14 +69,14 @@ groups:
           action: "No mail was lost. Report this bug with the stack trace from the log."
 
       - alert: BsmtpdSnapshotsFail
-        expr: increase(bsmtpd_log_snapshot_errors_total[30m]) > 0
+        expr: increase(bsmtpd_raft_snapshot_errors_total[30m]) > 0
         labels: {severity: page}
         annotations:
           summary: "Snapshots are failing on {{ $labels.instance }}, so its Raft log is growing"
           action: "Check the server log for disk errors."
 
       - alert: BsmtpdForgetful
-        expr: bsmtpd_log_forgotten_entries > 0
+        expr: bsmtpd_raft_missing_entries > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} restarted without {{ $value }} Raft log entries that it had acknowledged"
@@ -90,7 +90,7 @@ groups:
           action: "Keep that node's data directory, and start the node if it is down. Run 'bsmtpd status --all' to check that all its mail was requeued."
 
       - alert: BsmtpdSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(bsmtpd_log_sync_seconds_bucket[10m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(bsmtpd_raft_fsync_seconds_bucket[10m]))) > 0.5
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -98,7 +98,7 @@ groups:
           action: "Check for competing I/O or a failing disk."
 
       - alert: BsmtpdClockWrong
-        expr: abs(bsmtpd_clock_off_seconds) > 10
+        expr: abs(bsmtpd_clock_offset_seconds) > 10
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -138,7 +138,7 @@ groups:
           action: "Find the client in the log, and compare its secret with login.radius.clients."
 
       - alert: BsmtpdMailWithoutNextAttempt
-        expr: bsmtpd_queue_without_next > 0
+        expr: bsmtpd_queue_unscheduled > 0
         for: 10m
         labels: {severity: page}
         annotations:
@@ -168,7 +168,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "No queue sweep has completed in 9 hours"
-          action: "Run 'bsmtpd status' to check for a leader. If spool.sweep exceeds 4h, widen this alert's 9h window."
+          action: "Run 'bsmtpd status' to check for a leader. If spool.sweep_interval exceeds 4h, widen this alert's 9h window."
 
       - alert: BsmtpdNodesDiffer
         expr: max by (job) (bsmtpd_cluster_differing_nodes) > 0
@@ -266,15 +266,15 @@ groups:
           action: "Compare bsmtpd_delivery_running with delivery.sessions. A low bsmtpd_delivery_starting_limit means that inbound mail is using the CPU. A login storm needs no action."
 
       - alert: BsmtpdEngineDown
-        expr: bsmtpd_engine_works == 0
+        expr: bsmtpd_scanner_up == 0
         for: 10m
         labels: {severity: page}
         annotations:
           summary: "Scanner {{ $labels.engine }} is unavailable on {{ $labels.instance }}"
-          action: "Check the log and the scanner. Depending on when_down, mail is being deferred or accepted unscanned."
+          action: "Check the log and the scanner. Depending on unavailable_action, mail is being deferred or accepted unscanned."
 
       - alert: BsmtpdFilesUnread
-        expr: increase(bsmtpd_filter_cells_failed_total[10m]) > 0
+        expr: increase(bsmtpd_filter_worker_start_failures_total[10m]) > 0
         for: 10m
         labels: {severity: page}
         annotations:
@@ -282,7 +282,7 @@ groups:
           action: "Check the log for why workers cannot start. Affected mail is deferred or treated as uninspected."
 
       - alert: BsmtpdFilesBreakReaders
-        expr: increase(bsmtpd_filter_cells_died_total[1h]) > 5
+        expr: increase(bsmtpd_filter_worker_crashes_total[1h]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "Attachment inspection workers on {{ $labels.instance }} are crashing"
@@ -296,12 +296,12 @@ groups:
           action: "Room returns as training expires after 60 days. If this persists, move accounts to another cluster."
 
       - alert: BsmtpdBlockListOff
-        expr: bsmtpd_dnsbl_off == 1 or bsmtpd_domain_list_off == 1
+        expr: bsmtpd_dnsbl_disabled == 1 or bsmtpd_dnsbl_domain_disabled == 1
         for: 1d
         labels: {severity: ticket}
         annotations:
           summary: "DNSBL {{ $labels.list }} failed its health check and is disabled on {{ $labels.instance }}"
-          action: "Check the log. Remove a defunct list from filter.ask.dnsbl or dnsbl_domains. If it blocks your resolver, run your own and set filter.ask.resolver."
+          action: "Check the log. Remove a defunct list from filter.lookups.dnsbl or dnsbl_domains. If it blocks your resolver, run your own and set filter.lookups.resolver."
 
       - alert: BsmtpdLDAPSyncFailing
         expr: bsmtpd_ldap_sources_failing > 0
@@ -312,7 +312,7 @@ groups:
           action: "'bsmtpd status' names the domains. Run 'bsmtpd recipients ldap show DOMAIN' for the reason."
 
       - alert: BsmtpdSourceAddressOut
-        expr: bsmtpd_relay_exit_in_use == 0
+        expr: bsmtpd_relay_source_ip_available == 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -337,7 +337,7 @@ groups:
           action: "Check the log. Pending bounces are kept and retried."
 
       - alert: BsmtpdDigestsStopped
-        expr: bsmtpd_quarantine_untold_seconds > 30 * 3600
+        expr: bsmtpd_quarantine_digest_lag_seconds > 30 * 3600
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -345,14 +345,14 @@ groups:
           action: "Find the account in the log. It usually needs a contact address: run 'bsmtpd account set LOGIN --contact ADDRESS'."
 
       - alert: BsmtpdCustomerBlocked
-        expr: increase(bsmtpd_relay_trust_changes_total{status="unsafe"}[15m]) > 0
+        expr: increase(bsmtpd_relay_reputation_changes_total{status="unsafe"}[15m]) > 0
         labels: {severity: page}
         annotations:
           summary: "A customer's server was blocked for sending spam"
           action: "See the notification sent to smtpd.postmaster. Have the customer fix the cause, remove the held spam, then run 'bsmtpd relay server set LOGIN SERVER safe'."
 
       - alert: BsmtpdCustomerSuspect
-        expr: increase(bsmtpd_relay_trust_changes_total{status="suspect"}[15m]) > 0
+        expr: increase(bsmtpd_relay_reputation_changes_total{status="suspect"}[15m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "A customer's server was throttled because of abuse signals"
@@ -366,7 +366,7 @@ groups:
           action: "Run 'bsmtpd relay senders'. If the mail is spam, run 'bsmtpd relay server set LOGIN SERVER unsafe'."
 
       - alert: BsmtpdDNSLettersHeld
-        expr: bsmtpd_dns_letters_held > 0
+        expr: bsmtpd_dns_notifications_held > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -374,7 +374,7 @@ groups:
           action: "Run 'bsmtpd dns list'. If your configuration is wrong, fix it and run 'bsmtpd dns recheck'. Otherwise run 'bsmtpd dns send' or 'bsmtpd dns skip'."
 
       - alert: BsmtpdCustomerWaitsForPort25
-        expr: bsmtpd_access_overdue > 0
+        expr: bsmtpd_port25_overdue > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -407,7 +407,7 @@ groups:
           action: "Find it with 'bsmtpd rule list'. Review the mail with 'bsmtpd queue list --rule ID', then release or remove it."
 
       - alert: BsmtpdKeyIsWrong
-        expr: bsmtpd_encryption_key_wrong > 0
+        expr: bsmtpd_encryption_key_mismatch > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -415,7 +415,7 @@ groups:
           action: "Do not restart the node. Restore the key named by 'bsmtpd status', or run 'bsmtpd key rotate'."
 
       - alert: BsmtpdCertificateEnds
-        expr: bsmtpd_certificates_wrong > 0
+        expr: bsmtpd_tls_certificate_problems > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -441,7 +441,7 @@ groups:
       - alert: BsmtpdWebhooksFail
         expr: |
           max(bsmtpd_webhooks{state="failing"}) > 4 + max(bsmtpd_webhooks{state="active"})
-            or max(bsmtpd_webhooks_behind_seconds) > 900
+            or max(bsmtpd_webhook_lag_seconds) > 900
         for: 30m
         labels: {severity: ticket}
         annotations:

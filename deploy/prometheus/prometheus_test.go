@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"bsmtpd/internal/metric"
 )
 
 var (
@@ -54,6 +56,26 @@ func declaredMetrics(t *testing.T) map[string]string {
 		t.Fatalf("found %d metrics, %v", len(names), err)
 	}
 	return names
+}
+
+// The list has the metrics of all releases. Add to it at a release, and never remove a line.
+func TestReleasedMetricsStillExist(t *testing.T) {
+	released, err := os.ReadFile("testdata/released_metrics.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := declaredMetrics(t)
+	for name, old := range metric.OldNames {
+		if names["bsmtpd_"+old] != "" {
+			t.Errorf("%s is the old name of %s, and cannot be used again", old, name)
+		}
+		names["bsmtpd_"+old] = names["bsmtpd_"+name]
+	}
+	for name := range strings.FieldsSeq(string(released)) {
+		if names[name] == "" {
+			t.Errorf("%s is no longer exported; if it was renamed, add it to metric.OldNames", name)
+		}
+	}
 }
 
 // A series that first appears with the value 1 shows no increase, so an alert would miss the first event, such as

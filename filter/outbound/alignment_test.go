@@ -16,7 +16,7 @@ func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
 	fx.publish(fx.addKey("jansen", "jansen.provider.example", false))
 	fx.publish(fx.addKey("", "provider.example", false))
 	fx.register("bakker", "shop.jansen.example")
-	fx.cfg.Sign.Domain, fx.deps.Directory.ProviderDomains = "provider.example", []mail.Domain{"provider.example"}
+	fx.cfg.DKIM.Domain, fx.deps.Directory.ProviderDomains = "provider.example", []mail.Domain{"provider.example"}
 	fx.start()
 	signer := func(fields string) string {
 		_, rest, _ := strings.Cut(fields, " d=")

@@ -52,9 +52,9 @@ type Config struct {
 	MaxServers        int  `key:"max_servers" default:"10" reload:"yes" doc:"Maximum number of servers and sending accounts per customer."`
 	VerificationCodes bool `key:"verification_codes" default:"true" reload:"yes" doc:"Let a customer register a public IP address by sending a one-time code from it to the relay. If false, every address other than the customer's own fixed ones needs an operator's approval."`
 
-	Sign       SignConfig       `key:"sign" doc:"DKIM signing of outbound mail."`
+	DKIM       SignConfig       `key:"dkim" doc:"DKIM signing of outbound mail."`
 	Plans      Plans            `key:"plans" doc:"Sending limits. Mail over a limit is deferred with 450 4.7.1. See doc/howto/relay.md for how mail is counted."`
-	Reputation ReputationConfig `key:"trust" doc:"Reputation of customer servers."`
+	Reputation ReputationConfig `key:"reputation" doc:"Reputation of customer servers."`
 	Complaints ComplaintsConfig `key:"complaints" doc:"Spam complaints from the feedback loops (FBL) of mailbox providers."`
 	SPF        SPFConfig        `key:"spf" doc:"SPF checks for customer domains."`
 }
@@ -65,7 +65,7 @@ func (c Config) Check() error {
 	if c.MaxServers < 1 || c.MaxServers > relay.MaxServers {
 		errs = append(errs, errors.New("max_servers: use 1 to 100"))
 	}
-	return errors.Join(append(errs, c.Sign.check(), c.SPF.check(), runChecks(c.Plans.check, c.Reputation.check, c.Complaints.check))...)
+	return errors.Join(append(errs, c.DKIM.check(), c.SPF.check(), runChecks(c.Plans.check, c.Reputation.check, c.Complaints.check))...)
 }
 
 // Checker applies sending limits, scanning and DKIM signing to outbound mail. Each node has one. Create it with

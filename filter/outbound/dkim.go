@@ -24,7 +24,7 @@ type SignConfig struct {
 
 func (c SignConfig) check() error {
 	if d, err := mail.ParseDomain(string(c.Domain)); c.Domain != "" && (err != nil || d != c.Domain) {
-		return fmt.Errorf("sign.domain: %q is not a lowercase domain name", c.Domain)
+		return fmt.Errorf("dkim.domain: %q is not a lowercase domain name", c.Domain)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (tx *transaction) signingKeys() (*relay.DKIM, error) {
 			return keys, ignoreBroken(err)
 		}
 	}
-	if fallback := tx.config.Sign.Domain; fallback != "" && !tx.unowned.Aligned(fallback) {
+	if fallback := tx.config.DKIM.Domain; fallback != "" && !tx.unowned.Aligned(fallback) {
 		keys, err := tx.checker.deps.Relay.DKIM("", fallback)
 		return keys, ignoreBroken(err)
 	}

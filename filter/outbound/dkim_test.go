@@ -89,12 +89,12 @@ func TestNobodySignsInTheNameOfAnother(t *testing.T) {
 		{from("jansen@free.example"), "", "provider.example"},
 		{strings.Replace(testMessage, "Jan <info@jansen.example>", "a scanner", 1), "", ""},
 	} {
-		fx.cfg.Sign.Domain = ""
+		fx.cfg.DKIM.Domain = ""
 		fx.start()
 		if got := signer(c.text); got != c.without {
 			t.Errorf("%q signs\n%s", got, c.text)
 		}
-		fx.cfg.Sign.Domain = mail.Domain("provider.example")
+		fx.cfg.DKIM.Domain = mail.Domain("provider.example")
 		fx.start()
 		if got := signer(c.text); got != c.with {
 			t.Errorf("with a domain of the provider's %q signs\n%s", got, c.text)

@@ -26,7 +26,7 @@ func (tx *transaction) readAuthors(context.Context) (err error) {
 }
 
 func (c *Checker) owners() ownership.Resolver {
-	return ownership.Resolver{Directory: c.deps.Directory, ProviderNames: []mail.Domain{mail.Domain(strings.ToLower(c.deps.Hostname)), c.config.Load().Sign.Domain}}
+	return ownership.Resolver{Directory: c.deps.Directory, ProviderNames: []mail.Domain{mail.Domain(strings.ToLower(c.deps.Hostname)), c.config.Load().DKIM.Domain}}
 }
 
 // needsFrom reports whether a From header should be added: the message has none, is unsigned, and has a non-null

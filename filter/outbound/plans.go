@@ -49,8 +49,8 @@ type PaidPlan struct {
 
 // ReputationConfig holds the burst thresholds and the handling of mail from unsafe servers.
 type ReputationConfig struct {
-	BurstMinRecipients int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
-	BurstMultiplier    int  `key:"burst_times" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_least raises an alarm to smtpd.postmaster and the account's contact. Its status does not change."`
+	BurstMinRecipients int  `key:"burst_min_recipients" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
+	BurstMultiplier    int  `key:"burst_multiplier" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_min_recipients raises an alarm to smtpd.postmaster and the account's contact. Its status does not change."`
 	HoldUnsafe         bool `key:"hold_unsafe" reload:"yes" doc:"Accept mail from unsafe servers and hold it for operator review, instead of rejecting it with 554 5.7.1."`
 }
 
@@ -79,10 +79,10 @@ func (p Plans) check(errorf func(format string, args ...any)) {
 
 func (c ReputationConfig) check(errorf func(format string, args ...any)) {
 	if c.BurstMinRecipients < 0 || c.BurstMinRecipients > 1e6 {
-		errorf("trust.burst_least: %d is not allowed; use 0 to 1000000", c.BurstMinRecipients)
+		errorf("reputation.burst_min_recipients: %d is not allowed; use 0 to 1000000", c.BurstMinRecipients)
 	}
 	if c.BurstMultiplier < 1 || c.BurstMultiplier > 1000 {
-		errorf("trust.burst_times: %d is not allowed; use 1 to 1000", c.BurstMultiplier)
+		errorf("reputation.burst_multiplier: %d is not allowed; use 1 to 1000", c.BurstMultiplier)
 	}
 }
 

@@ -49,7 +49,7 @@ func (c *Checker) Signature(ctx context.Context, author mail.Domain, msg []byte)
 // providerKeys returns the provider's keys that may sign for an author's domain, in order of preference: those of the
 // domain and its parents, those of other aligned domains, and those of the fallback domain.
 func (c *Checker) providerKeys(author mail.Domain) (keys []relay.DKIM, err error) {
-	fallback := c.config.Load().Sign.Domain
+	fallback := c.config.Load().DKIM.Domain
 	for d := range c.deps.Relay.DKIMs("", &err) {
 		if d.Domain == fallback || ownership.Aligned(d.Domain, author) {
 			keys = append(keys, d)

@@ -34,7 +34,7 @@ const testBounce = "From: Mail Delivery System <MAILER-DAEMON@mx.provider.exampl
 
 func TestNoticeIsSignedWithTheBestAlignedKey(t *testing.T) {
 	fx := newFixture(t)
-	fx.cfg.Sign.Domain = "provider-mail.example"
+	fx.cfg.DKIM.Domain = "provider-mail.example"
 	fx.start()
 	fx.addKey("", "mx.provider.example", false) // never published
 	for _, c := range []struct {

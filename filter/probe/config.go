@@ -18,7 +18,7 @@ import (
 
 // Config holds the DNSBL, resolver and callout settings.
 type Config struct {
-	DNSBL    []DNSBLConfig      `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
+	DNSBL    []DNSBLConfig      `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.dnsbl_threshold. Empty: none."`
 	Domains  []DomainListConfig `key:"dnsbl_domains" reload:"yes" doc:"DNS blocklists of domains (Spamhaus DBL, SURBL, URIBL) to query for the links and senders of inbound mail. A listing adds to the spam score. Empty: none."`
 	Resolver []string           `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
 	Callouts CalloutConfig      `key:"callouts" doc:"Recipient verification callouts to customer servers."`
@@ -26,15 +26,15 @@ type Config struct {
 
 // DNSBLConfig configures one DNS blocklist.
 type DNSBLConfig struct {
-	Zone     string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
-	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
-	Name     string   `key:"name" default:"" doc:"Display name of the list in SMTP replies, logs, metrics and notices: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key, such as zen.dq.spamhaus.net for KEY.zen.dq.spamhaus.net."`
-	Weight   float64  `key:"weight" default:"1" doc:"Weight of a listing: greater than 0, at most 100."`
-	Answers  []string `key:"answers" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
+	Zone        string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
+	ZoneFile    string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
+	Name        string   `key:"name" default:"" doc:"Display name of the list in SMTP replies, logs, metrics and notices: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key, such as zen.dq.spamhaus.net for KEY.zen.dq.spamhaus.net."`
+	Weight      float64  `key:"weight" default:"1" doc:"Weight of a listing: greater than 0, at most 100."`
+	ReturnCodes []string `key:"return_codes" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
 
-	PolicyAnswers []string `key:"policy_answers" default:"" doc:"Return codes that only mark an access line or dynamic range, written like answers, or none. They count against inbound clients, but not against a customer's server. Empty: chosen by zone, usually 127.0.0.10 and 127.0.0.11 (Spamhaus PBL)."`
+	PolicyReturnCodes []string `key:"policy_return_codes" default:"" doc:"Return codes that only mark an access line or dynamic range, written like return_codes, or none. They count against inbound clients, but not against a customer's server. Empty: chosen by zone, usually 127.0.0.10 and 127.0.0.11 (Spamhaus PBL)."`
 
-	OpenRelay bool `key:"open_relay" default:"false" doc:"Whether a listing means that the address is an open relay. Customers' addresses are then looked up in this list, and a new entry opens an abuse case, which blocks the customer. For a combined list, also set answers. See doc/howto/port25.md."`
+	OpenRelay bool `key:"open_relay" default:"false" doc:"Whether a listing means that the address is an open relay. Customers' addresses are then looked up in this list, and a new entry opens an abuse case, which blocks the customer. For a combined list, also set return_codes. See doc/howto/port25.md."`
 }
 
 // CalloutConfig holds the settings for recipient verification callouts.
@@ -90,7 +90,7 @@ func (c *DNSBLConfig) check() error {
 
 // returnCodes parses Answers. An empty result means that any non-error answer counts as a listing.
 func (c *DNSBLConfig) returnCodes() ([]netip.Prefix, error) {
-	return parseReturnCodes("answers", c.Answers)
+	return parseReturnCodes("return_codes", c.ReturnCodes)
 }
 
 // parseReturnCodes parses the value of the setting key.

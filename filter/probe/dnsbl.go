@@ -76,8 +76,8 @@ type dnsblQuery struct {
 // NewDNSBL returns a DNSBL. It uses dns unless cfg specifies a resolver.
 func NewDNSBL(cfg Config, dns host.DNS, log *slog.Logger, m *metric.Registry) (*DNSBL, error) {
 	d := &DNSBL{dns: dns, log: log, changed: make(chan struct{}, 1),
-		answers:  m.CounterVec("dnsbl_answers_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
-		disabled: m.GaugeVec("dnsbl_off", "1 if the DNSBL is disabled because it failed its hourly test. See the log for the reason.", "list")}
+		answers:  m.CounterVec("dnsbl_lookups_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
+		disabled: m.GaugeVec("dnsbl_disabled", "1 if the DNSBL is disabled because it failed its hourly test. See the log for the reason.", "list")}
 	return d, d.SetConfig(cfg)
 }
 

@@ -52,9 +52,9 @@ func (d *DNSBL) checkHealth(ctx context.Context) (allAnswered bool) {
 	return allAnswered
 }
 
-var errListsDomains = errors.New("the list contains domains, not client addresses; move it to filter.ask.dnsbl_domains")
+var errListsDomains = errors.New("the list contains domains, not client addresses; move it to filter.lookups.dnsbl_domains")
 
-var errListsEverything = errors.New("the list matches every address and may have shut down; if this persists, remove it from filter.ask.dnsbl")
+var errListsEverything = errors.New("the list matches every address and may have shut down; if this persists, remove it from filter.lookups.dnsbl")
 
 // checkHealth queries the list's test points for one address family. For listBroken, the error gives the reason.
 func (l *blockList) checkHealth(ctx context.Context, family int) (listHealth, error) {
@@ -80,7 +80,7 @@ func (l *blockList) checkHealth(ctx context.Context, family int) (listHealth, er
 	case family == 1:
 		return listUnsupported, nil
 	}
-	return listBroken, fmt.Errorf("the standard test address %s is not listed; check the zone name in filter.ask.dnsbl, and that the list accepts queries from your resolver", points[0])
+	return listBroken, fmt.Errorf("the standard test address %s is not listed; check the zone name in filter.lookups.dnsbl, and that the list accepts queries from your resolver", points[0])
 }
 
 // setHealth records a list's health and logs when it is disabled or recovers.

@@ -13,19 +13,19 @@ import (
 // networks and providers.
 const policyLabels = "pbl dul duhl dyna dynamic dynip dialup dialups noptr dnsbl-2 dnsbl-3"
 
-// noPolicyAnswers is the value of policy_answers for a list without policy listings.
+// noPolicyAnswers is the value of policy_return_codes for a list without policy listings.
 const noPolicyAnswers = "none"
 
 // policyCodes returns the return codes that denote a policy listing.
 func (c *DNSBLConfig) policyCodes() ([]netip.Prefix, error) {
-	answers := c.PolicyAnswers
+	answers := c.PolicyReturnCodes
 	switch {
 	case len(answers) == 0:
 		answers = defaultPolicyAnswers(c.Zone)
 	case slices.Equal(answers, []string{noPolicyAnswers}):
 		answers = nil
 	}
-	return parseReturnCodes("policy_answers", answers)
+	return parseReturnCodes("policy_return_codes", answers)
 }
 
 // defaultPolicyAnswers returns the policy codes of well-known lists. Any other zone gets those of the Spamhaus PBL,

@@ -33,7 +33,7 @@ func TestPolicyListingsAreNotAbuseListings(t *testing.T) {
 			z := &fakeZones{records: map[string]string{}}
 			z.addList(c.zone)
 			z.set(queryName(client, c.zone), c.answers)
-			d, _ := startDNSBL(t, z, DNSBLConfig{Zone: c.zone, Weight: 1, PolicyAnswers: strings.Fields(c.policyAnswers)})
+			d, _ := startDNSBL(t, z, DNSBLConfig{Zone: c.zone, Weight: 1, PolicyReturnCodes: strings.Fields(c.policyAnswers)})
 			score := d.Lookup(t.Context(), client)
 			if got := [...]string{"unlisted", "policy", "abuse"}[len(score.Lists)+len(score.AbuseLists)]; got != c.want {
 				t.Errorf("%+v: got %s", c, got)
@@ -43,8 +43,8 @@ func TestPolicyListingsAreNotAbuseListings(t *testing.T) {
 }
 
 func TestInvalidPolicyAnswersAreRejected(t *testing.T) {
-	c := DNSBLConfig{Zone: "bl.example", Weight: 1, PolicyAnswers: []string{"10"}}
-	if err := c.check(); err == nil || !strings.HasPrefix(err.Error(), `policy_answers: "10" is not`) {
+	c := DNSBLConfig{Zone: "bl.example", Weight: 1, PolicyReturnCodes: []string{"10"}}
+	if err := c.check(); err == nil || !strings.HasPrefix(err.Error(), `policy_return_codes: "10" is not`) {
 		t.Errorf("got %v", err)
 	}
 }

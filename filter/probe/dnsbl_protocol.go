@@ -51,7 +51,7 @@ func parseResponse(answers []netip.Addr, codes []netip.Prefix) (listings []netip
 		switch {
 		case errorCodes.Contains(a):
 			return nil, fmt.Errorf("the list returned %s, which means it blocks your DNS resolver; "+
-				"set your own resolver in filter.ask.resolver, or check the list's terms of use", a)
+				"set your own resolver in filter.lookups.resolver, or check the list's terms of use", a)
 		case a == neverListed:
 			return nil, errNeverListed
 		case !loopback.Contains(a):

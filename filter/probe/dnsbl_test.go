@@ -45,7 +45,7 @@ func TestParseResponse(t *testing.T) {
 		{"192.0.2.80", "", "not a DNSBL response"},
 		{"", "", "clean"},
 	} {
-		l := DNSBLConfig{Answers: strings.Fields(c.codes)}
+		l := DNSBLConfig{ReturnCodes: strings.Fields(c.codes)}
 		codes, err := l.returnCodes()
 		if err != nil {
 			t.Fatal(err)
@@ -282,7 +282,7 @@ func TestInvalidResponseIsLoggedOnce(t *testing.T) {
 				t.Errorf("%+v", s)
 			}
 		}
-		if text := log.drain(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "filter.ask.resolver") {
+		if text := log.drain(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "filter.lookups.resolver") {
 			t.Error(text)
 		}
 	})
@@ -345,8 +345,8 @@ func TestInvalidConfig(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"dnsbl[0].zone: ":   func(c *Config) { c.DNSBL = []DNSBLConfig{{Zone: "zen", Weight: 1}} },
 		"dnsbl[0].weight: ": func(c *Config) { c.DNSBL = []DNSBLConfig{{Zone: "a.example"}} },
-		"dnsbl[0].answers: ": func(c *Config) {
-			c.DNSBL = []DNSBLConfig{{Zone: "a.example", Weight: 1, Answers: []string{"192.0.2.0/24"}}}
+		"dnsbl[0].return_codes: ": func(c *Config) {
+			c.DNSBL = []DNSBLConfig{{Zone: "a.example", Weight: 1, ReturnCodes: []string{"192.0.2.0/24"}}}
 		},
 		"dnsbl[1].zone: ": func(c *Config) {
 			c.DNSBL = []DNSBLConfig{{Zone: "a.example", Weight: 1}, {Zone: "A.example.", Weight: 1}}

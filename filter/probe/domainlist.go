@@ -83,8 +83,8 @@ type domainList struct {
 // NewDomainLists returns a DomainLists without lists. It uses dns unless the configuration specifies a resolver.
 func NewDomainLists(dns host.DNS, log *slog.Logger, m *metric.Registry) *DomainLists {
 	return &DomainLists{dns: dns, log: log, slots: make(chan struct{}, maxLookups), changed: make(chan struct{}, 1),
-		answers:  m.CounterVec("domain_list_answers_total", "Queries to domain blocklists, by list and outcome: listed, clean, error (invalid response) or silent (timeout).", "list", "outcome"),
-		disabled: m.GaugeVec("domain_list_off", "1 if the domain blocklist is disabled because it failed its health check. See the log for the reason.", "list")}
+		answers:  m.CounterVec("dnsbl_domain_lookups_total", "Queries to domain blocklists, by list and outcome: listed, clean, error (invalid response) or silent (timeout).", "list", "outcome"),
+		disabled: m.GaugeVec("dnsbl_domain_disabled", "1 if the domain blocklist is disabled because it failed its health check. See the log for the reason.", "list")}
 }
 
 // SetConfig replaces the lists, unless their settings are unchanged.

@@ -51,7 +51,7 @@ var listBits = map[string][]struct {
 // refusedError explains an answer with which SURBL or URIBL refuses a query.
 func refusedError(answer netip.Addr) error {
 	return fmt.Errorf("the list returned %s, which means it blocks your DNS resolver or you are over its quota; "+
-		"set your own resolver in filter.ask.resolver, or check the list's terms of use", answer)
+		"set your own resolver in filter.lookups.resolver, or check the list's terms of use", answer)
 }
 
 // decodeListing interprets an answer that parseResponse has accepted. Only the bits in mask count, unless it is 0. An

@@ -22,18 +22,18 @@ var (
 
 // DomainListConfig configures one DNS blocklist of domains.
 type DomainListConfig struct {
-	Zone     string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example dbl.spamhaus.org, multi.surbl.org or multi.uribl.com. The zone of a paid list contains the access key."`
-	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
-	Name     string   `key:"name" default:"" doc:"Display name of the list in reasons, logs and metrics: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key."`
-	Type     string   `key:"type" default:"" doc:"Meaning of the return codes: dbl, surbl, uribl, or generic, for which every code is a listing. Set it for a local mirror. Empty: chosen by zone."`
-	Score    float64  `key:"score" default:"6" doc:"Spam score of a listing: greater than 0, at most 100. Weaker listings, such as abused legitimate sites, get a fraction of it."`
-	Answers  []string `key:"answers" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8. Empty: all that the type defines."`
-	Mask     int      `key:"mask" default:"0" doc:"For a list whose return code is a bitmask: the sum of the bits of the last octet that count as a listing, up to 255. 0: all that the type defines."`
+	Zone        string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example dbl.spamhaus.org, multi.surbl.org or multi.uribl.com. The zone of a paid list contains the access key."`
+	ZoneFile    string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
+	Name        string   `key:"name" default:"" doc:"Display name of the list in reasons, logs and metrics: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key."`
+	Type        string   `key:"type" default:"" doc:"Meaning of the return codes: dbl, surbl, uribl, or generic, for which every code is a listing. Set it for a local mirror. Empty: chosen by zone."`
+	Score       float64  `key:"score" default:"6" doc:"Spam score of a listing: greater than 0, at most 100. Weaker listings, such as abused legitimate sites, get a fraction of it."`
+	ReturnCodes []string `key:"return_codes" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8. Empty: all that the type defines."`
+	Mask        int      `key:"mask" default:"0" doc:"For a list whose return code is a bitmask: the sum of the bits of the last octet that count as a listing, up to 255. 0: all that the type defines."`
 }
 
 // asDNSBL returns the settings that c has in common with a list of addresses.
 func (c *DomainListConfig) asDNSBL() DNSBLConfig {
-	return DNSBLConfig{Zone: c.Zone, Name: c.Name, Answers: c.Answers, Weight: 1}
+	return DNSBLConfig{Zone: c.Zone, Name: c.Name, ReturnCodes: c.ReturnCodes, Weight: 1}
 }
 
 // listType returns the configured type, or else the one that the zone implies.
@@ -58,7 +58,7 @@ func (c *DomainListConfig) check() error {
 	case err != nil || !strings.Contains(string(zone), "."):
 		return errors.New("zone: not a valid zone; use a name such as dbl.spamhaus.org")
 	case spamhausAddressZone.MatchString(string(zone)):
-		return errors.New("zone: this list contains IP addresses; move it to filter.ask.dnsbl, or use dbl.spamhaus.org for domains")
+		return errors.New("zone: this list contains IP addresses; move it to filter.lookups.dnsbl, or use dbl.spamhaus.org for domains")
 	case !slices.Contains([]string{typeDBL, typeSURBL, typeURIBL, typeGeneric}, c.listType()):
 		return fmt.Errorf("type: %q is not a type of list; use dbl, surbl, uribl or generic", c.Type)
 	case !(c.Score > 0 && c.Score <= 100):
@@ -67,7 +67,7 @@ func (c *DomainListConfig) check() error {
 		return fmt.Errorf("mask: %d is not allowed; use 0 to 255", c.Mask)
 	}
 	if codes, _ := common.returnCodes(); c.listType() == typeDBL && len(codes) > 0 && !slices.ContainsFunc(codes, dblRange.Overlaps) {
-		return fmt.Errorf("answers: Spamhaus DBL returns only codes in %s; remove answers to count all of its listings", dblRange)
+		return fmt.Errorf("return_codes: Spamhaus DBL returns only codes in %s; remove return_codes to count all of its listings", dblRange)
 	}
 	return common.check()
 }

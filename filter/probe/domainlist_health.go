@@ -87,7 +87,7 @@ func (d *DomainLists) checkHealth(ctx context.Context, l *domainList) {
 	}
 }
 
-var errListsEveryDomain = errors.New("the list matches every domain and may have shut down; if this persists, remove it from filter.ask.dnsbl_domains")
+var errListsEveryDomain = errors.New("the list matches every domain and may have shut down; if this persists, remove it from filter.lookups.dnsbl_domains")
 
 // uncachedTestName returns a name that no list may contain. It changes every second, because the resolver may still
 // have a negative answer for unlistedTestName when the list starts to match every domain.
@@ -113,5 +113,5 @@ func (l *domainList) checkListed(ctx context.Context) error {
 			return err
 		}
 	}
-	return fmt.Errorf("the test domain %s is not listed; check the zone and its key in filter.ask.dnsbl_domains, and that the list accepts queries from your resolver", own)
+	return fmt.Errorf("the test domain %s is not listed; check the zone and its key in filter.lookups.dnsbl_domains, and that the list accepts queries from your resolver", own)
 }

@@ -137,11 +137,11 @@ func TestDomainListSettingsAreChecked(t *testing.T) {
 		"zone: duplicate":             {Zone: "One.example.", Score: 1},
 		"name: duplicate":             {Zone: "two.example", Name: "one", Score: 1},
 		"zone: this list contains IP": {Zone: "key.zen.dq.spamhaus.net.", Score: 1},
-		"answers: Spamhaus DBL":       {Zone: "dbl.spamhaus.org", Score: 1, Answers: []string{"127.0.0.2"}},
+		"return_codes: Spamhaus DBL":  {Zone: "dbl.spamhaus.org", Score: 1, ReturnCodes: []string{"127.0.0.2"}},
 		"type:":                       {Zone: "two.example", Type: "rbl", Score: 1},
 		"score:":                      {Zone: "two.example"},
 		"mask:":                       {Zone: "two.example", Score: 1, Mask: 256},
-		"answers:":                    {Zone: "two.example", Score: 1, Answers: []string{"2"}},
+		"return_codes:":               {Zone: "two.example", Score: 1, ReturnCodes: []string{"2"}},
 	} {
 		c := Config{Domains: []DomainListConfig{{Zone: "one.example", Name: "one", Score: 1}, l}}
 		if errs := c.checkDomainLists(); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), "dnsbl_domains[1]."+want) {
@@ -153,7 +153,7 @@ func TestDomainListSettingsAreChecked(t *testing.T) {
 func TestDomainListAmongAddressListsIsExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, log := startDNSBL(t, newFakeZones(), DNSBLConfig{Zone: "dbl.spamhaus.org", Weight: 1})
-		if got := log.drain(); !strings.Contains(got, "move it to filter.ask.dnsbl_domains") {
+		if got := log.drain(); !strings.Contains(got, "move it to filter.lookups.dnsbl_domains") {
 			t.Error(got)
 		}
 	})

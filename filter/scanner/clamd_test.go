@@ -92,10 +92,10 @@ func TestClamdAnswersWhileWeStillSend(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	if got := fx.metricValue("engine_messages_total", "clamd", "too_large"); got != 20 {
+	if got := fx.metricValue("scanner_messages_total", "clamd", "too_large"); got != 20 {
 		t.Errorf("%v of 20 are counted", got)
 	}
-	if got := fx.metricValue("engine_works", "clamd"); got != 1 {
+	if got := fx.metricValue("scanner_up", "clamd"); got != 1 {
 		t.Error("clamd counts as down for what is too large")
 	}
 }

@@ -21,39 +21,39 @@ type Config struct {
 
 // RspamdConfig holds the settings for Rspamd.
 type RspamdConfig struct {
-	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of Rspamd's normal worker, such as 127.0.0.1:11333, or its socket path. Empty: disabled."`
-	Timeout      time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"Scan timeout per message. Rspamd stops its own checks after 8 seconds (task_timeout)."`
-	MaxMessage   mail.Size     `key:"max_message" default:"20MB" reload:"yes" doc:"Maximum size of a message to scan. Rspamd accepts at most 50 MiB, and can take 30 seconds to scan that much text."`
-	WhenDown     string        `key:"when_down" default:"pass" reload:"yes" doc:"Action while Rspamd is unavailable. pass: continue, with the message marked as unscanned. defer: reply 451 4.7.1, so that the sender retries."`
-	WhenTooLarge string        `key:"when_too_large" default:"pass" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
-	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans."`
-	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	Address           string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of Rspamd's normal worker, such as 127.0.0.1:11333, or its socket path. Empty: disabled."`
+	Timeout           time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"Scan timeout per message. Rspamd stops its own checks after 8 seconds (task_timeout)."`
+	MaxMessage        mail.Size     `key:"max_message" default:"20MB" reload:"yes" doc:"Maximum size of a message to scan. Rspamd accepts at most 50 MiB, and can take 30 seconds to scan that much text."`
+	UnavailableAction string        `key:"unavailable_action" default:"pass" reload:"yes" doc:"Action while Rspamd is unavailable. pass: continue, with the message marked as unscanned. defer: reply 451 4.7.1, so that the sender retries."`
+	OversizeAction    string        `key:"oversize_action" default:"pass" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
+	Connections       int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans."`
+	MaxWaiting        int           `key:"max_waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, unavailable_action applies."`
 }
 
 // ClamdConfig holds the settings for clamd.
 type ClamdConfig struct {
-	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of clamd, or its socket path, such as /run/clamav/clamd.ctl. Empty: disabled."`
-	Timeout      time.Duration `key:"timeout" default:"60s" reload:"yes" doc:"Scan timeout per message. clamd may be unresponsive while it reloads signatures."`
-	MaxMessage   mail.Size     `key:"max_message" default:"25MiB" reload:"yes" doc:"Maximum size of a message to scan. The default matches Debian's clamd configuration. To raise it, also raise StreamMaxLength, MaxFileSize and MaxScanSize in clamd.conf and set AlertExceedsMax yes. Without that option, clamd reports unscanned content as clean."`
-	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"Action while clamd is unavailable, for example during startup. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
-	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
-	Connections  int           `key:"connections" default:"10" reload:"yes" doc:"Maximum concurrent scans. Do not exceed MaxThreads in clamd.conf."`
-	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	Address           string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of clamd, or its socket path, such as /run/clamav/clamd.ctl. Empty: disabled."`
+	Timeout           time.Duration `key:"timeout" default:"60s" reload:"yes" doc:"Scan timeout per message. clamd may be unresponsive while it reloads signatures."`
+	MaxMessage        mail.Size     `key:"max_message" default:"25MiB" reload:"yes" doc:"Maximum size of a message to scan. The default matches Debian's clamd configuration. To raise it, also raise StreamMaxLength, MaxFileSize and MaxScanSize in clamd.conf and set AlertExceedsMax yes. Without that option, clamd reports unscanned content as clean."`
+	UnavailableAction string        `key:"unavailable_action" default:"defer" reload:"yes" doc:"Action while clamd is unavailable, for example during startup. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
+	OversizeAction    string        `key:"oversize_action" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
+	Connections       int           `key:"connections" default:"10" reload:"yes" doc:"Maximum concurrent scans. Do not exceed MaxThreads in clamd.conf."`
+	MaxWaiting        int           `key:"max_waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, unavailable_action applies."`
 }
 
 // MilterConfig holds the settings for one milter.
 type MilterConfig struct {
-	Name         string        `key:"name" default:"" reload:"yes" doc:"Name of the milter in logs, metrics and the history: lowercase letters, digits and hyphens."`
-	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of the milter, or its socket path."`
-	Timeout      time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"Timeout per message, for all milter steps combined."`
-	MaxMessage   mail.Size     `key:"max_message" default:"50MB" reload:"yes" doc:"Maximum size of a message to scan."`
-	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"Action while the milter is unavailable. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
-	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
-	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans. Each uses its own connection."`
-	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
+	Name              string        `key:"name" default:"" reload:"yes" doc:"Name of the milter in logs, metrics and the history: lowercase letters, digits and hyphens."`
+	Address           string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of the milter, or its socket path."`
+	Timeout           time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"Timeout per message, for all milter steps combined."`
+	MaxMessage        mail.Size     `key:"max_message" default:"50MB" reload:"yes" doc:"Maximum size of a message to scan."`
+	UnavailableAction string        `key:"unavailable_action" default:"defer" reload:"yes" doc:"Action while the milter is unavailable. defer: reply 451 4.7.1, so that the sender retries. pass: continue, with the message marked as unscanned."`
+	OversizeAction    string        `key:"oversize_action" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: continue, with the message marked as unscanned. quarantine: quarantine inbound mail and send outbound mail. strict: quarantine inbound mail and reject outbound mail with 552 5.3.4."`
+	Connections       int           `key:"connections" default:"20" reload:"yes" doc:"Maximum concurrent scans. Each uses its own connection."`
+	MaxWaiting        int           `key:"max_waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, unavailable_action applies."`
 }
 
-// Values of when_down and when_too_large.
+// Values of unavailable_action and oversize_action.
 const (
 	policyPass       = "pass"
 	policyDefer      = "defer"
@@ -71,7 +71,7 @@ const (
 )
 
 func (c MilterConfig) settings() settings {
-	return settings{c.Address, c.Timeout, c.MaxMessage, c.WhenDown, c.WhenTooLarge, c.Connections, c.MaxWaiting}
+	return settings{c.Address, c.Timeout, c.MaxMessage, c.UnavailableAction, c.OversizeAction, c.Connections, c.MaxWaiting}
 }
 
 // Check validates the settings of the enabled scanners. Each error message starts with the key of the setting.
@@ -134,9 +134,9 @@ func (s settings) check(prefix string) error {
 	if s.MaxMessage < 1<<10 || s.MaxMessage > 1<<30 {
 		errorf("max_message", "%s is not allowed; use 1KiB to 1GiB", s.MaxMessage)
 	}
-	checkEnum("when_down", s.WhenDown, policyDefer, policyPass)
-	checkEnum("when_too_large", s.WhenTooLarge, policyPass, policyQuarantine, policyStrict)
+	checkEnum("unavailable_action", s.UnavailableAction, policyDefer, policyPass)
+	checkEnum("oversize_action", s.OversizeAction, policyPass, policyQuarantine, policyStrict)
 	checkRange("connections", s.Connections, 1, maxConnections)
-	checkRange("waiting", s.MaxWaiting, 0, maxWaiting)
+	checkRange("max_waiting", s.MaxWaiting, 0, maxWaiting)
 	return errors.Join(errs...)
 }

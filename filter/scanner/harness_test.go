@@ -47,7 +47,7 @@ func defaultConfig[T any](t testing.TB) T {
 
 func clamdConfig(t testing.TB, addr string) Config {
 	c := Config{Clamd: defaultConfig[ClamdConfig](t)}
-	c.Clamd.Address, c.Clamd.WhenTooLarge = addr, policyPass
+	c.Clamd.Address, c.Clamd.OversizeAction = addr, policyPass
 	return c
 }
 

@@ -21,9 +21,9 @@ type metrics struct {
 
 func newMetrics(reg *metric.Registry) *metrics {
 	return &metrics{
-		results: reg.CounterVec("engine_messages_total", "Messages submitted to spam and virus scanners, by result: answered, or the reason they were not scanned.", "engine", "result"),
-		seconds: reg.CounterVec("engine_seconds_total", "Time spent in scanners, including failed scans.", "engine"),
-		up:      reg.GaugeVec("engine_works", "1 if the scanner responded to the last request, otherwise 0.", "engine"),
+		results: reg.CounterVec("scanner_messages_total", "Messages submitted to spam and virus scanners, by result: answered, or the reason they were not scanned.", "engine", "result"),
+		seconds: reg.CounterVec("scanner_seconds_total", "Time spent in scanners, including failed scans.", "engine"),
+		up:      reg.GaugeVec("scanner_up", "1 if the scanner responded to the last request, otherwise 0.", "engine"),
 	}
 }
 
@@ -58,8 +58,8 @@ func (h *health) recordSuccess(now time.Time) {
 	h.failures, h.logRecovery = 0, false
 }
 
-// recordFailure records a failed scan and logs it, at most once per failureLogInterval. The when_down setting is
-// logged too, to show what happens to mail meanwhile.
+// recordFailure records a failed scan and logs it, at most once per failureLogInterval. The unavailable_action setting
+// is logged too, to show what happens to mail meanwhile.
 func (h *health) recordFailure(kind Failure, err error, whenDown string, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -70,7 +70,7 @@ func (h *health) recordFailure(kind Failure, err error, whenDown string, now tim
 	}
 	h.loggedAt, h.logRecovery = now, true
 	h.log.Warn("scanner failed", "engine", h.name, "why", string(kind), "error", sanitize(err.Error()),
-		"failures", h.failures, "when_down", whenDown)
+		"failures", h.failures, "unavailable_action", whenDown)
 }
 
 // lastSuccess returns the time of the last completed scan.

@@ -220,7 +220,7 @@ func TestRspamdHangsUp(t *testing.T) {
 		{"because it ends", dying, large, ProtocolError, Defer},
 	} {
 		c := rspamdConfig(t, x.addr)
-		c.Rspamd.WhenDown = policyDefer
+		c.Rspamd.UnavailableAction = policyDefer
 		if r := newFixture(t, c).scan(x.text); r.Failure != x.want || r.Action != x.action {
 			t.Errorf("%s: %+v; want %s, %s", x.name, r, x.want, x.action)
 		}

@@ -46,13 +46,13 @@ type client interface {
 
 // settings holds the settings common to all scanners. They are documented in config.go.
 type settings struct {
-	Address      string
-	Timeout      time.Duration
-	MaxMessage   mail.Size
-	WhenDown     string
-	WhenTooLarge string
-	Connections  int
-	MaxWaiting   int
+	Address           string
+	Timeout           time.Duration
+	MaxMessage        mail.Size
+	UnavailableAction string
+	OversizeAction    string
+	Connections       int
+	MaxWaiting        int
 }
 
 // scanError is a scan error with a known kind of Failure.
@@ -75,7 +75,7 @@ func scanErrorf(kind Failure, format string, args ...any) error {
 func (s *Scanner) Name() string { return s.name }
 
 // IsRequired reports whether mail is deferred while the scanner is down.
-func (s *Scanner) IsRequired() bool { return s.settings.WhenDown == policyDefer }
+func (s *Scanner) IsRequired() bool { return s.settings.UnavailableAction == policyDefer }
 
 // Scan submits a message to the scanner. It takes at most twice the scanner's timeout: once to wait for a slot and
 // once to scan. It returns promptly when ctx is done.
@@ -91,7 +91,7 @@ func (s *Scanner) Scan(ctx context.Context, env *Envelope, m Message) Result {
 	return r
 }
 
-// failureResult records a failed scan and returns the result that when_down or when_too_large prescribes.
+// failureResult records a failed scan and returns the result that unavailable_action or oversize_action prescribes.
 func (s *Scanner) failureResult(ctx context.Context, env *Envelope, m Message, err error) Result {
 	r := Result{Failure: failureOf(err), FailureText: sanitize(err.Error())}
 	unscannable := r.Failure == TooLarge
@@ -99,15 +99,15 @@ func (s *Scanner) failureResult(ctx context.Context, env *Envelope, m Message, e
 	case unscannable, r.Failure == ReadError, errors.Is(err, errDeadlinePassed):
 	case errors.Is(ctx.Err(), context.Canceled): // canceled by the caller; not the scanner's fault
 	default:
-		s.health.recordFailure(r.Failure, err, s.settings.WhenDown, time.Now())
+		s.health.recordFailure(r.Failure, err, s.settings.UnavailableAction, time.Now())
 		if r.Failure == TimedOut || r.Failure == ProtocolError {
 			unscannable = s.failures.record(s.name, m, s.health.lastSuccess(), time.Now())
 		}
 	}
 	switch {
-	case unscannable && (s.settings.WhenTooLarge == policyStrict || s.settings.WhenTooLarge == policyQuarantine && !env.Outbound):
+	case unscannable && (s.settings.OversizeAction == policyStrict || s.settings.OversizeAction == policyQuarantine && !env.Outbound):
 		r.Action = Quarantine
-	case unscannable, s.settings.WhenDown == policyPass && r.Failure != ReadError:
+	case unscannable, s.settings.UnavailableAction == policyPass && r.Failure != ReadError:
 	default:
 		r.Action = Defer
 		r.Reply = mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked right now; please send it again later"}

@@ -32,7 +32,7 @@ func TestTheDefaultsAreAllowed(t *testing.T) {
 
 func TestInvalidConfig(t *testing.T) {
 	c := clamdConfig(t, "localhost")
-	c.Clamd.WhenDown, c.Clamd.Connections = "wait", 0
+	c.Clamd.UnavailableAction, c.Clamd.Connections = "wait", 0
 	c.Rspamd = rspamdConfig(t, "127.0.0.1").Rspamd
 	c.Rspamd.Timeout = 0
 	m := milterConfig(t, "").Milters[0]
@@ -44,7 +44,7 @@ func TestInvalidConfig(t *testing.T) {
 	err := fmt.Sprint(c.Check())
 	for _, want := range []string{
 		`clamd.address: "localhost" is neither HOST:PORT, such as 127.0.0.1:3310, nor a socket path, such as /run/scanner.sock`,
-		`clamd.when_down: unknown value "wait"; use defer or pass`,
+		`clamd.unavailable_action: unknown value "wait"; use defer or pass`,
 		`clamd.connections: 0 is not allowed; use 1 to 1000`,
 		`rspamd.address: "127.0.0.1" is neither`,
 		`rspamd.timeout: 0s is not allowed; use 100ms to 10m0s`,
@@ -207,7 +207,7 @@ func TestScannerOutageIsLoggedOnce(t *testing.T) {
 	if got := fx.logs.lines(); len(got) != 1 || !strings.Contains(got[0], "engine=clamd why=broken") {
 		t.Errorf("the log says %q", got)
 	}
-	if fx.metricValue("engine_messages_total", "clamd", "broken") != 30 || fx.metricValue("engine_works", "clamd") != 0 {
+	if fx.metricValue("scanner_messages_total", "clamd", "broken") != 30 || fx.metricValue("scanner_up", "clamd") != 0 {
 		t.Error("not each failure is counted, or the engine still counts as well")
 	}
 	mu.Lock()
@@ -219,7 +219,7 @@ func TestScannerOutageIsLoggedOnce(t *testing.T) {
 	if got := fx.logs.lines(); len(got) != 2 || !strings.Contains(got[1], "scanner recovered") || !strings.Contains(got[1], "failures=30") {
 		t.Errorf("the log says %q", got)
 	}
-	if fx.metricValue("engine_works", "clamd") != 1 {
+	if fx.metricValue("scanner_up", "clamd") != 1 {
 		t.Error("the engine still counts as down")
 	}
 }
@@ -262,7 +262,7 @@ func TestUnscannableMessageIsTriedThreeTimes(t *testing.T) {
 	}
 
 	c := clamdConfig(t, fx.Scanners()[0].settings.Address)
-	c.Clamd.WhenTooLarge = policyQuarantine
+	c.Clamd.OversizeAction = policyQuarantine
 	fx.mustSetConfig(c)
 	want(makeMessage("an order", 5), Quarantine)
 }
@@ -337,7 +337,7 @@ func TestCancellationIsNotScannerFailure(t *testing.T) {
 	if r := fx.Scanners()[0].Scan(expired, testEnvelope(), newMessage(testMessage)); r.Failure != TimedOut || r.Action != Defer {
 		t.Errorf("without any time: %+v", r)
 	}
-	if got := fx.logs.lines(); got[0] != "" || fx.metricValue("engine_works", "clamd") != 1 {
+	if got := fx.logs.lines(); got[0] != "" || fx.metricValue("scanner_up", "clamd") != 1 {
 		t.Errorf("the engine counts as down: %q", got)
 	}
 }

@@ -39,14 +39,14 @@ func ConfineNode(p Policy) (status host.SandboxStatus, err error) {
 	status.User, status.Root = host.UserName(os.Geteuid()), os.Geteuid() == 0
 	apply := func(key string, mode Mode, enable func() error) (enabled bool, reason string) {
 		if mode == Off {
-			return false, "node.confine." + key + " is off"
+			return false, "node.sandbox." + key + " is off"
 		}
 		enableErr := enable()
 		if enableErr == nil {
 			return true, ""
 		}
 		if mode == Require {
-			err = errors.Join(err, fmt.Errorf("node.confine.%s is required but unavailable: %w; fix the cause or set it to auto", key, enableErr))
+			err = errors.Join(err, fmt.Errorf("node.sandbox.%s is required but unavailable: %w; fix the cause or set it to auto", key, enableErr))
 		}
 		return false, enableErr.Error()
 	}

@@ -109,10 +109,10 @@ func TestDisabledOrUnavailableFeaturesAreReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, err := ConfineNode(Policy{Privileges: Off, Landlock: Auto, Seccomp: Off})
-	if err != nil || c.Landlock || !strings.Contains(c.NoLandlockReason, "blocks landlock") || c.Seccomp || c.NoSeccompReason != "node.confine.seccomp is off" {
+	if err != nil || c.Landlock || !strings.Contains(c.NoLandlockReason, "blocks landlock") || c.Seccomp || c.NoSeccompReason != "node.sandbox.seccomp is off" {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if _, err := ConfineNode(Policy{Privileges: Off, Landlock: Require, Seccomp: Off}); err == nil || !strings.HasPrefix(err.Error(), "node.confine.landlock is required") {
+	if _, err := ConfineNode(Policy{Privileges: Off, Landlock: Require, Seccomp: Off}); err == nil || !strings.HasPrefix(err.Error(), "node.sandbox.landlock is required") {
 		t.Errorf("required: %v", err)
 	}
 }

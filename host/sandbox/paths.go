@@ -32,7 +32,7 @@ func systemFiles() []string {
 func systemDirs() []string {
 	return []string{
 		"/etc", "/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage", "/sys/devices/system/cpu", "/dev/null", "/dev/urandom", // runtimes and metrics
-		"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", os.Getenv("ZONEINFO"), // for the portal.zone setting
+		"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", os.Getenv("ZONEINFO"), // for the portal.time_zone setting
 		"/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", // possible link targets of resolv.conf
 		"/run/systemd/userdb", "/var/lib/sss/mc", "/var/lib/extrausers", // for looking up the owners of local mail files
 	}

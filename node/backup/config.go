@@ -12,11 +12,11 @@ import (
 
 // Config is the "backup" section of the configuration.
 type Config struct {
-	Repo  string        `key:"repo" path:"no" default:"" doc:"The backup repository: the absolute path of an existing directory, s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX. If empty, this node makes no scheduled backups, and the backup commands need --repo."`
-	Every time.Duration `key:"every" default:"24h" reload:"yes" doc:"Interval between scheduled backups. With 0, this node makes backups only on request and after a change of its encryption key."`
-	At    string        `key:"at" default:"02:00" reload:"yes" doc:"Time of day in UTC, as HH:MM, from which the intervals are counted. An interval of 7d starts on Sunday."`
-	Keep  Retention     `key:"keep" doc:"The retention policy, which is applied after each scheduled backup. A backup is kept if any rule selects it. Days, weeks and months are in UTC, and those without a backup do not count. If all rules are 0, no backup is deleted."`
-	S3    s3.Config     `key:"s3" doc:"Access to a repository in S3-compatible object storage."`
+	Repo     string        `key:"repo" path:"no" default:"" doc:"The backup repository: the absolute path of an existing directory, s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX. If empty, this node makes no scheduled backups, and the backup commands need --repo."`
+	Interval time.Duration `key:"interval" default:"24h" reload:"yes" doc:"Interval between scheduled backups. With 0, this node makes backups only on request and after a change of its encryption key."`
+	At       string        `key:"at" default:"02:00" reload:"yes" doc:"Time of day in UTC, as HH:MM, from which the intervals are counted. An interval of 7d starts on Sunday."`
+	Keep     Retention     `key:"keep" doc:"The retention policy, which is applied after each scheduled backup. A backup is kept if any rule selects it. Days, weeks and months are in UTC, and those without a backup do not count. If all rules are 0, no backup is deleted."`
+	S3       s3.Config     `key:"s3" doc:"Access to a repository in S3-compatible object storage."`
 }
 
 // Retention is the configuration file's form of wire.BackupRetention.
@@ -51,8 +51,8 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf("s3.%w", err))
 		}
 	}
-	if c.Every != 0 && (c.Every < minInterval || c.Every > maxInterval) {
-		errs = append(errs, fmt.Errorf("every: %s is not allowed; use 1s to 366d, or 0 for no schedule", c.Every))
+	if c.Interval != 0 && (c.Interval < minInterval || c.Interval > maxInterval) {
+		errs = append(errs, fmt.Errorf("interval: %s is not allowed; use 1s to 366d, or 0 for no schedule", c.Interval))
 	}
 	if _, err := time.Parse(timeOfDay, c.At); err != nil {
 		errs = append(errs, fmt.Errorf("at: %q is not a time of day; use HH:MM in UTC, such as 02:00", c.At))
@@ -77,7 +77,7 @@ func (c Config) Dir() string {
 }
 
 // IsScheduled reports whether the node makes backups on a schedule.
-func (c Config) IsScheduled() bool { return c.Repo != "" && c.Every > 0 }
+func (c Config) IsScheduled() bool { return c.Repo != "" && c.Interval > 0 }
 
 // period is one interval of the schedule. It includes start, but not end.
 type period struct{ start, end time.Time }
@@ -88,6 +88,6 @@ func (p period) contains(t time.Time) bool { return !t.Before(p.start) && t.Befo
 func (c Config) periodAt(t time.Time) period {
 	at, _ := time.Parse(timeOfDay, c.At) // validated by Check
 	firstSunday := time.Date(1970, time.January, 4, at.Hour(), at.Minute(), 0, 0, time.UTC)
-	start := firstSunday.Add(t.Sub(firstSunday).Truncate(c.Every))
-	return period{start, start.Add(c.Every)}
+	start := firstSunday.Add(t.Sub(firstSunday).Truncate(c.Interval))
+	return period{start, start.Add(c.Interval)}
 }

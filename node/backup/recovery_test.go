@@ -101,7 +101,7 @@ func TestAFutureDatedBackupIsNotTheNewest(t *testing.T) {
 func TestABackupAfterAKeyChangeIsRetriedWithoutASchedule(t *testing.T) {
 	c := newTestCluster("a")
 	a := c.nodes[0]
-	a.cfg.Every, a.keyChanged, a.backupErr = 0, true, errors.New("disk full")
+	a.cfg.Interval, a.keyChanged, a.backupErr = 0, true, errors.New("disk full")
 	c.advance(time.Minute)
 	expectWarning(t, a, "disk full")
 	a.backupErr = nil

@@ -79,7 +79,7 @@ func (s *scheduler) run(ctx context.Context, wake <-chan struct{}) {
 }
 
 func (s *scheduler) pollInterval() time.Duration {
-	if every := s.config().Every; every > 0 {
+	if every := s.config().Interval; every > 0 {
 		return min(pollInterval, every/4)
 	}
 	return pollInterval
@@ -187,7 +187,7 @@ func (s *scheduler) fail(ctx context.Context, f failure) time.Duration {
 		return pollInterval
 	}
 	s.onFailure(operationBackup)
-	wait, limit := s.pollInterval(), min(maxRetry, max(s.config().Every, s.pollInterval()))
+	wait, limit := s.pollInterval(), min(maxRetry, max(s.config().Interval, s.pollInterval()))
 	f.at = s.now()
 	s.mu.Lock()
 	for range s.attempts {

@@ -39,7 +39,7 @@ type testNode struct {
 func newTestCluster(names ...string) *testCluster {
 	c := &testCluster{now: time.Date(2030, time.January, 1, 12, 0, 0, 0, time.UTC)}
 	for _, name := range names {
-		n := &testNode{cluster: c, cfg: Config{Repo: "/repo", Every: day, At: "02:00"}, repo: new([]wire.Backup)}
+		n := &testNode{cluster: c, cfg: Config{Repo: "/repo", Interval: day, At: "02:00"}, repo: new([]wire.Backup)}
 		n.restart(name)
 		c.nodes = append(c.nodes, n)
 	}
@@ -149,7 +149,7 @@ func TestOneNodeMakesEachBackup(t *testing.T) {
 
 func TestANodeDoesNotWaitForOneWithAnotherSchedule(t *testing.T) {
 	c := newTestCluster("a", "b", "c")
-	c.nodes[0].cfg.Repo, c.nodes[1].cfg.Every = "", 7*day
+	c.nodes[0].cfg.Repo, c.nodes[1].cfg.Interval = "", 7*day
 	c.advance(2 * day)
 	c.expect(t, "b 1 12:00", "c 2 02:00", "c 3 02:00")
 }
@@ -208,14 +208,14 @@ func TestFailuresAreRetriedWithBackoff(t *testing.T) {
 
 // Such a warning would advise an adoption even after it has been made.
 func TestTheScheduleDoesNotWarnAboutBeingACopy(t *testing.T) {
-	s := &scheduler{config: func() Config { return Config{Repo: "/repo", Every: day} }, failure: failure{err: ownership.ErrCopy}, pruneErr: ownership.ErrCopy}
+	s := &scheduler{config: func() Config { return Config{Repo: "/repo", Interval: day} }, failure: failure{err: ownership.ErrCopy}, pruneErr: ownership.ErrCopy}
 	if got := s.warnings(); len(got) > 0 {
 		t.Error(got)
 	}
 }
 
 func TestWeeklyPeriodsStartOnSunday(t *testing.T) {
-	p := Config{Every: 7 * day, At: "23:30"}.periodAt(time.Date(2030, time.January, 6, 23, 29, 0, 0, time.UTC))
+	p := Config{Interval: 7 * day, At: "23:30"}.periodAt(time.Date(2030, time.January, 6, 23, 29, 0, 0, time.UTC))
 	if got := p.start.Format("Mon Jan 2 15:04") + p.end.Format(" to Mon Jan 2"); got != "Sun Dec 30 23:30 to Sun Jan 6" {
 		t.Error(got)
 	}

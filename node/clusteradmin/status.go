@@ -54,7 +54,7 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 	out := wire.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Protocol),
 		CertificateUntil: m.NotAfter.Std(), LastContactMS: -1, DiskFree: -1}
 	if !m.Reachable {
-		out.Reasons = []string{wire.NoAnswer}
+		out.Reasons = []string{wire.MemberUnreachable}
 		if m.Reason != "" {
 			out.Reasons = append(out.Reasons, m.Reason)
 		}
@@ -93,11 +93,11 @@ func EncryptionToWire(e cluster.EncryptionStatus) *wire.Encryption {
 }
 
 // SandboxToWire converts a sandbox status to its API form. It returns nil if status is nil.
-func SandboxToWire(status *host.SandboxStatus) *wire.Confinement {
+func SandboxToWire(status *host.SandboxStatus) *wire.Sandbox {
 	if status == nil {
 		return nil
 	}
-	return &wire.Confinement{
+	return &wire.Sandbox{
 		User:          status.User,
 		Root:          status.Root,
 		Capabilities:  status.Capabilities,

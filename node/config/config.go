@@ -58,7 +58,7 @@ type Config struct {
 	Delivery delivery.Config    `key:"delivery" doc:"SMTP delivery to customers' servers (push) and to remote domains (outbound)."`
 	Mailbox  mailbox.Config     `key:"mailbox" doc:"POP3 and IMAP access to customers' mail. See doc/howto/customers.md."`
 	Mirror   mirror.Config      `key:"mirror" doc:"MailMirror keeps encrypted copies of a domain's mail for resending. See doc/howto/mirror.md."`
-	Port25   enforcer.Config    `key:"access" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
+	Port25   enforcer.Config    `key:"port25" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
 	Bounce   bounce.Config      `key:"bounce" doc:"Bounces and other delivery status notifications (DSN, RFC 3464)."`
 	API      api.Config         `key:"api" doc:"The HTTP API, which serves the command line, hooks, the portal and metrics. The admin socket in the data directory is always enabled."`
 
@@ -70,7 +70,7 @@ type Config struct {
 
 	Events webhook.Config `key:"events" doc:"Account event feeds and webhooks. Use the same settings on all nodes. See doc/reference/api.md."`
 
-	Auth auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
+	Auth auth.Config `key:"auth" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
 
 	Backup backup.Config `key:"backup" doc:"Scheduled, incremental backups. In a cluster, one of the nodes that have a repository makes each backup. See doc/howto/backup.md."`
 
@@ -158,7 +158,7 @@ type Node struct {
 	Name               string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster. It can be changed only while the node has no peers."`
 	DataDir            string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
 	User               string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
-	Sandbox            Sandbox       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
+	Sandbox            Sandbox       `key:"sandbox" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
 	Hostname           string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
 	ProviderDomains    []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
 	RecipientDelimiter string        `key:"recipient_delimiter" default:"+" doc:"Characters that separate a tag from the local part of an address, such as \"+-\". anna+tag is treated like anna unless it has a mailbox, forward, route or list entry of its own. If empty, addresses have no tags."`
@@ -187,7 +187,7 @@ type LowSpace struct {
 	HardBytes     mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
 	SoftInodes    int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is deferred. 0 disables the check. Ignored if the file system does not report inodes."`
 	HardInodes    int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops processing mail. 0 disables the check."`
-	CheckInterval time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"Interval between free space checks."`
+	CheckInterval time.Duration `key:"check_interval" default:"2s" reload:"yes" doc:"Interval between free space checks."`
 }
 
 // Cluster holds this node's settings for membership in a multi-node cluster.
@@ -196,7 +196,7 @@ type Cluster struct {
 	Advertise       string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
 	Site            string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
 	Learner         bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A change requires a restart."`
-	ElectionTimeout time.Duration `key:"election" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
+	ElectionTimeout time.Duration `key:"election_timeout" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 
 // AdvertisedAddr returns the address at which other nodes reach this node.
@@ -222,7 +222,7 @@ func (c Cluster) check(errs *validator) {
 	if err := membership.CheckSite(c.Site); err != nil {
 		errs.failIf(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSiteBytes)
 	}
-	errs.durationRange("cluster.election", c.ElectionTimeout, 50*time.Millisecond, time.Hour)
+	errs.durationRange("cluster.election_timeout", c.ElectionTimeout, 50*time.Millisecond, time.Hour)
 }
 
 // Raft holds the settings of the Raft log.
@@ -230,8 +230,8 @@ type Raft struct {
 	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
 	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
-	RetainBytes   mail.Size     `key:"keep_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
-	Retention     time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
+	RetainBytes   mail.Size     `key:"retention_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
+	Retention     time.Duration `key:"retention_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then fetches the mail that it lacks, and a snapshot of the other data."`
 }
 
 // Store holds the settings of the state store.
@@ -291,14 +291,14 @@ func (n Node) Check() error {
 	errs.failIf(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
 	errs.failIf(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
 		"%d must not exceed soft_inodes (%d)", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
-	errs.durationRange("low_space.check_every", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
+	errs.durationRange("low_space.check_interval", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
 	n.Cluster.check(&errs)
 	n.Encryption.check(&errs)
 	errs.durationRange("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)
 	errs.durationRange("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
 	errs.sizeRange("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
-	errs.sizeRange("raft.keep_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
-	errs.durationRange("raft.keep_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
+	errs.sizeRange("raft.retention_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
+	errs.durationRange("raft.retention_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
 	store := n.StoreSizes(0)
 	errs.sizeRange("store.cache_size", store.CacheSize, 1<<20, 1<<40)
 	errs.sizeRange("store.memtable_size", store.MemtableSize, 1<<20, 1<<30)
@@ -308,26 +308,26 @@ func (n Node) Check() error {
 
 // Spool is the configuration file's form of spool.Settings.
 type Spool struct {
-	Retry            time.Duration `key:"retry" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
-	SweepInterval    time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
+	Retry            time.Duration `key:"retry_interval" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
+	SweepInterval    time.Duration `key:"sweep_interval" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
 	LoginWindow      time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. Logins within it are only recorded. With 0, every login triggers a delivery."`
-	OutboundRetryMin time.Duration `key:"out_retry_first" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
-	OutboundRetryMax time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
-	OutboundLifetime time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
-	StageTTL         time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
-	TrashRetention   time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
+	OutboundRetryMin time.Duration `key:"outbound_retry_min" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
+	OutboundRetryMax time.Duration `key:"outbound_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
+	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
+	StageTTL         time.Duration `key:"incomplete_body_ttl" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
+	TrashRetention   time.Duration `key:"trash_retention" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
 }
 
 // History holds the settings of the message history.
 type History struct {
-	Retention time.Duration `key:"life" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
+	Retention time.Duration `key:"retention" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
 	Subjects  bool          `key:"subjects" default:"false" reload:"yes" doc:"Record the subject of each message in the history, and let users who may read mail see and search it. Subjects are personal data. Turning this off hides the recorded ones until they expire. Use the same value on every node."`
 }
 
 // Check validates the history section.
 func (h History) Check() error {
 	var errs validator
-	errs.durationRange("life", h.Retention, time.Hour, 10*365*24*time.Hour)
+	errs.durationRange("retention", h.Retention, time.Hour, 10*365*24*time.Hour)
 	return errors.Join(errs...)
 }
 
@@ -344,14 +344,14 @@ func (s Spool) Settings() spool.Settings {
 func (s Spool) Check() error {
 	const day = 24 * time.Hour
 	var errs validator
-	errs.durationRange("retry", s.Retry, time.Second, 7*day)
-	errs.durationRange("sweep", s.SweepInterval, time.Minute, 7*day)
+	errs.durationRange("retry_interval", s.Retry, time.Second, 7*day)
+	errs.durationRange("sweep_interval", s.SweepInterval, time.Minute, 7*day)
 	errs.durationRange("login_window", s.LoginWindow, 0, 7*day)
-	errs.durationRange("out_retry_first", s.OutboundRetryMin, time.Second, day)
-	errs.durationRange("out_retry_max", s.OutboundRetryMax, s.OutboundRetryMin, 7*day)
-	errs.durationRange("out_life", s.OutboundLifetime, time.Minute, 365*day)
-	errs.durationRange("stage_life", s.StageTTL, time.Minute, 7*day)
-	errs.durationRange("trash_life", s.TrashRetention, 0, 365*day)
+	errs.durationRange("outbound_retry_min", s.OutboundRetryMin, time.Second, day)
+	errs.durationRange("outbound_retry_max", s.OutboundRetryMax, s.OutboundRetryMin, 7*day)
+	errs.durationRange("outbound_queue_lifetime", s.OutboundLifetime, time.Minute, 365*day)
+	errs.durationRange("incomplete_body_ttl", s.StageTTL, time.Minute, 7*day)
+	errs.durationRange("trash_retention", s.TrashRetention, 0, 365*day)
 	return errors.Join(errs...)
 }
 
@@ -361,7 +361,7 @@ type Quota struct {
 	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
 }
 
-// Limits converts q to directory.Limits. The caller must set SessionLifetime, which comes from login.session_life.
+// Limits converts q to directory.Limits. The caller must set SessionLifetime, which comes from login.session_ttl.
 func (q Quota) Limits() directory.Limits {
 	return directory.Limits{Quota: int64(q.Default), QuotaFiltered: int64(q.Filtered)}
 }

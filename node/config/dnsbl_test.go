@@ -33,10 +33,10 @@ func TestTheKeyOfADNSListIsNeverShown(t *testing.T) {
 
 func TestAnErrorInADNSListNamesItsFullKeyOnce(t *testing.T) {
 	for list, want := range map[string]string{
-		"{zone: zen}":          "filter.ask.dnsbl[0].zone:",
-		"{zone_file: missing}": "filter.ask.dnsbl[0].zone_file:",
+		"{zone: zen}":          "filter.lookups.dnsbl[0].zone:",
+		"{zone_file: missing}": "filter.lookups.dnsbl[0].zone_file:",
 	} {
-		_, err := loadYAML(t, "filter:\n  ask:\n    dnsbl: ["+list+"]\n")
+		_, err := loadYAML(t, "filter:\n  lookups:\n    dnsbl: ["+list+"]\n")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Count(err.Error(), "dnsbl[0]") != 1 {
 			t.Errorf("%s: %v; want one error for %s", list, err, want)
 		}

@@ -13,10 +13,10 @@ var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TEST_.
 
 // loadEnv applies the environment variables, which override the file.
 func (l *loader) loadEnv() {
-	tree := map[string]any{}
+	tree, assigned := map[string]any{}, assignments{}
 	var names []string
-	for _, k := range l.schema.keys {
-		names = append(names, strings.ToLower(k.env))
+	for name := range l.schema.byEnv {
+		names = append(names, strings.ToLower(name))
 	}
 	slices.Sort(names)
 	env := slices.Clone(l.opts.Environ)
@@ -31,12 +31,12 @@ func (l *loader) loadEnv() {
 		if k == nil {
 			hint := "see doc/reference/config.md for valid names"
 			if best := closestName(name, names); best != "" {
-				hint = "did you mean " + strings.ToUpper(best) + "?"
+				hint = "did you mean " + l.schema.byEnv[strings.ToUpper(best)].env + "?"
 			}
 			l.addProblem("environment "+name, "", "unknown variable; "+hint)
 			continue
 		}
-		setPath(tree, k.path, l.parseString(k, "environment "+name, value))
+		setPath(tree, k.path, l.assignString(assigned, k, name, "environment "+name, value))
 	}
 	if err := l.layers.MergeConfigMap(tree); err != nil {
 		l.addProblem("environment", "", err.Error())
@@ -71,7 +71,7 @@ var (
 )
 
 // isServiceVar reports whether Kubernetes set the variable. Its name may collide with a setting: a service named
-// bsmtpd-delivery-out produces BSMTPD_DELIVERY_OUT_PORT=tcp://10.0.0.1:25.
+// bsmtpd-delivery-outbound produces BSMTPD_DELIVERY_OUTBOUND_PORT=tcp://10.0.0.1:25.
 func (s kubeServices) isServiceVar(name, value string) bool {
 	return slices.ContainsFunc(s, func(base string) bool {
 		rest, ok := strings.CutPrefix(name, base+"_")

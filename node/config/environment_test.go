@@ -34,10 +34,10 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 }
 
 func TestUserVariablesAreNotMistakenForServiceVariables(t *testing.T) {
-	env := append(serviceLinks("bsmtpd-delivery-out", "10.96.0.7"), serviceLinks("bsmtpd-members", "10.96.0.8")...)
+	env := append(serviceLinks("bsmtpd-delivery-outbound", "10.96.0.7"), serviceLinks("bsmtpd-members", "10.96.0.8")...)
 	for i, v := range env {
-		if strings.HasPrefix(v, "BSMTPD_DELIVERY_OUT_PORT=") {
-			env[i] = "BSMTPD_DELIVERY_OUT_PORT=2525" // the pod's own variable overrides the service's
+		if strings.HasPrefix(v, "BSMTPD_DELIVERY_OUTBOUND_PORT=") {
+			env[i] = "BSMTPD_DELIVERY_OUTBOUND_PORT=2525" // the pod's own variable overrides the service's
 		}
 	}
 	c, err := Load(Options{Environ: env})

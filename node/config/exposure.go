@@ -41,7 +41,7 @@ func ExposureWarnings(c *Config, listenAddrs map[string][]string) (warnings []st
 			listener = "the load balancers in mailbox.proxies"
 		}
 		if listener != "" {
-			warnings = append(warnings, fmt.Sprintf("%s accepts passwords without TLS from the public network %s on %s; remove that network from mailbox.clear_from", protocol, plaintextFrom[i], listener))
+			warnings = append(warnings, fmt.Sprintf("%s accepts passwords without TLS from the public network %s on %s; remove that network from mailbox.plaintext_auth_networks", protocol, plaintextFrom[i], listener))
 		}
 	}
 	return warnings

@@ -6,7 +6,7 @@ import (
 )
 
 func TestExposureWarningsNameTheSetting(t *testing.T) {
-	const metrics, tls, clearFrom = "api.metrics_require_token", "api.tls_cert", "mailbox.clear_from"
+	const metrics, tls, clearFrom = "api.metrics_require_token", "api.tls_cert", "mailbox.plaintext_auth_networks"
 	clearNetworks := func(networks ...string) func(*Config) {
 		return func(c *Config) { c.Mailbox.PlaintextFrom = networks }
 	}

@@ -104,9 +104,9 @@ func HasSettings(file []byte) bool {
 // inheritedKeys are the settings that a node takes over from the member that admits it. None of them names a file,
 // a command or a local address.
 var inheritedKeys = []string{
-	"node.provider_domains", "node.cluster.election", "smtpd.postmaster", "smtpd.max_message",
-	"relay.sign.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts",
-	"portal.enabled", "portal.name", "portal.url", "portal.require_factor",
+	"node.provider_domains", "node.cluster.election_timeout", "smtpd.postmaster", "smtpd.max_message",
+	"relay.dkim.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts",
+	"portal.enabled", "portal.name", "portal.url", "portal.require_2fa",
 	"acme.directory", "acme.email", "acme.names", "acme.eab_key_id", "acme.eab_key",
 }
 
@@ -124,7 +124,7 @@ func isCopiedIndirectly(path string) bool {
 }
 
 // Inheritance is the part of a member's configuration that "bsmtpd quickstart --join" copies to a new node. It
-// contains secrets.
+// contains secrets. Keys have their old names, because the new node may run the previous release.
 type Inheritance struct {
 	Settings      map[string]string `json:"settings"` // values that differ from the default, as in Options.Flags
 	RADIUSListen  string            `json:"radius_listen"`
@@ -149,17 +149,17 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 			continue
 		}
 		if !isInherited(k.path) {
-			in.Omitted = append(in.Omitted, k.path)
+			in.Omitted = append(in.Omitted, oldPath(k.path))
 			continue
 		}
 		n := compactNode(k, v)
-		in.Settings[k.path] = n.Value
+		in.Settings[oldPath(k.path)] = n.Value
 		if n.Kind == yaml.SequenceNode {
 			text, err := yaml.Marshal(n)
 			if err != nil {
 				return in, err
 			}
-			in.Settings[k.path] = strings.TrimSpace(string(text))
+			in.Settings[oldPath(k.path)] = strings.TrimSpace(string(text))
 		}
 	}
 	for _, client := range c.Login.Radius.Clients {
@@ -174,7 +174,9 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 // KnownSettings returns the inherited settings, without any that this build does not have or does not inherit.
 func (in Inheritance) KnownSettings() map[string]string {
 	known := map[string]string{}
-	maps.Copy(known, in.Settings)
+	for path, value := range in.Settings {
+		known[CurrentPath(path)] = value
+	}
 	maps.DeleteFunc(known, func(path, _ string) bool { return configSchema.keys[path] == nil || !isInherited(path) })
 	return known
 }
@@ -183,7 +185,7 @@ func (in Inheritance) KnownSettings() map[string]string {
 func (in Inheritance) MissingFrom(c *Config) (missing []string) {
 	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
 	for _, k := range configSchema.keysInOrder() {
-		if slices.Contains(in.Omitted, k.path) && reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
+		if slices.Contains(in.Omitted, oldPath(k.path)) && reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
 			missing = append(missing, k.path)
 		}
 	}

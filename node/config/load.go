@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -231,46 +232,62 @@ func setPath(tree map[string]any, path string, s *setting) {
 	tree[parts[len(parts)-1]] = s
 }
 
-// walk traverses a YAML mapping according to the schema, and reports unknown and duplicate keys. It calls visit
-// with the name node and value node of each known key.
+// walk traverses a YAML mapping according to the schema, and reports unknown, duplicate and conflicting keys. It
+// calls visit with the name node and value node of each known key.
 func (s *schema) walk(n *yaml.Node, visit func(k *key, keyNode, value *yaml.Node), report reportFunc) {
-	s.walkSection(s.sections[0], n, visit, report)
+	w := walker{s, visit, report, assignments{}}
+	w.walkSection(s.sections[0], "", n)
 }
 
-func (s *schema) walkSection(sec *section, n *yaml.Node, visit func(k *key, keyNode, value *yaml.Node), report reportFunc) {
+// walker holds the state of one call to walk.
+type walker struct {
+	*schema
+	visit    func(k *key, keyNode, value *yaml.Node)
+	report   reportFunc
+	assigned assignments
+}
+
+// walkSection traverses sec, whose path the document spells as written.
+func (w walker) walkSection(sec *section, written string, n *yaml.Node) {
 	n = resolveAlias(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
 		return // a section whose keys are all commented out
 	}
 	if n.Kind != yaml.MappingNode {
-		report(n, sec.path, fmt.Sprintf("expected a section, found %s; valid keys: %s", describeNode(n), strings.Join(sec.names, ", ")))
+		w.report(n, sec.path, fmt.Sprintf("expected a section, found %s; valid keys: %s", describeNode(n), strings.Join(sec.names, ", ")))
 		return
 	}
 	seen := map[string]bool{}
 	for i := 0; i < len(n.Content); i += 2 {
 		keyNode, value := n.Content[i], n.Content[i+1]
-		path := strings.TrimPrefix(sec.path+"."+keyNode.Value, ".")
-		switch {
+		name, spelling := sec.currentName(keyNode.Value), joinPath(written, keyNode.Value)
+		path := joinPath(sec.path, name)
+		switch k := w.keys[path]; {
 		case seen[keyNode.Value]:
-			report(keyNode, path, "duplicate key; remove one")
-		case s.keys[path] != nil && slices.Contains(sec.names, keyNode.Value):
-			visit(s.keys[path], keyNode, value)
-		case s.sectionByPath[path] != nil && slices.Contains(sec.names, keyNode.Value):
-			s.walkSection(s.sectionByPath[path], value, visit, report)
+			w.report(keyNode, path, "duplicate key; remove one")
+		case !slices.Contains(sec.names, name):
+			w.report(keyNode, path, w.unknownKeyMessage(sec, name))
+		case k == nil:
+			w.walkSection(w.sectionByPath[path], spelling, value)
 		default:
-			report(keyNode, path, s.unknownKeyMessage(sec, keyNode.Value))
+			if err := w.assigned.add(k, spelling, func(v reflect.Value, report reportFunc) { decodeNode(v, value, k, report) }); err != nil {
+				w.report(keyNode, path, err.Error())
+			}
+			w.visit(k, keyNode, value)
 		}
 		seen[keyNode.Value] = true
 	}
 }
 
 // unknownKeyMessage returns the error message for an unknown key in sec. It may suggest a key of another section.
+// For a misspelled or misplaced old name, it suggests the current one.
 func (s *schema) unknownKeyMessage(sec *section, name string) string {
-	if closestName(name, sec.names) == "" {
-		for _, other := range s.sections {
-			if other != sec && slices.Contains(other.names, name) {
-				return fmt.Sprintf("unknown key; did you mean %q?", strings.TrimPrefix(other.path+"."+name, "."))
-			}
+	if best := closestName(name, slices.Concat(sec.names, slices.Sorted(maps.Keys(sec.aliases)))); best != "" {
+		return suggestKey(sec.currentName(best), sec.names)
+	}
+	for _, other := range s.sections {
+		if current := other.currentName(name); other != sec && slices.Contains(other.names, current) {
+			return fmt.Sprintf("unknown key; did you mean %q?", joinPath(other.path, current))
 		}
 	}
 	return suggestKey(name, sec.names)
@@ -302,18 +319,12 @@ func (l *loader) syntaxProblem(err error) Problem {
 
 // loadFlags applies the flags, which override all other sources.
 func (l *loader) loadFlags() {
-	var paths []string
-	for path := range l.opts.Flags {
-		paths = append(paths, path)
-	}
-	slices.Sort(paths)
-	for _, path := range paths {
+	assigned := assignments{}
+	for _, written := range slices.Sorted(maps.Keys(l.opts.Flags)) {
+		path := CurrentPath(written)
 		k := l.schema.keys[path]
 		if k == nil {
-			parent, name := "", path
-			if dot := strings.LastIndexByte(path, '.'); dot >= 0 {
-				parent, name = path[:dot], path[dot+1:]
-			}
+			parent, name := splitPath(path)
 			text := suggestKey(path, l.schema.sections[0].names)
 			if sec := l.schema.sectionByPath[parent]; sec != nil {
 				text = l.schema.unknownKeyMessage(sec, name)
@@ -321,10 +332,18 @@ func (l *loader) loadFlags() {
 			l.addProblem("flag", path, text)
 			continue
 		}
-		if s := l.parseString(k, "flag", l.opts.Flags[path]); s != nil {
+		if s := l.assignString(assigned, k, written, "flag", l.opts.Flags[written]); s != nil {
 			l.layers.Set(path, s)
 		}
 	}
+}
+
+// assignString is parseString for a source that may set k under several names. name is the one that has this text.
+func (l *loader) assignString(assigned assignments, k *key, name, source, text string) *setting {
+	if err := assigned.add(k, name, func(v reflect.Value, report reportFunc) { decodeString(v, text, k, report) }); err != nil {
+		l.addProblem(source, k.path, err.Error())
+	}
+	return l.parseString(k, source, text)
 }
 
 func (l *loader) parseString(k *key, source, text string) *setting {

@@ -92,8 +92,8 @@ func TestDefaultsAreAConfigurationThatWorks(t *testing.T) {
 
 func TestLaterSourceWins(t *testing.T) {
 	o := Options{
-		FS: fsWithFile(t, "c.yaml", "spool: {retry: 1m, sweep: 1h, login_window: 3m}\nnode: {name: file}\n"), File: "c.yaml",
-		Environ: []string{"PATH=/bin", "BSMTPD_SPOOL_SWEEP=2h", "BSMTPD_SPOOL_LOGIN_WINDOW=4m", "BSMTPD_CONFIG=c.yaml",
+		FS: fsWithFile(t, "c.yaml", "spool: {retry_interval: 1m, sweep_interval: 1h, login_window: 3m}\nnode: {name: file}\n"), File: "c.yaml",
+		Environ: []string{"PATH=/bin", "BSMTPD_SPOOL_SWEEP_INTERVAL=2h", "BSMTPD_SPOOL_LOGIN_WINDOW=4m", "BSMTPD_CONFIG=c.yaml",
 			"BSMTPD_NODE_PROVIDER_DOMAINS=one.example, two.example", "BSMTPD_PORT_25_TCP=tcp://10.0.0.1:25"},
 		Flags: map[string]string{"spool.login_window": "5m", "quota.default": "30MiB"},
 	}
@@ -113,15 +113,15 @@ func TestLaterSourceWins(t *testing.T) {
 
 func TestEnvAndFlagErrorsNameTheirSource(t *testing.T) {
 	_, err := Load(Options{
-		Environ: []string{"BSMTPD_SPOOL_RETRY=soon", "BSMTPD_SPOOL_RETYR=1m", "BSMTPD_QUOTA_DEFAULT=0"},
-		Flags:   map[string]string{"node.nmae": "a", "spol.retry": "1m", "spool.sweep": "1s"},
+		Environ: []string{"BSMTPD_SPOOL_RETRY_INTERVAL=soon", "BSMTPD_SPOOL_RETYR=1m", "BSMTPD_QUOTA_DEFAULT=0"},
+		Flags:   map[string]string{"node.nmae": "a", "spol.retry": "1m", "spool.sweep_interval": "1s"},
 	})
 	want := []string{
-		`environment BSMTPD_SPOOL_RETRY: spool.retry: "soon" is not a duration; use a value such as 30s, 20m, 4h or 5d`,
-		`environment BSMTPD_SPOOL_RETYR: unknown variable; did you mean BSMTPD_SPOOL_RETRY?`,
+		`environment BSMTPD_SPOOL_RETRY_INTERVAL: spool.retry_interval: "soon" is not a duration; use a value such as 30s, 20m, 4h or 5d`,
+		`environment BSMTPD_SPOOL_RETYR: unknown variable; did you mean BSMTPD_SPOOL_RETRY_INTERVAL?`,
 		`flag: node.nmae: unknown key; did you mean "name"?`,
 		`flag: spol.retry: unknown key; valid keys: `,
-		`flag: spool.sweep: 1s is out of range; use 1m to 7d`,
+		`flag: spool.sweep_interval: 1s is out of range; use 1m to 7d`,
 		`environment BSMTPD_QUOTA_DEFAULT: quota.default: 0B is out of range; use 1B to 1024TiB`,
 	}
 	if err == nil {

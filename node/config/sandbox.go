@@ -19,7 +19,7 @@ type Sandbox struct {
 
 func (s Sandbox) check(errs *validator) {
 	for _, option := range [][2]string{{"privileges", s.Privileges}, {"landlock", s.Landlock}, {"seccomp", s.Seccomp}} {
-		errs.failIf(option[1] != "auto" && option[1] != "require" && option[1] != "off", "confine."+option[0], "invalid value %q; use auto, require or off", option[1])
+		errs.failIf(option[1] != "auto" && option[1] != "require" && option[1] != "off", "sandbox."+option[0], "invalid value %q; use auto, require or off", option[1])
 	}
 }
 

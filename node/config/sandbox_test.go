@@ -39,7 +39,7 @@ func TestPathsAreFoundInListsAndBelowTheDataDirectory(t *testing.T) {
 		got = append(got, [3]string{p.Key, p.Name, string(p.Access)})
 	}
 	want := [][3]string{
-		{"node.data_dir", "/srv/mail", "write"}, {"node.confine.read", "/a", "read"}, {"node.confine.read", "/b", "read"},
+		{"node.data_dir", "/srv/mail", "write"}, {"node.sandbox.read", "/a", "read"}, {"node.sandbox.read", "/b", "read"},
 		{"login.radius.clients[1].secret_file", "/etc/nas", "read"}, {"login.files.dir", "/srv/mail/logins", "drop"}, {"api.token_file", "/etc/tokens", "read"},
 	}
 	if !slices.Equal(got, want) {

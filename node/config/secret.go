@@ -19,7 +19,7 @@ const maxSecretBytes = 64 << 10
 
 // dnsblKey is the key of the DNS lists, whose zones may contain an access key. It is also a prefix of the key of
 // the domain lists.
-const dnsblKey = "filter.ask.dnsbl"
+const dnsblKey = "filter.lookups.dnsbl"
 
 // privateFileKey matches the keys that name files that must not be world-readable.
 var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file|credentials_file)$`)
@@ -126,8 +126,8 @@ func (l *loader) warnings(c *Config) (out []string) {
 	if key := c.Mailbox.KeyRequiringTLS(); key != "" && c.Mailbox.TLSCert == "" && !c.hasDefaultCert() {
 		out = append(out, "mailbox."+key+": customers cannot log in without a TLS certificate; set mailbox.tls_cert and mailbox.tls_key")
 	}
-	if c.Backup.IsScheduled() && c.Node.MaxBackupAge > 0 && c.Backup.Every >= c.Node.MaxBackupAge {
-		out = append(out, "backup.every: the interval is not shorter than node.max_backup_age, so each backup is reported as overdue; raise node.max_backup_age")
+	if c.Backup.IsScheduled() && c.Node.MaxBackupAge > 0 && c.Backup.Interval >= c.Node.MaxBackupAge {
+		out = append(out, "backup.interval: the interval is not shorter than node.max_backup_age, so each backup is reported as overdue; raise node.max_backup_age")
 	}
 	if l.inlineSecret != "" && l.isWorldAccessible(l.opts.File) {
 		out = append(out, fmt.Sprintf("%s is world-readable and contains a secret (%s); %s", l.opts.File, l.inlineSecret, l.accessAdvice(l.opts.File)))

@@ -28,7 +28,7 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 		{"a secret that all know and can read", strings.ReplaceAll(customSecret, "5ecret", "testing123"), 0o644, nil, []string{known, readable}},
 		{"a relay with no way to log in", customSecret + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"cannot log in at the advertised address without a TLS certificate"}},
 		{"POP3 with no way to log in", customSecret + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: customers cannot log in"}},
-		{"POP3 for the provider's own lines", customSecret + "mailbox: {pop3: {listen: [':110']}, clear_from: [192.0.2.0/24]}\n", 0o640, nil, nil},
+		{"POP3 for the provider's own lines", customSecret + "mailbox: {pop3: {listen: [':110']}, plaintext_auth_networks: [192.0.2.0/24]}\n", 0o640, nil, nil},
 		{"no RADIUS", "login: {radius: {listen: ''}}\n", 0o644, nil, nil},
 		{"no configuration", "", 0, nil, nil},
 		{"no file, and the secret said", "", 0, map[string]string{"login.radius.clients": "[{network: 127.0.0.1, secret: testing123}]"}, []string{known}},

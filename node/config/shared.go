@@ -14,15 +14,15 @@ import (
 var (
 	// localSettings describe the node's identity, host or capacity, and are not compared.
 	localSettings = []string{
-		"node.name", "node.hostname", "node.user", "node.local_settings", "node.check_dns", "node.gc_percent", "node.confine",
+		"node.name", "node.hostname", "node.user", "node.local_settings", "node.check_dns", "node.gc_percent", "node.sandbox",
 		"node.log", "node.low_space", "node.raft", "node.store", "node.encryption",
 		"node.cluster.listen", "node.cluster.advertise", "node.cluster.site", "node.cluster.learner",
 		"*.max_connections", "*.stop_timeout", "*.resolver", "*.resolvers", "*.proxies",
-		"smtpd.spill_at", "smtpd.max_body_memory", "relay.pool", "relay.pickup", "login.radius.workers", "login.radius.queue",
-		"filter.rspamd.connections", "filter.rspamd.waiting", "filter.clamd.connections", "filter.clamd.waiting",
-		"filter.milters.connections", "filter.milters.waiting",
-		"delivery.sessions", "delivery.max_waiting", "delivery.connecting", "delivery.bandwidth", "delivery.source_addresses",
-		"delivery.public_addresses", "access.test.source", "bounce.parallel", "signin.checks", "backup.every", "backup.s3",
+		"smtpd.body_buffer_size", "smtpd.max_body_memory", "relay.pool", "relay.pickup", "login.radius.workers", "login.radius.queue",
+		"filter.rspamd.connections", "filter.rspamd.max_waiting", "filter.clamd.connections", "filter.clamd.max_waiting",
+		"filter.milters.connections", "filter.milters.max_waiting",
+		"delivery.sessions", "delivery.max_waiting", "delivery.max_connecting", "delivery.bandwidth", "delivery.source_addresses",
+		"delivery.public_addresses", "port25.test.source", "bounce.parallel", "auth.max_concurrent_checks", "backup.interval", "backup.s3",
 		"acme.challenges", "acme.listen", "acme.listen_tls", "acme.https", "acme.eab_key_id", "acme.eab_key",
 		"objects.access_key", "objects.secret_key", "objects.cache_size",
 	}
@@ -33,10 +33,11 @@ var (
 		"filter.rspamd.address", "filter.clamd.address", "filter.milters.address",
 	}
 	// orderedSettings are the lists whose order changes what happens to mail.
-	orderedSettings = []string{"delivery.smarthost_rules", "delivery.replies", "filter.milters"}
+	orderedSettings = []string{"delivery.smarthost_rules", "delivery.reply_rules", "filter.milters"}
 )
 
-// publishedSettings are in the status of every member, even if they are equal. Their text is a stable interface.
+// publishedSettings are in the status of every member, even if they are equal. Their keys and text are a stable
+// interface.
 var publishedSettings = map[string]func(*Config) string{
 	"delivery.smarthost": func(c *Config) string {
 		smarthost, _ := c.Delivery.DefaultSmarthost() // the configuration is valid
@@ -71,9 +72,13 @@ func (c *Config) Shared(apiTokens []string) Shared {
 		}
 	}
 	out["api.token_file"] = digest(joinSorted(apiTokens))
+	var local []string
+	for _, path := range c.Node.LocalSettings {
+		local = append(local, CurrentPath(path))
+	}
 	maps.DeleteFunc(out, func(path, _ string) bool {
 		unused := c.Backup.Repo == "" && strings.HasPrefix(path, "backup.") // not every node needs a repository
-		return unused || matchesAny(c.Node.LocalSettings, path)
+		return unused || matchesAny(local, path)
 	})
 	return out
 }
@@ -189,7 +194,8 @@ func Compare(nodes []Shared) []map[string]string {
 // checkLocalSettings validates node.local_settings.
 func (c Config) checkLocalSettings(errs *validator) {
 	for _, path := range c.Node.LocalSettings {
-		known := configSchema.keys[path] != nil || path != "" && configSchema.sectionByPath[path] != nil
+		current := CurrentPath(path)
+		known := configSchema.keys[current] != nil || path != "" && configSchema.sectionByPath[current] != nil
 		errs.failIf(!known, "node.local_settings", "%q is neither a setting nor a section; use a name such as smtpd.greet_wait or portal", path)
 	}
 }

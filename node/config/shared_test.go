@@ -12,10 +12,10 @@ import (
 func TestCompareNamesDifferencesWithoutSecrets(t *testing.T) {
 	const hidden = "value 1 (hidden) / value 2 (hidden)"
 	for _, c := range []struct{ key, a, b, want string }{
-		{"spool.retry", "20m", "30m", "20m / 30m"},
-		{"spool.retry", "1h", "60m", ""},
+		{"spool.retry_interval", "20m", "30m", "20m / 30m"},
+		{"spool.retry_interval", "1h", "60m", ""},
 		{"smtpd.max_message", "50MB", "20MiB", "47.7MiB / 20MiB"},
-		{"filter.trusted", "192.0.2.0/24,198.51.100.0/24", "198.51.100.0/24,192.0.2.0/24", ""},
+		{"filter.trusted_networks", "192.0.2.0/24,198.51.100.0/24", "198.51.100.0/24,192.0.2.0/24", ""},
 		{"node.hostname", "mx1.provider.example", "mx2.provider.example", ""},
 		{"backup.keep.daily", "3", "4", ""},
 		{"acme.names", "mail.provider.example", "", "mail.provider.example / "},

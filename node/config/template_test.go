@@ -13,7 +13,7 @@ import (
 // The unmodified template yields the defaults, and so does the template with every key uncommented.
 func TestTheCommentedFileSetsNothing(t *testing.T) {
 	text := Template()
-	key := regexp.MustCompile(`(?m)^( *)#([a-z_]+:)`)
+	key := regexp.MustCompile(`(?m)^( *)#([a-z0-9_]+:)`)
 	uncommented := key.ReplaceAllString(text, "$1$2")
 	if n := len(key.FindAllString(text, -1)); n != len(configSchema.keys) {
 		t.Errorf("%d keys appear in the file; there are %d", n, len(configSchema.keys))

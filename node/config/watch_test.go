@@ -84,15 +84,15 @@ func (w *watchFixture) expect(want ...string) {
 
 func TestAChangedFileTakesEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watchFile(t, "spool: {retry: 20m}\n")
-		w.write("spool: {retry: 10m}\nnode: {name: other}\n")
+		w := watchFile(t, "spool: {retry_interval: 20m}\n")
+		w.write("spool: {retry_interval: 10m}\nnode: {name: other}\n")
 		w.notify()
 		w.waitDebounce()
-		w.expect("[spool.retry] [node.name]")
+		w.expect("[spool.retry_interval] [node.name]")
 		if w.last.Spool.Retry != 10*time.Minute || w.last.Node.Name != "node1" {
 			t.Errorf("retry %v, name %s: want the new one of what is live, the old one of the rest", w.last.Spool.Retry, w.last.Node.Name)
 		}
-		w.write("spool: {retry: 10m}\nnode: {name: node1}\n")
+		w.write("spool: {retry_interval: 10m}\nnode: {name: node1}\n")
 		w.notify()
 		w.waitDebounce()
 		w.expect("[] []") // a restart is no longer needed
@@ -101,30 +101,30 @@ func TestAChangedFileTakesEffect(t *testing.T) {
 
 func TestABadFileChangesNothingAndIsReportedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watchFile(t, "spool: {retry: 20m}\n")
-		w.write("spool: {retry: soon}\n")
+		w := watchFile(t, "spool: {retry_interval: 20m}\n")
+		w.write("spool: {retry_interval: soon}\n")
 		for range 3 {
 			w.notify()
 			w.waitDebounce()
 		}
 		w.expect()
-		if n := strings.Count(w.log.String(), "c.yaml:1: spool.retry"); n != 1 {
+		if n := strings.Count(w.log.String(), "c.yaml:1: spool.retry_interval"); n != 1 {
 			t.Errorf("logged %d times:\n%s", n, w.log.String())
 		}
-		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "a restart would fail: c.yaml:1: spool.retry") {
+		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "a restart would fail: c.yaml:1: spool.retry_interval") {
 			t.Errorf("warnings = %q", got)
 		}
-		w.write("spool: {retry: 5m}\n")
+		w.write("spool: {retry_interval: 5m}\n")
 		w.notify()
 		w.waitDebounce()
-		w.expect("[spool.retry] []")
+		w.expect("[spool.retry_interval] []")
 	})
 }
 
 // Saving the file on a full disk can leave it empty. That must not reset the settings.
 func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watchFile(t, "spool: {retry: 10m}\n")
+		w := watchFile(t, "spool: {retry_interval: 10m}\n")
 		w.write("\n")
 		w.notify()
 		w.waitDebounce()
@@ -135,7 +135,7 @@ func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 		w.write("{}\n") // an explicit request for the defaults
 		w.notify()
 		w.waitDebounce()
-		w.expect("[spool.retry] []")
+		w.expect("[spool.retry_interval] []")
 		if got := w.watcher.Warnings(); strings.Contains(strings.Join(got, " "), "is empty") {
 			t.Errorf("still told: %q", got)
 		}

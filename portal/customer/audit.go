@@ -149,7 +149,7 @@ type auditPage struct {
 	web.Frame
 	Lines []auditLine
 	Next  uint64
-	Since wire.Trail
+	Since wire.AuditPage
 }
 
 // maxAuditRequests limits the API requests made to fill one page of a sparse audit log.
@@ -159,7 +159,7 @@ func showAudit(req *web.Request) error {
 	p := &auditPage{Frame: web.Frame{Title: req.Text("trail.title"), Current: "settings"}}
 	after := uint64(web.ToInt64(req.Query("after")))
 	for range maxAuditRequests {
-		batch, err := req.API.Trail(req.Ctx, req.Login(), after, 50)
+		batch, err := req.API.AccountAudit(req.Ctx, req.Login(), after, 50)
 		if err != nil {
 			return err
 		}

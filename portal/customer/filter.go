@@ -47,7 +47,7 @@ func showFilter(req *web.Request) error {
 	return renderFilter(req, http.StatusOK, req.Query("domain"), nil, "")
 }
 
-func loadFilter(req *web.Request, domain string) (wire.FilterInForce, error) {
+func loadFilter(req *web.Request, domain string) (wire.EffectiveFilter, error) {
 	if domain != "" {
 		return req.API.DomainFilter(req.Ctx, mail.Domain(domain))
 	}

@@ -19,7 +19,7 @@ type historyPage struct {
 	web.Frame
 	Q, Direction, State string
 	MessageID, Subject  string
-	Rows                []wire.Told
+	Rows                []wire.MergedHistoryRow
 	Next                string     // URL of the next page; empty on the last page
 	First               string     // URL of the first page; empty on that page
 	Fields              web.Fields // the dates, and the error of the search form
@@ -53,7 +53,7 @@ func showHistory(req *web.Request) error {
 }
 
 func renderHistory(req *web.Request, p *historyPage, f wire.HistoryFilter) error {
-	found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
+	found, err := req.API.MergedHistory(req.Ctx, f, req.Query("after"), historyPageSize)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func reasonWithoutCallout(row *wire.HistoryRow) string {
 }
 
 func showTimeline(req *web.Request) error {
-	history, err := req.API.Way(req.Ctx, req.HTTP.PathValue("id"))
+	history, err := req.API.MessageHistory(req.Ctx, req.HTTP.PathValue("id"))
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func showTimeline(req *web.Request) error {
 	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
 	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
-	case row.PutOff():
+	case row.IsDeferred():
 		arrival.Name, arrival.Reply = "put-off", req.TranslateReply(row.Reply)
 	case row.State == "refused":
 		arrival.Name, arrival.Reply, arrival.Failed = "refused", req.TranslateReply(row.Reply), true

@@ -103,7 +103,7 @@ func showHome(req *web.Request) error {
 // bouncedMailURL returns the URL of the bounced message if there is exactly one, and otherwise of the list of
 // bounced mail.
 func bouncedMailURL(req *web.Request) string {
-	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: wire.StateReturned}, web.ClientPage("", 2)), 1)
+	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: wire.StateBounced}, web.ClientPage("", 2)), 1)
 	if err == nil && !more && len(rows) == 1 {
 		return req.Base + "/history/" + rows[0].QueueID
 	}

@@ -35,7 +35,7 @@ func localizeError(req *web.Request, err error, limitKey string) error {
 
 func renderPort25(req *web.Request, formErr error) (err error) {
 	p := &web.Port25Page{Frame: web.Frame{Title: req.Text("port25.title"), Current: "sending"}, PageURL: req.Base + "/port25", Fields: req.PostedFields()}
-	if p.Access, err = req.API.Access(req.Ctx, req.Login()); err != nil {
+	if p.Port25Status, err = req.API.Port25Status(req.Ctx, req.Login()); err != nil {
 		return err
 	}
 	if formErr != nil {
@@ -57,7 +57,7 @@ func requestException(req *web.Request) error {
 	if err := requireNonBlank(req, "why"); err != nil {
 		return renderPort25(req, err)
 	}
-	if err := req.API.RequestAccess(req.Ctx, req.Login(), web.Port25RequestForm(req)); err != nil {
+	if err := req.API.RequestPort25(req.Ctx, req.Login(), web.Port25RequestForm(req)); err != nil {
 		return renderPort25(req, localizeError(req, err, "port25.too-many"))
 	}
 	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.requested")})
@@ -67,7 +67,7 @@ func answerQuestion(req *web.Request) error {
 	if err := requireNonBlank(req, "answer"); err != nil {
 		return renderPort25(req, err)
 	}
-	if err := req.API.AnswerAccess(req.Ctx, req.Login(), web.Port25AnswerForm(req)); err != nil {
+	if err := req.API.AnswerPort25(req.Ctx, req.Login(), web.Port25AnswerForm(req)); err != nil {
 		return renderPort25(req, localizeError(req, err, "port25.too-many"))
 	}
 	return req.RedirectWithNote(req.Base+"/port25", web.Note{Kind: "ok", Text: req.Text("port25.answered")})
@@ -82,7 +82,7 @@ func startRelayTest(req *web.Request) error {
 
 func renderCase(req *web.Request, formErr error) (err error) {
 	p := &web.CasePage{Frame: web.Frame{Title: req.Text("case.title", "n", web.CaseNumber(req)), Current: "sending"}, Login: req.Login(), Back: req.Base + "/port25", Fields: req.PostedFields()}
-	if p.AccessCase, err = req.API.Case(req.Ctx, req.Login(), web.CaseNumber(req)); err != nil {
+	if p.Port25Case, err = req.API.Case(req.Ctx, req.Login(), web.CaseNumber(req)); err != nil {
 		return err
 	}
 	if formErr != nil {
@@ -95,7 +95,7 @@ func replyToCase(req *web.Request) error {
 	if err := requireNonBlank(req, "text"); err != nil {
 		return renderCase(req, err)
 	}
-	if err := req.API.WriteInCase(req.Ctx, req.Login(), web.CaseNumber(req), wire.PutAccessNote{Text: req.Form("text")}); err != nil {
+	if err := req.API.CommentOnCase(req.Ctx, req.Login(), web.CaseNumber(req), wire.PutPort25Note{Text: req.Form("text")}); err != nil {
 		return renderCase(req, localizeError(req, err, "case.full"))
 	}
 	return req.RedirectWithNote(fmt.Sprint(req.Base, "/port25/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: req.Text("case.answered")})

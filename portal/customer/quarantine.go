@@ -51,7 +51,7 @@ func showQuarantine(req *web.Request) error {
 	}
 	p.Filter, p.HasFilter = fields, len(fields) > 0
 	var more bool
-	if p.Messages, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
+	if p.Messages, more, err = web.Collect(req.API.QuarantinePreviewsNewestFirst(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
 		return err
 	}
 	if more {

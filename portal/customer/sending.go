@@ -106,14 +106,14 @@ func renderSecret(req *web.Request, generated wire.NewPassword) error {
 // setupPage is the template data for the setup instructions.
 type setupPage struct {
 	web.Frame
-	wire.Advice
+	wire.SetupGuide
 	UnavailableReason string // why the instructions are not available yet
 }
 
 func showSetup(req *web.Request) error {
 	p := &setupPage{Frame: web.Frame{Title: req.Text("setup.title"), Current: "sending"}}
 	var err error
-	if p.Advice, err = req.API.Advice(req.Ctx, req.Login(), req.Lang, true); mail.KindOf(err) == mail.Conflict {
+	if p.SetupGuide, err = req.API.SetupGuide(req.Ctx, req.Login(), req.Lang, true); mail.KindOf(err) == mail.Conflict {
 		p.UnavailableReason, err = err.Error(), nil
 	}
 	if err != nil {

@@ -21,7 +21,7 @@ type settingsPage struct {
 
 	Contact, ContactError string
 	Route, RouteDomain    string
-	TestResult            *wire.RouteTrial // result of a failed route test; nil otherwise
+	TestResult            *wire.RouteTestResult // result of a failed route test; nil otherwise
 	RouteAddresses        string
 	RouteError            string
 }
@@ -46,7 +46,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	if p.Offers, err = req.API.Offers(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	audit, err := req.API.Trail(req.Ctx, req.Login(), 0, 5)
+	audit, err := req.API.AccountAudit(req.Ctx, req.Login(), 0, 5)
 	if err != nil {
 		return err
 	}
@@ -76,8 +76,8 @@ func updateContact(req *web.Request) error {
 // test results.
 func updateRoute(req *web.Request) error {
 	p := &settingsPage{Route: strings.TrimSpace(req.PostedFields().Value("route")), RouteDomain: req.Form("domain"), RouteAddresses: req.Form("addresses")}
-	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Locale: req.Lang}
-	var result wire.RouteTrial
+	change := wire.RouteRequest{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), Locale: req.Lang}
+	var result wire.RouteTestResult
 	var err error
 	addresses := strings.Fields(strings.NewReplacer(",", " ", ";", " ").Replace(p.RouteAddresses))
 	switch {
@@ -87,7 +87,7 @@ func updateRoute(req *web.Request) error {
 			err = mail.Fail(mail.Invalid, "the address has no domain")
 			break
 		}
-		result, err = req.API.SetAddressRoute(req.Ctx, mail.Domain(name), wire.AddressRouteOrder{Addresses: addresses, RouteOrder: change})
+		result, err = req.API.SetAddressRoute(req.Ctx, mail.Domain(name), wire.AddressRouteRequest{Addresses: addresses, RouteOrder: change})
 	case p.RouteDomain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteDomain), change)
 	default:

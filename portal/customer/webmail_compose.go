@@ -72,7 +72,7 @@ func showCompose(req *web.Request) (err error) {
 	if p.mailbox, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	ref := client.Place{Login: req.Login(), Folder: parseNumber(req.Query("folder")), UID: parseNumber(req.Query("uid"))}
+	ref := client.MailRef{Login: req.Login(), Folder: parseNumber(req.Query("folder")), UID: parseNumber(req.Query("uid"))}
 	switch req.Query("mode") {
 	case "edit":
 		if p.DraftMessage, err = req.API.OpenDraft(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
@@ -93,19 +93,19 @@ func showCompose(req *web.Request) (err error) {
 }
 
 // replyDraft returns a reply to a message, or a new message if ref.UID is 0.
-func replyDraft(req *web.Request, ref client.Place) (wire.Draft, error) {
+func replyDraft(req *web.Request, ref client.MailRef) (wire.Draft, error) {
 	d, err := req.API.Draft(req.Ctx, ref, req.Query("all") != "")
 	if err != nil || d.Text == "" {
 		return d, err
 	}
-	msg, err := req.API.Letter(req.Ctx, ref)
+	msg, err := req.API.MailMessage(req.Ctx, ref)
 	d.Text = "\n\n" + attributionLine(req, &msg.LetterHead) + "\n" + stripControls(d.Text)
 	return d, err
 }
 
 // attributionLine returns the line that introduces the quoted text in a reply. It uses the full date, because the
 // reply may be read much later.
-func attributionLine(req *web.Request, msg *wire.LetterHead) string {
+func attributionLine(req *web.Request, msg *wire.MailSummary) string {
 	author := msg.From.Address
 	if msg.From.Name != "" {
 		author = msg.From.Name + " <" + author + ">"
@@ -170,7 +170,7 @@ func submitCompose(req *web.Request) error {
 	return p.render(req, status)
 }
 
-func sentNote(req *web.Request, sent wire.LetterSent) web.Note {
+func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
 	n := web.Note{Kind: "ok", Text: req.Text("write.sent")}
 	if sent.Again {
 		n.Text = req.Text("write.again")

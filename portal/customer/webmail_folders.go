@@ -110,7 +110,7 @@ func folderPath(req *web.Request, id int64) string { return fmt.Sprintf("%s/mail
 type folderPage struct {
 	web.Frame
 	folderNav
-	wire.Letters
+	wire.MailList
 	Search, SearchField string
 	Older, First        string // URLs of the next page and the first page
 	Query               string // this page's query string, for returning to it after an action
@@ -119,7 +119,7 @@ type folderPage struct {
 
 // HasSpam reports whether a listed message is marked as spam.
 func (p *folderPage) HasSpam() bool {
-	return slices.ContainsFunc(p.Letters.Letters, func(l wire.LetterHead) bool { return l.Spam })
+	return slices.ContainsFunc(p.MailList.Letters, func(l wire.MailSummary) bool { return l.Spam })
 }
 
 func showFolder(req *web.Request) error { return renderFolder(req, http.StatusOK, &folderPage{}) }
@@ -129,8 +129,8 @@ func renderFolder(req *web.Request, status int, p *folderPage) (err error) {
 		return err
 	}
 	p.Title, p.Current, p.Search, p.SearchField, p.Query = p.Folder.Label, "mail", req.Query("q"), req.Query("in"), req.HTTP.URL.RawQuery
-	query := wire.LetterQuery{Before: parseNumber(req.Query("after")), Words: p.Search, In: p.SearchField}
-	if p.Letters, err = req.API.Letters(req.Ctx, req.Login(), p.Folder.ID, query); err != nil {
+	query := wire.MailQuery{Before: parseNumber(req.Query("after")), Words: p.Search, In: p.SearchField}
+	if p.MailList, err = req.API.ListMail(req.Ctx, req.Login(), p.Folder.ID, query); err != nil {
 		return err
 	}
 	q := req.HTTP.URL.Query()
@@ -169,7 +169,7 @@ func actOnMessages(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	a := wire.LetterAction{Action: req.Form("do"), To: parseNumber(req.Form("to")), UIDValidity: nav.Folder.UIDValidity}
+	a := wire.MailAction{Action: req.Form("do"), To: parseNumber(req.Form("to")), UIDValidity: nav.Folder.UIDValidity}
 	for _, uid := range req.HTTP.PostForm["uid"] {
 		a.UIDs = append(a.UIDs, parseNumber(uid))
 	}
@@ -185,7 +185,7 @@ func actOnMessages(req *web.Request) error {
 	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.ConfirmsDelete()):
 		return req.Render("customer-webmail-delete", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
 	}
-	result, err := req.API.ActOnLetters(req.Ctx, req.Login(), nav.Folder.ID, a)
+	result, err := req.API.ActOnMail(req.Ctx, req.Login(), nav.Folder.ID, a)
 	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; errorKey != "" {
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text(errorKey)})
 	}

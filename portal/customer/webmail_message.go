@@ -17,8 +17,8 @@ import (
 )
 
 // messageRef returns the message identified by the request path.
-func messageRef(req *web.Request) (client.Place, error) {
-	ref := client.Place{Login: req.Login(), Folder: parseNumber(req.HTTP.PathValue("folder")), UID: parseNumber(req.HTTP.PathValue("uid"))}
+func messageRef(req *web.Request) (client.MailRef, error) {
+	ref := client.MailRef{Login: req.Login(), Folder: parseNumber(req.HTTP.PathValue("folder")), UID: parseNumber(req.HTTP.PathValue("uid"))}
 	if ref.Folder == 0 || ref.UID == 0 {
 		return ref, web.NotFound()
 	}
@@ -29,7 +29,7 @@ func messageRef(req *web.Request) (client.Place, error) {
 type messagePage struct {
 	web.Frame
 	folderNav
-	Mail         wire.Letter
+	Mail         wire.MailMessage
 	PageURL      string
 	Text         []textSegment // the body, unless AsHTML is set
 	AsHTML       bool
@@ -48,7 +48,7 @@ func showMessage(req *web.Request) error {
 	if p.folderNav, err = loadFolders(req); err != nil {
 		return err
 	}
-	if p.Mail, err = req.API.Letter(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
+	if p.Mail, err = req.API.MailMessage(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
 		return req.RedirectWithNote(folderPath(req, ref.Folder), web.Note{Kind: "look", Text: req.Text("message.gone")})
 	} else if err != nil {
 		return err
@@ -56,7 +56,7 @@ func showMessage(req *web.Request) error {
 	// A browser prefetch must not mark the message as read.
 	if !p.Mail.Seen && req.HTTP.Method == http.MethodGet && req.HTTP.Header.Get("Sec-Purpose") == "" {
 		// Ignore errors, so that the message can be read even while the cluster cannot commit changes.
-		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}, UIDValidity: p.Folder.UIDValidity})
+		_, _ = req.API.ActOnMail(req.Ctx, ref.Login, ref.Folder, wire.MailAction{Action: "seen", UIDs: []int64{ref.UID}, UIDValidity: p.Folder.UIDValidity})
 	}
 	p.Title, p.Current = cmp.Or(p.Mail.Subject, req.Text("quarantine.no-subject")), "mail"
 	if p.AsHTML = p.Mail.HTML && req.Query("text") == ""; p.AsHTML {
@@ -105,8 +105,8 @@ func showMessageFrame(req *web.Request) error {
 		return err
 	}
 	h, remoteImages := req.Writer.Header(), req.Query("pictures") != ""
-	h.Set("Content-Security-Policy", wire.LetterPolicy(remoteImages)) // set first, so that an error page can be shown in the frame too
-	page, err := req.API.LetterPage(req.Ctx, ref, remoteImages)
+	h.Set("Content-Security-Policy", wire.MailContentSecurityPolicy(remoteImages)) // set first, so that an error page can be shown in the frame too
+	page, err := req.API.MailHTML(req.Ctx, ref, remoteImages)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func downloadSource(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	download, err := req.API.LetterSource(req.Ctx, ref)
+	download, err := req.API.MailSource(req.Ctx, ref)
 	return sendDownload(req, download, err)
 }
 
@@ -130,7 +130,7 @@ func downloadAttachment(req *web.Request) error {
 	if err != nil || part == 0 {
 		return web.NotFound()
 	}
-	download, err := req.API.LetterFile(req.Ctx, ref, part)
+	download, err := req.API.Attachment(req.Ctx, ref, part)
 	return sendDownload(req, download, err)
 }
 

@@ -108,7 +108,7 @@ func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	default:
 		return err
 	}
-	var loginErr *wire.WrongLogIn
+	var loginErr *wire.LoginError
 	if errors.As(err, &loginErr) {
 		p.AttemptsLeft, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
 	}

@@ -21,7 +21,7 @@ const oidcCookieTTL = 15 * time.Minute
 // does not allow a form to lead to another site.
 func startOIDC(req *web.Request) error {
 	reauth := req.Query("again") != ""
-	auth, err := req.API.AskIssuer(req.Ctx, wire.Ask{Again: reauth})
+	auth, err := req.API.StartOIDCLogin(req.Ctx, wire.OIDCRequest{Again: reauth})
 	if err != nil {
 		return renderOIDCError(req, "/", err)
 	}
@@ -37,7 +37,7 @@ func finishOIDC(req *web.Request) error {
 	if errorCode := req.Query("error"); errorCode != "" || err != nil {
 		return renderOIDCError(req, next, mail.Fail(mail.Denied, web.Sanitize(errorCode+" "+req.Query("error_description"))))
 	}
-	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Issued: &wire.Issued{Keep: saved.Get("keep"), State: req.Query("state"), Code: req.Query("code")}})
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Issued: &wire.OIDCCallback{Keep: saved.Get("keep"), State: req.Query("state"), Code: req.Query("code")}})
 	if err != nil {
 		return renderOIDCError(req, next, err)
 	}

@@ -36,13 +36,13 @@ func formBytes(req *web.Request, name string) []byte {
 }
 
 func passkeyLoginOptions(req *web.Request) error {
-	options, err := req.API.AskPasskey(req.Ctx)
+	options, err := req.API.StartPasskeyLogin(req.Ctx)
 	return writeJSON(req, options, err)
 }
 
 func logInWithPasskey(req *web.Request) error {
 	p := &loginPage{Next: web.LocalPath(req.Form("next"))}
-	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Passkey: &wire.PasskeyAnswer{ID: formBytes(req, "id"), ClientData: formBytes(req, "client_data"),
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Passkey: &wire.PasskeyAssertion{ID: formBytes(req, "id"), ClientData: formBytes(req, "client_data"),
 		Authenticator: formBytes(req, "authenticator_data"), Signature: formBytes(req, "signature"), User: formBytes(req, "user")}})
 	switch {
 	case err == nil:
@@ -72,7 +72,7 @@ func renderPasskeyForm(req *web.Request, status int, p *passkeyPage) error {
 	if p.Origin = passkeyOrigin(req); p.Origin == "" || !req.Me.Own {
 		return web.NotFound()
 	}
-	p.Title, p.MaxNameLength = req.Text("passkey.title"), wire.MostPasskeyName
+	p.Title, p.MaxNameLength = req.Text("passkey.title"), wire.MaxPasskeyNameLength
 	return req.RenderStatus("passkey", status, p)
 }
 

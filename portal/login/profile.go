@@ -98,7 +98,7 @@ func changePassword(req *web.Request) error {
 	}
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongOld):
+	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongCurrentPassword):
 		p.OldPasswordError = req.Text("me.password-old-wrong")
 	case kind == mail.Invalid:
 		p.NewPasswordError = req.Text("me.password-weak", "count", minPasswordLength(req))
@@ -129,9 +129,9 @@ func changePassword(req *web.Request) error {
 // minPasswordLength returns the minimum password length for the user's role, in characters.
 func minPasswordLength(req *web.Request) int {
 	if req.HasAccountPassword() {
-		return wire.LeastPassword
+		return wire.MinPasswordLength
 	}
-	return wire.LeastOwnPassword
+	return wire.MinStaffPasswordLength
 }
 
 func endSessions(req *web.Request) error {
@@ -161,7 +161,7 @@ func showTOTPSetup(req *web.Request) error {
 		return req.Redirect("/me")
 	}
 	return req.RequireRecentLogin(func(req *web.Request) error {
-		f, err := req.API.NewFactor(req.Ctx)
+		f, err := req.API.NewTOTPSecret(req.Ctx)
 		if err != nil {
 			return err
 		}
@@ -176,7 +176,7 @@ func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 	p.Title = req.Text("factor.title")
 	if len(p.Codes) == 0 {
 		var err error
-		if p.QRPath, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, cmp.Or(string(req.Me.Address), web.DisplayName(req.Me.Name)), p.Secret)); err != nil {
+		if p.QRPath, p.Size, err = qrCodeSVG(wire.TOTPURL(req.Site.Settings().Name, cmp.Or(string(req.Me.Address), web.DisplayName(req.Me.Name)), p.Secret)); err != nil {
 			return err
 		}
 		p.Groups = groupChars(p.Secret, 4)
@@ -186,7 +186,7 @@ func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 
 func enableTOTP(req *web.Request) error {
 	p := &totpPage{Secret: req.Form("secret")}
-	recovery, err := req.API.PutFactor(req.Ctx, wire.PutFactor{Secret: p.Secret, Code: req.Form("code")})
+	recovery, err := req.API.Enable2FA(req.Ctx, wire.Enable2FA{Secret: p.Secret, Code: req.Form("code")})
 	switch mail.KindOf(err) {
 	case mail.Invalid:
 		p.Invalid = true
@@ -205,7 +205,7 @@ func enableTOTP(req *web.Request) error {
 }
 
 func disableTOTP(req *web.Request) error {
-	err := req.API.RemoveFactor(req.Ctx, req.Form("code"))
+	err := req.API.Disable2FA(req.Ctx, req.Form("code"))
 	switch kind := mail.KindOf(err); {
 	case err == nil || kind == mail.NotFound:
 		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.factor-removed")})

@@ -147,7 +147,7 @@ func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	if p.Quarantined, err = web.Optional(req.API.Queue(req.Ctx, "quarantine/"+string(login))); err != nil {
 		return err
 	}
-	audit, err := req.API.Trail(req.Ctx, login, 0, 4)
+	audit, err := req.API.AccountAudit(req.Ctx, login, 0, 4)
 	for _, r := range audit.Records {
 		p.Audit = append(p.Audit, newAuditRow(r))
 	}

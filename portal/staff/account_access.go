@@ -49,7 +49,7 @@ func loadAccessPage(req *web.Request) (*accessPage, error) {
 	if p.Sessions, err = web.All(req.API.Sessions(req.Ctx, "account/"+string(a.Login))); err != nil {
 		return nil, err
 	}
-	users, err := web.All(req.API.People(req.Ctx, client.Page{}))
+	users, err := web.All(req.API.Users(req.Ctx, client.Page{}))
 	for _, user := range users {
 		if user.Role == "partner" {
 			p.Partners = append(p.Partners, user.Name)
@@ -138,7 +138,7 @@ func showReset2FA(req *web.Request) error { return confirmReset2FA(req, nil) }
 
 func reset2FA(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	if err := req.API.DropFactor(req.Ctx, "account/"+string(login), req.Form("reason")); err != nil {
+	if err := req.API.Reset2FA(req.Ctx, "account/"+string(login), req.Form("reason")); err != nil {
 		return confirmReset2FA(req, err)
 	}
 	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Two-factor authentication reset."})

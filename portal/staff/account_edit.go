@@ -157,7 +157,7 @@ type settingGroup struct {
 
 func showFilter(req *web.Request) error { return renderFilter(req, nil) }
 
-func loadFilter(req *web.Request, login mail.Login, domain mail.Domain) (wire.FilterInForce, error) {
+func loadFilter(req *web.Request, login mail.Login, domain mail.Domain) (wire.EffectiveFilter, error) {
 	if domain != "" {
 		return req.API.DomainFilter(req.Ctx, domain)
 	}
@@ -237,7 +237,7 @@ type routeForm struct {
 	ForAddresses bool        // the route is for some addresses of Domain
 	CurrentRoute string
 	Fields       web.Fields
-	TestResult   *wire.RouteTrial
+	TestResult   *wire.RouteTestResult
 	Domains      []wire.Domain
 }
 
@@ -276,11 +276,11 @@ func updateRoute(req *web.Request) error {
 		return err
 	}
 	p.Fields = req.PostedFields()
-	change := wire.RouteOrder{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
-	var result wire.RouteTrial
+	change := wire.RouteRequest{Route: req.Form("route"), RoutePassword: req.HTTP.PostFormValue("route-password"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
+	var result wire.RouteTestResult
 	switch {
 	case p.ForAddresses:
-		result, err = req.API.SetAddressRoute(req.Ctx, p.Domain, wire.AddressRouteOrder{Addresses: append([]string{}, splitList(req.Form("addresses"))...), RouteOrder: change})
+		result, err = req.API.SetAddressRoute(req.Ctx, p.Domain, wire.AddressRouteRequest{Addresses: append([]string{}, splitList(req.Form("addresses"))...), RouteOrder: change})
 	case p.Domain != "":
 		result, err = req.API.SetDomainRoute(req.Ctx, p.Domain, change)
 	default:

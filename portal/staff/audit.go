@@ -119,7 +119,7 @@ func showAccountAudit(req *web.Request) error {
 		return err
 	}
 	after, _ := strconv.ParseUint(req.Query("after"), 10, 64)
-	audit, err := req.API.Trail(req.Ctx, a.Login, after, auditPageSize)
+	audit, err := req.API.AccountAudit(req.Ctx, a.Login, after, auditPageSize)
 	if err != nil {
 		return err
 	}

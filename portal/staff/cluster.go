@@ -148,7 +148,7 @@ func renderClusterError(req *web.Request, formErr error) error {
 func createToken(req *web.Request) error {
 	uses := 1
 	fmt.Sscan(req.Form("uses"), &uses)
-	created, err := req.API.MakeClusterToken(req.Ctx, wire.ClusterTokenOrder{Uses: uses})
+	created, err := req.API.CreateClusterToken(req.Ctx, wire.ClusterTokenRequest{Uses: uses})
 	if err != nil {
 		return renderClusterError(req, err)
 	}
@@ -161,7 +161,7 @@ func createToken(req *web.Request) error {
 }
 
 func revokeToken(req *web.Request) error {
-	if err := req.API.DropClusterToken(req.Ctx, req.Form("id")); err != nil {
+	if err := req.API.RevokeClusterToken(req.Ctx, req.Form("id")); err != nil {
 		return renderClusterError(req, err)
 	}
 	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: "Token revoked."})
@@ -218,7 +218,7 @@ func showRotateCA(req *web.Request) error { return confirmRotateCA(req, nil) }
 func rotateCA(req *web.Request) error {
 	reason, err := reasonField(req, true)
 	if err == nil {
-		_, err = req.API.Rotate(req.Ctx, reason)
+		_, err = req.API.RotateCA(req.Ctx, reason)
 	}
 	if err != nil {
 		return confirmRotateCA(req, err)

@@ -16,7 +16,7 @@ type complaintPage struct {
 	Text   string
 	Error  string
 	Found  *wire.HeaderCheck
-	Quoted *wire.Retold // a message forwarded inline without its original header; nil if there is none
+	Quoted *wire.InlineForward // a message forwarded inline without its original header; nil if there is none
 }
 
 func newComplaintPage(req *web.Request, text string) *complaintPage {
@@ -31,7 +31,7 @@ func traceComplaint(req *web.Request) error {
 	p := newComplaintPage(req, req.Form("header"))
 	text := wire.HeaderLines(p.Text)
 	received := receivedHeaders(text)
-	p.Quoted = wire.RetoldIn(quotedText(text))
+	p.Quoted = wire.FindInlineForward(quotedText(text))
 	if len(received) == 0 {
 		p.Error = "No Received header found. In the mail client, look for “View source” or “Internet headers”."
 		return req.RenderStatus("complaint", http.StatusUnprocessableEntity, p)

@@ -203,7 +203,7 @@ func plural(req *web.Request, n int, noun string) string {
 // viewAsCustomer lets the staff user's session view a customer's portal, and redirects there.
 func viewAsCustomer(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	if err := req.API.Visit(req.Ctx, login, req.Form("reason")); err != nil {
+	if err := req.API.Impersonate(req.Ctx, login, req.Form("reason")); err != nil {
 		return err
 	}
 	return req.Redirect("/as/" + string(login) + "/")

@@ -92,18 +92,18 @@ func Dashboard(req *web.Request) error {
 
 // reasonLabels maps the reasons why mail is queued to their display text.
 var reasonLabels = map[string]string{
-	wire.WaitsHeld:    "On hold or suspended",
-	wire.WaitsRefused: "Server rejects all mail",
-	wire.WaitsOffline: "Customer offline",
-	wire.WaitsTimeout: "Connection timed out",
-	wire.WaitsClosed:  "Connection refused",
-	wire.WaitsLater:   "Deferred by server (4xx)",
-	wire.WaitsDenied:  "Rejected by server (5xx)",
-	wire.WaitsFailing: "Server unreachable",
-	wire.WaitsStorage: "Cannot be read from the object store",
-	wire.WaitsPushing: "Delivery in progress",
-	wire.WaitsMailbox: "Stored in mailbox",
-	wire.WaitsTurn:    "Next attempt due",
+	wire.WaitsHeld:     "On hold or suspended",
+	wire.WaitsRefused:  "Server rejects all mail",
+	wire.WaitsOffline:  "Customer offline",
+	wire.WaitsTimeout:  "Connection timed out",
+	wire.WaitsClosed:   "Connection refused",
+	wire.WaitsDeferred: "Deferred by server (4xx)",
+	wire.WaitsDenied:   "Rejected by server (5xx)",
+	wire.WaitsFailing:  "Server unreachable",
+	wire.WaitsStorage:  "Cannot be read from the object store",
+	wire.WaitsPushing:  "Delivery in progress",
+	wire.WaitsMailbox:  "Stored in mailbox",
+	wire.WaitsDue:      "Next attempt due",
 }
 
 var numberWords = []string{"no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"}

@@ -64,7 +64,7 @@ func confirmDNSAction(req *web.Request, action string, formErr error) error {
 }
 
 func applyDNSAction(req *web.Request, action string) error {
-	if err := req.API.DecideDNS(req.Ctx, wire.DNSDeed{Action: action, Reason: req.Form("reason")}); err != nil && action == "round" {
+	if err := req.API.DecideDNS(req.Ctx, wire.DNSAction{Action: action, Reason: req.Form("reason")}); err != nil && action == "round" {
 		return err
 	} else if err != nil {
 		return confirmDNSAction(req, action, err)

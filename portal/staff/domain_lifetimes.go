@@ -34,8 +34,8 @@ func setDomainLifetimes(req *web.Request) error {
 	delayAfter, maxAge, path := req.Form("delay_after"), req.Form("max_age"), domainPath(d.Login, d.Name)
 	confirmedBounces, _ := strconv.ParseInt(req.Form("returns"), 10, 64)
 	countedAt, _ := time.Parse(time.RFC3339Nano, req.Form("counted"))
-	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
-	preview, err := req.API.SetAges(req.Ctx, d.Name, patch)
+	patch := wire.LifetimesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
+	preview, err := req.API.SetLifetimes(req.Ctx, d.Name, patch)
 	if err == nil && preview.Returns > confirmedBounces {
 		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Bounce queued mail for " + string(d.Name) + "?", Action: path + "/ages", Back: path,
 			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(preview.Returns, 10)},
@@ -45,7 +45,7 @@ func setDomainLifetimes(req *web.Request) error {
 			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Label: "Save and bounce", Danger: true}, nil)
 	}
 	if patch.DryRun, patch.Counted = false, preview.Counted; err == nil {
-		_, err = req.API.SetAges(req.Ctx, d.Name, patch)
+		_, err = req.API.SetLifetimes(req.Ctx, d.Name, patch)
 	}
 	if err != nil {
 		p := newLifetimesForm(d, req.PostedFields())

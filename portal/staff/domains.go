@@ -260,7 +260,7 @@ func activateDKIMKey(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := req.API.SignDKIM(req.Ctx, string(d.Name), req.Form("selector"), true); err != nil {
+	if err := req.API.ActivateDKIM(req.Ctx, string(d.Name), req.Form("selector"), true); err != nil {
 		return confirmDKIMChange(req, err, false)
 	}
 	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key " + req.Form("selector") + " activated."})

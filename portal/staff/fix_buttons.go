@@ -122,7 +122,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 	case "refused":
 		return p.permitted(staffLink("View rejected mail", history+"&state=refused"))
 	case "returned":
-		return p.permitted(operatorLink("Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateReturned+"&queue="+url.QueryEscape(queue)),
+		return p.permitted(operatorLink("Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateBounced+"&queue="+url.QueryEscape(queue)),
 			staffLink("View bounced mail", history+"&state=returned"))
 	}
 	return nil

@@ -22,7 +22,7 @@ const historyPageSize = 50
 type historyPage struct {
 	web.Frame
 	Fields       web.Fields // values of the search form
-	Rows         []wire.Told
+	Rows         []wire.MergedHistoryRow
 	NextURL      string
 	First        string
 	HasFilter    bool // a criterion other than the period is set
@@ -101,8 +101,8 @@ func renderHistory(req *web.Request, p *historyPage, f wire.HistoryFilter) error
 		}
 	}
 	next := ""
-	rows, more, partial, err := searchWithTimeout(req, func(req *web.Request) ([]wire.Told, bool, error) {
-		found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
+	rows, more, partial, err := searchWithTimeout(req, func(req *web.Request) ([]wire.MergedHistoryRow, bool, error) {
+		found, err := req.API.MergedHistory(req.Ctx, f, req.Query("after"), historyPageSize)
 		next = found.Next
 		return found.Rows, next != "", err
 	})

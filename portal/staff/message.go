@@ -64,7 +64,7 @@ func showMessage(req *web.Request) error {
 	} else if k := mail.KindOf(err); k != mail.NotFound && k != mail.Invalid { // Invalid: a rejected attempt has a different kind of ID
 		return err
 	}
-	history, herr := req.API.Way(req.Ctx, p.ID)
+	history, herr := req.API.MessageHistory(req.Ctx, p.ID)
 	if herr != nil && (p.Message == nil || mail.KindOf(herr) != mail.NotFound) {
 		return herr
 	}

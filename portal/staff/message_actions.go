@@ -49,7 +49,7 @@ var messageActions = map[string]messageAction{
 // undoHint returns the advice on undoing the action, given how long removed mail is retained.
 func (a *messageAction) undoHint(retention time.Duration) string {
 	if retention == 0 && a.undoAction == "requeue" {
-		return "The messages cannot be restored, because removed mail is not retained (spool.trash_life)."
+		return "The messages cannot be restored, because removed mail is not retained (spool.trash_retention)."
 	}
 	return strings.ReplaceAll(a.Undo, "{time}", fmt.Sprintf("%.4g hours", retention.Hours()))
 }
@@ -64,7 +64,7 @@ type selection struct {
 	Filter   queueFilter
 	At       time.Time
 	Excluded []string
-	Undo     *wire.Deed
+	Undo     *wire.ActionRef
 }
 
 // Names of the form fields that carry a selection, in addition to those of queueFilter.
@@ -187,11 +187,11 @@ func (s *selection) hiddenFields() url.Values {
 
 // formatUndo encodes an action to be undone as SINCE,UNTIL,BY, with the times in Unix microseconds.
 
-func formatUndo(undo *wire.Deed) string {
+func formatUndo(undo *wire.ActionRef) string {
 	return fmt.Sprintf("%d,%d,%s", undo.Since.UnixMicro(), undo.Until.UnixMicro(), undo.By)
 }
 
-func parseUndo(text string) (*wire.Deed, error) {
+func parseUndo(text string) (*wire.ActionRef, error) {
 	since, rest, _ := strings.Cut(text, ",")
 	until, by, _ := strings.Cut(rest, ",")
 	a, aerr := strconv.ParseInt(since, 10, 64)
@@ -199,7 +199,7 @@ func parseUndo(text string) (*wire.Deed, error) {
 	if aerr != nil || berr != nil || by == "" {
 		return nil, mail.Fail(mail.Invalid, "cannot identify the action to undo; check the removed messages")
 	}
-	return &wire.Deed{By: by, Since: time.UnixMicro(a), Until: time.UnixMicro(b)}, nil
+	return &wire.ActionRef{By: by, Since: time.UnixMicro(a), Until: time.UnixMicro(b)}, nil
 }
 
 // actionPage is the template data of the confirmation page for an action on messages.

@@ -22,7 +22,7 @@ func registerOperatorRules(s *web.Site) {
 type addRulePage struct {
 	web.Frame
 	Fields     web.Fields
-	TestResult *wire.RuleTrial
+	TestResult *wire.RuleTestResult
 	TestedRule string // fingerprint of the rule that the dry run tested
 }
 
@@ -56,7 +56,7 @@ func addRule(req *web.Request) error {
 		}
 		return req.RedirectWithNote(ruleLink(created.ID), web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is active.", created.ID), Undo: ruleLink(created.ID) + "/end", UndoLabel: "End rule…"})
 	}
-	dryRun, err := req.API.TryRule(req.Ctx, r)
+	dryRun, err := req.API.TestRule(req.Ctx, r)
 	if err != nil {
 		return renderError(err)
 	}
@@ -123,7 +123,7 @@ func endRule(req *web.Request) error {
 	if r, err = req.API.RemoveRule(req.Ctx, r.ID, req.Form("reason")); err != nil {
 		return confirmEndRule(req, err)
 	}
-	if r.Action == "hold" && r.Forgotten() {
+	if r.Action == "hold" && r.HasLeftoverHolds() {
 		return req.RedirectWithNote(ruleLink(r.ID), web.Note{Kind: "look", Text: "The rule has ended. Held mail stays on hold until you release or remove it."})
 	}
 	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d has ended.", r.ID)})

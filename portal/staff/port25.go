@@ -34,19 +34,19 @@ const port25PageSize = 100 // accounts per page
 // port25ListPage is the template data of the port 25 overview of all accounts.
 type port25ListPage struct {
 	web.Frame
-	Export   wire.AccessSummary
-	Accounts []wire.Access
+	Export   wire.Port25Summary
+	Accounts []wire.Port25Status
 	All      bool
 	Next     string
 }
 
 func showPort25List(req *web.Request) (err error) {
 	p := &port25ListPage{Frame: web.Frame{Title: "Port 25", Current: "port25"}, All: req.Query("all") != ""}
-	if p.Export, err = req.API.AccessSummary(req.Ctx); err != nil {
+	if p.Export, err = req.API.Port25Summary(req.Ctx); err != nil {
 		return err
 	}
 	more := false
-	p.Accounts, more, err = web.Collect(req.API.Accesses(req.Ctx, !p.All, web.ClientPage(req.Query("after"), port25PageSize+1)), port25PageSize)
+	p.Accounts, more, err = web.Collect(req.API.Port25Statuses(req.Ctx, !p.All, web.ClientPage(req.Query("after"), port25PageSize+1)), port25PageSize)
 	if mail.KindOf(err) == mail.Broken { // still show the undamaged records
 		p.Note, err = &web.Note{Kind: "wrong", Text: err.Error()}, nil
 	}
@@ -60,7 +60,7 @@ func showPort25List(req *web.Request) (err error) {
 }
 
 func showAcceptExport(req *web.Request) error {
-	s, err := req.API.AccessSummary(req.Ctx)
+	s, err := req.API.Port25Summary(req.Ctx)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func port25Target(req *web.Request) (login mail.Login, path string) {
 func loadPort25Page(req *web.Request) (p *web.Port25Page, err error) {
 	login, base := port25Target(req)
 	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, PageURL: base, Fields: web.NewFields()}
-	p.Access, err = req.API.Access(req.Ctx, login)
+	p.Port25Status, err = req.API.Port25Status(req.Ctx, login)
 	return p, err
 }
 
@@ -119,15 +119,15 @@ func port25Handler(apply func(*web.Request, mail.Login) (string, error)) web.Han
 }
 
 func requestException(req *web.Request, login mail.Login) (string, error) {
-	return "Exception requested. The port stays closed until the request is granted.", req.API.RequestAccess(req.Ctx, login, web.Port25RequestForm(req))
+	return "Exception requested. The port stays closed until the request is granted.", req.API.RequestPort25(req.Ctx, login, web.Port25RequestForm(req))
 }
 
 func recordAnswer(req *web.Request, login mail.Login) (string, error) {
-	return "Answer recorded.", req.API.AnswerAccess(req.Ctx, login, web.Port25AnswerForm(req))
+	return "Answer recorded.", req.API.AnswerPort25(req.Ctx, login, web.Port25AnswerForm(req))
 }
 
 func setLineType(req *web.Request, login mail.Login) (string, error) {
-	return "Line type saved.", req.API.SetAccessLine(req.Ctx, login, req.Form("home") != "")
+	return "Line type saved.", req.API.SetLineType(req.Ctx, login, req.Form("home") != "")
 }
 
 func startRelayTest(req *web.Request, login mail.Login) (string, error) {
@@ -162,7 +162,7 @@ func showDecision(req *web.Request) error { return confirmDecision(req, nil) }
 
 func decideException(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.DecideAccess(req.Ctx, login, wire.PutAccessDecision{Address: req.Form("address"), Decision: req.Form("decision"), Reason: req.Form("reason")}); err != nil {
+	if err := req.API.DecidePort25(req.Ctx, login, wire.PutPort25Decision{Address: req.Form("address"), Decision: req.Form("decision"), Reason: req.Form("reason")}); err != nil {
 		return confirmDecision(req, err)
 	}
 	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Decision saved. The customer will be notified."})
@@ -170,12 +170,12 @@ func decideException(req *web.Request) error {
 
 func fileComplaint(req *web.Request) error {
 	login, base := port25Target(req)
-	c, err := req.API.Complain(req.Ctx, login, wire.PutAccessComplaint{Address: req.Form("address"), Text: req.Form("complaint")})
+	c, err := req.API.Complain(req.Ctx, login, wire.PutPort25Complaint{Address: req.Form("address"), Text: req.Form("complaint")})
 	if err != nil {
 		return renderPort25Error(req, err)
 	}
 	text := "The blocks are in effect until you close this case."
-	if c.Cut() {
+	if c.IsTruncated() {
 		text += " The complaint was too long and has been truncated."
 	}
 	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", c.Number), web.Note{Kind: "ok", Text: text})
@@ -201,7 +201,7 @@ func disconnect(req *web.Request) error {
 func renderCase(req *web.Request, formErr error) (err error) {
 	login, base := port25Target(req)
 	p := &web.CasePage{Frame: web.Frame{Title: fmt.Sprintf("Abuse case %d for %s", web.CaseNumber(req), login), Current: "port25"}, Login: login, Back: base, Fields: req.PostedFields()}
-	if p.AccessCase, err = req.API.Case(req.Ctx, login, web.CaseNumber(req)); err != nil {
+	if p.Port25Case, err = req.API.Case(req.Ctx, login, web.CaseNumber(req)); err != nil {
 		return err
 	}
 	if formErr != nil {
@@ -214,7 +214,7 @@ func showCase(req *web.Request) error { return renderCase(req, nil) }
 
 func commentOnCase(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.WriteInCase(req.Ctx, login, web.CaseNumber(req), wire.PutAccessNote{Text: req.Form("text"), Customer: req.Form("answer") != ""}); err != nil {
+	if err := req.API.CommentOnCase(req.Ctx, login, web.CaseNumber(req), wire.PutPort25Note{Text: req.Form("text"), Customer: req.Form("answer") != ""}); err != nil {
 		return renderCase(req, err)
 	}
 	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: "Comment added."})
@@ -222,7 +222,7 @@ func commentOnCase(req *web.Request) error {
 
 func closeCase(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.CloseCase(req.Ctx, login, web.CaseNumber(req), wire.CloseAccessCase{Reason: req.Form("reason"), Anyway: req.Form("anyway") != ""}); err != nil {
+	if err := req.API.CloseCase(req.Ctx, login, web.CaseNumber(req), wire.ClosePort25Case{Reason: req.Form("reason"), Anyway: req.Form("anyway") != ""}); err != nil {
 		return renderCase(req, err)
 	}
 	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Case closed and blocks lifted."})
@@ -240,7 +240,7 @@ func showCloseLine(req *web.Request) error { return confirmCloseLine(req, nil) }
 
 func closeLine(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.CloseLine(req.Ctx, login, web.CaseNumber(req), wire.CloseAccessLine{Reason: req.Form("reason")}); err != nil {
+	if err := req.API.CloseLine(req.Ctx, login, web.CaseNumber(req), wire.CloseLine{Reason: req.Form("reason")}); err != nil {
 		return confirmCloseLine(req, err)
 	}
 	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Line closed."})
@@ -257,7 +257,7 @@ func showReopenLine(req *web.Request) error { return confirmReopenLine(req, nil)
 
 func reopenLine(req *web.Request) error {
 	login, base := port25Target(req)
-	if err := req.API.ReopenLine(req.Ctx, login, wire.ReopenAccessLine{Reason: req.Form("reason")}); err != nil {
+	if err := req.API.ReopenLine(req.Ctx, login, wire.ReopenLine{Reason: req.Form("reason")}); err != nil {
 		return confirmReopenLine(req, err)
 	}
 	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Line reopened."})

@@ -68,7 +68,7 @@ func showQuarantine(req *web.Request) error {
 	var more bool
 	f, err := quarantineFilter(req)
 	if err == nil {
-		rows, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
+		rows, more, err = web.Collect(req.API.QuarantinePreviewsNewestFirst(req.Ctx, f, client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
 	}
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
 		p.Error = err.Error()

@@ -97,11 +97,11 @@ type mailRow struct {
 // reasonBadges maps the reasons why a queue is waiting to status badges.
 var reasonBadges = map[string]badge{
 	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
-	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
-	wire.WaitsStorage: {"unreadable", "wrong"}, wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
+	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsDeferred: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
+	wire.WaitsStorage: {"unreadable", "wrong"}, wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsDue: {"due", ""},
 }
 
-var reasonOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsStorage, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
+var reasonOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsDeferred, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsStorage, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsDue}
 
 func queueLink(name string) string {
 	kind, rest, _ := strings.Cut(name, "/")

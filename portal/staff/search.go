@@ -15,7 +15,7 @@ type searchPage struct {
 	web.Frame
 	Query  string
 	Error  string
-	Found  wire.Found
+	Found  wire.SearchResults
 	Rows   []searchRow
 	Sender string // the query as ADDRESS or @DOMAIN, if it matches the sender of a result
 }
@@ -45,7 +45,7 @@ func showSearch(req *web.Request) error {
 	for _, h := range p.Found.Hits {
 		state := h.State
 		switch {
-		case h.PutOff():
+		case h.IsDeferred():
 			state = stateDeferred
 		case h.InJunk:
 			state = stateJunk
@@ -74,7 +74,7 @@ func (*searchPage) MoreLink(m wire.MoreHits) string {
 }
 
 // matchedSender returns the query as ADDRESS or @DOMAIN if it matches the sender of a result, and "" otherwise.
-func matchedSender(f wire.Found) string {
+func matchedSender(f wire.SearchResults) string {
 	domain := "@" + strings.TrimPrefix(f.Query, "@")
 	for _, h := range f.Hits {
 		switch {

@@ -12,7 +12,7 @@ func TestSearchRecognizesASenderQuery(t *testing.T) {
 		"anna@shop.example": "anna@shop.example", "Anna@Shop.example": "Anna@Shop.example", "@shop.example": "@shop.example", "shop.example": "@shop.example",
 		"info@jansen.example": "", "jansen": "", "op.example": "", "bert@shop.example": "",
 	} {
-		if got := matchedSender(wire.Found{Query: query, Hits: hits}); got != want {
+		if got := matchedSender(wire.SearchResults{Query: query, Hits: hits}); got != want {
 			t.Errorf("%q: %q, not %q", query, got, want)
 		}
 	}

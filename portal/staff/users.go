@@ -44,7 +44,7 @@ const (
 // usersPage is the template data of the list of staff users and partners.
 type usersPage struct {
 	web.Frame
-	Users    []wire.Person
+	Users    []wire.User
 	Next     string // cursor of the next page; empty on the last page
 	After    string
 	Sessions []wire.SessionInfo // sessions of staff users and partners
@@ -57,7 +57,7 @@ func showUsers(req *web.Request) error {
 	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "users"}, After: req.Query("after")}
 	more := false
 	var err error
-	if p.Users, more, err = web.Collect(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
+	if p.Users, more, err = web.Collect(req.API.Users(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
 		return err
 	}
 	if more {
@@ -106,14 +106,14 @@ func showAddUser(req *web.Request) error {
 // again.
 type newPasswordPage struct {
 	web.Frame
-	User     wire.Person
+	User     wire.User
 	Password string
 	URL      string
 }
 
 func addUser(req *web.Request) error {
 	p := &addUserPage{Frame: web.Frame{Title: "Add user", Current: "users"}, Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
-	_, err := req.API.Person(req.Ctx, p.Name)
+	_, err := req.API.User(req.Ctx, p.Name)
 	switch kind := mail.KindOf(err); {
 	case err == nil && p.Name != "":
 		p.Error = "User " + p.Name + " already exists."
@@ -128,7 +128,7 @@ func addUser(req *web.Request) error {
 	if p.Error+p.MailError != "" {
 		return req.RenderStatus("user-add", http.StatusUnprocessableEntity, p)
 	}
-	generated, err := req.API.PutPerson(req.Ctx, p.Name, wire.PutPerson{Role: p.Role, Mail: mail.Address(p.Mail), Generate: true})
+	generated, err := req.API.PutUser(req.Ctx, p.Name, wire.PutUser{Role: p.Role, Mail: mail.Address(p.Mail), Generate: true})
 	if mail.KindOf(err) == mail.Invalid {
 		p.Error = web.Sanitize(err.Error())
 		return req.RenderStatus("user-add", http.StatusUnprocessableEntity, p)
@@ -140,7 +140,7 @@ func addUser(req *web.Request) error {
 }
 
 func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
-	user, err := req.API.Person(req.Ctx, generated.Name)
+	user, err := req.API.User(req.Ctx, generated.Name)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 // userPage is the template data of a user's detail page.
 type userPage struct {
 	web.Frame
-	User      wire.Person
+	User      wire.User
 	Sessions  []wire.SessionInfo
 	Passkeys  []wire.Passkey
 	Customers []mail.Login
@@ -166,7 +166,7 @@ func showUser(req *web.Request) error { return renderUser(req, http.StatusOK, &u
 
 func renderUser(req *web.Request, status int, p *userPage) (err error) {
 	name := req.HTTP.PathValue("name")
-	if p.User, err = req.API.Person(req.Ctx, name); err != nil {
+	if p.User, err = req.API.User(req.Ctx, name); err != nil {
 		return err
 	}
 	p.Title, p.Current = name, "users"
@@ -195,7 +195,7 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 // userActionPage is the template data of the confirmation page for a change to a user.
 type userActionPage struct {
 	web.Frame
-	User      wire.Person
+	User      wire.User
 	Action    string
 	Sessions  int
 	Passkeys  int
@@ -206,7 +206,7 @@ type userActionPage struct {
 func confirmUserAction(req *web.Request) error {
 	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "users"}, Action: req.HTTP.PathValue("do")}
 	var err error
-	if p.User, err = req.API.Person(req.Ctx, p.Title); err != nil {
+	if p.User, err = req.API.User(req.Ctx, p.Title); err != nil {
 		return err
 	}
 	switch p.Action {
@@ -233,7 +233,7 @@ func confirmUserAction(req *web.Request) error {
 func updateUser(req *web.Request) error {
 	name, reason := req.HTTP.PathValue("name"), req.Form("reason")
 	returnURL, yes, no := "/people/"+url.PathEscape(name), true, false
-	put := wire.PutPerson{Reason: reason}
+	put := wire.PutUser{Reason: reason}
 	note := web.Note{Kind: "ok"}
 	switch req.HTTP.PathValue("do") {
 	case "close":
@@ -245,17 +245,17 @@ func updateUser(req *web.Request) error {
 	case "password":
 		put.Generate = true
 	case "remove":
-		if err := req.API.RemovePerson(req.Ctx, name, reason); err != nil {
+		if err := req.API.RemoveUser(req.Ctx, name, reason); err != nil {
 			return err
 		}
 		return req.RedirectWithNote("/people", web.Note{Kind: "ok", Text: "User " + name + " removed."})
 	case "factor":
-		if err := req.API.DropFactor(req.Ctx, "person/"+name, reason); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := req.API.Reset2FA(req.Ctx, "person/"+name, reason); err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Two-factor authentication reset for " + name + "."})
 	case "passkeys":
-		if err := req.API.DropPasskeys(req.Ctx, "person/"+name, "", reason); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := req.API.RevokePasskeys(req.Ctx, "person/"+name, "", reason); err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Passkeys removed for " + name + "."})
@@ -264,10 +264,10 @@ func updateUser(req *web.Request) error {
 	default:
 		return web.NotFound()
 	}
-	if _, err := req.API.Person(req.Ctx, name); err != nil { // PutPerson would create a missing user
+	if _, err := req.API.User(req.Ctx, name); err != nil { // PutUser would create a missing user
 		return err
 	}
-	generated, err := req.API.PutPerson(req.Ctx, name, put)
+	generated, err := req.API.PutUser(req.Ctx, name, put)
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Meaning: "Every queue should have a next delivery attempt, and a periodic sweep finds those that have none. An attempt is missing, or the sweep is overdue.",
 		Effect:  "Some mail may be delayed by hours. It stays queued.",
 		Action:  "Retry the waiting queues, and tell an operator.",
-		fixes:   []fixButton{queuesByReasonLink(wire.WaitsTurn), clusterLink},
+		fixes:   []fixButton{queuesByReasonLink(wire.WaitsDue), clusterLink},
 	},
 	wire.TopicRefusingServers: {
 		Title:   "Customer servers refuse all mail",
@@ -211,7 +211,7 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		Meaning: "These customers' own mail servers have answered every message with a temporary error for over 12 hours. A full disk or a broken virus scanner is a common cause.",
 		Effect:  "These customers receive no mail. It is retried until their server accepts it or it expires.",
 		Action:  "Open each customer below, and pass the server's reply on to its administrator. Choose Retry now once it is fixed.",
-		fixes:   []fixButton{queuesByReasonLink(wire.WaitsLater)},
+		fixes:   []fixButton{queuesByReasonLink(wire.WaitsDeferred)},
 	},
 	wire.TopicDeferredMessages: {
 		Title:   "Customer servers defer some mail",

@@ -11,7 +11,7 @@ import (
 
 const (
 	filterStatsDays   = 14   // the default period
-	alwaysOfferedDays = 30   // the default of history.life
+	alwaysOfferedDays = 30   // the default of history.retention
 	maxFilterLabels   = 4    // labels of the time axis
 	filterBarShare    = 0.72 // part of a day's width that its column fills
 )

@@ -11,20 +11,20 @@ import (
 // Port25Page is the template data of an account's port 25 page, for both staff and the customer.
 type Port25Page struct {
 	Frame
-	wire.Access
+	wire.Port25Status
 	PageURL string // base URL of the page's forms
 	Fields  Fields
 }
 
 // CanResolveCase reports whether an open relay test of address could close a case.
 func (p *Port25Page) CanResolveCase(address string) bool {
-	return slices.ContainsFunc(p.Cases, func(c wire.AccessCase) bool { return c.Address == address && c.Closed.IsZero() && !c.Abused })
+	return slices.ContainsFunc(p.Cases, func(c wire.Port25Case) bool { return c.Address == address && c.Closed.IsZero() && !c.Abused })
 }
 
 // EligibleAddresses returns the IP addresses for which a port 25 exception can be requested.
 func (p *Port25Page) EligibleAddresses() (out []string) {
 	for _, s := range p.Servers {
-		isActive := func(x wire.AccessException) bool {
+		isActive := func(x wire.Port25Exception) bool {
 			return x.Address == s.Address && (x.State == "asked" || x.State == "granted")
 		}
 		if !p.Home && !slices.ContainsFunc(p.Exceptions, isActive) {
@@ -37,7 +37,7 @@ func (p *Port25Page) EligibleAddresses() (out []string) {
 // CasePage is the template data of an abuse case, for both staff and the customer.
 type CasePage struct {
 	Frame
-	wire.AccessCase
+	wire.Port25Case
 	Login  mail.Login
 	Back   string
 	Fields Fields
@@ -50,16 +50,16 @@ func CaseNumber(req *Request) int {
 }
 
 // Port25RequestForm reads the posted request for a port 25 exception.
-func Port25RequestForm(req *Request) wire.PutAccessRequest {
-	return wire.PutAccessRequest{Address: req.Form("address"), Ground: req.Form("ground"), Why: req.Form("why")}
+func Port25RequestForm(req *Request) wire.PutPort25Request {
+	return wire.PutPort25Request{Address: req.Form("address"), Ground: req.Form("ground"), Why: req.Form("why")}
 }
 
 // Port25AnswerForm reads the posted answer to a request for more information.
-func Port25AnswerForm(req *Request) wire.PutAccessAnswer {
-	return wire.PutAccessAnswer{Address: req.Form("address"), Text: req.Form("answer")}
+func Port25AnswerForm(req *Request) wire.PutPort25Answer {
+	return wire.PutPort25Answer{Address: req.Form("address"), Text: req.Form("answer")}
 }
 
 // RelayTestForm reads the posted request for an open relay test.
-func RelayTestForm(req *Request) wire.PutAccessTest {
-	return wire.PutAccessTest{Address: req.Form("address"), QueueEmptied: req.Form("emptied") != ""}
+func RelayTestForm(req *Request) wire.PutRelayTest {
+	return wire.PutRelayTest{Address: req.Form("address"), QueueEmptied: req.Form("emptied") != ""}
 }

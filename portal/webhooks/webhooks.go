@@ -153,7 +153,7 @@ func rotateWebhook(req *web.Request) error {
 }
 
 func deliverWebhook(req *web.Request) error {
-	c, err := req.API.TryWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("event"))
+	c, err := req.API.TestWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("event"))
 	switch {
 	case mail.KindOf(err) == mail.NotFound && req.Form("event") != "":
 		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.not-kept")})

@@ -45,7 +45,7 @@ type Config struct {
 	DNSHook string        `key:"dns_hook" path:"no" default:"" doc:"Command for dns-01, run by /bin/sh outside the sandbox with three arguments appended: present or cleanup, the name of a TXT record, and its value. It must add or remove that record and exit with status 0 within 2 minutes."`
 	DNSWait time.Duration `key:"dns_wait" default:"30s" doc:"Time for a record from dns_hook to reach all authoritative name servers, before the CA is asked to look it up."`
 
-	Retry time.Duration `key:"retry_first" default:"5m" doc:"Delay after a failed order. It doubles with each failure, up to 6 hours. SIGHUP retries as soon as the CA allows."`
+	Retry time.Duration `key:"retry_min" default:"5m" doc:"Delay after a failed order. It doubles with each failure, up to 6 hours. SIGHUP retries as soon as the CA allows."`
 
 	EABKeyID   string `key:"eab_key_id" default:"" doc:"Key ID for external account binding (EAB), if the CA requires it."`
 	EABKey     string `key:"eab_key" secret:"yes" default:"" doc:"HMAC key for external account binding, in base64url as the CA supplies it."`
@@ -89,7 +89,7 @@ func (c Config) Check() error {
 	checkAddrs("listen_tls", c.ListenTLS)
 	failIf(c.HTTPS != "auto" && c.HTTPS != "always" && c.HTTPS != "never", "https", "invalid value %q; use auto, always or never", c.HTTPS)
 	failIf(c.DNSWait < 0 || c.DNSWait > maxDNSWait, "dns_wait", "%s is out of range; use 0s to %s", mail.FormatDuration(c.DNSWait), mail.FormatDuration(maxDNSWait))
-	failIf(c.Retry < time.Second || c.Retry > maxRetry, "retry_first", "%s is out of range; use 1s to %s", mail.FormatDuration(c.Retry), mail.FormatDuration(maxRetry))
+	failIf(c.Retry < time.Second || c.Retry > maxRetry, "retry_min", "%s is out of range; use 1s to %s", mail.FormatDuration(c.Retry), mail.FormatDuration(maxRetry))
 	failIf((c.EABKeyID == "") != (c.EABKey == ""), "eab_key", "eab_key_id and eab_key must be set together")
 	_, err = base64.RawURLEncoding.DecodeString(c.eabKey())
 	failIf(err != nil, "eab_key", "the key is not in base64url; copy it from the CA again")

@@ -21,7 +21,7 @@ func TestCheckNamesTheInvalidSetting(t *testing.T) {
 		"dns_hook: ":           func(c *Config) { c.Challenges = []string{"DNS-01"} },
 		"listen: ":             func(c *Config) { c.Listen = []string{"80"} },
 		"https: ":              func(c *Config) { c.HTTPS = "yes" },
-		"retry_first: ":        func(c *Config) { c.Retry = 0 },
+		"retry_min: ":          func(c *Config) { c.Retry = 0 },
 		"eab_key: eab_key_id":  func(c *Config) { c.EABKeyID = "id" },
 		"eab_key: the key":     func(c *Config) { c.EABKeyID, c.EABKey = "id", "not base64!" },
 	} {

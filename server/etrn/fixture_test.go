@@ -159,7 +159,7 @@ func (f *fixture) wantRequests(want map[string]int) {
 	f.check(err)
 	got := map[string]int{}
 	for _, family := range families {
-		if !strings.HasSuffix(family.GetName(), "turn_asked_total") {
+		if !strings.HasSuffix(family.GetName(), "etrn_requests_total") {
 			continue
 		}
 		for _, sample := range family.GetMetric() {

@@ -56,7 +56,7 @@ type Service struct {
 
 // New returns a Service and registers its metrics.
 func New(deps Deps) *Service {
-	return &Service{Deps: deps, requests: deps.Metrics.CounterVec("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
+	return &Service{Deps: deps, requests: deps.Metrics.CounterVec("etrn_requests_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
 }
 
 // AccountByAddress returns the account that has the IP address a, either as its own or as a registered relay

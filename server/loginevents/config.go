@@ -18,7 +18,7 @@ const maxClients = 4096
 // Config configures the sources of login events. The HTTP hook is part of the API.
 type Config struct {
 	StripRealm bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Strip the realm from login names, so that jansen@example.net and EXAMPLE\\jansen become jansen. If disabled, such names are treated as unknown logins."`
-	SessionTTL time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
+	SessionTTL time.Duration `key:"session_ttl" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
 	Radius     Radius        `key:"radius" doc:"RADIUS accounting (RFC 2866). A request is acknowledged only after its event is committed, so the NAS retransmits it after a failure."`
 	Files      Files         `key:"files" doc:"Login event files that scripts drop into a directory. Write each file, then rename it to NAME.login. It contains lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
 }
@@ -48,7 +48,7 @@ func (c Client) GoString() string { return c.String() }
 // Files configures the directory that is watched for login files.
 type Files struct {
 	Dir            string        `key:"dir" path:"drop" default:"logins" doc:"Directory to watch, absolute or relative to the data directory. Invalid files are moved to its bad/ subdirectory, along with a file that gives the reason. Empty: disabled."`
-	RescanInterval time.Duration `key:"rescan" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
+	RescanInterval time.Duration `key:"rescan_interval" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
 }
 
 // defaultClients returns the clients used if none are configured.
@@ -95,10 +95,10 @@ func (c Config) Check() error {
 		add("radius.timeout", "%s is not allowed; use 100ms to 1m", r.Timeout)
 	}
 	if c.SessionTTL != 0 && (c.SessionTTL < time.Hour || c.SessionTTL > 365*24*time.Hour) {
-		add("session_life", "%s is not allowed; use 1h to 8760h, or 0 for never", c.SessionTTL)
+		add("session_ttl", "%s is not allowed; use 1h to 8760h, or 0 for never", c.SessionTTL)
 	}
 	if c.Files.RescanInterval < time.Second || c.Files.RescanInterval > time.Hour {
-		add("files.rescan", "%s is not allowed; use 1s to 1h", c.Files.RescanInterval)
+		add("files.rescan_interval", "%s is not allowed; use 1s to 1h", c.Files.RescanInterval)
 	}
 	return errors.Join(errs...)
 }

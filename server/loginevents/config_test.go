@@ -19,7 +19,7 @@ func TestImpossibleSettingsAreRefusedWithTheirKey(t *testing.T) {
 		"radius.workers: 0":                                              func(c *Config) { c.Radius.Workers = 0 },
 		"radius.queue: 0":                                                func(c *Config) { c.Radius.QueueSize = 0 },
 		"radius.timeout: 0s":                                             func(c *Config) { c.Radius.Timeout = 0 },
-		"files.rescan: 1ms":                                              func(c *Config) { c.Files.RescanInterval = time.Millisecond },
+		"files.rescan_interval: 1ms":                                     func(c *Config) { c.Files.RescanInterval = time.Millisecond },
 	} {
 		c := testConfig()
 		change(&c)

@@ -51,13 +51,13 @@ func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
 		events: r.CounterVec("login_events_total",
 			"Login events by source (radius, file; see api_login_events_total for the others) and outcome: triggered, debounced, noted, duplicate, unknown, refused or failed (not committed).", "source", "outcome"),
-		duplicates: r.CounterVec("login_doubles_total", "Logins that violate the one-session rule, by conflict type: session or address.", "way"),
+		duplicates: r.CounterVec("login_duplicates_total", "Logins that violate the one-session rule, by conflict type: session or address.", "way"),
 		dropped: r.CounterVecWithValues("radius_dropped_total",
 			"RADIUS packets dropped, by reason: client (unknown), authenticator (wrong secret), malformed, code, status (no "+
 				"Acct-Status-Type; only these get a response), flood (queue full), failed (not committed), panic.", "reason",
 			dropClient, dropAuthenticator, dropMalformed, dropCode, dropStatus, dropFlood, dropFailed, dropPanic),
 		retransmits: r.Counter("radius_retransmitted_total", "Retransmitted RADIUS requests, either still in progress or answered from the cache."),
-		latency:     r.DurationHistogram("radius_answer_seconds", "Response time for accounting requests."),
+		latency:     r.DurationHistogram("radius_response_seconds", "Response time for accounting requests."),
 		files:       r.CounterVec("login_files_total", "Login files processed, by outcome: done, bad or failed (will be retried).", "outcome"),
 		queued:      r.Gauge("radius_waiting", "RADIUS requests waiting for a worker."),
 	}

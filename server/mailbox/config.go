@@ -16,17 +16,17 @@ type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
 	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
 
-	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, only clients in clear_from can log in."`
+	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, only clients in plaintext_auth_networks can log in."`
 	TLSKey        string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
-	LegacyTLS     bool     `key:"old_tls" default:"false" doc:"Allow TLS 1.0, TLS 1.1 and ciphers without forward secrecy for POP3 and IMAP, for legacy mail clients and connectors. An attacker who records such a connection may recover the password and the mail later. Modern clients are not affected."`
-	PlaintextFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
+	LegacyTLS     bool     `key:"legacy_tls" default:"false" doc:"Allow TLS 1.0, TLS 1.1 and ciphers without forward secrecy for POP3 and IMAP, for legacy mail clients and connectors. An attacker who records such a connection may recover the password and the mail later. Modern clients are not affected."`
+	PlaintextFrom []string `key:"plaintext_auth_networks" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
 	Proxies       []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
 
 	MaxConnections int       `key:"max_connections" default:"4000" doc:"Maximum concurrent POP3 and IMAP connections combined. At the limit, an unauthenticated connection is closed to admit a new one."`
 	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Maximum concurrent connections per account on this node. Mail clients keep one open for each folder they monitor."`
 	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Maximum size of a message that a customer uploads to a folder."`
 
-	KeepDeleted mail.Size `key:"keep_deleted" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_life, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
+	MaxDeletedBytes mail.Size `key:"max_deleted_bytes" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_retention, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
 }
 
 // POP3 holds the POP3 listen addresses.
@@ -92,7 +92,7 @@ func (c Config) Check() error {
 	}
 	failIf((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key must be set together")
 	_, err := mail.ParseNetworks(c.PlaintextFrom)
-	failIf(err != nil, "clear_from", "%v", err)
+	failIf(err != nil, "plaintext_auth_networks", "%v", err)
 	_, err = mail.ParseNetworks(c.Proxies)
 	failIf(err != nil, "proxies", "%v", err)
 	for _, p := range c.ListenSettings() {

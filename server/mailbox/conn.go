@@ -106,9 +106,9 @@ func (c *Conn) noLoginReason() string {
 	case !c.receivedData || c.secure || c.AllowsPlaintext():
 		return ""
 	case c.TLS == nil:
-		return "no TLS certificate is configured, and the client is not in mailbox.clear_from"
+		return "no TLS certificate is configured, and the client is not in mailbox.plaintext_auth_networks"
 	}
-	return "the client did not start TLS and is not in mailbox.clear_from; enable STARTTLS in the mail client"
+	return "the client did not start TLS and is not in mailbox.plaintext_auth_networks; enable STARTTLS in the mail client"
 }
 
 // Read implements net.Conn.
@@ -133,7 +133,7 @@ func (c *Conn) StartTLS(ctx context.Context, deadline time.Time) (net.Conn, erro
 	case errors.As(err, new(tls.RecordHeaderError)), !c.receivedData && errors.Is(err, os.ErrDeadlineExceeded):
 		c.diagnosis = "the client did not start TLS on an implicit TLS port; select SSL/TLS in the mail client, or use the STARTTLS port"
 	case legacytls.IsMismatch(err) && c.TLS.MinVersion >= tls.VersionTLS12:
-		c.diagnosis = fmt.Sprintf("TLS handshake failed (%v); the client supports only outdated TLS; update it, or set mailbox.old_tls", err)
+		c.diagnosis = fmt.Sprintf("TLS handshake failed (%v); the client supports only outdated TLS; update it, or set mailbox.legacy_tls", err)
 	case c.receivedData:
 		c.diagnosis = fmt.Sprintf("TLS handshake failed (%v); check that the mail client trusts the certificate, uses a matching host name and supports TLS 1.2", err)
 	}

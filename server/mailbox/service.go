@@ -111,8 +111,8 @@ func New(c Config, deps Deps) *Service {
 		sessions: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, leases: map[mail.Login]int{}, metrics: metrics{
 			connections: deps.Metrics.GaugeVec("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
 			refused:     deps.Metrics.CounterVecWithValues("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),
-			logins:      deps.Metrics.CounterVecWithValues("mailbox_logins_total", "Successful POP3 and IMAP logins, by protocol. See signin_total for failures.", "protocol", "pop3", "imap"),
-			collected:   deps.Metrics.Counter("mailbox_collected_total", "Messages fetched and deleted by POP3, counted per recipient."),
+			logins:      deps.Metrics.CounterVecWithValues("mailbox_logins_total", "Successful POP3 and IMAP logins, by protocol. See auth_attempts_total for failures.", "protocol", "pop3", "imap"),
+			collected:   deps.Metrics.Counter("mailbox_pop3_fetched_total", "Messages fetched and deleted by POP3, counted per recipient."),
 			panics:      deps.Metrics.Counter("mailbox_panics_total", "POP3 and IMAP connections that ended in a panic."),
 		}}
 	s.listeners = []*Listener{
@@ -141,7 +141,7 @@ func (s *Service) signer() *policy.Signer {
 }
 
 // keepLimit returns how many bytes of an account's deleted mail stay restorable.
-func (s *Service) keepLimit() int64 { return int64(s.settings.Load().KeepDeleted) }
+func (s *Service) keepLimit() int64 { return int64(s.settings.Load().MaxDeletedBytes) }
 
 // NotifyChanged signals an account's watchers that its folders have changed. It never blocks.
 func (s *Service) NotifyChanged(login mail.Login) {

@@ -264,7 +264,7 @@ func TestOutboundMailRequiresPermission(t *testing.T) {
 		}
 		if a.Enqueue.Envelope.From == "" {
 			bounces++
-			if want := "<root@mx.provider.example>, your mail to info@else.example is not taken: info@else.example: user root (0) is not allowed to send outbound mail; see relay.pickup.world\r\n"; f.bodies[i] != want {
+			if want := "<root@mx.provider.example>, your mail to info@else.example is not taken: info@else.example: user root (0) is not allowed to send outbound mail; see relay.pickup.outbound_users\r\n"; f.bodies[i] != want {
 				t.Errorf("the sender received %q", f.bodies[i])
 			}
 		}

@@ -155,7 +155,7 @@ func (s *submission) resolve(addr string) (recipient.Result, error) {
 	case strings.HasPrefix(string(to.Domain()), "["):
 		return res, rejectf("%s: address literals are not allowed in outbound mail; use a domain name", to)
 	case !res.ForPostmaster && !s.maySendOutbound():
-		return res, rejectf("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, s.owner.User, s.owner.UID)
+		return res, rejectf("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.outbound_users", to, s.owner.User, s.owner.UID)
 	}
 	return res, nil
 }

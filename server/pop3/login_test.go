@@ -52,7 +52,7 @@ func TestOutdatedTLSNeedsASetting(t *testing.T) {
 			c := tls.Client(s.Dial(s.Service.POP3(), true), conf)
 			defer c.NetConn().Close()
 			if err := c.Handshake(); (err == nil) != oldTLS {
-				t.Errorf("old_tls %t: the handshake returned %v", oldTLS, err)
+				t.Errorf("legacy_tls %t: the handshake returned %v", oldTLS, err)
 			}
 		})
 	}
@@ -74,8 +74,8 @@ func TestLogExplainsMissingLogin(t *testing.T) {
 			}, "trusts the certificate"},
 			{true, func(c net.Conn) {
 				tls.Client(c, &tls.Config{ServerName: mailboxtest.Hostname, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}).Handshake()
-			}, "set mailbox.old_tls"},
-			{false, func(c net.Conn) { io.WriteString(c, "CAPA\r\nQUIT\r\n"); io.ReadAll(c) }, "mailbox.clear_from"},
+			}, "set mailbox.legacy_tls"},
+			{false, func(c net.Conn) { io.WriteString(c, "CAPA\r\nQUIT\r\n"); io.ReadAll(c) }, "mailbox.plaintext_auth_networks"},
 			{true, func(net.Conn) {}, ""},
 		} {
 			c := s.Dial(s.Service.POP3(), tc.secure)

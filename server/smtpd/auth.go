@@ -62,7 +62,7 @@ func (s *session) canAuthenticate() bool { return s.listener.allowAuth && s.auth
 
 func tlsTooWeakForAuth() *rejection {
 	return reject(reasonAuth, 538, mail.Status{5, 7, 11}, "authentication requires TLS 1.2 or later with a modern cipher").
-		withDetail("update the client, or set relay.old_tls")
+		withDetail("update the client, or set relay.legacy_tls")
 }
 
 // isTooWeakForAuth reports whether AUTH is withheld because the connection uses outdated TLS.

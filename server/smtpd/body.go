@@ -87,7 +87,7 @@ type body struct {
 
 // open initializes b for a message that starts with prefix. b does not enforce the message size limit.
 func (b *body) open(p *bodyPool, shared *settings, prefix []byte) *rejection {
-	*b = body{pool: p, memoryLimit: int64(shared.MaxBodyMemory), spillAt: int64(shared.SpillAt), chunks: b.chunks[:0]}
+	*b = body{pool: p, memoryLimit: int64(shared.MaxBodyMemory), spillAt: int64(shared.BodyBufferSize), chunks: b.chunks[:0]}
 	return b.write(prefix)
 }
 

@@ -31,11 +31,11 @@ type Config struct {
 	MaxPerAddress  int `key:"max_per_address" default:"100" reload:"yes" doc:"Maximum concurrent connections from one IPv4 address or IPv6 /64. Further connections get 421 4.7.0."`
 	MaxMessages    int `key:"max_messages" default:"10000" reload:"yes" doc:"Maximum messages per connection. The client must then reconnect."`
 	MaxErrors      int `key:"max_errors" default:"20" reload:"yes" doc:"Maximum invalid commands on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
-	MaxRejected    int `key:"max_refused" default:"200" reload:"yes" doc:"Maximum rejected recipients on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
+	MaxRejected    int `key:"max_rejected_recipients" default:"200" reload:"yes" doc:"Maximum rejected recipients on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
 	MaxJunk        int `key:"max_junk" default:"1000" reload:"yes" doc:"Maximum junk commands (such as NOOP, RSET, EHLO and VRFY) on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
 
-	SpillAt       mail.Size `key:"spill_at" default:"256KiB" reload:"yes" doc:"Size above which an incoming message is buffered in a temporary file when more than half of max_body_memory is in use. The other half is reserved for smaller messages."`
-	MaxBodyMemory mail.Size `key:"max_body_memory" default:"64MiB" reload:"yes" doc:"Memory for incoming messages across all connections. Recipients after a message's fourth also count, and may use up to half of it. Above 75 percent usage, messages of 16 KiB or more are buffered in temporary files. When it is exhausted, new messages and recipients get 452 4.3.1."`
+	BodyBufferSize mail.Size `key:"body_buffer_size" default:"256KiB" reload:"yes" doc:"Size above which an incoming message is buffered in a temporary file when more than half of max_body_memory is in use. The other half is reserved for smaller messages."`
+	MaxBodyMemory  mail.Size `key:"max_body_memory" default:"64MiB" reload:"yes" doc:"Memory for incoming messages across all connections. Recipients after a message's fourth also count, and may use up to half of it. Above 75 percent usage, messages of 16 KiB or more are buffered in temporary files. When it is exhausted, new messages and recipients get 452 4.3.1."`
 
 	IdleTimeout    time.Duration `key:"idle_timeout" default:"5m" reload:"yes" doc:"Timeout for an idle client, and for receiving one command line. RFC 5321 section 4.5.3.2.7 recommends at least 5 minutes."`
 	SessionTimeout time.Duration `key:"session_timeout" default:"2h" reload:"yes" doc:"Maximum duration of a connection."`
@@ -45,9 +45,9 @@ type Config struct {
 	EnqueueTimeout time.Duration `key:"enqueue_timeout" default:"30s" reload:"yes" doc:"Timeout for storing a message. When it expires, the client gets 451 4.3.0."`
 	StopTimeout    time.Duration `key:"stop_timeout" default:"10s" reload:"yes" doc:"Time allowed for incoming messages to finish during shutdown."`
 
-	GreetWait time.Duration `key:"greet_wait" default:"500ms" reload:"yes" doc:"Delay before the greeting (pregreet test). A client that sends data first is rejected with 554 5.5.1. 0: disabled."`
-	GreetSkip []string      `key:"greet_skip" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,169.254.0.0/16,fc00::/7,fe80::/10" reload:"yes" doc:"IP addresses and networks exempt from greet_wait."`
-	Proxies   []string      `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
+	GreetWait           time.Duration `key:"greet_wait" default:"500ms" reload:"yes" doc:"Delay before the greeting (pregreet test). A client that sends data first is rejected with 554 5.5.1. 0: disabled."`
+	GreetWaitExceptions []string      `key:"greet_wait_exceptions" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,169.254.0.0/16,fc00::/7,fe80::/10" reload:"yes" doc:"IP addresses and networks exempt from greet_wait."`
+	Proxies             []string      `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
 }
 
 // Values of bare_newline.
@@ -102,9 +102,9 @@ func (c Config) Check() error {
 	checkRange("max_per_address", int64(c.MaxPerAddress), 1, maxConnections)
 	checkRange("max_messages", int64(c.MaxMessages), 1, 1e9)
 	checkRange("max_errors", int64(c.MaxErrors), 1, 1e6)
-	checkRange("max_refused", int64(c.MaxRejected), 1, 1e6)
+	checkRange("max_rejected_recipients", int64(c.MaxRejected), 1, 1e6)
 	checkRange("max_junk", int64(c.MaxJunk), 10, 1e6)
-	checkRange("spill_at", int64(c.SpillAt), chunkBytes, maxSpillBytes)
+	checkRange("body_buffer_size", int64(c.BodyBufferSize), chunkBytes, maxSpillBytes)
 	checkRange("max_body_memory", int64(c.MaxBodyMemory), 1<<20, 1<<40)
 	checkRange("min_rate", int64(c.MinRate), 1, 1<<30)
 	checkDuration("idle_timeout", c.IdleTimeout, time.Second)
@@ -116,8 +116,8 @@ func (c Config) Check() error {
 	if c.GreetWait < 0 || c.GreetWait > time.Minute {
 		addError("greet_wait", "%s is not allowed; use 0 to 1m", c.GreetWait)
 	}
-	if _, err := mail.ParseNetworks(c.GreetSkip); err != nil {
-		addError("greet_skip", "%v", err)
+	if _, err := mail.ParseNetworks(c.GreetWaitExceptions); err != nil {
+		addError("greet_wait_exceptions", "%v", err)
 	}
 	if _, err := mail.ParseNetworks(c.Proxies); err != nil {
 		addError("proxies", "%v", err)
@@ -163,7 +163,7 @@ func newSettings(c Config, hostname string) (*settings, error) {
 		return nil, err
 	}
 	s := &settings{Config: c}
-	s.greetSkip, _ = mail.ParseNetworks(c.GreetSkip)
+	s.greetSkip, _ = mail.ParseNetworks(c.GreetWaitExceptions)
 	s.proxies, _ = mail.ParseNetworks(c.Proxies)
 	if c.Postmaster != "" {
 		s.postmaster, _ = mail.ParseAddress(c.Postmaster)

@@ -22,11 +22,11 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		{"max_line", "997", "max_line:"},
 		{"max_connections", "0", "max_connections: 0 is not allowed; use 1 to"},
 		{"max_errors", "0", "max_errors:"},
-		{"spill_at", "1", "spill_at:"},
+		{"body_buffer_size", "1", "body_buffer_size:"},
 		{"min_rate", "0", "min_rate:"},
 		{"idle_timeout", "0s", "idle_timeout: 0s is not allowed; use 1s or more"},
 		{"greet_wait", "2m", "greet_wait:"},
-		{"greet_skip", "here", "greet_skip: \"here\" is not an IP address"},
+		{"greet_wait_exceptions", "here", "greet_wait_exceptions: \"here\" is not an IP address"},
 		{"proxies", "10.0.0.0/99", "proxies:"},
 	} {
 		c := defaultConfig(t)

@@ -266,8 +266,8 @@ func (s *session) resolver() recipient.Resolver {
 	return recipient.Resolver{Directory: s.srv.deps.Directory, Hostname: s.cfg.Hostname, Postmaster: s.cfg.postmaster}
 }
 
-// rejectRecipient counts a rejected recipient, and closes the connection once max_refused is exceeded. "Too many
-// recipients" replies and deferrals by a rule do not count. They are not the client's fault, and disconnecting
+// rejectRecipient counts a rejected recipient, and closes the connection once max_rejected_recipients is exceeded. "Too
+// many recipients" replies and deferrals by a rule do not count. They are not the client's fault, and disconnecting
 // would keep the message from ever reaching the other recipients. The same applies to an upstream MX host.
 func (s *session) rejectRecipient(r *rejection) *rejection {
 	if s.isUpstream() || r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {

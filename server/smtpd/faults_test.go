@@ -114,7 +114,7 @@ func TestLargeMessageWaitsInAFileAndIsStoredWhole(t *testing.T) {
 	}
 	c.cmd("QUIT", "221")
 	f.wantClean()
-	if f.counter("spilled_total", "") != 1 {
+	if f.counter("disk_buffered_total", "") != 1 {
 		t.Error("not counted as spilled")
 	}
 }

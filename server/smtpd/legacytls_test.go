@@ -83,7 +83,7 @@ func TestOutdatedTLSCarriesMailButNoPasswords(t *testing.T) {
 				plain, _ := f.greetAt(n, "old.example")
 				c := plain.tryTLS(old.version, old.suite)
 				if want := oldTLS || n == atMX || n == atShared; (c != nil) != want {
-					t.Fatalf("old_tls %t, listener %d, %s: handshake completed: %t", oldTLS, n, tls.CipherSuiteName(old.suite), c != nil)
+					t.Fatalf("legacy_tls %t, listener %d, %s: handshake completed: %t", oldTLS, n, tls.CipherSuiteName(old.suite), c != nil)
 				}
 				switch {
 				case c == nil:
@@ -103,8 +103,8 @@ func TestOutdatedTLSCarriesMailButNoPasswords(t *testing.T) {
 			}
 		}
 		f.stop()
-		if advised := strings.Contains(f.log.String(), "set relay.old_tls"); advised == oldTLS {
-			t.Errorf("old_tls %t: the log says\n%s", oldTLS, f.log.String())
+		if advised := strings.Contains(f.log.String(), "set relay.legacy_tls"); advised == oldTLS {
+			t.Errorf("legacy_tls %t: the log says\n%s", oldTLS, f.log.String())
 		}
 	}
 }

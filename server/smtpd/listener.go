@@ -106,9 +106,9 @@ func (l *listener) handshakeAdvice(err error) string {
 	case l.isMX() || l.legacyTLS || !legacytls.IsMismatch(err):
 		return ""
 	case l.name == "relay":
-		return "the client supports only outdated TLS; update it, register its IP address if static, or set relay.old_tls"
+		return "the client supports only outdated TLS; update it, register its IP address if static, or set relay.legacy_tls"
 	}
-	return "the client supports only outdated TLS; update it, or set relay.old_tls"
+	return "the client supports only outdated TLS; update it, or set relay.legacy_tls"
 }
 
 // isCertRejected reports whether the client aborted the handshake because it distrusts the server's certificate. In

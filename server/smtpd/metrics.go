@@ -38,7 +38,7 @@ func newMetrics(r *metric.Registry, sessions, memory func() float64) *metrics {
 		messages:      r.Counter("smtpd_messages_total", "Messages accepted."),
 		bytes:         r.Counter("smtpd_message_bytes_total", "Total size of accepted messages."),
 		bounces:       r.Counter("smtpd_partly_refused_total", "Messages accepted for some recipients and bounced for the others."),
-		spilled:       r.Counter("smtpd_spilled_total", "Messages buffered in a temporary file instead of memory."),
+		spilled:       r.Counter("smtpd_disk_buffered_total", "Messages buffered in a temporary file instead of memory."),
 		panics:        r.Counter("smtpd_panics_total", "SMTP sessions that ended in a panic. Please report these as bugs."),
 		tls:           r.CounterVec("smtpd_tls_handshakes_total", "STARTTLS handshakes by result.", "result"),
 		acceptLatency: r.DurationHistogram("smtpd_accept_seconds", "Time from the end of message data to the reply."),

@@ -79,8 +79,8 @@ func (l *connLogLimiter) allow(client netip.Addr) bool {
 	return true
 }
 
-// logLimited logs a rejection, up to max_errors plus max_refused times since the last accepted message. Some
-// rejections count toward neither limit, so a client could otherwise fill the disk.
+// logLimited logs a rejection, up to max_errors plus max_rejected_recipients times since the last accepted message.
+// Some rejections count toward neither limit, so a client could otherwise fill the disk.
 func (s *session) logLimited(stage string, from, to mail.Address, r mail.Reply, detail string) {
 	s.loggedRejections++
 	switch limit := s.cfg.MaxErrors + s.cfg.MaxRejected; {

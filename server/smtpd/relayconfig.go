@@ -21,7 +21,7 @@ type RelayConfig struct {
 	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
-	LegacyTLS bool `key:"old_tls" default:"false" doc:"Allow customers to log in over TLS 1.0, TLS 1.1 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to the relay and ODMR listeners. Addresses in smtpd.listen always accept such TLS, but offer AUTH over it only with this setting. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
+	LegacyTLS bool `key:"legacy_tls" default:"false" doc:"Allow customers to log in over TLS 1.0, TLS 1.1 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to the relay and ODMR listeners. Addresses in smtpd.listen always accept such TLS, but offer AUTH over it only with this setting. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
 
 	MaxMessage mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Size limit for messages that customers send. Larger messages are rejected with 552 5.3.4."`
 }

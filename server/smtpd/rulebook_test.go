@@ -15,7 +15,7 @@ import (
 // However many recipients a rule defers, the others receive the message.
 func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 	f := newFixture(t)
-	f.cfg.setByKey(t, "max_refused", "2")
+	f.cfg.setByKey(t, "max_rejected_recipients", "2")
 	attempts := make(chan history.Attempt, 9)
 	f.beforeListen = func(s *Server) {
 		s.deps.OnRejected = func(a history.Attempt) { attempts <- a }

@@ -76,7 +76,7 @@ func TestScanHeadersArePrepended(t *testing.T) {
 			c.cmd("QUIT", "221")
 			mx.cmd("QUIT", "221")
 			f.wantClean()
-			if n := f.counter("spilled_total", ""); (n > 0) != (where == "in a file") {
+			if n := f.counter("disk_buffered_total", ""); (n > 0) != (where == "in a file") {
 				t.Errorf("%v messages were in files", n)
 			}
 		})

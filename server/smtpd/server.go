@@ -178,7 +178,7 @@ func (s *Server) addListener(l *listener, cfg Config) error {
 }
 
 // sharedSettings returns the MX listener's settings. Its max_connections, max_per_address, max_body_memory,
-// spill_at and stop_timeout apply to all listeners together.
+// body_buffer_size and stop_timeout apply to all listeners together.
 func (s *Server) sharedSettings() *settings { return s.listeners[0].settings.Load() }
 
 // MaxMessageBytes returns the MX listener's message size limit.

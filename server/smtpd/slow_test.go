@@ -74,7 +74,7 @@ func TestUnfinishedMessagesLeaveMemoryToOthers(t *testing.T) {
 		c.send(bodyOfAbout(250 << 10))
 		slow = append(slow, c)
 	}
-	for end := time.Now().Add(time.Minute); f.counter("spilled_total", "") < 4 && time.Now().Before(end); {
+	for end := time.Now().Add(time.Minute); f.counter("disk_buffered_total", "") < 4 && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
 	c := f.hello(customerRcpt)

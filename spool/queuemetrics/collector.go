@@ -38,7 +38,7 @@ func New(reader func() spool.Reader, now func() mail.Time, log *slog.Logger, reg
 		state: reg.GaugeVec("queue_state", "Non-empty queues, by state: failing, held, active, refused (the server rejects all recipients, which indicates a "+
 			"misconfigured route or server).", "state"),
 		oldest:      reg.Gauge("queue_oldest_seconds", "Age of the oldest message awaiting push, or 0 if there is none."),
-		unscheduled: reg.Gauge("queue_without_next", "Non-empty queues with no scheduled event. Should be 0; the sweep repairs them."),
+		unscheduled: reg.Gauge("queue_unscheduled", "Non-empty queues with no scheduled event. Should be 0; the sweep repairs them."),
 	}
 }
 

@@ -140,8 +140,8 @@ type bsmtpdClient struct{ api *client.Client }
 // startBsmtpd starts a server with one filtered account. rspamd is the socket of Rspamd, or "" to run without it.
 func (s *servers) startBsmtpd(ctx context.Context, binary, dataDir, rspamd string) (c bsmtpdClient, err error) {
 	resolvers := []string{s.resolver.LocalAddr().String()}
-	err = harness.Isolated().With(harness.Settings{"node.data_dir": dataDir, "filter.ask.resolver": resolvers, "delivery.resolver": resolvers,
-		"filter.defaults": []string{"greylist=off", "recipients=off"}, "filter.rspamd.address": rspamd, "filter.rspamd.when_down": "defer"}).Write(dataDir + ".yaml")
+	err = harness.Isolated().With(harness.Settings{"node.data_dir": dataDir, "filter.lookups.resolver": resolvers, "delivery.resolver": resolvers,
+		"filter.defaults": []string{"greylist=off", "recipients=off"}, "filter.rspamd.address": rspamd, "filter.rspamd.unavailable_action": "defer"}).Write(dataDir + ".yaml")
 	if err != nil {
 		return c, err
 	}
@@ -161,9 +161,9 @@ func (s *servers) startBsmtpd(ctx context.Context, binary, dataDir, rspamd strin
 }
 
 func (c bsmtpdClient) check(ctx context.Context, msg []byte) (string, error) {
-	var results []wire.FilterTrial
-	envelope := client.FilterTry{To: "info@customer.example", From: "sender@sender.example", Client: clientIP, Helo: "mx.sender.example"}
-	for r, err := range c.api.TryFilter(ctx, bytes.NewReader(msg), envelope) {
+	var results []wire.FilterTestResult
+	envelope := client.FilterTestOptions{To: "info@customer.example", From: "sender@sender.example", Client: clientIP, Helo: "mx.sender.example"}
+	for r, err := range c.api.TestFilter(ctx, bytes.NewReader(msg), envelope) {
 		if err != nil {
 			return "", err
 		}

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) { harness.Main(m.Run) }
 
 // newServer returns a server whose failing backups do not fail the test.
 func newServer(t *testing.T, settings harness.Settings) *harness.Server {
-	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"backup.every": "0s"}).With(settings))
+	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"backup.interval": "0s"}).With(settings))
 	s.Expected = []string{"scheduled backup failed"}
 	return s
 }

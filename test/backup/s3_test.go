@@ -59,7 +59,7 @@ func TestAnUnreachableRepositoryDoesNotAffectMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	endpoint := harness.FreeAddr(t, "127.0.0.1") // reserved, and nothing listens
-	s := newServer(t, harness.Settings{"backup.repo": "http://" + endpoint + "/bucket", "backup.every": "1s",
+	s := newServer(t, harness.Settings{"backup.repo": "http://" + endpoint + "/bucket", "backup.interval": "1s",
 		"backup.s3.access_key": "key", "backup.s3.secret_key": "secret"})
 	s.Start()
 	addCustomer(s)

@@ -39,7 +39,7 @@ func TestScheduledBackupsArePrunedAndSurviveAFailover(t *testing.T) {
 	addCustomer(nodes[0])
 	send(t, nodes[0], 1, 10<<10)
 	for _, s := range nodes {
-		s.Reload(harness.Settings{"backup.every": "1s"})
+		s.Reload(harness.Settings{"backup.interval": "1s"})
 	}
 	harness.Until(t, "old backups are pruned", func() bool { return strings.Contains(nodes[0].FullLog(), "backups pruned") })
 	waitForMetric(t, nodes[2], "bsmtpd_backup_last_success_timestamp_seconds 1")

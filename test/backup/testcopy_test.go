@@ -81,12 +81,12 @@ func (o *outside) settings(t *testing.T) harness.Settings {
 	const secret = "0123456789abcdef0123456789abcdef"
 	resolver := []string{harness.FreeAddr(t, "127.0.0.1")}
 	return harness.Settings{
-		"delivery.resolver": resolver, "filter.ask.resolver": resolver,
+		"delivery.resolver": resolver, "filter.lookups.resolver": resolver,
 		"backup.repo": o.path("repo"), "backup.keep.last": 1, "relay.pickup.dir": o.path("pickup"), "login.files.dir": o.path("logins"),
 		"delivery.smarthost": o.addr["smarthost"], "events.networks": []string{"127.0.0.1/32"},
 		"acme.directory": "https://" + o.addr["ACME"] + "/dir", "acme.listen": []string{harness.FreeAddr(t, "127.0.0.1")},
-		"signin.radius.servers": []map[string]string{{"address": o.addr["RADIUS"], "secret": secret}}, "signin.radius.timeout": "1s",
-		"access.radius.filter": "closed", "access.radius.servers": []map[string]string{{"name": "nas1", "address": o.addr["NAS"], "secret": secret}},
+		"auth.radius.servers": []map[string]string{{"address": o.addr["RADIUS"], "secret": secret}}, "auth.radius.timeout": "1s",
+		"port25.radius.filter": "closed", "port25.radius.servers": []map[string]string{{"name": "nas1", "address": o.addr["NAS"], "secret": secret}},
 		"objects.bucket": "mail", "objects.endpoint": "http://" + o.addr["object store"], "objects.access_key": "key", "objects.secret_key": secret,
 		"mailbox.pop3.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "node.cluster.listen": harness.FreeAddr(t, "127.0.0.1"),
 	}
@@ -150,7 +150,7 @@ func TestATestCopyIsSilent(t *testing.T) {
 	o.listen(t)
 	files := o.files(t)
 
-	s := newServer(t, settings.With(harness.Settings{"backup.every": "1s"}))
+	s := newServer(t, settings.With(harness.Settings{"backup.interval": "1s"}))
 	expectFailure(t, s.Try("backup", "restore", "--config", s.Config, "--test", "--objects"), "writes nothing outside")
 	expectOutput(t, s.Try("backup", "restore", "--config", s.Config, "--test"), wire.TestCopyNotice)
 	s.Start()

@@ -84,7 +84,7 @@ func (c *localCluster) prepareNode(ctx context.Context, cfg serverConfig) (*bsmt
 		"node.name": s.node, "node.cluster.listen": port,
 		"delivery.source_addresses": []string{s.ip}} // identifies the node to the customer servers
 	if number > 1 {
-		token, err := c.nodes[0].api.MakeClusterToken(ctx, wire.ClusterTokenOrder{})
+		token, err := c.nodes[0].api.CreateClusterToken(ctx, wire.ClusterTokenRequest{})
 		if err != nil {
 			return nil, err
 		}

@@ -95,7 +95,7 @@ func (s *populatedServer) portalLogin(ctx context.Context, addr, name string) (*
 		}
 		password = set.Secret
 	} else {
-		set, err := s.api.PutPerson(ctx, name, wire.PutPerson{Role: "operator", Generate: true})
+		set, err := s.api.PutUser(ctx, name, wire.PutUser{Role: "operator", Generate: true})
 		if err != nil {
 			return nil, err
 		}

@@ -100,7 +100,7 @@ func (s *mailStore) emptyLargeAccount(ctx context.Context) error {
 		uids = append(uids, int64(m.UID))
 	}
 	for batch := range slices.Chunk(uids, maxUIDsPerAction) {
-		if _, err := s.leader.api.ActOnLetters(ctx, largeAccount, inboxID, wire.LetterAction{Action: "delete", UIDs: batch}); err != nil {
+		if _, err := s.leader.api.ActOnMail(ctx, largeAccount, inboxID, wire.MailAction{Action: "delete", UIDs: batch}); err != nil {
 			return err
 		}
 	}

@@ -32,11 +32,11 @@ func newNode(t testing.TB, n int, ns *netns.Namespace, extra harness.Settings) *
 	}
 	s.Server = harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.name": name, "node.data_dir": filepath.Join(s.disk, "data"), "node.hostname": name + ".provider.example", "node.log.level": "info",
-		"node.low_space.check_every": "200ms", "node.raft.snapshot_bytes": "16MiB", "node.raft.apply_timeout": nil, "node.store.memtable_size": "4MiB",
+		"node.low_space.check_interval": "200ms", "node.raft.snapshot_bytes": "16MiB", "node.raft.apply_timeout": nil, "node.store.memtable_size": "4MiB",
 		"smtpd.listen": []string{s.addr(2525)}, "smtpd.max_per_address": 1000, "api.address": s.addr(8025), "api.token_file": filepath.Join(harness.Scratch(), "tokens"),
 		"login.radius.listen": s.addr(18130), "login.radius.clients": []map[string]string{{"network": "10.77.0.0/16", "secret": radiusSecret}},
 		"delivery.connect_timeout": "2s", "delivery.command_timeout": "20s", "delivery.stop_timeout": "10s",
-		"spool.retry": "2s", "spool.login_window": "0s", "quota.default": "1TiB",
+		"spool.retry_interval": "2s", "spool.login_window": "0s", "quota.default": "1TiB",
 	}).With(extra))
 	s.Spawn, s.ExpectFaults = ns.Start, true
 	return s

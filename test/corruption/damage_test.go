@@ -43,7 +43,7 @@ func loadFixture(t *testing.T) *fixture {
 		s := newServer(t, sharedFixture.dir)
 		// Keep so little of the Raft log that it is truncated when the server stops. A segment that consists mostly
 		// of queued mail is retained. The bodies in other segments are copied into the state store.
-		s.Set(harness.Settings{"node.raft.keep_bytes": "256KiB"})
+		s.Set(harness.Settings{"node.raft.retention_bytes": "256KiB"})
 		s.Start()
 		onlineAddr, stop := startCustomer(t)
 		defer stop()

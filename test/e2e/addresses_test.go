@@ -84,9 +84,9 @@ func startSchool(t *testing.T) *school {
 	sinks, pickupDir := &sinkCounts{counts: map[string]int{}, last: map[string]harness.ReceivedMessage{}}, filepath.Join(t.TempDir(), "pickup")
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"node.provider_domains": []string{"provider.example"}, "node.recipient_delimiter": "+-", "relay.srs_domain": "srs.example",
-		"delivery.smarthost": sinks.listen(t, "smarthost"), "delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"},
+		"delivery.smarthost": sinks.listen(t, "smarthost"), "delivery.resolver": []string{"127.0.0.1:1"}, "filter.lookups.resolver": []string{"127.0.0.1:1"},
 		"mailbox.imap.listen": []string{}, "mailbox.pop3.listen": []string{},
-		"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "relay.pickup.dir": pickupDir, "relay.pickup.world": []string{"*"},
+		"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "relay.pickup.dir": pickupDir, "relay.pickup.outbound_users": []string{"*"},
 	}))
 	s.Start()
 	sc := &school{s, sinks, client.Socket(host.System().Net, filepath.Join(s.Data, "admin.sock")), pickupDir}
@@ -129,7 +129,7 @@ func (s *school) await(t *testing.T, what string, want map[string]int, mailboxes
 
 // sendByWebmail sends a message from the mailbox with the given login.
 func (s *school) sendByWebmail(t *testing.T, login mail.Login, from, to string) error {
-	_, err := s.api.SendLetter(t.Context(), login, wire.Draft{From: from, To: to, Subject: "Hello", Text: "Hello."})
+	_, err := s.api.SendMail(t.Context(), login, wire.Draft{From: from, To: to, Subject: "Hello", Text: "Hello."})
 	return err
 }
 

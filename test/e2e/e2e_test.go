@@ -14,7 +14,7 @@ func TestQueuedMailIsDeliveredAfterARADIUSLogin(t *testing.T) {
 	const secret = "radius-secret"
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"login.radius.clients":      []harness.Settings{{"network": "127.0.0.1/32", "secret": secret}},
-		"spool.retry":               "1h",                   // only the login can cause the second attempt
+		"spool.retry_interval":      "1h",                   // only the login can cause the second attempt
 		"delivery.public_addresses": []string{"192.0.2.25"}, // cannot be bound
 	}))
 	s.Start()

@@ -39,7 +39,7 @@ func converse(t *testing.T, addr string, lines ...string) string {
 func TestTaggedSpamIsFiledInJunkAndListedByPOP3(t *testing.T) {
 	imapAddr, popAddr := harness.FreeAddr(t, "127.0.0.1"), harness.FreeAddr(t, "127.0.0.1")
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
-		"mailbox.imap.listen": []string{imapAddr}, "mailbox.pop3.listen": []string{popAddr}, "filter.ask.resolver": []string{"127.0.0.1:1"},
+		"mailbox.imap.listen": []string{imapAddr}, "mailbox.pop3.listen": []string{popAddr}, "filter.lookups.resolver": []string{"127.0.0.1:1"},
 		"filter.defaults": []string{"greylist=off", "recipients=off", "certain-spam=tag", "spam-score=500", "subject=[spam]"},
 	}))
 	s.Start()
@@ -138,7 +138,7 @@ func TestDeletedJunkFolderIsReplacedForAllClients(t *testing.T) {
 		if err != nil || i < 0 || !strings.EqualFold(box.Folders[i].Name, folder) {
 			t.Fatalf("wrong folder for the use %s: %+v, %v", folder, box.Folders, err)
 		}
-		if _, err := o.api.ActOnLetters(t.Context(), "office", box.Folders[i].ID, wire.LetterAction{Action: action, UIDs: []int64{1}}); err != nil {
+		if _, err := o.api.ActOnMail(t.Context(), "office", box.Folders[i].ID, wire.MailAction{Action: action, UIDs: []int64{1}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -34,7 +34,7 @@ type office struct {
 }
 
 func startOffice(t *testing.T) office {
-	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"filter.ask.resolver": []string{"127.0.0.1:1"},
+	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"filter.lookups.resolver": []string{"127.0.0.1:1"},
 		"mailbox.imap.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "mailbox.pop3.listen": []string{}}))
 	s.Start()
 	o := office{s, t, client.Socket(host.System().Net, filepath.Join(s.Data, "admin.sock"))}
@@ -87,9 +87,9 @@ func (o office) expectInbox(user string, n int) {
 }
 
 // try returns the result of a filter dry run.
-func (o office) try(text, to string) (result wire.FilterTrial) {
+func (o office) try(text, to string) (result wire.FilterTestResult) {
 	o.t.Helper()
-	for trial, err := range o.api.TryFilter(o.t.Context(), strings.NewReader(text), client.FilterTry{To: to}) {
+	for trial, err := range o.api.TestFilter(o.t.Context(), strings.NewReader(text), client.FilterTestOptions{To: to}) {
 		if result = trial; err != nil {
 			o.t.Fatal(err)
 		}
@@ -117,7 +117,7 @@ func (o office) moveInWebmail(from, to string) {
 	for _, f := range m.Folders {
 		ids[f.Use] = f.ID
 	}
-	done, moveErr := o.api.ActOnLetters(o.t.Context(), login, ids[from], wire.LetterAction{Action: "move", UIDs: []int64{1, 2, 3, 4}, To: ids[to]})
+	done, moveErr := o.api.ActOnMail(o.t.Context(), login, ids[from], wire.MailAction{Action: "move", UIDs: []int64{1, 2, 3, 4}, To: ids[to]})
 	if err != nil || moveErr != nil || done.Done == 0 {
 		o.t.Fatalf("moved %d messages from %s to %s: %v, %v", done.Done, from, to, err, moveErr)
 	}

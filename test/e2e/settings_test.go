@@ -26,7 +26,7 @@ func TestStatusNamesSettingsThatDifferBetweenNodes(t *testing.T) {
 	newNode := func(name, secret, retry string) *harness.Server {
 		return harness.NewServer(t, harness.Isolated().With(harness.Settings{
 			"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, "127.0.0.1"),
-			"api.token_file": tokenFile(secret), "spool.retry": retry,
+			"api.token_file": tokenFile(secret), "spool.retry_interval": retry,
 			"login.radius.clients": []map[string]string{{"network": "192.0.2.1", "secret": strings.Repeat(secret, 4)}},
 		}))
 	}
@@ -51,7 +51,7 @@ func TestStatusNamesSettingsThatDifferBetweenNodes(t *testing.T) {
 			return nil
 		})
 	}
-	expectDifferences("api.token_file login.radius.clients spool.retry")
+	expectDifferences("api.token_file login.radius.clients spool.retry_interval")
 	out := second.Try("status", "--all", "-o", "json").Output() + second.Try("cluster", "status", "-o", "json").Output()
 	if strings.Contains(out, "hunter") || strings.Contains(out, "sha256:") || !strings.Contains(out, "n1: 20m; n2: 30m") {
 		t.Errorf("want the retry intervals, and neither secrets nor their digests:\n%s", out)
@@ -61,5 +61,5 @@ func TestStatusNamesSettingsThatDifferBetweenNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	second.Reload(harness.Settings{"node.local_settings": []string{"login.radius"}})
-	expectDifferences("spool.retry")
+	expectDifferences("spool.retry_interval")
 }

@@ -163,7 +163,7 @@ func (l *Ledger) ReplyCount(kind string) int {
 }
 
 // SettleWindow is how long a delivery may remain unrecorded, so that killing the server causes a duplicate. Results
-// are batched for 50 ms (delivery.report_every) and then wait for the disk and CPU, which can take seconds on a
+// are batched for 50 ms (delivery.report_interval) and then wait for the disk and CPU, which can take seconds on a
 // busy machine.
 const SettleWindow = 15 * time.Second
 

@@ -23,7 +23,7 @@ func (s *Server) JoinToken() string {
 	Retry(s.T, s.Name()+" issues a join token", func() (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		defer cancel()
-		token, err = s.API.MakeClusterToken(ctx, wire.ClusterTokenOrder{Uses: 1, LifeSeconds: 600})
+		token, err = s.API.CreateClusterToken(ctx, wire.ClusterTokenRequest{Uses: 1, LifeSeconds: 600})
 		return err
 	})
 	return token.Token

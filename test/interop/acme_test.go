@@ -138,7 +138,7 @@ func TestACMEClusterAnswersChallengesOnAnyNode(t *testing.T) {
 		ca.addA(hostname, ips[(i+1)%len(ips)]) // always another node
 		s := newServer(t, ca.settings().With(harness.Settings{
 			"node.name": fmt.Sprintf("mx%d", i+1), "node.hostname": hostname, "node.cluster.listen": harness.FreeAddr(t, ip),
-			"acme.names": []string{shared}, "acme.retry_first": "1h", "acme.listen": []string{net.JoinHostPort(ip, ca.httpPort)},
+			"acme.names": []string{shared}, "acme.retry_min": "1h", "acme.listen": []string{net.JoinHostPort(ip, ca.httpPort)},
 			"acme.https": "always", "api.address": net.JoinHostPort(ip, ca.tlsPort),
 			"relay.listen": anyPort, "relay.odmr.listen": anyPort,
 			"mailbox.pop3.listen": []string{}, "mailbox.pop3.listen_tls": anyPort, "mailbox.imap.listen": []string{}, "mailbox.imap.listen_tls": anyPort,
@@ -236,7 +236,7 @@ echo "$1 $2" >> %s
 	eabFile := filepath.Join(t.TempDir(), "eab")
 	requireNoError(t, os.WriteFile(eabFile, []byte(eabKey+"==\r\n"), 0o600))
 	s := newServer(t, ca.settings().With(harness.Settings{
-		"acme.names": []string{"*.Provider.Example."}, "acme.dns_hook": "sh " + hook, "acme.dns_wait": "0s", "acme.retry_first": "1s",
+		"acme.names": []string{"*.Provider.Example."}, "acme.dns_hook": "sh " + hook, "acme.dns_wait": "0s", "acme.retry_min": "1s",
 		"acme.eab_key_id": "customer", "acme.eab_key_file": eabFile,
 	}))
 	s.Expected = []string{acmeFailureLog}

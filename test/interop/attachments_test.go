@@ -30,7 +30,7 @@ func TestCustomerReleasesQuarantinedProgram(t *testing.T) {
 		return file
 	}
 	tokens, token := writeSecret("tokens", fmt.Sprintf("jansen-shop admin %x jansen\n", sha256.Sum256([]byte("open sesame")))), writeSecret("token", "open sesame\n")
-	s := startServer(t, harness.Settings{"api.token_file": tokens, "filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}})
+	s := startServer(t, harness.Settings{"api.token_file": tokens, "filter.lookups.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}})
 	s.addCustomer("jansen", dest.addr, "--filtered")
 
 	archive := filepath.Join(dir, "invoice.zip")

@@ -85,7 +85,7 @@ func TestSwaksLogsIn(t *testing.T) {
 func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s, _ := startAuthServer(t, harness.Settings{"signin.guesses": 3})
+	s, _ := startAuthServer(t, harness.Settings{"auth.max_failures": 3})
 	s.TryInput("een goed wachtwoord\n", "account", "password", "jansen", "--stdin")
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "old"), "<~* 535 ")
 	s.CLI("account", "set", "jansen", "--address", "127.0.0.1")
@@ -108,7 +108,7 @@ func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 func TestPasswordImport(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s, _ := startAuthServer(t, harness.Settings{"signin.remember": "0s"}) // a cached login would not retry the rehash
+	s, _ := startAuthServer(t, harness.Settings{"auth.cache_ttl": "0s"}) // a cached login would not retry the rehash
 	file := writeFile(t, t.TempDir()+"/users", `# Dovecot
 jansen@provider.example:{SSHA256}eje4XIkY6sGakInA+loqtNzj+QUo3N7sEIsj3fNge5lzYWx0:1000:1000::/home/jansen::
 devries:$6$saltsalt$qFmFH.bQmmtXzyBY0s9v7Oicd2z4XSIecDzlB5KiA2/jctKu9YterLp8wwnSq.qc.eoxqOmSuNp2xS0ktL3nh/:19000:0:99999:7:::
@@ -136,7 +136,7 @@ func TestPostfixSendsThroughTheRelay(t *testing.T) {
 	t.Parallel()
 	for _, scram := range []bool{false, true} {
 		t.Run(fmt.Sprintf("scram %v", scram), func(t *testing.T) {
-			s, dest := startAuthServer(t, harness.Settings{"signin.scram": scram})
+			s, dest := startAuthServer(t, harness.Settings{"auth.scram": scram})
 			name, secret := "jansen/postfix", strings.TrimSpace(s.CLI("relay", "server", "add", "jansen", "--name", "postfix"))
 			if scram { // a chosen password has more iterations than a generated secret
 				name, secret = "jansen", "a-long-chosen-password"
@@ -245,13 +245,13 @@ func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 	writeFile(t, dir+"/radiusd.conf", strings.NewReplacer("DIR", dir, "PORT", port).Replace(freeRADIUSConfig))
 	writeFile(t, dir+"/dictionary", "$INCLUDE /usr/share/freeradius/dictionary\n")
 	writeFile(t, dir+"/users", "jansen@adsl Cleartext-Password := \"een goed wachtwoord\"\n")
-	s, _ := startAuthServer(t, harness.Settings{"signin.radius.realm": "@adsl", "signin.radius.timeout": "1s",
-		"signin.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
+	s, _ := startAuthServer(t, harness.Settings{"auth.radius.realm": "@adsl", "auth.radius.timeout": "1s",
+		"auth.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 temporary authentication failure")
 	harness.StartFreeRADIUS(t, dir)
 	// FreeRADIUS in Debian 12 sends no Message-Authenticator in its responses
 	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") {
-		s.Reload(harness.Settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
+		s.Reload(harness.Settings{"auth.radius.require_message_authenticator": false, "auth.radius.timeout": "30s"})
 	}
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 username or password is wrong")
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~  250 2.0.0 queued as ")

@@ -123,7 +123,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	z := newZoneServer(t, providerMX("jansen")+providerMX(mueller)+others)
 	remote, customerSink := newSink(t), newSink(t)
 	s := startServer(t, harness.Settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers,
-		"filter.ask.resolver": z.resolvers, "dnswatch.every": "1s", "dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.remind": "0s"})
+		"filter.lookups.resolver": z.resolvers, "dnswatch.interval": "1s", "dnswatch.recheck_interval": "200ms", "dnswatch.grace": "0s", "dnswatch.remind_after": "0s"})
 	s.addCustomer("jansen", customerSink.addr, "--contact", "it@office.example", "--address", "192.0.2.10")
 	s.CLI("domain", "add", "alias.example", "--account", "jansen")
 	s.CLI("account", "add", "mueller", "--route", customerSink.addr, "--locale", "nl")
@@ -150,7 +150,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	})
 	s.Kill() // the record of sent notifications must survive a restart
 	s.Start()
-	s.Reload(harness.Settings{"dnswatch.remind": "1s"})
+	s.Reload(harness.Settings{"dnswatch.remind_after": "1s"})
 	remote.expectNotice("it@office.example", "Reminder: ")
 	s.Reload(nil)
 
@@ -180,8 +180,8 @@ func TestMassDNSNoticesWaitForOperator(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	z, remote := newZoneServer(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
-	s := startServer(t, harness.Settings{"delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
-		"dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.most_letters": 1})
+	s := startServer(t, harness.Settings{"delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers, "filter.lookups.resolver": z.resolvers,
+		"dnswatch.recheck_interval": "200ms", "dnswatch.grace": "0s", "dnswatch.max_daily_notifications": 1})
 	for _, login := range []string{"a", "b"} {
 		s.addCustomer(login, "127.0.0.1:1", "--contact", "it@office.example")
 	}

@@ -15,7 +15,7 @@ import (
 func startForwarder(t *testing.T, domain, customer, to, smarthost, dns string) *server {
 	t.Helper()
 	s := startServer(t, harness.Settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": smarthost,
-		"filter.ask.resolver": []string{dns}, "smtpd.greet_wait": 0})
+		"filter.lookups.resolver": []string{dns}, "smtpd.greet_wait": 0})
 	s.addCustomer(customer, "127.0.0.1:1")
 	s.CLI("forward", "add", "@"+customer+".example", "--to", to)
 	return s

@@ -146,7 +146,7 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 func TestEarlyTalkerIsRejected(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := startServer(t, harness.Settings{"smtpd.greet_skip": []string{}, "smtpd.greet_wait": "1m"})
+	s := startServer(t, harness.Settings{"smtpd.greet_wait_exceptions": []string{}, "smtpd.greet_wait": "1m"})
 	early := dial(t, s.SMTP())
 	early.send("EHLO spam.example\r\nMAIL FROM:<a@b.example>\r\n")
 	if got := early.readReply(); !strings.HasPrefix(got, "554 5.5.1") {

@@ -89,7 +89,7 @@ func TestPostfixMigrationGuide(t *testing.T) {
 	oldUIDs := m.readMailbox(m.dovecot.POP3, "anna@box0.example", map[string]int{})
 	m.fillQueue()
 	m.server = startServer(t, harness.Settings{"filter.upstream_mx": []string{"127.0.0.1"}, "delivery.smarthost": m.remote, "relay.srs_domain": "provider-mail.example",
-		"mailbox.pop3.listen": []string{"127.0.0.1:0"}, "filter.ask.resolver": []string{m.startDNS()}})
+		"mailbox.pop3.listen": []string{"127.0.0.1:0"}, "filter.lookups.resolver": []string{m.startDNS()}})
 
 	for step := 1; step <= 5; step++ {
 		if m.runStep(step); step == 2 {

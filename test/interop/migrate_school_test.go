@@ -47,7 +47,7 @@ func migrateSchool(t *testing.T) *school {
 	}}).Serve)
 	s := startServer(t, harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "relay.tls_cert": cert, "relay.tls_key": key,
 		"relay.pickup.dir": filepath.Join(dir, "drop"), "mailbox.pop3.listen": []string{"127.0.0.1:0"},
-		"delivery.smarthost": world.addr, "delivery.resolver": resolver, "filter.ask.resolver": resolver})
+		"delivery.smarthost": world.addr, "delivery.resolver": resolver, "filter.lookups.resolver": resolver})
 
 	writeFile(t, dir+"/main.cf", schoolMain)
 	s.CLI("migrate", "postfix", "--from", dir)

@@ -21,7 +21,7 @@ func TestDomainMigratesWithRecommendedSettings(t *testing.T) {
 	s := startServer(t, harness.Settings{"delivery.source_addresses": []string{sourceIP}})
 	p := newPostfix(t)
 	s.addCustomer("jansen", p.route("bdat"))
-	var adv wire.Advice
+	var adv wire.SetupGuide
 	if err := json.Unmarshal([]byte(s.CLI("account", "advice", "jansen", "--quick", "-o", "json")), &adv); err != nil {
 		t.Fatal(err)
 	}

@@ -79,7 +79,7 @@ func TestMailArrivesAtFlakyRemoteServers(t *testing.T) {
 		listen(t, net.JoinHostPort(addrs[domain], port), handle)
 	}
 	s := startServer(t, harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "delivery.resolver": []string{startMXResolver(t, addrs)}, "delivery.smarthost": "",
-		"delivery.out_port": port, "delivery.own_networks": []string{"127.0.0.0/8"}, "spool.out_retry_first": "1s"})
+		"delivery.outbound_port": port, "delivery.own_networks": []string{"127.0.0.0/8"}, "spool.outbound_retry_min": "1s"})
 	s.addCustomer("jansen", "127.0.0.1:1")
 	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
 	for i := range perDomain {

@@ -47,7 +47,7 @@ func (s *server) waitForNotice(login, substr string) (msg string) {
 
 // noDNS returns settings that keep a server from querying the system's resolver.
 func noDNS() harness.Settings {
-	return harness.Settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
+	return harness.Settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.lookups.resolver": []string{"127.0.0.1:1"}}
 }
 
 func checkContains(t *testing.T, text string, wants ...string) {
@@ -65,8 +65,8 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
-	s := startServer(t, noDNS().With(harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
-		"access.test.port": p.ports["data"], "access.test.pause": "20ms", "access.test.every": "0s",
+	s := startServer(t, noDNS().With(harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "port25.test.domain": "test.provider.example", "port25.test.networks": []string{"127.0.0.1/32"},
+		"port25.test.port": p.ports["data"], "port25.test.pause": "20ms", "port25.test.interval": "0s",
 		"delivery.resolver": []string{startMXResolver(t, map[string]string{"world.example": "127.0.4.1"})}, "delivery.own_networks": []string{"127.0.0.0/8"}}))
 	configure := func(lines ...string) {
 		if r := harness.Run(t, "", append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc", "-e"}, lines...)...); r.Code != 0 {
@@ -215,7 +215,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 		t.Skip("apt-get install freeradius-rest")
 	}
 	nas := newAccessServer(t)
-	s := startServer(t, noDNS().With(harness.Settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
+	s := startServer(t, noDNS().With(harness.Settings{"port25.radius.unblock_filter": "all-open", "port25.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
 	authenticate := startAuthRADIUS(t, s)
 	hasFilter := func(name string) bool { return strings.Contains(authenticate(name), `Filter-Id = "mail-closed"`) }
 	s.addCustomer("jansen", "127.0.0.1:1", "--access", "dialup")

@@ -40,7 +40,7 @@ func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	p := newPostfix(t)
 	p.setUsers("anna", "postmaster")
 	p.start()
-	s := startServer(t, harness.Settings{"filter.ask.callouts.wait": "1m", "filter.ask.callouts.per_minute": 600})
+	s := startServer(t, harness.Settings{"filter.lookups.callouts.wait": "1m", "filter.lookups.callouts.per_minute": 600})
 	s.addCustomer("jansen", p.route("bdat"), "--address", "127.0.0.1", "--filtered")
 
 	// While the customer is offline there are no callouts, so bsmtpd learns from the replies to pushes. It trusts
@@ -84,7 +84,7 @@ func TestUnknownUsersAreRejectedWithEximReplyText(t *testing.T) {
 	harness.Need(t, "radclient", "freeradius-utils")
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  deny message = nobody here is called $local_part: unknown user\n       !verify = recipient\n  accept\n",
 		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
-	s := startServer(t, harness.Settings{"filter.ask.callouts.wait": "1m"})
+	s := startServer(t, harness.Settings{"filter.lookups.callouts.wait": "1m"})
 	s.addCustomer("jansen", e.route("bdat"), "--address", "127.0.0.1", "--filtered")
 	s.sendRADIUSStart("jansen", "s1")
 	s.expectReply("anna@jansen.example", "250 ")

@@ -14,7 +14,7 @@ import (
 // filled in.
 func (s *server) relayAdvice(login, program, secret string) string {
 	s.t.Helper()
-	var adv wire.Advice
+	var adv wire.SetupGuide
 	if err := json.Unmarshal([]byte(s.CLI("account", "advice", login, "--quick", "-o", "json")), &adv); err != nil {
 		s.t.Fatal(err)
 	}

@@ -109,11 +109,11 @@ func (s remoteMailServer) pop3() *harness.POP3Client {
 func (s remoteMailServer) listings() string {
 	pop := s.pop3()
 	out := fmt.Sprint(pop.Command("STAT"), pop.UIDs(), pop.Command("QUIT"))
-	letters, err := s.API.Letters(s.t.Context(), "bakker", 1, wire.LetterQuery{})
+	letters, err := s.API.ListMail(s.t.Context(), "bakker", 1, wire.MailQuery{})
 	if err != nil || pop.Err != nil {
 		s.t.Fatal(err, pop.Err)
 	}
-	for q, err := range s.API.QuarantineWords(s.t.Context(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}) {
+	for q, err := range s.API.QuarantinePreviewsNewestFirst(s.t.Context(), wire.Filter{Account: "jansen", Subject: "won"}, client.Page{}) {
 		out += fmt.Sprint(q.From, q.Subject, q.Words, err)
 	}
 	return out + fmt.Sprint(letters) + s.CLI("queue", "list", "-q") +
@@ -125,7 +125,7 @@ func (s remoteMailServer) contents() string {
 	pop := s.pop3()
 	out := string(pop.Retrieve(1)) + string(pop.Retrieve(2))
 	pop.Command("QUIT")
-	letter, err := s.API.Letter(s.t.Context(), client.Place{Login: "bakker", Folder: 1, UID: 2})
+	letter, err := s.API.MailMessage(s.t.Context(), client.MailRef{Login: "bakker", Folder: 1, UID: 2})
 	if err != nil || pop.Err != nil {
 		s.t.Fatal(err, pop.Err)
 	}
@@ -174,7 +174,7 @@ func (s remoteMailServer) checkTemporaryErrors() {
 	if pop.Err = nil; len(pop.Retrieve(3)) == 0 || pop.Command("QUIT") == "" {
 		t.Errorf("POP3 with local mail: %v", pop.Err)
 	}
-	if _, err := s.API.LetterSource(t.Context(), client.Place{Login: "bakker", Folder: 1, UID: 2}); mail.KindOf(err) != mail.Unavailable {
+	if _, err := s.API.MailSource(t.Context(), client.MailRef{Login: "bakker", Folder: 1, UID: 2}); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("webmail: %v", err)
 	}
 	for _, args := range [][]string{

@@ -105,7 +105,7 @@ func TestPinnedRouteWithLoginAndClientCertificateToPostfix(t *testing.T) {
 	writeFile(t, p.dir+"/etc/master.cf", string(master)+fmt.Sprintf(postfixSubmissions, p.ports["smtps"], authPort, fingerprint(cert)))
 	p.start()
 
-	s := startServer(t, harness.Settings{"node.confine.read": []string{dir}})
+	s := startServer(t, harness.Settings{"node.sandbox.read": []string{dir}})
 	server := "smtps://gateway@" + p.route("smtps")
 	s.addCustomer("jansen", server+"/cert=gateway")
 	expectQueued(t, s.send(newMessage("pinned", "info@jansen.example")))

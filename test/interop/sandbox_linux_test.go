@@ -33,7 +33,7 @@ func (s *server) status() wire.Status {
 
 // requireSandboxed checks that both the server and the kernel report the sandbox as active. It skips the test if
 // the system does not support the sandbox.
-func (s *server) requireSandboxed() *wire.Confinement {
+func (s *server) requireSandboxed() *wire.Sandbox {
 	s.t.Helper()
 	c := s.status().Confinement
 	for _, reason := range []string{c.WhyNoLandlock, c.WhyNoSeccomp} {
@@ -106,7 +106,7 @@ func (s *server) killWorkers() {
 }
 
 func filterSettings() harness.Settings {
-	return harness.Settings{"filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}}
+	return harness.Settings{"filter.lookups.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}}
 }
 
 func TestSandboxedServerSurvivesFileReplacement(t *testing.T) {
@@ -141,7 +141,7 @@ func TestSandboxedServerSurvivesFileReplacement(t *testing.T) {
 	s.checkAttachmentInspection("before")
 	s.killWorkers()
 	s.checkAttachmentInspection("after")
-	swap("..2", harness.Settings{"portal.zone": "Europe/Amsterdam", "node.log.level": "debug"})
+	swap("..2", harness.Settings{"portal.time_zone": "Europe/Amsterdam", "node.log.level": "debug"})
 	harness.Until(t, "the new configuration is taken", func() bool { return strings.Contains(s.Log().String(), "configuration reloaded") })
 	s.checkHealthy()
 	s.CLI("cluster", "snapshot")
@@ -166,7 +166,7 @@ func TestFileOutsideSandboxNeedsRestart(t *testing.T) {
 		return file
 	}
 	allowed, tokens := t.TempDir(), writeSecret(t.TempDir(), "# none\n")
-	s := startServer(t, harness.Settings{"node.confine.read": []string{allowed}})
+	s := startServer(t, harness.Settings{"node.sandbox.read": []string{allowed}})
 	s.Expected = []string{"configuration needs a restart"}
 	s.requireSandboxed()
 
@@ -182,13 +182,13 @@ func TestFileOutsideSandboxNeedsRestart(t *testing.T) {
 	s.Reload(harness.Settings{"api.token_file": writeSecret(allowed, "# none\n")})
 
 	requireNoError(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))
-	s.waitForWarning("node.confine.read", "restart the server")
+	s.waitForWarning("node.sandbox.read", "restart the server")
 
 	s.Stop()
-	s.Set(harness.Settings{"node.confine.landlock": "off"})
+	s.Set(harness.Settings{"node.sandbox.landlock": "off"})
 	s.Start()
 	s.Reload(harness.Settings{"api.token_file": tokens})
-	expectContains(t, s.CLI("status"), "partly", "no landlock: node.confine.landlock is off")
+	expectContains(t, s.CLI("status"), "partly", "no landlock: node.sandbox.landlock is off")
 	expectContains(t, s.CLI("cluster", "status"), "sandbox (node1): partly")
 }
 
@@ -204,10 +204,10 @@ func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
 	harness.NeedRoot(t, "the user is changed")
 	dir := publicTempDir(t)
 	data := filepath.Join(dir, "data")
-	s := newServer(t, filterSettings().With(harness.Settings{"node.data_dir": data, "smtpd.listen": []string{privilegedAddr(925)}, "node.confine.privileges": "require"}))
+	s := newServer(t, filterSettings().With(harness.Settings{"node.data_dir": data, "smtpd.listen": []string{privilegedAddr(925)}, "node.sandbox.privileges": "require"}))
 	s.Config = filepath.Join(dir, "bsmtpd.yaml")
 	s.WriteConfig(nil)
-	expectContains(t, s.expectStartFailure(), "node.confine.privileges is required", "running as root")
+	expectContains(t, s.expectStartFailure(), "node.sandbox.privileges is required", "running as root")
 	expectContains(t, s.expectStartFailure("--set", "node.user=no-such-user"), `user "no-such-user" does not exist`)
 	expectContains(t, s.expectStartFailure("--set", "node.user=65534"), "must be able to read the configuration")
 	requireNoError(t, os.Chmod(s.Config, 0o644))
@@ -216,13 +216,13 @@ func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
 	requireNoError(t, os.RemoveAll(data))
 	s.Set(harness.Settings{"node.user": "65534"})
 	s.Start()
-	if c := s.requireSandboxed(); c.Word() != "yes" || len(c.Capabilities) > 0 {
+	if c := s.requireSandboxed(); c.State() != "yes" || len(c.Capabilities) > 0 {
 		t.Errorf("it is confined so: %s", c)
 	}
 	s.checkThreadStatus("Uid:\t65534\t65534\t65534\t65534", "Gid:\t65534\t65534\t65534\t65534", "CapPrm:\t0000000000000000")
 	s.checkAttachmentInspection("jansen")
 	s.checkHealthy()
-	expectContains(t, s.Metrics(), `bsmtpd_confined{by="privileges"} 1`, `bsmtpd_confined{by="landlock"} 1`, "bsmtpd_process_open_fds")
+	expectContains(t, s.Metrics(), `bsmtpd_sandbox_active{by="privileges"} 1`, `bsmtpd_sandbox_active{by="landlock"} 1`, "bsmtpd_process_open_fds")
 }
 
 // launchWithSockets launches the server with inherited sockets, as systemd does.

@@ -63,7 +63,7 @@ func startIsolated(t *testing.T, socket, log string, argv ...string) (pid int) {
 // scannerConfig returns the settings for a test scanner that listens on socket.
 func scannerConfig(socket string) scanner.RspamdConfig {
 	return scanner.RspamdConfig{Address: socket, Timeout: harness.Timeout, MaxMessage: 100 << 20,
-		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, MaxWaiting: 4}
+		UnavailableAction: "defer", OversizeAction: "pass", Connections: 4, MaxWaiting: 4}
 }
 
 func newScanner(t *testing.T, c scanner.Config) *scanner.Scanner {
@@ -223,7 +223,7 @@ func TestRspamdScansMail(t *testing.T) {
 
 func milterConfig(name string, c scanner.RspamdConfig) scanner.MilterConfig {
 	return scanner.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
-		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, MaxWaiting: c.MaxWaiting}
+		UnavailableAction: c.UnavailableAction, OversizeAction: c.OversizeAction, Connections: c.Connections, MaxWaiting: c.MaxWaiting}
 }
 
 // The largest stream that clamd accepts in these tests, and the largest file that it scans, in bytes.

@@ -31,7 +31,7 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 		pool = append(pool, map[string]any{"address": "127.0.0." + n, "name": "out" + n + ".provider.example"})
 	}
 	pool = append(pool, map[string]any{"address": "198.51.100.5", "name": "out5.provider.example"})
-	s := newServer(t, harness.Settings{"relay.pool": pool, "filter.ask.resolver": []string{serveDNS(t, z, c)}})
+	s := newServer(t, harness.Settings{"relay.pool": pool, "filter.lookups.resolver": []string{serveDNS(t, z, c)}})
 	s.Expected = []string{"relay.pool address is misconfigured"}
 	s.Start()
 	harness.Until(t, "all addresses are checked", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })

@@ -112,7 +112,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 	}{
 		{"smtpd:\n  lisen: 127.0.0.1:0\n", []string{s.Config + ":2", "smtpd.lisen: unknown key", `did you mean "listen"`}},
 		{"delivery:\n  sessions: many\n", []string{s.Config + ":2", "delivery.sessions", "integer"}},
-		{"spool:\n  retry: 20\n", []string{s.Config + ":2", "spool.retry", "not a duration", "20m"}},
+		{"spool:\n  retry_interval: 20\n", []string{s.Config + ":2", "spool.retry_interval", "not a duration", "20m"}},
 		{"smtpd:\n  max_message: 50 pigs\n", []string{s.Config + ":2", "smtpd.max_message", "not a size"}},
 		{"smtpd:\n  max_recipients: 5\n", []string{"smtpd.max_recipients", "100 to "}},
 		{"login:\n  radius:\n    clients:\n    - network: 192.0.2.0/99\n      secret: x\n", []string{"login.radius.clients", "192.0.2.0/99"}},

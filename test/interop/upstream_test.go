@@ -21,7 +21,7 @@ func startBehindUpstream(t *testing.T) *server {
 		t.Fatal(err)
 	}
 	t.Cleanup(zone.Serve(conn))
-	return startServer(t, harness.Settings{"filter.upstream_mx": []string{"127.0.0.1"}, "filter.ask.resolver": []string{conn.LocalAddr().String()},
+	return startServer(t, harness.Settings{"filter.upstream_mx": []string{"127.0.0.1"}, "filter.lookups.resolver": []string{conn.LocalAddr().String()},
 		"filter.defaults": []string{"recipients=off"}, "smtpd.max_message": "64KiB", "smtpd.max_line": 998, "smtpd.bare_newline": "reject"})
 }
 

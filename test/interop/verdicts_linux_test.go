@@ -56,7 +56,7 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Use the PROXY protocol to give each message its original client address, because the filter trusts loopback.
-	settings := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{serveDNS(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
+	settings := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.lookups.resolver": []string{serveDNS(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
 	want := readVerdicts(t)
 	got := map[string]verdicts{}
 	t.Run("built in", func(t *testing.T) {

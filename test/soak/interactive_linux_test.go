@@ -83,7 +83,7 @@ func (pr *provider) createUsers() error {
 	}
 	fmt.Printf("  %-28s bin/bsmtpd queue summary --data %s\n\n  %-12s %-12s %s\n", "commands", pr.nodes[0].Data, "AS", "NAME", "PASSWORD")
 	for _, user := range [][2]string{{"marloes", "operator"}, {"anna", "helpdesk"}, {"netwerkhulp", "partner"}} {
-		set, err := api.PutPerson(ctx, user[0], wire.PutPerson{Role: user[1], Generate: true})
+		set, err := api.PutUser(ctx, user[0], wire.PutUser{Role: user[1], Generate: true})
 		if err != nil {
 			return err
 		}

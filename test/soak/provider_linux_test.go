@@ -152,16 +152,16 @@ func (pr *provider) settings(n *node, cert, key string) harness.Settings {
 	return harness.Settings{
 		"node.name": n.name(), "node.hostname": n.name() + ".lijnwerk.example", "node.data_dir": filepath.Join(harness.Scratch(), n.name()), "node.provider_domains": []string{"lijnwerk.example"},
 		"node.cluster.listen": n.addr(2600), "node.low_space.soft_bytes": "300MiB",
-		"smtpd.listen": []string{n.addr(25)}, "smtpd.greet_skip": []string{"10.77.0.0/24"}, "smtpd.tls_cert": cert, "smtpd.tls_key": key,
-		"relay.listen": []string{n.addr(587)}, "relay.public": []string{"relay.lijnwerk.example:587"}, "relay.spf.include": "_spf.lijnwerk.example", "relay.sign.domain": "lijnwerk.example",
-		"filter.trusted": []string{"10.77.0.0/24"}, "filter.rspamd.address": rspamdAddr, "filter.clamd.address": clamdAddr, "filter.ask.resolver": []string{nameserver},
+		"smtpd.listen": []string{n.addr(25)}, "smtpd.greet_wait_exceptions": []string{"10.77.0.0/24"}, "smtpd.tls_cert": cert, "smtpd.tls_key": key,
+		"relay.listen": []string{n.addr(587)}, "relay.public": []string{"relay.lijnwerk.example:587"}, "relay.spf.include": "_spf.lijnwerk.example", "relay.dkim.domain": "lijnwerk.example",
+		"filter.trusted_networks": []string{"10.77.0.0/24"}, "filter.rspamd.address": rspamdAddr, "filter.clamd.address": clamdAddr, "filter.lookups.resolver": []string{nameserver},
 		// Greylisting is off, because its five-minute delay would be half a simulated day.
 		"filter.defaults":     []string{"spam=quarantine", "greylist=off"},
 		"login.radius.listen": n.addr(1813), "login.radius.clients": []map[string]string{{"network": "10.77.0.0/16", "secret": radiusSecret}},
-		"delivery.resolver": []string{nameserver}, "delivery.own_networks": []string{"10.77.0.0/16"}, "delivery.source_addresses": []string{fmt.Sprint(n.ns.Addr)}, "delivery.connect_timeout": "2s", "delivery.claim_life": "1m",
-		"spool.retry": scaled(20*time.Minute, time.Second), "spool.sweep": scaled(4*time.Hour, time.Minute), "spool.login_window": scaled(20*time.Minute, time.Second),
-		"spool.out_retry_first": scaled(5*time.Minute, time.Second), "spool.out_retry_max": scaled(4*time.Hour, 5*time.Second), "spool.out_life": scaled(24*time.Hour, time.Minute),
-		"bounce.delay_after": scaled(4*time.Hour, time.Minute), "bounce.per_sender": 10_000,
+		"delivery.resolver": []string{nameserver}, "delivery.own_networks": []string{"10.77.0.0/16"}, "delivery.source_addresses": []string{fmt.Sprint(n.ns.Addr)}, "delivery.connect_timeout": "2s", "delivery.claim_ttl": "1m",
+		"spool.retry_interval": scaled(20*time.Minute, time.Second), "spool.sweep_interval": scaled(4*time.Hour, time.Minute), "spool.login_window": scaled(20*time.Minute, time.Second),
+		"spool.outbound_retry_min": scaled(5*time.Minute, time.Second), "spool.outbound_retry_max": scaled(4*time.Hour, 5*time.Second), "spool.outbound_queue_lifetime": scaled(24*time.Hour, time.Minute),
+		"bounce.delay_warning_time": scaled(4*time.Hour, time.Minute), "bounce.per_sender": 10_000,
 		"dnswatch.enabled": false, // the ledger does not track its notifications
 		"api.address":      n.addr(8025), "api.mx_hosts": []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example"},
 		"portal.name": "Lijnwerk mail", "portal.url": "http://" + *portalAddr, "portal.help": "Questions? Call 020 555 01 40.", "portal.help_nl": "Vragen? Bel 020 555 01 40.",

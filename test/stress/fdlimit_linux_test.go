@@ -20,7 +20,7 @@ import (
 func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, harness.Settings{"smtpd.spill_at": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
+	s := newServer(t, harness.Settings{"smtpd.body_buffer_size": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
 	s.Wrap = []string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}
 	s.Start()
 	if got := s.Log().String(); !strings.Contains(got, "the open file limit is too low") {
@@ -68,7 +68,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_every": "100ms"})
+	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_interval": "100ms"})
 	s.Expected = append(s.Expected, "too many open files", "low disk space")
 	s.Start()
 	ledger, r := harness.NewLedger(), harness.Rand(6)

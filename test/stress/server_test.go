@@ -25,7 +25,7 @@ func newServer(t testing.TB, extra harness.Settings) *server {
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"smtpd.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "smtpd.max_per_address": 1000, "login.radius.listen": "", "api.address": "",
 		"delivery.connect_timeout": "2s", "delivery.stop_timeout": "10s",
-		"node.log.level": "info", "spool.retry": "1s", "spool.login_window": "0s", "quota.default": "1TiB",
+		"node.log.level": "info", "spool.retry_interval": "1s", "spool.login_window": "0s", "quota.default": "1TiB",
 	}).With(extra))
 	s.Ready = s.CheckSMTP // some tests do not log at the info level
 	s.Expected = []string{commitTimeoutText}

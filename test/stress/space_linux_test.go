@@ -60,7 +60,7 @@ func mountDisk(t testing.TB, fsType, options string) *smallDisk {
 // be enough to fill the disk, because throughput is low on a busy machine.
 func (d *smallDisk) newServer(extra harness.Settings) *server {
 	d.t.Helper()
-	settings := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
+	settings := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.retention_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_interval": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
 	settings["node.data_dir"] = filepath.Join(d.dir, "data")
 	s := newServer(d.t, settings.With(extra))
 	s.API = client.Socket(host.System().Net, filepath.Join(d.hostDir, "data", "admin.sock"))

@@ -41,9 +41,9 @@ func (s *server) runAllCommands(t *testing.T) {
 			t.Fatalf("%s on %s: %+v", action, s.Name(), p)
 		}
 	}
-	tok, err := s.API.MakeClusterToken(ctx, wire.ClusterTokenOrder{})
+	tok, err := s.API.CreateClusterToken(ctx, wire.ClusterTokenRequest{})
 	step("make a token", err)
-	step("drop a token", s.API.DropClusterToken(ctx, tok.ID))
+	step("drop a token", s.API.RevokeClusterToken(ctx, tok.ID))
 	step("remove a domain", s.API.RemoveDomain(ctx, "pietersen.example"))
 	step("remove an account", s.API.RemoveAccount(ctx, "pietersen"))
 }

@@ -61,7 +61,7 @@ func (s *server) addPopulatedCustomer(t *testing.T) {
 	s.CLI("relay", "server", "set", "devries", "exchange", "suspect", "--reason", "it was new")
 	before := s.classify(t)
 	for i := range 20 {
-		_, err = s.API.TeachFilter(ctx, strings.NewReader(strings.Replace(trainingMessage, "Friday", fmt.Sprint("Friday ", i), 1)), "taught.eml", client.Lesson{As: wire.Spam, Account: "devries"}, nil)
+		_, err = s.API.TrainFilter(ctx, strings.NewReader(strings.Replace(trainingMessage, "Friday", fmt.Sprint("Friday ", i), 1)), "taught.eml", client.TrainOptions{As: wire.Spam, Account: "devries"}, nil)
 		step("teach", err)
 	}
 	if after := s.classify(t); after == before {
@@ -77,7 +77,7 @@ const trainingMessage = "From: a@sender.example\r\nTo: info@devries.example\r\nS
 // model's details, which differ between releases.
 func (s *server) classify(t *testing.T) string {
 	t.Helper()
-	for result, err := range s.API.TryFilter(t.Context(), strings.NewReader(trainingMessage), client.FilterTry{To: "info@devries.example"}) {
+	for result, err := range s.API.TestFilter(t.Context(), strings.NewReader(trainingMessage), client.FilterTestOptions{To: "info@devries.example"}) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -104,9 +104,9 @@ func (tc testCluster) testUsedToken(t *testing.T) {
 }
 
 func (tc testCluster) testRevokedToken(t *testing.T) {
-	tok, err := tc[0].API.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
+	tok, err := tc[0].API.CreateClusterToken(t.Context(), wire.ClusterTokenRequest{})
 	if err == nil {
-		err = tc[1].API.DropClusterToken(t.Context(), tok.ID)
+		err = tc[1].API.RevokeClusterToken(t.Context(), tok.ID)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func (tc testCluster) testForeignNode(t *testing.T) {
 		return fmt.Errorf("%+v", c.Members)
 	})
 	// A join token from the foreign cluster does not change a member's data directory.
-	token, err := other.API.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
+	token, err := other.API.CreateClusterToken(t.Context(), wire.ClusterTokenRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	jansen := wire.LogIn{Name: "jansen", Password: password}
 
 	tc.upgrade(t, tc[0], buildCurrent)
-	_, err := tc[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	_, err := tc[0].API.PutUser(t.Context(), "marloes", wire.PutUser{Role: "operator", Generate: true})
 	if err == nil {
 		t.Fatal("a user was added before all nodes were upgraded")
 	}
@@ -60,7 +60,7 @@ func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	tc.upgrade(t, tc[2], buildCurrent)
 	tc.waitProtocol(t, machine.ProtocolVersion)
 	tc[1].setPassword(t, "jansen")
-	marloes, err := tc[2].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	marloes, err := tc[2].API.PutUser(t.Context(), "marloes", wire.PutUser{Role: "operator", Generate: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,7 @@ func ReadFile(file io.Reader, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 		switch {
 		case textfile.IsLDIF(prefix), radiusPassword.MatchString(prefix):
 			yield(Line{}, &textfile.Error{Line: 1, Fatal: true,
-				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to LOGIN:HASH lines, or authenticate against RADIUS (signin.radius)")})
+				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to LOGIN:HASH lines, or authenticate against RADIUS (auth.radius)")})
 		case headerMatcher().HasHeader(prefix) || startsAsTable(prefix):
 			readTable(in, warn, yield)
 		default:

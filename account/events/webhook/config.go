@@ -10,8 +10,8 @@ import (
 
 // Config holds the settings under the configuration key events.
 type Config struct {
-	Retention time.Duration `key:"life" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
-	MaxEvents int64         `key:"keep" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
+	Retention time.Duration `key:"retention" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
+	MaxEvents int64         `key:"max_per_account" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
 	Networks  []string      `key:"networks" default:"" reload:"yes" doc:"Private or cluster-internal networks that webhooks may connect to, such as 10.1.2.0/24. Any customer can point a webhook at them, so list individual hosts."`
 	CAFile    string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for webhooks, in addition to the system trust store."`
 }
@@ -28,10 +28,10 @@ const (
 func (c Config) Check() error {
 	var errs []error
 	if c.Retention < minRetention || c.Retention > maxRetention {
-		errs = append(errs, fmt.Errorf("life: %s is not allowed; use 2d to 365d", c.Retention))
+		errs = append(errs, fmt.Errorf("retention: %s is not allowed; use 2d to 365d", c.Retention))
 	}
 	if c.MaxEvents < minEventLimit || c.MaxEvents > maxEventLimit {
-		errs = append(errs, fmt.Errorf("keep: %d is not allowed; use %d to %d", c.MaxEvents, minEventLimit, maxEventLimit))
+		errs = append(errs, fmt.Errorf("max_per_account: %d is not allowed; use %d to %d", c.MaxEvents, minEventLimit, maxEventLimit))
 	}
 	for _, network := range c.Networks {
 		if _, err := smtpclient.ParseOwnNetworks([]string{network}); err != nil {

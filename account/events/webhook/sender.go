@@ -99,10 +99,10 @@ type addrCache struct {
 func New(c Config, d Deps) (*Sender, error) {
 	s := &Sender{deps: d, wake: make(chan struct{}, 1), done: make(chan struct{}), healthySlots: make(chan struct{}, maxHealthyRequests), unhealthySlots: make(chan struct{}, maxUnhealthyRequests),
 		changed: map[mail.Login]bool{}, workers: map[events.HookID]chan struct{}{}, waiters: map[mail.Login]*waiters{}, manualActive: map[mail.Login]bool{},
-		attempts: d.Metrics.CounterVecWithValues("webhook_calls_total", "Webhook deliveries, by outcome: taken (2xx), refused (any other status), unanswered or barred (the address is not public).",
+		attempts: d.Metrics.CounterVecWithValues("webhook_deliveries_total", "Webhook deliveries, by outcome: taken (2xx), refused (any other status), unanswered or barred (the address is not public).",
 			"outcome", "taken", "refused", "unanswered", "barred"),
 		hooks: d.Metrics.GaugeVec("webhooks", "Webhooks, by state: active, failing, given-up or gone. Nonzero only on the leader.", "state"),
-		lag:   d.Metrics.Gauge("webhooks_behind_seconds", "Age of the oldest event pending for a healthy webhook. Nonzero only on the leader.")}
+		lag:   d.Metrics.Gauge("webhook_lag_seconds", "Age of the oldest event pending for a healthy webhook. Nonzero only on the leader.")}
 	s.updateGauges(nil, 0)
 	s.isLeader.Store(!d.Clustered)
 	return s, s.SetConfig(c)

@@ -26,13 +26,13 @@ type TestConfig struct {
 	Source   []string      `key:"source" default:"" reload:"yes" doc:"Source IPs for tests from this node, one for IPv4 and one for IPv6. Servers in an address family without a source IP are not tested. The firewall and line filter must let these addresses through, and customers must not intentionally relay for them. If empty, the system chooses."`
 	Port     int           `key:"port" default:"25" reload:"yes" doc:"Port to test."`
 	Pause    time.Duration `key:"pause" default:"5s" reload:"yes" doc:"Pause between the seven recipient addresses that a test tries. At most 30s."`
-	Interval time.Duration `key:"every" default:"90d" reload:"yes" doc:"Interval between routine tests of each server, at least 30d. One server is tested per minute. If 0, servers are tested only on request and after a complaint."`
+	Interval time.Duration `key:"interval" default:"90d" reload:"yes" doc:"Interval between routine tests of each server, at least 30d. One server is tested per minute. If 0, servers are tested only on request and after a complaint."`
 }
 
 // RadiusConfig holds the settings of CoA and Disconnect requests.
 type RadiusConfig struct {
 	Filter        string         `key:"filter" default:"mail-closed" reload:"yes" doc:"Filter-Id for a blocked line. Each NAS must define a filter with this name that allows only the provider's servers to reach port 25."`
-	UnblockFilter string         `key:"open" default:"" reload:"yes" doc:"Filter-Id applied to a session when its block is lifted. If empty, the session is disconnected, and the customer reconnects without a filter."`
+	UnblockFilter string         `key:"unblock_filter" default:"" reload:"yes" doc:"Filter-Id applied to a session when its block is lifted. If empty, the session is disconnected, and the customer reconnects without a filter."`
 	Servers       []AccessServer `key:"servers" reload:"yes" doc:"Access servers (NAS) that accept CoA and Disconnect requests. Requests are sent only to these."`
 }
 
@@ -76,9 +76,9 @@ func (c Config) Check() error {
 	failIf(err != nil, "test.source", "%q contains an invalid source IP; use a value such as 198.51.100.26", t.Source)
 	failIf(t.Port < 1 || t.Port > 65535, "test.port", "%d is not allowed; use 1 to 65535", t.Port)
 	failIf(t.Pause < 0 || t.Pause > maxPause, "test.pause", "%s is not allowed; use 0 to %s", t.Pause, maxPause)
-	failIf(t.Interval != 0 && t.Interval < minTestInterval, "test.every", "%s is too short for routine tests; use 30d or more, or 0 to disable them", t.Interval)
+	failIf(t.Interval != 0 && t.Interval < minTestInterval, "test.interval", "%s is too short for routine tests; use 30d or more, or 0 to disable them", t.Interval)
 	failIf(r.Filter == "" || len(r.Filter) > maxFilterName, "radius.filter", "use a name of 1 to %d bytes", maxFilterName)
-	failIf(len(r.UnblockFilter) > maxFilterName || r.UnblockFilter != "" && r.UnblockFilter == r.Filter, "radius.open", "must differ from radius.filter and be at most %d bytes long", maxFilterName)
+	failIf(len(r.UnblockFilter) > maxFilterName || r.UnblockFilter != "" && r.UnblockFilter == r.Filter, "radius.unblock_filter", "must differ from radius.filter and be at most %d bytes long", maxFilterName)
 	failIf(len(r.Servers) > maxServers, "radius.servers", "too many servers (%d); the maximum is %d", len(r.Servers), maxServers)
 	for i, s := range r.Servers {
 		key := fmt.Sprintf("radius.servers[%d]", i)

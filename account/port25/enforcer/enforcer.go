@@ -88,13 +88,13 @@ type scanStats struct {
 // New returns an Enforcer and registers its metrics.
 func New(c Config, deps Deps) *Enforcer {
 	e := &Enforcer{deps: deps, wake: make(chan struct{}, 1), rng: deps.Host.Rand("access"), jobs: jobPool{running: map[jobKey]bool{}},
-		tests:    deps.Metrics.CounterVecWithValues("access_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
-		requests: deps.Metrics.CounterVecWithValues("access_radius_total", "CoA and Disconnect requests by outcome: done, gone (no such session) or failed.", "outcome", "done", "gone", "failed")}
+		tests:    deps.Metrics.CounterVecWithValues("port25_relay_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
+		requests: deps.Metrics.CounterVecWithValues("port25_radius_requests_total", "CoA and Disconnect requests by outcome: done, gone (no such session) or failed.", "outcome", "done", "gone", "failed")}
 	e.stats.Store(&scanStats{})
 	e.isLeader.Store(!deps.Clustered)
 	e.SetConfig(c)
-	deps.Metrics.GaugeFunc("access_cases", "Unresolved open relay and abuse cases. Nonzero only on the leader.", func() float64 { return float64(e.stats.Load().cases) })
-	deps.Metrics.GaugeFunc("access_overdue", "Port 25 requests and abuse cases for which the provider's response is overdue. Nonzero only on the leader.", func() float64 { return float64(e.stats.Load().overdue) })
+	deps.Metrics.GaugeFunc("port25_open_cases", "Unresolved open relay and abuse cases. Nonzero only on the leader.", func() float64 { return float64(e.stats.Load().cases) })
+	deps.Metrics.GaugeFunc("port25_overdue", "Port 25 requests and abuse cases for which the provider's response is overdue. Nonzero only on the leader.", func() float64 { return float64(e.stats.Load().overdue) })
 	return e
 }
 

@@ -219,7 +219,7 @@ func TestAFamilyWithoutASourceIsNotTested(t *testing.T) {
 	c := Config{Test: TestConfig{Domain: "test.example", Networks: []string{"2001:db8::/32"}, Port: 25, Source: []string{"198.51.100.26"}}}
 	withFixture(t, c, func(f *fixture) {
 		a := netip.MustParseAddr("2001:db8::10")
-		if err := f.enforcer.CheckTestable(a); err == nil || !strings.Contains(err.Error(), "access.test.source") {
+		if err := f.enforcer.CheckTestable(a); err == nil || !strings.Contains(err.Error(), "port25.test.source") {
 			t.Error(err)
 		}
 		c.Test.Source = []string{"198.51.100.26", "2001:db8::26"}

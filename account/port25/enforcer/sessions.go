@@ -24,7 +24,7 @@ func (e *Enforcer) nasFor(s *directory.Session) (coa.Server, error) {
 			return coa.Server{Net: e.deps.Host.Net, Address: address, Secret: nas.Secret}, err
 		}
 	}
-	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("NAS %q is not configured; add it to access.radius.servers", s.NAS))
+	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("NAS %q is not configured; add it to port25.radius.servers", s.NAS))
 }
 
 // closeOverdueLine closes the account's line if the configuration asks for that and a case qualifies.

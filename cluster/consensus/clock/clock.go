@@ -58,8 +58,8 @@ func NewMetrics(r *metric.Registry) Metrics {
 	return Metrics{
 		ahead: r.Gauge("clock_ahead_seconds", "Seconds by which cluster time is ahead of this node's wall clock. Above 60, a clock is or was wrong; "+
 			"below -60, the wall clock has jumped forward and is not trusted yet."),
-		jumps: r.Counter("clock_leaps_total", "Forward jumps of more than a minute in the wall clock or in the time of a Raft log entry."),
-		skew: r.Gauge("clock_off_seconds", "Seconds by which this node's wall clock is ahead of the majority of nodes. "+
+		jumps: r.Counter("clock_jumps_total", "Forward jumps of more than a minute in the wall clock or in the time of a Raft log entry."),
+		skew: r.Gauge("clock_offset_seconds", "Seconds by which this node's wall clock is ahead of the majority of nodes. "+
 			"The clock is ignored if the difference exceeds 60 in either direction."),
 	}
 }

@@ -98,8 +98,8 @@ type Monitor struct {
 // NewMonitor returns a Monitor for the file system of dir.
 func NewMonitor(fs host.FS, dir string, conf Thresholds, log *slog.Logger, reg *metric.Registry, hooks Hooks) *Monitor {
 	return &Monitor{fs: fs, dir: dir, conf: conf, log: log, hooks: hooks,
-		state: reg.Gauge("space_state", "Free space state of the data directory's file system: 0 OK, 1 low (new mail deferred), 2 critical (not ready, delivery paused)."),
-		free:  reg.Gauge("space_free_bytes", "Bytes free on the data directory's file system."),
+		state: reg.Gauge("disk_space_state", "Free space state of the data directory's file system: 0 OK, 1 low (new mail deferred), 2 critical (not ready, delivery paused)."),
+		free:  reg.Gauge("disk_free_bytes", "Bytes free on the data directory's file system."),
 	}
 }
 

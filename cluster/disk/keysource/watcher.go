@@ -118,12 +118,12 @@ func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
 	var warning string
 	switch inUse := w.deps.ActiveKey(); {
 	case err != nil:
-		warning = wire.Unstartable + err.Error()
+		warning = wire.RestartWarning + err.Error()
 	case inUse != "" && len(keyring.Keys) == 0:
-		warning = wire.Unstartable + fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
+		warning = wire.RestartWarning + fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
 			"restore the setting, and add node.encryption.off if you want to disable encryption", inUse)
 	case inUse != "" && !keyring.Has(inUse):
-		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source)
+		warning = wire.RestartWarning + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, keyring.Source)
 	case keyring.ShouldEncrypt() && keyring.Keys[0].Name() != inUse:
 		warning = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`, keyring.Source, keyring.Keys[0].Name())
 	default:

@@ -18,14 +18,14 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		accepted: r.CounterVec("link_accepted_total", "Connections accepted from other nodes, by use: raft, call (RPC) or join.", "use"),
-		dialed:   r.CounterVec("link_dialed_total", "Connections to other nodes, by use (raft, call for RPCs, probe for identity checks) and outcome (done, failed).", "use", "outcome"),
-		refused: r.CounterVec("link_refused_total", "Rejected peers, by reason: foreign, malformed, early, late, revoked, stranger (not a member), misnamed, twin "+
+		accepted: r.CounterVec("peer_connections_accepted_total", "Connections accepted from other nodes, by use: raft, call (RPC) or join.", "use"),
+		dialed:   r.CounterVec("peer_connections_dialed_total", "Connections to other nodes, by use (raft, call for RPCs, probe for identity checks) and outcome (done, failed).", "use", "outcome"),
+		refused: r.CounterVec("peer_connections_refused_total", "Rejected peers, by reason: foreign, malformed, early, late, revoked, stranger (not a member), misnamed, twin "+
 			"(duplicate node), token, expired, spent or taken.", "reason"),
-		dropped: r.CounterVec("link_dropped_total", "Connections closed without a reply, by reason: full (too many handshakes), handshake (failed or timed out), crowd "+
+		dropped: r.CounterVec("peer_connections_dropped_total", "Connections closed without a reply, by reason: full (too many handshakes), handshake (failed or timed out), crowd "+
 			"(too many from one peer), flood (too many join requests).", "reason"),
-		open:  r.GaugeVec("link_open", "Open connections to and from other nodes, by use.", "use"),
-		joins: r.CounterVec("link_joins_total", "Join requests, by outcome: done, refused or failed.", "outcome"),
+		open:  r.GaugeVec("peer_connections_open", "Open connections to and from other nodes, by use.", "use"),
+		joins: r.CounterVec("peer_joins_total", "Join requests, by outcome: done, refused or failed.", "outcome"),
 	}
 }
 

@@ -22,8 +22,8 @@ type Address struct {
 	Address     string  `key:"address" default:"" doc:"An IP address of this node."`
 	Name        string  `key:"name" default:"" doc:"EHLO host name for this address. The PTR record must point to this name, and the name must resolve back to the address. Otherwise receivers distrust the address, and it is excluded from the pool."`
 	Weight      float64 `key:"weight" default:"1" doc:"Relative share of traffic, greater than 0 and at most 100."`
-	Purpose     string  `key:"for" default:"both" doc:"Type of mail sent from this address: own (customer mail and notifications), forwards (forwarded inbound mail) or both. Forwarded mail includes spam, which harms the reputation of the address."`
-	WarmUpStart string  `key:"since" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
+	Purpose     string  `key:"purpose" default:"both" doc:"Type of mail sent from this address: own (customer mail and notifications), forwards (forwarded inbound mail) or both. Forwarded mail includes spam, which harms the reputation of the address."`
+	WarmUpStart string  `key:"warmup_start" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
 }
 
 // dateLayout is the format of Address.WarmUpStart.
@@ -50,7 +50,7 @@ func (c PoolConfig) Check() error {
 		if !slices.ContainsFunc(addrs, func(a ippool.Address) bool {
 			return inFamily(a.Addr) && (a.Purpose == purpose || a.Purpose == ippool.PurposeBoth)
 		}) {
-			errs = append(errs, fmt.Errorf("pool: no%s address is configured for %s mail; set \"for: %s\" or \"for: both\" on at least one", familyName, map[ippool.Purpose]string{ippool.PurposeOwn: "customers' own", ippool.PurposeForwards: "forwarded"}[purpose], purpose))
+			errs = append(errs, fmt.Errorf("pool: no%s address is configured for %s mail; set \"purpose: %s\" or \"purpose: both\" on at least one", familyName, map[ippool.Purpose]string{ippool.PurposeOwn: "customers' own", ippool.PurposeForwards: "forwarded"}[purpose], purpose))
 		}
 	}
 	return errors.Join(errs...)
@@ -89,11 +89,11 @@ func (a Address) parse() (out ippool.Address, err error) {
 	}
 	out = ippool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, Purpose: ippool.Purpose(a.Purpose)}
 	if !slices.Contains([]ippool.Purpose{ippool.PurposeOwn, ippool.PurposeForwards, ippool.PurposeBoth}, out.Purpose) {
-		return out, fmt.Errorf("for: %q is not allowed; use own, forwards or both", a.Purpose)
+		return out, fmt.Errorf("purpose: %q is not allowed; use own, forwards or both", a.Purpose)
 	}
 	if a.WarmUpStart != "" {
 		if out.WarmUpStart, err = time.Parse(dateLayout, a.WarmUpStart); err != nil {
-			return out, fmt.Errorf("since: %q is not a date; use a value such as 2026-01-31", a.WarmUpStart)
+			return out, fmt.Errorf("warmup_start: %q is not a date; use a value such as 2026-01-31", a.WarmUpStart)
 		}
 	}
 	return out, nil

@@ -21,10 +21,10 @@ func TestWrongPoolsAreRefused(t *testing.T) {
 		{func(a *Address) { a.Name = "" }, `pool[0].name: "" is not a fully qualified host name`},
 		{func(a *Address) { a.Name = "out" }, `pool[0].name: "out" is not a fully qualified host name`},
 		{func(a *Address) { a.Weight = 0 }, "pool[0].weight: 0 is not allowed"},
-		{func(a *Address) { a.Purpose = "spam" }, `pool[0].for: "spam" is not allowed; use own, forwards or both`},
+		{func(a *Address) { a.Purpose = "spam" }, `pool[0].purpose: "spam" is not allowed; use own, forwards or both`},
 		{func(a *Address) { a.Purpose = "own" }, "pool: no IPv4 address is configured for forwarded mail"},
 		{func(a *Address) { a.Address, a.Purpose = "2001:db8::1", "forwards" }, "pool: no address is configured for customers' own mail"},
-		{func(a *Address) { a.WarmUpStart = "31.1.2026" }, `pool[0].since: "31.1.2026" is not a date`},
+		{func(a *Address) { a.WarmUpStart = "31.1.2026" }, `pool[0].warmup_start: "31.1.2026" is not a date`},
 	} {
 		a := good
 		c.change(&a)

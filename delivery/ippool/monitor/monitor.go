@@ -71,7 +71,7 @@ type sourceIP struct {
 // New returns a Monitor with the saved block state. c must have passed Check.
 func New(c PoolConfig, d Deps) *Monitor {
 	m := &Monitor{deps: d, wake: make(chan struct{}, 1),
-		inUse: d.Metrics.GaugeVec("relay_exit_in_use", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
+		inUse: d.Metrics.GaugeVec("relay_source_ip_available", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
 	m.load()
 	m.SetConfig(c)
 	return m

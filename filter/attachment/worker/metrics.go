@@ -16,9 +16,9 @@ type poolMetrics struct {
 
 func newPoolMetrics(r *metric.Registry) *poolMetrics {
 	return &poolMetrics{
-		crashes:       r.Counter("filter_cells_died_total", "Attachment inspection workers that exited unexpectedly. See the log for details, and please report the bug."),
-		startFailures: r.Counter("filter_cells_failed_total", "Attachment inspection workers that failed to start."),
-		waits:         r.Counter("filter_cells_waited_total", "Messages that waited for an attachment inspection worker."),
-		cpuSeconds:    r.Counter("filter_cells_seconds_total", "CPU time spent inspecting attachments."),
+		crashes:       r.Counter("filter_worker_crashes_total", "Attachment inspection workers that exited unexpectedly. See the log for details, and please report the bug."),
+		startFailures: r.Counter("filter_worker_start_failures_total", "Attachment inspection workers that failed to start."),
+		waits:         r.Counter("filter_worker_waits_total", "Messages that waited for an attachment inspection worker."),
+		cpuSeconds:    r.Counter("filter_worker_cpu_seconds_total", "CPU time spent inspecting attachments."),
 	}
 }

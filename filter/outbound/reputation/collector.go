@@ -51,7 +51,7 @@ type rejectionKey struct {
 // NewCollector returns a Collector. It accepts reports even before Run is called.
 func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registry) *Collector {
 	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.RejectionCount{},
-		evidence: r.CounterVec("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
+		evidence: r.CounterVec("relay_abuse_signals_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients) or block-list.", "offence"),
 	}
 }

@@ -61,7 +61,7 @@ func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
 		held:   d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
 		bursts: d.Metrics.Counter("relay_burst_alarms_total", "Alarms about customer servers that sent far more than usual. Counted on the leader."),
-		changes: d.Metrics.CounterVecWithValues("relay_trust_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
+		changes: d.Metrics.CounterVecWithValues("relay_reputation_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
 	e.isLeader.Store(!d.Clustered)
 	return e

@@ -69,7 +69,7 @@ func New(deps Deps) *Enforcer {
 			string(rulebook.Hold), string(rulebook.Suspend), string(rulebook.Refuse), string(rulebook.Limit)),
 		endedHolding: deps.Metrics.Gauge("rules_ended_holding", "Rules that have ended but still have mail on hold, waiting to be released or removed. Counted on the leader.")}
 	e.isLeader.Store(deps.ReadBarrier == nil)
-	deps.Metrics.GaugeFunc("rules_in_force", "Active operator rules.", func() (n float64) {
+	deps.Metrics.GaugeFunc("rules_active", "Active operator rules.", func() (n float64) {
 		if rs, err := e.ruleSet(); err == nil {
 			for _, r := range rs.Rules {
 				if r.IsActive(e.Cluster.Now()) {

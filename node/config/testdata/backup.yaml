@@ -1,6 +1,6 @@
 backup:
   repo: backups
-  every: 10ms
+  interval: 10ms
   at: 2am
   keep: {daily: -1}
   s3: {access_key: bsmtpd}

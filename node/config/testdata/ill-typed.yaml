@@ -9,7 +9,7 @@ node:
   store:
 spool:
   retry: soon
-  sweep: -4h
-  out_life: 1e9d
+  sweep_interval: -4h
+  outbound_queue_lifetime: 1e9d
 quota:
   default:

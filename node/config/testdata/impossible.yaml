@@ -12,10 +12,10 @@ node:
   cluster:
     listen: ":2600"
     site: "two\nlines"
-    election: 1ms
+    election_timeout: 1ms
   raft:
     apply_timeout: 1ms
 spool:
-  out_retry_first: 6h
+  outbound_retry_min: 6h
 quota:
   default: 0

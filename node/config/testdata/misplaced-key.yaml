@@ -1,4 +1,4 @@
 node:
   level: debug
   cache_size: 12MiB
-retry: 20m
+retry_interval: 20m

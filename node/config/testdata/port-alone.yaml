@@ -3,4 +3,4 @@ smtpd:
 relay:
   listen: ""
   pickup:
-    world: 1000
+    outbound_users: 1000

@@ -176,7 +176,7 @@ mail, but then prints a warning. To test a route before saving it, use
 				var result any
 				warning, noEffect := "", ""
 				if filterOnly { // customers may use this endpoint too
-					var effective wire.FilterInForce
+					var effective wire.EffectiveFilter
 					effective, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
 					result, noEffect = effective, effective.NoEffect
 				} else {
@@ -195,7 +195,7 @@ mail, but then prints a warning. To test a route before saving it, use
 				}
 				warnNoEffect(a, noEffect)
 				if filterOnly || noEffect == "" { // otherwise noEffect already covers empty lists
-					warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
+					warnNoRecipientList(a, patch.Filter, func() (wire.EffectiveFilter, error) { return cl.AccountFilter(c.Context(), login) })
 				}
 				if patch.Route != nil {
 					warnIfRouteFails(c.Context(), a, cl, login, *patch.Route)
@@ -417,7 +417,7 @@ func accountRemove(a *cli.App) *cobra.Command {
 		Short: "Remove accounts that have no domains or mail",
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed. That
 includes the mail in its users' mailboxes, which are removed with their domains: wait until
-spool.trash_life has passed, or destroy that mail with "bsmtpd domain purge".
+spool.trash_retention has passed, or destroy that mail with "bsmtpd domain purge".
 
 Removal deletes the account's settings and mail history, so its messages can no longer be
 traced. Afterward, the customer's deleted mail and removed domains (see

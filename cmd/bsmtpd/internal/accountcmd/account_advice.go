@@ -39,7 +39,7 @@ incomplete, and the exit code is 1.`,
 			if err != nil {
 				return err
 			}
-			adv, err := cl.Advice(c.Context(), login, locale, !quick)
+			adv, err := cl.SetupGuide(c.Context(), login, locale, !quick)
 			if err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ incomplete, and the exit code is 1.`,
 
 const adviceWidth = 76 // line width suitable for email
 
-func showAdvice(a *cli.App, adv *wire.Advice) {
+func showAdvice(a *cli.App, adv *wire.SetupGuide) {
 	paragraph := func(text, indent string) {
 		for _, line := range output.Wrap(output.Sanitize(text), adviceWidth-len(indent)) {
 			fmt.Fprintln(a.Out, indent+line)

@@ -28,7 +28,7 @@ in the portal.`,
 			t := a.Table(a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
 			n, more := 0, true
 			for next := uint64(0); more && (limit <= 0 || n < limit); {
-				page, err := cl.Trail(c.Context(), login, next, auditPageSize(limit-n))
+				page, err := cl.AccountAudit(c.Context(), login, next, auditPageSize(limit-n))
 				if mail.KindOf(err) == mail.NotFound {
 					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" shows who removed it and its last settings", err, login)
 				}

@@ -61,8 +61,8 @@ the syntax of ROUTE and for the test.`,
 			}
 			req, cl, err := flags.request(a, route)
 			for i := 0; i < len(groups) && err == nil; i++ {
-				var result wire.RouteTrial
-				if result, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteOrder{Addresses: groups[i].addresses, RouteOrder: req}); err == nil {
+				var result wire.RouteTestResult
+				if result, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteRequest{Addresses: groups[i].addresses, RouteOrder: req}); err == nil {
 					err = printRouteTrial(a, formatAddresses(groups[i].addresses), &result)
 				}
 			}
@@ -97,7 +97,7 @@ func addressRouteRemove(a *cli.App) *cobra.Command {
 			}
 			cl, err := a.Client()
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if _, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteOrder{Addresses: groups[i].addresses}); err == nil {
+				if _, err = cl.SetAddressRoute(c.Context(), groups[i].domain, wire.AddressRouteRequest{Addresses: groups[i].addresses}); err == nil {
 					a.Note("mail for %s is now handled like the rest of %s", output.Sanitize(formatAddresses(groups[i].addresses)), groups[i].domain)
 				}
 			}

@@ -199,7 +199,7 @@ func dnsSend(a *cli.App) *cobra.Command {
 	return dnsNoticeCommand(a, "send", "be sent", &cobra.Command{
 		Short: "Release DNS notifications that are on hold",
 		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds these
-notifications when their number exceeds the daily limit (dnswatch.most_letters), because
+notifications when their number exceeds the daily limit (dnswatch.max_daily_notifications), because
 errors in so many domains suggest a fault on your side.
 
 Each domain is checked again (about one domain per second) before its owner is notified.
@@ -222,7 +222,7 @@ for confirmation.`,
 
 // dnsNoticeCommand completes c as a command that sends or discards the pending DNS notifications.
 func dnsNoticeCommand(a *cli.App, action, outcome string, c *cobra.Command) *cobra.Command {
-	req := wire.DNSDeed{Action: action}
+	req := wire.DNSAction{Action: action}
 	c.Use, c.Args = action, cli.ExactArgs()
 	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
 	c.RunE = a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
@@ -255,7 +255,7 @@ func dnsRecheck(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd dns recheck",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			if err := cl.DecideDNS(c.Context(), wire.DNSDeed{Action: "round"}); err != nil {
+			if err := cl.DecideDNS(c.Context(), wire.DNSAction{Action: "round"}); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"action": "round"}, "a new scan will start within minutes; to check progress, run: bsmtpd dns status")

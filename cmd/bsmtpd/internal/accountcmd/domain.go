@@ -179,7 +179,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 			return err
 		}
 		defer warnNoEffect(a, effective.NoEffect)
-		defer warnNoRecipientList(a, filter, func() (wire.FilterInForce, error) { return effective, nil })
+		defer warnNoRecipientList(a, filter, func() (wire.EffectiveFilter, error) { return effective, nil })
 		return a.PrintResult(effective, "domain %s changed", name)
 	}
 	lifetimes := f.lifetimes.patch(c)
@@ -216,7 +216,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	defer printWarning(a, result.Warning)
 	defer warnNoEffect(a, result.NoEffect)
 	if result.NoEffect == "" { // otherwise NoEffect already covers empty lists
-		defer warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+		defer warnNoRecipientList(a, patch.Filter, func() (wire.EffectiveFilter, error) { return cl.DomainFilter(ctx, name) })
 	}
 	if result.Queued == nil {
 		return a.PrintResult(result, "domain %s changed", name)

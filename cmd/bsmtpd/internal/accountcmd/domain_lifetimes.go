@@ -34,15 +34,15 @@ func (f *lifetimeFlags) addTo(c *cobra.Command) {
 }
 
 // patch returns the specified changes, or nil if there are none.
-func (f *lifetimeFlags) patch(c *cobra.Command) *wire.AgesPatch {
-	var p wire.AgesPatch
+func (f *lifetimeFlags) patch(c *cobra.Command) *wire.LifetimesPatch {
+	var p wire.LifetimesPatch
 	if c.Flags().Changed("delay-after") {
 		p.DelayAfter = &f.delayAfter
 	}
 	if c.Flags().Changed("max-age") {
 		p.MaxAge = &f.maxAge
 	}
-	if p == (wire.AgesPatch{}) {
+	if p == (wire.LifetimesPatch{}) {
 		return nil
 	}
 	return &p
@@ -50,9 +50,9 @@ func (f *lifetimeFlags) patch(c *cobra.Command) *wire.AgesPatch {
 
 // setLifetimes sets a domain's delay warning and queue lifetime. It requires confirmation if queued mail would
 // bounce.
-func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.AgesPatch, yes bool) error {
+func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.LifetimesPatch, yes bool) error {
 	p.DryRun = true
-	preview, err := cl.SetAges(ctx, name, p)
+	preview, err := cl.SetLifetimes(ctx, name, p)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 		}
 	}
 	p.DryRun, p.Returns, p.Counted = false, preview.Returns, preview.Counted
-	result, err := cl.SetAges(ctx, name, p)
+	result, err := cl.SetLifetimes(ctx, name, p)
 	if err != nil {
 		return err
 	}

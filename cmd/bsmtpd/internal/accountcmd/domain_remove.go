@@ -29,7 +29,7 @@ func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, na
 	case d.KeptUntil.IsZero():
 		err = a.ConfirmDestruction(yes || !d.Irreplaceable(), "data of %s: %s", name, d.Contents())
 		return func() {
-			a.Note("destroyed: %s; nothing is kept while spool.trash_life is 0 or a node runs an older release", d.Contents())
+			a.Note("destroyed: %s; nothing is kept while spool.trash_retention is 0 or a node runs an older release", d.Contents())
 		}, err
 	}
 	err = a.ConfirmDestruction(yes || d.Mailboxes == 0, "the mailboxes of %s (%d) and their mail on %s, unless the domain returns to account %s by then",
@@ -50,7 +50,7 @@ The mailboxes with an address in the domain are removed too. Like the following 
 and their mail can be restored for a limited time.
 
 The domain's DKIM keys, forwards, recipient list, filter settings and mirror (stored
-copies of its mail) are deactivated, and destroyed after spool.trash_life (72 hours by
+copies of its mail) are deactivated, and destroyed after spool.trash_retention (72 hours by
 default). To restore them before then, add the domain to the same account again with
 "bsmtpd domain add". To destroy them sooner, use "bsmtpd domain purge".
 
@@ -121,7 +121,7 @@ func domainPurge(a *cli.App) *cobra.Command {
 		Short: "Permanently delete a removed domain's mailboxes, keys, forwards and mirror",
 		Long: `Destroy a removed domain's mailboxes with their mail, and its
 DKIM keys, forwards, recipient list, filter settings and mirror
-(stored copies of its mail) now. Otherwise they can be restored until spool.trash_life (72
+(stored copies of its mail) now. Otherwise they can be restored until spool.trash_retention (72
 hours by default) has passed. Purging cannot be undone. If the domain has a new owner,
 that account's data is not affected.`,
 		Example: "  bsmtpd domain purge jansen.example",

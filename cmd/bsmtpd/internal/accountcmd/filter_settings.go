@@ -80,7 +80,7 @@ func parseFilterFlags(c *cobra.Command) (filters wire.Filters, filterOnly bool, 
 
 // warnNoRecipientList warns if filters sets recipients=listed for a domain that has no recipient list, because
 // every address is then accepted. It ignores errors, since the setting has already been changed.
-func warnNoRecipientList(a *cli.App, filters wire.Filters, getEffective func() (wire.FilterInForce, error)) {
+func warnNoRecipientList(a *cli.App, filters wire.Filters, getEffective func() (wire.EffectiveFilter, error)) {
 	if filters["recipients"] != policy.Listed {
 		return
 	}
@@ -99,7 +99,7 @@ func warnNoEffect(a *cli.App, explanation string) {
 
 // omitInactiveDefaults removes the provider's defaults from f if the filter is off. They would scroll the account's
 // details off the screen.
-func omitInactiveDefaults(f *wire.FilterInForce) *wire.FilterInForce {
+func omitInactiveDefaults(f *wire.EffectiveFilter) *wire.EffectiveFilter {
 	if !f.Filtered {
 		f.Settings = slices.DeleteFunc(f.Settings, func(s wire.FilterSetting) bool { return s.From == "provider" })
 	}
@@ -107,7 +107,7 @@ func omitInactiveDefaults(f *wire.FilterInForce) *wire.FilterInForce {
 }
 
 // showFilterSettings prints each effective filter setting with its source and description.
-func showFilterSettings(a *cli.App, f *wire.FilterInForce) error {
+func showFilterSettings(a *cli.App, f *wire.EffectiveFilter) error {
 	switch {
 	case a.CSV():
 	case f.Filtered:

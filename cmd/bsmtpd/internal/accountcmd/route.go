@@ -17,10 +17,10 @@ import (
 )
 
 func accountRoute(a *cli.App) *cobra.Command {
-	return routeCommand(a, "LOGIN", "an account", "jansen", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteOrder) (wire.RouteTrial, error) {
+	return routeCommand(a, "LOGIN", "an account", "jansen", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteRequest) (wire.RouteTestResult, error) {
 		login, err := cli.ParseLogin(name)
 		if err != nil {
-			return wire.RouteTrial{}, err
+			return wire.RouteTestResult{}, err
 		}
 		return cl.SetAccountRoute(c.Context(), login, req)
 	})
@@ -37,7 +37,7 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 	}
 	testCtx, cancel := context.WithTimeout(ctx, routeTestTimeout)
 	defer cancel()
-	result, err := cl.SetAccountRoute(testCtx, login, wire.RouteOrder{Route: route, DryRun: true})
+	result, err := cl.SetAccountRoute(testCtx, login, wire.RouteRequest{Route: route, DryRun: true})
 	switch {
 	case testCtx.Err() != nil && ctx.Err() == nil:
 		a.Note("warning: no response yet from a mail server at %s; to test again: bsmtpd account route %s %s --dry-run", output.Sanitize(route), login, cmp.Or(output.ShellQuote(route), "''"))
@@ -53,10 +53,10 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 }
 
 func domainRoute(a *cli.App) *cobra.Command {
-	c := routeCommand(a, "DOMAIN", "a domain", "jansen.example", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteOrder) (wire.RouteTrial, error) {
+	c := routeCommand(a, "DOMAIN", "a domain", "jansen.example", func(c *cobra.Command, cl *client.Client, name string, req wire.RouteRequest) (wire.RouteTestResult, error) {
 		d, err := cli.ParseDomain(name)
 		if err != nil {
-			return wire.RouteTrial{}, err
+			return wire.RouteTestResult{}, err
 		}
 		return cl.SetDomainRoute(c.Context(), d, req)
 	})
@@ -86,7 +86,7 @@ ROUTE is ` + nexthop.Syntax + `
 Mail is delivered to the first of these that is set: the address's route, the domain's
 route, the account's route, or the account's first fixed IP address.`
 
-func routeCommand(a *cli.App, argName, noun, example string, set func(*cobra.Command, *client.Client, string, wire.RouteOrder) (wire.RouteTrial, error)) *cobra.Command {
+func routeCommand(a *cli.App, argName, noun, example string, set func(*cobra.Command, *client.Client, string, wire.RouteRequest) (wire.RouteTestResult, error)) *cobra.Command {
 	var flags routeFlags
 	c := &cobra.Command{
 		Use:   "route " + argName + " ROUTE",
@@ -124,8 +124,8 @@ func (f *routeFlags) register(c *cobra.Command) {
 }
 
 // request validates route, and returns the request for it and the client to send it with.
-func (f *routeFlags) request(a *cli.App, route string) (req wire.RouteOrder, cl *client.Client, err error) {
-	req = wire.RouteOrder{Route: route, DryRun: f.dryRun, Anyway: f.force}
+func (f *routeFlags) request(a *cli.App, route string) (req wire.RouteRequest, cl *client.Client, err error) {
+	req = wire.RouteRequest{Route: route, DryRun: f.dryRun, Anyway: f.force}
 	if err := checkRoute(route); err != nil {
 		return req, nil, err
 	}
@@ -137,7 +137,7 @@ func (f *routeFlags) request(a *cli.App, route string) (req wire.RouteOrder, cl 
 
 // printRouteTrial prints the result of a route test for the mail of subject. It returns an error if the test failed
 // and the route was not applied.
-func printRouteTrial(a *cli.App, subject string, result *wire.RouteTrial) error {
+func printRouteTrial(a *cli.App, subject string, result *wire.RouteTestResult) error {
 	if !a.JSON() {
 		showChecks(a, result.Checks)
 	} else if err := a.PrintJSON(result); err != nil {

@@ -35,7 +35,7 @@ CSV has one line per domain. An account's price, in cents, appears only on its f
 for each month, so that the column can be summed. JSON has one line per account and month.
 
 Plan prices are set in relay.plans. The exported price includes MailMirror charges
-(mirror.day_price); --mirrors itemizes them in two extra columns.`,
+(mirror.price_per_day); --mirrors itemizes them in two extra columns.`,
 		Example: `  bsmtpd usage export
   bsmtpd usage export --month 2026-12 > december.csv
   bsmtpd usage export --from 2026-01 --to 2026-12 --format json`,

@@ -34,8 +34,8 @@ type userFlags struct {
 	reason      string
 }
 
-func (f *userFlags) request() wire.PutPerson {
-	return wire.PutPerson{Role: f.role, Mail: mail.Address(f.email), Reason: f.reason}
+func (f *userFlags) request() wire.PutUser {
+	return wire.PutUser{Role: f.role, Mail: mail.Address(f.email), Reason: f.reason}
 }
 
 func userAdd(a *cli.App) *cobra.Command {
@@ -48,12 +48,12 @@ func userAdd(a *cli.App) *cobra.Command {
 		Args: cli.ExactArgs("NAME"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			name := strings.ToLower(args[0])
-			if _, err := cl.Person(c.Context(), name); mail.KindOf(err) != mail.NotFound {
+			if _, err := cl.User(c.Context(), name); mail.KindOf(err) != mail.NotFound {
 				return cmp.Or(err, error(mail.Fail(mail.Exists, "user "+name+" already exists; use \"bsmtpd user set "+name+"\" to make changes")))
 			}
 			req := f.request()
 			req.Generate = true
-			result, err := cl.PutPerson(c.Context(), name, req)
+			result, err := cl.PutUser(c.Context(), name, req)
 			if err != nil {
 				return err
 			}
@@ -93,7 +93,7 @@ func userSet(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			result, err := cl.PutPerson(c.Context(), args[0], req)
+			result, err := cl.PutUser(c.Context(), args[0], req)
 			if err != nil {
 				return err
 			}
@@ -115,19 +115,19 @@ func userList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List users", Example: `  bsmtpd user list`, Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			list := cli.List[wire.Person]{
+			list := cli.List[wire.User]{
 				Columns: []string{
 					"NAME", "ROLE", a.Label("2FA", "SECOND FACTOR"), a.Label("EMAIL", "MAIL"), "PASSWORD SET",
 					a.Label("ENABLED", "MAY LOG IN"),
 				},
-				Row: func(t *output.Table, u wire.Person) {
+				Row: func(t *output.Table, u wire.User) {
 					t.Row(u.Name, u.Role, output.YesNo(u.Factor), string(u.Mail), output.Timestamp(u.Since),
 						output.YesNo(!u.Closed))
 				},
 				Empty:       "there are no users; add one with \"bsmtpd user add NAME\"",
 				FailIfEmpty: true,
 			}
-			return list.Print(a, cl.People(c.Context(), client.Page{}))
+			return list.Print(a, cl.Users(c.Context(), client.Page{}))
 		}),
 	}
 }
@@ -137,7 +137,7 @@ func userRemove(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a user and revoke their sessions", Example: `  bsmtpd user remove anna`, Args: cli.ExactArgs("NAME"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			if err := cl.RemovePerson(c.Context(), args[0], reason); err != nil {
+			if err := cl.RemoveUser(c.Context(), args[0], reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"removed": args[0]}, "user %s removed", args[0])
@@ -192,7 +192,7 @@ log in with only a password and set up 2FA again. Verify the requester's identit
 USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 		Example: `  bsmtpd user reset-2fa person/anna`, Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			if err := cl.DropFactor(c.Context(), args[0], reason); err != nil {
+			if err := cl.Reset2FA(c.Context(), args[0], reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"who": args[0]}, "2FA reset; %s can now log in with only a password", args[0])

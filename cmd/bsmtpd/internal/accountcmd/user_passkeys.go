@@ -26,7 +26,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 		Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if remove {
-				if err := cl.DropPasskeys(c.Context(), args[0], "", reason); err != nil {
+				if err := cl.RevokePasskeys(c.Context(), args[0], "", reason); err != nil {
 					return err
 				}
 				return a.PrintResult(map[string]string{"who": args[0]}, "all passkeys removed for %s", args[0])

@@ -162,7 +162,7 @@ type credential struct {
 func (p *sampleProvider) printCredentials() error {
 	var credentials []credential
 	for _, user := range []struct{ name, role string }{{"marloes", "operator"}, {"anna", "helpdesk"}, {"netwerkhulp", "partner"}} {
-		password, err := p.client.PutPerson(p.ctx, user.name, wire.PutPerson{Role: user.role, Generate: true})
+		password, err := p.client.PutUser(p.ctx, user.name, wire.PutUser{Role: user.role, Generate: true})
 		if err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ doc/howto/filter.md.`, filterTest(a), filterTrain(a))
 }
 
 func filterTest(a *cli.App) *cobra.Command {
-	var q client.FilterTry
+	var q client.FilterTestOptions
 	c := &cobra.Command{
 		Use:   "test FILE|-...",
 		Short: "Show how the filter would handle a message",
@@ -74,13 +74,13 @@ includes other mail.`,
 	return c
 }
 
-func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q client.FilterTry, needSeparator bool) error {
+func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q client.FilterTestOptions, needSeparator bool) error {
 	in, err := a.Open(name)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	for t, err := range cl.TryFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, q) {
+	for t, err := range cl.TestFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, q) {
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q cl
 	return nil
 }
 
-func showTestResult(a *cli.App, name string, t *wire.FilterTrial) error {
+func showTestResult(a *cli.App, name string, t *wire.FilterTestResult) error {
 	markGuessed := func(field, value string) string {
 		if value != "" && slices.Contains(t.Guessed, field) {
 			return value + " *"
@@ -170,7 +170,7 @@ func stageRows(s *wire.FilterStage) (rows [][2]string) {
 }
 
 // summarizeTest returns a one-line summary of a filter test.
-func summarizeTest(t *wire.FilterTrial) string {
+func summarizeTest(t *wire.FilterTestResult) string {
 	summary := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
 	if !t.Filtered {
 		summary = fmt.Sprintf(`would not be checked, because the filter is off for account %s; enable it with "bsmtpd account set %[1]s --filtered", and check that "filtering" is on for the domain`, t.Account)
@@ -197,14 +197,14 @@ func (f *trainFlags) addTo(c *cobra.Command) {
 	c.Flags().BoolVar(&f.ham, wire.Ham, false, "train the messages as "+classLabels[wire.Ham])
 }
 
-func (f *trainFlags) request() (client.Lesson, error) {
+func (f *trainFlags) request() (client.TrainOptions, error) {
 	switch {
 	case f.spam == f.ham:
-		return client.Lesson{}, cli.Usagef("specify either --spam or --ham")
+		return client.TrainOptions{}, cli.Usagef("specify either --spam or --ham")
 	case f.spam:
-		return client.Lesson{As: wire.Spam}, nil
+		return client.TrainOptions{As: wire.Spam}, nil
 	}
-	return client.Lesson{As: wire.Ham}, nil
+	return client.TrainOptions{As: wire.Ham}, nil
 }
 
 func filterTrain(a *cli.App) *cobra.Command {
@@ -247,7 +247,7 @@ Exit code 3 means that there was nothing to train or undo.`,
 			if err != nil {
 				return err
 			}
-			return train(a, c, cl, req, args, ids, func(id string, req client.Lesson) error { return cl.TeachMessage(c.Context(), id, req) })
+			return train(a, c, cl, req, args, ids, func(id string, req client.TrainOptions) error { return cl.TrainMessage(c.Context(), id, req) })
 		},
 	}
 	class.addTo(c)
@@ -260,7 +260,7 @@ Exit code 3 means that there was nothing to train or undo.`,
 
 // train trains the classifier with the messages in files, and calls trainByID for each of ids. An ID that is not
 // found is reported and skipped.
-func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, files, ids []string, trainByID func(id string, req client.Lesson) error) error {
+func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.TrainOptions, files, ids []string, trainByID func(id string, req client.TrainOptions) error) error {
 	var total wire.Progress
 	for _, id := range ids {
 		total.Seen++
@@ -279,7 +279,7 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, f
 		if err != nil {
 			return errors.Join(err, partialTrainingError(a, total))
 		}
-		p, err := cl.TeachFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, name, req, func(p wire.Progress) {
+		p, err := cl.TrainFilter(c.Context(), client.SizedReader{Reader: in, Size: a.FileSize(name)}, name, req, func(p wire.Progress) {
 			for _, text := range p.Errors {
 				a.Note("%s: %s", output.Sanitize(name), output.Sanitize(text))
 			}
@@ -294,7 +294,7 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, f
 }
 
 // printTrainResult prints the totals and returns the error that determines the exit code.
-func printTrainResult(a *cli.App, req client.Lesson, total *wire.Progress) error {
+func printTrainResult(a *cli.App, req client.TrainOptions, total *wire.Progress) error {
 	total.Final = true
 	text := output.Plural(total.Done, "message") + " trained as " + req.As
 	if req.Back {

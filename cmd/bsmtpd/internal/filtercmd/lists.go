@@ -209,7 +209,7 @@ func actOnQueuedMail(a *cli.App, c *cobra.Command, action queuecmd.Action, e *wi
 	return err
 }
 
-func formatAdded(kind listKind, result *wire.ListDone, dryRun bool) string {
+func formatAdded(kind listKind, result *wire.ListResult, dryRun bool) string {
 	verb := "is"
 	if dryRun {
 		verb = "would be"

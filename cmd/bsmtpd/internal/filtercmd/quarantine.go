@@ -49,7 +49,7 @@ code 3 means that nothing matched the flags.`,
 			n, now := 0, time.Now()
 			list, columns := cl.Quarantine, []string{"ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.Label("REASON", "WHY")}
 			if filter.Subject != "" && !idsOnly {
-				list, columns = cl.QuarantineRead, append(columns, "SUBJECT")
+				list, columns = cl.QuarantinePreviews, append(columns, "SUBJECT")
 			}
 			t := a.Table(columns...)
 			var account mail.Login
@@ -233,11 +233,11 @@ remove, use "bsmtpd quarantine remove ID --spam".`,
 			if err != nil {
 				return err
 			}
-			return train(a, c, cl, req, nil, args, func(id string, req client.Lesson) error {
+			return train(a, c, cl, req, nil, args, func(id string, req client.TrainOptions) error {
 				messages, err := cl.Quarantined(c.Context(), id)
 				for i := 0; i < len(messages) && err == nil; i++ {
 					req.Account = messages[i].Account
-					err = cl.TeachMessage(c.Context(), id, req)
+					err = cl.TrainMessage(c.Context(), id, req)
 				}
 				return err
 			})

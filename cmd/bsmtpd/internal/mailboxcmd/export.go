@@ -98,7 +98,7 @@ func (ex *exporter) run(ctx context.Context, mbox bool) error {
 	defer meter.Stop()
 	for i, f := range listed {
 		err := w.WriteFolder(f, func(m *mailfile.Message) ([]byte, error) {
-			data, err := download(ctx, ex.client, client.Place{Login: ex.login, Folder: index.Folders[i].ID, UID: int64(m.UID)})
+			data, err := download(ctx, ex.client, client.MailRef{Login: ex.login, Folder: index.Folders[i].ID, UID: int64(m.UID)})
 			if data == nil {
 				r.Missed++
 			} else {
@@ -164,8 +164,8 @@ func (ex *exporter) report(index *wire.MailboxIndex) error {
 }
 
 // download returns a message, or nil if it no longer exists.
-func download(ctx context.Context, cl *client.Client, place client.Place) ([]byte, error) {
-	body, err := cl.LetterSource(ctx, place)
+func download(ctx context.Context, cl *client.Client, place client.MailRef) ([]byte, error) {
+	body, err := cl.MailSource(ctx, place)
 	if mail.KindOf(err) == mail.NotFound {
 		return nil, nil
 	}

@@ -309,7 +309,7 @@ func (im *importer) matchUnrecorded(ctx context.Context, p *plan, existing []wir
 		for _, m := range f.messages {
 			e, ok := stored[m.UID]
 			if ok && m.action == upload && !pairedIDs[e.ID] {
-				same, err := im.hasDigest(ctx, client.Place{Login: im.login, Folder: existing[i].ID, UID: int64(e.UID)}, m.SHA256)
+				same, err := im.hasDigest(ctx, client.MailRef{Login: im.login, Folder: existing[i].ID, UID: int64(e.UID)}, m.SHA256)
 				if err != nil {
 					return fmt.Errorf("compare %s with the mailbox: %w", m.Location, err)
 				}
@@ -327,8 +327,8 @@ func (im *importer) matchUnrecorded(ctx context.Context, p *plan, existing []wir
 }
 
 // hasDigest reports whether a stored message exists and has a digest, either as it is or after an export to mbox.
-func (im *importer) hasDigest(ctx context.Context, place client.Place, want [sha256.Size]byte) (bool, error) {
-	body, err := im.client.LetterSource(ctx, place)
+func (im *importer) hasDigest(ctx context.Context, place client.MailRef, want [sha256.Size]byte) (bool, error) {
+	body, err := im.client.MailSource(ctx, place)
 	if mail.KindOf(err) == mail.NotFound {
 		return false, nil
 	}

@@ -44,7 +44,7 @@ func (o *outbound) plan(ctx context.Context) {
 	if err == nil && t.nexthop != "" {
 		o.planSmarthost(h, t)
 	} else if err == nil && h.WithPort().Port != nexthop.PortSMTP {
-		o.settings = append(o.settings, Setting{"delivery.out_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
+		o.settings = append(o.settings, Setting{"delivery.outbound_port", fmt.Sprint(h.Port), newSMTPClient(t).at("tcp_port")})
 	}
 	for e := range o.router.transports.All() {
 		if !o.router.used[e] && e.Key != "*" {

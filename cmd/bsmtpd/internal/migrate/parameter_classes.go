@@ -81,13 +81,13 @@ var parameterClasses = []parameterClass{
 	{advised, "smtp_tls_cert_file smtp_tls_chain_files smtp_tls_eccert_file smtp_tls_dcert_file", "", "if a server asks for it, see delivery.client_certificates"},
 	{advised, "smtpd_sasl_auth_enable", "no", `see "bsmtpd account password --import"`},
 	{advised, "smtpd_sender_login_maps", "", `users may send as their own addresses and aliases; for others, see "bsmtpd mailbox set --send-as"`},
-	{advised, "postscreen_dnsbl_sites postscreen_access_list maps_rbl_domains smtpd_dns_reply_filter", "", `see filter.ask.dnsbl and "bsmtpd block add"`},
+	{advised, "postscreen_dnsbl_sites postscreen_access_list maps_rbl_domains smtpd_dns_reply_filter", "", `see filter.lookups.dnsbl and "bsmtpd block add"`},
 	{advised, "smtpd_upstream_proxy_protocol postscreen_upstream_proxy_protocol smtpd_authorized_x*_hosts", "", "see smtpd.proxies and filter.upstream_mx"},
 	{advised, "maximal_queue_lifetime", "", `customers' mail does not expire unless you run "bsmtpd domain set --max-age"`},
 	{advised, "defer_transports", "", "bsmtpd delivers mail without waiting for ETRN"},
 	{advised, "smtp_bind_address smtp_bind_address6", "", "see delivery.source_addresses"},
 	{advised, "smtp_host_lookup", "dns", "add the routes' host names from /etc/hosts to the new server"},
-	{advised, "smtp_reply_filter smtp_dns_reply_filter *_delivery_status_filter", "", "see delivery.replies"},
+	{advised, "smtp_reply_filter smtp_dns_reply_filter *_delivery_status_filter", "", "see delivery.reply_rules"},
 
 	{treatment: irrelevant, names: `*_directory *_path *_limit *_limits *_limit_exceptions *_timeout *_deadline *_time *_delay *_interval *_ttl *_lifetime *_code *_reason
 		*_action *_feedback *_delivery_slot* *_recipient_refill_* *_service_name *_notice_recipient *_expansion_filter *_lock *_lock_attempts *_lookup_key

@@ -124,7 +124,7 @@ func (a *auditor) reportRestriction(param string, r restriction) {
 			a.cfg.Problemf(r.Position, r.name, "%s is not translated; run \"bsmtpd account set LOGIN --filtered\" and \"bsmtpd domain set DOMAIN --recipients required\"", r.name)
 		}
 	case "reject_rbl_client": // the zone may contain an access key
-		a.cfg.Notef(r.Position, "%s is not translated; list the zone in filter.ask.dnsbl", r.name)
+		a.cfg.Notef(r.Position, "%s is not translated; list the zone in filter.lookups.dnsbl", r.name)
 	default:
 		a.cfg.Notef(r.Position, "%s: %s is not translated", param, r.name)
 	}

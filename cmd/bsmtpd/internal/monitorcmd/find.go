@@ -45,7 +45,7 @@ Message-ID header. Exit code 3 means that nothing was found.`,
 	}
 }
 
-func showFindResults(a *cli.App, f *wire.Found) error {
+func showFindResults(a *cli.App, f *wire.SearchResults) error {
 	if f.Ours {
 		a.Note("%s is one of this system's source IPs", output.Sanitize(f.Query))
 		for _, text := range f.Else {
@@ -74,7 +74,7 @@ func showFindResults(a *cli.App, f *wire.Found) error {
 			state = a.Label("in Junk", state)
 		case h.InMailbox:
 			state = a.Label("in mailbox", state)
-		case h.PutOff():
+		case h.IsDeferred():
 			state = a.Label("deferred", "put off")
 		}
 		t.Row(h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)

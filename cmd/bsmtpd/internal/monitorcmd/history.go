@@ -251,7 +251,7 @@ func printHistoryTable(ctx context.Context, a *cli.App, cl *client.Client, filte
 		columns = append(columns, "SUBJECT")
 	}
 	t := a.Table(columns...)
-	addRows := func(groups []wire.Told) error {
+	addRows := func(groups []wire.MergedHistoryRow) error {
 		for _, r := range groups {
 			cells := []string{output.Timestamp(r.Time), r.ID, historyview.Sender(&r.HistoryRow), a.Recipients(r.Recipients),
 				a.OptionalSize(r.Size), formatGroupOutcome(a, &r), r.Subject}
@@ -261,7 +261,7 @@ func printHistoryTable(ctx context.Context, a *cli.App, cl *client.Client, filte
 		return t.Err // for example, a closed pipe
 	}
 	if limit > 0 {
-		page, err := cl.HistoryTold(ctx, filter, "", limit)
+		page, err := cl.MergedHistory(ctx, filter, "", limit)
 		if err = cmp.Or(addRows(page.Rows), err, t.Flush()); err == nil && page.Next != "" && n > 0 {
 			printNextPageHint(a, page.Rows[0].Time, page.Until)
 		}
@@ -273,13 +273,13 @@ func printHistoryTable(ctx context.Context, a *cli.App, cl *client.Client, filte
 			break
 		}
 		if rows = append(rows, r); len(rows) == historyBatchSize {
-			if err := addRows(wire.Fold(rows)); err != nil {
+			if err := addRows(wire.MergeHistory(rows)); err != nil {
 				return n, err
 			}
 			rows = rows[:0]
 		}
 	}
-	err = cmp.Or(addRows(wire.Fold(rows)), err, t.Flush())
+	err = cmp.Or(addRows(wire.MergeHistory(rows)), err, t.Flush())
 	return n, err
 }
 
@@ -294,9 +294,9 @@ func printNextPageHint(a *cli.App, newest, until time.Time) {
 }
 
 // formatGroupOutcome is like formatOutcome, but adds how often the message was deferred earlier.
-func formatGroupOutcome(a *cli.App, r *wire.Told) string {
+func formatGroupOutcome(a *cli.App, r *wire.MergedHistoryRow) string {
 	earlierDeferrals := r.PutOffs
-	if r.PutOff() {
+	if r.IsDeferred() {
 		earlierDeferrals--
 	}
 	if earlierDeferrals <= 0 {
@@ -313,7 +313,7 @@ func historyShow(a *cli.App) *cobra.Command {
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: a.WithClient(func(c *cobra.Command, ids []string, cl *client.Client) error {
 			for i, id := range ids {
-				details, err := cl.Way(c.Context(), id)
+				details, err := cl.MessageHistory(c.Context(), id)
 				if err != nil {
 					return err
 				}
@@ -448,7 +448,7 @@ func nextStep(r *wire.HistoryRow) string {
 		}
 		return "To release it: bsmtpd quarantine release " + r.ID
 	case "returned", "removed":
-		if len(r.Those("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
+		if len(r.RecipientsWithEvent("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
 			return "" // no recipient's copy is in the trash
 		}
 		return "To requeue it while it is still in the trash: bsmtpd queue requeue " + r.ID

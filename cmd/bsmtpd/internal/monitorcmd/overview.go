@@ -15,9 +15,9 @@ import (
 // delayReasonLabels maps the reasons why mail is queued to their display text.
 var delayReasonLabels = map[string]string{
 	wire.WaitsHeld: "on hold or suspended", wire.WaitsRefused: "server rejects all mail", wire.WaitsOffline: "customer offline",
-	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsLater: "deferred by the server (4xx)",
+	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsDeferred: "deferred by the server (4xx)",
 	wire.WaitsDenied: "rejected by the server (5xx)", wire.WaitsFailing: "server unreachable", wire.WaitsPushing: "delivery in progress",
-	wire.WaitsStorage: "cannot be read from the object store", wire.WaitsMailbox: "stored in mailboxes", wire.WaitsTurn: "awaiting the next attempt",
+	wire.WaitsStorage: "cannot be read from the object store", wire.WaitsMailbox: "stored in mailboxes", wire.WaitsDue: "awaiting the next attempt",
 }
 
 // runOverview implements "bsmtpd status --all", the equivalent of the portal's dashboard. It returns an error if a

@@ -19,7 +19,7 @@ type SavedMessage struct {
 	isAbuseReport bool // an abuse report (RFC 5965), which is never itself the reported message
 	isDSN         bool // a delivery status notification (RFC 3464, RFC 6533)
 	embedded      []embeddedHeader
-	quotedAddrs   *wire.Retold // sender and recipient of a message forwarded inline without its header; nil if there is none
+	quotedAddrs   *wire.InlineForward // sender and recipient of a message forwarded inline without its header; nil if there is none
 }
 
 // embeddedHeader is the header of a message that is attached to or quoted in another.
@@ -89,7 +89,7 @@ func (s *SavedMessage) scanPart(p *mimeparse.Part) {
 	}
 	if !isMessage {
 		if s.quotedAddrs == nil {
-			s.quotedAddrs = wire.RetoldIn(text)
+			s.quotedAddrs = wire.FindInlineForward(text)
 		}
 		text = extractQuotedHeader(text)
 	}
@@ -110,7 +110,7 @@ type verifyResult struct {
 	wire.HeaderCheck
 	CheckedHeader    string `json:"judged,omitempty"` // which header was checked; empty if there is only one
 	outerExplanation string // the result for the enclosing message
-	quotedAddrs      *wire.Retold
+	quotedAddrs      *wire.InlineForward
 }
 
 func (r *verifyResult) isRecognized() bool {

@@ -116,13 +116,13 @@ func showUnmatchedLogins(p *output.Sheet, logins []wire.UnmatchedLogin, now time
 	}
 }
 
-func showSandbox(p *output.Sheet, c *wire.Confinement) {
+func showSandbox(p *output.Sheet, c *wire.Sandbox) {
 	if c == nil {
-		p.Line(p.Label("sandbox", "confined"), c.Word())
+		p.Line(p.Label("sandbox", "confined"), c.State())
 		return
 	}
-	p.Line(p.Label("sandbox", "confined"), c.Word()+": "+c.Has())
-	for _, warning := range c.Lacks() {
+	p.Line(p.Label("sandbox", "confined"), c.State()+": "+c.ActiveFeatures())
+	for _, warning := range c.MissingFeatures() {
 		p.Line(p.Label("  warning", "  but"), warning)
 	}
 }

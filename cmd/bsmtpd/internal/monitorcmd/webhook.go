@@ -66,7 +66,7 @@ func formatEventTypes(types []string) string { return cmp.Or(strings.Join(types,
 
 // formatWebhookResponse returns the HTTP status and response text of a webhook delivery, or its error if there was
 // no response.
-func formatWebhookResponse(c wire.WebhookCall) string {
+func formatWebhookResponse(c wire.WebhookDelivery) string {
 	if c.Status == 0 {
 		return c.Words
 	}
@@ -160,7 +160,7 @@ func webhookTest(a *cli.App) *cobra.Command {
 	}
 	c.Flags().StringVar(&event, "event", "", "ID of the event to resend")
 	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
-		attempt, err := cl.TryWebhook(ctx, login, number, event)
+		attempt, err := cl.TestWebhook(ctx, login, number, event)
 		if err != nil {
 			return err
 		}

@@ -21,13 +21,13 @@ var (
 	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
 	releaseAction = Action{"release", "released", "Release messages from hold and retry them", "", false, ""}
 	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
-	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default). They keep their\n" +
+	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_retention (72 hours by default). They keep their\n" +
 		"mailbox folder, flags, date and hold status. To list the messages that can be restored,\n" +
 		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
-	BounceAction = Action{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_life (72 hours\nby default), but it cannot recall the bounces that were sent.", false, ""}
-	RemoveAction = Action{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
+	BounceAction = Action{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_retention (72 hours\nby default), but it cannot recall the bounces that were sent.", false, ""}
+	RemoveAction = Action{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_retention (72 hours by\n" +
 		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
-	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
+	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_retention (72 hours by default). To\n" +
 		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with\nALL.", false, ""}
 
 	QuarantineReleaseAction = Action{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
@@ -36,7 +36,7 @@ var (
 			"It skips those messages and reports how many there were.\n\n" +
 			"Releasing mail that was quarantined for a virus, an attachment, a failed scan or a\n" +
 			"scanner's rule needs confirmation on a terminal, and never trains the classifier. For other mail,\n"}
-	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_life\n(72 hours by default).", true, ""}
+	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_retention\n(72 hours by default).", true, ""}
 )
 
 // endpoint returns the client method that performs the action.

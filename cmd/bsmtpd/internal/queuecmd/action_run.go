@@ -143,7 +143,7 @@ func confirmWithoutTrash(a *cli.App, c *cobra.Command, action Action, cl *client
 	if sel, err := cl.Select(c.Context(), req); err != nil || sel.Kept > 0 {
 		return nil // the action itself reports a failure
 	}
-	return a.ConfirmDestruction(false, "the selected messages, because spool.trash_life is 0")
+	return a.ConfirmDestruction(false, "the selected messages, because spool.trash_retention is 0")
 }
 
 // confirmUnsafeRelease asks on a terminal before messages that may be harmful are released from quarantine.
@@ -301,7 +301,7 @@ func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun b
 			defer a.Note("the senders would get a bounce, which cannot be recalled; \"queue remove\" sends no bounces")
 		} else {
 			defer a.Note("each sender gets a bounce, except for the null sender; " +
-				"\"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
+				"\"queue requeue\" restores the mail within spool.trash_retention, but cannot recall the bounces")
 		}
 	}
 	if err := a.PrintResult(total, "%s", text); err != nil {

@@ -57,7 +57,7 @@ func undoAudit(a *cli.App, c *cobra.Command, action Action, req wire.Action, num
 		a.Note("audit records %d to %d belong to one operation and are undone together", first.Seq, last.Seq)
 	}
 	req.Filter = &wire.Filter{}
-	req.Undo = &wire.Deed{By: rec.By, Since: first.At, Until: last.At}
+	req.Undo = &wire.ActionRef{By: rec.By, Since: first.At, Until: last.At}
 	var total wire.Progress
 	if err := RunAction(a, c, action, req, &total, 0); err != nil {
 		return err

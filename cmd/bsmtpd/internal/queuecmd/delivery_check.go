@@ -26,7 +26,7 @@ next hop and shows the rule that selects it. No mail is sent. The exit code is 3
 		Example: "  bsmtpd delivery check example.com",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, d mail.Domain) error {
-			result, err := cl.Travel(c.Context(), d)
+			result, err := cl.CheckOutbound(c.Context(), d)
 			if err != nil {
 				return err
 			}
@@ -36,7 +36,7 @@ next hop and shows the rule that selects it. No mail is sent. The exit code is 3
 				showDeliveryCheck(a, &result)
 			}
 			if err == nil && !result.Arrives {
-				if slices.ContainsFunc(result.Servers, func(s wire.TravelServer) bool { return s.Problem == "" }) {
+				if slices.ContainsFunc(result.Servers, func(s wire.OutboundServer) bool { return s.Problem == "" }) {
 					return a.NoMatch("some senders' mail for %s would be deferred", result.Domain)
 				}
 				return a.NoMatch("mail for %s would be deferred", result.Domain)
@@ -46,7 +46,7 @@ next hop and shows the rule that selects it. No mail is sent. The exit code is 3
 	}
 }
 
-func showDeliveryCheck(a *cli.App, result *wire.Travel) {
+func showDeliveryCheck(a *cli.App, result *wire.OutboundCheck) {
 	if result.Problem != "" {
 		fmt.Fprintln(a.Out, output.Sanitize(result.Problem))
 	}
@@ -81,7 +81,7 @@ func showDeliveryCheck(a *cli.App, result *wire.Travel) {
 	}
 }
 
-func formatTLSPolicy(s *wire.TravelServer) string {
+func formatTLSPolicy(s *wire.OutboundServer) string {
 	prefix := map[string]string{"tlsa": "DANE: the TLSA records of ", "sts": "the MTA-STS policy of "}[s.Policy]
 	switch {
 	case s.Policy == "smarthost":

@@ -107,7 +107,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 	if out.MaxSize, err = parseSize("--smaller", f.smaller); err != nil {
 		return out, err
 	}
-	if f.state != "" && f.state != wire.StateReturned && !slices.Contains(States, f.state) {
+	if f.state != "" && f.state != wire.StateBounced && !slices.Contains(States, f.state) {
 		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(States, ", "))
 	}
 	return out, nil

@@ -102,7 +102,7 @@ func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Do
 	if err != nil {
 		return err
 	}
-	if err := a.PrintResult(s, "%s", formatResendProgress(s)); err != nil || s.State == wire.SendingFinished && s.Done == s.Total {
+	if err := a.PrintResult(s, "%s", formatResendProgress(s)); err != nil || s.State == wire.RedeliveryFinished && s.Done == s.Total {
 		return err
 	}
 	return errors.New("some messages were not resent")
@@ -143,7 +143,7 @@ func formatSkippedCopies(c *wire.MirrorCount) string {
 }
 
 // waitForResend shows the progress of a resend until it stops, and returns its final state.
-func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
+func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorRedelivery, error) {
 	meter := a.Meter("queued")
 	defer meter.Stop()
 	for {
@@ -153,7 +153,7 @@ func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail
 			return nil, fmt.Errorf("resending started, but its progress is unavailable (try \"bsmtpd mirror show %s\"): %w", name, err)
 		case m.Sending == nil:
 			return nil, fmt.Errorf("the mirror for %s was disabled or its password was changed during resending", name)
-		case m.Sending.State != wire.SendingRuns:
+		case m.Sending.State != wire.RedeliveryRunning:
 			return m.Sending, nil
 		}
 		meter.Show(m.Sending.Done, m.Sending.Total)
@@ -163,7 +163,7 @@ func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail
 	}
 }
 
-func formatResendProgress(s *wire.MirrorSending) string {
+func formatResendProgress(s *wire.MirrorRedelivery) string {
 	text := fmt.Sprintf("%d of %d requeued", s.Done, s.Total)
 	if s.TooLarge > 0 {
 		text += fmt.Sprintf("; %d too large for the account's quota (raise it and resend)", s.TooLarge)
@@ -172,11 +172,11 @@ func formatResendProgress(s *wire.MirrorSending) string {
 		text += fmt.Sprintf("; %d expired or damaged", s.Unreadable)
 	}
 	switch s.State {
-	case wire.SendingFinished:
+	case wire.RedeliveryFinished:
 		return text
-	case wire.SendingRuns:
+	case wire.RedeliveryRunning:
 		return text + "; the rest will follow as these are delivered"
-	case wire.SendingStalled:
+	case wire.RedeliveryStalled:
 		return text + "; not enough quota for the rest, so resend after these are delivered"
 	}
 	return text + "; the node stopped, so resend to queue the rest"

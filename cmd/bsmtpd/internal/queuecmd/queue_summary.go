@@ -159,7 +159,7 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 		return "all held"
 	case q.Refuses != "":
 		return "BAD: rejects all mail (" + q.Refuses + ")"
-	case q.Active != "" && !q.Failing && !q.LeavesAll():
+	case q.Active != "" && !q.Failing && !q.AcceptsNothing():
 		return "active"
 	}
 	parts := make([]string, 0, 2)

@@ -154,7 +154,7 @@ func toFlagError(c *cobra.Command, err error) error {
 }
 
 func dryRunRule(a *cli.App, c *cobra.Command, cl *client.Client, r wire.NewRule) error {
-	t, err := cl.TryRule(c.Context(), r)
+	t, err := cl.TestRule(c.Context(), r)
 	if err != nil {
 		return toFlagError(c, err)
 	}
@@ -344,7 +344,7 @@ released or removed.`,
 		case r.Action == "hold" && release:
 			total, err := releaseRule(a, c, id, reason, false)
 			return cmp.Or(err, a.PrintResult(r, "rule %d removed; %s released", id, output.Plural(total.Done, "message")))
-		case r.Action == "hold" && r.Forgotten():
+		case r.Action == "hold" && r.HasLeftoverHolds():
 			return a.PrintResult(r, "rule %d removed; it still holds %s: bsmtpd rule release %[1]d, or bsmtpd queue remove --rule %[1]d", id, held)
 		case r.Held > 0:
 			return a.PrintResult(r, "rule %d removed; resuming delivery of %s", id, held)

@@ -68,6 +68,9 @@ func (r *run) newPlan(ctx context.Context, in *config.Inheritance) (*plan, error
 
 // render applies --set to the plan's values, and derives its text and configuration from them.
 func (r *run) render(p *plan) error {
+	for key := range r.overrides { // --set also takes precedence if it uses an old name
+		delete(p.values, config.CurrentPath(key))
+	}
 	maps.Copy(p.values, r.overrides)
 	settings, err := config.Generate(p.values)
 	if err != nil {
@@ -149,7 +152,7 @@ func (r *run) providerSettings() map[string]string {
 		portal = net.JoinHostPort(portal, port)
 	}
 	return map[string]string{
-		"node.provider_domains": domain, "relay.sign.domain": domain, "smtpd.postmaster": string(r.postmaster),
+		"node.provider_domains": domain, "relay.dkim.domain": domain, "smtpd.postmaster": string(r.postmaster),
 		"api.mx_hosts": strings.Join(append([]string{r.hostname}, r.otherNodes...), ","),
 		"portal.url":   "https://" + portal,
 	}

@@ -34,7 +34,7 @@ func (r *run) provision(ctx context.Context, conf *config.Config) error {
 	if err := r.waitForLeader(ctx, cl); err != nil {
 		return err
 	}
-	if err := r.addDKIMKey(ctx, cl, conf.Relay.Sign.Domain); err != nil {
+	if err := r.addDKIMKey(ctx, cl, conf.Relay.DKIM.Domain); err != nil {
 		return fmt.Errorf("create the DKIM key: %w", err)
 	}
 	if err := r.invite(ctx, cl, conf); err != nil {
@@ -56,7 +56,7 @@ func (r *run) waitForLeader(ctx context.Context, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
-		if _, err := cl.Person(ctx, operatorName); mail.KindOf(err) != mail.Unavailable && ctx.Err() == nil {
+		if _, err := cl.User(ctx, operatorName); mail.KindOf(err) != mail.Unavailable && ctx.Err() == nil {
 			return nil // the next request reports any other error
 		}
 		if host.Sleep(ctx, retryInterval) != nil {
@@ -126,7 +126,7 @@ func (r *run) addPostmaster(ctx context.Context, cl *client.Client) error {
 }
 
 func (r *run) addOperator(ctx context.Context, cl *client.Client) error {
-	for user, err := range cl.People(ctx, client.Page{}) {
+	for user, err := range cl.Users(ctx, client.Page{}) {
 		switch {
 		case err != nil:
 			return err
@@ -135,13 +135,13 @@ func (r *run) addOperator(ctx context.Context, cl *client.Client) error {
 			return nil
 		}
 	}
-	if _, err := cl.Person(ctx, operatorName); mail.KindOf(err) != mail.NotFound {
+	if _, err := cl.User(ctx, operatorName); mail.KindOf(err) != mail.NotFound {
 		if err == nil {
 			r.warn("the user %s exists but is not an operator; create one with \"bsmtpd user add NAME\"", operatorName)
 		}
 		return err
 	}
-	password, err := cl.PutPerson(ctx, operatorName, wire.PutPerson{Role: "operator", Mail: r.postmaster, Generate: true})
+	password, err := cl.PutUser(ctx, operatorName, wire.PutUser{Role: "operator", Mail: r.postmaster, Generate: true})
 	if err == nil {
 		r.result.Operator = &login{Name: operatorName, Password: password.Secret}
 	}
@@ -167,10 +167,10 @@ func (r *run) invite(ctx context.Context, cl *client.Client, conf *config.Config
 	if len(missing) == 0 {
 		return nil
 	}
-	order := wire.ClusterTokenOrder{Uses: len(missing)}
-	token, err := cl.MakeClusterToken(ctx, order)
+	order := wire.ClusterTokenRequest{Uses: len(missing)}
+	token, err := cl.CreateClusterToken(ctx, order)
 	for mail.KindOf(err) == mail.Unavailable && host.Sleep(ctx, retryInterval) == nil { // until the cluster CA exists
-		token, err = cl.MakeClusterToken(ctx, order)
+		token, err = cl.CreateClusterToken(ctx, order)
 	}
 	if err != nil {
 		return err

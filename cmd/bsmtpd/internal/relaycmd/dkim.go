@@ -30,7 +30,7 @@ To rotate a key, run this command again. The old key is used until the new one i
 Keep the old record in DNS until all mail signed with that key has been delivered.
 
 You can also add a key for a domain that belongs to no account, such as your own. If you
-name that domain in relay.sign.domain, its key signs mail whose From domain has no key.`,
+name that domain in relay.dkim.domain, its key signs mail whose From domain has no key.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: cli.ExactArgs("DOMAIN"),
@@ -42,7 +42,7 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 			showKeys(a, &d)
 			a.Note("\nsigning starts once the record is published; check with \"bsmtpd dkim show %s\"", d.Domain)
 			if d.Account == "" {
-				a.Note("%s is not a customer domain, so its key signs only mail that the provider sends from it, such as bounces and notices, or signs on behalf of others (relay.sign.domain)", d.Domain)
+				a.Note("%s is not a customer domain, so its key signs only mail that the provider sends from it, such as bounces and notices, or signs on behalf of others (relay.dkim.domain)", d.Domain)
 			}
 			return nil
 		}),
@@ -180,7 +180,7 @@ resolve the record.`,
 		Example: "  bsmtpd dkim activate jansen.example bsmtp1",
 		Args:    cli.ExactArgs("DOMAIN", "SELECTOR"),
 		RunE: a.WithDomain(func(c *cobra.Command, args []string, cl *client.Client, name mail.Domain) error {
-			if err := cl.SignDKIM(c.Context(), string(name), args[1], force); err != nil {
+			if err := cl.ActivateDKIM(c.Context(), string(name), args[1], force); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"domain": string(name), "selector": args[1]}, "key %s is now active for %s", args[1], name)

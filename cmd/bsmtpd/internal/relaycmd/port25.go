@@ -37,9 +37,9 @@ func port25List(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd port25 list --waiting",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			list := cli.List[wire.Access]{
+			list := cli.List[wire.Port25Status]{
 				Columns: []string{"ACCOUNT", "ADDRESS", a.Label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"},
-				Row: func(t *output.Table, record wire.Access) {
+				Row: func(t *output.Table, record wire.Port25Status) {
 					addPort25Rows(a, t, &record, pendingOnly)
 				},
 				Empty:        "port 25 is closed for all customers, and there are no cases",
@@ -48,14 +48,14 @@ func port25List(a *cli.App) *cobra.Command {
 			if pendingOnly {
 				list.Empty = "no pending requests or open cases"
 			}
-			return list.Print(a, cl.Accesses(c.Context(), pendingOnly, client.Page{}))
+			return list.Print(a, cl.Port25Statuses(c.Context(), pendingOnly, client.Page{}))
 		}),
 	}
 	c.Flags().BoolVar(&pendingOnly, "waiting", false, "show only pending requests and open cases")
 	return c
 }
 
-func addPort25Rows(a *cli.App, t *output.Table, record *wire.Access, pendingOnly bool) {
+func addPort25Rows(a *cli.App, t *output.Table, record *wire.Port25Status, pendingOnly bool) {
 	login := string(record.Account)
 	for _, x := range record.Exceptions {
 		if !pendingOnly || x.State == "asked" {
@@ -80,7 +80,7 @@ func addPort25Rows(a *cli.App, t *output.Table, record *wire.Access, pendingOnly
 	}
 }
 
-func formatExceptionState(x *wire.AccessException, cases []wire.AccessCase) string {
+func formatExceptionState(x *wire.Port25Exception, cases []wire.Port25Case) string {
 	switch {
 	case x.NeedsInformation:
 		return "requested; waiting for more information"
@@ -100,7 +100,7 @@ func formatExceptionState(x *wire.AccessException, cases []wire.AccessCase) stri
 }
 
 func port25Request(a *cli.App) *cobra.Command {
-	var req wire.PutAccessRequest
+	var req wire.PutPort25Request
 	c := &cobra.Command{
 		Use:   "request LOGIN ADDRESS --category CATEGORY --reason TEXT",
 		Short: "Request a port 25 exception for a customer's IP address",
@@ -126,7 +126,7 @@ for any exception.`,
 			if err != nil {
 				return err
 			}
-			if err := cl.RequestAccess(c.Context(), login, req); err != nil {
+			if err := cl.RequestPort25(c.Context(), login, req); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "exception requested; to grant it, run: bsmtpd port25 decide %s %s grant --reason TEXT", login, req.Address)
@@ -138,7 +138,7 @@ for any exception.`,
 }
 
 func port25Decide(a *cli.App) *cobra.Command {
-	var req wire.PutAccessDecision
+	var req wire.PutPort25Decision
 	c := &cobra.Command{
 		Use:   "decide LOGIN ADDRESS grant|refuse|ask|withdraw --reason TEXT",
 		Short: "Grant or refuse a request, ask for more information, or withdraw an exception",
@@ -165,7 +165,7 @@ The request has no deadline until they answer, in the portal or with
 			if err != nil {
 				return err
 			}
-			if err := cl.DecideAccess(c.Context(), login, req); err != nil {
+			if err := cl.DecidePort25(c.Context(), login, req); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "exception for %s %s", req.Address, outcome)
@@ -182,8 +182,8 @@ func port25Answer(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd port25 answer jansen 192.0.2.10 "An IT firm updates it every month."`,
 		Args:    cli.ExactArgs("LOGIN", "ADDRESS", "TEXT"),
 		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
-			req := wire.PutAccessAnswer{Address: args[1], Text: args[2]}
-			if err := cl.AnswerAccess(c.Context(), login, req); err != nil {
+			req := wire.PutPort25Answer{Address: args[1], Text: args[2]}
+			if err := cl.AnswerPort25(c.Context(), login, req); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "answer recorded; a decision is due in two business days")
@@ -205,8 +205,8 @@ func port25LineType(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			req := wire.PutAccessLine{Home: args[1] == "home"}
-			if err := cl.SetAccessLine(c.Context(), login, req.Home); err != nil {
+			req := wire.PutLineType{Home: args[1] == "home"}
+			if err := cl.SetLineType(c.Context(), login, req.Home); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "account %s has a %s line", login, args[1])
@@ -244,7 +244,7 @@ again for all your firewalls. Do not use --accept in scripts: it defeats this ch
 				return err
 			}
 			if !accept && output.IsTerminal(a.In) {
-				if s, err := cl.AccessSummary(c.Context()); err == nil && s.Doubt != "" {
+				if s, err := cl.Port25Summary(c.Context()); err == nil && s.Doubt != "" {
 					a.Note("%s", s.Doubt)
 					accept = a.Confirm()
 				}
@@ -255,7 +255,7 @@ again for all your firewalls. Do not use --accept in scripts: it defeats this ch
 				}
 			}
 			var buf bytes.Buffer // a partial list must never reach a firewall
-			if err := cl.ExportAccess(c.Context(), &buf, format, table); err != nil {
+			if err := cl.ExportPort25(c.Context(), &buf, format, table); err != nil {
 				return err
 			}
 			_, err = buf.WriteTo(a.Out)

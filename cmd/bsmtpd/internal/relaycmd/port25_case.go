@@ -41,7 +41,7 @@ func parseCaseNumber(text string) (int, error) {
 
 var blockLabels = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred", "line": "LINE CLOSED"}
 
-func formatCaseState(c *wire.AccessCase) string {
+func formatCaseState(c *wire.Port25Case) string {
 	if !c.Closed.IsZero() {
 		return "closed"
 	}
@@ -67,7 +67,7 @@ func formatCaseState(c *wire.AccessCase) string {
 	return text
 }
 
-func formatSessionFilter(s *wire.AccessSession) string {
+func formatSessionFilter(s *wire.Port25Session) string {
 	switch {
 	case s.Failed != "":
 		return "on " + s.NAS + "; filter update or disconnect FAILED: " + s.Failed
@@ -82,18 +82,18 @@ var testStateLabels = map[string]string{
 	"waiting": "test message accepted; waiting up to an hour for it to be relayed",
 }
 
-func formatRelayTest(t *wire.AccessTest) string {
+func formatRelayTest(t *wire.RelayTest) string {
 	if t == nil {
 		return "not tested"
 	}
-	text := cmp.Or(testStateLabels[t.State], "open relay test inconclusive: "+wire.AccessDoubts[t.Doubt]) + " (" + output.Timestamp(t.Since) + ")"
+	text := cmp.Or(testStateLabels[t.State], "open relay test inconclusive: "+wire.InconclusiveReasons[t.Doubt]) + " (" + output.Timestamp(t.Since) + ")"
 	if len(t.Lists) > 0 {
 		text += "; listed by " + strings.Join(t.Lists, ", ")
 	}
 	return text
 }
 
-func printTranscript(a *cli.App, lines []wire.AccessLine) {
+func printTranscript(a *cli.App, lines []wire.RelayTestLine) {
 	for _, l := range lines {
 		prefix := "    <- "
 		if l.Ours {
@@ -115,7 +115,7 @@ func port25Show(a *cli.App) *cobra.Command {
 			if len(args) == 2 {
 				return showCase(c.Context(), a, cl, login, args[1])
 			}
-			record, err := cl.Access(c.Context(), login)
+			record, err := cl.Port25Status(c.Context(), login)
 			if err != nil {
 				return err
 			}
@@ -193,7 +193,7 @@ func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Log
 }
 
 func port25Test(a *cli.App) *cobra.Command {
-	var req wire.PutAccessTest
+	var req wire.PutRelayTest
 	var noWait bool
 	c := &cobra.Command{
 		Use:   "test LOGIN ADDRESS",
@@ -235,11 +235,11 @@ case that includes a complaint stays open until you run "bsmtpd port25 close".`,
 // waits only relayedMessageWait, not the full hour that relaying may take.
 func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, address string) error {
 	for deadline := time.Now().Add(testTimeout); ; {
-		record, err := cl.Access(ctx, login)
+		record, err := cl.Port25Status(ctx, login)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(record.Servers, func(s wire.AccessServer) bool { return s.Address == address && s.Test != nil })
+		i := slices.IndexFunc(record.Servers, func(s wire.Port25Server) bool { return s.Address == address && s.Test != nil })
 		if i < 0 {
 			return fmt.Errorf("%s no longer belongs to account %s", address, login)
 		}
@@ -247,7 +247,7 @@ func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login 
 		if relayDeadline := time.Now().Add(relayedMessageWait); t.State == "waiting" && relayDeadline.Before(deadline) {
 			deadline = relayDeadline
 		}
-		if inSession := t.State == "open" && len(t.Dialogue) == 0; (t.UnderWay() || inSession) && time.Now().Before(deadline) {
+		if inSession := t.State == "open" && len(t.Dialogue) == 0; (t.IsRunning() || inSession) && time.Now().Before(deadline) {
 			if err := host.Sleep(ctx, testPollInterval); err != nil {
 				return err
 			}
@@ -268,7 +268,7 @@ func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login 
 }
 
 func port25Complaint(a *cli.App) *cobra.Command {
-	var req wire.PutAccessComplaint
+	var req wire.PutPort25Complaint
 	var force bool
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
@@ -302,7 +302,7 @@ it, run "bsmtpd header check FILE".`,
 			if err != nil {
 				return err
 			}
-			if abuseCase.Cut() {
+			if abuseCase.IsTruncated() {
 				a.Note("the complaint is too long and was truncated")
 			}
 			return a.PrintResult(abuseCase, "case %d of account %s: %s", abuseCase.Number, login, formatCaseState(&abuseCase))
@@ -328,7 +328,7 @@ func findSendingAccount(ctx context.Context, cl *client.Client, complaint []byte
 }
 
 func port25Comment(a *cli.App) *cobra.Command {
-	var req wire.PutAccessNote
+	var req wire.PutPort25Note
 	c := &cobra.Command{
 		Use:     "comment LOGIN CASE TEXT",
 		Short:   "Write to the customer about an abuse case, or record their reply",
@@ -344,7 +344,7 @@ func port25Comment(a *cli.App) *cobra.Command {
 				return err
 			}
 			req.Text = args[2]
-			if err := cl.WriteInCase(c.Context(), login, number, req); err != nil {
+			if err := cl.CommentOnCase(c.Context(), login, number, req); err != nil {
 				return err
 			}
 			return a.PrintResult(req, "comment added to case %d", number)
@@ -355,7 +355,7 @@ func port25Comment(a *cli.App) *cobra.Command {
 }
 
 func port25Close(a *cli.App) *cobra.Command {
-	var req wire.CloseAccessCase
+	var req wire.ClosePort25Case
 	c := &cobra.Command{
 		Use:   "close LOGIN CASE --reason TEXT",
 		Short: "Close an abuse case and lift its blocks",

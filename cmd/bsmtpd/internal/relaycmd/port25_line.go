@@ -11,7 +11,7 @@ import (
 )
 
 func port25CloseLine(a *cli.App) *cobra.Command {
-	var req wire.CloseAccessLine
+	var req wire.CloseLine
 	c := &cobra.Command{
 		Use:   "close-line LOGIN CASE --reason TEXT",
 		Short: "Close the ADSL line of a customer whose abuse case is overdue",
@@ -55,7 +55,7 @@ func withForceHint(err error) error {
 }
 
 func port25ReopenLine(a *cli.App) *cobra.Command {
-	var req wire.ReopenAccessLine
+	var req wire.ReopenLine
 	c := &cobra.Command{
 		Use:   "reopen-line LOGIN --reason TEXT",
 		Short: "Reopen a closed ADSL line",

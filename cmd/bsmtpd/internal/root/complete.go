@@ -236,7 +236,7 @@ func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra
 		return mapNames(cl.Queues(ctx, false, false, page), func(v wire.QueueSummary) string { return v.Queue + "\t" + output.Plural(v.Messages, "message") })
 	case "NAME", "USER", "PARTNER":
 		if c.Parent().Name() == "user" || placeholder != "NAME" {
-			return mapNames(cl.People(ctx, client.Page{Limit: maxScanned}), func(v wire.Person) string { return v.Name + "\t" + v.Role })
+			return mapNames(cl.Users(ctx, client.Page{Limit: maxScanned}), func(v wire.User) string { return v.Name + "\t" + v.Role })
 		}
 	case "NODE":
 		return func(yield func(string, error) bool) {

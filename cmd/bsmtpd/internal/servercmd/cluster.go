@@ -143,7 +143,7 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version,
 			a.Until(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
-			if r != wire.NoAnswer { // the READY column already shows "no answer"
+			if r != wire.MemberUnreachable { // the READY column already shows "no answer"
 				t.Note(a.Label("reason", "because"), r)
 			}
 		}
@@ -156,7 +156,7 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 		return err
 	}
 	showNodeSandboxes(a, s.Members)
-	if s.TwoVotes() {
+	if s.HasTwoVoters() {
 		fmt.Fprintln(a.Out, "With two voters, the cluster stops accepting mail if either fails. "+
 			"Add a third node, even a small one, or make one node a learner (node.cluster.learner).")
 	}
@@ -207,7 +207,7 @@ treat it like a password and keep its lifetime short.`,
 			if err != nil {
 				return err
 			}
-			t, err := cl.MakeClusterToken(c.Context(), wire.ClusterTokenOrder{Uses: uses, LifeSeconds: int64(d / time.Second)})
+			t, err := cl.CreateClusterToken(c.Context(), wire.ClusterTokenRequest{Uses: uses, LifeSeconds: int64(d / time.Second)})
 			if err != nil {
 				return err
 			}
@@ -258,7 +258,7 @@ func clusterTokenRevoke(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd cluster token revoke 5b0a91c2d7e8f013",
 		Args:    cli.ExactArgs("ID"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			if err := cl.DropClusterToken(c.Context(), args[0]); err != nil {
+			if err := cl.RevokeClusterToken(c.Context(), args[0]); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"dropped": args[0]}, "token %s revoked", output.Sanitize(args[0]))
@@ -361,7 +361,7 @@ reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 		Example: `  bsmtpd cluster rotate-ca --reason "disk of n3 was stolen"`,
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			r, err := cl.Rotate(c.Context(), reason)
+			r, err := cl.RotateCA(c.Context(), reason)
 			if err != nil {
 				return err
 			}

@@ -69,7 +69,7 @@ func printBackupKey(ctx context.Context, a *cli.App, cl *client.Client) {
 		return
 	}
 	for _, w := range s.Warnings {
-		if reason, lost := strings.CutPrefix(w, wire.Unstartable); lost {
+		if reason, lost := strings.CutPrefix(w, wire.RestartWarning); lost {
 			a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(reason))
 			return
 		}
@@ -136,7 +136,7 @@ func lostChunksError(b node.BackupInfo) error {
 		output.Plural(int64(b.LostChunks), "chunk"), output.Sanitize(b.Node))
 }
 
-func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name string) (fetched client.Fetched, err error) {
+func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name string) (fetched client.BackupDownload, err error) {
 	f, err := a.Host.FS.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return fetched, err
@@ -153,7 +153,7 @@ func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name str
 
 // checkBackup verifies a backup file by reading it as a restore would. For an encrypted backup the node has already
 // done that, so only the checksum is compared.
-func checkBackup(a *cli.App, name string, fetched client.Fetched) (node.BackupInfo, error) {
+func checkBackup(a *cli.App, name string, fetched client.BackupDownload) (node.BackupInfo, error) {
 	f, err := a.Host.FS.Open(name)
 	if err != nil {
 		return node.BackupInfo{}, err
@@ -171,7 +171,7 @@ func checkBackup(a *cli.App, name string, fetched client.Fetched) (node.BackupIn
 	return info, nil
 }
 
-func checkEncrypted(f io.Reader, fetched client.Fetched) (info node.BackupInfo, err error) {
+func checkEncrypted(f io.Reader, fetched client.BackupDownload) (info node.BackupInfo, err error) {
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return info, err

@@ -23,7 +23,7 @@ build. Disable all mirrors first (see "bsmtpd mirror").
 
 The cluster stops using newer features and converts its data to the older format. Bounced
 and quarantined messages move to the trash, where they can be restored until they expire
-(spool.trash_life). The conversion destroys:
+(spool.trash_retention). The conversion destroys:
 
   - the mail history and some details of past logins
   - blocklists, allowlists, recipient lists and spam classifier training

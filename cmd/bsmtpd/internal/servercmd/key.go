@@ -100,7 +100,7 @@ and then discards the old data keys.`,
 		Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			before, _ := cl.Status(c.Context())
-			e, err := cl.ExchangeKey(c.Context())
+			e, err := cl.RotateKey(c.Context())
 			if err != nil {
 				return err
 			}
@@ -140,7 +140,7 @@ func waitForReencryption(ctx context.Context, a *cli.App, cl *client.Client) (wi
 			return *s.Encryption, nil
 		}
 		for _, w := range s.Warnings {
-			if strings.HasPrefix(w, wire.Unrewritten) && !warned {
+			if strings.HasPrefix(w, wire.ReencryptionWarning) && !warned {
 				warned = true
 				clearProgress(a)
 				a.Note("%s", w)

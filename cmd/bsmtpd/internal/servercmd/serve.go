@@ -54,7 +54,7 @@ create the join token. A node that has already joined ignores --join, so the fla
 in a service unit.
 
 After binding its ports, the server drops privileges and restricts its file access and
-system calls (node.user, node.confine). With systemd socket activation, the inherited
+system calls (node.user, node.sandbox). With systemd socket activation, the inherited
 sockets are used for the configured addresses. Under Type=notify, the server reports when
 it is ready.`,
 		Example: `  bsmtpd serve
