@@ -120,6 +120,8 @@ func Arrivals(rd spool.Reader, q spool.QueueName, singleQueue, oldestOnly bool, 
 }
 
 // AgesByQueue yields the age distribution of each queue. messages must be ordered by queue and then by arrival.
+// Running totals cannot give the ages, because messages change buckets as time passes. An index of arrival times
+// would cost memory or a write for every message, to speed up an occasional command.
 func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges] {
 	return func(yield func(queueAges) bool) {
 		var cur queueAges

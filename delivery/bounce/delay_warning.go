@@ -17,6 +17,7 @@ const (
 
 // DelayWarner finds delayed outbound mail and requests delay warnings for its senders. One goroutine must call
 // RunOnce periodically; most calls do nothing.
+// Each scan starts at the oldest message of each queue, so it also finds mail that was on hold during an earlier one.
 type DelayWarner struct {
 	State interface {
 		DelayedMessages(now mail.Time, age time.Duration, err *error) iter.Seq[spool.Message]

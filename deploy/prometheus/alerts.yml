@@ -63,6 +63,8 @@ groups:
           or increase(bsmtpd_delivery_panics_total[1h]) > 0
           or increase(bsmtpd_bounce_panics_total[1h]) > 0
           or increase(bsmtpd_api_panics_total[1h]) > 0
+          or increase(bsmtpd_filter_panics_total[1h]) > 0
+          or increase(bsmtpd_mailbox_panics_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "A session on {{ $labels.instance }} panicked"

@@ -20,7 +20,7 @@ const (
 
 // SPFConfig holds the settings for checking the SPF records of customers' domains.
 type SPFConfig struct {
-	Policy  string      `key:"policy" default:"warn" reload:"yes" doc:"Action when a customer domain has no SPF record that authorizes this server: off, warn (shown by \"bsmtpd account explain\") or refuse (reject its mail with 550 5.7.23 and the record to publish). A DNS failure never causes a rejection."`
+	Policy  string      `key:"policy" default:"warn" reload:"yes" doc:"Action when a customer domain has no SPF record that authorizes this server: off, warn (notify the customer, and show the problem in \"bsmtpd account explain\") or refuse (reject its mail with 550 5.7.23 and the record to publish). A DNS failure never causes a rejection."`
 	Include mail.Domain `key:"include" default:"" reload:"yes" doc:"Name of the provider's SPF record that lists the source IPs, such as _spf.provider.example. Customers are advised to include it, so their records need no change when you add an address. Empty: customers are advised to list the addresses."`
 }
 

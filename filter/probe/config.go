@@ -32,7 +32,7 @@ type DNSBLConfig struct {
 	Weight      float64  `key:"weight" default:"1" doc:"Weight of a listing: greater than 0, at most 100."`
 	ReturnCodes []string `key:"return_codes" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
 
-	PolicyReturnCodes []string `key:"policy_return_codes" default:"" doc:"Return codes that only mark an access line or dynamic range, written like return_codes, or none. They count against inbound clients, but not against a customer's server. Empty: chosen by zone, usually 127.0.0.10 and 127.0.0.11 (Spamhaus PBL)."`
+	PolicyReturnCodes []string `key:"policy_return_codes" default:"" doc:"Return codes that only mark an access line or dynamic range, written like return_codes, or none. They count against inbound clients, but not against a customer's server. Empty: chosen by zone, usually 127.0.0.10 and 127.0.0.11 (Spamhaus PBL). Abusix has .11 and .12, and SpamRATS .36 and .37. Mailspike, DroneBL and blocklist.de have none. All codes are policy codes for UCEPROTECT levels 2 and 3, and for zones with a label such as pbl, dul or dynamic."`
 
 	OpenRelay bool `key:"open_relay" default:"false" doc:"Whether a listing means that the address is an open relay. Customers' addresses are then looked up in this list, and a new entry opens an abuse case, which blocks the customer. For a combined list, also set return_codes. See doc/howto/port25.md."`
 }

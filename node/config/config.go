@@ -310,7 +310,7 @@ func (n Node) Check() error {
 type Spool struct {
 	Retry            time.Duration `key:"retry_interval" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
 	SweepInterval    time.Duration `key:"sweep_interval" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
-	LoginWindow      time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. Logins within it are only recorded. With 0, every login triggers a delivery."`
+	LoginWindow      time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. A login within it starts no new series of attempts, but resumes any fast retries that remain. With 0, every login triggers a delivery."`
 	OutboundRetryMin time.Duration `key:"outbound_retry_min" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
 	OutboundRetryMax time.Duration `key:"outbound_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
 	OutboundLifetime time.Duration `key:"outbound_queue_lifetime" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`

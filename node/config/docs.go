@@ -102,7 +102,7 @@ func writeKeyTable(b *strings.Builder, keys []*key, withEnv bool) {
 		b.WriteString("\n| Key | Type | Default | Description |\n| --- | --- | --- | --- |\n")
 	}
 	for _, k := range keys {
-		defaultValue, reloadable, description := defaultText(k), "", linkPages(k.doc)
+		defaultValue, reloadable, description := defaultText(k), "", linkPages(strings.ReplaceAll(k.doc, "<", `\<`))
 		if defaultValue != "" {
 			defaultValue = "`" + defaultValue + "`"
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // mailStore is a cluster with large mailboxes, which the store-* scenarios share. The leader is its only voter, and
-// at most one learner follows it. doc/reference/benchmarks.md defines the measures.
+// at most one learner follows it. test/bench/README.md defines the measures.
 type mailStore struct {
 	b       *bench
 	size    int64 // bytes in mailboxes after the initial fill

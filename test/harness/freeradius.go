@@ -13,7 +13,7 @@ import (
 )
 
 // FreeRADIUS describes a FreeRADIUS configuration: Debian's default, with files from deploy/freeradius installed as
-// the README there describes.
+// doc/howto/radius.md describes.
 type FreeRADIUS struct {
 	SourceDir string            // path of deploy/freeradius
 	Files     []string          // files to install, relative to SourceDir

@@ -271,7 +271,7 @@ func (m *migration) runStep(number int) {
 		m.t.Fatalf("the guide has no step %d", number)
 	}
 	paths := strings.NewReplacer("old:", "", "/etc/postfix", m.postfix.dir+"/etc", "/etc/dovecot", m.postfix.dir, "/root", m.postfix.dir,
-		"/var/vmail", m.dovecot.Home(""), "%d/%n", "%u/Maildir", "mx1.provider.example", m.server.SMTP())
+		"/var/vmail", m.dovecot.Home(""), "%d/%n", "%u/Maildir", "mx1.example.net", m.server.SMTP())
 	for _, block := range manual.Blocks(section) {
 		if block.Language == "sh" {
 			m.shell(paths.Replace(block.Text))

@@ -46,7 +46,7 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 	mx1, mx3 := machines[0], machines[2]
 
 	first := strings.Replace(commandInREADME(t), "--accept-terms", "--acme-directory "+directory+" --acme-ca "+caFile, 1) +
-		" --radius-client " + netns.Addr(0).String() + " --ip " + mx1.ns.Addr.String()
+		" --cluster mx2.example.net,mx3.example.net --radius-client " + netns.Addr(0).String() + " --ip " + mx1.ns.Addr.String()
 	out := mx1.run(first)
 	publish(t, zone, out)
 	if refusal, err := mx3.try(lineWith(t, out, "quickstart "+mx3.name)); err == nil || !strings.Contains(refusal, "cannot reach the cluster") || !mx3.service.Alive() {
@@ -112,9 +112,13 @@ func TestThreeNodesWithTLSTakeThreeCommandsEach(t *testing.T) {
 func commandInREADME(t *testing.T) string {
 	readme, err := os.ReadFile("../../README.md")
 	must(t, err)
-	commands := manual.Blocks(string(readme))[0].Commands()
+	_, section, found := strings.Cut(string(readme), "\n## Install\n")
+	if !found {
+		t.Fatal("the README has no Install section")
+	}
+	commands := manual.Blocks(section)[0].Commands()
 	if len(commands) != 3 || !strings.HasPrefix(commands[0], "sudo apt install ") || !strings.HasPrefix(commands[2], "sudo systemctl restart bsmtpd") {
-		t.Fatalf("the README begins with %q", commands)
+		t.Fatalf("the README installs with %q", commands)
 	}
 	command, _, _ := strings.Cut(strings.TrimPrefix(commands[1], "sudo "), " #")
 	return command

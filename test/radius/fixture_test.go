@@ -145,8 +145,8 @@ func (fx *fixture) waitUntil(cond func(events []string) bool, what string) {
 type freeRADIUS struct{ address string }
 
 // startFreeRADIUS starts FreeRADIUS with Debian's configuration plus the given files from deploy/freeradius, set up
-// as its README describes. policy is the line for the accounting section, and edits are text replacements for those
-// files.
+// as doc/howto/radius.md describes. policy is the line for the accounting section, and edits are text replacements
+// for those files.
 func startFreeRADIUS(t *testing.T, policy string, files []string, edits map[string]string) *freeRADIUS {
 	t.Helper()
 	harness.Need(t, "freeradius", "freeradius")

@@ -278,7 +278,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 	totals, err := reader.Verify(func(f spool.Inconsistency) {
 		lost, onlyTrash = lost || f.Lost, onlyTrash && strings.HasPrefix(f.Text, "removed message ")
 		c.addFault(f.Text)
-	}, func(records int64) { v.progress("rows", records) }, machine.BodyRefs(db))
+	}, func(records int64) { v.progress("records", records) }, machine.BodyRefs(db))
 	if hash, herr := machine.Hash(reader); herr == nil {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}

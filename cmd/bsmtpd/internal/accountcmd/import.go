@@ -69,7 +69,7 @@ each account in it to its exported state, but keeps any domains added since.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export". An export omits unset subdomains, backup MX, fallback
-         routes, relay networks, RADIUS names, send_as and allowances, so importing it
+         and address routes, relay networks, RADIUS names, send_as and allowances, so importing it
          does not clear them.
 
 A user's mailbox is a record of its own, anywhere in the file. Write its address in the

@@ -37,7 +37,10 @@ passwords. It accepts a shadow file, an htpasswd file, a Dovecot passwd-file, or
 with the columns login (the account name) and hash (its password hash). Supported hashes
 are yescrypt ($y$), bcrypt, crypt(3) ($1$, $5$, $6$), argon2 and the LDAP schemes such as
 {SSHA}. {PLAIN} marks a plaintext password. If two lines refer to the same account, neither
-is imported.`,
+is imported.
+
+A table may also have a domain column. $apr1$, SCRAM-SHA-256 and Dovecot's .HEX, .B64 and
+.BASE64 suffixes are supported too.`,
 		Example: `  bsmtpd account password jansen
   bsmtpd account password jansen --generate
   pwgen 16 1 | bsmtpd account password jansen --stdin

@@ -348,7 +348,9 @@ func listImport(a *cli.App, kind listKind) *cobra.Command {
 
 A sender that is listed without an action is ` + kind.pastTense + `. Access map actions that neither
 block nor allow, such as FILTER or WARN, are reported and skipped. Any text after the
-action, or after a #, is stored as the entry's reason.`,
+action, or after a #, is stored as the entry's reason.
+
+In a CSV file without a header, a row holds a sender, an optional action and the reason.`,
 		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", kind.name),
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {

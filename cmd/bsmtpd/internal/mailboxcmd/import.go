@@ -35,7 +35,9 @@ that cannot be kept, and a repeated import does not restore them.
 
 Repeat the command to resume it, or to pick up new mail, flag changes and moves from the old
 server. No message is imported twice. If a message cannot be read, the others are imported and
-the exit code is 1.`,
+the exit code is 1.
+
+Mail that a later run adds gets a new UID if its folder has meanwhile received other mail here.`,
 		Example: `  bsmtpd mailbox import jansen --maildir /home/jansen/Maildir --dry-run
   bsmtpd mailbox import anna@school.example --maildir /var/vmail/school.example/anna
   bsmtpd mailbox import jansen --mbox /var/mail/jansen --mbox /home/jansen/mail

@@ -20,7 +20,7 @@ import (
 func WebhookCommand(a *cli.App) *cobra.Command {
 	return cli.Group("webhook", "Manage webhooks for account events", `A webhook receives an account's events over HTTPS, in order and at least once, signed as
 specified at standardwebhooks.com. Failed deliveries are retried for 28 hours. After that,
-the customer is notified and the webhook is paused until it is resumed. See
+the customer is notified and the webhook is disabled until it is resumed. See
 doc/reference/api.md.`,
 		webhookAdd(a), webhookList(a), webhookShow(a), webhookTest(a), webhookRotate(a), webhookResume(a), webhookRemove(a))
 }
@@ -144,9 +144,9 @@ func webhookState(w *wire.Webhook) string {
 	case "failing":
 		return fmt.Sprintf("failing since %s; attempt %d is due at %s", output.Timestamp(w.Failing), w.Failures+1, output.Timestamp(w.NextTry))
 	case "given-up":
-		return "paused, failing since " + output.Timestamp(w.Failing) + resume
+		return "disabled, failing since " + output.Timestamp(w.Failing) + resume
 	case "gone":
-		return "paused, the endpoint returned 410 Gone" + resume
+		return "disabled, the endpoint returned 410 Gone" + resume
 	}
 	return output.Sanitize(w.State)
 }

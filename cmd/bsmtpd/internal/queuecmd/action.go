@@ -74,14 +74,5 @@ func (a Action) auditHelp() string {
 // appliesToTrash reports whether the action applies to removed mail.
 func (a Action) appliesToTrash() bool { return a == RequeueAction || a == PurgeAction }
 
-// searchStateFlag returns the --state flag, if any, that "bsmtpd queue search" needs to find messages for the
-// action.
-func (a Action) searchStateFlag() string {
-	if a.appliesToTrash() {
-		return " --state " + wire.StateTrash
-	}
-	return ""
-}
-
 // movesToTrash reports whether an action moves messages to the trash.
 func (a Action) movesToTrash() bool { return a.Name == RemoveAction.Name || a == BounceAction }

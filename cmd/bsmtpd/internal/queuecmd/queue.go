@@ -75,10 +75,14 @@ func queueSearch(a *cli.App) *cobra.Command {
 quarantine and the trash (removed mail that can still be restored).
 
 -q prints one queue ID per line, for piping to commands that accept "-". A message in
-several queues is printed once per queue. Exit code 3 means that nothing matched.`,
+several queues is printed once per queue. An action on an ID changes every copy of the
+message, including those in mailboxes, even if the search did not list them. To leave
+mailboxes alone, give the conditions to the action instead.
+
+Exit code 3 means that nothing matched.`,
 		Example: `  bsmtpd queue search --sender @spam.example --older 4h
   bsmtpd queue search 000000000S002
-  bsmtpd queue search --account jansen --larger 5MiB -q | bsmtpd queue hold -
+  bsmtpd queue search --account jansen --larger 5MiB -q
   bsmtpd queue search --sender "*newsletter*" --state deferred -o json`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {

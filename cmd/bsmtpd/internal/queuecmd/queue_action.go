@@ -43,8 +43,8 @@ With --state, `+AllKeyword+` selects all messages in that state instead.
 Exit code 3 means that nothing matched.`),
 		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002
   bsmtpd queue %[1]s --account jansen --dry-run
-  bsmtpd queue search%[3]s --sender @spam.example -q | bsmtpd queue %[1]s -
-  bsmtpd queue %[1]s %[2]s`, action.Name, AllKeyword, action.searchStateFlag()),
+  bsmtpd queue %[1]s --sender @spam.example
+  bsmtpd queue %[1]s %[2]s`, action.Name, AllKeyword),
 		RunE: func(c *cobra.Command, args []string) error {
 			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Deleted: deleted, FormerAccount: formerAccount}
 			filter, err := f.Filter()

@@ -329,7 +329,10 @@ func ruleRemove(a *cli.App) *cobra.Command {
 	var reason string
 	var release bool
 	c := &cobra.Command{Use: "remove NUMBER", Short: "End a rule now",
-		Long: `End a rule now. Mail delayed by a suspend rule is delivered. Mail held by a hold rule
+		Long: `End a rule now. Mail delayed by a suspend rule is delivered, although the reported count
+stops at 10,000.
+
+Mail held by a hold rule
 stays on hold, and "bsmtpd rule list" and "bsmtpd status" show the rule until that mail is
 released or removed.`,
 		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}

@@ -224,7 +224,7 @@ func (r *run) printFreeRADIUS(c *config.Config) {
 		name += "-" + c.Node.Name
 	}
 	secret := radius.Clients[len(radius.Clients)-1].Secret
-	r.printf("\nFreeRADIUS (see /usr/share/doc/bsmtpd/deploy/freeradius/README.md), in sites-available/bsmtpd-stream:\n\n")
+	r.printf("\nFreeRADIUS (see /usr/share/doc/bsmtpd/doc/howto/radius.md), in sites-available/bsmtpd-stream:\n\n")
 	r.printf("  home_server %s {\n  \ttype = acct\n  \tipaddr = %s\n  \tport = %s\n  \tsecret = '%s'\n", name, address, port,
 		strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(output.Sanitize(secret)))
 	r.printf("  \tresponse_window = 6\n  \tzombie_period = 20\n  \tstatus_check = status-server\n  \tcheck_interval = 6\n  \tnum_answers_to_alive = 1\n  }\n")

@@ -227,10 +227,12 @@ An incomplete list would make your firewalls block port 25 for approved servers,
 export fails if the list is empty, or has shrunk by more than a quarter (and at least
 three addresses) since yesterday. On a terminal, it asks for confirmation instead.
 
+Addresses removed by an abuse case do not count toward that drop.
+
 If the shorter list is correct, run the command once with --accept. Exports then succeed
 again for all your firewalls. Do not use --accept in scripts: it defeats this check.`,
 		Example: `  bsmtpd port25 export
-  bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
+  bsmtpd port25 export --format nft > port25.new && nft -f port25.new`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if a.JSON() && !c.Flags().Changed("format") {

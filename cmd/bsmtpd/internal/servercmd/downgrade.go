@@ -62,11 +62,12 @@ func spoolDowngradeCommand(a *cli.App) *cobra.Command {
 		Short: "Downgrade a stopped server's data directory to protocol version 1",
 		Long: `Convert a stopped server's data directory so that the release that predates the spam
 filter (protocol version 1) can read it. Run this command with the current build, then
-install the older one. To roll back to any other version, see doc/howto/upgrade.md.
+install the older one. No other release can be the target. See doc/howto/upgrade.md.
 
-Accounts and mail are preserved, except that quarantined mail is removed. The conversion
-destroys data such as the message history, blocklists, allowlists and operator rules.
-For the full list, see "bsmtpd cluster downgrade --help".
+Accounts and mail are preserved, but bounced and quarantined messages move to the trash,
+where they expire after spool.trash_life. The conversion destroys data such as the message
+history, blocklists, allowlists and operator rules. For the full list, see
+"bsmtpd cluster downgrade --help".
 
 In a cluster, run "bsmtpd cluster downgrade" first. If the directory cannot be converted
 yet (for example, because it is encrypted), "bsmtpd spool downgrade" changes nothing and

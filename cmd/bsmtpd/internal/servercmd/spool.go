@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -99,6 +100,15 @@ func clearProgress(a *cli.App) {
 	}
 }
 
+// checkLabels gives the names that the table shows for some checks. JSON and CSV output keep the keys, on which
+// scripts depend.
+var checkLabels = map[string]string{
+	"log and rows":   "log and state",
+	"rows set aside": "undecodable records",
+	"received rows":  "received snapshot",
+	"kept files":     "retained segments",
+}
+
 // showVerifyReport prints the report and returns the error that determines the exit code.
 func showVerifyReport(a *cli.App, r *node.Report) error {
 	if a.JSON() {
@@ -115,7 +125,7 @@ func showVerifyReport(a *cli.App, r *node.Report) error {
 			case c.Warning:
 				result = "WARN"
 			}
-			t.Row(c.Name, result, c.Summary)
+			t.Row(a.Label(cmp.Or(checkLabels[c.Name], c.Name), c.Name), result, c.Summary)
 			for _, f := range c.Faults {
 				t.Note("fault", f)
 			}
