@@ -9,7 +9,7 @@ import (
 
 // nonSettingEnv matches variables that begin with EnvPrefix but are not settings. They are read by subcommands, set
 // by tests, or created by Kubernetes for a service named bsmtpd.
-var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TEST_.*|SERVICE_.*|PORT|PORT_.*)$`)
+var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TO_TOKEN|TEST_.*|SERVICE_.*|PORT|PORT_.*)$`)
 
 // loadEnv applies the environment variables, which override the file.
 func (l *loader) loadEnv() {

@@ -28,8 +28,8 @@ const (
 	parallelUploads   = 3
 	summaryBatchBytes = 256 << 10
 
-	// Bodies move early when a disk has less free space above its reserve than half its size, or than a tenth of its
-	// size but at least this much.
+	// Bodies move early when a disk has less free space above its reserve than a tenth of its size. That threshold is
+	// at least this much, but at most half the size.
 	earlyUploadBytes = 4 << 30
 )
 
