@@ -160,7 +160,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	if len(a.out.Missing) > 0 {
 		preamble = []string{"incomplete"}
 	}
-	a.addSection("let-in", append(preamble, "let-in"), a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
+	a.addSection("allowlist", append(preamble, "allowlist"), a.selectSnippets(a.sources, "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk", "kopano", "spf"))
 	if a.maxSize > 0 {
 		a.addSection("size", []string{"size"}, a.selectSnippets(sizeSnippets(a.maxSize), "postfix", "exim", "exchange", "microsoft365", "qmail", "plesk"))
 	}
@@ -174,7 +174,7 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	a.addSection("refuse", []string{"refuse", "refuse-virus"}, nil)
 	a.writeMX("mx", domains)
 	if !slices.ContainsFunc(shown, func(d directory.Domain) bool { return d.BackupMX }) { // a primary MX must stay reachable
-		a.addSection("only-us", append(preamble, "only-us", "only-us-later"), a.selectSnippets(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
+		a.addSection("restrict-port25", append(preamble, "restrict-port25", "restrict-port25-later"), a.selectSnippets(a.sources, "nftables", "cisco", topology.PostfixLockdown, topology.Microsoft365Lockdown))
 		nameParagraphs := []string{"names"}
 		if guessableHosts != "" {
 			nameParagraphs = append(nameParagraphs, "names-found")
@@ -182,19 +182,19 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 		a.addSection("names", nameParagraphs, nil)
 	}
 	if acct.Filtered {
-		a.addSection("fields", []string{"fields", "fields-summary"}, a.selectSnippets(junkFolderSnippets, "exchange", "microsoft365", "kopano", "sieve"))
+		a.addSection("headers", []string{"headers", "headers-summary"}, a.selectSnippets(junkFolderSnippets, "exchange", "microsoft365", "kopano", "sieve"))
 	}
 	if clientSetup := a.clientSetupParagraphs(); len(clientSetup) > 0 && len(shown) < len(domains) { // some domains deliver to the mailbox
-		a.addSection("box", clientSetup, nil)
+		a.addSection("mailbox", clientSetup, nil)
 		a.writeAutoconfig(domains)
 	}
 }
 
 // writeMailboxOnly adds the sections for a customer who needs no mail server.
 func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
-	a.out.Text, a.out.Missing = a.text("intro-box"), nil
-	a.addSection("box", append([]string{"box"}, a.clientSetupParagraphs()...), nil)
-	a.writeMX("mx-box", domains)
+	a.out.Text, a.out.Missing = a.text("intro-mailbox"), nil
+	a.addSection("mailbox", append([]string{"mailbox"}, a.clientSetupParagraphs()...), nil)
+	a.writeMX("mx-mailbox", domains)
 	a.writeAutoconfig(domains)
 }
 
@@ -218,7 +218,7 @@ func (a *adviceBuilder) formatSources(addrs []netip.Addr, upcoming []topology.Up
 		parts = append(parts, addr.String())
 	}
 	for _, source := range upcoming {
-		text, _ := a.catalog.Translate("address-ahead", "address", source.Addr.String(), "day", i18n.FormatDate(a.out.Locale, source.From.Std()))
+		text, _ := a.catalog.Translate("address-upcoming", "address", source.Addr.String(), "day", i18n.FormatDate(a.out.Locale, source.From.Std()))
 		parts = append(parts, text)
 	}
 	return strings.Join(parts, ", ")

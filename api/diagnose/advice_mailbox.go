@@ -77,12 +77,12 @@ func (a *adviceBuilder) clientSetupParagraphs() []string {
 		return nil
 	}
 	a.substitute("{server}", p.host, "{login}", string(a.out.Account), "{imap}", strings.Join(p.imap, ", "), "{pop}", strings.Join(p.pop3, ", "))
-	out := []string{"box-server"}
+	out := []string{"mailbox-server"}
 	if len(p.imap) > 0 {
-		out = append(out, "box-imap")
+		out = append(out, "mailbox-imap")
 	}
 	if len(p.pop3) > 0 {
-		out = append(out, "box-pop")
+		out = append(out, "mailbox-pop")
 	}
 	return out
 }

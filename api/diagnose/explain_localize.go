@@ -51,7 +51,7 @@ func (e *inboundExplainer) localize(locale string) {
 			t.translate(&d.Checks[j], d)
 		}
 	}
-	e.out.Says = t.catalog["well"]
+	e.out.Says = t.catalog["healthy"]
 	for _, c := range e.out.Checks {
 		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
 			e.out.Says = c.Says
@@ -81,18 +81,18 @@ func localizeOutbound(checks []wire.Check, locale string) {
 		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // an abuse case does not end automatically
 			key = "out-for-case-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "454 "):
-			key = "out-guesses-warn"
+			key = "out-auth-failures-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "535 "):
 			key = "out-device-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "450 4.1.2 "): // the recipient domain is not in DNS, which may last for days
 			key = "out-no-domain-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "5"): // the server's reputation has since been restored
-			key = "out-forgiven-warn"
+			key = "out-unblocked-warn"
 		case c.Verdict == wire.Bad && strings.HasPrefix(c.Said, "535 "):
 			key = "out-password-bad"
 		// the mail stays on the customer's server and has not bounced
 		case strings.HasPrefix(c.Said, "4") || strings.HasPrefix(c.Said, "535 "):
-			key = "out-put-off-" + string(c.Verdict)
+			key = "out-deferred-" + string(c.Verdict)
 		}
 		if c.Says = catalog[key]; c.Says == "" {
 			c.Says = catalog["skip"]
@@ -113,7 +113,7 @@ func outboundSummary(checks []wire.Check, worst wire.Verdict, locale string) str
 			return c.Says
 		}
 	}
-	return explainCatalog(locale)["out-well"]
+	return explainCatalog(locale)["out-healthy"]
 }
 
 func explainCatalog(locale string) i18n.Catalog {
@@ -189,7 +189,7 @@ func (t *translator) queuedText() string {
 	}
 	name := "waiting"
 	if t.rejected.last != nil { // rejected mail is lost unless the sender resends it
-		name = "waiting-less"
+		name = "waiting-after-rejection"
 	}
 	s, _ := t.catalog.Translate(name, "count", strconv.FormatInt(t.queue.Messages, 10))
 	return s
@@ -231,7 +231,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		return t.holdPhrase(c)
 	case "server":
 		if t.rejectsOneDomain() && c.Verdict == wire.Bad {
-			return phrase{key: "server-foreign", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
+			return phrase{key: "server-relay-denied", age: t.elapsed(t.replies.deniedSince), quote: t.replies.deniedReply.String(), adviceKey: "server-relay", domain: string(t.replies.deniedDomain)}
 		}
 		if t.problem == nil && c.Verdict == wire.Warn {
 			return phrase{key: "server-unknown", to: string(t.replies.unknownUser.Address), quote: t.replies.unknownUser.LastReply.String()}
@@ -239,7 +239,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if t.problem != nil && c.Verdict == wire.Bad {
 			p := phrase{age: t.elapsed(t.problem.Since), quote: t.problem.Rejection.Reply.String(), adviceKey: "server-" + rejectionKey(t.problem.Rejection)}
 			if p.domain = string(t.relayDeniedDomain()); p.domain != "" {
-				p.key = "server-foreign"
+				p.key = "server-relay-denied"
 			}
 			if cause := smtpclient.CauseOf(p.quote); cause != "" {
 				p.adviceKey = "port25-" + string(cause)
@@ -270,7 +270,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		if t.failedRoute != nil && isProblem {
 			p := phrase{key: "route-moved", age: t.elapsed(t.failedRoute.at), domain: string(t.relayDeniedDomain())}
 			if p.domain != "" {
-				p.key, p.adviceKey, p.quote = "route-foreign", "route-moved", t.problem.Rejection.Reply.String()
+				p.key, p.adviceKey, p.quote = "route-relay-denied", "route-moved", t.problem.Rejection.Reply.String()
 			}
 			return p
 		}
@@ -282,7 +282,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		return t.attemptPhrase(isProblem)
 	case "returned":
 		if t.bounced == 0 && c.Verdict == wire.Warn {
-			return phrase{key: "returned-letters"}
+			return phrase{key: "returned-notices"}
 		}
 		return phrase{count: t.bounced, age: max(0, t.requeueDeadline.Sub(mail.At(t.now)))}
 	case "forwards":
@@ -307,7 +307,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		return t.queuePhrase(c)
 	case "quota":
 		if t.isMostlyMailbox() && isProblem {
-			return phrase{adviceKey: "quota-box"}
+			return phrase{adviceKey: "quota-mailbox"}
 		}
 	case "quarantine":
 		return phrase{count: t.quarantined}
@@ -446,7 +446,7 @@ func (t *translator) queuePhrase(c *wire.Check) phrase {
 	case c.Name == "queue" && t.out.Queue != nil:
 		return phrase{age: max(0, t.now.Sub(t.out.Queue.Oldest))}
 	case c.Verdict == wire.Warn && c.Name == "next-attempt" && q.Hold == nil && t.suspension == nil && t.leasedSince != 0:
-		return phrase{key: "next-attempt-lent"}
+		return phrase{key: "next-attempt-leased"}
 	case c.Name == "queue" || c.Verdict != wire.OK || q.Messages == 0:
 		return phrase{}
 	case t.isDelivering() && t.checkActiveSession().Verdict != wire.OK:

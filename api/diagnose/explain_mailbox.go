@@ -62,7 +62,7 @@ func (e *inboundExplainer) checkNoDomain() wire.Check {
 func (t *translator) noDomainPhrase() phrase {
 	switch providerAddr := accounts.ProviderAddress(t.h.Node.Directory(), t.acct.Login); {
 	case t.mailboxOnly:
-		return phrase{key: "domains-box", to: providerAddr}
+		return phrase{key: "domains-mailbox", to: providerAddr}
 	case providerAddr != "":
 		return phrase{key: "domains-not-yet", adviceKey: "domains-none", to: providerAddr}
 	}

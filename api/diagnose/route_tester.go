@@ -105,7 +105,7 @@ func (t *routeTester) run(ctx context.Context, domains []string) {
 func (t *routeTester) checkAddress(ctx context.Context) bool {
 	const name = "address"
 	if t.route.Host == "" {
-		t.addCheck(name, wire.Bad, "nowhere", "nowhere")
+		t.addCheck(name, wire.Bad, "no-route", "no-route")
 		return false
 	}
 	if t.guard != nil && t.guard.BlocksPort(t.route.Port) {
@@ -117,7 +117,7 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 	addrs, err := t.h.Addresses.ResolveRoute(dnsCtx, t.acct.Login, t.route)
 	if err != nil {
 		key := cmp.Or(dynamicAddressKey(err.Error()), "no-name")
-		t.addCheck(name, wire.Bad, key, key, "words", causeText(err))
+		t.addCheck(name, wire.Bad, key, key, "detail", causeText(err))
 		return false
 	}
 	var texts []string
@@ -137,7 +137,7 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 // reportBlocked adds a check that explains why the guard blocks an address and which one to use instead. The usual
 // mistake is to enter the server's private LAN address.
 func (t *routeTester) reportBlocked(name string, a netip.Addr) {
-	key, adviceKey, publicIP := "inside", "inside", ""
+	key, adviceKey, publicIP := "forbidden-address", "forbidden-address", ""
 	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
 		key, adviceKey = "private", "private"
 		for _, addr := range t.guard.Customer {
@@ -162,7 +162,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
 	conn, failure := t.dial(ctx, t.route)
 	if failure == nil {
-		t.addCheck(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
+		t.addCheck(name, wire.OK, "server", "", "remote", conn.Remote.String(), "detail", smtpclient.Printable(conn.Banner, smtpclient.MaxReplyText))
 		t.suggestPin(leafOf(conn.Certificates))
 		return conn
 	}
@@ -177,7 +177,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	}
 	fixed := correctRoute(t.route, cause, cert)
 	fail := func(key string) {
-		t.addCheck(name, wire.Bad, key, key, "remote", remote, "words", reason, "fixed", fixed.String())
+		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
 	}
 	switch {
 	case cause != "":
@@ -188,11 +188,11 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	case failure.Loop:
 		fail("loop")
 	case errors.Is(failure.Err, smtpclient.ErrInternalRoute):
-		t.addCheck(name, wire.Bad, "inside", "inside", "address", remote)
+		t.addCheck(name, wire.Bad, "forbidden-address", "forbidden-address", "address", remote)
 	case failure.Unreachable && strings.Contains(reason, "refused"):
 		fail("closed")
 	case failure.Reply.Code != 0:
-		fail("unwilling")
+		fail("session-refused")
 	default:
 		fail("silent")
 	}
@@ -268,7 +268,7 @@ func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []string) {
 			resp, err = c.Command("RCPT TO:<" + to + ">")
 		}
 		if err != nil {
-			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "words", err.Error())
+			t.addCheck("domain", wire.Warn, "broken", "broken", "domain", d, "detail", err.Error())
 			return
 		}
 		t.reportReply(d, stage, resp.Reply)
@@ -285,7 +285,7 @@ func (t *routeTester) reportReply(d string, stage replyclass.Stage, r mail.Reply
 	case r.Positive():
 		v, key = wire.OK, "domain"
 	case replyclass.IsRelayDenied(r): // even with a 4xx code
-		key, adviceKey = "stranger", replyclass.RelayDenied.String()
+		key, adviceKey = "relay-denied", replyclass.RelayDenied.String()
 	case r.Temporary():
 		v, key, adviceKey = wire.Warn, "later", "later"
 	case replyclass.IsUnknownUser(r) && strings.Contains(d, "@"):
@@ -297,5 +297,5 @@ func (t *routeTester) reportReply(d string, stage replyclass.Stage, r mail.Reply
 	case class == replyclass.RelayDenied, class == replyclass.AuthRequired, class == replyclass.TLSRequired:
 		adviceKey = class.String()
 	}
-	t.addCheck("domain", v, key, adviceKey, "domain", d, "words", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
+	t.addCheck("domain", v, key, adviceKey, "domain", d, "detail", smtpclient.Printable(r.String(), smtpclient.MaxReplyText))
 }

@@ -79,9 +79,9 @@ func (e *explanation) addRecipient(r spool.DSNRecipient) error {
 	}
 	if replyText := mailgen.Printable(r.Reply.String(), true); replyText != "" {
 		e.Remote = mailgen.Printable(r.Remote, true)
-		key := "words-remote"
+		key := "diagnostic-remote"
 		if e.Remote == "" {
-			key = "words-local"
+			key = "diagnostic-local"
 		}
 		if err := e.Add(4, key); err != nil {
 			return err

@@ -48,11 +48,11 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 	if len(rcpts.To) == 0 {
 		return errors.New("smtpd.postmaster is not set or has no mailbox")
 	}
-	statusKey := "exit-out"
+	statusKey := "source-ip-suspended"
 	if s.OwnShare+s.ForwardShare > 0 {
-		statusKey = "exit-in"
+		statusKey = "source-ip-in-use"
 	}
-	body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "exit-intro", "exit-why", statusKey, "exit-do")
+	body, err := n.compose(rcpts, "exit", s.Address.String(), strings.Join(s.Reasons, "; "), "source-ip-intro", "source-ip-why", statusKey, "source-ip-do")
 	if err != nil {
 		return err
 	}

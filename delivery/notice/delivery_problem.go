@@ -142,18 +142,18 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 		}
 	}
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(p.Since), Remote: mailgen.Printable(p.Rejection.Remote, true), Account: mailgen.Printable(account, true)}
-	subject, err := text.Sentence("subject-trouble")
+	subject, err := text.Sentence("subject-rejecting")
 	if err != nil {
 		return nil, err
 	}
-	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), p.Rejection.Reply).String(), "trouble-kept"} {
+	for i, paragraph := range []string{"rejecting-intro", "rejecting-reply", "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), p.Rejection.Reply).String(), "rejecting-queued"} {
 		if i > 0 {
 			text.BlankLine()
 		}
 		if err := text.Add(0, paragraph); err != nil {
 			return nil, err
 		}
-		if paragraph == "trouble-words" {
+		if paragraph == "rejecting-reply" {
 			text.Paragraph(4, mailgen.Printable(p.Rejection.Reply.String(), true))
 		}
 	}

@@ -59,7 +59,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 	for _, part := range []struct {
 		group *digestGroup
 		title string
-	}{{&n.attachments, "digest-files"}, {&n.caution, "digest-apart"}, {&n.spam, "digest-spam"}} {
+	}{{&n.attachments, "digest-files"}, {&n.caution, "digest-caution"}, {&n.spam, "digest-spam"}} {
 		if part.group.count == 0 {
 			continue
 		}
@@ -71,7 +71,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 			item := &part.group.newest[i]
 			text.Placeholders, text.ID = d.itemPlaceholders(item, rcpts, text.Catalog, locale), item.ID.String()
 			if item.restricted && releasable {
-				text.Placeholders = append(text.Placeholders, "{barred}", item.ID.String())
+				text.Placeholders = append(text.Placeholders, "{restricted}", item.ID.String())
 			}
 			if err := addLines(text, append([]string{""}, itemLines(text.Placeholders)...)...); err != nil {
 				return nil, err
@@ -119,7 +119,7 @@ func (d *Digester) composeWithoutDetails(login mail.Login, content *digestConten
 	if operator == "" {
 		contactKey = "digest-bare-ask-provider"
 	}
-	if err := addLines(text, "digest-bare", "", contactKey, "", "digest-bare-pass"); err != nil {
+	if err := addLines(text, "digest-bare", "", contactKey, "", "digest-bare-allow"); err != nil {
 		return nil, err
 	}
 	return d.assemble(text, content, locale, rcpts, subject, operator), nil
@@ -193,7 +193,7 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	}
 	return []string{
 		"{subject}", subject, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", formatTime(item.Arrived),
-		"{why}", cmp.Or(quarantineReason(item.summary.Reason, locale), catalog["digest-no-reason"]), "{words}", excerpt, "{until}", until,
+		"{why}", cmp.Or(quarantineReason(item.summary.Reason, locale), catalog["digest-no-reason"]), "{preview}", excerpt, "{until}", until,
 	}
 }
 

@@ -40,7 +40,7 @@ func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string,
 	}
 	if portalURL != "" && n.Kind != findings.NoticeRemoval {
 		text.BlankLine()
-		err = errors.Join(err, text.Add(0, "dns-pages"))
+		err = errors.Join(err, text.Add(0, "dns-portal-link"))
 		text.Body.WriteString(crlf + strings.TrimRight(portalURL, "/") + "/my/domains/" + string(status.Domain) + crlf)
 	}
 	if err != nil {
@@ -55,7 +55,7 @@ func addFindings(text *mailgen.Text, status *findings.DomainStatus, kind finding
 	for _, f := range status.Faults {
 		text.BlankLine()
 		text.Body.WriteString(recordName(f) + crlf)
-		err = errors.Join(err, text.Add(2, "dns-why-"+string(f.Verdict)), addValues(text, "dns-found", f.Found), addValues(text, "dns-wanted", f.Expected))
+		err = errors.Join(err, text.Add(2, "dns-why-"+string(f.Verdict)), addValues(text, "dns-found", f.Found), addValues(text, "dns-required", f.Expected))
 		if f.Kind == findings.MX {
 			err = errors.Join(err, text.Add(2, "dns-final-dot"))
 		}

@@ -27,7 +27,7 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 	if u, err := url.Parse(link); err == nil && u.Host != "" { // users recognize the portal's hostname, not the node's
 		portalHost = u.Hostname()
 	}
-	text := &mailgen.Text{Catalog: catalogs[locale], Host: c.Hostname, Placeholders: []string{"{minutes}", minutes, "{place}", portalHost}}
+	text := &mailgen.Text{Catalog: catalogs[locale], Host: c.Hostname, Placeholders: []string{"{minutes}", minutes, "{site}", portalHost}}
 	subject, err := text.Sentence("subject-link")
 	if err == nil {
 		err = text.Add(0, "link-intro")

@@ -17,10 +17,10 @@ import (
 	"bsmtpd/spool"
 )
 
-//go:embed access_en.txt
+//go:embed port25_en.txt
 var port25EN string
 
-//go:embed access_nl.txt
+//go:embed port25_nl.txt
 var port25NL string
 
 var port25Catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(port25EN), mailgen.Dutch: i18n.Parse(port25NL)}
@@ -157,7 +157,7 @@ func (p *Port25Composer) addException(x *port25.Exception) {
 	if x.State == port25.Granted && p.Record.BlockingCase(x.Address) != nil {
 		p.addParagraph(0, "granted-blocked")
 	}
-	p.addParagraph(0, "mail-comes")
+	p.addParagraph(0, "inbound-continues")
 }
 
 func (p *Port25Composer) addCase(c *port25.Case) {
@@ -196,7 +196,7 @@ func (p *Port25Composer) addCase(c *port25.Case) {
 		p.addParagraph(0, p.replyKey(c))
 	}
 	if p.PortalURL != "" {
-		p.addParagraph(0, "pages")
+		p.addParagraph(0, "portal-link")
 		p.text.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, p.PortalURL, c.Number)) // URLs are never wrapped
 	}
 	if kind == port25.NoticeOpenRelay {
@@ -208,7 +208,7 @@ func (p *Port25Composer) addCaseForProvider(c *port25.Case) {
 	if p.Notice.Kind == port25.NoticeCustomerReply {
 		p.addQuote(p.lastNote(port25.NoteCustomerReply).Text)
 	}
-	p.addParagraph(0, map[bool]string{true: "turn-ours", false: "turn-his"}[c.AwaitsProvider])
+	p.addParagraph(0, map[bool]string{true: "awaits-provider", false: "awaits-customer"}[c.AwaitsProvider])
 	p.addCommand("case-command")
 	switch {
 	case c.ClosesLine():
@@ -241,7 +241,7 @@ func (p *Port25Composer) lastNote(kind port25.NoteKind) port25.Note {
 func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
 	switch t := p.Record.LatestTest(c.Address); {
 	case t != nil && t.Stage == port25.StageInconclusive:
-		return "doubt-" + string(t.Inconclusive)
+		return "inconclusive-" + string(t.Inconclusive)
 	case c.HasComplaint:
 		return "still-abused"
 	}
@@ -260,9 +260,9 @@ func (p *Port25Composer) addInstructions(c *port25.Case) {
 	if b.Relay {
 		p.addParagraph(4, "closed-relay")
 	}
-	p.addParagraph(0, map[bool]string{true: "line-mail-kept", false: "mail-comes"}[p.Record.IsLineClosed()])
+	p.addParagraph(0, map[bool]string{true: "line-mail-kept", false: "inbound-continues"}[p.Record.IsLineClosed()])
 	p.addParagraph(0, "do")
-	p.addParagraph(4, "do-mend")
+	p.addParagraph(4, "do-fix")
 	p.addParagraph(4, "do-queue")
 	if c.HasComplaint {
 		p.addParagraph(4, "do-answer")
@@ -285,7 +285,7 @@ func (p *Port25Composer) addTranscript(n port25.Note) {
 	if len(n.Transcript) == 0 {
 		return
 	}
-	p.addParagraph(0, "dialogue")
+	p.addParagraph(0, "transcript")
 	p.text.BlankLine()
 	for _, line := range n.Transcript {
 		prefix := "    <- "

@@ -215,7 +215,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	}
 	paragraphs := [][]string{{userVariant("full-intro", user)}}
 	if queue.Queue.Messages > 0 {
-		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-waits"}[queue.Failing], "full-collect"})
+		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-check-server"}[queue.Failing], "full-collect"})
 	}
 	if mailbox.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-mailbox"})

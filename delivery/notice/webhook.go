@@ -24,7 +24,7 @@ func ComposeWebhook(h *events.Hook, rcpts Recipients, hostname, portalURL string
 		reason = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, reason))
 	}
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Account: string(h.Login),
-		Placeholders: []string{"{number}", strconv.FormatUint(h.Number, 10), "{place}", mailgen.Printable(h.Host(), true), "{since}", mailgen.DisplayTime(h.FailingSince)}}
+		Placeholders: []string{"{number}", strconv.FormatUint(h.Number, 10), "{site}", mailgen.Printable(h.Host(), true), "{since}", mailgen.DisplayTime(h.FailingSince)}}
 	subject, err := text.Sentence("subject-webhook")
 	if err == nil {
 		err = text.Add(0, "webhook-"+string(h.StopReason))

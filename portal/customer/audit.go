@@ -20,7 +20,7 @@ type auditLine struct {
 
 func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) {
 	for _, r := range records {
-		l := auditLine{AuditRecord: r, Description: r.Action, Actor: req.Text("trail.us")}
+		l := auditLine{AuditRecord: r, Description: r.Action, Actor: req.Text("audit.provider")}
 		if name := auditActionKey(r.Action); req.HasText(name) {
 			l.Description = req.Text(name)
 		}
@@ -66,11 +66,11 @@ func mailboxActionKey(r *wire.AuditRecord) string {
 	case verb == "set" && before.Removed != nil && after.Removed == nil:
 		verb = "recovered"
 	}
-	return "trail.mailbox-" + verb
+	return "audit.mailbox-" + verb
 }
 
 // auditActionKey returns the catalog key for an audit action.
-func auditActionKey(action string) string { return "trail." + strings.ReplaceAll(action, " ", "-") }
+func auditActionKey(action string) string { return "audit." + strings.ReplaceAll(action, " ", "-") }
 
 // customerLabel returns the label for an actor that is the current user ("you") or, for a partner or staff, the
 // customer (their login). It returns false for any other actor.
@@ -79,7 +79,7 @@ func customerLabel(req *web.Request, actor string) (string, bool) {
 	case actor == "" || actor != req.Me.Name && actor != "account/"+string(req.Login()):
 		return "", false
 	case actor == req.Me.Name || req.Me.Role == "customer":
-		return req.Text("trail.you"), true
+		return req.Text("audit.you"), true
 	}
 	return string(req.Login()), true
 }
@@ -113,7 +113,7 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 	case "account set", "domain set", "domain ages":
 		fields, _ := r.Changes()
 		for _, f := range fields {
-			if name := "trail.field-" + f.Name; f.Name == "route_password" { // the log records only the kind of change
+			if name := "audit.field-" + f.Name; f.Name == "route_password" { // the log records only the kind of change
 				out = append(out, req.Text(name)+": "+formatAuditValue(req, f.New))
 			} else if req.HasText(name) {
 				out = append(out, req.Text(name)+": "+formatAuditValue(req, f.Old)+" → "+formatAuditValue(req, f.New))
@@ -138,7 +138,7 @@ func formatAuditValue(req *web.Request, value string) string {
 	if value == "" {
 		return "–"
 	}
-	if name := "trail.value-" + value; req.HasText(name) {
+	if name := "audit.value-" + value; req.HasText(name) {
 		return req.Text(name)
 	}
 	return value
@@ -156,7 +156,7 @@ type auditPage struct {
 const maxAuditRequests = 5
 
 func showAudit(req *web.Request) error {
-	p := &auditPage{Frame: web.Frame{Title: req.Text("trail.title"), Current: "settings"}}
+	p := &auditPage{Frame: web.Frame{Title: req.Text("audit.title"), Current: "settings"}}
 	after := uint64(web.ToInt64(req.Query("after")))
 	for range maxAuditRequests {
 		batch, err := req.API.AccountAudit(req.Ctx, req.Login(), after, 50)

@@ -189,18 +189,18 @@ func updateSenders(req *web.Request) error {
 		if _, err := req.API.RemoveEntry(req.Ctx, f, ""); err != nil {
 			return err
 		}
-		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.removed", "whom", f.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.removed", "sender", f.Whom)})
 	}
 	p := &sendersPage{Pattern: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
 	e := wire.ListEntry{Whom: p.Pattern, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
 	result, err := req.API.PutEntry(req.Ctx, wire.ListPut{ListEntry: e, Sure: req.Form("sure") != ""})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.added-"+result.Entry.List, "whom", result.Entry.Whom)})
+		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.added-"+result.Entry.List, "sender", result.Entry.Whom)})
 	case kind == mail.Invalid, kind == mail.Conflict:
-		p.Error, p.NeedsConfirmation = req.Text("senders.not"), kind == mail.Conflict
+		p.Error, p.NeedsConfirmation = req.Text("senders.invalid"), kind == mail.Conflict
 		if p.NeedsConfirmation {
-			p.Error = req.Text("senders.many")
+			p.Error = req.Text("senders.too-broad")
 		}
 		return renderSenders(req, http.StatusUnprocessableEntity, p)
 	}

@@ -28,9 +28,9 @@ func inboundFix(req *web.Request, check string) *fixLink {
 	case "forwards":
 		return &fixLink{req.Base + "/sending#forwards", "sending.forwards"}
 	case "refused":
-		return &fixLink{req.Base + "/history?way=received&state=refused", "home.see-them"}
+		return &fixLink{req.Base + "/history?way=received&state=refused", "home.view-queued"}
 	case "quarantine":
-		return &fixLink{req.Base + "/quarantine", "home.see-them"}
+		return &fixLink{req.Base + "/quarantine", "home.view-queued"}
 	case "quota":
 		if owner {
 			return &fixLink{req.Base + "/mail", "fix.storage"}
@@ -49,7 +49,7 @@ func outboundFix(base, check string) *fixLink {
 	case "case":
 		return &fixLink{base + "/port25", "port25.link"}
 	case "queue":
-		return &fixLink{base + "/history?way=sent&state=waiting", "home.see-them"}
+		return &fixLink{base + "/history?way=sent&state=waiting", "home.view-queued"}
 	case "refused", "stranger":
 		return &fixLink{base + "/setup", "setup.title"}
 	}

@@ -98,7 +98,7 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 		return ""
 	case e.What == "collected" || e.What == "deleted": // the customer did this; show the protocol and IP address
 		if protocol, address, ok := strings.Cut(e.By, " from "); ok {
-			return req.Text("way.client", "protocol", protocol, "address", address)
+			return req.Text("timeline.client", "protocol", protocol, "address", address)
 		}
 		return e.By
 	case kind == "reader":
@@ -106,7 +106,7 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 	case !isUser(e.By) && slices.Contains(serverEvents, e.What):
 		return e.By
 	}
-	return req.Text("way.us")
+	return req.Text("timeline.provider")
 }
 
 // adminSocket is the actor recorded for a command whose system user is unknown.
@@ -132,7 +132,7 @@ type timelinePage struct {
 // timelineStep is one event in a message's timeline.
 type timelineStep struct {
 	At      time.Time
-	Name    string // catalog key without the prefix "way."
+	Name    string // catalog key without the prefix "timeline."
 	By      string
 	To      string
 	Reply   string
@@ -159,8 +159,8 @@ func showTimeline(req *web.Request) error {
 	login := mail.Login(cmp.Or(req.Query("mailbox"), string(req.Login()))) // an owner also gets the rows of its user mailboxes
 	row := history.Rows[max(0, slices.IndexFunc(history.Rows, func(r wire.HistoryRow) bool { return r.Account == login }))]
 	row.Reason = reasonWithoutCallout(&row)
-	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
-	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
+	p := &timelinePage{Frame: web.Frame{Title: req.Text("timeline.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined" && row.Account == req.Login(), CanResend: req.Me.Role == "customer"}
+	arrival := timelineStep{At: row.Time, Name: "received", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.IsDeferred():
 		arrival.Name, arrival.Reply = "put-off", req.TranslateReply(row.Reply)
@@ -174,7 +174,7 @@ func showTimeline(req *web.Request) error {
 	}
 	for _, t := range row.Tries {
 		if t.What == "put-off" {
-			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Reply: req.TranslateReply(t.Words), Count: t.Times})
+			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "deferred-earlier", Reply: req.TranslateReply(t.Words), Count: t.Times})
 		}
 	}
 	p.Steps = append(p.Steps, arrival)
@@ -193,17 +193,17 @@ func showTimeline(req *web.Request) error {
 	for _, e := range events {
 		s := timelineStep{At: e.Time, Name: e.What, By: actorLabel(req, &e), To: strings.Join(e.Recipients, ", "), Reply: eventText(req, &e), Failed: e.What == "returned" || e.What == "expired" || e.What == "tried"}
 		if row.Sent && e.What == "delivered" {
-			s.Name = "delivered-there"
+			s.Name = "delivered-outbound"
 		}
 		if e.What == "returned" && isUser(e.By) {
 			s.Name = "canceled"
 		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
-			s.Name = "given-up"
+			s.Name = "undeliverable"
 		}
 		p.Steps = append(p.Steps, s)
 	}
 	if row.State == "waiting" && !row.InMailbox {
-		next := timelineStep{Pending: true, Name: "waits"}
+		next := timelineStep{Pending: true, Name: "awaiting-retry"}
 		// optional: add the time of the next attempt
 		if q, err := req.API.Queue(req.Ctx, "account/"+string(req.Login())); err == nil && !row.Sent {
 			if next.At = q.NextAttempt; !next.At.IsZero() {

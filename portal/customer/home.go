@@ -32,11 +32,11 @@ type homePage struct {
 func (p *homePage) QuotaKey() string {
 	switch used, quota := p.Info.UsedBytes, p.Info.QuotaBytes; {
 	case used >= quota:
-		return "home.room-full"
+		return "home.storage-full"
 	case 5*used >= 4*quota:
-		return "home.room-little"
+		return "home.storage-low"
 	}
-	return "home.room"
+	return "home.storage"
 }
 
 // warning is a failed check, prepared for display to the customer.
@@ -175,9 +175,9 @@ func retryDelivery(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	n := web.Note{Kind: "ok", Text: req.Text("home.tried")}
+	n := web.Note{Kind: "ok", Text: req.Text("home.retried")}
 	if t.State == "held" {
-		n = web.Note{Kind: "look", Text: req.Text("home.tried-held")}
+		n = web.Note{Kind: "look", Text: req.Text("home.retry-held")}
 	}
 	return req.RedirectWithNote(req.Base+"/", n)
 }

@@ -93,23 +93,23 @@ func updateMirror(req *web.Request) error {
 	case web.IsFieldError(err, "password"):
 		return renderMirrorError(req, "new", "mirror.short")
 	case mail.KindOf(err) == mail.Conflict && strings.Contains(err.Error(), "--destroy"):
-		return renderMirrorError(req, "new", "mirror.tick")
+		return renderMirrorError(req, "new", "mirror.confirm-required")
 	case err != nil:
 		return err
 	case set.Password != "":
-		return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.begun")})
+		return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.enabled")})
 	}
-	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.kept")})
+	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.retention-saved")})
 }
 
 func disableMirror(req *web.Request) error {
 	if req.Form("destroy") == "" {
-		return renderMirrorError(req, "off", "mirror.tick")
+		return renderMirrorError(req, "off", "mirror.confirm-required")
 	}
 	if _, err := req.API.RemoveMirror(req.Ctx, mirrorDomain(req), true); err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.ended")})
+	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.disabled")})
 }
 
 // parseDateTimeField parses a datetime-local form field. It also accepts a space instead of the "T", for browsers
@@ -177,7 +177,7 @@ func redirectAfterResend(req *web.Request, count wire.MirrorCount) error {
 		n = web.Note{Kind: "look", Text: req.Text("mirror.nothing")}
 	}
 	if skipped := skippedCount(count); skipped > 0 {
-		n.Text += " " + req.Text("mirror.left", "count", skipped)
+		n.Text += " " + req.Text("mirror.skipped", "count", skipped)
 	}
 	return req.RedirectWithNote(mirrorPath(req), n)
 }
@@ -193,7 +193,7 @@ type deliverAgainPage struct {
 // deliverAgain resends one message of the history from its mirror copy, if the form includes the password.
 func deliverAgain(req *web.Request) error {
 	id := req.HTTP.PathValue("id")
-	p := &deliverAgainPage{Frame: web.Frame{Title: req.Text("way.again"), Current: "history"}, Domain: mirrorDomain(req), MessageURL: req.Base + "/history/" + url.PathEscape(id)}
+	p := &deliverAgainPage{Frame: web.Frame{Title: req.Text("timeline.resend"), Current: "history"}, Domain: mirrorDomain(req), MessageURL: req.Base + "/history/" + url.PathEscape(id)}
 	resend := wire.SendMirror{ID: id, DryRun: req.HTTP.Method != http.MethodPost}
 	if !resend.DryRun {
 		resend.Password = req.Form("password")
@@ -204,15 +204,15 @@ func deliverAgain(req *web.Request) error {
 	case mail.KindOf(err) == mail.Limit:
 		p.Error = req.Text("mirror.locked")
 	case mail.KindOf(err) == mail.Exists:
-		p.Error = req.Text("way.again-busy")
+		p.Error = req.Text("timeline.resend-busy")
 	case err != nil:
 		return err
 	case count.Send == 0:
-		return req.RedirectWithNote(p.MessageURL, web.Note{Kind: "look", Text: req.Text("way.again-queued")})
+		return req.RedirectWithNote(p.MessageURL, web.Note{Kind: "look", Text: req.Text("timeline.resend-queued")})
 	case resend.DryRun:
-		return req.Render("customer-history-again", p)
+		return req.Render("customer-history-resend", p)
 	default:
 		return req.RedirectWithNote(p.MessageURL, web.Note{Kind: "ok", Text: req.Text("mirror.sending", "count", count.Send)})
 	}
-	return req.RenderStatus("customer-history-again", http.StatusUnprocessableEntity, p)
+	return req.RenderStatus("customer-history-resend", http.StatusUnprocessableEntity, p)
 }

@@ -50,7 +50,7 @@ func requireNonBlank(req *web.Request, field string) error {
 	if strings.TrimSpace(req.Form(field)) != "" {
 		return nil
 	}
-	return &mail.Error{Kind: mail.Invalid, Err: errors.New(req.Text("port25.no-words"))}
+	return &mail.Error{Kind: mail.Invalid, Err: errors.New(req.Text("port25.explanation-required"))}
 }
 
 func requestException(req *web.Request) error {

@@ -121,7 +121,7 @@ func actOnQuarantine(req *web.Request) error {
 	}
 	returnURL := strings.TrimSuffix(req.Base+"/quarantine?"+req.Form("back"), "?")
 	if len(a.IDs) == 0 && a.Filter == nil {
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-selected")})
 	}
 	if a.Filter != nil && a.At.IsZero() || a.Action == "release" && req.Form("all") != "let" {
 		preview, err := req.API.ActOnQuarantine(req.Ctx, wire.Action{Action: a.Action, IDs: a.IDs, Filter: a.Filter, DryRun: true}, nil)
@@ -162,7 +162,7 @@ func quarantineNote(req *web.Request, a wire.Action, result wire.Progress) web.N
 		n.Kind, n.Text = "look", n.Text+" "+req.Text("quarantine.rest")
 	}
 	for _, sender := range result.Senders {
-		n.Text += " " + req.Text("quarantine.sender-"+sender.Result, "whom", sender.Address)
+		n.Text += " " + req.Text("quarantine.sender-"+sender.Result, "sender", sender.Address)
 		n.Undo, n.UndoLabel = req.Base+"/senders", req.Text("senders.title")
 		if sender.Result != wire.SenderAllowed {
 			n.Kind = "look"
@@ -212,5 +212,5 @@ func restoreQuarantined(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return req.RedirectWithNote(req.Base+"/quarantine", web.Note{Kind: "ok", Text: req.Text("quarantine.back", "count", result.Done)})
+	return req.RedirectWithNote(req.Base+"/quarantine", web.Note{Kind: "ok", Text: req.Text("quarantine.restored", "count", result.Done)})
 }

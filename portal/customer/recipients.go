@@ -53,7 +53,7 @@ func renderRecipients(req *web.Request, status int, p *recipientsPage) error {
 // updateRecipients edits a domain's recipient list, or clears cached callout results so that the customer's server
 // is queried again.
 func updateRecipients(req *web.Request) error {
-	patch, n := wire.RecipientsPatch{}, web.Note{Kind: "ok", Text: req.Text("known.asked")}
+	patch, n := wire.RecipientsPatch{}, web.Note{Kind: "ok", Text: req.Text("addresses.reset-done")}
 	req.HTTP.ParseForm()
 	switch f := req.HTTP.PostForm; {
 	case f.Get("remove") != "":
@@ -77,13 +77,13 @@ func updateRecipients(req *web.Request) error {
 		return err
 	}
 	if len(patch.Add) > 0 {
-		n.Text = req.Text("known.added", "count", result.Added)
+		n.Text = req.Text("addresses.added", "count", result.Added)
 		if result.NoEffect != "" {
-			n.Kind, n.Text = "look", n.Text+" "+req.Text("known.no-effect")
+			n.Kind, n.Text = "look", n.Text+" "+req.Text("addresses.no-effect")
 			n.Undo, n.UndoLabel = req.Base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", req.Text("filter.title")
 		}
 	} else if len(patch.Remove) > 0 {
-		n.Text = req.Text("known.removed", "count", result.Removed)
+		n.Text = req.Text("addresses.removed", "count", result.Removed)
 	}
 	return req.RedirectWithNote(req.Base+"/domains/"+string(domain)+"/addresses", n)
 }

@@ -100,7 +100,7 @@ func generateSecret(req *web.Request) error {
 }
 
 func renderSecret(req *web.Request, generated wire.NewPassword) error {
-	return req.Render("customer-relay-password", &secretPage{Frame: web.Frame{Title: req.Text("sending.secret"), Current: "sending"}, NewPassword: generated})
+	return req.Render("customer-relay-password", &secretPage{Frame: web.Frame{Title: req.Text("sending.password-title"), Current: "sending"}, NewPassword: generated})
 }
 
 // setupPage is the template data for the setup instructions.

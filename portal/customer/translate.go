@@ -41,8 +41,8 @@ func reasonText(req *web.Request, actor, reason string) string {
 
 // eventNotes maps the prefixes of stored history notes to catalog keys. No prefix starts with another.
 var eventNotes = map[string]string{
-	"to ": "way.note-to", "as message ": "way.note-as", "from folder ": "way.note-from-folder", "moved to folder ": "way.note-to-folder",
-	"with the domain to another account, as message ": "way.note-reassigned",
+	"to ": "timeline.note-to", "as message ": "timeline.note-as", "from folder ": "timeline.note-from-folder", "moved to folder ": "timeline.note-to-folder",
+	"with the domain to another account, as message ": "timeline.note-reassigned",
 }
 
 // eventText returns the details of a history event in the page's language.
@@ -66,7 +66,7 @@ func eventText(req *web.Request, e *wire.HistoryEvent) string {
 		return reasonText(req, "", e.Words)
 	case "released":
 		if reason, id, ok := strings.Cut(e.Words, "forwarded as message "); ok {
-			return reason + req.Text("way.note-forwarded", "value", id)
+			return reason + req.Text("timeline.note-forwarded", "value", id)
 		}
 	}
 	return reasonText(req, e.By, e.Words)

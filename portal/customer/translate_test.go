@@ -52,7 +52,7 @@ func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
 	}
 	req := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Catalog{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
 	for _, key := range []string{"no-name", "silent", "broken"} {
-		found, _ := i18n.Parse(string(catalog)).Translate(key, "words", "no response within the time limit")
+		found, _ := i18n.Parse(string(catalog)).Translate(key, "detail", "no response within the time limit")
 		if got := translateRouteResult(req, found); strings.Contains(got, "response") || !strings.HasSuffix(got, req.Text("diagnostic.timeout")) {
 			t.Errorf("%s: %s", key, got)
 		}

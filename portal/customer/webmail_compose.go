@@ -49,15 +49,15 @@ func (p *composePage) folderOrInbox(match func(wire.MailFolder) bool) int64 {
 }
 
 func (p *composePage) render(req *web.Request, status int) error {
-	p.Title, p.Current, p.Back = req.Text("write.title"), "mail", req.Base+"/mail"
+	p.Title, p.Current, p.Back = req.Text("compose.title"), "mail", req.Base+"/mail"
 	if p.UID != 0 {
-		p.Title, p.Back = req.Text("write.answer"), fmt.Sprintf("%s/%d", folderPath(req, p.Folder), p.UID)
+		p.Title, p.Back = req.Text("compose.reply"), fmt.Sprintf("%s/%d", folderPath(req, p.Folder), p.UID)
 	}
 	if p.Forward {
 		p.Title = req.Text("message.forward")
 	}
 	if p.Replaces.UID != 0 {
-		p.Title, p.Back = req.Text("write.edit"), p.draftsPath(req)
+		p.Title, p.Back = req.Text("compose.edit"), p.draftsPath(req)
 	}
 	return req.RenderStatus("customer-webmail-compose", status, p)
 }
@@ -76,7 +76,7 @@ func showCompose(req *web.Request) (err error) {
 	switch req.Query("mode") {
 	case "edit":
 		if p.DraftMessage, err = req.API.OpenDraft(req.Ctx, ref); mail.KindOf(err) == mail.NotFound {
-			return req.RedirectWithNote(p.draftsPath(req), web.Note{Kind: "look", Text: req.Text("write.draft-gone")})
+			return req.RedirectWithNote(p.draftsPath(req), web.Note{Kind: "look", Text: req.Text("compose.draft-gone")})
 		}
 	case "forward":
 		p.DraftMessage, err = req.API.ForwardDraft(req.Ctx, ref)
@@ -111,18 +111,18 @@ func attributionLine(req *web.Request, msg *wire.MailSummary) string {
 		author = msg.From.Name + " <" + author + ">"
 	}
 	if author == "" {
-		return req.Text("write.quote")
+		return req.Text("compose.quote")
 	}
 	arrived := msg.Arrived.In(req.Site.Zone)
 	day := fmt.Sprintf("%d %s %d", arrived.Day(), web.Months[req.Lang][arrived.Month()-1], arrived.Year())
-	return req.Text("write.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Sanitize(author))
+	return req.Text("compose.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Sanitize(author))
 }
 
 // translateForward translates the summary of the original's header at the start of a forward.
 func translateForward(req *web.Request, text string) string {
 	summary, body, _ := strings.Cut(text, "\n\n")
-	return strings.NewReplacer(wire.ForwardedLine, "-------- "+req.Text("write.forwarded")+" --------",
-		"\nFrom:", "\n"+req.Text("message.from")+":", "\nDate:", "\n"+req.Text("message.came")+":",
+	return strings.NewReplacer(wire.ForwardedLine, "-------- "+req.Text("compose.forwarded")+" --------",
+		"\nFrom:", "\n"+req.Text("message.from")+":", "\nDate:", "\n"+req.Text("message.date")+":",
 		"\nSubject:", "\n"+req.Text("messages.in-subject")+":", "\nTo:", "\n"+req.Text("message.to")+":").Replace(summary) + "\n\n" + body
 }
 
@@ -139,7 +139,7 @@ func submitCompose(req *web.Request) error {
 	status, action := http.StatusUnprocessableEntity, form.value("do")
 	switch {
 	case len(form.refused) > 0:
-		p.Error, p.Details, p.Field = req.Text("write.files-refused"), form.refused, "attachments"
+		p.Error, p.Details, p.Field = req.Text("compose.files-refused"), form.refused, "attachments"
 	case action == "save" || action == "attach":
 		saved, err := req.API.SaveDraft(req.Ctx, req.Login(), p.DraftMessage)
 		if err == nil {
@@ -147,11 +147,11 @@ func submitCompose(req *web.Request) error {
 			if action == "attach" {
 				target += "#attachments"
 			}
-			return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("write.saved")})
+			return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("compose.saved")})
 		}
 		p.explain(req, err)
-		if p.Error = req.Text("write.not-saved"); mail.KindOf(err) == mail.OverQuota {
-			p.Error, p.Details = req.Text("write.not-saved-full"), nil
+		if p.Error = req.Text("compose.not-saved"); mail.KindOf(err) == mail.OverQuota {
+			p.Error, p.Details = req.Text("compose.not-saved-full"), nil
 		}
 		return p.render(req, wire.StatusOf(mail.KindOf(err)))
 	default:
@@ -171,12 +171,12 @@ func submitCompose(req *web.Request) error {
 }
 
 func sentNote(req *web.Request, sent wire.DraftSent) web.Note {
-	n := web.Note{Kind: "ok", Text: req.Text("write.sent")}
+	n := web.Note{Kind: "ok", Text: req.Text("compose.sent")}
 	if sent.Again {
-		n.Text = req.Text("write.again")
+		n.Text = req.Text("compose.already-sent")
 	}
 	if sent.NoCopy != "" {
-		n.Kind, n.Text = "look", n.Text+" "+req.Text("write.no-copy", "why", req.EnglishOr(sent.NoCopy, "write.no-copy-why"))
+		n.Kind, n.Text = "look", n.Text+" "+req.Text("compose.no-copy", "why", req.EnglishOr(sent.NoCopy, "compose.no-copy-why"))
 	}
 	return n
 }
@@ -187,22 +187,22 @@ func (p *composePage) explain(req *web.Request, err error) {
 	field, reason, _ := strings.Cut(err.Error(), ": ")
 	switch {
 	case kind == mail.Invalid && slices.Contains([]string{"from", "to", "cc", "bcc", "subject", "text", "attachments"}, field):
-		p.Error, p.Field = req.Text("write.wrong-"+field), field
+		p.Error, p.Field = req.Text("compose.wrong-"+field), field
 		// The API quotes the piece of an address list that it does not understand, or the name of a missing file.
 		if quoted, qerr := strconv.QuotedPrefix(reason); qerr == nil && !web.SMTPReplyPattern.MatchString(reason) {
 			piece, _ := strconv.Unquote(quoted)
-			if detail = req.Text("write.not-understood", "text", piece); field == "attachments" {
-				detail = req.Text("write.file-gone", "name", piece)
+			if detail = req.Text("compose.not-understood", "text", piece); field == "attachments" {
+				detail = req.Text("compose.file-gone", "name", piece)
 			}
 		} else if field == "attachments" {
-			detail = req.Text("write.files-limit", "max", wire.MaxDraftFiles, "size", req.Site.Formatter(req.Lang).Size(p.MaxBytes()))
+			detail = req.Text("compose.files-limit", "max", wire.MaxDraftFiles, "size", req.Site.Formatter(req.Lang).Size(p.MaxBytes()))
 		}
 	case kind == mail.Invalid || kind == mail.Denied:
-		p.Error = req.Text("write.refused")
+		p.Error = req.Text("compose.refused")
 	case kind == mail.Limit:
-		p.Error = req.Text("write.later")
+		p.Error = req.Text("compose.later")
 	default:
-		p.Error = req.Text("write.unsure")
+		p.Error = req.Text("compose.unsure")
 	}
 	p.Details = []string{detail}
 }

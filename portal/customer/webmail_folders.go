@@ -148,7 +148,7 @@ func addFolder(req *web.Request) error {
 	errorKey := map[mail.Kind]string{mail.Exists: "folder.exists", mail.Invalid: "folder.no-name", mail.Limit: "folder.too-many"}[mail.KindOf(err)]
 	switch {
 	case err == nil:
-		return req.RedirectWithNote(folderPath(req, f.ID), web.Note{Kind: "ok", Text: req.Text("folder.made")})
+		return req.RedirectWithNote(folderPath(req, f.ID), web.Note{Kind: "ok", Text: req.Text("folder.created")})
 	case errorKey == "":
 		return err
 	}
@@ -177,7 +177,7 @@ func actOnMessages(req *web.Request) error {
 	returnURL := strings.TrimSuffix(folderPath(req, nav.Folder.ID)+"?"+q.Encode(), "?")
 	switch {
 	case len(a.UIDs) == 0:
-		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-selected")})
 	case req.Form("uid_validity") != "" && parseNumber(req.Form("uid_validity")) != int64(nav.Folder.UIDValidity): // the UIDs now name other messages
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text("messages.renumbered")})
 	case a.Action == "move" && a.To == 0:
@@ -186,7 +186,7 @@ func actOnMessages(req *web.Request) error {
 		return req.Render("customer-webmail-delete", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
 	}
 	result, err := req.API.ActOnMail(req.Ctx, req.Login(), nav.Folder.ID, a)
-	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; errorKey != "" {
+	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.quota-exceeded"})[mail.KindOf(err)]; errorKey != "" {
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "wrong", Text: req.Text(errorKey)})
 	}
 	if err != nil {

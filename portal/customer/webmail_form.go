@@ -126,7 +126,7 @@ func (f *composeForm) addFile(name string, part *multipart.Part) error {
 		remaining -= file.Size
 	}
 	if len(f.files) >= wire.MaxDraftFiles {
-		f.refuse("write.file-too-many", "name", name, "max", wire.MaxDraftFiles)
+		f.refuse("compose.file-too-many", "name", name, "max", wire.MaxDraftFiles)
 		return nil
 	}
 	file, err := f.upload(name, part, max(remaining, 0))
@@ -134,12 +134,12 @@ func (f *composeForm) addFile(name string, part *multipart.Part) error {
 	case err == nil:
 		f.files = append(f.files, file)
 	case tooLarge:
-		f.refuse("write.file-too-large", "name", name, "size", f.req.Site.Formatter(f.req.Lang).Size(f.maxBytes))
+		f.refuse("compose.file-too-large", "name", name, "size", f.req.Site.Formatter(f.req.Lang).Size(f.maxBytes))
 		if f.req.HTTP.ContentLength > maxComposeBytes { // reading on would not reach the end
 			return err
 		}
 	default:
-		f.refuse("write.file-failed", "name", name, "why", errorDetail(f.req, err))
+		f.refuse("compose.file-failed", "name", name, "why", errorDetail(f.req, err))
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ const maxSessions = 50
 func showProfile(req *web.Request) error { return renderProfile(req, http.StatusOK, &profilePage{}) }
 
 func renderProfile(req *web.Request, status int, p *profilePage) error {
-	p.Title = req.Text("me.title")
+	p.Title = req.Text("profile.title")
 	if req.Me.Session != "" {
 		for item, err := range req.API.OwnSessions(req.Ctx) {
 			if err != nil {
@@ -84,7 +84,7 @@ func renderProfile(req *web.Request, status int, p *profilePage) error {
 func changePassword(req *web.Request) error {
 	p, oldPassword, newPassword := &profilePage{}, req.HTTP.PostFormValue("old"), req.HTTP.PostFormValue("new")
 	if newPassword != req.HTTP.PostFormValue("again") {
-		p.NewPasswordError = req.Text("me.password-differs")
+		p.NewPasswordError = req.Text("profile.password-differs")
 		return renderProfile(req, http.StatusUnprocessableEntity, p)
 	}
 	var err error
@@ -99,9 +99,9 @@ func changePassword(req *web.Request) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongCurrentPassword):
-		p.OldPasswordError = req.Text("me.password-old-wrong")
+		p.OldPasswordError = req.Text("profile.password-old-wrong")
 	case kind == mail.Invalid:
-		p.NewPasswordError = req.Text("me.password-weak", "count", minPasswordLength(req))
+		p.NewPasswordError = req.Text("profile.password-weak", "count", minPasswordLength(req))
 	case kind == mail.Limit:
 		p.OldPasswordError = req.Text("login.limit")
 	default:
@@ -112,7 +112,7 @@ func changePassword(req *web.Request) error {
 	}
 	// The change ended all sessions, including this one. The user has just authenticated, so log them in again.
 	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: web.DisplayName(req.Me.Name), Password: newPassword})
-	req.SetNote(web.Note{Kind: "ok", Text: req.Text("me.password-changed")})
+	req.SetNote(web.Note{Kind: "ok", Text: req.Text("profile.password-changed")})
 	if err != nil {
 		req.SetCookie(web.SessionCookie, "", 0)
 		return req.Redirect("/login?next=/me")
@@ -143,7 +143,7 @@ func endSessions(req *web.Request) error {
 		req.SetCookie(web.SessionCookie, "", 0)
 		return req.Redirect("/login")
 	}
-	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.ended")})
+	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("profile.ended")})
 }
 
 // totpPage is the template data of the two-factor authentication setup page.
@@ -173,7 +173,7 @@ func showTOTPSetup(req *web.Request) error {
 // page contains the secret because the app needs it. The secret is not stored until a valid code proves that the
 // app has it.
 func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
-	p.Title = req.Text("factor.title")
+	p.Title = req.Text("two-factor.title")
 	if len(p.Codes) == 0 {
 		var err error
 		if p.QRPath, p.Size, err = qrCodeSVG(wire.TOTPURL(req.Site.Settings().Name, cmp.Or(string(req.Me.Address), web.DisplayName(req.Me.Name)), p.Secret)); err != nil {
@@ -208,7 +208,7 @@ func disableTOTP(req *web.Request) error {
 	err := req.API.Disable2FA(req.Ctx, req.Form("code"))
 	switch kind := mail.KindOf(err); {
 	case err == nil || kind == mail.NotFound:
-		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.factor-removed")})
+		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("profile.factor-removed")})
 	case kind == mail.Denied:
 		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{CodeError: req.Text("code.wrong")})
 	case kind == mail.Limit && codeLimitKind(err) == "limit":

@@ -248,7 +248,7 @@ func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
 		return req.Text("error.missing-more")
 	}
 	if (kind == mail.Other || kind == mail.Broken) && !req.IsStaff() {
-		return req.Text("error.ours")
+		return req.Text("error.internal")
 	}
 	if isObjectStoreFailure(err) && !req.IsStaff() {
 		return req.Text(objectStoreKey)

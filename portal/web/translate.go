@@ -17,7 +17,7 @@ var ErrorKeys = map[string]string{
 	mail.Invalid.String(): "error.invalid", mail.NotFound.String(): "error.missing-more", mail.Exists.String(): "error.exists",
 	mail.Conflict.String(): "error.conflict", mail.OverQuota.String(): "error.quota", mail.Limit.String(): "error.limit",
 	mail.Unavailable.String(): "error.unavailable", mail.LowSpace.String(): "error.unavailable", mail.Denied.String(): "error.denied",
-	mail.Other.String(): "error.ours", mail.Broken.String(): "error.ours",
+	mail.Other.String(): "error.internal", mail.Broken.String(): "error.internal",
 }
 
 // CatalogKey names the text that replaces the English error message in other languages.

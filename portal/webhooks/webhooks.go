@@ -156,15 +156,15 @@ func deliverWebhook(req *web.Request) error {
 	c, err := req.API.TestWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("event"))
 	switch {
 	case mail.KindOf(err) == mail.NotFound && req.Form("event") != "":
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.not-kept")})
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.expired")})
 	case mail.KindOf(err) == mail.Limit:
 		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.too-often")})
 	case err != nil:
 		return renderWebhook(req, &webhookPage{}, err)
 	case c.Taken:
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.was-taken")})
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.delivered")})
 	}
-	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "wrong", Text: req.Text("events.was-not-taken")})
+	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "wrong", Text: req.Text("events.delivery-failed")})
 }
 
 func resumeWebhook(req *web.Request) error {
@@ -177,7 +177,7 @@ func resumeWebhook(req *web.Request) error {
 func removeWebhook(req *web.Request) error {
 	f := newEventsFrame(req)
 	if req.Form("sure") == "" {
-		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.tick")})
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.confirm-required")})
 	}
 	if err := req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)); err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
