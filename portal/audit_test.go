@@ -22,7 +22,7 @@ func TestTheAuditLogShowsChangesAndActors(t *testing.T) {
 		_, text, _ := fx.request(c.base+"/trail", nil)
 		for _, wantText := range []string{"Mail server: a.example → b.example", "Spam filter: – → on", "jansen.example", "Suspected spam: Reject", "Message viewed", c.actor} {
 			if !strings.Contains(tags.ReplaceAllString(text, "\n"), wantText) {
-				t.Errorf("%s does not read %q: %s", c.role, wantText, text)
+				t.Errorf("the page for %s lacks %q: %s", c.role, wantText, text)
 			}
 		}
 		if !strings.Contains(text, `<span class="soft">`+c.actor+`</span>`) || !strings.Contains(text, `<span class="soft">acme</span>`) || !strings.Contains(text, `href="`+c.base+`/history/000000000S002"`) || strings.Contains(text, "Greylisting") {

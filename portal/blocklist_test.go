@@ -25,6 +25,6 @@ func TestBlockingASenderReportsQueuedMail(t *testing.T) {
 		}
 	}
 	if !strings.Contains(note, "312 messages from this sender are already queued") || !strings.Contains(note, "client=192.0.2.7") {
-		t.Errorf("%d: the next page says %q; the API heard %q\n%s", code, note, fx.mutations, text[:min(len(text), 300)])
+		t.Errorf("status %d, note %q, API requests %q\n%s", code, note, fx.mutations, text[:min(len(text), 300)])
 	}
 }

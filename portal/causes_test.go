@@ -17,12 +17,12 @@ func TestEveryCauseHasATranslation(t *testing.T) {
 		catalog := maps.Clone(i18n.Causes(lang))
 		for _, c := range causes.Causes() {
 			if catalog[string(c)] == "" {
-				t.Errorf("%s: there is no sentence for the cause %q", lang, c)
+				t.Errorf("%s: no catalog text for the cause %q", lang, c)
 			}
 			delete(catalog, string(c))
 		}
 		for name := range catalog {
-			t.Errorf("%s: nothing has the cause %s", lang, name)
+			t.Errorf("%s: catalog key %s is not a cause", lang, name)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestAPastedHeaderLeadsToTheCustomer(t *testing.T) {
 
 // A complaint can be traced even if a web form has joined its headers into one line, or Outlook has forwarded the
 // spam without them.
-func TestAComplaintThatIsHardToRead(t *testing.T) {
+func TestComplaintWithJoinedOrMissingHeadersIsTraced(t *testing.T) {
 	var fx *fixture
 	fx = newFixture(t, map[string]any{"POST /header/check": func(*http.Request) any {
 		if strings.Contains(fx.mutations[len(fx.mutations)-1], "pc ([192.0.2.10])") {

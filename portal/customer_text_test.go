@@ -38,7 +38,7 @@ func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 		for at := 0; len(wantText) > 0; wantText = wantText[1:] { // the texts must appear in order
 			i := strings.Index(text[at:], wantText[0])
 			if i < 0 {
-				t.Errorf("%s does not say %q, or not there", path, wantText[0])
+				t.Errorf("%s: %q is missing or out of order", path, wantText[0])
 				break
 			}
 			at += i

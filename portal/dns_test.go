@@ -30,7 +30,7 @@ func TestACustomerSeesDNSMonitoringFindings(t *testing.T) {
 	}
 	for _, unwanted := range []string{"<script>alert", "\u202e", "mx.jansen.example"} {
 		if strings.Contains(text, unwanted) {
-			t.Errorf("it says %q", unwanted)
+			t.Errorf("the page contains %q", unwanted)
 		}
 	}
 	responses["GET /accounts/*/explain"] = wire.Explain{Domains: []wire.DomainCheck{{Domain: "jansen.example"}}}

@@ -35,11 +35,11 @@ func TestLoginReturnsToTheRequestedPage(t *testing.T) {
 	// A second login in the same browser ends the first session.
 	b.logIn("marloes", marloes).wantPage("/")
 	if n := len(fx.sessions("person/marloes")); n != 1 {
-		t.Errorf("%d sessions are left of one browser", n)
+		t.Errorf("one browser has %d sessions, want 1", n)
 	}
 	b.post("/logout").wantPage("/login")
 	if n := len(fx.sessions("person/marloes")); n != 0 {
-		t.Errorf("%d sessions are left of who has logged out", n)
+		t.Errorf("%d sessions remain after logout", n)
 	}
 	for _, next := range []string{"https://evil.example/", "//evil.example/", `/\evil.example`} {
 		if b.post("/login", "login", "marloes", "password", marloes, "next", next); b.url.Host != "mail.provider.example" {
@@ -84,7 +84,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 	home.post("/logout")
 	home.logIn("jansen", password).wantPage("/my/")
 	if !strings.Contains(fx.log.String(), "password guessing detected") {
-		t.Error("the log does not tell of it")
+		t.Error("password guessing was not logged")
 	}
 }
 
@@ -103,13 +103,13 @@ func TestTwoFactorLogin(t *testing.T) {
 	secret := b.get("/me/factor").extract(`name="secret" value="`, `"`)
 	b.post("/me/factor", "secret", secret, "code", "12").wantPage("/me/factor", "Incorrect code")
 	if b.code != http.StatusUnprocessableEntity || b.extract(`name="secret" value="`, `"`) != secret {
-		t.Errorf("after a wrong code (%d) the telephone has to read another key", b.code)
+		t.Errorf("the TOTP key changed after a wrong code (%d)", b.code)
 	}
 	firstCode := totpCode(t, secret, 0)
 	b.post("/me/factor", "secret", secret, "code", firstCode).wantPage("/me/factor", "Save your recovery codes")
 	recoveryCodes := strings.Split(strings.ReplaceAll(b.extract(`<ul class="codes">`, `</ul>`), "</code></li>", ""), "<li><code>")[1:]
 	if len(recoveryCodes) != 10 {
-		t.Fatalf("there are %d spare codes", len(recoveryCodes))
+		t.Fatalf("got %d recovery codes", len(recoveryCodes))
 	}
 	b.get("/people").wantPage("/people", "yes")
 
@@ -240,7 +240,7 @@ func TestAnOperatorManagesUsers(t *testing.T) {
 	}
 	b.post("/people/anna/customers", "take", "jansen").wantPage("/people/anna", "jansen is no longer assigned to a partner")
 	if anna.get("/as/jansen/"); anna.code != http.StatusNotFound {
-		t.Errorf("the customer who was taken away: %d", anna.code)
+		t.Errorf("the partner's former customer: status %d, want 404", anna.code)
 	}
 	b.post("/people/anna/remove", "reason", "he has left").wantPage("/people", "User anna removed")
 	b.post("/people/marloes/remove", "reason", "I have left").wantPage("/people/marloes/remove", "you cannot remove your own access")
@@ -268,7 +268,7 @@ func TestOIDCLogin(t *testing.T) {
 	b.get("/login/staff?next=/people").wantPage("/people", "Single sign-on with Lijnwerk")
 	sessions := fx.sessions("oidc/")
 	if len(sessions) != 1 || sessions[0].Name != "marloes" {
-		t.Fatalf("logged in are %+v", sessions)
+		t.Fatalf("unexpected sessions: %+v", sessions)
 	}
 	b.get("/me").wantPage("/me", "marloes~", "Operator")
 
@@ -282,7 +282,7 @@ func TestOIDCLogin(t *testing.T) {
 	issuer.SetClaims(map[string]any{"sub": "18", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
 	other.get("/login/staff").wantPage("/")
 	if all := fx.sessions("oidc/"); len(all) != 2 || all[0].Who == all[1].Who {
-		t.Errorf("two people are taken for one: %+v", all)
+		t.Errorf("want sessions of two distinct users, got %+v", all)
 	}
 	// An authorization response issued to another browser is rejected.
 	stolen := fx.newBrowser()
@@ -333,7 +333,7 @@ func TestSecretsDoNotLeakIntoPagesOrLogs(t *testing.T) {
 	a.Body.Close()
 	for _, c := range a.Cookies() {
 		if !strings.HasPrefix(c.Name, "__Host-") || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode {
-			t.Errorf("a cookie for strangers: %s", strings.ReplaceAll(c.String(), c.Value, "…"))
+			t.Errorf("insecure cookie: %s", strings.ReplaceAll(c.String(), c.Value, "…"))
 		}
 	}
 }

@@ -90,7 +90,7 @@ func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 			return fx
 		}
 		if time.Now().After(end) {
-			t.Fatalf("the node does not begin: %v\n%s", err, fx.log.String())
+			t.Fatalf("the node did not start: %v\n%s", err, fx.log.String())
 		}
 	}
 }

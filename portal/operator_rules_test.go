@@ -10,7 +10,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-func TestARuleIsMadeOnlyAsItsDryRunWasShown(t *testing.T) {
+func TestRuleIsAddedOnlyIfItMatchesItsDryRun(t *testing.T) {
 	responses := defaultResponses()
 	responses["POST /rules"] = wire.Rule{ID: 7}
 	fx := newFixture(t, responses)
@@ -23,7 +23,7 @@ func TestARuleIsMadeOnlyAsItsDryRunWasShown(t *testing.T) {
 	form.Set("tried", tried[1])
 	form.Set("action", "reject")
 	if code, _, _ := fx.request("/rules/new", form); code != http.StatusOK {
-		t.Errorf("another rule than was shown: %d", code)
+		t.Errorf("a rule that differs from its dry run: status %d, want 200", code)
 	}
 	form.Set("action", "hold")
 	if code, _, h := fx.request("/rules/new", form); code != http.StatusSeeOther || !strings.HasPrefix(h.Get("Location"), "/rules/7") {

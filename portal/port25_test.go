@@ -36,15 +36,15 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 	}
 	fx.request("/my/port25/test", url.Values{"address": {"192.0.2.10"}, "emptied": {"yes"}})
 	if !slices.Contains(fx.mutations, `POST /accounts/jansen/access/tests {"address":"192.0.2.10","queue_emptied":true}`) {
-		t.Errorf("the button has said %q", fx.mutations)
+		t.Errorf("the button sent %q", fx.mutations)
 	}
 	for _, path := range []string{"/my/port25/request", "/my/port25/cases/1"} {
 		if _, text, _ := fx.request(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "Enter a short explanation") {
-			t.Errorf("%s takes a space for words", path)
+			t.Errorf("%s accepts a blank explanation", path)
 		}
 	}
 	if code, text, _ := fx.request("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "You have reached the limit for exceptions") || !strings.Contains(text, "my rack") {
-		t.Errorf("a request too many: %d %s", code, text)
+		t.Errorf("request over the limit: %d %s", code, text)
 	}
 }
 

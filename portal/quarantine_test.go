@@ -17,7 +17,7 @@ func TestSupportStaffSeeThatSubjectsAreHidden(t *testing.T) {
 		fx.role = role
 		_, text, _ := fx.request("/quarantine", nil)
 		if !strings.Contains(text, wantText) || strings.Contains(text, "envelope sender bounce@bulk.example") != (role == "helpdesk") {
-			t.Errorf("%s does not read %q: %s", role, wantText, text)
+			t.Errorf("the page for %s lacks %q: %s", role, wantText, text)
 		}
 	}
 	fx.role = "helpdesk"

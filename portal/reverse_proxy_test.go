@@ -36,7 +36,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	}
 	for _, c := range resp.Cookies() {
 		if !c.Secure {
-			t.Errorf("%s goes over plain HTTP, too, though the first web server on the way has TLS", c.Name)
+			t.Errorf("cookie %s is not Secure, although the outermost proxy uses TLS", c.Name)
 		}
 	}
 	// After an expired session, the login returns to the referring page.
@@ -47,7 +47,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 
 	resp, text = post("/login", login, "Origin", "https://pages.provider.example")
 	if resp.StatusCode != http.StatusForbidden || !strings.Contains(text, "pages.provider.example") || !strings.Contains(text, "portal.url") {
-		t.Errorf("an operator who has another name in portal.url reads %s: %s", resp.Status, text)
+		t.Errorf("a hostname that differs from portal.url: got %s: %s", resp.Status, text)
 	}
 	if resp, text = post("/login", login, "Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site"); resp.StatusCode != http.StatusForbidden || strings.Contains(text, "portal.url") {
 		t.Errorf("a cross-site form: %s: %s", resp.Status, text)

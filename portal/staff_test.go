@@ -197,7 +197,7 @@ func TestUntrustedTextIsEscapedOnStaffPages(t *testing.T) {
 			}
 		}
 		if strings.Contains(text, " style") || !strings.Contains(h.Get("Content-Security-Policy"), "default-src 'none'") {
-			t.Errorf("%s: a style of its own, or no policy", path)
+			t.Errorf("%s: inline style, or no Content-Security-Policy", path)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestOutboundProblemsAppearInTheOverview(t *testing.T) {
 	_, page, _ := fx.request("/customers/jansen", nil)
 	for _, want := range []string{"Outbound mail: server jansen/x has been unsafe", wantText + " " + do} {
 		if !strings.Contains(page, want) {
-			t.Errorf("the help desk does not read %q", want)
+			t.Errorf("the help desk's page lacks %q", want)
 		}
 	}
 	fx.role, fx.account = "customer", "jansen"
@@ -275,7 +275,7 @@ func TestStaffForms(t *testing.T) {
 			t.Errorf("%s with %s: %d, asked %q\n%s", c.path, c.form, code, fx.mutations, text[min(len(text), 2000):])
 		}
 		if strings.Contains(h.Get("Location")+h.Get("Set-Cookie"), "secret") {
-			t.Errorf("%s: a secret is kept: %v", c.path, h)
+			t.Errorf("%s: the redirect or a cookie contains the secret: %v", c.path, h)
 		}
 	}
 	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Detail: `contact: address "piet" has no @`}
@@ -285,18 +285,18 @@ func TestStaffForms(t *testing.T) {
 	fx.role = "helpdesk"
 	fx.mutations = nil
 	if _, text, _ := fx.request("/customers/jansen/access", nil); !strings.Contains(text, "An operator can reset the password") {
-		t.Error("who speaks to a customer that cannot log in reads nothing of what to do:", text)
+		t.Error("the page does not explain how to reset the password:", text)
 	}
 	for _, path := range []string{"/customers/jansen/hold", "/customers/jansen/password", "/rules/add", "/cluster/rotate", "/cluster/sources/announce"} {
 		if code, text, _ := fx.request(path, url.Values{"reason": {"x"}}); code != http.StatusForbidden || !strings.Contains(text, "ask an operator to make this change") {
-			t.Errorf("the help desk does %s: %d", path, code)
+			t.Errorf("help desk POST %s: status %d, want 403 with advice", path, code)
 		}
 	}
 	if len(fx.mutations) > 0 {
 		t.Errorf("the help desk has changed %q", fx.mutations)
 	}
 	if _, text, _ := fx.request("/customers/jansen", nil); strings.Contains(text, "Edit…") {
-		t.Error("the help desk sees buttons that are not for it")
+		t.Error("the help desk sees operator buttons")
 	}
 }
 
@@ -357,12 +357,12 @@ func TestMailQuarantinedAfterThePreviewIsLeftAlone(t *testing.T) {
 	_, rest, ok := strings.Cut(text, `name="at" value="`)
 	at, _, _ := strings.Cut(rest, `"`)
 	if _, err := time.Parse(time.RFC3339Nano, at); !ok || err != nil {
-		t.Fatalf("the page does not know when it has counted: %v %s", err, text)
+		t.Fatalf("the page lacks the time of the preview: %v %s", err, text)
 	}
 	fx.mutations = nil
 	fx.request("/quarantine/act", url.Values{"do": {"remove"}, "all": {"yes"}, "sender": {"x"}, "at": {at}, "reason": {"spam"}})
 	if got := strings.Join(fx.mutations, "\n"); !strings.Contains(got, `"at":"`+at+`"`) {
-		t.Errorf("removed was %s", got)
+		t.Errorf("the request lacks the time of the preview: %s", got)
 	}
 }
 

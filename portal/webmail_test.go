@@ -52,7 +52,7 @@ func TestACustomerReadsAndOrganizesMail(t *testing.T) {
 	b.get("/my/mail/1?q=dear").wantPage("/my/mail/1", "1 message found", "The offer")
 	b.get("/my/mail/1/1").wantPage("/my/mail/1/1", "Remote images are blocked", "café.html")
 	if got := b.extract("<iframe sandbox=\"", "\""); strings.Contains(got, "scripts") || strings.Contains(got, "origin") {
-		t.Errorf("the frame may %s", got)
+		t.Errorf("the iframe sandbox is too permissive: %s", got)
 	}
 	for path, remote := range map[string]bool{"/my/mail/1/1/html": false, "/my/mail/1/1/html?pictures=1": true} {
 		header, text := b.fetch(path)
@@ -105,7 +105,7 @@ func TestPageFromBeforeAnImportDeletesNothing(t *testing.T) {
 	b.post("/my/mail/1", "do", "trash", "uid", newUID, "uid_validity", shownValidity()).wantPage("/my/mail/1", "moved to Trash")
 }
 
-func TestACustomerAnswersThroughTheRelay(t *testing.T) {
+func TestWebmailReplyIsSentThroughTheRelay(t *testing.T) {
 	fx, b := startNodeWithMail(t)
 	b.get("/my/mail/write?folder=1&uid=1&all=1").wantPage("/my/mail/write", ", Anna &lt;anna@else.example&gt; wrote: &gt; Dear Kees")
 	form := url.Values{"text": {"\r\nAgreed & signed."}}
@@ -125,7 +125,7 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 
 	limits, err := fx.admin.RelayLimits(t.Context(), "jansen")
 	if !slices.ContainsFunc(limits.Limits, func(l wire.RelayLimit) bool { return l.Limit == "volume" && l.Used > 0 }) {
-		t.Errorf("it is not counted: %+v, %v", limits, err)
+		t.Errorf("the message does not count toward the volume limit: %+v, %v", limits, err)
 	}
 	var out []wire.QueueRow
 	for row, err := range fx.admin.Messages(t.Context(), wire.Filter{Queue: "out/else.example"}, client.Page{}) {
@@ -144,7 +144,7 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	}
 }
 
-func TestMailInTheMailboxDoesNotWait(t *testing.T) {
+func TestHistoryDoesNotShowMailboxMailAsQueued(t *testing.T) {
 	fx, b := startNodeWithMail(t)
 	b.get("/my/history").wantPage("/my/history", "In your mailbox")
 	for row, err := range fx.admin.History(t.Context(), wire.HistoryFilter{}, client.Page{}) {

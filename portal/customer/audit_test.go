@@ -77,7 +77,7 @@ func auditActionsInSource(t *testing.T) map[string]bool {
 func TestEveryAuditActionHasATranslation(t *testing.T) {
 	actions := auditActionsInSource(t)
 	if len(actions) < 50 {
-		t.Errorf("only %d deeds were found", len(actions))
+		t.Errorf("only %d audit actions were found", len(actions))
 	}
 	for _, lang := range []string{readCatalog(t, web.English), readCatalog(t, web.Dutch)} {
 		catalog := i18n.Parse(lang)

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-func TestTheAuditSaysWhatDiffers(t *testing.T) {
+func TestAuditLogShowsChangedFields(t *testing.T) {
 	c := newAuditRow(wire.AuditRecord{Object: "account/jansen", Action: "account set", Before: `{"login":"jansen","quota":20971520,"version":1,"addresses":["192.0.2.1"]}`, After: `{"login":"jansen","quota":1073741824,"version":2,"addresses":["192.0.2.1"],"filtered":true}`})
 	if got := c.Short(); got != "filtered none → yes; quota 20MiB → 1GiB" || c.Link != "/customers/jansen" {
 		t.Errorf("%q %q", got, c.Link)

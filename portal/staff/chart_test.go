@@ -29,7 +29,7 @@ func TestIncompleteHoursAreCountedButNotDrawn(t *testing.T) {
 	}
 }
 
-func TestTheLineEndsWhereANodeLostContact(t *testing.T) {
+func TestChartEndsWhereANodeLostContact(t *testing.T) {
 	c := newChart(constantFlow(24*60, 4, 0), 24, flowStart.Add(12*time.Hour), time.UTC)
 	if !strings.HasSuffix(c.In, " 710,0") || len(c.Rows) != 6 {
 		t.Errorf("%+v", c)
@@ -42,7 +42,7 @@ func TestTheChartOfADay(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	if !strings.HasPrefix(c.In, "M0,170 10,170") || !strings.HasSuffix(c.In, " 1430,170") || !strings.HasSuffix(c.Out, " 1430,400") {
-		t.Errorf("in is %.40s … and out %.40s", c.In, c.Out)
+		t.Errorf("inbound path %.40s, outbound path %.40s", c.In, c.Out)
 	}
 }
 

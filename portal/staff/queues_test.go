@@ -54,10 +54,10 @@ func TestQueueFilterRoundTrip(t *testing.T) {
 		value.Field(i).SetString("value of " + value.Type().Field(i).Name)
 	}
 	if got := parseQueueFilter(f.values().Get); got != f {
-		t.Errorf("it came back as %+v", got)
+		t.Errorf("the round trip returned %+v", got)
 	}
 	if all := (&queueFilter{Client: "192.0.2.1"}).messageFilter(); all.Whom != "192.0.2.1" {
-		t.Errorf("mail of one client is asked for as %+v", all)
+		t.Errorf("the message filter for one client is %+v", all)
 	}
 }
 

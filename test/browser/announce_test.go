@@ -15,7 +15,7 @@ import (
 func TestOperatorAnnouncesSourceIP(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := demo(t)
 	b := newTab(t, fx, displayMode{noScripts: true}).logIn("marloes")

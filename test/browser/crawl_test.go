@@ -90,7 +90,7 @@ const overflowScript = `(() => {
 func TestEveryPageIsAccessible(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	axe, err := os.ReadFile(external.Path(t, "axe"))
 	if err != nil {

@@ -71,7 +71,7 @@ func (a *authenticator) setUserVerified(verified bool) {
 func TestPasskeyInsteadOfAPassword(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := localhostFixture(t)
 	b := newTab(t, fx, displayMode{}).logIn("marloes")
@@ -97,7 +97,7 @@ func TestPasskeyInsteadOfAPassword(t *testing.T) {
 	b.clickButton("Log in with a passkey")
 	b.waitForText("Log out")
 	if b.path() != "/people" {
-		t.Fatalf("she is at %s:\n%s", b.path(), b.text())
+		t.Fatalf("the browser is at %s:\n%s", b.path(), b.text())
 	}
 
 	b.open("/me")
@@ -131,7 +131,7 @@ func (b *browserTab) waitForText(want string) {
 func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := localhostFixture(t)
 	byAddress := *fx
@@ -139,7 +139,7 @@ func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
 	for name, b := range map[string]*browserTab{"no scripts": newTab(t, fx, displayMode{noScripts: true}), "another address": newTab(t, &byAddress, displayMode{})} {
 		b.open("/login")
 		if strings.Contains(b.text(), "passkey") {
-			t.Errorf("%s: the log-in offers one:\n%s", name, b.text())
+			t.Errorf("%s: the login page offers a passkey:\n%s", name, b.text())
 		}
 		b.logIn("marloes")
 		b.open("/me/passkey")

@@ -28,7 +28,7 @@ func newHTTPSession(t *testing.T, fx *fixture, name string) *httpSession {
 	s := &httpSession{t, fx, name, &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
 	status, _, location := s.request("POST", "/login", url.Values{"login": {name}, "password": {fx.password(name)}, "next": {"/"}})
 	if status != 303 || location != "/" {
-		t.Fatalf("%s does not get in: %d %s", name, status, location)
+		t.Fatalf("%s cannot log in: %d %s", name, status, location)
 	}
 	return s
 }
@@ -132,7 +132,7 @@ func unescape(s string) string {
 func TestNoBrokenLinks(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := demo(t)
 	for _, name := range demoUsers {
@@ -158,7 +158,7 @@ var matchNothing = regexp.MustCompile(`^$`)
 func TestUsersCannotAccessOthersPages(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := demo(t)
 	all, forms := newHTTPSession(t, fx, "marloes").crawl("/")

@@ -21,7 +21,7 @@ var displayModes = []displayMode{{}, {narrow: true, noScripts: true}}
 // runScenario runs scenario once per display mode of the test tier, each time in a new browser session.
 func runScenario(t *testing.T, scenario func(t *testing.T, fx *fixture, b *browserTab)) {
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	fx := demo(t)
 	for _, mode := range displayModes[:tier.Pick(1, 1, len(displayModes))] {
@@ -91,7 +91,7 @@ func TestACustomerReleasesAMessage(t *testing.T) {
 		b.click("Release anyway")
 		b.expectText("Message released for delivery.")
 		if strings.Contains(b.text(), subject) {
-			t.Errorf("it is in quarantine still:\n%s", b.text())
+			t.Errorf("the message is still in quarantine:\n%s", b.text())
 		}
 		server.expectMessage(t, subject)
 		b.click("History")
@@ -113,7 +113,7 @@ func TestSpamIsRemovedAndRestored(t *testing.T) {
 		expectQueued := func(n int) {
 			t.Helper()
 			if found := fx.countQueued(t, "@"+domain); found != n {
-				t.Errorf("%d messages of %s wait, not %d", found, domain, n)
+				t.Errorf("%d messages are queued for %s, want %d", found, domain, n)
 			}
 		}
 		expectQueued(4)
@@ -172,7 +172,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 
 // A session is revoked while the user views a page or fills in a form. After logging in again, the user continues
 // on the intended page.
-func TestASessionThatHasEnded(t *testing.T) {
+func TestLoginAfterRevokedSessionReturnsToThePage(t *testing.T) {
 	tier.Integration(t)
 	runScenario(t, func(t *testing.T, fx *fixture, b *browserTab) {
 		b.logIn("bakker")
@@ -287,14 +287,14 @@ func (s *customerServer) expectMessage(t *testing.T, subject string) {
 				return
 			}
 		case <-timeout:
-			t.Fatalf("%q has not come", subject)
+			t.Fatalf("%q has not arrived", subject)
 		}
 	}
 }
 
 // Many users double-click buttons. The form must be submitted only once, or two passwords would be generated and
 // only one of them shown.
-func TestAButtonThatIsPressedTwice(t *testing.T) {
+func TestDoubleClickSubmitsOnce(t *testing.T) {
 	tier.Integration(t)
 	fx, b := demo(t), newTab(t, demo(t), displayMode{})
 	b.logIn("marloes")
@@ -310,6 +310,6 @@ func TestAButtonThatIsPressedTwice(t *testing.T) {
 	}
 	b.expectText("shown only once")
 	if n := passwordChanges() - before; n != 1 {
-		t.Errorf("%d passwords were made", n)
+		t.Errorf("%d passwords were generated", n)
 	}
 }

@@ -11,7 +11,7 @@ import (
 func TestSelectAllTogglesEveryRow(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
-		t.Skip("only pictures")
+		t.Skip("this run only takes screenshots")
 	}
 	b := newTab(t, demo(t), displayMode{narrow: true}).logIn("marloes")
 	b.open("/quarantine")

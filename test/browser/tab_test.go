@@ -156,7 +156,7 @@ func (b *browserTab) logIn(name string) *browserTab {
 	b.fill("password", b.fx.password(name))
 	b.click("Log in", "Log in", "Inloggen")
 	if b.path() == "/login" {
-		b.t.Fatalf("%s does not get in, and is at %s:\n%s", name, mustRun(b, chromedp.Location()), b.text())
+		b.t.Fatalf("%s cannot log in, and is at %s:\n%s", name, mustRun(b, chromedp.Location()), b.text())
 	}
 	return b
 }
