@@ -96,6 +96,6 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	}
 	noError(t, fx.setTokens("looks read "+digest("looks")))
 	if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/accounts/jansen/access/cases/1", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "pills") {
-		t.Errorf("who reads no mail gets %d %.200s", code, text)
+		t.Errorf("a token that may not read mail gets %d %.200s", code, text)
 	}
 }

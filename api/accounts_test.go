@@ -92,7 +92,7 @@ func TestChangingARouteTriggersDelivery(t *testing.T) {
 	}
 }
 
-func TestReplacingAnAccountMindsItsVersion(t *testing.T) {
+func TestReplacingAnAccountChecksItsVersion(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	if put, err := fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Quota: 5, Version: 1}); err != nil || put.Version != 2 {

@@ -82,7 +82,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 }
 
 // Following the advice in order loses no mail while the old MX records are still cached.
-func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
+func TestAdviceBlocksNoSenderBeforeTheDomainHasMoved(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}

@@ -22,7 +22,7 @@ func newMailboxFixture(t *testing.T) *fixture {
 	return fx
 }
 
-func TestADomainKeepsItsKindUntilSomebodyNamesAnother(t *testing.T) {
+func TestADomainKeepsItsKindUnlessARequestSetsIt(t *testing.T) {
 	fx := newMailboxFixture(t)
 	for _, step := range []struct {
 		method, body string

@@ -49,7 +49,7 @@ func TestExplainReportsRejectedMail(t *testing.T) {
 }
 
 // A spam run must not hide an earlier rejection or, beyond the limit of the scan, do so silently.
-func TestExplainLooksPastRejectedSpam(t *testing.T) {
+func TestExplainScansPastRejectedSpam(t *testing.T) {
 	fx := newHealthyFixture(t)
 	noError(t, fx.admin.PutForward(fx.ctx(), "sales@jansen.example", wire.PutForward{To: []mail.Address{"jan@else.example"}}))
 	const overQuota, spam = "there is no room: 9MiB of 10MiB are used", "its words (12.0)"

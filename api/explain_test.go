@@ -71,7 +71,7 @@ func TestWhereNothingIsWrongTheExplanationSaysSo(t *testing.T) {
 	wantKind(t, err, mail.NotFound, "nobody")
 }
 
-func TestWhatStandsInTheWayIsExplained(t *testing.T) {
+func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, c := range []struct {
 		name    string

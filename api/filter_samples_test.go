@@ -102,6 +102,6 @@ func TestFilterTrainsOnFilesAndQueuedMail(t *testing.T) {
 	wantKind(t, fx.admin.TrainMessage(fx.ctx(), id, client.TrainOptions{As: wire.Ham, Account: "nobody"}), mail.NotFound, "nobody")
 	wantKind(t, fx.admin.TrainMessage(fx.ctx(), "000000000000G", client.TrainOptions{As: wire.Ham}), mail.NotFound, "is not in the queue")
 	if want := []string{"/spam: spam.mbox by admin.sock, 1", "/not spam: spam.mbox by admin.sock, 1", "jansen/not ham: message " + id + " by admin.sock, 0"}; !slices.Equal(fx.filter.samples, want) {
-		t.Errorf("taught %q, want %q", fx.filter.samples, want)
+		t.Errorf("training samples = %q, want %q", fx.filter.samples, want)
 	}
 }

@@ -141,7 +141,7 @@ func TestErrorsOfAPartitionedNode(t *testing.T) {
 		}
 	}
 	if len(reported) != 1 || reported[0].Age != 3*time.Second || reported[0].Node != "n2" {
-		t.Errorf("heard %+v", reported)
+		t.Errorf("reported %+v", reported)
 	}
 	_, err = fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen"})
 	wantKind(t, err, mail.Invalid, "--stale applies only to reads")

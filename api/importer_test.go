@@ -30,7 +30,7 @@ func (fx *fixture) checkImport(call importFunc, file string, dryRun bool, counts
 	}
 	got := fmt.Sprint(last.Seen, last.Created, last.Unchanged, last.Failed)
 	if got != counts || !last.Final || !slices.EqualFunc(reported, want, strings.Contains) {
-		fx.t.Errorf("%s\ngives %s, want %s; told\n%s\nwant\n%s", file, got, counts, strings.Join(reported, "\n"), strings.Join(want, "\n"))
+		fx.t.Errorf("%s\ngives %s, want %s; reported\n%s\nwant\n%s", file, got, counts, strings.Join(reported, "\n"), strings.Join(want, "\n"))
 	}
 }
 

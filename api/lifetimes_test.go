@@ -26,7 +26,7 @@ func TestALifetimeThatBouncesQueuedMailNeedsConfirmation(t *testing.T) {
 	wantLifetimes := func(want string) {
 		t.Helper()
 		if d, err := fx.admin.Domain(fx.ctx(), "a.example"); err != nil || d.DelayAfter+" "+d.MaxAge != want {
-			t.Fatalf("%+v, %v; its ages must be %q", d, err, want)
+			t.Fatalf("%+v, %v; want delay warning and queue lifetime %q", d, err, want)
 		}
 	}
 	set := func(age string, bounces int64) (wire.DomainLifetimes, error) {
@@ -38,7 +38,7 @@ func TestALifetimeThatBouncesQueuedMailNeedsConfirmation(t *testing.T) {
 		}
 	}
 	if _, err := set("2d", 1); mail.KindOf(err) != mail.Conflict {
-		t.Errorf("two messages go back, and one was agreed to: %v", err)
+		t.Errorf("two messages would bounce, but only one was confirmed: got %v, want a conflict", err)
 	}
 	file := func(cells string) wire.Progress {
 		p, err := fx.admin.UpdateDomains(fx.ctx(), strings.NewReader("domain,delay_after,max_age\na.example,"+cells+"\n"), "csv", "f", false, nil)

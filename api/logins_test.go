@@ -17,7 +17,7 @@ import (
 )
 
 // The result reports an existing delivery session, or a hold that prevents one.
-func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
+func TestLoginAndRetryReportWhatBlocksDelivery(t *testing.T) {
 	for name, c := range map[string]struct {
 		before func(fx *fixture)
 		login  wire.LoginResult

@@ -33,7 +33,7 @@ func TestOpenAPIDescribesEveryStreamedResponse(t *testing.T) {
 			}
 			lists++
 			if c.Responses["200"].Content[wire.JSONLines] == nil {
-				t.Errorf("%s %s does not tell what a line of its answer is: add it to rows", method, path)
+				t.Errorf("%s %s has no schema for its JSON Lines response: add its type to jsonLinesTypes", method, path)
 			}
 		}
 	}

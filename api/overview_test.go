@@ -250,7 +250,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	if !slices.ContainsFunc(o.Checks, func(c wire.Finding) bool {
 		return strings.HasSuffix(c.Found, "been refusing all mail: visser") && strings.Contains(c.Advice, "account explain visser")
 	}) {
-		t.Errorf("told: %+v", o.Checks)
+		t.Errorf("checks = %+v", o.Checks)
 	}
 }
 
@@ -261,7 +261,7 @@ func TestTheOverviewIsCurrent(t *testing.T) {
 		t.Helper()
 		o, err := fx.admin.Overview(fx.ctx())
 		if got := strings.Join(overviewProblems(o), "; "); err != nil || !strings.HasPrefix(got, want) || want == "" && got != "" {
-			t.Errorf("told: %s %v; want %s", got, err, want)
+			t.Errorf("problems = %s, %v; want %s", got, err, want)
 		}
 	}
 	expect("")

@@ -63,7 +63,7 @@ func (fx *fixture) logInWithPasskey(d device) (*client.Client, error) {
 	return fx.clientWithToken(in.Token), err
 }
 
-func TestWhoHasAPasskeyNeedsNeitherPasswordNorCode(t *testing.T) {
+func TestPasskeyLoginNeedsNeitherPasswordNorCode(t *testing.T) {
 	fx := newFixture(t)
 	fx.enablePasskeys()
 	fx.addUser("marloes", "operator")
@@ -154,7 +154,7 @@ func TestAPasskeyDoesNotBypassRevokedAccess(t *testing.T) {
 		fx.must(nil, err)
 		change(fx)
 		if _, err := fx.clientWithToken("").LogIn(fx.ctx(), d.assert(q.Challenge)); err == nil {
-			t.Errorf("%s: she gets in", name)
+			t.Errorf("%s: the login succeeded", name)
 		}
 	}
 }

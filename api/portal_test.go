@@ -204,7 +204,7 @@ func TestOpeningAMessageIsAudited(t *testing.T) {
 	b.get("/messages/" + id)
 	b.get("/messages/" + id + "/text")
 	if got := opened(); len(got) != 0 {
-		t.Errorf("looking at the question opens nothing: %q", got)
+		t.Errorf("viewing the confirmation page must not open the message: %q", got)
 	}
 	_, page := b.post("/messages/"+id+"/text", url.Values{"part": {"header"}})
 	if !strings.Contains(page, "Subject: &lt;script&gt;alert(1)&lt;/script&gt;") || strings.Contains(page, "<script>alert") {

@@ -66,7 +66,7 @@ func (fx *fixture) quarantine(login string, sum policy.Summary, to ...mail.Addre
 	return out.ID.String()
 }
 
-func TestMailInQuarantineIsShownToWhoAsksForIt(t *testing.T) {
+func TestQuarantinedMailIsShownOnRequest(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.addAccount("piet")
@@ -107,7 +107,7 @@ func TestMailInQuarantineIsShownToWhoAsksForIt(t *testing.T) {
 	_, err = fx.admin.Quarantined(fx.ctx(), queued)
 	wantKind(t, err, mail.NotFound, "is not in quarantine")
 	if e, err := fx.admin.Explain(fx.ctx(), "jansen", false, false); err != nil || !strings.Contains(fx.checkText(e, "quarantine"), "1 message in quarantine") {
-		t.Errorf("the explanation does not tell of it: %+v, %v", e.Checks, err)
+		t.Errorf("the explanation does not mention the quarantined message: %+v, %v", e.Checks, err)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestReleasedMailIsNoLongerMarkedAsSpam(t *testing.T) {
 		noError(t, err)
 		m, ok, err := fx.Spool().Message("account/jansen", n)
 		if err != nil || !ok || strings.Contains(m.PrependHeaders, "X-Spam-Flag") || !strings.HasPrefix(m.PrependHeaders, "X-Before: 1\r\n") || !strings.HasSuffix(m.PrependHeaders, "\r\nX-Behind: 2\r\n") {
-			t.Errorf("in front of %s stands %q, %v", id, m.PrependHeaders, err)
+			t.Errorf("the prepended headers of %s are %q, %v", id, m.PrependHeaders, err)
 		}
 	}
 }
@@ -212,7 +212,7 @@ func TestTheFilterLearnsFromWhatIsReleasedAndRemoved(t *testing.T) {
 	}
 	act(wire.Action{Action: "remove", All: true, Learn: true, DryRun: true})
 	if len(fx.filter.samples) > 0 {
-		t.Errorf("a dry run teaches %q", fx.filter.samples)
+		t.Errorf("a dry run added training samples %q", fx.filter.samples)
 	}
 	if p := act(wire.Action{Action: "release", IDs: []string{order}, Learn: true}); p.Done != 1 {
 		t.Errorf("released: %+v", p)
@@ -222,7 +222,7 @@ func TestTheFilterLearnsFromWhatIsReleasedAndRemoved(t *testing.T) {
 		t.Errorf("removed, though nothing was learned: %+v", p)
 	}
 	if want := []string{"piet/ham: message " + order + " by admin.sock, 0", "jansen/spam: message " + prize + " by admin.sock, 0"}; !slices.Equal(fx.filter.samples, want) {
-		t.Errorf("taught %q, want %q", fx.filter.samples, want)
+		t.Errorf("training samples = %q, want %q", fx.filter.samples, want)
 	}
 	_, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", IDs: []string{order}, Learn: true}, nil)
 	wantKind(t, err, mail.Invalid, "only to quarantined mail")
@@ -275,7 +275,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 	}
 	noError(t, fx.setTokens("looks read "+digest("looks")+" jansen"))
 	if code, text := fx.rawRequest(fx.tcp.URL, "GET", wire.Prefix+"/quarantine?words=true", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "won") || !strings.Contains(text, ids[0]) {
-		t.Errorf("who may only look reads: %d %s", code, text)
+		t.Errorf("a read-only token must list the quarantine without message content: %d %s", code, text)
 	}
 }
 

@@ -291,12 +291,12 @@ func TestAnActionCanBeUndoneDespiteClockSkew(t *testing.T) {
 	}
 }
 
-func TestWhoMayNotReadMailSeesNoSubject(t *testing.T) {
+func TestSubjectIsHiddenWithoutPermissionToReadMail(t *testing.T) {
 	fx, ids := newQueuesFixture(t)
 	noError(t, fx.setTokens("looks read "+digest("looks"), "reads admin "+digest("reads")))
 	for token, subject := range map[string]string{"looks": "", "reads": "test"} {
 		if m, err := fx.clientWithToken(token).Message(fx.ctx(), ids["a"]); err != nil || m.Subject != subject || len(m.Rows) != 1 {
-			t.Errorf("who %s sees %q: %+v %v", token, m.Subject, m, err)
+			t.Errorf("token %s sees subject %q: %+v %v", token, m.Subject, m, err)
 		}
 	}
 }

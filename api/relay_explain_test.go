@@ -67,7 +67,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 		}
 	}
 	if _, err := fx.admin.ExplainRelay(fx.ctx(), "4712@mail.else.example"); err == nil || !strings.Contains(err.Error(), "or a queued outbound message") {
-		t.Errorf("one that is not here: %v", err)
+		t.Errorf("unknown message: %v", err)
 	}
 }
 

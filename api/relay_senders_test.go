@@ -45,7 +45,7 @@ func (fx *fixture) sendOutbound(c relay.Client, from string, n, bounced int, ago
 }
 
 // A compromised server ranks first, although another customer usually sends more.
-func TestWhoSendsTooMuchNow(t *testing.T) {
+func TestUnusuallyActiveSenderRanksFirst(t *testing.T) {
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "pietersen", "smit"} {
 		fx.addAccount(login)
@@ -80,7 +80,7 @@ func TestWhoSendsTooMuchNow(t *testing.T) {
 }
 
 // Spam to other customers is not outbound mail, but must still be counted.
-func TestWhoWritesToOtherCustomersIsCounted(t *testing.T) {
+func TestMailToOtherCustomersCountsForItsSender(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.addAccount("smit")

@@ -208,7 +208,7 @@ func TestASettingWithoutEffectSaysSo(t *testing.T) {
 	}
 }
 
-func TestRoutesAndAgesOfADomainWithoutPushesHaveNoEffect(t *testing.T) {
+func TestRoutesAndLifetimesOfADomainWithoutPushesHaveNoEffect(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	const file = "domain,account,kind,route,max_age\n" +

@@ -107,7 +107,7 @@ func TestInvalidSessionTokensAreRejected(t *testing.T) {
 	s := fx.clientWithToken(in.Token)
 	fx.must(nil, s.LogOut(fx.ctx()))
 	if fx.isLoggedIn(s) {
-		t.Error("who has logged out is still there")
+		t.Error("the session is still valid after logout")
 	}
 	// Logging in works even if the browser still sends the old token.
 	if _, err := s.LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword}); err != nil {
@@ -290,7 +290,7 @@ func TestASecondFactor(t *testing.T) {
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	wantKind(t, err, mail.Denied, "link")
 	if _, err = open.LogIn(fx.ctx(), wire.LogIn{Link: half(), Code: " Spare-ONE "}); err != nil {
-		t.Errorf("a spare code as people type it: %v", err)
+		t.Errorf("a recovery code with spaces and mixed case: %v", err)
 	}
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: half(), Code: spare.Codes[0]})
 	wantKind(t, err, mail.Denied, "code")

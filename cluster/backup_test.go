@@ -208,7 +208,7 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 		wantRejected(fmt.Sprintf("byte %d is altered", at), b)
 		wantRejected(fmt.Sprintf("%d bytes of %d", at, len(backup)), backup[:at])
 	}
-	wantRejected("a letter", []byte("From: somebody\n\n"+strings.Repeat("x", 5000)))
+	wantRejected("a mail message", []byte("From: somebody\n\n"+strings.Repeat("x", 5000)))
 
 	disk.MkdirAll("/var/spool", 0o755)
 	host.WriteFile(disk, "/var/spool/photo.jpg", []byte("x"))

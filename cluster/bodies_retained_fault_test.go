@@ -120,7 +120,7 @@ func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
 		fx.node.pruneRetained(false)
 	}
 	if _, err := io.ReadAll(s); err != nil || s.Info().LostChunks > 0 {
-		t.Errorf("%d texts are not in the backup, %v", s.Info().LostChunks, err)
+		t.Errorf("%d body chunks are missing from the backup, %v", s.Info().LostChunks, err)
 	}
 }
 

@@ -124,7 +124,7 @@ func TestNodeWithLeaderKeepsCertWhenClockJumps(t *testing.T) {
 
 // A removed node that was left running still holds mail. After its certificate expires, it must still reject an
 // attacker who has the CA key from another node's disk.
-func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
+func TestRemovedNodeRejectsPeersAfterItsCertificateExpires(t *testing.T) {
 	wall := &skewedClock{}
 	tc := newTestCluster(t, 3, func(o *Options) {
 		if o.Node == "n3" {

@@ -254,7 +254,7 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 			h, _ := v.options(false)
 			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Keyring: testKeyring(2, 1)}
 			if _, err := datadir.Restore(h, o, bytes.NewReader(backup[:len(backup)-1])); mail.KindOf(err) != mail.Broken || len(allFiles(v.disk, "/")) > 0 {
-				t.Errorf("one that was cut off: %v", err)
+				t.Errorf("restoring a truncated backup: %v", err)
 			}
 			_, err := datadir.Restore(h, o, bytes.NewReader(backup))
 			v.must(err)
@@ -342,7 +342,7 @@ func TestLogRekeyNeedsFreeSpace(t *testing.T) {
 		fx.must(fx.node.ApplyKeys(testKeyring(1), false))
 		time.Sleep(2 * keyStoreCheckInterval)
 		if _, found := fx.node.staleLogBytes(); !found || mail.KindOf(fx.node.rekeyLog()) != mail.LowSpace {
-			t.Errorf("without room: %v", fx.node.RekeyError())
+			t.Errorf("without free space: %v", fx.node.RekeyError())
 		}
 		fx.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 50 << 30, TotalBytes: 100 << 30})
 		fx.waitRekeyed()

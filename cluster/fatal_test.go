@@ -100,13 +100,13 @@ func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 // Writes and fsyncs on deleted files still succeed, so mail acknowledged after the deletion would be lost.
 func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 	for name, trigger := range map[string]func(fx *fixture){
-		"by itself, after mail": func(fx *fixture) {
+		"automatically, after mail": func(fx *fixture) {
 			if _, err := fx.sendMail("late", "jansen"); err != nil {
 				t.Log(err)
 			}
 		},
-		"when it looks":      func(fx *fixture) { fx.node.CheckDataDir() },
-		"when it is stopped": func(fx *fixture) { fx.node.Close() },
+		"on an explicit check": func(fx *fixture) { fx.node.CheckDataDir() },
+		"when it is stopped":   func(fx *fixture) { fx.node.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx := newFixture(t)

@@ -93,7 +93,7 @@ func TestLogWaitsForFreeSpace(t *testing.T) {
 		disk.full.Store(true)
 		got, err := fx.sendMail(large, "jansen")
 		if err != nil {
-			t.Fatalf("%v: the message was not taken when there was room again: %v", preallocErr, err)
+			t.Fatalf("%v: the message was not accepted after space was freed: %v", preallocErr, err)
 		}
 		if err := fx.node.Failed(); err != nil || disk.refused.Load() != disk.maxRefusals {
 			t.Fatalf("%v: %v, refused %d times", preallocErr, err, disk.refused.Load())
@@ -127,7 +127,7 @@ func TestNodeWaitingForFreeSpaceCanBeStopped(t *testing.T) {
 	}()
 	for start := time.Now(); disk.refused.Load() == 0; time.Sleep(time.Millisecond) {
 		if time.Since(start) > time.Minute {
-			t.Fatal("the log has never asked for room")
+			t.Fatal("the log never requested space")
 		}
 	}
 	fx.node.Close()

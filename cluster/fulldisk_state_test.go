@@ -52,7 +52,7 @@ func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
 	}
 	got, err := fx.sendMail("meanwhile", "jansen")
 	if err != nil {
-		t.Fatalf("mail is not taken in although the log has room: %v", err)
+		t.Fatalf("mail is not accepted although the log has space: %v", err)
 	}
 	disk.full.Store(false)
 	if err := fx.node.Close(); err != nil {
@@ -83,7 +83,7 @@ func TestNodeCanBeClosedOnFullDisk(t *testing.T) {
 			t.Error("nothing is said of the rows that were not flushed")
 		}
 	case <-time.After(time.Minute):
-		t.Error("the node waits for room although it is to end")
+		t.Error("the node waits for free space instead of shutting down")
 	}
 	disk.full.Store(false) // lets the abandoned flush finish
 }

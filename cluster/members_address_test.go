@@ -111,7 +111,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 	}
 	for _, o := range tc.nodes {
 		if at, _ := o.Node.address(original.name); at != original.address {
-			t.Errorf("%s looks for %s at %s, and it is at %s", o.name, original.name, at, original.address)
+			t.Errorf("%s expects %s at %s, but it is at %s", o.name, original.name, at, original.address)
 		}
 		// Peers probe the registered address, even if they have had no recent contact with the node.
 		if o != original {

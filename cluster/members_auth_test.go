@@ -138,7 +138,7 @@ func TestMemberRefreshKeepsCurrentView(t *testing.T) {
 	f.Node.Close()
 	tc.start(f) // its view is now built at a later entry than the leader's
 	if from, to := l.view.Load().peers.Applied, f.view.Load().peers.Applied; from >= to {
-		t.Fatalf("the leader's book is of entry %d, the other's of %d", from, to)
+		t.Fatalf("the leader's peer list is from entry %d, the follower's from %d; want the follower's to be newer", from, to)
 	}
 	l.refreshMembers()
 	if b := l.view.Load(); b.fromPeerList || b.byName[f.name].Version != "test" {
@@ -148,7 +148,7 @@ func TestMemberRefreshKeepsCurrentView(t *testing.T) {
 
 // One node was down while another joined. Both are now needed for a quorum, although the first has no record of the
 // second.
-func TestANodeThatWasOffMeetsOneThatJoinedMeanwhile(t *testing.T) {
+func TestRestartedNodeAcceptsPeerThatJoinedWhileItWasDown(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	off := tc.followers()[0]
 	off.Node.Close()

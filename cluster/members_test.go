@@ -66,7 +66,7 @@ func TestMembershipSurvivesCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	if protocol, err := fx.node.CommonProtocol(); protocol != machine.ProtocolVersion || err != nil {
-		t.Error("after one node went back to an older build all are said to speak", protocol, err)
+		t.Error("wrong common protocol version after one node returned to an older build:", protocol, err)
 	}
 
 	fx.crash(1)

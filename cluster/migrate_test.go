@@ -232,7 +232,7 @@ func TestDowngradeDir(t *testing.T) {
 			t.Fatal(err)
 		}
 		for k := range db.Scan([]byte(spool.LocalPrefix), kv.PrefixEnd([]byte(spool.LocalPrefix)), &err) {
-			t.Errorf("row %q is not where the build before looks", k)
+			t.Errorf("record %q is under a prefix that the older build does not read", k)
 		}
 		if err := errors.Join(err, db.Close()); err != nil {
 			t.Fatal(err)

@@ -117,7 +117,7 @@ func TestRejectedSnapshotBacksOff(t *testing.T) {
 	}
 	r.next("n2", false)
 	if again := r.next("n2", true); again != minSnapshotBackoff {
-		t.Errorf("after one that was taken it waits %v", again)
+		t.Errorf("the backoff after a successful snapshot is %v, want the minimum", again)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 
 // All nodes are stopped at once. The last one has a pending message that can no longer be committed, and must wait
 // neither for that nor for a leadership transfer.
-func TestTheLastNodeThatStopsWaitsForNobody(t *testing.T) {
+func TestTheLastNodeStopsWithoutWaiting(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
 	last := tc.leader()
 	tc.addAccount(last, "jansen")

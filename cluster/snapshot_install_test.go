@@ -73,7 +73,7 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 		{"a half", mail.Broken, [][]byte{stream[:half]}},
 		{"the other half", mail.Broken, [][]byte{stream[half:]}},
 		{"ten bytes", mail.Broken, [][]byte{stream[:10]}},
-		{"a letter", mail.Broken, [][]byte{[]byte("From: jansen"), stream}},
+		{"a mail message", mail.Broken, [][]byte{[]byte("From: jansen"), stream}},
 		{"that of another cluster", mail.Denied, [][]byte{head.Encode()}},
 		{"that of a newer build", mail.Denied, [][]byte{newer.Encode()}},
 	} {

@@ -123,7 +123,7 @@ func TestInstallSnapshotWithoutBodies(t *testing.T) {
 			delete(rest, fx.firstNew)
 			f.wantBodies(rest)
 			if data, err := f.node.Spool().Bodies().ReadSmall(fx.firstNew, int64(len(fx.bodies[fx.firstNew]))); err == nil {
-				t.Errorf("other data stands in for a lost chunk: %.20q", data)
+				t.Errorf("reading a lost chunk returned other data: %.20q", data)
 			}
 			f.wantNoOrphans()
 			f.must(f.node.closeStores())

@@ -29,7 +29,7 @@ func TestAbandonedProposalsUseBudgetAndAreDropped(t *testing.T) {
 			clients.Go(func() {
 				_, err := propose[spool.StageResult](t.Context(), &fx.node.proposer, spool.Stage{}, chunk)
 				if k := mail.KindOf(err); k != mail.Unavailable && k != mail.Limit {
-					t.Errorf("on a disk that stands still: %v", err)
+					t.Errorf("on a stalled disk: %v", err)
 				}
 			})
 		}

@@ -134,7 +134,7 @@ func TestQueuesOfANodeThatMayBeAliveWaitForTheirClaimsOnly(t *testing.T) {
 			t.Fatalf("after 9 minutes: %v; the claims of the dead node last ten", running)
 		}
 		if f.peakSessions["n1"] != 3 || f.peakSessions["all"] != 6 {
-			t.Fatalf("more sessions than places: %v", f.peakSessions)
+			t.Fatalf("peak sessions do not match the delivery slots: %v", f.peakSessions)
 		}
 		f.advanceAndSample(3*time.Minute, 10*time.Second)
 		for i, m := range servers {

@@ -170,7 +170,7 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 				t.Errorf("%s\n%d are returned, and %d messages left", desc, len(bounced), len(left))
 			}
 			if transmissions > session.MaxSplitTransmissions+20 || unknown == 1 && deliveredAfter > time.Hour {
-				t.Errorf("%s\nit was sent %d texts, and who exists had it after %s", desc, transmissions, deliveredAfter)
+				t.Errorf("%s\nthe message was transmitted %d times, and reached the valid recipients after %s", desc, transmissions, deliveredAfter)
 			}
 
 		})

@@ -74,7 +74,7 @@ func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(f.pendingDSNs()) != 0 || left[0].To[0].LastReply.Code != 550 || len(blocks) != 1 || blocks[0].Receiver != "google" || blocks[0].Source.String() != "198.51.100.1" {
-			t.Errorf("left %+v, heard %+v", left, blocks)
+			t.Errorf("left %+v, reported blocks %+v", left, blocks)
 		}
 	})
 }
@@ -177,7 +177,7 @@ func TestRejectedRecipientsAreReported(t *testing.T) {
 
 // An attacker can attract mail from a customer and reject it as spam, and customers do not write the mail that they
 // forward or bounce. None of these rejections may get the customer's server blocked.
-func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
+func TestThirdPartiesCannotGetACustomersServerBlocked(t *testing.T) {
 	const q = spool.QueueName("out/world.example")
 	jansen := &spool.Sender{Login: "jansen"}
 	for _, c := range []struct {

@@ -68,7 +68,7 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 				defer cache.mu.Unlock()
 				slices.Sort(cache.recorded)
 				if !slices.Equal(cache.recorded, c.want) {
-					t.Errorf("told: %q, want %q", cache.recorded, c.want)
+					t.Errorf("recorded %q, want %q", cache.recorded, c.want)
 				}
 			})
 		})
@@ -86,7 +86,7 @@ func TestMissingAccountDoesNotUpdateRecipientCache(t *testing.T) {
 		f.enqueueFor("jansen", "hello\r\n")
 		f.advance(time.Minute)
 		if left := f.wantQueued("account/jansen", 0); len(left) != 0 || len(cache.recorded) != 0 {
-			t.Errorf("%d messages wait; told: %q", len(left), cache.recorded)
+			t.Errorf("%d messages are queued; recorded %q", len(left), cache.recorded)
 		}
 	})
 }

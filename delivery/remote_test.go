@@ -47,11 +47,11 @@ func TestSlotsAreFilledEvenly(t *testing.T) {
 		for range total - running {
 			i := leastLoaded(nodes)
 			if i < 0 {
-				t.Fatalf("%d places, and no node for the next one: %v", total, nodes)
+				t.Fatalf("%d slots, but no node for the next session: %v", total, nodes)
 			}
 			for _, n := range nodes {
 				if n.usable && n.running < n.limit && (n.running+1)*nodes[i].limit < (nodes[i].running+1)*n.limit {
-					t.Fatalf("%v got it, and %v has more room", nodes[i], n)
+					t.Fatalf("%v was chosen, but %v is less loaded", nodes[i], n)
 				}
 			}
 			if nodes[i].running++; nodes[i].running > nodes[i].limit || !nodes[i].usable {
@@ -59,7 +59,7 @@ func TestSlotsAreFilledEvenly(t *testing.T) {
 			}
 		}
 		if i := leastLoaded(nodes); i >= 0 {
-			t.Fatalf("more than %d places: %v", total, nodes)
+			t.Fatalf("more than %d slots: %v", total, nodes)
 		}
 	})
 }

@@ -287,6 +287,6 @@ func TestConfigIsChecked(t *testing.T) {
 		}
 	}
 	if errors.Unwrap(err) != nil {
-		t.Error("the errors stand side by side")
+		t.Error("the errors must be joined, not wrapped")
 	}
 }

@@ -129,7 +129,7 @@ func TestBrokenNextHopDelaysOnlyItsOwnMail(t *testing.T) {
 		{"the relay disconnects", relayAddr, "MAIL", "drop", false},
 		{"the relay wants a login", relayAddr, "MAIL", "530 5.7.0 authentication required", true},
 		{"the relay denies relaying", relayAddr, "RCPT", "554 5.7.1 Relay access denied", true},
-		{"the relay knows nobody", relayAddr, "RCPT", microsoftUnknownUser, true},
+		{"the relay reports an unknown user", relayAddr, "RCPT", microsoftUnknownUser, true},
 		{"the MX host is down", directAddr, "", "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -66,7 +66,7 @@ func TestStrictSettingRejectsExecutables(t *testing.T) {
 		fx.setPolicy("jansen", "windows-programs=off", "dos-programs=off")
 		fx.sendExpect(externalIP, anna, withAttachments("setup.exe", windowsExe, "game.bat", "x"), []string{"info@jansen.example"}, "250")
 		if c := fx.takeOne(); c.queue != spool.AccountQueue("jansen") {
-			t.Errorf("who wants programs finds them in %s", c.queue)
+			t.Errorf("mail for a customer who allows programs is in %s", c.queue)
 		}
 	})
 }

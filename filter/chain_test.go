@@ -272,7 +272,7 @@ func TestEveryRetryIntervalHitsExemptHour(t *testing.T) {
 				elapsed += interval
 			}
 			if elapsed >= 5*24*time.Hour {
-				t.Fatalf("who tries every %s never gets through to %s", interval, to)
+				t.Fatalf("a client that retries every %s never gets through to %s", interval, to)
 			}
 		}
 	}

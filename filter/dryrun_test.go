@@ -156,7 +156,7 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 		t.Errorf("refused with %v; %+v", r, got.Outcome)
 	}
 	if n := f.recorder.pending.size(); n != 0 || len(c.applied) != 0 || len(f.recorder.pending.counters) != 0 {
-		t.Errorf("it remembers %d things and told %d", n, len(c.applied))
+		t.Errorf("the dry run left %d pending records and applied %d commands", n, len(c.applied))
 	}
 
 	null := mail.Null
@@ -191,7 +191,7 @@ func TestStagesAreDocumented(t *testing.T) {
 		documented = append(documented, row[1])
 	}
 	if want := stageNames(); !slices.Equal(documented, want) {
-		t.Errorf("doc/howto/filter.md tells of the stages %v; they are %v", documented, want)
+		t.Errorf("doc/howto/filter.md lists the stages %v, want %v", documented, want)
 	}
 }
 

@@ -123,7 +123,7 @@ func TestWhatTheOldServerDidNotKnowIsAskedOfTheNewOne(t *testing.T) {
 }
 
 // A freshly installed server has a postmaster but no other users yet.
-func TestANewServerWithoutUsersHasNobodyRefused(t *testing.T) {
+func TestANewServerWithoutUsersCausesNoRejections(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
 		fx.setOnline("jansen")
@@ -143,7 +143,7 @@ func TestANewServerWithoutUsersHasNobodyRefused(t *testing.T) {
 }
 
 // The server is reinstalled at the same address, so the route does not change.
-func TestANewServerAtTheOldAddressHasNobodyRefused(t *testing.T) {
+func TestANewServerAtTheOldAddressCausesNoRejections(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
 		fx.setOnline("jansen")
@@ -207,7 +207,7 @@ func TestSlowCalloutContinuesInBackground(t *testing.T) {
 	})
 }
 
-func TestAServerThatDoesNotAnswerRefusesNobodyUnlessItsOwnerWantsThat(t *testing.T) {
+func TestUnreachableServerCausesNoRefusalsUnlessConfigured(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
 		fx.setOnline("jansen")

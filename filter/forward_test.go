@@ -117,7 +117,7 @@ func TestForgedSenderGetsNoBackscatter(t *testing.T) {
 		}
 		fx.sendExpect(externalIP, anna, fx.signDKIM("world.example", sampleMessage), jansen, "250")
 		if c := fx.takeOne(); !strings.Contains(string(c.copy.From), "=world.example=anna@") {
-			t.Errorf("signed by her, it leaves in the name of %s", c.copy.From)
+			t.Errorf("with the sender's DKIM signature, the forward has envelope sender %s", c.copy.From)
 		}
 		fx.sendExpect(externalIP, "", sampleMessage, jansen, "250")
 		if c := fx.takeOne(); c.copy.From != "" {

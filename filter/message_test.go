@@ -127,7 +127,7 @@ func TestUnfilteredAccountGetsNoHeadersOrScan(t *testing.T) {
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"x@smit.example", jansen[0]}, "250")
 		all := fx.takeCopies()
 		if len(rcpt) != 1 || rcpt[0] != "<info@jansen.example>" || name != "" {
-			t.Errorf("the engine heard of %v, by %q", rcpt, name)
+			t.Errorf("the scanner received recipients %v and name %q", rcpt, name)
 		}
 		if len(all) != 2 || !strings.HasPrefix(all[0].data, "Received: ") || !strings.HasPrefix(all[1].data, policy.SummaryHeader+": verdict=accept") {
 			t.Errorf("%+v", all)

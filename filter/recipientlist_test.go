@@ -110,7 +110,7 @@ func (s *fakeListSync) Refresh(context.Context, mail.Login, mail.Domain) {
 	}
 }
 
-func TestAnOutdatedSyncedListRejectsNobody(t *testing.T) {
+func TestAnOutdatedSyncedListRejectsNoRecipient(t *testing.T) {
 	for _, filtered := range []bool{false, true} {
 		var directory fakeListSync
 		runCustomFixture(t, func(fx *fixture) { directory.fx, fx.listSync = fx, &directory }, nil, func(fx *fixture) {

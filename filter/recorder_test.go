@@ -168,7 +168,7 @@ func TestGreylistingWorksWithoutLeader(t *testing.T) {
 			t.Errorf("a domain that passed is not known to others: %+v %v", g, err)
 		}
 		if len(c.attempts()) > 20 {
-			t.Errorf("%d attempts to tell in six minutes without a leader", len(c.attempts()))
+			t.Errorf("%d commit attempts in six minutes without a leader", len(c.attempts()))
 		}
 		c.setError(nil)
 		time.Sleep(2 * time.Minute)
@@ -178,7 +178,7 @@ func TestGreylistingWorksWithoutLeader(t *testing.T) {
 	})
 }
 
-func TestWhoCannotBeRememberedIsNotDelayed(t *testing.T) {
+func TestSenderThatCannotBeRecordedIsNotGreylisted(t *testing.T) {
 	withRecorder(t, func(c *fakeCluster, rec *Recorder) {
 		c.setError(mail.Fail(mail.Unavailable, "no leader"))
 		delayed := 0
@@ -261,7 +261,7 @@ func TestKnownRecipientCountsAreNotReplicated(t *testing.T) {
 			t.Error("another node did not detect the harvesting:", err)
 		}
 		if !isHarvesting() || c.commandCount() != 1 {
-			t.Errorf("told %d times", c.commandCount())
+			t.Errorf("want harvesting to be detected with one command; got %d commands", c.commandCount())
 		}
 		time.Sleep(2 * learned.HarvestWindow)
 		if isHarvesting() {
@@ -315,7 +315,7 @@ func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 			t.Error(got)
 		}
 		if got := formatCounts("", 7); got != "" {
-			t.Error("the provider has taught nothing", got)
+			t.Error("the provider trained nothing, but has token counts:", got)
 		}
 		b := rec.tokens.entries["jansen"]
 		rec.tokens.resize("jansen", b, maxTokenCacheBytes)
@@ -330,7 +330,7 @@ func TestTokenCacheIsCurrentAndBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := formatCounts("jansen", 8, 7); got != "0:0/1 1:1/0 " {
-			t.Error("a lesson was not taken back:", got)
+			t.Error("a training sample was not untrained:", got)
 		}
 	})
 }

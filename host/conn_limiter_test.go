@@ -74,7 +74,7 @@ func TestPerNetworkSlotLimit(t *testing.T) {
 	l := &testLimiter{ConnLimiter: NewConnLimiter(8, 2)}
 	a, b := l.acquire("[2001:db8::1]:1"), l.acquire("[2001:db8::2]:1")
 	if a == nil || b == nil || l.acquire("[2001:db8::3]:1") != nil {
-		t.Error("a /64 has not two places")
+		t.Error("a /64 must have exactly two connection slots")
 	}
 	a.Release()
 	if l.acquire("[2001:db8::3]:1") == nil || l.acquire("[2001:db8:0:1::3]:1") == nil {

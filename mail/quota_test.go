@@ -42,7 +42,7 @@ func FuzzQuota(f *testing.F) {
 			t.Errorf("%d is written %s and read %d, %v", n, text, got, err)
 		}
 		if old, err := ParseSize(text); n < 1<<53 && (err != nil || old != Size(n)) {
-			t.Errorf("%d is written %s, which the release before reads as %d, %v", n, text, old, err)
+			t.Errorf("%d is written %s, which the previous release reads as %d, %v", n, text, old, err)
 		}
 	})
 }

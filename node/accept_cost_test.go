@@ -140,7 +140,7 @@ func TestAMessageInMemoryGoesStraightIntoItsLogEntry(t *testing.T) {
 		out, err := f.StoreMessage(t.Context(), intake.Message{Mail: arrivalFor("account/jansen", string(message))}, r)
 		f.check(err)
 		if r.copied != 0 || r.loans != 0 {
-			t.Errorf("%d bytes: %d were copied to a buffer, and %d loans were not released", size, r.copied, r.loans)
+			t.Errorf("%d bytes: %d were copied to a buffer, and %d borrowed buffers were not released", size, r.copied, r.loans)
 		}
 		stored, _, err := f.Spool().Message("account/jansen", out.ID)
 		f.check(err)

@@ -219,7 +219,7 @@ func TestALoginStormIsServed(t *testing.T) {
 }
 
 // A held queue keeps its mail until the hold expires, and is then delivered automatically.
-func TestAHoldEndsByItself(t *testing.T) {
+func TestAHoldExpiresAutomatically(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {

@@ -199,7 +199,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 		}{{"02:09", 2, []int{1, 2}}, {"02:12", 1, []int{1, 2}}, {"03:01", 1, []int{2}}, {"06:09", 1, []int{2}}, {"07:01", 0, nil}} {
 			w.sleepUntilClock(step.clock)
 			if got, m := stolen.decryptableMessages(disk, mirrorPassword), w.getMirror(); !slices.Equal(got, step.messages) || m.Copies != step.copies {
-				w.reportViolation(11, "there are %d copies, and an old backup gives letters %v", m.Copies, got)
+				w.reportViolation(11, "there are %d copies, and an old backup can decrypt messages %v", m.Copies, got)
 			}
 		}
 		w.mustCallAPI("usage export", func(ctx context.Context, c *client.Client) error {
@@ -246,7 +246,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 		w.SendMail(1)
 		w.Sleep(4*time.Hour - 5*time.Minute)
 		if dirs := slices.Concat(dirsContaining(1), dirsContaining(2), dirsContaining(4)); len(dirs) > 0 || w.hasWarning("retention_time") {
-			w.reportViolation(11, "delivered mail stands in clear in %v", dirs)
+			w.reportViolation(11, "delivered mail remains in plaintext in %v", dirs)
 		}
 		w.Crash()
 		w.Restart()

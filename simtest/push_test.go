@@ -176,7 +176,7 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 			t.Errorf("delivery cause = %q, want the sweep", q.LastCause)
 		}
 		if n, repaired := w.cluster.Metric("delivery_sweeps_total"), w.cluster.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
-			t.Errorf("%v sweeps, %v repairs; expected that of the start, and one that repaired", n, repaired)
+			t.Errorf("%v sweeps, %v repairs; want the startup sweep and one sweep with a repair", n, repaired)
 		}
 	})
 }

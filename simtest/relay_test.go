@@ -75,7 +75,7 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 		wantDSNs(1)
 		w.Sleep(24 * time.Hour)
 		if dsn = wantDSNs(2); !strings.Contains(dsn, "Action: failed") {
-			t.Errorf("at the end she heard:\n%s", dsn)
+			t.Errorf("the final DSN is:\n%s", dsn)
 		}
 	})
 }

@@ -45,7 +45,7 @@ func (sim *simulation) checkBackup() {
 	for id, msg := range want {
 		_, trashed := sim.w.checker.seenInTrash[spool.Item{Queue: spool.MailboxQueue(mail.Login(strings.Split(msg.To[0], "@")[0])), ID: id}]
 		if data, ok := restored[id]; !trashed && !sim.w.checker.wasRemoved(id) && (!ok || !bytes.HasSuffix(data, msg.Data)) {
-			sim.w.reportViolation(1, "letter %d (%s) was taken before a backup, and is not in it: %.80q", msg.Number, id, data)
+			sim.w.reportViolation(1, "message %d (%s) was accepted before a backup, but is not in it: %.80q", msg.Number, id, data)
 		}
 	}
 }

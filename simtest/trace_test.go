@@ -45,7 +45,7 @@ func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
 			for substr, want := range map[string]int{"tracing sessions": 3, "on smtpd\nS: 220 ": 1, "== delivering account/jansen": 1, "C: RCPT TO:<r1@jansen.example>": 2,
 				"message data": 2, "queued as": 1, "== closed after": 2, "devries": 0, "letter 1": 0} {
 				if n := strings.Count(got, substr); n != want {
-					t.Errorf("%q stands %d times, not %d, in\n%s", substr, n, want, got)
+					t.Errorf("%q occurs %d times, not %d, in\n%s", substr, n, want, got)
 				}
 			}
 		}

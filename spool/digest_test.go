@@ -32,7 +32,7 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 	for _, late := range []mail.ID{first, second, second + 1} {
 		if _, err := s.digest(0, late, outboundQueue); mail.KindOf(err) != mail.NotFound || s.queue(outboundQueue).Messages != 1 {
-			t.Fatalf("told again: %v", err)
+			t.Fatalf("a repeated digest must not be sent: %v", err)
 		}
 	}
 	third := quarantine()

@@ -112,7 +112,7 @@ func TestReleasedMailBouncesOnlyAfterAnAttempt(t *testing.T) {
 		s.AttemptUnreachable(outboundQueue)
 		s.Advance(24*time.Hour - time.Minute)
 		if s.expireWithGrace(); s.queue(outboundQueue).Messages != 1 {
-			t.Errorf("%s: it went back before it was tried for a day", name)
+			t.Errorf("%s: the message bounced before it was tried for a day", name)
 		}
 		s.Advance(time.Minute)
 		if s.expireWithGrace(); s.queue(outboundQueue).Messages != 0 {

@@ -236,7 +236,7 @@ func (fx *fixture) checkIndexes(r *state) {
 	fx.Helper()
 	for it, m := range r.messages {
 		if !r.idIndex[it] {
-			fx.Errorf("message %v is not in the index of where messages stand", it)
+			fx.Errorf("message %v is not in the ID index", it)
 		}
 		if m.Expires != r.expiry[it] {
 			fx.Errorf("message %v expires at %d; its expiry row says %d", it, m.Expires, r.expiry[it])

@@ -163,7 +163,7 @@ func TestExpiredClaimBouncesNothing(t *testing.T) {
 	s.StartSession(agedQueue, CauseNone)
 	s.Advance(10 * time.Minute)
 	if s.enforceLifetimes(); s.queue(agedQueue).Messages != 1 {
-		t.Error("it has gone back")
+		t.Error("the message has bounced")
 	}
 }
 

@@ -45,7 +45,7 @@ func TestProblemIsNotifiedOnce(t *testing.T) {
 		s.AttemptOffline("jansen")
 		s.setProblem(jansen, &relayDenied)
 		if err := s.notifyProblems(jansen); mail.KindOf(err) != mail.NotFound || s.queue(outboundQueue).Messages != 1 {
-			t.Fatalf("told again: %v", err)
+			t.Fatalf("a problem must be notified only once: %v", err)
 		}
 	}
 	if now, ok := s.problem(jansen); !ok || now.Since != first.Since || now.Rejection != relayDenied {
@@ -56,11 +56,11 @@ func TestProblemIsNotifiedOnce(t *testing.T) {
 		t.Fatal("the server takes mail, and is still in trouble")
 	}
 	if err := s.notifyProblems(jansen); mail.KindOf(err) != mail.NotFound {
-		t.Fatalf("told of a trouble that is over: %v", err)
+		t.Fatalf("a resolved problem must not be notified: %v", err)
 	}
 	s.setProblem(jansen, &relayDenied)
 	if err := s.notifyProblems(jansen); err != nil || s.queue(outboundQueue).Messages != 2 {
-		t.Fatalf("a new trouble is not told: %v", err)
+		t.Fatalf("a new problem was not notified: %v", err)
 	}
 	s.checkVerify()
 }

@@ -63,7 +63,7 @@ func TestCopiesShareBodyWithSeparateHeaders(t *testing.T) {
 		t.Errorf("it is %q", s.messageData(jansen, short.ID))
 	}
 	if s.used["jansen"].bytes != 115+109 || s.used["devries"].bytes != 100 {
-		t.Errorf("the fields count for whom they are: %+v", s.used)
+		t.Errorf("prepended headers must count only toward their recipient's quota: %+v", s.used)
 	}
 }
 
@@ -164,14 +164,14 @@ func TestReleasedMailIsPushedAtOnce(t *testing.T) {
 		t.Error("it was not handed over")
 	}
 	if s.used["jansen"].bytes != 0 {
-		t.Errorf("room is left taken: %+v", s.used)
+		t.Errorf("quota was not released: %+v", s.used)
 	}
 }
 
 // A released message is sorted by its original arrival, so a running session may already have passed it.
 func TestReleasedMailDoesNotWaitForTheTimer(t *testing.T) {
 	kept := Copy{Expires: mail.At(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)), QuarantineLimit: 1000}
-	for name, others := range map[string]Copy{"alone": kept, "beside a recipient who has it in his queue": {}} {
+	for name, others := range map[string]Copy{"alone": kept, "with another recipient whose copy is queued": {}} {
 		t.Run(name, func(t *testing.T) {
 			s := newScenario(t)
 			copies := map[QueueName]Copy{quarantineQueue: kept}

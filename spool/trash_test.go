@@ -78,7 +78,7 @@ func TestRequeueCancelsPendingDSN(t *testing.T) {
 	s.WantNext(jansen, 0, CauseOperator)
 	s.rejectRecipients(id, "anna@x.example") // this bounce is not canceled
 	if dsns := s.pendingDSNs(); len(dsns) != 1 || len(dsns[0].To) != 1 {
-		t.Fatalf("the sender was never told, and is not: %+v", dsns)
+		t.Fatalf("want one pending DSN for one recipient, since the first was canceled: %+v", dsns)
 	}
 	if s.AttemptOnline("jansen") != 1 {
 		t.Fatal("the rest was not delivered")

@@ -94,7 +94,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 				t.Log(f.Lost, f.Text)
 			}, nil)
 			if err != nil || !found {
-				t.Errorf("%q (lost: %v) was not told; %v", c.want, c.lost, err)
+				t.Errorf("%q (lost: %v) was not reported; %v", c.want, c.lost, err)
 			}
 		})
 	}

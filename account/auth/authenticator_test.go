@@ -51,7 +51,7 @@ func TestSendingAccountWrongPasswordIsReported(t *testing.T) {
 		}
 		f.wantLogin("jansen/exchange", "goed geheim", customerAddr, "jansen/exchange")
 		if len(f.failedClients) != 1 || f.failedClients[0] != "jansen/exchange" {
-			t.Errorf("told of %q", f.failedClients)
+			t.Errorf("failed clients = %q", f.failedClients)
 		}
 	})
 }

@@ -114,7 +114,7 @@ func TestEachCustomerIsNotifiedOnceDespiteRetries(t *testing.T) {
 		}
 	}
 	if a := fx.announcements()[0]; fmt.Sprint(notified) != "[anna dirk]" || a.Notified != 2 || a.SkipCounts != (SkipCounts{NoContact: 2, Inactive: 1}) || a.CompletedAt == 0 {
-		t.Errorf("%v were told: %+v", notified, a)
+		t.Errorf("notified %v: %+v", notified, a)
 	}
 }
 

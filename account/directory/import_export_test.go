@@ -61,7 +61,7 @@ func TestImportReportsErrorsWithLineNumbers(t *testing.T) {
 			"error f:2: column quota: \"50\" has no unit; use 50MiB, or 50B if you really mean bytes\n" +
 				"error f:3: column quota: \"1.500GB\" is ambiguous (decimal or thousands separator); use a whole number, such as 1500MiB\n" +
 				"error f:4: column inactive: \"-\" is ambiguous; write yes, no, or the reason why the account is inactive\nd quota=0\ntotal quota=5000"},
-		{"a title in letters of Windows", "Klanten in K\xf6ln\nlogin,inactive\na,K\xf6ln\nb,\n", FormatCSV,
+		{"a title in a Windows encoding", "Klanten in K\xf6ln\nlogin,inactive\na,K\xf6ln\nb,\n", FormatCSV,
 			"error f:3: column inactive: \"K\\xf6ln\" is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv\nb quota=0"},
 		{"nothing", "", FormatCSV, ""},
 		{"JSON lines", `{"login":"jansen","quota":"1GiB","route":"mail.x:26/require","domains":[{"domain":"jansen.example","route":"192.0.2.1"}]}` + "\n\n" + `{"login":"piet","quota":5,"version":7}`, FormatJSONLines,

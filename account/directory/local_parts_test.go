@@ -75,7 +75,7 @@ func TestLocalPartsFollowFromTheAccounts(t *testing.T) {
 		t.Errorf("of rows that are here: %v", got)
 	}
 	if repaired, conflicts := repairAll(); repaired != 0 || !slices.Equal(conflicts, []string{"jansen of bakker", "info of devries"}) {
-		t.Errorf("a second look makes %d rows and tells of %v", repaired, conflicts)
+		t.Errorf("a second pass repairs %d records and reports conflicts %v", repaired, conflicts)
 	}
 
 	// An indexed alias keeps its owner unless it is another account's login. An account that drops a shared alias

@@ -74,7 +74,7 @@ func TestAnEmptyDirectorySaysSo(t *testing.T) {
 	wantEmpty("info@jansen.example", false)
 }
 
-func TestThePostmasterIsWhoeverHasTheName(t *testing.T) {
+func TestPostmasterIsTheAccountWithThatAlias(t *testing.T) {
 	fx := newFixture(t)
 	if a, err := fx.reader().Postmaster(); a != nil || err != nil {
 		t.Fatal(a, err)

@@ -187,7 +187,7 @@ func TestForeignAddressIsDuplicateLogin(t *testing.T) {
 	e := Event{Kind: EventStart, Login: "jansen", Address: foreignAddr, NAS: "nas1", Session: "x"}
 	wantResult(t, "foreign", fx.apply(e), EventResult{Login: "jansen", Online: true, TriggersPush: true, DuplicateLogin: DuplicateLoginAddress})
 	e.Kind = EventInterim
-	wantResult(t, "told once", fx.apply(e), EventResult{Login: "jansen", Online: true})
+	wantResult(t, "reported once", fx.apply(e), EventResult{Login: "jansen", Online: true})
 	e.Address = netip.MustParseAddr("::ffff:192.0.2.10")
 	wantResult(t, "its own", fx.apply(e), EventResult{Login: "jansen", Online: true})
 	e.Address = foreignAddr
@@ -244,7 +244,7 @@ func TestSessionsOfALoginAreBounded(t *testing.T) {
 	fx.stop(fmt.Sprint(3*MaxSessions - 2))
 	fx.start("next")
 	if p = fx.presence("jansen"); p.countOnline() != MaxSessions {
-		t.Fatalf("an ended session must go before one that is online: %d online", p.countOnline())
+		t.Fatalf("an ended session must be evicted before an online session: %d online", p.countOnline())
 	}
 	wantResult(t, "restart counts what is remembered", fx.restart(EventOff, "nas1", ""), EventResult{SessionsEnded: MaxSessions})
 }

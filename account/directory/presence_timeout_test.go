@@ -65,7 +65,7 @@ func TestTimedOutSessionIsNoDuplicateAndIsPruned(t *testing.T) {
 	if p := fx.presence("jansen"); len(p.Sessions) != 1 || p.Sessions[0].ID != "b" {
 		t.Errorf("the old one is left: %+v", p)
 	} else if _, timedOut := p.TimedOutSession(); timedOut {
-		t.Errorf("a Stop was heard: %+v", p)
+		t.Errorf("a session counts as timed out after its Stop event: %+v", p)
 	}
 	if n := fx.onlineCount("nas1"); n != 0 {
 		t.Errorf("a restart would end %d sessions", n)
@@ -150,7 +150,7 @@ func TestCorruptPresenceIsReset(t *testing.T) {
 	}
 	result := fx.start("b")
 	if !strings.Contains(result.Repairs, "P/jansen") {
-		t.Errorf("told %q", result.Repairs)
+		t.Errorf("reported repairs: %q", result.Repairs)
 	}
 	result.Repairs = ""
 	wantResult(t, "start", result, EventResult{Login: "jansen", Online: true, TriggersPush: true})
@@ -169,12 +169,12 @@ func TestADamagedAccessServerCountsAsRestarted(t *testing.T) {
 	fx.apply(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
 	fx.corrupt(serverKey("nas1"))
 	if p := fx.presence("pietersen"); !p.Online {
-		t.Errorf("who only reads knows of no restart: %+v", p)
+		t.Errorf("a read alone treats the damaged access server as restarted: %+v", p)
 	}
 	fx.advance(time.Hour)
 	result := fx.interim("a")
 	if !strings.Contains(result.Repairs, "p/nas1") {
-		t.Errorf("told %q", result.Repairs)
+		t.Errorf("reported repairs: %q", result.Repairs)
 	}
 	result.Repairs = ""
 	wantResult(t, "interim", result, EventResult{Login: "jansen", Online: true, TriggersPush: true})

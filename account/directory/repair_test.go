@@ -75,6 +75,6 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 		t.Errorf("nothing was set aside: %v", err)
 	}
 	if p := fx.putAccounts(PutAccount{Account{Login: "anna"}, 1})[0]; mail.KindOf(p.Err()) != mail.Conflict {
-		t.Errorf("a writer who knows the lost version: %v", p.Err())
+		t.Errorf("write with the lost version: got %v, want a conflict", p.Err())
 	}
 }

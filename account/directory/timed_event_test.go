@@ -81,10 +81,10 @@ func TestReconnectIsNotDuplicateLogin(t *testing.T) {
 	}
 
 	// A second client with the password gets the same fixed address, and both sessions stay online.
-	wantResult(t, "a stranger", fx.start("3"), fresh)
+	wantResult(t, "a second client", fx.start("3"), fresh)
 	fx.advance(ReconnectGrace + time.Second)
 	wantResult(t, "both are there", fx.interim("2"), EventResult{Login: "jansen", Online: true, DuplicateLogin: DuplicateLoginSession})
-	wantResult(t, "it is told once", fx.interim("2"), EventResult{Login: "jansen", Online: true})
+	wantResult(t, "the duplicate is reported once", fx.interim("2"), EventResult{Login: "jansen", Online: true})
 
 	// A session at another access server is never a reconnect.
 	result := fx.apply(Event{Kind: EventStart, Login: "jansen", Address: fixedAddr, NAS: "nas2", Session: "4", Source: "radius"})

@@ -118,7 +118,7 @@ func TestTheCountIsThatOfReceivers(t *testing.T) {
 			}
 		}
 		if limit != s.Lookups {
-			t.Errorf("%s costs %d look-ups, and the library is content with %d", domain, s.Lookups, limit)
+			t.Errorf("%s counts as %d lookups, but the library needs %d", domain, s.Lookups, limit)
 		}
 	}
 }

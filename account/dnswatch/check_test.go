@@ -107,7 +107,7 @@ func TestOnlyAHostThatIsTheCustomersServerLeadsPastTheFilter(t *testing.T) {
 			t.Error("with a route by name:", got)
 		}
 		if got := fx.faults(func(d *directory.Domain) { d.Kind = directory.KindMailbox }); got != "" {
-			t.Error("a box has no server:", got)
+			t.Error("a mailbox domain needs no server, but has faults:", got)
 		}
 	})
 }

@@ -120,7 +120,7 @@ func testAllSecretsAreNeeded(t *testing.T, sealBytes sealFunc) {
 		t.Errorf("a wrong password: %v", err)
 	}
 	if _, err := unwrapKey(&key, password, &keySecret{}); !errors.Is(err, errWrongPassword) {
-		t.Errorf("a backup tells whether a password is right: %v", err)
+		t.Errorf("a backup is enough to verify a password: %v", err)
 	}
 }
 

@@ -393,7 +393,7 @@ func TestNoteLimitAppliesPerKind(t *testing.T) {
 	}
 }
 
-func TestACaseDeniesItsAddressWhoeverSendsFromIt(t *testing.T) {
+func TestACaseDeniesItsAddressForEveryAccount(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	f.putAccount("bakker", directory.AccessADSL, testAddr(2)) // also registered as jansen's server
 	f.apply(AddComplaint{Login: "bakker", Text: "spam"})

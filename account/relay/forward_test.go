@@ -320,6 +320,6 @@ func TestSRSKeysOutliveTheirAddresses(t *testing.T) {
 		}
 	}
 	if err := put(3); mail.KindOf(err) != mail.Conflict {
-		t.Errorf("a key of who did not know the newest one: %v", err)
+		t.Errorf("adding a key after an outdated key number: got %v, want a conflict", err)
 	}
 }

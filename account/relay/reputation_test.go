@@ -72,7 +72,7 @@ func TestAnUnusualHourIsABurstAndTheUsualOneIsNot(t *testing.T) {
 		now = now.Add(time.Hour)
 	}
 	if profile.advance(now, b); profile.burstThreshold(b) != 500 {
-		t.Errorf("who sends 100 an hour may send %d before it is a burst; expected 500", profile.burstThreshold(b))
+		t.Errorf("the burst threshold at 100 an hour is %d, want 500", profile.burstThreshold(b))
 	}
 	profile.count = 50_000
 	now = now.Add(time.Hour)

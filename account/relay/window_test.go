@@ -26,7 +26,7 @@ func TestNoFiveMinutesHaveMoreThanTheLimit(t *testing.T) {
 					t.Fatalf("there is still no capacity at %s", FormatTime(w.availableAt(limit)))
 				}
 				if wait := w.availableAt(limit).Sub(now); wait <= 0 || wait > RateWindow+30*time.Second {
-					t.Fatalf("who comes too soon waits for %s", wait)
+					t.Fatalf("a sender over the limit waits for %s", wait)
 				}
 				continue
 			}

@@ -80,7 +80,7 @@ func TestOtherNodesWarningsAreReported(t *testing.T) {
 	want := "warn Low disk space on n2: 900MiB free; warn Low disk space on n3: 900MiB free; bad n4 is deferring new mail: disk nearly full; " +
 		"warn n5 is catching up; bad n6 cannot catch up; warn Warning on n2; warn Warning on n2, n3"
 	if got != want {
-		t.Errorf("told: %s\nwant: %s", got, want)
+		t.Errorf("got:  %s\nwant: %s", got, want)
 	}
 }
 

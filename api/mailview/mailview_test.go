@@ -185,6 +185,6 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	}
 	repeated := multipart("related", htmlHeader+strings.Repeat(`<img src="cid:a@b">`, 100), gifPart+strings.Repeat("x", 1<<20))
 	if n := len(renderPage(t, repeated, false)); n > 2*maxImageBytes {
-		t.Errorf("a picture that stands a hundred times makes %d bytes", n)
+		t.Errorf("an image that is repeated a hundred times renders as %d bytes", n)
 	}
 }

@@ -52,7 +52,7 @@ func TestPrefetchStopsWithConsumer(t *testing.T) {
 			t.Error("a value came")
 		}
 		if err == nil {
-			t.Error("the bug was not told")
+			t.Error("the panic was not returned as an error")
 		}
 	})
 }

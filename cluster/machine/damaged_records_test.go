@@ -43,7 +43,7 @@ func TestDamagedUsageIsRecounted(t *testing.T) {
 				}
 			}
 			if reported != 1 {
-				t.Errorf("told %d times: %+v", reported, effects)
+				t.Errorf("reported %d times, want 1: %+v", reported, effects)
 			}
 		}
 		corrupt()
@@ -96,7 +96,7 @@ func TestDamagedPresenceDoesNotBlockLogin(t *testing.T) {
 		}
 	}
 	if !strings.Contains(reported, "P/a") || !strings.Contains(reported, "p/nas") {
-		t.Errorf("told %q", reported)
+		t.Errorf("reported repairs: %q", reported)
 	}
 }
 

@@ -20,7 +20,7 @@ func TestOnlyDomainsThatAreNotPushedWaitForOlderBuilds(t *testing.T) {
 		t.Errorf("a pushed domain is not what it was: %v", err)
 	}
 	if CheckProposal(mailbox, 10, "old") == nil || CheckProposal(mailbox, 11, "new") != nil || payloadVersion(KindOf(mailbox), mailbox) != 2 {
-		t.Error("an older build would not stop at a box")
+		t.Error("a mailbox domain must require protocol version 11 and payload version 2")
 	}
 }
 
@@ -39,7 +39,7 @@ func TestDowngradeConvertsMailboxDomainsAndAuditsThem(t *testing.T) {
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindCatchAll)),
 		cmd(domainOfKind("b.example", directory.KindPush)), cmd(domainOfKind("c.example", directory.KindMailbox, "info"))))
 	if !hasNewer() {
-		t.Fatal("the older build would be let in to a box")
+		t.Fatal("an older build could open state that contains a mailbox domain")
 	}
 	for c, n := (Downgrade{Limit: 1}), uint64(2); ; n++ {
 		replies, _ := r.apply(n, entryOf(2000, cmd(c)))

@@ -118,7 +118,7 @@ func TestDowngradeDeletesLearnedState(t *testing.T) {
 		return needed
 	}
 	if !hasNewer() {
-		t.Error("the release before could start on rows that it does not know")
+		t.Error("an older build could start on records that it does not support")
 	}
 	r.apply(2, entryOf(at, cmd(Downgrade{Limit: DowngradeBatch})))
 	if hasNewer() {

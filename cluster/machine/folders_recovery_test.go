@@ -84,7 +84,7 @@ func TestDamagedFolderRecordsNeitherBlockNorHideMail(t *testing.T) {
 			c.corrupt(prefix, []byte{0xff})
 			reported := 0
 			if _, err := c.Verify(func(string) { reported++ }); reported == 0 || err != nil {
-				t.Errorf("verify tells of nothing: %v", err)
+				t.Errorf("Verify failed or reported no problem: %v", err)
 			}
 			c.at = c.at.Add(folders.LeaseTTL)
 			c.receive(testMailbox, 10, "new@a")

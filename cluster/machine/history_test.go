@@ -113,7 +113,7 @@ func (f *fixture) wantHistory(id mail.ID, want string) {
 		out = append(out, s)
 	}
 	if got := strings.Join(out, "\n"); got != want || err != nil {
-		f.t.Errorf("the history tells\n%s\nwant\n%s\n(%v)", got, want, err)
+		f.t.Errorf("the history is\n%s\nwant\n%s\n(%v)", got, want, err)
 	}
 }
 

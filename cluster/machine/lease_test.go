@@ -33,7 +33,7 @@ func TestPushWaitsForLeaseToEnd(t *testing.T) {
 		t.Errorf("after the lease the queue is %+v", q)
 	}
 	if left := c.records("C"); len(left) > 0 {
-		t.Errorf("who never looks into folders has %q", left)
+		t.Errorf("an account that never uses folders has folder records %q", left)
 	}
 }
 

@@ -61,7 +61,7 @@ func (f *lifetimeFixture) attemptHourly(hours int, o spool.Outcome) (bounced boo
 func (f *lifetimeFixture) wantBounceAfterOneDay() {
 	f.t.Helper()
 	if f.attemptHourly(23, spool.OutcomeFailed) || !f.attemptHourly(1, spool.OutcomeFailed) {
-		f.t.Error("it does not go back after a day of attempts")
+		f.t.Error("the message must bounce after exactly a day of attempts")
 	}
 }
 
@@ -89,7 +89,7 @@ func TestMailReleasedWithOlderMemberGetsADayOfAttempts(t *testing.T) {
 func TestInconclusiveSessionIsNotAFailedAttempt(t *testing.T) {
 	f := newLifetimeFixture(t)
 	if f.attemptHourly(23, spool.OutcomeFailed) || f.attemptHourly(1, spool.OutcomeNothingSent) || f.attemptHourly(1, spool.OutcomeExpired) || !f.attemptHourly(1, spool.OutcomeFailed) {
-		t.Error("it does not go back with the first attempt that fails")
+		t.Error("the message must bounce at the first failed attempt after a day, and no earlier")
 	}
 }
 

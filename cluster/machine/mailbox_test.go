@@ -289,7 +289,7 @@ func TestKeywordsCountOnceWhateverTheirCase(t *testing.T) {
 	c.mustApply(folders.Delete{Selection: selection(folders.Inbox, 1, 2), OnlyFlagged: true})
 	c.wantEntries(folders.Inbox, "2:y@a")
 	if f := c.folder(folders.Inbox); !slices.Equal(f.Keywords, []string{"$Junk", "work"}) {
-		t.Errorf("the folder tells of %q", f.Keywords)
+		t.Errorf("the folder's keywords are %q", f.Keywords)
 	}
 }
 
@@ -372,7 +372,7 @@ func TestAppendKeepsDateAndFlags(t *testing.T) {
 	c.wantError(mail.Invalid, draft) // the staged body now belongs to a message
 	c.wantError(mail.Denied, folders.Append{Login: "a", Folder: folders.Waiting})
 	if r := c.tryApply(folders.Append{Login: "a", Folder: sent, Size: 990}, strings.Repeat("x", 990)); mail.KindOf(r.Err) != mail.OverQuota {
-		t.Errorf("without room: %+v", r)
+		t.Errorf("append over quota: %+v", r)
 	}
 	c.wantEntries(sent, "1:a@stored.invalid{1 [k]}")
 	c.wantEntries(folders.Inbox, "")
@@ -386,7 +386,7 @@ func TestHeldMailIsOutOfSightAndComesBackAsNew(t *testing.T) {
 	c.wantEntries(folders.Waiting, "")
 	c.mustApply(folders.Delete{Selection: selection(folders.Waiting, 1)})
 	if c.acquireLease().Lease.CoversQueue {
-		t.Error("a queue is lent that offers nothing")
+		t.Error("the lease covers a queue that offers no mail")
 	}
 	c.mustApply(actCmd(spool.ActRelease, testQueue, id))
 	c.wantEntries(folders.Waiting, "2:x@a")

@@ -15,7 +15,7 @@ func TestEveryKindHasAProtocolVersion(t *testing.T) {
 	newest := FirstStampedProtocol // the version of the entries themselves
 	for kind, r := range commands {
 		if r.protocol < 1 || r.protocol > ProtocolVersion {
-			t.Errorf("kind %d is known since level %d; this build speaks %d", kind, r.protocol, ProtocolVersion)
+			t.Errorf("kind %d requires protocol version %d; this build supports %d", kind, r.protocol, ProtocolVersion)
 		}
 		newest = max(newest, r.protocol)
 	}
@@ -26,7 +26,7 @@ func TestEveryKindHasAProtocolVersion(t *testing.T) {
 	newest = max(newest, RequiredProtocol(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
 	newest = max(newest, spool.WordingVersion)
 	if newest != ProtocolVersion {
-		t.Errorf("this build speaks %d, and what is newest in it is of level %d", ProtocolVersion, newest)
+		t.Errorf("this build has protocol version %d, but its newest command requires %d", ProtocolVersion, newest)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestNewerSettingWaitsForAllNodes(t *testing.T) {
 		{spool.Claim{}, 1, 2}, {spool.Claim{RecordEnd: true}, 8, 3}, {spool.HoldQueue{}, 1, 1}, {spool.HoldQueue{RecordEnd: true}, 8, 2}, {spool.Suspend{}, 1, 1}, {spool.Suspend{RecordEnd: true}, 8, 2}} {
 		cmd, err := NewCommand(c.payload, nil)
 		if protocol := RequiredProtocol(c.payload); err != nil || protocol != c.protocol || cmd.version != c.version {
-			t.Errorf("%v has level %d and version %d: %v", c.payload, protocol, cmd.version, err)
+			t.Errorf("%v has protocol version %d and payload version %d: %v", c.payload, protocol, cmd.version, err)
 		}
 	}
 	if err := CheckProposal(spam, 4, "b"); err != nil {
@@ -84,7 +84,7 @@ func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := ExceedsProtocol(DowngradeProtocol, cmd.appendTo(Header{}.AppendTo(nil))); got != c.exceeds {
-			t.Errorf("%T%+v is above level %d: %v", c.payload, c.payload, DowngradeProtocol, got)
+			t.Errorf("%T%+v exceeds protocol version %d: %v", c.payload, c.payload, DowngradeProtocol, got)
 		}
 	}
 }

@@ -241,7 +241,7 @@ func TestMailboxesAreFrozenAndForwardedWithTheirOwner(t *testing.T) {
 	wantRoom := func(quota int64, want bool) {
 		t.Helper()
 		if room, err := f.HasRoom("anna", quota); room != want || err != nil {
-			t.Errorf("room in %d bytes: %v, %v", quota, room, err)
+			t.Errorf("HasRoom with a quota of %d bytes = %v, %v", quota, room, err)
 		}
 	}
 	wantRoom(26, false)

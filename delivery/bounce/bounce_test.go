@@ -261,7 +261,7 @@ func TestPollingFindsPendingDSN(t *testing.T) {
 		time.Sleep(pollInterval + time.Second)
 		synctest.Wait()
 		if f.NumPending() != 0 {
-			t.Error("the row still stands")
+			t.Error("the DSN is still pending")
 		}
 	})
 }
@@ -445,7 +445,7 @@ func TestOnlyLeaderSendsDSNs(t *testing.T) {
 		f.AddPending("stranger@elsewhere.example")
 		time.Sleep(10 * time.Minute)
 		if f.NumPending() != 1 {
-			t.Fatal("a follower told the sender")
+			t.Fatal("a follower sent the DSN")
 		}
 		f.server.SetLeader(true)
 		f.server.SetLeader(true)
@@ -456,7 +456,7 @@ func TestOnlyLeaderSendsDSNs(t *testing.T) {
 	})
 	follower := New(Config{Parallel: 1}, Deps{Clustered: true, Metrics: metric.New(), Host: host.Host{Rand: func(string) *rand.Rand { return nil }}})
 	if follower.leader.Load() {
-		t.Fatal("one of several nodes leads before it is told to")
+		t.Fatal("a cluster node acts as leader before it is notified of leadership")
 	}
 }
 

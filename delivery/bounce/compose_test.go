@@ -120,7 +120,7 @@ func checkGolden(t *testing.T, name string, got []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s is different (write it anew with -update and look at the difference):\n%s", file, got)
+		t.Errorf("%s differs (regenerate it with -update and review the diff):\n%s", file, got)
 	}
 }
 

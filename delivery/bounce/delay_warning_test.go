@@ -87,7 +87,7 @@ func TestDelayWarningsAreLimitedPerSender(t *testing.T) {
 		s.now = s.now.Add(time.Minute)
 	}
 	if got := fmt.Sprint(s.warned); got != "map[els@klant.example:2 news@klant.example:10]" || s.suppressed != 990 {
-		t.Errorf("told are %s, %d are not", got, s.suppressed)
+		t.Errorf("warnings sent: %s, suppressed: %d", got, s.suppressed)
 	}
 	if s.scans != 30 {
 		t.Errorf("%d scans in five hours, want one every ten minutes", s.scans)
@@ -112,7 +112,7 @@ func TestDelayWarningIsRetriedSoon(t *testing.T) {
 	s.err = nil
 	s.now = s.now.Add(30 * time.Second)
 	if err := warner.RunOnce(t.Context()); err != nil || s.warned["els@klant.example"] != 1 {
-		t.Errorf("told are %v, %v", s.warned, err)
+		t.Errorf("warnings sent: %v, %v", s.warned, err)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestDelayWarningWaitsForUpgrade(t *testing.T) {
 	}
 	s.oldProtocol = false
 	if err := warner.RunOnce(t.Context()); err != nil || s.warned["els@klant.example"] != 5 || s.suppressed != 0 {
-		t.Errorf("told are %v, %d are not: %v", s.warned, s.suppressed, err)
+		t.Errorf("warnings sent: %v, suppressed: %d, %v", s.warned, s.suppressed, err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestRateLimitedDelayWarningIsDiscarded(t *testing.T) {
 		f.server.Wake()
 		time.Sleep(10 * time.Minute)
 		if sent, dropped := f.counts(); sent != 2 || dropped != 1 || f.NumPending() != 1 {
-			t.Errorf("%d were told, %d dropped, %d wait", sent, dropped, f.NumPending())
+			t.Errorf("%d DSNs sent, %d dropped, %d pending", sent, dropped, f.NumPending())
 		}
 	})
 }

@@ -72,11 +72,11 @@ func TestOneMessageMakesOneNotification(t *testing.T) {
 		f.addFailure(1, "els@example.org", "late", "later") // these customers' servers were offline
 		time.Sleep(30 * time.Minute)
 		if n := len(f.sentTo("els@example.org")); n != 1 {
-			t.Errorf("told %d times within the hour", n)
+			t.Errorf("%d DSNs sent within the hour, want 1", n)
 		}
 		time.Sleep(40 * time.Minute)
 		if els = f.sentTo("els@example.org"); len(els) != 2 || !strings.Contains(els[1], "info@later.example") || f.NumPending() != 0 {
-			t.Errorf("told %d times, %d rows are left", len(els), f.NumPending())
+			t.Errorf("%d DSNs sent, %d pending", len(els), f.NumPending())
 		}
 	})
 }
@@ -90,7 +90,7 @@ func TestExcessDSNsWaitForNextHour(t *testing.T) {
 		for hour, want := range []int{3, 6, 8} {
 			time.Sleep(10 * time.Minute)
 			if n := len(f.sentTo("els@example.org")); n != want {
-				t.Errorf("hour %d: told %d times, want %d", hour, n, want)
+				t.Errorf("hour %d: %d DSNs sent, want %d", hour, n, want)
 			}
 			time.Sleep(52 * time.Minute)
 		}
@@ -111,7 +111,7 @@ func TestPendingDSNsPerSenderAreBounded(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if sent, dropped := f.counts(); sent != 1 || f.NumPending() != maxPendingPerSender || dropped != 10 {
-			t.Errorf("told %d, left %d, dropped %d", sent, f.NumPending(), dropped)
+			t.Errorf("%d DSNs sent, %d pending, %d dropped", sent, f.NumPending(), dropped)
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestFailedSendDoesNotCountTowardLimit(t *testing.T) {
 		f.mu.Unlock()
 		time.Sleep(2 * time.Minute)
 		if len(f.sentTo("els@example.org")) != 1 || f.NumPending() != 0 {
-			t.Errorf("told %d times, left %d", len(f.sent), f.NumPending())
+			t.Errorf("%d DSNs sent, %d pending", len(f.sent), f.NumPending())
 		}
 	})
 }

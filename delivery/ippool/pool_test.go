@@ -119,7 +119,7 @@ func TestFaultyAddressesAreExcludedUnlessNeeded(t *testing.T) {
 		"one is listed, one has a wrong name":          {[]Address{testAddr("192.0.2.1", withFault(BadReverseDNS)), testAddr("192.0.2.2", withFault(Blocklisted))}, "[192.0.2.2]"},
 		"the only one is not of this machine":          {[]Address{testAddr("192.0.2.1", withFault(NotLocal))}, "[192.0.2.1]"},
 		"a new one cannot carry everything":            {[]Address{testAddr("192.0.2.1", withFault(Blocklisted)), testAddr("192.0.2.2", daysOld(3))}, "[192.0.2.1 192.0.2.2]"},
-		"nor can it do so for one that is not here":    {[]Address{testAddr("192.0.2.1", withFault(NotLocal)), testAddr("192.0.2.2", daysOld(3))}, "[192.0.2.2]"},
+		"a new one cannot replace a non-local address": {[]Address{testAddr("192.0.2.1", withFault(NotLocal)), testAddr("192.0.2.2", daysOld(3))}, "[192.0.2.2]"},
 		"mail waits rather than leave by a wrong IPv6": {[]Address{testAddr("192.0.2.1"), testAddr("2001:db8::1", withFault(BadReverseDNS))}, "[192.0.2.1]"},
 		"where there is only that it leaves":           {[]Address{testAddr("2001:db8::1", withFault(BadReverseDNS))}, "[2001:db8::1]"},
 	} {

@@ -138,7 +138,7 @@ func TestAnnouncementIsSentOnceDespiteLeaderCrashes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all, _ := f.reader().Announcements(); len(all) != 0 {
-		t.Errorf("a month after the day it still stands: %+v", all)
+		t.Errorf("the announcement still exists a month after its date: %+v", all)
 	}
 }
 

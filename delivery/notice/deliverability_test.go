@@ -30,7 +30,7 @@ func (o *outbox) Enqueue(_ context.Context, m spool.Enqueue, body io.Reader) (sp
 func (o *outbox) commitListings(_ context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	o.recorded = append(o.recorded, c)
 	if notice.Size != int64(len(body)) || (len(notice.Targets) > 0) != (len(body) > 0) {
-		panic("the letter and its envelope do not fit together")
+		panic("the notice body does not match its envelope")
 	}
 	o.notices = append(o.notices, string(body))
 	return spool.EnqueueResult{}, nil

@@ -111,7 +111,7 @@ func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
 			f.addProblem("account/jansen", replyclass.RelayDenied)
 			f.advance(problemNoticeDelay - time.Minute)
 			if len(f.notices) != 0 {
-				t.Fatal("told at once")
+				t.Fatal("a notice was sent immediately")
 			}
 			f.commitErr = ours.Fail(ours.Unavailable, "no leader")
 			f.advance(5 * time.Minute)

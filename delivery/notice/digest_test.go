@@ -341,7 +341,7 @@ func TestDigestOfManyMessagesIsShort(t *testing.T) {
 			}
 		}
 		if f.position.UpTo != f.quarantined[9999].ID {
-			t.Errorf("told up to %s", f.position.UpTo)
+			t.Errorf("the digest covers messages up to %s", f.position.UpTo)
 		}
 	})
 }

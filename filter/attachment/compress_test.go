@@ -100,7 +100,7 @@ func TestCompressionBombsAreUnreadable(t *testing.T) {
 	wantBombStopped(t, "zeros.bz2", "BZh9"+strings.Repeat(block, 1000), sizeLimitText)
 }
 
-func TestFilesInATarArchiveAreFoundWhoeverMadeIt(t *testing.T) {
+func TestFilesAreFoundInEachTarFormat(t *testing.T) {
 	long := strings.Repeat("folder/", 30) + "setup.exe"
 	for _, format := range []tar.Format{tar.FormatPAX, tar.FormatGNU} {
 		var out bytes.Buffer

@@ -52,7 +52,7 @@ func FuzzClassify(f *testing.F) {
 		m := memStore{}
 		m.train(msg, 1, 0)
 		if len(Tokens(msg)) > MaxTokens {
-			t.Fatalf("a lesson of %d marks", len(Tokens(msg)))
+			t.Fatalf("a training sample has %d tokens", len(Tokens(msg)))
 		}
 		a, b := Classify(msg, m), Classify(msg, m)
 		if a.Score != b.Score || a.Score != a.Score {

@@ -72,7 +72,7 @@ func TestOneSampleCatchesNearDuplicate(t *testing.T) {
 	}
 	m.train(msg, -1, 0)
 	if with, without := Classify(msg, m), Classify(msg, nil); with.Score != without.Score {
-		t.Errorf("a lesson that was taken back leaves %f, and %f was before", with.Score, without.Score)
+		t.Errorf("the score after untraining is %f, want the original %f", with.Score, without.Score)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestTrainingShiftsScoresOfSimilarMail(t *testing.T) {
 	}
 	t.Logf("marked %d of 100 spam and %d of 100 ham messages; scores moved by %.2f", caught, falsePositives, scoreShift/100)
 	if scoreShift/100 < 0.7 || falsePositives > 0 {
-		t.Error("lessons hardly count, or hit the wrong ones")
+		t.Error("training has too little effect, or causes false positives")
 	}
 }
 
@@ -135,6 +135,6 @@ func TestTokenCountIsBounded(t *testing.T) {
 		fmt.Fprintf(&text, "wort%c%c%c http://host%d.example/ ", 'a'+i%26, 'a'+i/26%26, 'a'+i/676%26, i)
 	}
 	if n := len(Tokens(summarize(t, "Subject: long\n\n"+text.String()))); n > MaxTokens || n < MaxTokens/2 {
-		t.Errorf("a lesson has %d marks; at most %d are allowed", n, MaxTokens)
+		t.Errorf("a training sample has %d tokens; want between half of %d and that limit", n, MaxTokens)
 	}
 }

@@ -134,7 +134,7 @@ func BenchmarkMillion(b *testing.B) {
 		expired, last, err := reader.ExpiredKeys(after, fx.now, 20_000)
 		must(b, err)
 		if len(expired) == 0 {
-			times["look at 20,000 rows"] = append(times["look at 20,000 rows"], threadCPUTime(b)-start)
+			times["scan 20,000 records"] = append(times["scan 20,000 records"], threadCPUTime(b)-start)
 		} else {
 			start := threadCPUTime(b)
 			must(b, fx.update(func(tx kv.Tx) error { _, err := Expire{Keys: expired}.Apply(tx, fx.now); return err }))

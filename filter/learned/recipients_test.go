@@ -81,7 +81,7 @@ func TestCustomerResetsVerifications(t *testing.T) {
 	fx.advance(time.Second)
 	fx.recordStatus("klaas", Unknown, "")
 	if k := fx.recipient("klaas@jansen.example"); k.Status() != Unknown {
-		t.Errorf("heard after the reset: %+v", k)
+		t.Errorf("status recorded after the reset: %+v", k)
 	}
 }
 

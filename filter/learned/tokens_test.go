@@ -32,7 +32,7 @@ func TestSampleCountsOnceWithLatestLabel(t *testing.T) {
 	wantNotFound := func(err error) {
 		t.Helper()
 		if mail.KindOf(err) != mail.NotFound {
-			t.Errorf("what was not taught is taken back: %v", err)
+			t.Errorf("untraining a sample that was never trained: got %v, want NotFound", err)
 		}
 	}
 	fx.must(fx.train(other, false, false))

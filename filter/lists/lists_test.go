@@ -293,7 +293,7 @@ func TestRecordsMatchModel(t *testing.T) {
 			}
 			l := fx.list("jansen")
 			if size, ok := versions[l.Version]; ok && l.Version != 0 && size != l.Size {
-				t.Fatalf("seed %d: version %d stands for %d and %d entries", seed, l.Version, size, l.Size)
+				t.Fatalf("seed %d: version %d was seen with both %d and %d entries", seed, l.Version, size, l.Size)
 			}
 			versions[l.Version] = l.Size
 		}

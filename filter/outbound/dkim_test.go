@@ -68,7 +68,7 @@ func TestWhatIsAddedOrChangedOnTheWayBreaksTheSignature(t *testing.T) {
 	}
 }
 
-func TestNobodySignsInTheNameOfAnother(t *testing.T) {
+func TestAccountCannotSignForAnotherAccountsDomain(t *testing.T) {
 	fx := newFixture(t)
 	fx.publish(fx.addKey("bakker", "bakker.example", false))
 	fx.publish(fx.addKey("jansen", "jansen.example", false))

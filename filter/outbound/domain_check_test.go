@@ -102,7 +102,7 @@ func TestUnroutableSenderIsDetected(t *testing.T) {
 	})
 }
 
-func TestNobodyIsRefusedOrHeldUpWhileDNSIsDown(t *testing.T) {
+func TestNoRecipientIsRejectedOrDelayedWhileDNSIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t)
 		fx.dns.down = true

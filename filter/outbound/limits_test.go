@@ -131,7 +131,7 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 	}
 	env := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: "info@jansen.example"}
 	if err := checker.CheckSender(t.Context(), env, 0); err != nil {
-		t.Errorf("a message was refused before it was known to whom it goes: %v", err)
+		t.Errorf("a message was rejected before its recipients were known: %v", err)
 	}
 	if err := checker.CheckRecipient(t.Context(), env, "friend@world.example"); err == nil {
 		t.Error("a remote recipient was accepted over the limit")

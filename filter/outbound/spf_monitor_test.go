@@ -63,13 +63,13 @@ func TestSendingCustomerIsNotifiedOfBadSPF(t *testing.T) {
 		time.Sleep(4*24*time.Hour - time.Hour)
 		synctest.Wait()
 		if len(notices) != 1 || !strings.HasPrefix(notices[0], "jansen: the SPF record of jansen.example does not authorize this server; publish this TXT record: v=spf1 ") {
-			t.Errorf("told is %q", notices)
+			t.Errorf("notices = %q", notices)
 		}
 		fx.dns.update(func() { fx.dns.txt["jansen.example"] = fx.dns.txt["piet.example"] })
 		time.Sleep(2 * 24 * time.Hour)
 		synctest.Wait()
 		if len(notices) != 2 || notices[1] != "jansen: " {
-			t.Errorf("after the repair told is %q", notices)
+			t.Errorf("notices after the repair = %q", notices)
 		}
 		stop()
 		<-done

@@ -39,7 +39,7 @@ func TestSettingsAreDocumented(t *testing.T) {
 		return
 	}
 	if !*update {
-		t.Fatalf("%s tells\n%s\nand the settings are\n%s\ngo test ./filter/policy -update writes them", file, got, want)
+		t.Fatalf("%s contains\n%s\nbut the settings are\n%s\ngo test ./filter/policy -update writes them", file, got, want)
 	}
 	if err := os.WriteFile(file, []byte(before+startMarker+want+endMarker+after), 0o644); err != nil {
 		t.Fatal(err)

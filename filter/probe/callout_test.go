@@ -398,7 +398,7 @@ func TestAServerWithAGreylistAnswersInTheEnd(t *testing.T) {
 	})
 }
 
-func TestAServerWhoseDirectoryIsBrokenLosesNobodysMail(t *testing.T) {
+func TestAServerWithABrokenDirectoryLosesNoMail(t *testing.T) {
 	srv := &fakeServer{rcpt: acceptOnly(unknownUser, "anna")} // not even postmaster
 	withFixture(t, srv, func(fx *fixture) {
 		fx.wantOutcome("anna", Exists)
@@ -418,7 +418,7 @@ func TestAServerWhoseDirectoryIsBrokenLosesNobodysMail(t *testing.T) {
 	})
 }
 
-func TestAMicrosoftTenantThatStartsToRefuseEverybodyLosesNobodysMail(t *testing.T) {
+func TestAMicrosoftTenantThatStartsToRejectAllRecipientsLosesNoMail(t *testing.T) {
 	const denied = "550 5.4.1 Recipient address rejected: Access denied. AS(201806281)"
 	srv := &fakeServer{rcpt: acceptOnly(denied, "anna")}
 	withFixture(t, srv, func(fx *fixture) {

@@ -206,7 +206,7 @@ func TestSeveralListsAreAskedAtOnceAndAddedUp(t *testing.T) {
 	})
 }
 
-func TestAListThatHangsRefusesNobody(t *testing.T) {
+func TestHungDNSBLRejectsNoClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeZones()
 		z.addList("one.example", "192.0.2.1")
@@ -220,7 +220,7 @@ func TestAListThatHangsRefusesNobody(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if s := b.Lookup(ctx, netip.MustParseAddr("192.0.2.9")); s.Sum != 0 || s.Unanswered == 0 {
-			t.Errorf("who does not want to wait: %+v", s)
+			t.Errorf("lookup with a short deadline: %+v", s)
 		}
 		time.Sleep(dnsblTimeout)
 	})
@@ -289,7 +289,7 @@ func TestInvalidResponseIsLoggedOnce(t *testing.T) {
 }
 
 // Otherwise all mail would be rejected until the next health check.
-func TestAListThatHasJustClosedDownRefusesNobody(t *testing.T) {
+func TestNewlyDefunctDNSBLRejectsNoClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeZones()
 		z.addList("one.example", "192.0.2.1")
@@ -322,7 +322,7 @@ func TestLookupsAndCacheAreBounded(t *testing.T) {
 			t.Errorf("%d questions at a time", n)
 		}
 		if s := b.Lookup(t.Context(), client(3*maxLookups)); s.Sum != 0 || s.Unanswered != 1 {
-			t.Errorf("who is not asked about: %+v", s)
+			t.Errorf("lookup beyond the concurrency limit: %+v", s)
 		}
 		time.Sleep(dnsblTimeout)
 		z.mu.Lock()

@@ -19,8 +19,10 @@ type cannedNet struct{ response []byte }
 
 var _ host.Net = cannedNet{}
 
-func (n cannedNet) Listen(string, string) (net.Listener, error)         { panic("nobody listens here") }
-func (n cannedNet) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody listens here") }
+func (n cannedNet) Listen(string, string) (net.Listener, error) { panic("unexpected call to Listen") }
+func (n cannedNet) ListenPacket(string, string) (net.PacketConn, error) {
+	panic("unexpected call to ListenPacket")
+}
 func (n cannedNet) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
 	return &cannedConn{Reader: bytes.NewReader(n.response)}, nil
 }

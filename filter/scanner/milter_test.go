@@ -156,7 +156,7 @@ D Ei|3x7k
 E
 Q`
 	if before+"|"+after != want {
-		t.Errorf("the milter has heard\n%s\nwant\n%s", before+"|"+after, want)
+		t.Errorf("the milter received\n%s\nwant\n%s", before+"|"+after, want)
 	}
 	if strings.Count(got, "|b|") != 1 || strings.Contains(got, "auth") {
 		t.Error("want the date only at the start, and no login")
@@ -180,7 +180,7 @@ func TestStepsThatAMilterDoesNotWantOrAnswer(t *testing.T) {
 			t.Errorf("a milter that %s: %+v", name, r)
 		}
 		if got := f.commands(); got != x.want {
-			t.Errorf("a milter that %s has heard %s; want %s", name, got, x.want)
+			t.Errorf("a milter that %s received %s; want %s", name, got, x.want)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestEmptyBodyIsNotSentToMilter(t *testing.T) {
 		} {
 			f := &fakeMilter{protocol: protocol}
 			if r := newFixture(t, milterConfig(t, f.listen(t))).scan(text); r.Failure != "" || f.commands() != want {
-				t.Errorf("%.100q: it has heard %s: %+v", text, f.commands(), r)
+				t.Errorf("%.100q: the milter received %s: %+v", text, f.commands(), r)
 			}
 		}
 	}
@@ -209,7 +209,7 @@ func TestAMilterSkipsTheRestOfABody(t *testing.T) {
 	}}
 	fx := newFixture(t, milterConfig(t, f.listen(t)))
 	if r := fx.scan(testMessage + strings.Repeat("and more\r\n", 100_000)); r.Failure != "" || f.commands() != "OCHMRRTLNBEQ" {
-		t.Errorf("it has heard %s: %+v", f.commands(), r)
+		t.Errorf("the milter received %s: %+v", f.commands(), r)
 	}
 }
 

@@ -108,7 +108,7 @@ func TestRspamdsActions(t *testing.T) {
 		}
 		for _, reason := range r.Reasons {
 			if strings.HasPrefix(reason.Name, "rspamd") {
-				t.Errorf("%s: the reason %q names the engine, and so does who tells it", x.answer, reason.Name)
+				t.Errorf("%s: the reason %q repeats the scanner's name, which the caller adds", x.answer, reason.Name)
 			}
 		}
 	}

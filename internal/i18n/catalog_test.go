@@ -22,7 +22,7 @@ func TestPlaceholdersAreReplacedOnce(t *testing.T) {
 	}
 	defer func() {
 		if recover() == nil {
-			t.Error("a name may stand twice")
+			t.Error("a duplicate name did not cause a panic")
 		}
 	}()
 	Parse("a: 1\na: 2")

@@ -43,7 +43,7 @@ func TestRotationAndRetention(t *testing.T) {
 				t.Fatalf("key %d got number %d: %v", n+1, got, err)
 			}
 			if _, err := put(ring, now, n); mail.KindOf(err) != mail.Conflict {
-				t.Fatalf("who did not know key %d has added one: %v", n+1, err)
+				t.Fatalf("adding key %d twice: got %v, want a conflict", n+1, err)
 			}
 		}
 		now = now.Add(RotationInterval + time.Hour)

@@ -29,5 +29,5 @@ func TestPebbleFormatVersionIsPinned(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("the files have another form than %s, and the release before cannot read them: %v", releasedFormat, names)
+	t.Errorf("the file format is not %s, so the previous release cannot read the files: %v", releasedFormat, names)
 }

@@ -125,7 +125,7 @@ func TestErrReportsFailedWrite(t *testing.T) {
 		fmt.Fprintln(l, "written")
 		synctest.Wait()
 		if err := l.Err(); err != nil {
-			t.Errorf("there is room again, and it says %v", err)
+			t.Errorf("the error persists although writing is possible again: %v", err)
 		}
 	})
 }

@@ -83,7 +83,7 @@ func TestNothingIsLostOfABrokenMessage(t *testing.T) {
 			"multipart multipart/mixed\n  leaf text/plain: \"x\"\n  leaf text/plain: \"y\"\n", PartAfterClose},
 		{"an inner part without end", head + "--a\nContent-Type: multipart/mixed; boundary=b\n\n--b\n\nx\n--a\n\ny\n--a--",
 			"multipart multipart/mixed\n  multipart multipart/mixed\n    leaf text/plain: \"x\"\n  leaf text/plain: \"y\"\n", NoCloseDelimiter},
-		{"a letter outside of all parts", head + "--a\n\nx\n--a--\n" + strings.Repeat("you won ", 300),
+		{"text outside of all parts", head + "--a\n\nx\n--a--\n" + strings.Repeat("you won ", 300),
 			"multipart multipart/mixed\n  leaf text/plain: \"x\"\n  outside text/plain: \"" + strings.Repeat("you won ", 300) + "\"\n", OutsideText},
 		{"no boundary stated", "Content-Type: multipart/mixed\n\n--x\nContent-Type: text/html\n\ny\n--x--",
 			"multipart multipart/mixed\n  leaf text/html: \"y\"\n", NoBoundary},

@@ -88,7 +88,7 @@ func FuzzTLSA(f *testing.F) {
 	f.Fuzz(func(t *testing.T, usage, selector, matching uint8, data []byte) {
 		p := FromTLSA("mx.example.com", []host.TLSA{{Usage: usage, Selector: selector, Matching: matching, Data: data}}, nil)
 		if failure := p.Verify(chain, nil, now); failure == nil && len(p.TLSA) > 0 && !matchesCert(p.TLSA[0], chain[0]) && !matchesCert(p.TLSA[0], a.cert) {
-			t.Fatalf("%d %d %d %x lets anybody in", usage, selector, matching, data)
+			t.Fatalf("TLSA record %d %d %d %x accepts a certificate that it does not match", usage, selector, matching, data)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func (f hungFS) List(string) ([]string, error)             { return nil, f.wait(
 func (f hungFS) Remove(string) error                       { return f.wait() }
 func (f hungFS) OpenRegular(string) (io.ReadCloser, error) { return nil, f.wait() }
 
-func TestAHungDirectoryBlocksNobody(t *testing.T) {
+func TestAHungDirectoryBlocksNoCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsys := hungFS{release: make(chan struct{})}
 		d := newDirStore(fsys, "/repo", MailDisk{})

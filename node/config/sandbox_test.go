@@ -21,7 +21,7 @@ func TestEveryFileKeyHasAPathTag(t *testing.T) {
 			case k.element != nil:
 				check(k.element)
 			case k.access != "" && (!isString || !slices.Contains([]PathAccess{AccessRead, AccessWrite, AccessDropDir, accessNone}, k.access)):
-				t.Errorf("%s has path:%q; only texts have that tag, and it is read, write, drop or no", k.path, k.access)
+				t.Errorf("%s has path:%q; only strings have that tag, and it is read, write, drop or no", k.path, k.access)
 			case k.access == "" && isString && (byName.MatchString(k.path) || byDoc.MatchString(k.doc)):
 				t.Errorf(`%s seems to name a file, which a confined node would not see: give it path:"read", "write" or "drop", or else "no"`, k.path)
 			}

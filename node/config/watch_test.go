@@ -77,7 +77,7 @@ func (w *watchFixture) expect(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
 	if fmt.Sprint(w.changes) != fmt.Sprint(want) {
-		w.t.Errorf("told %q, want %q\nlog:\n%s", w.changes, want, w.log.String())
+		w.t.Errorf("changes = %q, want %q\nlog:\n%s", w.changes, want, w.log.String())
 	}
 	w.changes = nil
 }
@@ -137,7 +137,7 @@ func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 		w.waitDebounce()
 		w.expect("[spool.retry_interval] []")
 		if got := w.watcher.Warnings(); strings.Contains(strings.Join(got, " "), "is empty") {
-			t.Errorf("still told: %q", got)
+			t.Errorf("the warning is still reported: %q", got)
 		}
 	})
 }

@@ -162,7 +162,7 @@ func TestAModemHasAllTheTimeItNeeds(t *testing.T) {
 		c, text, start := s.login("INBOX"), largeMessage(800_000), time.Now()
 		c.appendMessage("INBOX", text)
 		if c.want("FETCH 1 BODY[]", text, "a OK"); time.Since(start) < 2*imap.ReadTimeout {
-			t.Errorf("the line is too fast to tell: %v", time.Since(start))
+			t.Errorf("the transfer was too fast to test the timeout: %v", time.Since(start))
 		}
 	})
 }

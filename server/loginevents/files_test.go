@@ -75,7 +75,7 @@ func TestDroppedFileIsAppliedAndRemoved(t *testing.T) {
 		f.waitForScan()
 		want := []string{"start jansen 192.0.2.10", "start pietersen", "stop jansen", "stop pietersen"}
 		if got := f.eventSummaries(); !slices.Equal(got, want) {
-			t.Errorf("heard %q, want %q", got, want)
+			t.Errorf("events = %q, want %q", got, want)
 		}
 		if got := f.list(dir); !slices.Equal(got, []string{".hidden.login", "bad", "readme.txt"}) {
 			t.Errorf("left: %q", got)
@@ -97,7 +97,7 @@ func TestALoginFileMayComeFromWindows(t *testing.T) {
 		f.dropFile("3.login", "\"start jansen\" \r\n\u00a0stop jansen\r\n\x1a")
 		f.waitForScan()
 		if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen", "stop jansen", "start jansen", "stop jansen"}) {
-			t.Errorf("heard %q; log: %s", got, f.log)
+			t.Errorf("events = %q; log: %s", got, f.log)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestABadFileIsSetAsideWhole(t *testing.T) {
 			}
 		}
 		if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen"}) {
-			t.Errorf("heard %q", got)
+			t.Errorf("events = %q", got)
 		}
 		if got := f.list(dir); !slices.Equal(got, []string{"bad"}) {
 			t.Errorf("left: %q", got)
@@ -167,7 +167,7 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 	}
 	f.server.readFiles(t.Context(), &fileProgress{})
 	if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen"}) {
-		t.Errorf("heard %q", got)
+		t.Errorf("events = %q", got)
 	}
 	for name, want := range map[string]string{
 		"link.login": "not a regular file", "pipe.login": "not a regular file", "secret.login": "line 2: invalid event", "words.login": "line 1: invalid event",
@@ -221,7 +221,7 @@ func TestAFileWaitsUntilItIsCommittedAndKeepsItsPlace(t *testing.T) {
 		f.waitForScan()
 		want := []string{"start a", "start b", "start b", "start b", "start c", "start d"}
 		if got := f.eventSummaries(); !slices.Equal(got, want) {
-			t.Errorf("heard %q, want %q", got, want)
+			t.Errorf("events = %q, want %q", got, want)
 		}
 		if got := f.list(dir); len(got) != 1 {
 			t.Errorf("left: %q", got)

@@ -51,7 +51,7 @@ func TestEveryAccountingRecordBecomesItsEvent(t *testing.T) {
 			want = append(want, e)
 		}
 		if got := f.recorder.recorded(); !slices.Equal(got, want) {
-			t.Fatalf("heard %+v\nwant %+v", got, want)
+			t.Fatalf("events = %+v\nwant %+v", got, want)
 		}
 		if !strings.Contains(f.log.String(), "event=start outcome=triggered login=jansen source=radius from=127.0.0.1:4000 address=192.0.2.10") {
 			t.Errorf("log: %s", f.log)
@@ -107,7 +107,7 @@ func TestARetransmissionIsNotAppliedTwice(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if n := len(f.recorder.recorded()); n != 2 {
-			t.Fatalf("after the memory has gone it is the directory's to tell: %d", n)
+			t.Fatalf("%d events after the cached reply expired, want 2; the directory detects such duplicates", n)
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestUselessPacketsAreDroppedAndCounted(t *testing.T) {
 			}
 		}
 		if len(f.recorder.recorded()) != 0 || strings.Contains(f.log.String(), DefaultSecret) || strings.Contains(f.log.String(), "verborgen") {
-			t.Errorf("heard %v; log %s", f.recorder.recorded(), f.log)
+			t.Errorf("events = %v; log %s", f.recorder.recorded(), f.log)
 		}
 		if n := strings.Count(f.log.String(), "reason=malformed"); n != 1 {
 			t.Errorf("%d lines for one reason in one moment", n)
@@ -374,7 +374,7 @@ func TestAClockThatWasNotSetHidesNoLogin(t *testing.T) {
 		sendAt(time.Unix(86460, 0), time.Minute) // a retransmission
 		events := f.recorder.recorded()
 		if len(events) != 3 || events[0].At != mail.At(slow) || events[1].At.Sub(events[0].At) < 48*time.Hour || events[2].At != events[1].At {
-			t.Errorf("heard %+v", events)
+			t.Errorf("events = %+v", events)
 		}
 	})
 }

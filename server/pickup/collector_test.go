@@ -187,7 +187,7 @@ func TestAMessageIsTakenOnceWhateverFails(t *testing.T) {
 	var err error
 	for name := range (relay.Reader{R: f.db}).PickedUpFiles("n1", &err) {
 		if name != "b.mail" {
-			t.Errorf("the row of %s still stands", name)
+			t.Errorf("the record of %s still exists", name)
 		}
 	}
 }
@@ -208,7 +208,7 @@ func TestMessageIsNormalized(t *testing.T) {
 			t.Errorf("there is no %q in %q", field, data)
 		}
 		if name, _, _ := strings.Cut(field, ":"); strings.Count(data, name+":") != 1 {
-			t.Errorf("%q does not stand once in %q", name, data)
+			t.Errorf("header %q must occur exactly once in %q", name, data)
 		}
 	}
 	e := f.stored[0].Enqueue
@@ -218,7 +218,7 @@ func TestMessageIsNormalized(t *testing.T) {
 }
 
 // On a new installation, cron sends mail to root before a postmaster address is configured.
-func TestMailForRootIsKeptThoughNobodyReadsIt(t *testing.T) {
+func TestMailForRootIsKeptWithoutAPostmaster(t *testing.T) {
 	f := newFixture(t, Config{})
 	f.postmaster = ""
 	f.drop("a", "cron: no such file", "root")

@@ -116,7 +116,7 @@ func (c *client) expect(want string) string {
 	c.server.t.Helper()
 	line, err := c.r.ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, want) || !strings.HasSuffix(line, "\r\n") {
-		c.server.t.Fatalf("heard %q, %v; want %q", line, err, want)
+		c.server.t.Fatalf("received %q, %v; want %q", line, err, want)
 	}
 	return strings.TrimSuffix(line, "\r\n")
 }
@@ -142,6 +142,6 @@ func (c *client) cmdMultiline(command string) string {
 func (c *client) expectClosed() {
 	c.server.t.Helper()
 	if rest, _ := io.ReadAll(c.r); len(rest) > 0 {
-		c.server.t.Errorf("heard %q before the end", rest)
+		c.server.t.Errorf("received %q before the connection closed", rest)
 	}
 }

@@ -124,7 +124,7 @@ func TestInvalidCommandsDisconnect(t *testing.T) {
 		}
 		start := time.Now()
 		if s.connect().expectClosed(); time.Since(start) > 2*time.Minute {
-			t.Errorf("who says nothing stayed for %s", time.Since(start))
+			t.Errorf("a silent client stayed connected for %s", time.Since(start))
 		}
 		s.Enqueue(mailboxQueue, message("one"), "jansen@example.net")
 		c = s.login()
@@ -149,7 +149,7 @@ func TestOnlyUnauthenticatedClientsAreEvicted(t *testing.T) {
 	})
 }
 
-func TestBehindALoadBalancerTheClientIsWhoItSays(t *testing.T) {
+func TestProxyHeaderSetsTheClientAddress(t *testing.T) {
 	withServer(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(s *testServer) {
 		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR login requires encryption", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK send password", "": ""} {
 			c := s.Dial(s.Service.POP3(), false)

@@ -89,7 +89,7 @@ func TestLaggingNodeDoesNotRejectNewRelayClient(t *testing.T) {
 		{"it catches up", "localhost:0", false, nil, "250", "250"},
 		{"it is cut off", "localhost:0", false, errors.New("no majority"), "451 4.3.0", "503"},
 		{"it knows no accounts", "localhost:0", true, nil, "451 4.3.0", "503"},
-		{"strangers come there as well", mxAddr, false, nil, "250", "451 4.3.0"},
+		{"the listener also serves unauthenticated clients", mxAddr, false, nil, "250", "451 4.3.0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t)

@@ -20,7 +20,7 @@ func TestAnotherClientIsUnderstood(t *testing.T) {
 		}
 	}
 	if ok, _ := c.Extension("DSN"); ok {
-		t.Error("strangers are offered notifications of success")
+		t.Error("DSN is offered to unauthenticated clients")
 	}
 	const body = "Subject: x\r\n\r\n.dot\r\n..\r\n"
 	check(t, c.SendMail("a@world.example", []string{customerRcpt, "b@piet.example"}, strings.NewReader(body)))

@@ -107,7 +107,7 @@ func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 			}
 			c := got.copies[i]
 			if c.Expires != 7 || c.QuarantineLimit != 8 {
-				t.Errorf("%s: a copy stays until %d in a room of %d", tt.verdicts, c.Expires, c.QuarantineLimit)
+				t.Errorf("%s: the copy has expiry %d and quarantine limit %d", tt.verdicts, c.Expires, c.QuarantineLimit)
 			}
 			parts = append(parts, fmt.Sprintf("%s:%s %s", target.Queue, strings.Join(to, ","), strings.TrimSuffix(strings.TrimPrefix(c.PrependHeaders, "X-Said: "), "\r\n")))
 		}

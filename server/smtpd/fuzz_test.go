@@ -32,7 +32,7 @@ func FuzzSession(f *testing.F) {
 			output, _ := io.ReadAll(clientConn)
 			client.Wait()
 			if len(output) < 4 || string(output[:4]) != "220 " {
-				t.Errorf("heard %q", output)
+				t.Errorf("received %q", output)
 			}
 			fx.wantClean()
 		})

@@ -79,6 +79,6 @@ func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 	fmt.Fprint(c.Conn, "Subject: invoice\r\n\r\nhalf of")
 	c.Close()
 	if a := <-attempts; a.Login != "jansen" || a.Verdict != history.Defer || a.Reply != "" || !strings.Contains(a.Reason, "before the end of the message") || len(a.To) != 1 {
-		t.Errorf("one that broke off: %+v", a)
+		t.Errorf("aborted transaction: %+v", a)
 	}
 }

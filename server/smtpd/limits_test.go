@@ -172,7 +172,7 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 					t.Errorf("ended after %s", d)
 				}
 				if !strings.HasSuffix(output.String(), "421 4.4.2 timeout; closing the connection\r\n") {
-					t.Errorf("heard %q", output.String())
+					t.Errorf("received %q", output.String())
 				}
 				synctest.Wait()
 				time.Sleep(time.Minute)
@@ -234,7 +234,7 @@ func TestProxyHeaderGivesTheTrueClient(t *testing.T) {
 	}
 }
 
-func TestProxyHeaderIsRequiredOfProxiesAndOfNobodyElse(t *testing.T) {
+func TestProxyHeaderIsRequiredOnlyOfProxies(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.Proxies = []string{"127.0.0.1"}
 	f.serve()

@@ -71,7 +71,7 @@ func TestScanHeadersArePrepended(t *testing.T) {
 			mx.sendBDAT(body)
 			mx.want("250 2.0.0 queued")
 			if m := f.stored(); len(m) != 2 || !strings.HasPrefix(m[1].Body, "Received: from client.example") {
-				t.Error("the edge has added something")
+				t.Error("the MX listener must store the message with nothing before its Received header")
 			}
 			c.cmd("QUIT", "221")
 			mx.cmd("QUIT", "221")

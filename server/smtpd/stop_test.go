@@ -78,7 +78,7 @@ func TestEnqueueOutlivesItsClientButNotItsTimeout(t *testing.T) {
 		}()
 		output := <-done
 		if !strings.Contains(output, "<CR><LF>.<CR><LF>\r\n451 4.3.0") {
-			t.Errorf("heard %q", output)
+			t.Errorf("received %q", output)
 		}
 		if time.Since(start) != time.Minute {
 			t.Error("the session ended early")

@@ -35,7 +35,7 @@ func TestWhatIsSubmittedPassesTheRelay(t *testing.T) {
 	}
 	f.serve()
 	if _, err := srv.Submit("jansen", clientIP, "a@bakker.example", []mail.Address{"b@world.example"}, bytes.NewReader(data), int64(len(data))); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), "554 5.7.1 not you") {
-		t.Errorf("who may not: %v", err)
+		t.Errorf("unauthorized sender address: %v", err)
 	}
 	_, err := srv.Submit("bakker", clientIP, "a@bakker.example", []mail.Address{"b@world.example", "c@world.example"}, bytes.NewReader(data), int64(len(data)))
 	if mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), "to: c@world.example: 452") || len(f.stored()) != 0 {

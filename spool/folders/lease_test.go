@@ -80,7 +80,7 @@ func TestLeaseOfEndedSessionIsReplaced(t *testing.T) {
 	f := newFixture(t)
 	lease := f.acquire("node1")
 	if got := mustApply(f, folders.AcquireLease{Login: login, Node: "node1", StaleSession: lease.Session}.Apply); !got.Granted || got.Lease.Session == lease.Session {
-		t.Errorf("Borrow = %+v, want a new session", got)
+		t.Errorf("AcquireLease = %+v, want a new session", got)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestLeaseStopsRunningPush(t *testing.T) {
 	claim := f.startPush()
 	got := f.tryAcquire("node1")
 	if !got.Granted || !got.Delivering || !f.hasEffect(spool.EffectStop) {
-		t.Errorf("Borrow = %+v, effects %+v; want Granted, Pushing and a stop request", got, f.effects)
+		t.Errorf("AcquireLease = %+v, effects %+v; want Granted, Delivering and a stop request", got, f.effects)
 	}
 	if !f.renew(got.Lease, 0).Delivering {
 		t.Error("Renew does not report the running push")

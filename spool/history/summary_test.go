@@ -98,7 +98,7 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 	f.recordArrival(newAttempt("s7", "b"))
 	keys := f.summaryKeys()
 	if len(keys) < 3 || len(keys) >= first {
-		t.Fatalf("there were %d sheets, and after an expiry %d", first, len(keys))
+		t.Fatalf("there were %d summaries, and after an expiry %d", first, len(keys))
 	}
 	f.apply(func(w *Writer) error { // damage one summary
 		v, err := w.Tx.Get(keys[1])
@@ -145,7 +145,7 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 	for _, a := range results {
 		want := f.searchPaged(a.Query, a.limit)
 		if total += len(want); fmt.Sprint(a.found) != fmt.Sprint(want) {
-			t.Errorf("%+v in pages of %d finds %d with sheets, and %d without", a.Query, a.limit, len(a.found), len(want))
+			t.Errorf("%+v in pages of %d finds %d with summaries, and %d without", a.Query, a.limit, len(a.found), len(want))
 		}
 	}
 	if total < 10_000 {
@@ -213,7 +213,7 @@ func TestSummaryCostIsBounded(t *testing.T) {
 	var tx faultyTx
 	f.triggerSummary(&tx, "a", "ab", "b", "c", "d", "large")
 	if after := len(f.summaryKeys()); tx.scans != 1 || after != before+1 {
-		t.Errorf("a message for six customers looks at the attempts %d times, and of %d sheets makes %d", tx.scans, before, after)
+		t.Errorf("a message for six customers scans the attempts %d times, and %d summaries become %d", tx.scans, before, after)
 	}
 	a := newAttempt("s1", "large")
 	for len(a.To) < 1000 {

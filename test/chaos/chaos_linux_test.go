@@ -109,5 +109,5 @@ func (fx *fixture) audit() {
 	for _, f := range fx.faults {
 		kinds[f.kind]++
 	}
-	fx.logf("seed %d: %s; %d faults %v; %d logins told, %d unheard", harness.Seed(), a, len(fx.faults), kinds, fx.logins.Load(), fx.failedLogins.Load())
+	fx.logf("seed %d: %s; %d faults %v; %d logins reported, %d failed", harness.Seed(), a, len(fx.faults), kinds, fx.logins.Load(), fx.failedLogins.Load())
 }

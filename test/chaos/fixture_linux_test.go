@@ -159,7 +159,7 @@ func (fx *fixture) reportProgress() {
 		case <-time.After(interval):
 		}
 		acked := fx.ledger.Acked()
-		fx.logf("%d acknowledged (%.0f/s), %d copies arrived, %d logins (%d unheard)", acked, float64(acked-prev)/interval.Seconds(), fx.ledger.Delivered(), fx.logins.Load(), fx.failedLogins.Load())
+		fx.logf("%d acknowledged (%.0f/s), %d copies arrived, %d logins (%d failed)", acked, float64(acked-prev)/interval.Seconds(), fx.ledger.Delivered(), fx.logins.Load(), fx.failedLogins.Load())
 		prev = acked
 	}
 }

@@ -217,7 +217,7 @@ func damageCases() []damageCase {
 			end := (len(used) + 7) / 8 * 8 // the checksum that ends a batch may end with zeros
 			editFile(t, newestSegment(t, dir), func(b []byte) []byte { return append(b[:end], used[32:5000]...) })
 		}},
-		{"a flipped byte in a part of the log that is in the database, but for the letters' texts", startsDamaged, func(t testing.TB, f *fixture, dir string) {
+		{"a flipped byte in a part of the log that is in the database, except for the message bodies", startsDamaged, func(t testing.TB, f *fixture, dir string) {
 			editFile(t, newestSegment(t, dir), flipBit(f.flushedLen/2))
 		}},
 		{"a flipped byte in a part of the log that is not", refusesToStart, func(t testing.TB, f *fixture, dir string) {

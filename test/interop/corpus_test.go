@@ -189,7 +189,7 @@ func relayCorpus(t *testing.T, routes map[string]string, delivered func(local st
 func checkDelivered(t *testing.T, label, local string, delivered func(string) []string, want []byte) {
 	t.Helper()
 	var got []string
-	harness.Until(t, label+" is in its box", func() bool { got = delivered(local); return len(got) > 0 })
+	harness.Until(t, label+" is in its mailbox", func() bool { got = delivered(local); return len(got) > 0 })
 	if len(got) != 1 {
 		t.Errorf("%s came %d times", label, len(got))
 	}

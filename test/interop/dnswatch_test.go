@@ -142,7 +142,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 
-	harness.Until(t, "the world's answer is on record", func() bool { // otherwise the notification would be resent after the kill
+	harness.Until(t, "the remote server's reply is recorded", func() bool { // otherwise the notification would be resent after the kill
 		for range s.API.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
 			return false
 		}

@@ -376,6 +376,6 @@ func TestExcessConnectionsGet421(t *testing.T) {
 	for _, conn := range conns {
 		conn.expect("221", "QUIT")
 	}
-	harness.Until(t, "there is room again", func() bool { return strings.HasPrefix(dial(t, s.SMTP()).readReply(), "220 ") })
+	harness.Until(t, "the server accepts connections again", func() bool { return strings.HasPrefix(dial(t, s.SMTP()).readReply(), "220 ") })
 	s.checkHealthy()
 }

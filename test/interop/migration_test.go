@@ -56,7 +56,7 @@ func TestDomainMigratesWithRecommendedSettings(t *testing.T) {
 	main = strings.ReplaceAll(main, "reject_unauth_destination, check_client_access cidr:"+p.dir+"/etc/bsmtp_clients.cidr\n",
 		"reject_unauth_destination, check_client_access cidr:"+p.dir+"/etc/bsmtp_clients.cidr, check_client_access inline:{"+sourceIP+"=REJECT}\n")
 	if !strings.Contains(main, "=REJECT}") {
-		t.Fatalf("the block list stands nowhere:\n%s", main)
+		t.Fatalf("the block list is missing:\n%s", main)
 	}
 	writeFile(t, p.dir+"/etc/main.cf", main)
 	p.start()

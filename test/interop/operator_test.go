@@ -107,7 +107,7 @@ func TestOperatorManagesQueue(t *testing.T) {
 	// A message that the operator bounces produces a DSN to its sender.
 	s.expectCLI(0, "1 message bounced", "queue", "bounce", "--recipient", "info4@jansen.example")
 	if got := string(dest.next().Body); !strings.Contains(got, "info4@jansen.example") || !strings.Contains(got, "Action: failed") {
-		t.Errorf("pietersen was not told: %s", got)
+		t.Errorf("pietersen did not get the bounce: %s", got)
 	}
 
 	s.WaitEmpty("pietersen")

@@ -75,7 +75,7 @@ func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
 	}
 	history := s.CLI("history", "show", ids[0])
 	if !strings.Contains(history, "released") || !strings.Contains(history, "forwarded as message ") {
-		t.Errorf("the history tells\n%s", history)
+		t.Errorf("the history is\n%s", history)
 	}
 	if found := s.CLI("history", "show", ids[0], "-o", "json"); !strings.Contains(found, `"state":"delivered"`) {
 		t.Errorf("it still waits:\n%s", found)

@@ -49,7 +49,7 @@ func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	s.WaitEmpty("jansen")
 	s.expectReply("early@jansen.example", "250 ")
 	s.WaitEmpty("jansen")
-	harness.Until(t, "the push has taught who does not exist", func() bool {
+	harness.Until(t, "the push has recorded the unknown recipient", func() bool {
 		return strings.Contains(s.CLI("recipients", "show", "early@jansen.example"), "no, mail is rejected")
 	})
 	s.expectReply("early@jansen.example", "550 5.1.1 ")

@@ -24,7 +24,7 @@ func (s *server) swaks(args ...string) harness.Result {
 func expectSwaksReply(t *testing.T, r harness.Result, want string) {
 	t.Helper()
 	if !strings.Contains(r.Stdout, want) {
-		t.Errorf("swaks was not told %q:\n%s%s", want, r.Stdout, r.Stderr)
+		t.Errorf("swaks did not receive %q:\n%s%s", want, r.Stdout, r.Stderr)
 	}
 }
 

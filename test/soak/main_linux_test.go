@@ -16,7 +16,7 @@ var (
 	minutes     = flag.Float64("minutes", 1.2, "how long the week takes")
 	rate        = flag.Float64("rate", 8, "messages in a second of a busy hour")
 	interactive = flag.Bool("stay", false, "go on after the week, until Ctrl-C, so that one can log in and look")
-	portalAddr  = flag.String("pages", "127.0.0.1:8027", "with -stay: IP:PORT of the pages and the API; the next two ports are for SMTP")
+	portalAddr  = flag.String("pages", "127.0.0.1:8027", "with -stay: IP:PORT of the portal and the API; the next two ports are for SMTP")
 	reportFile  = flag.String("report", "", "file that gets the page about the week")
 )
 

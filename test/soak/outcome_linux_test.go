@@ -44,7 +44,7 @@ func checkOutcome(e *entry, outcome, state string) string {
 	label := fmt.Sprintf("message %d (%s, %s) from %s to %s", e.n, e.kind.name, e.id, e.from, e.to)
 	switch {
 	case outcome == outcomeMissing:
-		return fmt.Sprintf("%s was taken, and nobody knows of it; the history says %q", label, state)
+		return fmt.Sprintf("%s was accepted, but is missing; the history says %q", label, state)
 	case e.changed && e.customer.serverKind != "old":
 		return label + " was changed on its way"
 	case e.kind.mustBlock && outcome == outcomeDelivered && !e.customer.unfiltered:

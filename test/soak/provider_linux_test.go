@@ -110,7 +110,7 @@ func newProvider(t testing.TB, clock scaledClock) (*provider, error) {
 		name string
 		fn   func() error
 	}{
-		{"a name server", pr.startDNS}, {"three nodes", pr.startCluster}, {"the world's servers", pr.startRemoteServers}, {"thirty customers", pr.addCustomers},
+		{"a name server", pr.startDNS}, {"three nodes", pr.startCluster}, {"the remote servers", pr.startRemoteServers}, {"thirty customers", pr.addCustomers},
 		{"Rspamd and clamd", pr.startScanners}, {"FreeRADIUS", pr.startRadius},
 	} {
 		start := time.Now()
@@ -135,7 +135,7 @@ func (pr *provider) startDNS() error {
 		return err
 	}
 	if err := unix.Mount(file, "/etc/resolv.conf", "", unix.MS_BIND, ""); err != nil {
-		return fmt.Errorf("a resolv.conf of the box's own: %w", err)
+		return fmt.Errorf("mount a private resolv.conf: %w", err)
 	}
 	records := [][3]string{{"lijnwerk.example", "TXT", `"v=spf1 include:_spf.lijnwerk.example -all"`}, {"_spf.lijnwerk.example", "TXT", `"v=spf1 ip4:10.77.0.0/24 -all"`}}
 	for n := 1; n <= 3; n++ {

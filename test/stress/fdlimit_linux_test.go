@@ -52,7 +52,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	if used, elapsed := s.cpuTime()-cpu, time.Since(start); used > elapsed*8/10 {
 		t.Errorf("with all connections taken it spends %s of %s", used, elapsed)
 	}
-	waitForMoreAcks(t, ledger, 20, "by those who are connected")
+	waitForMoreAcks(t, ledger, 20, "on existing connections")
 	for _, c := range conns {
 		c.Close()
 	}

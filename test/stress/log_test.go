@@ -41,7 +41,7 @@ func TestServerSurvivesClosedLogPipe(t *testing.T) {
 		status, err := s.API.Status(context.Background())
 		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "this node is dropping log messages") })
 	}
-	harness.Until(t, "the status tells that the log is lost", hasWarning)
+	harness.Until(t, "the status reports that log output is lost", hasWarning)
 	s.Process().Signal(syscall.SIGINT)
 	if code := s.Wait(); code != 0 {
 		t.Errorf("exit code %d, want 0", code)

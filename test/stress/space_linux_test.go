@@ -165,7 +165,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	harness.Drain(t, func() {}, s.Server) // no explicit retries; the load is stopped because each delivery frees space for more mail
 	d.clear()
 	load.Start(6)
-	waitForMoreAcks(t, ledger, 100, "when there is room again")
+	waitForMoreAcks(t, ledger, 100, "when there is free space again")
 
 	d.fillBytes(8 << 20)
 	before = ledger.ReplyCount("421 4.3.2")
@@ -176,7 +176,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	s.Kill()
 	s.Start()
 	d.clear()
-	waitForMoreAcks(t, ledger, 100, "when there is room again")
+	waitForMoreAcks(t, ledger, 100, "when there is free space again")
 	load.Stop()
 	s.drain()
 	s.Stop()
@@ -200,7 +200,7 @@ func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 	stop := s.supervise()
 	short := []int{0, 1, 4} // one round of each kind
 	for _, round := range tier.Pick(short, short, []int{0, 1, 2, 3, 4, 5}) {
-		waitForMoreAcks(t, ledger, 50, "with room")
+		waitForMoreAcks(t, ledger, 50, "with free space")
 		leave := int64(0) // no free blocks, so the Raft log may be unable to finish a write
 		if round%2 == 1 {
 			leave = int64(r.IntN(10 << 20)) // space for a few more log segments, which mail fills
@@ -222,9 +222,9 @@ func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 		t.Logf("round %d: %d acknowledged, %v", round, ledger.Acked(), ledger.Replies())
 		d.clear()
 		d.grow(fmt.Sprintf("%dm", 300+100*round)) // most of the space is used by mail
-		waitForMoreAcks(t, ledger, 20, "when there is room again")
+		waitForMoreAcks(t, ledger, 20, "when there is free space again")
 		if round <= 3 && !proc.Alive() {
-			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, proc.Log.Tail(20))
+			t.Errorf("round %d: the server exited instead of waiting for free space:\n%s", round, proc.Log.Tail(20))
 		}
 		for _, c := range customers {
 			c.Stop(true)

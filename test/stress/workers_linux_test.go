@@ -62,7 +62,7 @@ func TestAttachmentWorkersExitWithServer(t *testing.T) {
 		c.Close()
 		workers := workerPIDs(s.Process().PID())
 		if len(workers) == 0 { // there may be two, if the first was still starting when the message arrived
-			t.Fatalf("no process looks into files:\n%s", s.Log().Tail(20))
+			t.Fatalf("no attachment worker is running:\n%s", s.Log().Tail(20))
 		}
 		stop()
 		harness.Until(t, "they have gone", func() bool { return len(runningWorkers(workers)) == 0 })

@@ -90,7 +90,7 @@ func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	tc.waitHealthy(t)
 	for _, s := range tc {
 		if err := checkSession(s, "jansen"); mail.KindOf(err) != mail.Denied {
-			t.Errorf("%s lets jansen in, who has left: %v", s.Name(), err)
+			t.Errorf("%s accepts the session of jansen after logout: %v", s.Name(), err)
 		}
 		if err := checkSession(s, "marloes"); err != nil {
 			t.Errorf("%s has forgotten marloes: %v", s.Name(), err)

@@ -117,7 +117,7 @@ func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
 		t.Errorf("a second time: %v, %v", p, err)
 	}
 	if text := fmt.Sprintf("%v %+v %s", c, c, c); strings.Contains(text, idp.Secret) {
-		t.Errorf("the settings tell their secret: %s", text)
+		t.Errorf("the formatted settings expose the secret: %s", text)
 	}
 	idp.Close()
 	i.SetConfig(Config{Issuer: "http://127.0.0.1:1"})

@@ -299,7 +299,7 @@ func TestPendingLoginsDoNotEvictSessions(t *testing.T) {
 		fx.wantKind(err, 0)
 	}
 	if s, err := (Reader{fx.tx}).Session(active); s == nil || err != nil || fx.countSessions("") != MaxSessions {
-		t.Errorf("her session is %v, %v, and there are %d", s, err, fx.countSessions(""))
+		t.Errorf("the active session is %v, %v, and there are %d sessions", s, err, fx.countSessions(""))
 	}
 }
 
@@ -320,7 +320,7 @@ func TestRecordsAndCommandsRedactSecrets(t *testing.T) {
 	for _, v := range []any{PutTOTP{Principal: "person/a", Secret: secret}, TOTP{Secret: secret}, &TOTP{Secret: secret},
 		Put{Name: "a", Hash: hash}, User{Name: "a", Hash: hash}} {
 		if text := fmt.Sprintf("%v %+v %#v %s", v, v, v, v); strings.Contains(text, secret) || strings.Contains(text, hash) {
-			t.Errorf("%T tells %s", v, text)
+			t.Errorf("formatting %T exposes a secret: %s", v, text)
 		}
 	}
 }

@@ -355,7 +355,7 @@ func TestUnresponsiveWebhooksDoNotDelayOthers(t *testing.T) {
 		time.Sleep(2*requestTimeout + time.Second) // each dead webhook has failed once and is being retried
 		f.publish("anna", events.Accepted, "1")
 		if _, bodies := f.receivedAfter(0, "anna"); bodies != "accepted1" {
-			t.Errorf("she has got %q", bodies)
+			t.Errorf("anna's webhook received %q", bodies)
 		}
 		if h := f.readHook(events.HookID{Login: "dead0", Number: 1}); h.LastAttempt.Response != "no response within 10 seconds" {
 			t.Errorf("%+v", h.LastAttempt)

@@ -140,7 +140,7 @@ func TestIncompleteAccountFurtherDownTheChainGetsTheFirstCopy(t *testing.T) {
 	})
 }
 
-func TestEarlierMailOfAUserGoesToNobodyElse(t *testing.T) {
+func TestEarlierMailOfAUserGoesToNoOtherUser(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		r := Receiver{Moves: move.Reader{R: f.destination.db}}
 		m := &move.Message{Key: move.MessageKey{Queue: "mailbox/purged"}, Mailbox: "purged"}

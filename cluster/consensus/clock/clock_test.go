@@ -52,7 +52,7 @@ func TestCorrectedWallClockJumpIsIgnored(t *testing.T) {
 		w.setSkew(0)
 		wantAhead(t, c, 0)
 		if n := strings.Count(log.String(), "wall clock jump"); n != 1 {
-			t.Errorf("told %d times: %s", n, log)
+			t.Errorf("the clock jump was logged %d times, want 1: %s", n, log)
 		}
 		w.setSkew(7 * 24 * time.Hour) // restarts the confirmation delay
 		wantAhead(t, c, 0)
@@ -75,7 +75,7 @@ func TestPersistentJumpIsAccepted(t *testing.T) {
 		}
 		wantAhead(t, c, 24*time.Hour-time.Minute)
 		if n := strings.Count(log.String(), "ahead of the wall clock"); n != 2 {
-			t.Errorf("told %d times in an hour: %s", n, log)
+			t.Errorf("logged %d times in an hour, want 2: %s", n, log)
 		}
 		time.Sleep(64 * 24 * time.Hour)
 		wantAhead(t, c, 0)

@@ -164,7 +164,7 @@ func TestAFileIsRewrittenWhileItIsReadAndWritten(t *testing.T) {
 		must(t, errors.Join(err, w.Sync()))
 		synced += plaintext
 		if got, err := io.ReadAll(r); string(got) != plaintext || err != nil {
-			t.Errorf("who has it open reads on in the old file: %q, %v", got, err)
+			t.Errorf("an open reader must keep reading the old file: %q, %v", got, err)
 		}
 		if old, _ := fsys.StaleFiles("/"); len(old) > 0 || strings.Contains(readFile(t, mem, "/list"), "Jansen") != (keys.Current() == 0) {
 			t.Errorf("under data key %d old are %v", keys.Current(), old)

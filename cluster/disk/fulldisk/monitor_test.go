@@ -59,6 +59,6 @@ func TestMailIsRefusedWhileSpaceIsShortAndTakenAgainAfter(t *testing.T) {
 		}
 	}
 	if len(changes) != 3 {
-		t.Errorf("told of changes %v, want low, out, enough", changes)
+		t.Errorf("reported changes %v, want low, out, enough", changes)
 	}
 }

@@ -208,7 +208,7 @@ func TestALostAnswerCostsNoToken(t *testing.T) {
 }
 
 // The key is on disk when the request arrives, so the node can retry after any later failure.
-func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
+func TestTheKeyIsDurableBeforeTheJoinRequest(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		var crashed *crashfs.FS
 		f.onRequest = func() { crashed = f.disk.CrashClone(vfs.CrashCloneCfg{}) }
@@ -225,7 +225,7 @@ func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
 	})
 }
 
-func TestADirectoryOfSomebodyElseIsRefused(t *testing.T) {
+func TestForeignDataDirectoryIsRefused(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		if _, err := bootstrap.Init(f.host, "/data", "n2", time.Now()); err != nil {
 			t.Fatal(err)

@@ -258,7 +258,7 @@ func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 	})
 }
 
-func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
+func TestSlowHandshakesDoNotBlockPeers(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a, b := f.start("a", func(_ *node, o *link.Options) { o.MaxHandshakes = 8 }), f.start("b")
 		h, m, _ := f.newMachine()
@@ -332,7 +332,7 @@ func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
 			}
 		}
 		if open != 2 {
-			t.Errorf("a /64 has %d places", open)
+			t.Errorf("a /64 has %d connection slots, want 2", open)
 		}
 	})
 }

@@ -40,7 +40,7 @@ func TestTokensAreBounded(t *testing.T) {
 		t.Error(err)
 	}
 	if all, _ := f.reader().Tokens(); len(all) != 1 {
-		t.Errorf("%d tokens are left of those that have expired", len(all))
+		t.Errorf("%d tokens are left after expiry, want 1", len(all))
 	}
 	f.now = f.now.Add(4 * time.Hour)
 	_, err = f.admit(f.admitCmd("a", "a", more))

@@ -107,7 +107,7 @@ func TestANameBelongsToOneKey(t *testing.T) {
 	_, err := f.admit(other)
 	f.wantError(err, mail.Conflict, "another node has just joined as a")
 	if rec, _, _ := f.reader().Token(token.ID); len(rec.Used) != 1 {
-		t.Error("who was refused has used the token")
+		t.Error("a rejected node consumed a use of the token")
 	}
 	f.wantError(f.put(PutMember{Node: "a", Key: key("key 2"), Address: "evil:1"}), mail.Conflict, "a different key")
 }

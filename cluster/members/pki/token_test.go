@@ -135,7 +135,7 @@ func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
 	_, err = rec.Redeem(tok, true, "beef", "b", Fingerprint{1}, now)
 	wantReason(t, err, BadToken, "for cluster "+cluster+", but this is cluster beef")
 	if err := tok.Check(day0.Add(2 * time.Hour)); err == nil {
-		t.Error("an expired token looks useful")
+		t.Error("an expired token passes Check")
 	}
 }
 

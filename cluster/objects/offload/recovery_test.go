@@ -139,7 +139,7 @@ func TestCopyInAFullStore(t *testing.T) {
 	})
 }
 
-func TestRestartedServerResumesWhenTheStoreHasRoom(t *testing.T) {
+func TestRestartedServerResumesWhenTheStoreHasFreeSpace(t *testing.T) {
 	run(t, func(t *testing.T) {
 		fx, b := newEnabledFixture(t)
 		b.fill()

@@ -13,7 +13,7 @@ func TestAListedAddressIsTakenOutAndComesBack(t *testing.T) {
 		f.advance(16 * time.Minute)
 		f.wantSources("192.0.2.2 192.0.2.3")
 		if len(f.notices) != 1 || !strings.Contains(f.notices[0], "192.0.2.1: listed on DNSBLs: zen.example") {
-			t.Errorf("the operator heard %q", f.notices)
+			t.Errorf("operator notices = %q", f.notices)
 		}
 		f.update(func() { clear(f.lists); f.dnsblDown = true })
 		f.advance(10 * time.Hour)
@@ -26,7 +26,7 @@ func TestAListedAddressIsTakenOutAndComesBack(t *testing.T) {
 		f.update(func() { f.lists["192.0.2.1"] = []string{"zen.example"} })
 		f.advance(16 * time.Minute)
 		if len(f.notices) != 2 {
-			t.Errorf("the second time the operator heard %q", f.notices)
+			t.Errorf("operator notices after the second time = %q", f.notices)
 		}
 	})
 }
@@ -60,7 +60,7 @@ func TestBlockedAddressIsExcludedForADay(t *testing.T) {
 		f.monitor.RecordBlock(netip.MustParseAddr("192.0.2.3"), reason)
 		f.advance(time.Hour)
 		if len(f.notices) != 1 || !strings.Contains(f.notices[0], "S3150") {
-			t.Errorf("the operator heard %q", f.notices)
+			t.Errorf("operator notices = %q", f.notices)
 		}
 		f.advance(24 * time.Hour)
 		f.wantSources("192.0.2.1 192.0.2.2 192.0.2.3")
@@ -88,7 +88,7 @@ func TestDefaultAddressIsCheckedAgainstBlocklists(t *testing.T) {
 		f.monitor.SetConfig(PoolConfig{})
 		f.advance(16 * time.Minute)
 		if len(f.notices) != 1 || !strings.Contains(f.notices[0], "198.51.100.7: listed on DNSBLs: zen.example") || len(f.monitor.Warnings()) != 1 {
-			t.Errorf("the operator heard %q, and reads %q", f.notices, f.monitor.Warnings())
+			t.Errorf("operator notices = %q, warnings = %q", f.notices, f.monitor.Warnings())
 		}
 		f.update(func() { clear(f.lists) })
 		f.advance(8 * time.Hour)

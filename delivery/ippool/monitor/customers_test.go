@@ -74,7 +74,7 @@ func TestCustomerIsNotifiedOnceOfListing(t *testing.T) {
 			time.Sleep(time.Duration(scans) * (customerScanInterval + time.Minute))
 			synctest.Wait()
 			if !slices.Equal(notified, want) {
-				t.Errorf("told %v, want %v", notified, want)
+				t.Errorf("notified %v, want %v", notified, want)
 			}
 		}
 		expect(3, "jansen/198.51.100.2")

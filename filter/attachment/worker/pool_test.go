@@ -79,7 +79,7 @@ func TestErrUnavailableOnlyIfNoWorkerEverStarted(t *testing.T) {
 		}
 	}
 	if n := strings.Count(fx.log.String(), "level=ERROR"); n != 1 {
-		t.Errorf("the log tells it %d times", n)
+		t.Errorf("the error was logged %d times, want 1", n)
 	}
 	fx.start = realStart
 	fx.wantFindings([]string{"endless.zip"}, "endless.zip: cannot be inspected: inspection takes more than 200ms") // the worker exits

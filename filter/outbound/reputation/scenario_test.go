@@ -139,7 +139,7 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 			time.Sleep(time.Hour)
 		}
 		if notices, _ := fx.counts(); notices != 0 {
-			t.Fatalf("people heard of a server that did nothing: %q", fx.notices)
+			t.Fatalf("notices were sent about a well-behaved server: %q", fx.notices)
 		}
 
 		const spam, perSecond = 50_000, 10
@@ -163,7 +163,7 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 			t.Errorf("%d of %d messages of spam have left", sent, spam)
 		}
 		if notices, _ := fx.counts(); notices != 2 || firstNotice > 300 {
-			t.Errorf("people heard %d times, first after %d messages: %q", notices, firstNotice, fx.notices)
+			t.Errorf("%d notices were sent, the first after %d messages: %q", notices, firstNotice, fx.notices)
 		}
 		if !fx.send(friend(3)) {
 			t.Error("a friend of the company gets no mail while its server is suspect")

@@ -121,7 +121,7 @@ func TestHoldRuleCoversUnscannedAndQuarantinedMail(t *testing.T) {
 	e, n := newEnforcer(t, rulebook.Spec{Action: rulebook.Hold, When: rulebook.Conditions{Account: "jansen"}})
 	m := spool.Message{Queue: "account/jansen", To: make([]spool.Recipient, 1)}
 	if !e.BlocksDelivery(&m) {
-		t.Error("it leaves while the queues are looked through")
+		t.Error("delivery is not blocked while the queues are scanned")
 	}
 	if _, _, err := (rulebook.Advance{ID: 1, To: rulebook.StageApplied}).Apply(n.tx, noon); err != nil || e.BlocksDelivery(&m) {
 		t.Error("what is released afterwards does not go:", err)

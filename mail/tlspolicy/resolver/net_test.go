@@ -19,10 +19,12 @@ func (f *fixture) host() host.Host {
 }
 
 // Listen implements host.Net.
-func (f *fixture) Listen(string, string) (net.Listener, error) { panic("nobody comes here") }
+func (f *fixture) Listen(string, string) (net.Listener, error) { panic("unexpected call to Listen") }
 
 // ListenPacket implements host.Net.
-func (f *fixture) ListenPacket(string, string) (net.PacketConn, error) { panic("nobody comes here") }
+func (f *fixture) ListenPacket(string, string) (net.PacketConn, error) {
+	panic("unexpected call to ListenPacket")
+}
 
 // Dial implements host.Net.
 func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string) (net.Conn, error) {
@@ -111,8 +113,8 @@ func (f *fixture) CNAME(_ context.Context, name string) (string, bool, error) {
 type memFS struct{ vfs.FS }
 
 func (memFS) InodesFree(string) (uint64, uint64, error)        { return 0, 0, nil }
-func (memFS) Watch(string) (<-chan struct{}, io.Closer, error) { panic("nobody watches") }
-func (memFS) OpenRegular(string) (io.ReadCloser, error)        { panic("nobody does this") }
-func (memFS) OpenOwned(string) (*host.OwnedFile, error)        { panic("nobody does this") }
-func (memFS) OpenSubdir(string, string) (host.Dir, error)      { panic("nobody does this") }
+func (memFS) Watch(string) (<-chan struct{}, io.Closer, error) { panic("unexpected call") }
+func (memFS) OpenRegular(string) (io.ReadCloser, error)        { panic("unexpected call") }
+func (memFS) OpenOwned(string) (*host.OwnedFile, error)        { panic("unexpected call") }
+func (memFS) OpenSubdir(string, string) (host.Dir, error)      { panic("unexpected call") }
 func (memFS) Chmod(string, uint32) error                       { return nil }

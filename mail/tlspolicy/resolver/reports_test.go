@@ -67,7 +67,7 @@ func TestFailuresAreReportedOnceADay(t *testing.T) {
 		f.addServer("some.example", "mx.some.example", nil)
 		f.expectConnect("some.example", "does not offer STARTTLS")
 		if got := f.takeReports(); len(got) > 0 {
-			t.Fatalf("told before the day was over: %q", got)
+			t.Fatalf("reports were sent before the day was over: %q", got)
 		}
 		time.Sleep(14*time.Hour - time.Minute)
 		f.restart()
@@ -75,11 +75,11 @@ func TestFailuresAreReportedOnceADay(t *testing.T) {
 		got := f.takeReports()
 		if len(got) != 1 || !strings.HasPrefix(got[0], "some.example\n") || !strings.Contains(got[0], `"total-successful-session-count": 1`) ||
 			!strings.Contains(got[0], `"result-type": "starttls-not-supported"`) {
-			t.Fatalf("told %q", got)
+			t.Fatalf("reports = %q", got)
 		}
 		time.Sleep(3 * 24 * time.Hour)
 		if got := f.takeReports(); len(got) > 0 {
-			t.Errorf("told again: %q", got)
+			t.Errorf("reports were sent again: %q", got)
 		}
 	})
 }

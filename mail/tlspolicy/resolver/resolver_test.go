@@ -88,7 +88,7 @@ func TestTLSABaseDomainOfCNAME(t *testing.T) {
 
 const enforcePolicy = "version: STSv1\nmode: enforce\nmx: mx.some.example\nmax_age: 1209600\n"
 
-func TestAPolicyIsObeyedThoughSomebodyTakesItAway(t *testing.T) {
+func TestCachedPolicyIsEnforcedAfterItDisappears(t *testing.T) {
 	runFixture(t, func(t *testing.T, f *fixture) {
 		f.addServer("some.example", "mx.some.example", serverTLS(f.certFor("mx.some.example")))
 		f.publishPolicy("some.example", "1", enforcePolicy)

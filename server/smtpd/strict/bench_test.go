@@ -104,7 +104,7 @@ func sendAll(b *testing.B, addr string, sessions, size int, chunk bool) {
 				for {
 					line, err := r.ReadSlice('\n')
 					if err != nil || line[0] > '3' {
-						b.Errorf("heard %q: %v", line, err)
+						b.Errorf("received %q: %v", line, err)
 						return
 					}
 					if line[3] == ' ' {

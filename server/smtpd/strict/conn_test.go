@@ -27,7 +27,7 @@ func (fx *fixture) expectReplies(t *testing.T, input string, want ...string) {
 			wanted = want[i]
 		}
 		if !strings.HasPrefix(got, wanted) {
-			t.Errorf("%q: heard %q, want %q", input, got, wanted)
+			t.Errorf("%q: received %q, want %q", input, got, wanted)
 		}
 	}
 }
@@ -78,11 +78,11 @@ func TestOneFaultIsNamedWithItsLine(t *testing.T) {
 			concat(helloReply, "250", "250", "354", tt.want, "250", "250", tt.want, "250")...)
 		for _, bad := range fx.rejections {
 			if bad.String() != fx.rejections[0].String() {
-				t.Errorf("told %v", fx.rejections)
+				t.Errorf("rejections = %v", fx.rejections)
 			}
 		}
 		if len(fx.rejections) != 2 || len(fx.messages) > 0 {
-			t.Errorf("told %v, kept %v", fx.rejections, fx.messages)
+			t.Errorf("rejections = %v, messages = %v", fx.rejections, fx.messages)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func TestPanicsEndOneSession(t *testing.T) {
 	x.listener.queue <- New(raw, &x.cfg, &x.pool, panicOnCommand{x})
 	<-raw.done
 	if !strings.HasSuffix(raw.output.String(), "\r\n421 4.3.0 internal server error; try again later\r\n") || len(x.panics) != 1 {
-		t.Errorf("heard %q, panics %v", raw.output.String(), x.panics)
+		t.Errorf("received %q, panics %v", raw.output.String(), x.panics)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestAPanicAmidAMessageKeepsNothingOfIt(t *testing.T) {
 	fx.listener.queue <- New(raw, &fx.cfg, &fx.pool, panicOnReject{fx})
 	<-raw.done
 	if got := replyCodes(raw.output.String()); !slices.Equal(got, []string{"250", "250", "250", "250", "501", "421"}) || len(fx.panics) != 1 {
-		t.Errorf("heard %v, panics %v", got, fx.panics)
+		t.Errorf("reply codes %v, panics %v", got, fx.panics)
 	}
 	if got := fx.bodies(); len(got) > 0 {
 		t.Errorf("kept %q", got)

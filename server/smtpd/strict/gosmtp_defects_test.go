@@ -52,7 +52,7 @@ func TestDefectsOfGoSMTPDoNotReachThrough(t *testing.T) {
 					want, stored = tt.bare, tt.bareStored
 				}
 				if got := replyCodes(fx.play(tt.input)); !slices.Equal(got, want) {
-					t.Errorf("bare %v: heard %v, want %v", bare, got, want)
+					t.Errorf("bare %v: reply codes %v, want %v", bare, got, want)
 				}
 				if got := fx.bodies(); !slices.Equal(got, stored) {
 					t.Errorf("bare %v: kept %q, want %q", bare, got, stored)
@@ -135,7 +135,7 @@ func TestResultsOfOneMessageAnswerForNoOther(t *testing.T) {
 			want[7], want[10] = "554", "250"
 		}
 		if got := replyCodes(fx.play(input)); !slices.Equal(got, want) {
-			t.Errorf("bare %v: heard %v, want %v", bare, got, want)
+			t.Errorf("bare %v: reply codes %v, want %v", bare, got, want)
 		}
 	}
 }
@@ -157,7 +157,7 @@ func TestMessagesCanBeAbortedBetweenChunks(t *testing.T) {
 		input.WriteString("QUIT\r\n")
 		want = append(want, "221")
 		if got := replyCodes(fx.play(input.String())); !slices.Equal(got, want) {
-			t.Errorf("%s: heard %v", verb, got)
+			t.Errorf("%s: reply codes %v", verb, got)
 		}
 		if got := fx.bodies(); !slices.Equal(got, stored) {
 			t.Errorf("%s: kept %q", verb, got)

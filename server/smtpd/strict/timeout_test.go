@@ -51,7 +51,7 @@ func TestSlowClientsAreHungUpOn(t *testing.T) {
 					t.Errorf("ended after %s", d)
 				}
 				if !strings.HasSuffix(string(replies), "421 4.4.2 timeout; closing the connection\r\n") {
-					t.Errorf("heard %q", replies)
+					t.Errorf("received %q", replies)
 				}
 				time.Sleep(time.Minute) // let the client goroutine exit
 			})
@@ -122,7 +122,7 @@ func TestEarlyTalkersAreRefused(t *testing.T) {
 		fx.listener.queue <- c
 		in := io.LimitReader(clientConn, 4)
 		if b, _ := io.ReadAll(in); string(b) != "220 " {
-			t.Errorf("heard %q", b)
+			t.Errorf("received %q", b)
 		}
 		clientConn.Close()
 
@@ -140,7 +140,7 @@ func TestEarlyTalkersAreRefused(t *testing.T) {
 			}
 			go c.Close()
 			if b, _ := io.ReadAll(clientConn); string(b) != "554 5.5.1 protocol error: data sent before the greeting\r\n" {
-				t.Errorf("heard %q", b)
+				t.Errorf("received %q", b)
 			}
 			synctest.Wait()
 		}
@@ -179,12 +179,12 @@ func TestStopWaitsForMessagesAndForNothingElse(t *testing.T) {
 		const bye = "421 4.3.2 this server is shutting down; try again soon\r\n"
 		for range 2 {
 			if h := <-replies; h[0] == "busy" || !strings.HasSuffix(h[1], bye) {
-				t.Errorf("%s heard %q", h[0], h[1])
+				t.Errorf("%s received %q", h[0], h[1])
 			}
 		}
 		io.WriteString(busy, "y\r\n.\r\n")
 		if h := <-replies; !strings.HasSuffix(h[1], "250 2.0.0 OK: queued\r\n"+bye) {
-			t.Errorf("heard %q", h[1])
+			t.Errorf("received %q", h[1])
 		}
 		if got := fx.bodies(); len(got) != 1 || got[0] != "x\r\ny\r\n" {
 			t.Errorf("kept %q", got)
@@ -206,7 +206,7 @@ func TestFinishWaitsForNoMessage(t *testing.T) {
 		start := time.Now()
 		c.Finish()
 		if h := <-replies; !strings.HasSuffix(h, "\r\n421 4.3.2 this server is shutting down; try again soon\r\n") || time.Since(start) > 0 {
-			t.Errorf("heard %q after %s", h, time.Since(start))
+			t.Errorf("received %q after %s", h, time.Since(start))
 		}
 		if got := fx.bodies(); len(got) > 0 {
 			t.Errorf("kept %q", got)

@@ -52,7 +52,7 @@ func (c *testClient) expect(prefix string) string {
 			continue
 		}
 		if got := all.String(); !strings.HasPrefix(got, prefix) || prefix == "" && got != "" {
-			c.t.Fatalf("heard %q (%v), want %q", got, err, prefix)
+			c.t.Fatalf("received %q (%v), want %q", got, err, prefix)
 		}
 		return all.String()
 	}
@@ -130,6 +130,6 @@ func TestAFailedHandshakeEndsTheSession(t *testing.T) {
 	go io.WriteString(c.Conn, "NOOP\r\nMAIL FROM:<>\r\n")
 	rest, _ := io.ReadAll(c.in)
 	if strings.Contains(string(rest), "250") || len(fx.handshakes) != 1 || fx.handshakes[0] == nil {
-		t.Errorf("heard %q, handshakes %v", rest, fx.handshakes)
+		t.Errorf("received %q, handshakes %v", rest, fx.handshakes)
 	}
 }

@@ -86,7 +86,7 @@ left out: swaks: not here
 	}
 	out.Reset()
 	if failed, _ := printTotals(&out, filepath.Join(dir, "none"), steps); !failed {
-		t.Errorf("no results were taken for good ones:\n%s", &out)
+		t.Errorf("missing results were treated as success:\n%s", &out)
 	}
 }
 

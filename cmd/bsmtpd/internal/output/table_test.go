@@ -85,10 +85,10 @@ func TestLongAddressesAreTruncatedOnANarrowScreen(t *testing.T) {
 			}
 		}
 		if !strings.Contains(lines[1], "newsl") || !strings.Contains(lines[1], "mple ") || !strings.Contains(lines[1], rows[0][0]) {
-			t.Errorf("screen of %d: who is that? %s", width, lines[1])
+			t.Errorf("width %d: the row is truncated beyond recognition: %s", width, lines[1])
 		}
 		if cut := strings.Contains(b.String(), "…"); cut != (len(lines) == 4) {
-			t.Errorf("screen of %d: a cut that is not told, or told without one:\n%s", width, &b)
+			t.Errorf("width %d: the truncation note must appear exactly when a cell is truncated:\n%s", width, &b)
 		}
 	}
 }
