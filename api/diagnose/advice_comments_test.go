@@ -15,7 +15,7 @@ func TestDutchAdviceTranslatesOnlyTheCommentsOfSnippets(t *testing.T) {
 	snippets := slices.Concat(topology.Snippets([]netip.Addr{netip.MustParseAddr("192.0.2.1")}), recipientSnippets, junkFolderSnippets, sizeSnippets(1<<20),
 		relayConfig{}.snippets(), relayByIPSnippets, relayByAuthSnippets, odmrSnippets("mx.example:366", "jansen", []string{"jansen.example"}))
 	a := adviceBuilder{replacer: strings.NewReplacer(), out: wire.SetupGuide{Locale: "nl"}}
-	a.addSection("let-in", nil, snippets)
+	a.addSection("allowlist", nil, snippets)
 	english := regexp.MustCompile(`(?i) (the|and|to|for|your|on|by|an|this|these|every|with|when|then) `)
 	for i, dutch := range a.out.Sections[0].Snippets {
 		original := strings.Split(snippets[i].Text, "\n")

@@ -182,7 +182,7 @@ func TestEmptyQueueCausesNoNotice(t *testing.T) {
 func TestEachProblemClassHasAdvice(t *testing.T) {
 	for class := replyclass.AuthRequired; class.String() != ""; class++ {
 		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
-			if catalogs[l]["trouble-"+class.String()] == "" {
+			if catalogs[l]["rejecting-"+class.String()] == "" {
 				t.Errorf("%s has no sentence about %s", l, class)
 			}
 		}
