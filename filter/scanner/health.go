@@ -70,7 +70,7 @@ func (h *health) recordFailure(kind Failure, err error, whenDown string, now tim
 	}
 	h.loggedAt, h.logRecovery = now, true
 	h.log.Warn("scanner failed", "engine", h.name, "why", string(kind), "error", sanitize(err.Error()),
-		"failures", h.failures, "unavailable_action", whenDown)
+		"failures", h.failures, "when_down", whenDown)
 }
 
 // lastSuccess returns the time of the last completed scan.

@@ -25,7 +25,7 @@ const (
 	reasonQuota       = "quota"
 	reasonRecipients  = "recipients"
 	reasonErrors      = "errors"
-	reasonSession     = "session_time_limit"
+	reasonSession     = "session_limit"
 	reasonMemory      = "memory"
 	reasonLowSpace    = "low_space"
 	reasonUnavailable = "unavailable"

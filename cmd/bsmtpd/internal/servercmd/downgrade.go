@@ -65,7 +65,7 @@ filter (protocol version 1) can read it. Run this command with the current build
 install the older one. No other release can be the target. See doc/howto/upgrade.md.
 
 Accounts and mail are preserved, but bounced and quarantined messages move to the trash,
-where they expire after spool.trash_life. The conversion destroys data such as the message
+where they expire after spool.trash_retention. The conversion destroys data such as the message
 history, blocklists, allowlists and operator rules. For the full list, see
 "bsmtpd cluster downgrade --help".
 
