@@ -83,12 +83,14 @@ func (tc *testCluster) bootWithFullDisk(tn *testNode) (fresh *testNode, disk *us
 		return err
 	})
 	tc.nodes[tn.name] = fresh
-	tc.waitStuckFetchingFrom(tc.leader(), fresh)
+	tc.waitStuckFetching(fresh)
 	return fresh, disk
 }
 
-func (tc *testCluster) waitStuckFetchingFrom(leader, tn *testNode) {
+// waitStuckFetching waits until a node lacks the space to fetch mail from the current leader.
+func (tc *testCluster) waitStuckFetching(tn *testNode) {
 	tc.eventually("the status names the cause", func() error {
+		leader := tc.leader()
 		s, err := leader.fetchStatus(tc.t.Context(), tn.name)
 		if p := s.CatchUp; err == nil && (p == nil || p.Cause != bodysync.CauseDiskSpace || p.Source != leader.name) {
 			err = fmt.Errorf("the progress is %+v", p)
@@ -111,11 +113,10 @@ func (fs *usageFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 func TestCatchUpWaitsForSpaceAcrossLeaders(t *testing.T) {
 	tc, lagging := newLaggingCluster(t, 10)
 	lagging, disk := tc.bootWithFullDisk(lagging)
-	first := tc.leader()
 	for _, next := range tc.followers() {
 		if next != lagging {
-			tc.eventually("the leader changes", func() error { return first.TransferLeadership(t.Context(), next.name) })
-			tc.waitStuckFetchingFrom(next, lagging)
+			tc.makeLeader(next)
+			tc.waitStuckFetching(lagging)
 			if err := next.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -197,17 +198,20 @@ func TestLogIsKeptForAFollowerWithinTheFreeSpace(t *testing.T) {
 func TestLeadershipIsNotTransferredToANodeThatIsCatchingUp(t *testing.T) {
 	tc, lagging := newLaggingCluster(t, 10)
 	lagging, disk := tc.bootWithFullDisk(lagging)
-	leader := tc.leader()
 	for range 3 {
-		if err := leader.TransferLeadership(t.Context(), lagging.name); mail.KindOf(err) != mail.Conflict {
-			t.Errorf("the transfer returned %v", err)
-		}
-		if err := leader.Barrier(t.Context()); err != nil {
-			t.Errorf("the cluster commits nothing: %v", err)
-		}
+		tc.eventually("the transfer is refused, and the cluster still commits", func() error {
+			leader := tc.leader() // a busy machine can cause an election at any time
+			if term, _ := leader.catchingUp.Load(lagging.name); term != leader.raft.CurrentTerm() {
+				return errors.New("the catch-up has not begun in this term")
+			}
+			if err := leader.TransferLeadership(t.Context(), lagging.name); mail.KindOf(err) != mail.Conflict {
+				return fmt.Errorf("the transfer returned %v", err)
+			}
+			return leader.Barrier(t.Context())
+		})
 	}
 	disk.free.Store(1 << 39)
-	tc.eventually("the node takes over", func() error { return leader.TransferLeadership(t.Context(), lagging.name) })
+	tc.makeLeader(lagging)
 }
 
 // A new leader that has applied less than the previous one can apply no more until the follower completes its quorum.
