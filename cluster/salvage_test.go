@@ -176,6 +176,7 @@ func (s *salvageFixture) salvage(t *testing.T, disk *crashfs.FS) (res *datadir.S
 }
 
 func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
+	tier.NoRace(t)
 	t.Parallel()
 	s := newSalvageFixture(t, false)
 	if res, missing := s.salvage(t, s.disk.CrashClone(vfs.CrashCloneCfg{})); missing > 0 || len(res.Findings) > 0 || res.Messages != int64(len(s.bodies)) {
@@ -194,9 +195,9 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 	files := filesOf(s.disk)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		size, ext := len(strings.TrimRight(files[name], "\x00")), path.Ext(name)
-		flips := tier.Pick(0, 2, 12)
+		flips := tier.Pick(2, 2, 12)
 		if ext == ".wal" && !strings.Contains(name, "shelf") {
-			flips = tier.Pick(0, 1, 4)
+			flips = tier.Pick(1, 1, 4)
 		}
 		for i := 0; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i++ {
 			at := int64(size * (2*i + 1) / (2 * flips))

@@ -75,6 +75,16 @@ race_test() {
 	fi
 }
 
+# race_packages PACKAGE... tests ./cluster alone, and then the other packages. Its Raft nodes run in real time,
+# and lose their leader if other tests take their CPU time.
+race_packages() {
+	local others
+	read -rd '' -a others < <(printf '%s\n' "$@" | grep -vxF ./cluster)
+	section "package tests with the race detector"
+	race_test ./cluster
+	race_test "${others[@]}"
+}
+
 # matching REGEXP PACKAGE... prints the packages whose code or tests contain a match.
 matching() {
 	local regexp=$1 package
@@ -122,8 +132,7 @@ integration_tests() {
 		prepare && section "system tests" && go_test ./test/... "${tiered[@]}"
 	}
 	cat "$work/idle"
-	section "package tests with the race detector"
-	race_test "${concurrent[@]}"
+	race_packages "${concurrent[@]}"
 }
 
 long_tests() {
@@ -131,8 +140,7 @@ long_tests() {
 	# Real peers time out if other tests take their CPU time.
 	section "real peers"
 	go_test ./test/interop
-	section "package tests with the race detector"
-	race_test "${raced[@]}"
+	race_packages "${raced[@]}"
 	section "real peers with the race detector"
 	race_test ./test/interop
 	section "system tests"
