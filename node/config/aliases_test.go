@@ -143,7 +143,9 @@ func outdatedWords() map[string]string {
 		}
 	}
 	maps.DeleteFunc(words, func(old, _ string) bool { return !strings.ContainsAny(old, "._") })
-	delete(words, "delay_after") // also a JSON field of a domain
+	delete(words, "delay_after")   // also a JSON field of a domain
+	delete(words, "session_limit") // also a value of a metric label
+	delete(words, "when_down")     // also a log key
 	return words
 }
 

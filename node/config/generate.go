@@ -63,7 +63,7 @@ func compactNode(k *key, v reflect.Value) *yaml.Node {
 	if k.element == nil {
 		public := *k
 		public.secret = false
-		return valueNode(&public, v)
+		return valueNode(&public, v, nil)
 	}
 	list := &yaml.Node{Kind: yaml.SequenceNode}
 	defaults := reflect.New(k.typ.Elem()).Elem()

@@ -94,7 +94,7 @@ func TestLaterSourceWins(t *testing.T) {
 	o := Options{
 		FS: fsWithFile(t, "c.yaml", "spool: {retry_interval: 1m, sweep_interval: 1h, login_window: 3m}\nnode: {name: file}\n"), File: "c.yaml",
 		Environ: []string{"PATH=/bin", "BSMTPD_SPOOL_SWEEP_INTERVAL=2h", "BSMTPD_SPOOL_LOGIN_WINDOW=4m", "BSMTPD_CONFIG=c.yaml",
-			"BSMTPD_NODE_PROVIDER_DOMAINS=one.example, two.example", "BSMTPD_PORT_25_TCP=tcp://10.0.0.1:25"},
+			"BSMTPD_NODE_PROVIDER_DOMAINS=one.example, two.example", "BSMTPD_TO_TOKEN=secret", "BSMTPD_PORT_25_TCP=tcp://10.0.0.1:25"},
 		Flags: map[string]string{"spool.login_window": "5m", "quota.default": "30MiB"},
 	}
 	c, err := Load(o)

@@ -148,7 +148,7 @@ func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 	if err != nil || got.Section.PIN != "s3cret" || got.Section.Items[0].Badge != "s3cret" {
 		t.Errorf("%+v, %v", got.Section, err)
 	}
-	dump, _ := yaml.Marshal(testSchema.toYAML(reflect.ValueOf(got)))
+	dump, _ := yaml.Marshal(testSchema.toYAML(reflect.ValueOf(got), nil))
 	if strings.Contains(string(dump), "s3cret") || strings.Count(string(dump), redacted) != 2 {
 		t.Errorf("dump shows or does not mention the secrets:\n%s", dump)
 	}

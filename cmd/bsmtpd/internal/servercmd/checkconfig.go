@@ -25,7 +25,7 @@ import (
 func CheckConfigCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
-	var dump bool
+	var show, dump bool
 	var check startCheck
 	c := &cobra.Command{
 		Use:   "check-config",
@@ -44,7 +44,7 @@ bsmtpd if that user owns the data directory. If that user cannot read a configur
 outside /etc/bsmtpd, this is only a warning, unless --user is given. Other users cannot
 check the data directory, and get a warning.`,
 		Example: `  bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml
-  bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump`,
+  bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --print`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if file == "" {
@@ -67,21 +67,23 @@ check the data directory, and get a warning.`,
 			for _, w := range append(warnings, configWarnings(a, cfg, file)...) {
 				a.Note("warning: %s", w)
 			}
-			if dump { // also after a problem, because the effective settings may explain it
-				fmt.Fprint(a.Out, config.Dump(cfg))
-			}
 			switch {
-			case dump || err != nil:
-				return err
-			case file == "":
-				return a.PrintResult(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid; to check a file, use --config")
+			case show: // also after a problem, because the effective settings may explain it
+				fmt.Fprint(a.Out, config.Dump(cfg))
+			case dump:
+				fmt.Fprint(a.Out, config.DumpOldNames(cfg))
+			case err == nil && file == "":
+				err = a.PrintResult(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid; to check a file, use --config")
+			case err == nil:
+				err = a.PrintResult(map[string]bool{"ok": true}, "%s is valid", file)
 			}
-			return a.PrintResult(map[string]bool{"ok": true}, "%s is valid", file)
+			return err
 		},
 	}
 	c.Flags().StringVar(&file, "config", "", "YAML configuration file (default $BSMTPD_CONFIG; if unset, only defaults and the environment apply)")
 	c.Flags().StringArrayVar(&overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
-	c.Flags().BoolVar(&dump, "dump", false, "print the effective configuration with secrets redacted")
+	c.Flags().BoolVar(&show, "print", false, "print the effective configuration with secrets redacted")
+	c.Flags().BoolVar(&dump, "dump", false, "like --print, but with the old names of renamed settings")
 	c.Flags().StringVar(&check.user, "user", "", "system user as which the server runs (needs root)")
 	c.Flags().BoolVar(&check.configOnly, "config-only", false, "skip the data directory, the user and the ports, as for another machine's configuration")
 	return c
