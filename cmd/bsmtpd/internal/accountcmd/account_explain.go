@@ -79,9 +79,11 @@ func resolveAccount(ctx context.Context, cl *client.Client, query string) (mail.
 			return login, err
 		}
 	}
-	found, ferr := cl.Find(ctx, query)
-	if ferr != nil {
-		return "", err
+	found, findErr := cl.Find(ctx, query)
+	if kind := mail.KindOf(findErr); kind == mail.Denied || kind == mail.Invalid {
+		return "", err // without the search, the query must be a login
+	} else if findErr != nil {
+		return "", findErr
 	}
 	var logins []string
 	for _, h := range found.Hits {
