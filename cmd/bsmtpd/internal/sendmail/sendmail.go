@@ -149,7 +149,8 @@ func (o *options) set(option, value string) error {
 		}
 	default:
 		if !strings.Contains(optionsWithValue+"GIUdemnsvx", option[1:]) {
-			return cli.Usagef("sendmail: unknown option %s", option)
+			return cli.Usagef("sendmail: unknown option %s; usage: sendmail [-t] [-i] [-f SENDER] [-F NAME] [RECIPIENT...], "+
+				"or one of -bp, -bs, -q, -qR DOMAIN and -qI ID", option+value)
 		}
 	}
 	return nil
