@@ -57,7 +57,7 @@ func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 	case "state":
 		switch {
 		case c.Name() == "summary":
-			return []string{wire.StateQuarantine}
+			return []string{wire.StateQuarantine, wire.StateTrash, wire.StateDeleted}
 		case c.Parent() != nil && c.Parent().Name() == "history":
 			return monitorcmd.HistoryStates
 		case subcommandPath(c) == "dns list":
