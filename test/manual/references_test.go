@@ -49,6 +49,21 @@ func TestPagesNameFilesThatExist(t *testing.T) {
 	}
 }
 
+func TestPagesNameTestsThatExist(t *testing.T) {
+	declared, cited := regexp.MustCompile(`func (Test\w+)`), regexp.MustCompile("`(Test[A-Z]\\w+)`")
+	var tests []string
+	for _, text := range Files(t, root, ".go") {
+		tests = append(tests, matches(declared, text)...)
+	}
+	for name, page := range Pages(t, root) {
+		for _, test := range matches(cited, page) {
+			if !slices.Contains(tests, test) {
+				t.Errorf("%s names %s, which does not exist", name, test)
+			}
+		}
+	}
+}
+
 // Messages and comments cite pages by path, and guarantees by an ID such as B6.
 func TestSourcesCitePagesAndGuaranteesThatExist(t *testing.T) {
 	pages := Pages(t, root)
