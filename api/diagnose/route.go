@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -190,6 +191,11 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteRequest, 
 	if fallback, stricter := accounts.StricterFallback(acct, d); stricter && c.Account == "" { // customers cannot change it
 		t.addCheck("fallback", wire.Warn, "fallback", "fallback", "fixed", fallback.String())
 	}
+	if d == nil {
+		if err := h.checkOverrides(t, acct.Login, len(domains) > 0); err != nil {
+			return nil, err
+		}
+	}
 	out := wire.RouteTestResult{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
 	for _, check := range t.checks {
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
@@ -199,6 +205,22 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteRequest, 
 	}
 	out.Taken = true
 	return &endpoint.Response[wire.RouteTestResult]{Body: out}, save()
+}
+
+// checkOverrides reports the domains whose own route overrides the account's. That is a warning only if it leaves
+// the account's route unused.
+func (h *RouteHandler) checkOverrides(t *routeTester, login mail.Login, used bool) error {
+	domains, err := h.Node.Directory().DomainsOf(login)
+	domains = slices.DeleteFunc(domains, func(d directory.Domain) bool { return d.Route == (nexthop.Route{}) || !d.IsPushed() })
+	if err != nil || len(domains) == 0 {
+		return err
+	}
+	verdict := wire.Warn
+	if used {
+		verdict = wire.Skipped
+	}
+	t.addCheck("override", verdict, "override", "override", "domain", string(domains[0].Name), "count", fmt.Sprint(len(domains)))
+	return nil
 }
 
 // Per-node limits on route tests by customers.

@@ -46,8 +46,13 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 		for _, c := range result.Checks {
 			if c.Verdict == wire.Bad {
 				a.Note("warning: mail for %s is now routed to %s, but the route test failed: %s. %s", login, output.Sanitize(result.Route), output.Sanitize(c.Found), output.Sanitize(c.Advice))
-				return
+				break
 			}
+		}
+	}
+	for _, c := range result.Checks {
+		if c.Name == "override" {
+			a.Note("warning: %s. %s", output.Sanitize(c.Found), output.Sanitize(c.Advice))
 		}
 	}
 }
