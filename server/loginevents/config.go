@@ -57,13 +57,21 @@ func defaultClients() []Client {
 }
 
 // Warnings describes settings that are valid but should be changed. Each warning starts with the configuration key.
-func (c Config) Warnings() []string {
+func (c Config) Warnings() (warnings []string) {
+	r := c.Radius
 	usesDefault := func(cl Client) bool { return cl.Secret == DefaultSecret }
-	if c.Radius.Listen == "" || len(c.Radius.Clients) > 0 && !slices.ContainsFunc(c.Radius.Clients, usesDefault) {
-		return nil
+	if r.Listen != "" && (len(r.Clients) == 0 || slices.ContainsFunc(r.Clients, usesDefault)) {
+		warnings = append(warnings, "radius.clients: the secret "+DefaultSecret+" is publicly known, so any local program can forge login events; "+
+			"set a new secret (openssl rand -hex 16) here and in FreeRADIUS, or leave login.radius.listen empty if you do not use RADIUS accounting")
 	}
-	return []string{"radius.clients: the secret " + DefaultSecret + " is publicly known, so any local program can forge login events; " +
-		"set a new secret (openssl rand -hex 16) here and in FreeRADIUS, or leave login.radius.listen empty if you do not use RADIUS accounting"}
+	remote := slices.IndexFunc(r.Clients, func(cl Client) bool {
+		network, err := parseNetwork(cl.Network)
+		return err == nil && !isLoopback(network)
+	})
+	if listen, err := netip.ParseAddrPort(r.Listen); err == nil && listen.Addr().IsLoopback() && remote >= 0 {
+		warnings = append(warnings, fmt.Sprintf(`radius.listen: %s cannot reach the loopback address %s; listen on ":%d" instead`, r.Clients[remote], listen, listen.Port()))
+	}
+	return warnings
 }
 
 // Check reports all invalid settings. Each error starts with the configuration key.
