@@ -91,12 +91,17 @@ func TestPostfixMigrationGuide(t *testing.T) {
 	m.server = startServer(t, harness.Settings{"filter.upstream_mx": []string{"127.0.0.1"}, "delivery.smarthost": m.remote, "relay.srs_domain": "provider-mail.example",
 		"mailbox.pop3.listen": []string{"127.0.0.1:0"}, "filter.lookups.resolver": []string{m.startDNS()}})
 
-	for step := 1; step <= 5; step++ {
+	// One user's Maildir appears only after the first import, as if Postfix had then delivered its first message.
+	late, hidden := m.dovecot.Home("bert@box4.example"), filepath.Join(t.TempDir(), "home")
+	requireNoError(t, os.Rename(late, hidden))
+	for step := 1; step <= 4; step++ {
 		if m.runStep(step); step == 2 {
 			m.dovecot.Stop()
 			harness.Until(t, "Postfix is closed", func() bool { return harness.CheckListening(m.postfix.route("bdat")) != nil })
 		}
 	}
+	requireNoError(t, os.Rename(hidden, late))
+	m.runStep(5)
 	m.flushUntil("only outbound mail is left", func(queue string) bool {
 		return !regexp.MustCompile(`"address": "[^"]*@(relay|box)\d`).MatchString(queue)
 	})
