@@ -44,7 +44,7 @@ func (u User) AccessAdvice(name string) string {
 		advice += " as root"
 	}
 	if fix.joinsGroup {
-		advice += ", and restart the server"
+		advice += ", and try again; a running server needs a restart"
 	}
 	return advice
 }

@@ -28,7 +28,8 @@ PROBLEM shows only what is known without reading the mail. To find damage, run
 With --account, list that account's folders in BACKUP (default: latest). Add --folder for
 the messages in one folder, or --messages for all. The names and IDs are those that
 "bsmtpd backup restore" accepts. This needs a running server, and is recorded in the audit
-log.`,
+log. The account's user mailboxes are not included; to list one, give its address to
+--account.`,
 		Example: `  bsmtpd backup list
   bsmtpd backup list --repo /mnt/backup/bsmtpd
   bsmtpd backup list 20261123 --account jansen
