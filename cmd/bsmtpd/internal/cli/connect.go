@@ -97,10 +97,11 @@ func (a *App) Connect() (*client.Client, error) {
 }
 
 func (a *App) effectiveDataDir() string {
-	return cmp.Or(a.explicitDataDir(), a.DefaultDataDir())
+	return cmp.Or(a.ExplicitDataDir(), a.DefaultDataDir())
 }
 
-func (a *App) explicitDataDir() string {
+// ExplicitDataDir returns the data directory that --data or the environment names, or "".
+func (a *App) ExplicitDataDir() string {
 	return cmp.Or(a.DataDir, a.Getenv(EnvData), a.Getenv(envDataDir))
 }
 
@@ -177,7 +178,7 @@ func (a *App) connectionHint(err error) string {
 	switch {
 	case server == "" && dialFailed && errors.Is(err, os.ErrPermission):
 		return fmt.Sprintf("\nonly root and the server's user can access the socket in %s; use sudo", a.effectiveDataDir())
-	case server == "" && dialFailed && a.explicitDataDir() == "" && a.DefaultDataDir() != "data":
+	case server == "" && dialFailed && a.ExplicitDataDir() == "" && a.DefaultDataDir() != "data":
 		return "\nstart the server with \"systemctl start bsmtpd\", or select another with --data DIR or --server URL"
 	case server == "" && dialFailed:
 		return fmt.Sprintf("\nstart the server with \"bsmtpd serve --data %[1]s\", or select another with --data DIR (currently %[1]s) or --server URL",
