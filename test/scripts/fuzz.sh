@@ -20,7 +20,14 @@ fi
 module=$("${GO:-go}" list -m)
 corpus=$("${GO:-go}" env GOCACHE)/fuzz/$module # where go test -fuzz keeps it, too
 mapfile -t dirs < <(cut -d ' ' -f 1 <<<"$targets" | sort -u)
-if ! out=$("${GO:-go}" test -c -vet=off -gcflags="$module/...=-d=libfuzzer" -o "$work/" "${dirs[@]}" 2>&1); then
+
+# Each package is linked into its own directory, because several packages have the same name.
+build() {
+	local flags="-gcflags=$module/...=-d=libfuzzer"
+	"${GO:-go}" list -export -test "$flags" "${dirs[@]}" >/dev/null &&
+		printf '%s\n' "${dirs[@]}" | xargs -P "$(nproc)" -I{} "${GO:-go}" test -c -vet=off "$flags" -ldflags=-w -o "$work/{}/fuzz.test" {}
+}
+if ! out=$(build 2>&1); then
 	printf '%s\n' "$out"
 	echo "FAILED  fuzz: the targets do not build"
 	echo "failed fuzz build" >>"$steps"
@@ -29,7 +36,7 @@ fi
 
 one() { # one WORK CORPUS SECONDS DIR NAME
 	local out what="fuzz $4 $5"
-	out=$(cd "$4" && "$1/${4##*/}.test" -test.run='^$' -test.fuzz="^$5\$" -test.fuzztime="$3s" -test.timeout=0 \
+	out=$(cd "$4" && "$1/$4/fuzz.test" -test.run='^$' -test.fuzz="^$5\$" -test.fuzztime="$3s" -test.timeout=0 \
 		-test.parallel=1 -test.fuzzminimizetime=1s -test.fuzzcachedir="$2/${4#./}" 2>&1)
 	# Go can report its own time limit as a failure; then there is no input.
 	if [ $? -ne 0 ] && ! { grep -q 'context deadline exceeded' <<<"$out" && ! grep -q 'Failing input written' <<<"$out"; }; then
