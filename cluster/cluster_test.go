@@ -204,10 +204,12 @@ func (tc *testCluster) leader() *testNode {
 	return l
 }
 
-func (tc *testCluster) followers() (out []*testNode) {
-	l := tc.leader()
+func (tc *testCluster) followers() []*testNode { return tc.others(tc.leader()) }
+
+// others returns all nodes but one. Unlike followers, it omits a former leader even after an election.
+func (tc *testCluster) others(tn *testNode) (out []*testNode) {
 	for _, o := range tc.nodes {
-		if o != l {
+		if o != tn {
 			out = append(out, o)
 		}
 	}

@@ -68,7 +68,9 @@ func openImpostor(t *testing.T, id *pki.Identity, listen, member string) *link.L
 // address.
 func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
-	l, removed, off := tc.leader(), tc.followers()[0], tc.followers()[1]
+	l := tc.leader()
+	others := tc.others(l)
+	removed, off := others[0], others[1]
 	pem, ok, err := removed.Membership().Authority() // every node stores this in state/
 	if err != nil || !ok {
 		t.Fatal(ok, err)

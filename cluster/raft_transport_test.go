@@ -15,8 +15,8 @@ import (
 // it, and it later returns as a follower.
 func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
 	l := tc.leader()
-	tc.addAccount(l, "jansen")
 	others := tc.followers()
 	release := l.slow.stall()
 	defer release()
@@ -48,8 +48,8 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 // them.
 func TestANewLeaderDoesNotWaitForWhatWentToTheLastOne(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
+	tc.addAccount(tc.leader(), "jansen")
 	l := tc.leader()
-	tc.addAccount(l, "jansen")
 	release := l.slow.stall()
 	defer release()
 	for _, o := range tc.followers() {

@@ -12,8 +12,8 @@ import (
 // All nodes are stopped at once, and one still has results to commit.
 func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
+	tc.addAccount(tc.leader(), "jansen")
 	busy := tc.leader()
-	tc.addAccount(busy, "jansen")
 	idle := tc.followers()
 	busy.Resign(t.Context())
 	var ended sync.WaitGroup
@@ -40,8 +40,8 @@ func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 // neither for that nor for a leadership transfer.
 func TestTheLastNodeStopsWithoutWaiting(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
+	tc.addAccount(tc.leader(), "jansen")
 	last := tc.leader()
-	tc.addAccount(last, "jansen")
 	for _, o := range tc.followers() {
 		tc.stop(o)
 	}

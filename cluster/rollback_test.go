@@ -19,7 +19,7 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 	a := tc.leader()
 	tc.addAccount(a, "jansen")
 	tc.waitConverged()
-	followers := tc.followers()
+	followers := tc.others(a)
 	b, f := followers[0], followers[1]
 	old := f.disk.CrashClone(vfs.CrashCloneCfg{})
 	tc.crash(b, 1)
@@ -27,6 +27,10 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 		if _, err := a.sendMail(t.Context(), fmt.Sprint("letter ", i), "jansen"); err != nil {
 			t.Fatal(err)
 		}
+	}
+	tc.makeLeader(a) // only the leader records how much of the log f has
+	if err := a.Barrier(t.Context()); err != nil {
+		t.Fatal(err)
 	}
 	tc.crash(f, 2)
 	f.disk = old

@@ -31,7 +31,7 @@ func TestRotateCAWhileClusterRuns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	off := tc.followers()[0]
+	off := tc.others(l)[0]
 	tc.crash(off, 1)
 
 	stop, mails := make(chan struct{}), make(chan error, 1)
@@ -263,7 +263,7 @@ func TestNoTokenNamesAnOldCA(t *testing.T) {
 func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
-	off := tc.followers()[0]
+	off := tc.others(l)[0]
 	tc.crash(off, 1)
 	m, _, err := l.Membership().Member(off.name)
 	if err != nil {
@@ -291,7 +291,7 @@ func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
 func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
-	off := tc.followers()[0]
+	off := tc.others(l)[0]
 	tc.crash(off, 1)
 	if _, err := command.Propose(t.Context(), l, membership.RemoveMember{Node: off.name, By: "op"}); err != nil {
 		t.Fatal(err)
