@@ -29,3 +29,14 @@ func TestAnOperatorSetsSubdomainsFallbackAndRelayNetworks(t *testing.T) {
 		}
 	}
 }
+
+func TestSavingARouteThatEveryDomainOverridesShowsAWarning(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	fx := startNode(t, nil)
+	fx.addCustomer("jansen")
+	const account = "/customers/jansen"
+	b := fx.newBrowser().logIn("olga", fx.addUser("olga", "operator"))
+	b.post(account+"/route", "domain", "jansen.example", "route", "127.0.0.1:2", "do", "anyway").wantPage(account, "delivered there now")
+	b.post(account+"/route", "route", "127.0.0.1:3", "do", "anyway").wantPage(account, "jansen.example has its own route")
+}

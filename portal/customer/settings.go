@@ -97,7 +97,7 @@ func updateRoute(req *web.Request) error {
 	case err == nil && result.Taken && len(addresses) > 0:
 		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
 	case err == nil && result.Taken:
-		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.route-saved", "route", result.Route)})
+		return req.RedirectWithNote(req.Base+"/settings", web.RouteSavedNote(&result, req.Text("settings.route-saved", "route", result.Route), req.Text("settings.saved")))
 	case err == nil:
 		for i := range result.Checks { // Advice is already translated here, but the template reads it from Do
 			result.Checks[i].Do = result.Checks[i].Advice

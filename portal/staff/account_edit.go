@@ -293,7 +293,8 @@ func updateRoute(req *web.Request) error {
 		return req.RedirectWithNote(domainPath(p.Login, p.Domain), web.Note{Kind: "ok", Text: "Saved. Queued mail follows the change."})
 	}
 	if result.Taken {
-		return req.RedirectWithNote(customerPath(p.Login), web.Note{Kind: "ok", Text: "Route changed to " + result.Route + ". Queued mail is being delivered there now."})
+		saved := "Route changed to " + result.Route + "."
+		return req.RedirectWithNote(customerPath(p.Login), web.RouteSavedNote(&result, saved+" Queued mail is being delivered there now.", saved))
 	}
 	p.TestResult, p.At = &result, time.Now()
 	status := http.StatusOK

@@ -51,7 +51,7 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 		}
 	}
 	for _, c := range result.Checks {
-		if c.Name == "override" {
+		if c.Name == "override" && c.Verdict == wire.Warn {
 			a.Note("warning: %s. %s", output.Sanitize(c.Found), output.Sanitize(c.Advice))
 		}
 	}
