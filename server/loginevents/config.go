@@ -64,11 +64,12 @@ func (c Config) Warnings() (warnings []string) {
 		warnings = append(warnings, "radius.clients: the secret "+DefaultSecret+" is publicly known, so any local program can forge login events; "+
 			"set a new secret (openssl rand -hex 16) here and in FreeRADIUS, or leave login.radius.listen empty if you do not use RADIUS accounting")
 	}
+	listen, _ := netip.ParseAddrPort(r.Listen)
 	remote := slices.IndexFunc(r.Clients, func(cl Client) bool {
 		network, err := parseNetwork(cl.Network)
-		return err == nil && !isLoopback(network)
+		return err == nil && !isLoopback(network) && !network.Contains(listen.Addr())
 	})
-	if listen, err := netip.ParseAddrPort(r.Listen); err == nil && listen.Addr().IsLoopback() && remote >= 0 {
+	if listen.Addr().IsLoopback() && remote >= 0 {
 		warnings = append(warnings, fmt.Sprintf(`radius.listen: %s cannot reach the loopback address %s; listen on ":%d" instead`, r.Clients[remote], listen, listen.Port()))
 	}
 	return warnings
