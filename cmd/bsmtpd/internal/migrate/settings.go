@@ -34,7 +34,7 @@ func (p *planner) planSettings() {
 	p.Settings = p.outbound.settings
 	p.planDelimiter(set)
 	if len(p.Hosts)+len(p.Networks) > 0 {
-		set("mynetworks", "relay.listen", `add the address of smtpd.listen, as in [":25", ":587"], if clients in mynetworks use port 25 and it is not there yet`)
+		set("mynetworks", "relay.listen", `must include the address of smtpd.listen, as in [":25", ":587"], if clients in mynetworks use port 25`)
 	}
 	size, _ := strconv.ParseInt(p.cfg.Value("message_size_limit"), 10, 64)
 	if size == 0 {
