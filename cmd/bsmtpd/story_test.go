@@ -197,7 +197,7 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 	ts.Setenv("WORLD", f.smtpListener.Addr().String())
 	argv := []string{"bsmtpd", "serve"}
 	for _, s := range append([]string{"node.hostname=mx.provider.example", "node.provider_domains=provider.example",
-		"smtpd.listen=127.0.0.1:0", "relay.listen=localhost:0", "api.address=", "login.radius.listen=",
+		"smtpd.listen=127.0.0.1:0", "relay.listen=localhost:0", "api.address=", "login.radius.listen=", "node.raft.apply_timeout=1m",
 		"delivery.resolver=" + resolver, "filter.lookups.resolver=" + resolver, "delivery.smarthost=" + f.smtpListener.Addr().String()}, settings...) {
 		argv = append(argv, "--set", s)
 	}
