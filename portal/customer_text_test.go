@@ -1,6 +1,7 @@
 package portal
 
 import (
+	"encoding/base64"
 	"net/http"
 	"net/url"
 	"strings"
@@ -77,6 +78,24 @@ func TestBlockedRouteShowsAdvice(t *testing.T) {
 	code, text, _ := fx.request("/my/route", url.Values{"route": {"192.168.1.5"}})
 	if code != http.StatusUnprocessableEntity || !strings.Contains(text, "is an address within") || !strings.Contains(text, "Give the address that") {
 		t.Errorf("%d %s", code, text)
+	}
+}
+
+func TestACustomerIsWarnedOfARouteThatEveryDomainOverrides(t *testing.T) {
+	const found = "jansen.example has its own route"
+	responses := defaultResponses()
+	responses["PUT /accounts/jansen/route"] = wire.RouteTestResult{Route: "192.0.2.7:25", Taken: true,
+		Checks: []wire.Check{{Name: "override", Verdict: wire.Warn, Found: found}}}
+	fx := newFixture(t, responses)
+	fx.role, fx.account = "customer", "jansen"
+	_, _, header := fx.request("/my/route", url.Values{"route": {"192.0.2.7"}})
+	cookie, err := http.ParseSetCookie(header.Get("Set-Cookie"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	note, err := base64.RawURLEncoding.DecodeString(cookie.Value)
+	if err != nil || !strings.Contains(string(note), found) || strings.Contains(string(note), "now delivered") {
+		t.Errorf("the note is %q (%v), want a warning that %s", note, err, found)
 	}
 }
 
