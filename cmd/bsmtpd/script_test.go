@@ -20,12 +20,14 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/root"
 	"bsmtpd/test/tier"
 )
 
 var update = flag.Bool("update", false, "write what is printed into the scripts instead of comparing it")
 
 func TestMain(m *testing.M) {
+	root.CompletionTimeout = time.Minute
 	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "smtpsend": smtpClientMain})
 }
 

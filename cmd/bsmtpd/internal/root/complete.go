@@ -23,10 +23,12 @@ import (
 
 // Limits that keep shell completion short and responsive.
 const (
-	maxCompletions    = 100
-	maxScanned        = 1000 // messages or users fetched to find completions
-	completionTimeout = time.Second
+	maxCompletions = 100
+	maxScanned     = 1000 // messages or users fetched to find completions
 )
+
+// CompletionTimeout is how long shell completion waits for the server. Tests raise it.
+var CompletionTimeout = time.Second
 
 // completeFunc returns the shell completions of a partly typed argument or flag value.
 type completeFunc = func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
@@ -188,7 +190,7 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 	if len(placeholders) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), CompletionTimeout)
 	defer cancel()
 	cl, err := a.Connect()
 	if err != nil {
