@@ -151,7 +151,11 @@ func TestCreateAndPruneInterleave(t *testing.T) {
 	h := newHistory(t)
 	all := slices.Collect(maps.Keys(h.backups))
 	rng := rand.New(rand.NewPCG(1, 1))
-	for range tier.Pick(100, 100, 10000) {
+	rounds := tier.Pick(100, 100, 10000)
+	if tier.Race {
+		rounds = min(rounds, 300)
+	}
+	for range rounds {
 		store, createAt, pruneAt := h.store.clone(), rng.IntN(50), rng.IntN(55)
 		pruneStartsFirst, pruneEndsFirst, expired, removed := rng.IntN(2) == 0, rng.IntN(2) == 0, rng.IntN(4) == 0, all[rng.IntN(3):]
 		var createErr, pruneErr error
