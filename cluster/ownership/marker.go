@@ -2,12 +2,18 @@ package ownership
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"strconv"
 	"strings"
 	"time"
+
+	"bsmtpd/host/objstore"
 )
+
+// maxMarkerReads limits how often FetchMarker reads an invalid marker.
+const maxMarkerReads = 3
 
 // Marker is the record outside a cluster that says which copy of the cluster owns a place.
 type Marker struct {
@@ -47,6 +53,30 @@ func DecodeMarker(data []byte) (m Marker, ok bool) {
 		return Marker{}, false
 	}
 	return m, true
+}
+
+// FetchMarker returns the stored form of a marker, or nil if it is missing or corrupt in the store. It calls read, which
+// returns the named object, until a reply is valid. Invalid replies that differ were corrupted in transit. They cause
+// an objstore.ErrUnreachable error, because callers claim, prune or abandon a place that has no marker.
+func FetchMarker(store objstore.Store, name string, read func() ([]byte, error)) ([]byte, error) {
+	invalid := map[string]bool{}
+	for range maxMarkerReads {
+		data, err := read()
+		switch {
+		case errors.Is(err, objstore.ErrNotFound):
+			return nil, nil
+		case err != nil:
+			return nil, err
+		}
+		if _, ok := DecodeMarker(data); ok {
+			return data, nil
+		}
+		invalid[string(data)] = true
+	}
+	if len(invalid) > 1 {
+		return nil, objstore.NewError(store, "read", name, objstore.ErrUnreachable, errors.New("its replies are corrupt"))
+	}
+	return nil, nil
 }
 
 // Generation returns the number of a token, or 0 if it has none.

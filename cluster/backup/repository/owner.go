@@ -58,7 +58,7 @@ func (r *Repository) readMarker(ctx context.Context, cluster string) ([]byte, er
 	if objstore.CheckName(name) != nil {
 		return nil, nil
 	}
-	data, err := r.readObject(ctx, name, claims.MaxMarkerBytes)
+	data, err := ownership.FetchMarker(r.store, name, func() ([]byte, error) { return r.readObject(ctx, name, claims.MaxMarkerBytes) })
 	if isDamage(err) {
 		return nil, nil
 	}

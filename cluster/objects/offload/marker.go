@@ -16,7 +16,6 @@ import (
 const (
 	markerName     = "bsmtpd-objects.json"
 	maxMarkerBytes = 4 << 10
-	maxMarkerReads = 3
 
 	requestTimeout = 15 * time.Second // for a request that transfers little data, including its retries
 )
@@ -56,27 +55,14 @@ func deleteObject(ctx context.Context, store objstore.Store, name string) error 
 	return withTimeout(ctx, store, requestTimeout, func(ctx context.Context) error { return store.Delete(ctx, name) })
 }
 
-// readMarker returns the marker, or errNoMarker if it is missing or corrupt in the store. Invalid replies that differ
-// were corrupted in transit. They cause a temporary error, because callers abandon or claim a store without a marker.
+// readMarker returns the marker, or errNoMarker if it is missing or corrupt in the store.
 func readMarker(ctx context.Context, store objstore.Store) (marker, error) {
-	invalid := map[string]bool{}
-	for range maxMarkerReads {
-		data, err := readSmall(ctx, store, markerName)
-		switch {
-		case errors.Is(err, objstore.ErrNotFound):
-			return marker{}, errNoMarker
-		case err != nil:
-			return marker{}, err
-		}
-		if m, ok := ownership.DecodeMarker(data); ok {
-			return m, nil
-		}
-		invalid[string(data)] = true
+	data, err := ownership.FetchMarker(store, markerName, func() ([]byte, error) { return readSmall(ctx, store, markerName) })
+	m, ok := ownership.DecodeMarker(data)
+	if err == nil && !ok {
+		err = errNoMarker
 	}
-	if len(invalid) > 1 {
-		return marker{}, objstore.NewError(store, "read", markerName, objstore.ErrUnreachable, errors.New("its replies are corrupt"))
-	}
-	return marker{}, errNoMarker
+	return m, err
 }
 
 // readOwnMarker returns the marker of the cluster's store. The error has kind mail.Conflict if the marker is missing
