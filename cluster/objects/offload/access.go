@@ -126,7 +126,9 @@ func (a *access) checkOrAwait(ctx context.Context, record body.ObjectStore, isNe
 		return store, m, err
 	}
 	a.checked, a.err = true, err
-	a.foreign = mail.KindOf(err) == mail.Conflict && store.String() != record.Location
+	if !errors.Is(err, objstore.ErrUnreachable) { // an outage does not change which store it is
+		a.foreign = mail.KindOf(err) == mail.Conflict && store.String() != record.Location
+	}
 	if errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrInvalid) {
 		a.closeStore() // the file with the credentials or the CA may have been replaced
 	}

@@ -37,6 +37,9 @@ func (s *Service) adopt(ctx context.Context, record body.ObjectStore) error {
 // reclaim adopts a store without a marker, unless this cluster is known to be a copy.
 func (s *Service) reclaim(ctx context.Context, record body.ObjectStore, newStore bool) error {
 	_, store, _, err := s.owner.verify(ctx)
+	if errors.Is(err, errNoMarker) { // one wrong "not found" reply must not hide another owner
+		_, store, _, err = s.owner.verify(ctx)
+	}
 	if !errors.Is(err, errNoMarker) {
 		return err
 	}

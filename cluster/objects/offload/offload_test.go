@@ -240,7 +240,8 @@ func TestAnotherPrefixIsNotUsed(t *testing.T) {
 		time.Sleep(settle)
 		cfg := testConfig()
 		cfg.Prefix = "typo"
-		fx.stores.Store("typo", readOnlyBucket{newBucket("s3://mail/typo"), t})
+		typo := newBucket("s3://mail/typo")
+		fx.stores.Store("typo", readOnlyBucket{typo, t})
 		fx.SetConfig(cfg)
 		fx.send(1, 1000, "alice")
 		time.Sleep(settle)
@@ -250,6 +251,13 @@ func TestAnotherPrefixIsNotUsed(t *testing.T) {
 		fx.wantError(err, mail.Conflict, "no marker")
 		fx.wantError(fx.Enable(t.Context()), mail.Conflict, "no marker")
 		fx.wantError(fx.Adopt(t.Context()), mail.Conflict, "does not hold this cluster's objects")
+
+		// An outage does not make it the right store.
+		typo.with(func() { typo.fault = func(string, string) error { return objstore.ErrUnreachable } })
+		fx.wantError(fx.Adopt(t.Context()), mail.Unavailable, "unreachable")
+		if _, err := fx.Store(); err == nil {
+			t.Error("the wrong store is used for reading after an outage")
+		}
 
 		fx.SetConfig(testConfig())
 		time.Sleep(settle)
