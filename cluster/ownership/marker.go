@@ -15,6 +15,9 @@ import (
 // maxMarkerReads limits how often FetchMarker reads an invalid marker.
 const maxMarkerReads = 3
 
+var errUnstableMarker = errors.New("repeated reads returned different corrupt data; check the disk or the connection and try again, " +
+	"or delete this ownership marker if it is permanently damaged")
+
 // Marker is the record outside a cluster that says which copy of the cluster owns a place.
 type Marker struct {
 	Claim    string    `json:"store"`   // the random ID under which the replicated state holds the tokens
@@ -55,9 +58,10 @@ func DecodeMarker(data []byte) (m Marker, ok bool) {
 	return m, true
 }
 
-// FetchMarker returns the stored form of a marker, or nil if it is missing or corrupt in the store. It calls read, which
-// returns the named object, until a reply is valid. Invalid replies that differ were corrupted in transit. They cause
-// an objstore.ErrUnreachable error, because callers claim, prune or abandon a place that has no marker.
+// FetchMarker returns the stored form of a marker, or nil if it is missing or corrupt in the store. It calls read until
+// a reply is valid, at most maxMarkerReads times. Invalid replies that differ were corrupted in transit. They cause an
+// objstore.ErrUnreachable error that names the store and the object, because callers claim or abandon a place that has
+// no marker.
 func FetchMarker(store objstore.Store, name string, read func() ([]byte, error)) ([]byte, error) {
 	invalid := map[string]bool{}
 	for range maxMarkerReads {
@@ -74,7 +78,7 @@ func FetchMarker(store objstore.Store, name string, read func() ([]byte, error))
 		invalid[string(data)] = true
 	}
 	if len(invalid) > 1 {
-		return nil, objstore.NewError(store, "read", name, objstore.ErrUnreachable, errors.New("its replies are corrupt"))
+		return nil, objstore.NewError(store, "read", name, objstore.ErrUnreachable, errUnstableMarker)
 	}
 	return nil, nil
 }

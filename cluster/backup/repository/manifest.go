@@ -49,6 +49,8 @@ type Backup struct {
 	// Foreign means that another copy of the cluster has written the backup, and the owner does not know of it.
 	Foreign bool `json:"-"`
 
+	ownerUnknown bool // the cluster's marker is lost, so the backup may be foreign
+
 	Bodies       int64 `json:"bodies"`
 	BodyBytes    int64 `json:"body_bytes"`           // uncompressed
 	StateBytes   int64 `json:"state_bytes"`          // all other records, uncompressed

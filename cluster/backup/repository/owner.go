@@ -58,11 +58,13 @@ func (r *Repository) readMarker(ctx context.Context, cluster string) ([]byte, er
 	if objstore.CheckName(name) != nil {
 		return nil, nil
 	}
-	data, err := ownership.FetchMarker(r.store, name, func() ([]byte, error) { return r.readObject(ctx, name, claims.MaxMarkerBytes) })
-	if isDamage(err) {
-		return nil, nil
-	}
-	return data, err
+	return ownership.FetchMarker(r.store, name, func() ([]byte, error) {
+		data, err := r.readObject(ctx, name, claims.MaxMarkerBytes)
+		if isDamage(err) && !errors.Is(err, objstore.ErrNotFound) { // such as an I/O error, which may not recur
+			return nil, nil
+		}
+		return data, err
+	})
 }
 
 // markForeign sets Foreign in the backups that the owner of their cluster's marker does not know of. The markers are
@@ -79,7 +81,13 @@ func (r *Repository) markForeign(ctx context.Context, backups []Backup) error {
 			m, _ := ownership.DecodeMarker(data)
 			history, histories[b.Cluster] = m.History, m.History
 		}
-		backups[i].Foreign = !history.Knows(b.Owner, b.Time.Std())
+		backups[i].classify(history)
 	}
 	return nil
+}
+
+// classify sets Foreign and ownerUnknown from the history of the cluster's owner, which is nil without a marker.
+func (b *Backup) classify(history *ownership.History) {
+	b.Foreign = !history.Knows(b.Owner, b.Time.Std())
+	b.ownerUnknown = history == nil && b.Owner.Claim != ""
 }

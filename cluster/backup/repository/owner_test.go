@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"syscall"
 	"testing"
 
 	"bsmtpd/cluster/backup/repository"
@@ -32,35 +33,67 @@ func (s *noisyStore) Get(ctx context.Context, name string, offset, length int64)
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// Without a marker, a copy could claim the repository, and retention would count foreign backups as the owner's.
-func TestCorruptReplyIsNotAMissingMarker(t *testing.T) {
-	s, store := newServer(t, testKeyring()), &noisyStore{Store: newStore()}
+// foreignBackups returns a store with two stamped backups, and a marker whose owner knows of neither.
+func foreignBackups(t *testing.T) (store *memStore, cluster string) {
+	s, store := newServer(t, testKeyring()), newStore()
 	s.add(1, 100)
-	s.backup(store)
-	s.backup(store)
-	cluster := s.source().Cluster
-	place := repository.Place(store, cluster)
-	marker := ownership.Marker{Claim: "other", Token: "17-abc", History: &ownership.History{}}.Encode()
-	must(t, place.WriteMarker(t.Context(), nil, marker))
-	store.name = "owners/" + cluster
-	r := open(t, store, testKeyring())
+	for range 2 {
+		id := s.backup(store).Backup.ID
+		must(t, open(t, store, testKeyring()).SetOwner(t.Context(), id, ownership.Stamp{Claim: "copy", Generation: 1}))
+	}
+	cluster = s.source().Cluster
+	must(t, repository.Place(store, cluster).WriteMarker(t.Context(), nil, ownerMarker))
+	return store, cluster
+}
 
-	store.corruptReplies = 2
-	if got, err := place.ReadMarker(t.Context()); err != nil || !bytes.Equal(got, marker) {
+var ownerMarker = ownership.Marker{Claim: "owner", Token: "17-abc", History: &ownership.History{}}.Encode()
+
+// A copy could claim a repository that seems to have no marker.
+func TestCorruptReplyIsNotAMissingMarker(t *testing.T) {
+	intact, cluster := foreignBackups(t)
+	store := &noisyStore{intact, "owners/" + cluster, 2}
+	place := repository.Place(store, cluster)
+	if got, err := place.ReadMarker(t.Context()); err != nil || !bytes.Equal(got, ownerMarker) {
 		t.Errorf("after two corrupt replies: got %q, %v, want the marker", got, err)
 	}
-	store.corruptReplies = 2
-	if result := prune(t, r, keepLast(1)); len(result.Removed) > 0 {
-		t.Errorf("after two corrupt replies, prune removed the foreign backup %s", result.Removed[0].ID)
+	intact.before = func(string, string) error {
+		intact.before = nil
+		return syscall.EIO
+	}
+	if got, err := place.ReadMarker(t.Context()); err != nil || !bytes.Equal(got, ownerMarker) {
+		t.Errorf("after an I/O error: got %q, %v, want the marker", got, err)
 	}
 	store.corruptReplies = 5
-	if result, err := r.Prune(t.Context(), keepLast(1)); !errors.Is(err, objstore.ErrUnreachable) || len(result.Removed) > 0 {
-		t.Errorf("with only corrupt replies: removed %d backups, error %v; want none and a temporary error", len(result.Removed), err)
+	if _, err := place.ReadMarker(t.Context()); !errors.Is(err, objstore.ErrUnreachable) {
+		t.Errorf("with only corrupt replies: got %v, want a temporary error", err)
 	}
+}
 
-	// A marker that is corrupt in the store must not prevent a restore.
-	store.corruptReplies = 0
-	must(t, place.WriteMarker(t.Context(), nil, flipMiddle(marker)))
-	_, err := r.Find(t.Context(), repository.Latest)
-	must(t, err)
+func TestUnusableMarkerStopsRetentionButNotARestore(t *testing.T) {
+	intact, cluster := foreignBackups(t)
+	name := "owners/" + cluster
+	missing, corrupt := intact.clone(), intact.clone()
+	must(t, missing.Delete(t.Context(), name))
+	corrupt.edit(name, flipMiddle)
+	for fault, store := range map[string]objstore.Store{"missing": missing, "corrupt": corrupt} {
+		t.Run(fault, func(t *testing.T) {
+			r := open(t, store, testKeyring())
+			result := prune(t, r, keepLast(1))
+			if len(result.Kept) != 2 {
+				t.Fatalf("retention kept %d backups, want both", len(result.Kept))
+			}
+			wantWarning(t, result.Warnings, name)
+			_, err := readBackup(t.Context(), r, result.Kept[0].ID)
+			must(t, err)
+
+			o := keepLast(1)
+			o.DryRun, o.OwnCluster, o.History = true, cluster, &ownership.History{Generations: map[string]uint64{"copy": 1}}
+			if got := prune(t, r, o); len(got.Removed) != 1 || len(got.Warnings) > 0 {
+				t.Errorf("the server that made them removed %d backups with warnings %q, want 1 and none", len(got.Removed), got.Warnings)
+			}
+			if got := prune(t, r, repository.PruneOptions{Remove: []string{result.Kept[0].ID}}); len(got.Removed) != 1 {
+				t.Errorf("removed %d backups by name, want 1", len(got.Removed))
+			}
+		})
+	}
 }

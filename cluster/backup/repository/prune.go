@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/cluster/ownership"
+	"bsmtpd/host/objstore"
 	"bsmtpd/mail"
 )
 
@@ -132,18 +133,27 @@ func (r *Repository) selectForRemoval(ctx context.Context, o PruneOptions, resul
 	keep, byCluster := map[string]bool{}, map[string][]Backup{}
 	for i, b := range backups {
 		if o.History != nil && b.Cluster == o.OwnCluster {
-			backups[i].Foreign = !o.History.Knows(b.Owner, b.Time.Std())
+			backups[i].classify(o.History)
 		}
 		switch {
 		case named[b.ID]:
 		case o.Keep.IsZero() || b.Damage != "" || backups[i].Foreign || o.Cluster != "" && b.Cluster != o.Cluster:
 			keep[b.ID] = true
 		default:
-			byCluster[b.Cluster] = append(byCluster[b.Cluster], b)
+			byCluster[b.Cluster] = append(byCluster[b.Cluster], backups[i])
 		}
 	}
 	now := mail.At(time.Now())
-	for _, own := range byCluster {
+	for _, cluster := range slices.Sorted(maps.Keys(byCluster)) {
+		own := byCluster[cluster]
+		if slices.ContainsFunc(own, func(b Backup) bool { return b.ownerUnknown }) {
+			for _, b := range own {
+				keep[b.ID] = true
+			}
+			result.Warnings = append(result.Warnings, fmt.Sprintf("the backups of cluster %s are kept, because its ownership marker (%s/%[1]s) is missing or corrupt; "+
+				"prune them on that cluster's running server, or name the ones to delete", objstore.Printable(cluster, objstore.MaxNameLength), ownerDir))
+			continue
+		}
 		o.Keep.apply(own, now, keep)
 		own = slices.DeleteFunc(own, func(b Backup) bool { return !complete[b.ID] })
 		o.Keep.apply(own, now, keep)
