@@ -149,7 +149,10 @@ func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 			continue
 		}
 		if !isInherited(k.path) {
-			in.Omitted = append(in.Omitted, oldPath(k.path))
+			// A secret that was read from a file is listed only under the file's key.
+			if file := configSchema.keys[k.path+"_file"]; !k.secret || file == nil || current.FieldByIndex(file.index).IsZero() {
+				in.Omitted = append(in.Omitted, oldPath(k.path))
+			}
 			continue
 		}
 		n := compactNode(k, v)

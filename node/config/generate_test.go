@@ -1,6 +1,9 @@
 package config
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestHasSettings(t *testing.T) {
 	for file, want := range map[string]bool{
@@ -18,5 +21,16 @@ func TestInheritedKeysExistAndNameNoFiles(t *testing.T) {
 		if k := configSchema.keys[path]; k == nil || k.access != "" && k.access != "no" {
 			t.Errorf("%s cannot be inherited", path)
 		}
+	}
+}
+
+// A new node that set both forms of a secret would not start.
+func TestInheritanceNamesOneFormOfAnOmittedSecret(t *testing.T) {
+	c := Default()
+	c.Backup.S3.SecretKey = "inline"
+	c.Objects.SecretKey, c.Objects.SecretKeyFile = "from the file", "objects.secret"
+	in, err := c.Inheritance(nil)
+	if got, want := strings.Join(in.MissingFrom(Default()), " "), "backup.s3.secret_key objects.secret_key_file"; err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
