@@ -62,10 +62,41 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	if err := endpoint.LagError(ctx); err != nil {
 		out.Warnings = append(out.Warnings, "this node's data may be stale: "+err.Error())
 	}
+	err := h.addQueueTotals(&out)
+	if err != nil {
+		return nil, err
+	}
+	for range h.Node.Spool().Problems(&err) {
+		out.Refused++
+	}
+	if err != nil {
+		return nil, err
+	}
+	sweep, err := h.Node.Spool().LastSweep()
+	if err != nil {
+		return nil, err
+	}
+	out.Sweep = sweep.Std()
+	dormant, err := h.Settings.DormantListWarnings()
+	if endpoint.IgnoreCorrupt(err) != nil {
+		return nil, err
+	}
+	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
+	err = h.addRules(&out)
+	return &endpoint.Response[wire.Status]{Body: out}, err
+}
+
+// addQueueTotals adds the counts of queues, messages and suspensions to out.
+func (h *StatusHandler) addQueueTotals(out *wire.Status) error {
 	now := h.Node.Now()
 	suspensions, err := h.Node.Spool().Suspensions()
 	if err != nil {
-		return nil, err
+		return err
+	}
+	for i := range suspensions {
+		if queues.IsHoldActive(&suspensions[i].Hold, now) {
+			out.Suspensions++
+		}
 	}
 	for q := range h.Node.Spool().Queues("", &err) {
 		if q.Name.IsQuarantine() { // quarantines sort last
@@ -93,32 +124,14 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		}
 		held, herr := h.countHeld(&q, suspensions, now)
 		if herr != nil {
-			return nil, herr
+			return herr
 		}
 		out.HeldMessages += held
 	}
 	if err != nil && mail.KindOf(err) != mail.Broken {
-		return nil, err
+		return err
 	}
-	err = nil
-	for range h.Node.Spool().Problems(&err) {
-		out.Refused++
-	}
-	if err != nil {
-		return nil, err
-	}
-	sweep, err := h.Node.Spool().LastSweep()
-	if err != nil {
-		return nil, err
-	}
-	out.Sweep = sweep.Std()
-	dormant, err := h.Settings.DormantListWarnings()
-	if endpoint.IgnoreCorrupt(err) != nil {
-		return nil, err
-	}
-	out.Warnings = append(append(out.Warnings, dormant...), h.TokenWarnings()...)
-	err = h.addRules(&out)
-	return &endpoint.Response[wire.Status]{Body: out}, err
+	return nil
 }
 
 // addRules adds the operator rules to out. It warns about mail held by ended rules, which is not delivered until an

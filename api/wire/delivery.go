@@ -126,6 +126,7 @@ type Status struct {
 	Held     int64     `json:"held" doc:"queues on hold"`
 
 	HeldMessages int64 `json:"held_messages" doc:"messages held individually, by a queue hold or by a suspension"`
+	Suspensions  int64 `json:"suspensions,omitempty" doc:"active delivery suspensions"`
 
 	Mailboxes       int64 `json:"mailboxes,omitempty" doc:"number of mailboxes included in queues"`
 	MailboxMessages int64 `json:"mailbox_messages,omitempty" doc:"number of mailbox messages included in messages"`

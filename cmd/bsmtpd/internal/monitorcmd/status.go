@@ -45,37 +45,7 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 			if a.JSON() {
 				err = a.PrintJSON(s)
 			} else {
-				now := time.Now()
-				p := a.Sheet()
-				p.Line("node", s.Node)
-				p.Line("version", s.Version)
-				p.Line("started", output.Since(now, s.Started))
-				p.Line("leader", s.Leader)
-				p.Line("ready", output.YesNo(s.Ready))
-				for _, r := range s.Reasons {
-					p.Line(p.Label("  reason", "  because"), r)
-				}
-				for _, w := range s.Warnings {
-					p.Line("WARNING", w)
-				}
-				p.Line("WARNING", unhealthyNodesWarning(c.Context(), a, cl))
-				showSandbox(p, s.Confinement)
-				p.Line(p.Label("queued", "waiting"), formatQueued(&s))
-				p.Line("in mailboxes", formatStored(&s))
-				p.Line(p.Label("active", "at work"), fmt.Sprint(s.Active))
-				p.Line("failing", fmt.Sprint(s.Failing))
-				if s.Refused > 0 {
-					p.Line(p.Label("rejecting", "refused"), output.Plural(s.Refused, "queue")+` whose server rejects all mail; see "bsmtpd queue summary"`)
-				}
-				p.Line("held", formatHeld(&s))
-				for i := range s.Rules {
-					p.WrappedLine(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.FormatRule(&s.Rules[i]))
-				}
-				showUnmatchedLogins(p, s.UnmatchedLogins, now)
-				p.Line("last sweep", output.Since(now, s.Sweep))
-				p.Line("restorable", formatRecovery(s.Recovery, now))
-				p.Line("encryption", s.Encryption.String())
-				err = p.Flush()
+				err = showStatus(c.Context(), a, cl, &s)
 			}
 			if err == nil && !s.Ready {
 				return fmt.Errorf("the server is not ready: %s", strings.Join(s.Reasons, "; "))
@@ -85,6 +55,43 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 	}
 	c.Flags().BoolVar(&all, "all", false, "show the health of the whole system, with suggested fixes")
 	return c
+}
+
+func showStatus(ctx context.Context, a *cli.App, cl *client.Client, s *wire.Status) error {
+	now := time.Now()
+	p := a.Sheet()
+	p.Line("node", s.Node)
+	p.Line("version", s.Version)
+	p.Line("started", output.Since(now, s.Started))
+	p.Line("leader", s.Leader)
+	p.Line("ready", output.YesNo(s.Ready))
+	for _, r := range s.Reasons {
+		p.Line(p.Label("  reason", "  because"), r)
+	}
+	for _, w := range s.Warnings {
+		p.Line("WARNING", w)
+	}
+	p.Line("WARNING", unhealthyNodesWarning(ctx, a, cl))
+	showSandbox(p, s.Confinement)
+	p.Line(p.Label("queued", "waiting"), formatQueued(s))
+	p.Line("in mailboxes", formatStored(s))
+	p.Line(p.Label("active", "at work"), fmt.Sprint(s.Active))
+	p.Line("failing", fmt.Sprint(s.Failing))
+	if s.Refused > 0 {
+		p.Line(p.Label("rejecting", "refused"), output.Plural(s.Refused, "queue")+` whose server rejects all mail; see "bsmtpd queue summary"`)
+	}
+	p.Line("held", formatHeld(s))
+	if s.Suspensions > 0 {
+		p.Line("suspensions", fmt.Sprintf(`%d; see "bsmtpd delivery list"`, s.Suspensions))
+	}
+	for i := range s.Rules {
+		p.WrappedLine(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.FormatRule(&s.Rules[i]))
+	}
+	showUnmatchedLogins(p, s.UnmatchedLogins, now)
+	p.Line("last sweep", output.Since(now, s.Sweep))
+	p.Line("restorable", formatRecovery(s.Recovery, now))
+	p.Line("encryption", s.Encryption.String())
+	return p.Flush()
 }
 
 // formatRecovery says what could be restored if all nodes were lost. It returns "" if r is nil.
