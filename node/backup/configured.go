@@ -22,7 +22,7 @@ const (
 	maxLocationBytes = 8 << 10
 )
 
-var errNoRepo = mail.Fail(mail.Conflict, "the server has no backup repository; name one with --repo, or set backup.repo")
+var errNoRepo = mail.Fail(mail.Conflict, "the server has no backup repository; name one with --repo, or set backup.repo and restart the server")
 
 // configuredRepo opens the repository in the setting backup.repo.
 type configuredRepo struct {

@@ -52,8 +52,12 @@ queue, attempts, failures and next_attempt.`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
-			if err == nil && n == 0 && !a.JSON() && !idsOnly {
+			switch {
+			case err != nil || n > 0 || a.JSON() || idsOnly:
+			case f == FilterFlags{}:
 				a.Note("no queued messages")
+			default:
+				a.Note("no matching messages")
 			}
 			return err
 		},

@@ -49,7 +49,7 @@ For a restore drill, add --test. The result is safe to run with the live configu
 can never become a live server.
 
 A full restore puts all mail on the disk, and leaves the old cluster's object store alone.
-If the mail does not fit, set objects.prefix to a new, empty prefix and add --objects.`,
+If the mail does not fit, set objects.prefix to an unused prefix and add --objects.`,
 		Example: `  bsmtpd backup restore --account jansen --dry-run
   bsmtpd backup restore 20261123 --account jansen --folder Invoices
   bsmtpd backup restore --account anna@school.example
@@ -229,7 +229,7 @@ func restoreServer(ctx context.Context, a *cli.App, f *repoFlags, o backup.Resto
 // printObjectsNote explains that a restored cluster does not use the configured object store.
 func printObjectsNote(a *cli.App, conf *config.Config) {
 	if conf.Objects.IsSet() {
-		a.Note("all mail is on the disk; to use object storage again, set an empty objects.prefix and run \"bsmtpd objects enable\"")
+		a.Note("all mail is on the disk; to use object storage again, choose an unused objects.prefix and run \"bsmtpd objects enable\"")
 	}
 }
 

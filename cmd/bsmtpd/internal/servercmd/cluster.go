@@ -215,7 +215,7 @@ treat it like a password and keep its lifetime short.`,
 				return a.PrintJSON(t)
 			}
 			if output.IsTerminal(a.Err) {
-				a.Note("valid for %s until %s; on the new node, run \"bsmtpd quickstart HOSTNAME --join TOKEN@ADDR\" or, if it has a configuration, \"bsmtpd serve --join ADDR --token-file FILE\"; ADDR is this node's cluster address", output.Plural(int64(t.Uses), "node"), output.Timestamp(t.Expires))
+				a.Note("valid for %s until %s; on the new node, run \"bsmtpd quickstart HOSTNAME --join TOKEN@ADDR\" or, if it has a configuration, \"bsmtpd cluster join ADDR --token-file FILE --config CONFIG\"; ADDR is this node's cluster address", output.Plural(int64(t.Uses), "node"), output.Timestamp(t.Expires))
 			}
 			_, err = fmt.Fprintln(a.Out, output.Sanitize(t.Token))
 			return err

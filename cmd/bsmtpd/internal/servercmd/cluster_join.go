@@ -49,7 +49,7 @@ second, empty cluster by accident.`,
 				return nil
 			}
 			fmt.Fprintf(a.Out, "create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
-			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd serve --join %s --token-file FILE\n", addr)
+			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd cluster join %s --token-file FILE --config CONFIG\n", addr)
 			return err
 		},
 	}
