@@ -44,7 +44,7 @@ func TestReadinessAfterLogin(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		rng := w.random.stream("late customers")
-		customers := make([]lateCustomer, tier.Pick(50, 50, 10_000))
+		customers := make([]lateCustomer, tier.Pick(50, 50, orUnderRace(10_000, 500)))
 		for i := range customers {
 			c := &customers[i]
 			c.name, c.line = fmt.Sprintf("c%05d", i), map[int]string{0: "lost Start", 5: "flapping"}[i%10]
