@@ -51,15 +51,18 @@ func (d difference) danger() string {
 // isDeliberate reports whether the difference is one that bsmtpd has by design.
 func (d difference) isDeliberate(report string) bool {
 	withoutDomain := func(address string) string { return removeTag(address[:strings.IndexByte(address+"@", '@')]) }
+	isAtOldServer := func(want delivery) bool {
+		return domainOf(want.recipient) == oldHostname || domainOf(want.recipient) == "localhost"
+	}
 	switch {
 	case strings.Count(domainOf(d.recipient), ".") > 1 && strings.Contains(report, "use their parent domain's route") && // routes do not follow MX records
 		!strings.Contains(report, "add domain "+domainOf(d.recipient)) && slices.EqualFunc(d.missing, d.extra, func(a, b delivery) bool { return a.recipient == b.recipient }):
 	case strings.HasPrefix(d.recipient, "postmaster@") && len(d.postfix.deliveries) == 0: // every domain has a postmaster
 	case d.client == "127.0.0.1" && !d.bsmtpd.accepted(): // loopback is not a relay network
 	case domainOf(d.recipient) == oldHostname && !d.bsmtpd.accepted(): // the old server's hostname is left out
-	case slices.ContainsFunc(d.missing, func(want delivery) bool { return domainOf(want.recipient) == oldHostname }) && // nor do users keep addresses there
+	case slices.ContainsFunc(d.missing, isAtOldServer) && // nor do users keep addresses there
 		slices.Equal(rewritten(d.postfix.deliveries, withoutDomain), rewritten(d.bsmtpd.deliveries, withoutDomain)):
-	case len(d.missing) == 0 && len(d.extra) == 1 && strings.HasPrefix(d.extra[0].recipient, "account ") && // a forward keeps the mail that Postfix bounces
+	case len(d.missing) == 0 && len(d.extra) == 1 && (strings.HasPrefix(d.extra[0].recipient, "account ") || len(d.postfix.deliveries) == 0 && d.extra[0].recipient == d.recipient) && // a forward keeps the mail that Postfix bounces
 		strings.Contains(report, "addresses in "+domainOf(d.recipient)+" whose destination does not exist"):
 	case len(d.missing) > 0 && slices.Equal(rewritten(d.postfix.deliveries, removeTag), rewritten(d.bsmtpd.deliveries, removeTag)) && // a forward does not pass on the tag
 		!slices.ContainsFunc(d.missing, func(want delivery) bool { return strings.EqualFold(want.recipient, d.recipient) }):

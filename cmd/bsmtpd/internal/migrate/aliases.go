@@ -83,6 +83,9 @@ func (p *planner) planCatchAll(d *Domain, aliases map[string]*postfix.Entry) *Fo
 		}
 		return nil
 	}
+	if d.Kind == directory.KindPush && len(f.To) > 0 && strings.HasPrefix(f.To[0], "@") && p.domainOf(f.To[0]) != nil {
+		p.cfg.Notef(e.Position, "mail for addresses in %s whose destination does not exist goes to the customer's server; Postfix bounces it", d.Name)
+	}
 	return &f
 }
 
