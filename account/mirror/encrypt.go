@@ -48,6 +48,7 @@ func saltedPassphrase(password string, secret *keySecret) string {
 
 // generateKey generates an X25519 key pair and encrypts the private key with the salted password.
 func generateKey(password string, secret *keySecret, workFactor int) (catalog.Key, error) {
+	//lint:ignore SA1019 the released key format is X25519
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return catalog.Key{}, err
@@ -145,6 +146,7 @@ func encodePrefix(meta *catalog.Metadata) []byte {
 // seal returns a reader that encrypts a copy for the hour secret.Hour as it is read. data must have meta.Size
 // bytes.
 func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Reader) (io.Reader, error) {
+	//lint:ignore SA1019 the released key format is X25519
 	recipient, err := age.ParseX25519Recipient(public)
 	if err != nil {
 		return nil, err

@@ -40,6 +40,7 @@ type ratchet struct {
 // startRatchet performs a key agreement with a mirror's public key, and exports the first value (RFC 9180,
 // section 5.3).
 func startRatchet(public string, now time.Time) (ratchet, error) {
+	//lint:ignore SA1019 the released key format is X25519
 	if _, err := age.ParseX25519Recipient(public); err != nil {
 		return ratchet{}, err
 	}

@@ -82,6 +82,7 @@ func FuzzPublicKey(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		raw, err := decodeAgeKey(s)
+		//lint:ignore SA1019 the released key format is X25519
 		if _, invalid := age.ParseX25519Recipient(s); invalid == nil && (err != nil || len(raw) != x25519KeyBytes) {
 			t.Fatalf("a valid key has %d bytes, %v", len(raw), err)
 		} else if _, err := startRatchet(s, time.Time{}); invalid != nil && err == nil {

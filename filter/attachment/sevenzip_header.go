@@ -12,7 +12,7 @@ import (
 )
 
 // This file parses enough of a 7z header to determine the cost of extraction in advance. The sevenzip library
-// trusts every number in the header, and runs key derivation for as many rounds as the archive specifies. The
+// has far higher limits than ours, and runs key derivation for as many rounds as the archive specifies. The
 // format is described in DOC/7zFormat.txt of the LZMA SDK (7-zip.org/sdk.html), and the methods in DOC/Methods.txt.
 
 // sevenZipFolder is a sequence of files that are compressed together.
@@ -86,6 +86,9 @@ func readSevenZipHeader(data []byte) (h sevenZipHeader, err error) {
 		return h, errCorruptSevenZip
 	}
 	id := p.readByte()
+	if id == 0x02 { // archive properties, which 7-Zip never writes, would hide the rest from this check
+		return h, errCorruptSevenZip
+	}
 	if id == 0x04 {
 		_, h.folders = p.readStreamsInfo()
 		id = p.readByte()

@@ -104,6 +104,13 @@ func Test7zBombsAreUnreadable(t *testing.T) {
 	wantBombStopped(t, "files.7z", wrapSevenZip("", "\x01\x05\xF0\xFF\xFF\xFF\xFF\x0E"), "this 7z archive is damaged")
 }
 
+func Test7zArchivePropertiesCannotHideTheFileCount(t *testing.T) {
+	h, err := readSevenZipHeader([]byte(wrapSevenZip("", "\x01\x02\x00\x05\x7F\x00\x00")))
+	if err == nil {
+		t.Errorf("a header that declares 127 files was accepted with %d", h.files)
+	}
+}
+
 func FuzzSevenHeader(f *testing.F) {
 	for _, name := range []string{"test-documents.7z", "full_encrypted.7z", "test7Z_protected_passTika.7z"} {
 		data, err := os.ReadFile(filepath.Join("testdata/documents", name))

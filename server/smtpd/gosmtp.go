@@ -117,15 +117,17 @@ func (l goSMTPLog) Println(args ...any) { l.Printf("%s", fmt.Sprintln(args...)) 
 // input.
 func replyOverrides() map[string]string {
 	return map[string]string{
-		"MAIL":                                    "250 2.1.0 sender ok",
-		"RCPT":                                    "250 2.1.5 recipient ok",
-		"502 5.5.1 Missing MAIL FROM command.":    "503 5.5.1 need MAIL command",
-		"502 5.5.1 Missing RCPT TO command.":      "554 5.5.1 no valid recipients",
-		"500 5.5.4 Unknown MAIL FROM argument":    "555 5.5.4 unsupported MAIL parameter",
-		"500 5.5.4 Unknown RCPT TO argument":      "555 5.5.4 unsupported RCPT parameter",
-		"454 4.7.0 Invalid base64 data":           "501 5.5.2 invalid base64 data",
-		"501 5.0.0 Negotiation cancelled":         "501 5.7.0 authentication canceled; not logged in",
-		"504 5.5.4 BINARYMIME is not implemented": "501 5.5.4 BODY must be 7BIT or 8BITMIME",
+		"MAIL":                                     "250 2.1.0 sender ok",
+		"RCPT":                                     "250 2.1.5 recipient ok",
+		"502 5.5.1 Missing MAIL FROM command.":     "503 5.5.1 need MAIL command",
+		"502 5.5.1 Missing RCPT TO command.":       "554 5.5.1 no valid recipients",
+		"500 5.5.4 Unknown MAIL FROM argument":     "555 5.5.4 unsupported MAIL parameter",
+		"504 5.5.4 DELIVERBY is not implemented":   "555 5.5.4 unsupported MAIL parameter",
+		"504 5.5.4 MT-PRIORITY is not implemented": "555 5.5.4 unsupported MAIL parameter",
+		"500 5.5.4 Unknown RCPT TO argument":       "555 5.5.4 unsupported RCPT parameter",
+		"454 4.7.0 Invalid base64 data":            "501 5.5.2 invalid base64 data",
+		"501 5.0.0 Negotiation cancelled":          "501 5.7.0 authentication canceled; not logged in",
+		"504 5.5.4 BINARYMIME is not implemented":  "501 5.5.4 BODY must be 7BIT or 8BITMIME",
 	}
 }
 

@@ -204,6 +204,7 @@ func TestABackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 		t.Errorf("a backup that cannot be read is said to be damaged: %v", err)
 	}
 	var foreign bytes.Buffer
+	//lint:ignore SA1019 the released key format is X25519
 	id, _ := age.GenerateX25519Identity()
 	w, _ := age.Encrypt(&foreign, id.Recipient())
 	w.Close()

@@ -38,7 +38,7 @@ type decompressor struct{ decoder *zstd.Decoder }
 
 // decompress decodes a payload of about length bytes, and fails for a much larger one.
 func (d *decompressor) decompress(payload []byte, length int) ([]byte, error) {
-	const slack = 16 // lets the decoder copy in whole words
+	const slack = 32 // lets the decoder copy in whole words
 	if d.decoder == nil {
 		d.decoder = must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxChunkSize), zstd.WithDecodeAllCapLimit(true)))
 	}

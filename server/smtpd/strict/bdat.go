@@ -21,7 +21,7 @@ import (
 //
 // go-smtp thus handles one command and one final reply per message, on one goroutine. Its own BDAT passes the
 // chunks to a second goroutine. RSET does not wait for that goroutine, which then delivers its result to a later
-// message. (In conn.go of go-smtp 0.25.1, handleBdat reads c.dataResult after the backend returns, when the next
+// message. (In conn.go of go-smtp 0.26.0, handleBdat reads c.dataResult after the backend returns, when the next
 // message may have replaced it.)
 func (c *Conn) firstChunk(arg []byte) error {
 	prev := c.msg

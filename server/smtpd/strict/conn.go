@@ -12,7 +12,7 @@
 //     (normalizer.go). Reading fails at the first fault, so that no backend can accept the message. The rest is
 //     discarded up to the end of data as RFC 5321 defines it, and the client then gets the reason.
 //
-// This package implements BDAT and STARTTLS itself, because a wrapper cannot make them safe in go-smtp 0.25.1. Its
+// This package implements BDAT and STARTTLS itself, because a wrapper cannot make them safe in go-smtp 0.26.0. Its
 // BDAT uses a goroutine that outlives RSET and may then answer for a later message, so bdat.go converts chunks to
 // DATA. Its STARTTLS would hide the plaintext from the Conn (tls.go).
 //

@@ -13,7 +13,7 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// Each defect of go-smtp 0.25.1 is tested with and without a Conn. If a bare case fails, a newer version has fixed
+// Each defect of go-smtp 0.26.0 is tested with and without a Conn. If a bare case fails, a newer version has fixed
 // the defect.
 func TestDefectsOfGoSMTPDoNotReachThrough(t *testing.T) {
 	begin := hello + envelope

@@ -5,14 +5,13 @@ import (
 	"bytes"
 	"compress/bzip2"
 	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
+	"github.com/ulikunitz/xz/lzma"
 
 	"bsmtpd/mail"
 )
@@ -55,9 +54,7 @@ func decompress(file *io.SectionReader) (r io.Reader, err error) {
 	case "bzip2":
 		d.r = bzip2.NewReader(file)
 	case "xz":
-		if err = checkXZWindow(io.NewSectionReader(file, 0, file.Size())); err == nil {
-			d.r, err = xz.NewReader(bufio.NewReader(file))
-		}
+		d.r, err = xz.ReaderConfig{DictCap: maxWindowBytes}.NewReader(bufio.NewReader(file))
 	case "zstd": // without concurrency, the decoder does not have to be closed
 		d.r, err = zstd.NewReader(file, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindowBytes))
 	default:
@@ -84,32 +81,9 @@ func (d decompressor) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+	_, dictionaryTooLarge := errors.AsType[*lzma.ErrDictSize](err)
+	if dictionaryTooLarge || errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
 		err = errWindowTooLarge
 	}
 	return fmt.Errorf("cannot decompress the %s data: %v", d.format, err)
-}
-
-// checkXZWindow rejects an xz file in which a block declares a dictionary above maxWindowBytes, because package xz
-// allocates any size. It finds block headers by their checksum. They start at multiples of four bytes, and end in the
-// dictionary size and padding (tukaani.org/xz/xz-file-format.txt, sections 3.1 and 5.3.1).
-func checkXZWindow(file io.Reader) error {
-	const maxHeaderBytes = 1024
-	for r := bufio.NewReader(file); ; r.Discard(4) {
-		buf, err := r.Peek(maxHeaderBytes)
-		if err != nil && err != io.EOF {
-			return err
-		}
-		if len(buf) == 0 {
-			return nil
-		}
-		n := 4 * int(buf[0])
-		if n == 0 || n+4 > len(buf) || buf[1]&0x3f != 0 || crc32.ChecksumIEEE(buf[:n]) != binary.LittleEndian.Uint32(buf[n:]) {
-			continue
-		}
-		header := bytes.TrimRight(buf[:n], "\x00")
-		if code := header[len(header)-1]; code <= 40 && int64(2|code&1)<<(code/2+11) > maxWindowBytes {
-			return errWindowTooLarge
-		}
-	}
 }

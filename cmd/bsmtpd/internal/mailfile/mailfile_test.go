@@ -278,7 +278,6 @@ func FuzzControlFiles(f *testing.F) {
 	f.Add("3 V1 N2\n1 Px :a\n")
 	f.Add("Caf&AOk-/%08Xu")
 	f.Fuzz(func(t *testing.T, text string) {
-		checkXZWindow(strings.NewReader(text))
 		uids := uidList{files: map[string]string{"a": "cur/a"}}
 		for line := range strings.Lines(text) {
 			if uids.addLine(line) != nil {
