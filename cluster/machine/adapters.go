@@ -19,59 +19,91 @@ import (
 //
 // The WithBody variants also pass the message data that accompanies the command. The NoReply variants reply with None.
 
-func handleWithBody[C, R any](apply func(*txn, C, []byte) (R, error)) handler {
-	decode := kv.NewDecoder[C]()
+// newHandler returns the handler of a command. Its first arguments are nil pointers to the types of the payload and
+// the reply. apply gets a pointer to the decoded payload. The compiler copies an adapter for each command, so all code
+// that need not be generic belongs here.
+//
+//go:noinline
+func newHandler(payloadPtr, replyPtr any, apply func(tx *txn, payload any, data []byte) (any, error)) handler {
+	payloadType := reflect.TypeOf(payloadPtr).Elem()
+	decode := kv.DecoderOf(payloadType)
 	return handler{
-		payloadType: reflect.TypeFor[C](),
-		replyType:   reflect.TypeFor[R](),
+		payloadType: payloadType,
+		replyType:   reflect.TypeOf(replyPtr).Elem(),
 		apply: func(tx *txn, c *Command) (any, error) {
-			var payload C
-			if err := decode(c.payload, &payload); err != nil {
+			payload := reflect.New(payloadType).Interface()
+			if err := decode(c.payload, payload); err != nil {
 				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // fatal: damaged or newer log
 			}
 			return apply(tx, payload, c.data)
 		},
-		checkPayload: func(payload []byte) error { return decode(payload, new(C)) },
+		checkPayload: func(payload []byte) error { return decode(payload, reflect.New(payloadType).Interface()) },
 	}
 }
 
+func handleWithBody[C, R any](apply func(*txn, C, []byte) (R, error)) handler {
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, data []byte) (any, error) {
+		return apply(tx, *c.(*C), data)
+	})
+}
+
 func handle[C, R any](apply func(*txn, C) (R, error)) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(tx, c) })
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return apply(tx, *c.(*C))
+	})
 }
 
 func handleNoReply[C any](apply func(*txn, C) error) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(tx, c) })
+	return newHandler((*C)(nil), (*None)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return None{}, apply(tx, *c.(*C))
+	})
 }
 
 func onSpool[C, R any](apply func(C, *spool.Txn) (R, error)) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(c, &tx.Txn) })
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return apply(*c.(*C), &tx.Txn)
+	})
 }
 
 func onSpoolNoReply[C any](apply func(C, *spool.Txn) error) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, &tx.Txn) })
+	return newHandler((*C)(nil), (*None)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return None{}, apply(*c.(*C), &tx.Txn)
+	})
 }
 
 func onSpoolWithBody[C, R any](apply func(C, *spool.Txn, []byte) (R, error)) handler {
-	return handleWithBody(func(tx *txn, c C, body []byte) (R, error) { return apply(c, &tx.Txn, body) })
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, data []byte) (any, error) {
+		return apply(*c.(*C), &tx.Txn, data)
+	})
 }
 
 func onBodies[C, R any](apply func(C, body.Writer) (R, error)) handler {
-	return handle(func(tx *txn, c C) (R, error) { return apply(c, tx.BodyStore()) })
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return apply(*c.(*C), tx.BodyStore())
+	})
 }
 
 func onBodiesNoReply[C any](apply func(C, body.Writer) error) handler {
-	return handleNoReply(func(tx *txn, c C) error { return apply(c, tx.BodyStore()) })
+	return newHandler((*C)(nil), (*None)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return None{}, apply(*c.(*C), tx.BodyStore())
+	})
 }
 
 func onState[C, R any](apply func(C, kv.Tx, mail.Time) (R, error)) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (R, error) { return apply(c, tx.Tx, tx.Now) })
+	return newHandler((*C)(nil), (*R)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return apply(*c.(*C), tx.Tx, tx.Now)
+	})
 }
 
 func onStateNoReply[C any](apply func(C, kv.Tx, mail.Time) error) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, tx.Tx, tx.Now) })
+	return newHandler((*C)(nil), (*None)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return None{}, apply(*c.(*C), tx.Tx, tx.Now)
+	})
 }
 
 // onStateUntimed is onStateNoReply for a command that does not need the time.
 func onStateUntimed[C any](apply func(C, kv.Tx) error) handler {
-	return handleWithBody(func(tx *txn, c C, _ []byte) (None, error) { return None{}, apply(c, tx.Tx) })
+	return newHandler((*C)(nil), (*None)(nil), func(tx *txn, c any, _ []byte) (any, error) {
+		return None{}, apply(*c.(*C), tx.Tx)
+	})
 }

@@ -15,18 +15,18 @@ const (
 	maxKey      = 255
 )
 
-// Decoder decodes whole values of type T. It examines the type once, and reads its input once.
+// Decoder decodes whole values of one type. It examines the type once, and reads its input once.
 //
 // It supports Booleans, integers, strings, slices, arrays, pointers, structs with integer keys, and implementations of
 // encoding.BinaryUnmarshaler. A field of any other type matters only if the input contains it.
-type Decoder[T any] struct{ decode decodeFunc }
+type Decoder struct{ decode decodeFunc }
 
-// NewDecoder returns a Decoder, which is safe for concurrent use.
-func NewDecoder[T any]() Decoder[T] { return Decoder[T]{decoderOf(reflect.TypeFor[T](), 0)} }
+// NewDecoder returns a Decoder for values of type t. It is safe for concurrent use.
+func NewDecoder(t reflect.Type) Decoder { return Decoder{decoderOf(t, 0)} }
 
-// Decode decodes data into *dst, which must be zero, with the same result as kv.Decode. If it returns false, *dst may be
-// partly filled.
-func (d Decoder[T]) Decode(data []byte, dst *T) bool {
+// Decode decodes data with the same result as kv.Decode. dst must point to a zero value of the Decoder's type, which
+// may be partly filled if Decode returns false.
+func (d Decoder) Decode(data []byte, dst any) bool {
 	return len(data) > 0 && d.decode(data, 0, reflect.ValueOf(dst).Elem()) == len(data)
 }
 

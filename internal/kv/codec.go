@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"reflect"
 	"sync"
 
 	"github.com/fxamacker/cbor/v2"
@@ -55,12 +56,18 @@ type Decoder[T any] func(data []byte, dst *T) error
 // NewDecoder returns a Decoder for a type that is decoded for every message. It calls Decode only for unusual or
 // damaged input.
 func NewDecoder[T any]() Decoder[T] {
-	fast := sync.OnceValue(cborscan.NewDecoder[T])
-	return func(data []byte, dst *T) error {
+	decode := DecoderOf(reflect.TypeFor[T]())
+	return func(data []byte, dst *T) error { return decode(data, dst) }
+}
+
+// DecoderOf is NewDecoder for a type that is known at run time. dst must point to a zero value of type t.
+func DecoderOf(t reflect.Type) func(data []byte, dst any) error {
+	fast := sync.OnceValue(func() cborscan.Decoder { return cborscan.NewDecoder(t) })
+	return func(data []byte, dst any) error {
 		if fast().Decode(data, dst) {
 			return nil
 		}
-		*dst = *new(T)
+		reflect.ValueOf(dst).Elem().SetZero()
 		return Decode(data, dst)
 	}
 }

@@ -44,7 +44,7 @@ func TestDecoderAgreesWithDecodeAfterAnyChangeOfOneByte(t *testing.T) {
 	decode := NewDecoder[wideRecord]()
 	for _, record := range supportedRecords {
 		data := Encode(record)
-		if !cborscan.NewDecoder[wideRecord]().Decode(data, new(wideRecord)) {
+		if !cborscan.NewDecoder(reflect.TypeFor[wideRecord]()).Decode(data, new(wideRecord)) {
 			t.Errorf("the fast decoder does not support %+v", record)
 		}
 		for i := range data {
