@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/bodies/reclaim"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -40,7 +41,7 @@ func TestAnIdleNodeFreesTheSpaceOfDeletedMail(t *testing.T) {
 	}
 	used := func() int64 {
 		_, retained := fx.node.retained.Size()
-		return retained + int64(fx.node.db.Metrics().BlobFiles.LiveSize)
+		return retained + int64(kv.Metrics(fx.node.db).BlobFiles.LiveSize)
 	}
 
 	fx.markDelivered(first[len(first)-1])

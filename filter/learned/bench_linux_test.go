@@ -146,7 +146,7 @@ func BenchmarkMillion(b *testing.B) {
 	}
 	s, err := reader.Sizes()
 	must(b, err)
-	b.Logf("left: %+v; the database has %d MB", s, fx.db.Metrics().DiskSpaceUsage()>>20)
+	b.Logf("left: %+v; the database has %d MB", s, kv.Metrics(fx.db).DiskSpaceUsage()>>20)
 	logTimings(b, times)
 }
 

@@ -18,7 +18,7 @@ import (
 // record that is set repeatedly, such as a queue record for each new message, is written only once.
 type Batch struct {
 	store         *Store
-	b             *pebble.Batch
+	batch         opaque // *pebble.Batch
 	indexed       bool
 	*batchBuffers // nil after Commit
 }
@@ -61,12 +61,12 @@ func (s *Store) Begin() *Batch { return s.BeginSized(0) }
 // requested. The size is rounded up to a power of two, so that the next transaction can reuse the buffer.
 func (s *Store) BeginSized(bytes int) *Batch {
 	capacity := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
-	b := s.db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
+	b := engineOf(s).db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
 	buffers, _ := s.buffers.Get().(*batchBuffers)
 	if buffers == nil {
 		buffers = &batchBuffers{byKey: map[string]int{}}
 	}
-	return &Batch{store: s, b: b, batchBuffers: buffers}
+	return &Batch{store: s, batch: b, batchBuffers: buffers}
 }
 
 // ensureIndexed converts the pebble batch to an indexed one, which supports reading its own writes.
@@ -77,12 +77,12 @@ func (tx *Batch) ensureIndexed() error {
 	if err := tx.writeDirty(); err != nil {
 		return err
 	}
-	b := tx.store.db.NewIndexedBatch()
-	if err := b.Apply(tx.b, nil); err != nil {
+	b := engineOf(tx.store).db.NewIndexedBatch()
+	if err := b.Apply(batchOf(tx), nil); err != nil {
 		return fmt.Errorf("index a change: %w", err)
 	}
-	old := tx.b
-	tx.b, tx.indexed = b, true
+	old := batchOf(tx)
+	tx.batch, tx.indexed = b, true
 	return old.Close()
 }
 
@@ -93,10 +93,10 @@ func (tx *Batch) Get(key []byte) ([]byte, error) {
 		return bytes.Clone(tx.entries[i].value), nil
 	}
 	if !ok { // the batch has not written this key
-		if tx.store.sparse.excludes(key) {
+		if engineOf(tx.store).sparse.excludes(key) {
 			return nil, nil
 		}
-		v, err := tx.store.recent.get(key, tx.store.live.get)
+		v, err := tx.store.recent.get(key, engineOf(tx.store).live.get)
 		if err == nil && len(v) <= maxCachedValueBytes {
 			tx.entry(key).value = tx.copyValue(v)
 		}
@@ -105,16 +105,16 @@ func (tx *Batch) Get(key []byte) ([]byte, error) {
 	if err := tx.ensureIndexed(); err != nil {
 		return nil, err
 	}
-	return get(tx.b, key)
+	return get(batchOf(tx), key)
 }
 
 // Scan implements Reader.
 func (tx *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
-		if tx.store.sparse.excludesRange(Range{lower, upper}) {
+		if engineOf(tx.store).sparse.excludesRange(Range{lower, upper}) {
 			return
 		}
-		if source, e := tx.sourceFor(lower, upper); e != nil {
+		if source, e := sourceFor(tx, lower, upper); e != nil {
 			*err = e
 		} else {
 			scan(source, lower, upper, err)(yield)
@@ -123,20 +123,20 @@ func (tx *Batch) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte]
 }
 
 // sourceFor returns the store if the batch is known to have no write in a range, and otherwise the indexed batch.
-func (tx *Batch) sourceFor(lower, upper []byte) (iterSource, error) {
+func sourceFor(tx *Batch, lower, upper []byte) (iterSource, error) {
 	isInRange := func(e batchEntry) bool {
 		return e.written && e.key >= string(lower) && (upper == nil || e.key < string(upper))
 	}
 	if !tx.indexed && len(tx.entries) <= maxSmallBatch && !slices.ContainsFunc(tx.entries, isInRange) {
-		return tx.store.db, nil
+		return engineOf(tx.store).db, nil
 	}
 	err := tx.ensureIndexed()
-	return tx.b, err
+	return batchOf(tx), err
 }
 
 // Last implements Reader.
 func (tx *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
-	source, err := tx.sourceFor(lower, upper)
+	source, err := sourceFor(tx, lower, upper)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -145,11 +145,11 @@ func (tx *Batch) Last(lower, upper []byte) ([]byte, []byte, error) {
 
 // Set implements Tx; it copies key and value.
 func (tx *Batch) Set(key, value []byte) error {
-	tx.store.sparse.add(key)
+	engineOf(tx.store).sparse.add(key)
 	if len(value) > maxCachedValueBytes {
 		e := tx.entry(key)
 		*e = batchEntry{key: e.key, batchOnly: true, written: true}
-		return tx.b.Set(key, value, nil)
+		return batchOf(tx).Set(key, value, nil)
 	}
 	if value == nil {
 		value = []byte{}
@@ -194,9 +194,9 @@ func (tx *Batch) putCached(key, value []byte) error {
 
 func (tx *Batch) write(key, value []byte) error {
 	if value == nil {
-		return tx.b.Delete(key, nil)
+		return batchOf(tx).Delete(key, nil)
 	}
-	return tx.b.Set(key, value, nil)
+	return batchOf(tx).Set(key, value, nil)
 }
 
 // writeDirty writes the dirty entries to the pebble batch. It sorts them, because pebble applies sorted keys faster.
@@ -224,7 +224,7 @@ func (tx *Batch) Commit() error {
 	if err := tx.writeDirty(); err != nil {
 		return fmt.Errorf("write a change: %w", err)
 	}
-	if err := tx.store.recent.update(tx.entries, func() error { return tx.b.Commit(pebble.NoSync) }); err != nil {
+	if err := tx.store.recent.update(tx.entries, func() error { return batchOf(tx).Commit(pebble.NoSync) }); err != nil {
 		return fmt.Errorf("commit to the state store: %w", err)
 	}
 	if len(tx.entries) <= maxSmallBatch {
@@ -234,8 +234,8 @@ func (tx *Batch) Commit() error {
 		tx.store.buffers.Put(tx.batchBuffers)
 	}
 	tx.batchBuffers = nil
-	return tx.b.Close()
+	return batchOf(tx).Close()
 }
 
 // Discard abandons the batch's writes.
-func (tx *Batch) Discard() error { return tx.b.Close() }
+func (tx *Batch) Discard() error { return batchOf(tx).Close() }

@@ -119,7 +119,7 @@ func TestABatchOfKnownSizeDoesNotGrow(t *testing.T) {
 			t.Fatal(err)
 		}
 		large := db.BeginSized(100_000)
-		if capacity := cap(large.b.Repr()); capacity < 100_000 {
+		if capacity := cap(batchOf(large).Repr()); capacity < 100_000 {
 			t.Errorf("batch %d has capacity for %d bytes", i, capacity)
 		}
 		large.Discard()

@@ -11,7 +11,7 @@ const BlobSuffix = ".blob"
 // BlobKeys returns sorted, disjoint ranges that cover all records of within whose values are in one of the given
 // blob files, or in the same blob file as the value of one of the given keys. The ranges may cover other records too.
 func (s *Store) BlobKeys(within Range, files []string, keys [][]byte) (ranges []Range) {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	defer release()
 	wanted := map[uint64]bool{} // by file ID
 	for f := range version.BlobFiles.All() {
@@ -44,4 +44,4 @@ func (s *Store) BlobKeys(within Range, files []string, keys [][]byte) (ranges []
 
 // CheckBlobFooters suspends the rewriting of blob files if one of them cannot be opened, and resumes it otherwise.
 // Pebble would panic; see canOpenBlobFiles.
-func (s *Store) CheckBlobFooters() { s.blobs.enabled.Store(s.canOpenBlobFiles()) }
+func (s *Store) CheckBlobFooters() { engineOf(s).blobs.enabled.Store(s.canOpenBlobFiles()) }

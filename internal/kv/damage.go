@@ -170,7 +170,7 @@ func (s *Store) CheckFiles() error {
 
 func (s *Store) checkLevels() (err error) {
 	defer recoverBlobPanic(&err)
-	return wrapDamage(s.db.CheckLevels(nil))
+	return wrapDamage(engineOf(s).db.CheckLevels(nil))
 }
 
 // newEventListener returns a listener that passes corruption to o.OnDamage and logs other background errors. By

@@ -43,7 +43,7 @@ func getByScan(r iterSource, key []byte) (value []byte, err error) {
 
 // HasDamagedFilter reports whether file is a current table whose Bloom filter cannot be read.
 func (s *Store) HasDamagedFilter(file string) bool {
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	defer release()
 	return slices.ContainsFunc(slices.Concat(runs...), func(t sortedTable) bool { return t.file == file && t.hasDamagedFilter() })
 }

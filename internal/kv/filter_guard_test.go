@@ -11,7 +11,7 @@ import (
 func TestDamagedBloomFilterHidesNoRecord(t *testing.T) {
 	fs, older, current := newTwoLayerFS(t)
 	s := openOn(t, fs, Options{ReadOnly: true})
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	for _, table := range slices.Concat(runs...) {
 		r, err := table.open()
 		if err != nil {

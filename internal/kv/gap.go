@@ -70,7 +70,7 @@ func (g Gaps) merged() (out Gaps) {
 // Gaps reads all keys in all files, and returns the ranges that cannot be read, in order. It
 // does not read large values. The store must be read-only.
 func (s *Store) Gaps() (all Gaps, err error) {
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	defer release()
 	for _, t := range slices.Concat(runs...) {
 		gaps, err := t.gaps()
@@ -88,7 +88,7 @@ func (s *Store) Locate(d *DamageError) (Gaps, error) {
 	if d.Key != nil {
 		return s.unreadableValues(d)
 	}
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	defer release()
 	tables := slices.Concat(runs...)
 	var found Gaps
@@ -108,7 +108,7 @@ func (s *Store) Locate(d *DamageError) (Gaps, error) {
 
 // unreadableValues returns the range of consecutive records, starting at d.Key, whose blob values cannot be read.
 func (s *Store) unreadableValues(d *DamageError) (Gaps, error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: d.Key, UpperBound: PrefixEnd(d.Key[:1])})
+	it, err := engineOf(s).db.NewIter(&pebble.IterOptions{LowerBound: d.Key, UpperBound: PrefixEnd(d.Key[:1])})
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (s *Store) Drop(r Range) error {
 	}
 	s.recent.suspend()
 	defer s.recent.resume()
-	if err := s.db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
+	if err := engineOf(s).db.Excise(context.Background(), pebble.KeyRange{Start: r.From, End: r.To}); err != nil {
 		return fmt.Errorf("drop the records from %q to %q: %w", r.From, r.To, wrapDamage(err))
 	}
 	return nil
@@ -143,7 +143,7 @@ func (s *Store) Drop(r Range) error {
 
 // checkExcise returns an error if excising a range would also lose records outside it; see sortedTable.canExcise.
 func (s *Store) checkExcise(r Range) error {
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	defer release()
 	for _, t := range slices.Concat(runs...) {
 		if !t.canExcise(r) {

@@ -180,7 +180,7 @@ func TestNoFileSpansASplit(t *testing.T) {
 	}
 	check := func(op string, err error) {
 		var firstKeys []string
-		runs, release := s.sortedRuns()
+		runs, release := sortedRuns(s)
 		defer release()
 		for _, table := range slices.Concat(runs...) {
 			firstKeys = append(firstKeys, string(table.keys.From))

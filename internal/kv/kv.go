@@ -89,15 +89,12 @@ func compression() *sstable.CompressionProfile { return sstable.SnappyCompressio
 
 // Store is a pebble database with the write-ahead log disabled.
 type Store struct {
-	db       *pebble.DB
-	live     liveView
+	engine   opaque // *engine
 	recent   recordCache
-	sparse   *sparseIndex
 	buffers  sync.Pool // of *batchBuffers
 	fs       vfs.FS
 	dir      string
 	splits   [][]byte
-	blobs    *blobPolicy
 	onDamage func(*DamageError) // from Options.OnDamage; may be nil
 }
 
@@ -131,8 +128,9 @@ func Open(dir string, o Options) (*Store, error) {
 	if err := checkBlobFiles(db, o.FS, dir); err != nil && !o.AllowIncomplete {
 		return nil, errors.Join(fmt.Errorf("open the state store in %s: %w", dir, err), db.Close())
 	}
-	s := &Store{db: db, live: liveView{db: db}, fs: o.FS, dir: dir, splits: o.Splits, blobs: blobs, onDamage: o.OnDamage}
-	s.recent, s.sparse = newRecordCache(o.CacheBytes), newSparseIndex(&s.live)
+	e := &engine{db: db, live: liveView{db: db}, blobs: blobs}
+	e.sparse = newSparseIndex(&e.live)
+	s := &Store{engine: e, recent: newRecordCache(o.CacheBytes), fs: o.FS, dir: dir, splits: o.Splits, onDamage: o.OnDamage}
 	blobs.enabled.Store(!o.ReadOnly && s.canOpenBlobFiles())
 	return s, nil
 }
@@ -192,32 +190,32 @@ func pebbleOptions(o Options, cache *pebble.Cache, blobs *blobPolicy) *pebble.Op
 func (s *Store) Close() (err error) {
 	defer recoverLeakPanic(&err)
 	s.recent.suspend()
-	return s.db.Close()
+	return engineOf(s).db.Close()
 }
 
 // Flush returns when everything committed before the call is durable.
-func (s *Store) Flush() error { return s.db.Flush() }
+func (s *Store) Flush() error { return engineOf(s).db.Flush() }
 
 // Compact rewrites the records between two keys to reclaim the disk space of deleted ones.
 func (s *Store) Compact(ctx context.Context, from, to []byte) error {
-	return s.db.Compact(ctx, from, to, false)
+	return engineOf(s).db.Compact(ctx, from, to, false)
 }
 
 // Checkpoint copies the database to dir using hard links. Call Flush first, because there is no write-ahead log to
 // carry unflushed changes.
-func (s *Store) Checkpoint(dir string) error { return s.db.Checkpoint(dir) }
+func (s *Store) Checkpoint(dir string) error { return engineOf(s).db.Checkpoint(dir) }
 
-// Metrics returns pebble's statistics.
-func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
+// Metrics returns pebble's statistics for a store.
+func Metrics(s *Store) *pebble.Metrics { return engineOf(s).db.Metrics() }
 
 var _ Reader = (*Store)(nil)
 
 // Get implements Reader on the newest committed state.
 func (s *Store) Get(key []byte) ([]byte, error) {
-	if s.sparse.excludes(key) {
+	if engineOf(s).sparse.excludes(key) {
 		return nil, nil
 	}
-	v, err := s.recent.get(key, s.live.get)
+	v, err := s.recent.get(key, engineOf(s).live.get)
 	s.reportDamage(err)
 	return v, err
 }
@@ -225,43 +223,47 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 // Scan implements Reader. It sees the state at the start of the iteration.
 func (s *Store) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
-		if s.sparse.excludesRange(Range{lower, upper}) {
+		if engineOf(s).sparse.excludesRange(Range{lower, upper}) {
 			return
 		}
-		scan(&s.live, lower, upper, err)(yield)
+		scan(&engineOf(s).live, lower, upper, err)(yield)
 		s.reportDamage(*err)
 	}
 }
 
 // Last implements Reader.
 func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) {
-	return last(&s.live, lower, upper)
+	return last(&engineOf(s).live, lower, upper)
 }
 
 // Snapshot is an immutable view of a Store. Close it promptly, because it keeps deleted records on disk.
 type Snapshot struct {
-	sn      *pebble.Snapshot
-	filters *filterGuard
+	store    *Store
+	snapshot opaque // *pebble.Snapshot
 }
 
 var _ Reader = (*Snapshot)(nil)
 
 // Snapshot returns a snapshot of the latest committed state.
-func (s *Store) Snapshot() *Snapshot { return &Snapshot{s.db.NewSnapshot(), &s.live.filters} }
+func (s *Store) Snapshot() *Snapshot { return &Snapshot{s, engineOf(s).db.NewSnapshot()} }
 
 // Get implements Reader.
-func (s *Snapshot) Get(key []byte) ([]byte, error) { return s.filters.get(s.sn, key) }
+func (s *Snapshot) Get(key []byte) ([]byte, error) {
+	return engineOf(s.store).live.filters.get(snapshotOf(s), key)
+}
 
 // Scan implements Reader.
 func (s *Snapshot) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
-	return scan(s.sn, lower, upper, err)
+	return scan(snapshotOf(s), lower, upper, err)
 }
 
 // Last implements Reader.
-func (s *Snapshot) Last(lower, upper []byte) ([]byte, []byte, error) { return last(s.sn, lower, upper) }
+func (s *Snapshot) Last(lower, upper []byte) ([]byte, []byte, error) {
+	return last(snapshotOf(s), lower, upper)
+}
 
 // Close releases the snapshot.
-func (s *Snapshot) Close() error { return s.sn.Close() }
+func (s *Snapshot) Close() error { return snapshotOf(s).Close() }
 
 func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	defer func() {

@@ -69,7 +69,7 @@ func (p *blobPolicy) garbageRatio() float64 {
 // returns true. It finds only deletions that have been flushed. It does nothing if the compactions could need more
 // than freeBytes of temporary disk space, and then reports false.
 func (s *Store) CompactDeleted(ctx context.Context, keys Range, freeBytes int64, stop func() bool) (complete bool, err error) {
-	tables, live, err := s.findDeleted(keys)
+	tables, live, err := findDeleted(s, keys)
 	if err != nil {
 		return false, err
 	}
@@ -104,8 +104,8 @@ type shadowedTable struct {
 // findDeleted returns the tables that hold deleted records of a range, in key order and cut to that range, and the
 // size of all tables in the range. It reads the tables that have tombstones and the blocks of the deleted records,
 // but no blob file.
-func (s *Store) findDeleted(keys Range) (tables []*shadowedTable, total int64, err error) {
-	runs, release := s.sortedRuns()
+func findDeleted(s *Store, keys Range) (tables []*shadowedTable, total int64, err error) {
+	runs, release := sortedRuns(s)
 	defer release()
 	for i, run := range runs {
 		runs[i] = slices.DeleteFunc(run, func(t sortedTable) bool { return !t.keys.Overlaps(keys) })
@@ -214,27 +214,27 @@ func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() b
 	if needBytes == 0 {
 		return true, nil
 	}
-	if s.CheckBlobFooters(); !s.blobs.enabled.Load() {
+	if s.CheckBlobFooters(); !engineOf(s).blobs.enabled.Load() {
 		return true, nil
 	}
 	if needBytes > freeBytes {
 		return false, nil
 	}
-	s.blobs.futileAt.Store(nil) // other files may have become worthwhile
-	s.blobs.target.Store(&target)
-	defer s.blobs.target.Store(nil)
+	engineOf(s).blobs.futileAt.Store(nil) // other files may have become worthwhile
+	engineOf(s).blobs.target.Store(&target)
+	defer engineOf(s).blobs.target.Store(nil)
 	if err := s.Flush(); err != nil { // pebble picks compactions after a flush
 		return false, err
 	}
 	poll := time.NewTicker(blobRewritePoll)
 	defer poll.Stop()
 	for least, progressAt := uint64(math.MaxUint64), time.Now(); !stop(); {
-		m := s.db.Metrics().BlobFiles
+		m := engineOf(s).db.Metrics().BlobFiles
 		garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
 		if garbage < least {
 			least, progressAt = garbage, time.Now()
 		}
-		if float64(garbage) <= target*float64(m.ValueSize) || s.blobs.isPaused() || time.Since(progressAt) > blobRewriteStall {
+		if float64(garbage) <= target*float64(m.ValueSize) || engineOf(s).blobs.isPaused() || time.Since(progressAt) > blobRewriteStall {
 			return true, nil
 		}
 		select {
@@ -249,7 +249,7 @@ func (s *Store) RewriteBlobs(ctx context.Context, freeBytes int64, stop func() b
 // planBlobRewrite returns the deleted share of all blob files that remains when the worthwhile ones have been
 // rewritten, and the size of the largest new file. That size is 0 if no file is worth rewriting.
 func (s *Store) planBlobRewrite() (garbageRatio float64, needBytes int64) {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	defer release()
 	referenced := map[uint64]uint64{} // bytes by file ID
 	for level := range version.Levels {

@@ -64,7 +64,7 @@ func TestDeletedValuesAreReclaimedWhereItPays(t *testing.T) {
 			if err := errors.Join(err1, err2); err != nil || (compacted && rewritten) != c.complete {
 				t.Fatalf("compacted: %t, rewritten: %t, %v", compacted, rewritten, err)
 			}
-			m := s.Metrics()
+			m := Metrics(s)
 			if left := (int(m.BlobFiles.LiveSize) + int(m.Total().TablesSize)) / size; left < c.wantLeft || left > c.wantLeft+count/20 {
 				t.Errorf("the space of %d records is in use, want %d", left, c.wantLeft)
 			}
@@ -87,8 +87,8 @@ func TestABlobFileIsNotRewrittenForeverAfterADrop(t *testing.T) {
 		t.Fatal(err)
 	}
 	const maxRewrites = 3
-	rewrites := func() int64 { return s.db.Metrics().Compact.BlobFileRewriteCount }
-	for start := time.Now(); !s.blobs.isPaused() && rewrites() <= maxRewrites; time.Sleep(time.Millisecond) {
+	rewrites := func() int64 { return engineOf(s).db.Metrics().Compact.BlobFileRewriteCount }
+	for start := time.Now(); !engineOf(s).blobs.isPaused() && rewrites() <= maxRewrites; time.Sleep(time.Millisecond) {
 		if time.Since(start) > time.Minute {
 			t.Fatal("pebble does not try to rewrite the file; the workaround may be obsolete")
 		}

@@ -45,7 +45,7 @@ func (s *Store) Replace(scratchDir string, fill func(put func(key, value []byte)
 func (s *Store) withFrozen(replace func() error) error {
 	s.recent.suspend()
 	defer s.recent.resume()
-	return s.live.withFrozen(replace)
+	return engineOf(s).live.withFrozen(replace)
 }
 
 // withScratchDir calls replace with an empty directory, and removes it afterward.
@@ -65,7 +65,7 @@ func (s *Store) withScratchDir(dir string, replace func() error) error {
 
 // ingest atomically and durably drops the records in cut, without reading them, and adds the tables.
 func (s *Store) ingest(tables []string, cut Range) error {
-	_, err := s.db.IngestAndExcise(context.Background(), tables, nil, nil, pebble.KeyRange{Start: cut.From, End: cut.To})
+	_, err := engineOf(s).db.IngestAndExcise(context.Background(), tables, nil, nil, pebble.KeyRange{Start: cut.From, End: cut.To})
 	return err
 }
 
@@ -153,13 +153,21 @@ type tableWriter struct {
 	hideFrom []byte
 
 	names   []string
-	w       *sstable.Writer // nil if no table is open
+	w       sstableWriter // nil if no table is open
 	bytes   int
 	lastKey []byte
 }
 
+// sstableWriter is the part of sstable.Writer that a tableWriter uses. See opaque for why it is an interface.
+type sstableWriter interface {
+	Set(key, value []byte) error
+	Delete(key []byte) error
+	DeleteRange(start, end []byte) error
+	Close() error
+}
+
 func (s *Store) newTableWriter(dir, namePrefix string) *tableWriter {
-	return &tableWriter{fs: s.fs, prefix: s.fs.PathJoin(dir, namePrefix+"table-"), format: s.db.TableFormat(), splits: s.splits}
+	return &tableWriter{fs: s.fs, prefix: s.fs.PathJoin(dir, namePrefix+"table-"), format: engineOf(s).db.TableFormat(), splits: s.splits}
 }
 
 func (t *tableWriter) put(key, value []byte) error {
@@ -232,7 +240,7 @@ type SizedValue struct {
 // blob files.
 func (s *Snapshot) ScanSizes(lower, upper []byte, maxLen int, errp *error) iter.Seq2[[]byte, SizedValue] {
 	return func(yield func(k []byte, v SizedValue) bool) {
-		it, err := s.sn.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+		it, err := snapshotOf(s).NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 		if err != nil {
 			*errp = fmt.Errorf("scan records from %q: %w", lower, wrapDamage(err))
 			return

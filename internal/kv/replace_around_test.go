@@ -188,7 +188,7 @@ func TestReplaceAroundDropsDamagedTables(t *testing.T) {
 	if err := s.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	for _, table := range slices.Concat(runs...) {
 		if table.keys.Overlaps(keptRange) {
 			continue
@@ -201,7 +201,7 @@ func TestReplaceAroundDropsDamagedTables(t *testing.T) {
 		f.Close()
 	}
 	release()
-	if _, err := s.live.get([]byte("z/00000")); !IsDamage(err) { // Get would find it in the record cache
+	if _, err := engineOf(s).live.get([]byte("z/00000")); !IsDamage(err) { // Get would find it in the record cache
 		t.Fatalf("no damage: %v", err)
 	}
 	changes := randomRecords(2, 10, 3, 20, "a/", "x/", "z/")
@@ -265,7 +265,7 @@ func cutPowerDuringReplaceAround(t *testing.T) (hidden int) {
 		if err != nil || !maps.Equal(salvaged, got) {
 			t.Errorf("cut %d: salvaged %q, %v", cut, slices.Sorted(maps.Keys(salvaged)), err)
 		}
-		runs, release := s.sortedRuns()
+		runs, release := sortedRuns(s)
 		tombstones, _ := tombstonesOf(slices.Concat(runs...), nil)
 		release()
 		s.Close()

@@ -190,7 +190,7 @@ func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
 	}
 	sn := s.Snapshot()
 	defer sn.Close()
-	read := s.Metrics().FileCache.BlobFileCount
+	read := Metrics(s).FileCache.BlobFileCount
 	var serr error
 	total, short := 0, 0
 	for _, v := range sn.ScanSizes(firstKey, endKey, 100, &serr) {
@@ -202,7 +202,7 @@ func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
 	if serr != nil || total != 2000*100+49*20_000+4000 || short != 2000 {
 		t.Errorf("%d bytes, %d of the values short, %v", total, short, serr)
 	}
-	if current := s.Metrics().FileCache.BlobFileCount; current != read {
+	if current := Metrics(s).FileCache.BlobFileCount; current != read {
 		t.Errorf("%d files of large values were opened for it", current-read)
 	}
 }

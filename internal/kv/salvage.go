@@ -15,7 +15,7 @@ import (
 // is passed to onLost instead of put.
 func (s *Store) Salvage(knownGaps Gaps, put func(key, value []byte) error, onLost func(key []byte)) (err error) {
 	var cursors []*cursor // the newest run first
-	runs, release := s.sortedRuns()
+	runs, release := sortedRuns(s)
 	defer release()
 	for _, run := range runs {
 		c := &cursor{}

@@ -29,7 +29,7 @@ func TestSparseIndexAnswersWithoutReadingBlocks(t *testing.T) {
 	s := openOn(t, fs, Options{ReadOnly: true})
 	defer s.Close()
 	loadSparseIndex(s, "k/")
-	blockReads := func() int64 { c := s.Metrics().BlockCache; return c.Hits + c.Misses }
+	blockReads := func() int64 { c := Metrics(s).BlockCache; return c.Hits + c.Misses }
 	before := blockReads()
 	for key := range current {
 		v, _ := s.Get([]byte(key + "x"))

@@ -38,8 +38,8 @@ type sortedTable struct {
 // sortedRuns returns the current tables, grouped into sorted runs. The tables of a run do not
 // overlap, and a key in one run overrides the same key in the later runs. The tables can be read
 // until release is called.
-func (s *Store) sortedRuns() (runs [][]sortedTable, release func()) {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+func sortedRuns(s *Store) (runs [][]sortedTable, release func()) {
+	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	for level := range version.Levels {
 		var run []sortedTable
 		for m := range version.Levels[level].All() {
@@ -80,7 +80,7 @@ func newBlobOpener[N fmt.Stringer](s *Store, _ N) blobOpener[N] { return blobOpe
 
 // GetValueReader implements blob.ReaderProvider.
 func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.ValueReader, func(), error) {
-	f, err := o.store.openFile(o.store.fs.PathJoin(o.store.dir, number.String()+".blob"))
+	f, err := openFile(o.store, o.store.fs.PathJoin(o.store.dir, number.String()+".blob"))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -94,7 +94,7 @@ func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.Value
 // canOpenBlobFiles reports whether all blob files have a readable footer. Pebble 2.1.7 panics in the background
 // when it rewrites a file with a damaged footer, so rewriting must then be disabled.
 func (s *Store) canOpenBlobFiles() bool {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+	version, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	defer release()
 	for f := range version.BlobFiles.All() {
 		_, done, err := newBlobOpener(s, f.Physical.FileNum).GetValueReader(context.Background(), f.Physical.FileNum)
@@ -107,7 +107,7 @@ func (s *Store) canOpenBlobFiles() bool {
 	return true
 }
 
-func (s *Store) openFile(name string) (objstorage.Readable, error) {
+func openFile(s *Store, name string) (objstorage.Readable, error) {
 	f, err := s.fs.Open(name)
 	if err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ type rangeTombstone struct {
 }
 
 func (t sortedTable) open() (*tableReader, error) {
-	f, err := t.store.openFile(t.file)
+	f, err := openFile(t.store, t.file)
 	if err != nil {
 		return nil, err
 	}

@@ -16,15 +16,15 @@ func TestAPinnedListOfFilesSurvivesCompactions(t *testing.T) {
 		}
 	}
 	rewrite()
-	first, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+	first, release := pinVersion(engineOf(s).db, engineOf(s).db.DebugCurrentVersion)
 	defer release()
 	if rewrite(); first.Refs() == 0 {
 		t.Error("a later compaction has cleared the list")
 	}
 
 	calls := 0
-	second, release := pinVersion(s.db, func() interface{ Refs() int32 } {
-		version := s.db.DebugCurrentVersion()
+	second, release := pinVersion(engineOf(s).db, func() interface{ Refs() int32 } {
+		version := engineOf(s).db.DebugCurrentVersion()
 		if calls++; calls == 1 {
 			rewrite()
 		}

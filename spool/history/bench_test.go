@@ -99,7 +99,7 @@ func BenchmarkWrite(b *testing.B) {
 
 // diskUsage returns the total size of the tables and live blob files.
 func diskUsage(db *kv.Store) int64 {
-	m := db.Metrics()
+	m := kv.Metrics(db)
 	total := m.Total()
 	return total.TablesSize + int64(m.BlobFiles.LiveSize)
 }

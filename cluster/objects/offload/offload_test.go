@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/objects/pack"
 	"bsmtpd/host/objstore"
 	"bsmtpd/internal/command"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -121,7 +122,7 @@ func TestStateStoreIsFreedAfterAnUpload(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		fx.must(fx.node.StateStore().Flush())
 		stateBytes := func() int64 {
-			m := fx.node.StateStore().Metrics()
+			m := kv.Metrics(fx.node.StateStore())
 			return int64(m.BlobFiles.LiveSize) + m.Total().TablesSize
 		}
 		if n := stateBytes(); n < count*size {
