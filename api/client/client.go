@@ -243,18 +243,24 @@ func problemError(p *wire.Problem) error {
 // call sends a request and decodes the response as one JSON value. An empty response yields the zero value.
 func call[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) (T, error) {
 	var out T
+	err := c.callInto(ctx, method, path, query, in, &out)
+	return out, err
+}
+
+// callInto is the part of call that the compiler need not copy for each type. out is a pointer.
+func (c *Client) callInto(ctx context.Context, method, path string, query url.Values, in, out any) error {
 	resp, err := c.send(ctx, method, path, query, in)
 	if err != nil {
-		return out, err
+		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNoContent {
-		return out, nil
+		return nil
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes)).Decode(&out); err != nil && !errors.Is(err, io.EOF) {
-		return out, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.serverName, err)}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes)).Decode(out); err != nil && !errors.Is(err, io.EOF) {
+		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.serverName, err)}
 	}
-	return out, nil
+	return nil
 }
 
 // rows sends a request and yields the decoded JSON lines of the response. An error ends the sequence.
@@ -284,7 +290,9 @@ func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, er
 }
 
 // streamLines sends a request and yields the raw lines of the response. Each line is valid only until the next
-// iteration. An error ends the sequence.
+// iteration. An error ends the sequence. Inlining would copy the iterator into each instance of rows.
+//
+//go:noinline
 func streamLines(ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		resp, err := c.send(ctx, method, path, query, in)

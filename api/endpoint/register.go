@@ -28,8 +28,22 @@ func Operation(method, path, tag, id, summary string, scope Scope) huma.Operatio
 // Register adds an endpoint to the API. The handler's errors are sent as wire.Problem. For methods other than GET,
 // the caller is authorized again just before the handler runs.
 func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Context, *I) (*O, error)) {
+	method := op.Method
+	guarded := func(ctx context.Context, in *I) (out *O, err error) {
+		err = callHandler(ctx, method, func() (err error) {
+			out, err = handler(ctx, in)
+			return err
+		})
+		return out, err
+	}
+	addOperation(a, op, func(a huma.API, op huma.Operation) { huma.Register(a, op, guarded) })
+}
+
+// addOperation completes the description of op and calls register, which a LazyAPI delays until the route is needed.
+// It is separate from Register, because the compiler copies a generic function for each endpoint.
+func addOperation(a huma.API, op huma.Operation, register func(huma.API, huma.Operation)) {
 	if lazy, ok := a.(*LazyAPI); ok {
-		lazy.addRoute(op.Method, op.Path, func(a huma.API) { Register(a, op, handler) })
+		lazy.addRoute(op.Method, op.Path, func(a huma.API) { addOperation(a, op, register) })
 		return
 	}
 	documentStaleParam(&op)
@@ -37,18 +51,20 @@ func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Cont
 		Description: "Problem",
 		Content:     map[string]*huma.MediaType{"application/problem+json": {Schema: a.OpenAPI().Components.Schemas.Schema(problemType, true, "Problem")}},
 	}}
-	huma.Register(a, op, func(ctx context.Context, in *I) (*O, error) {
-		if op.Method != http.MethodGet {
-			if err := reauthorize(ctx); err != nil {
-				return nil, &problemError{*ProblemOf(err)}
-			}
+	register(a, op)
+}
+
+// callHandler runs the handler of an endpoint as Register describes.
+func callHandler(ctx context.Context, method string, handler func() error) error {
+	if method != http.MethodGet {
+		if err := reauthorize(ctx); err != nil {
+			return &problemError{*ProblemOf(err)}
 		}
-		out, err := handler(ctx, in)
-		if err != nil {
-			return nil, &problemError{*ProblemOf(hideStoreDetails(ctx, err))}
-		}
-		return out, nil
-	})
+	}
+	if err := handler(); err != nil {
+		return &problemError{*ProblemOf(hideStoreDetails(ctx, err))}
+	}
+	return nil
 }
 
 // hideStoreDetails replaces an error of the object store if the caller is a customer or a partner, because it may name the
