@@ -6,7 +6,6 @@ import (
 	"io"
 	"mime"
 	netmail "net/mail"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -62,12 +61,12 @@ func fieldError(field, format string, args ...any) error {
 	return mail.Fail(mail.Invalid, field+": "+fmt.Sprintf(format, args...))
 }
 
-var messageIDRE = regexp.MustCompile(`<[!-;=?-~]{1,250}>`)
+var messageIDRE = lazyRegexp(`<[!-;=?-~]{1,250}>`)
 
 // parseReferences returns the Message-IDs in text. If there are more than maxReferences, it keeps the first one and
 // the most recent ones (RFC 5537 section 3.4.4).
 func parseReferences(text string) []string {
-	ids := messageIDRE.FindAllString(text, -1)
+	ids := messageIDRE().FindAllString(text, -1)
 	if len(ids) > maxReferences {
 		ids = slices.Delete(ids, 1, 1+len(ids)-maxReferences)
 	}

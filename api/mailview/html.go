@@ -330,12 +330,12 @@ func (w *pageWriter) writeHref(ref string) (href string) {
 	return href
 }
 
-var hostnameRE = regexp.MustCompile(`^(?:https?://)?(?:www\.)?([\pL\pN-]+(?:\.[\pL\pN-]+)*\.\pL{2,})(?:[/:?#]|$)`)
+var hostnameRE = lazyRegexp(`^(?:https?://)?(?:www\.)?([\pL\pN-]+(?:\.[\pL\pN-]+)*\.\pL{2,})(?:[/:?#]|$)`)
 
 // endLink finishes the current link. If the link text names a different site than the target, it appends the real
 // host.
 func (w *pageWriter) endLink() {
-	if match := hostnameRE.FindStringSubmatch(strings.ToLower(sanitizeLine(w.linkText, maxLinkText))); match != nil && w.linkHost != "" && !strings.HasSuffix("."+w.linkHost, "."+match[1]) {
+	if match := hostnameRE().FindStringSubmatch(strings.ToLower(sanitizeLine(w.linkText, maxLinkText))); match != nil && w.linkHost != "" && !strings.HasSuffix("."+w.linkHost, "."+match[1]) {
 		w.WriteString(" <small>")
 		w.writeText("[→ " + sanitizeLine(w.linkHost, maxName) + "]")
 		w.WriteString("</small>")

@@ -11,10 +11,10 @@ import (
 )
 
 var (
-	cssPropertyRE = regexp.MustCompile(`^(?:(?:background|border|font|list-style|margin|padding|text)(?:-[a-z-]+)?|(?:max-|min-)?(?:width|height)|` +
+	cssPropertyRE = lazyRegexp(`^(?:(?:background|border|font|list-style|margin|padding|text)(?:-[a-z-]+)?|(?:max-|min-)?(?:width|height)|` +
 		`box-sizing|clear|color|direction|display|float|letter-spacing|line-height|opacity|overflow|table-layout|vertical-align|visibility|white-space|word-break|word-wrap)$`)
 	// Parentheses are allowed only in color functions, which rules out url() and computed values.
-	cssValueRE = regexp.MustCompile(`^(?:[\pL\pN\s#%,.'"!/_-]|(?:rgb|hsl)a?\([\d\s%,./]*\))+$`)
+	cssValueRE = lazyRegexp(`^(?:[\pL\pN\s#%,.'"!/_-]|(?:rgb|hsl)a?\([\d\s%,./]*\))+$`)
 	cssURLRE   = regexp.MustCompile(`(?i)url\([^)]*\)`)
 	// cssWordRE matches the words of a value that may be colors.
 	cssWordRE = regexp.MustCompile(`#[0-9a-f]+|(?:rgb|hsl)a?\([\d\s%,./]*\)|[a-z]+`)
@@ -28,7 +28,7 @@ func sanitizeStyle(css string) string {
 	for decl := range strings.SplitSeq(cssURLRE.ReplaceAllLiteralString(css, "()"), ";") { // a URL may contain semicolons
 		name, value, _ := strings.Cut(decl, ":")
 		switch name = strings.ToLower(strings.TrimSpace(name)); {
-		case cssPropertyRE.MatchString(name) && cssValueRE.MatchString(value):
+		case cssPropertyRE().MatchString(name) && cssValueRE().MatchString(value):
 			allowed = append(allowed, name+":"+strings.TrimSpace(value))
 		case name == "background" || name == "background-image":
 			if c, ok := findColor(value); ok {

@@ -39,7 +39,7 @@ type trackedRule struct {
 var (
 	cssCommentRE = regexp.MustCompile(`(?s)/\*.*?(?:\*/|$)|<!--|-->`)
 	// widthQueryRE matches a media query for screens, with optional conditions on the width.
-	widthQueryRE = regexp.MustCompile(`^(?:(?:only )?(?:screen|all)|` + widthCondition + `)(?: ?and ` + widthCondition + `)*$`)
+	widthQueryRE = lazyRegexp(`^(?:(?:only )?(?:screen|all)|` + widthCondition + `)(?: ?and ` + widthCondition + `)*$`)
 	// closedQuotesRE matches a declaration in which every string ends, so that it cannot extend into the next rule.
 	closedQuotesRE = regexp.MustCompile(`^(?:[^'"]|'[^'\r\n\f]*'|"[^"\r\n\f]*")*$`)
 )
@@ -97,7 +97,7 @@ func parseMedia(list string) (media string, ok bool) {
 	var queries []string
 	for query := range strings.SplitSeq(strings.ToLower(cmp.Or(strings.TrimSpace(list), "all")), ",") {
 		switch query = strings.Join(strings.Fields(query), " "); {
-		case !widthQueryRE.MatchString(query):
+		case !widthQueryRE().MatchString(query):
 		case !strings.Contains(query, "("):
 			return "", true
 		default:

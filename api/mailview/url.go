@@ -9,7 +9,7 @@ import (
 var (
 	schemeRE = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:`)
 	// hostPortRE matches the hosts that every browser reads in the same way.
-	hostPortRE = regexp.MustCompile(`^([\pL\pN\pM._-]+|\[[0-9a-f:.]+\])(?::\d*)?$`)
+	hostPortRE = lazyRegexp(`^([\pL\pN\pM._-]+|\[[0-9a-f:.]+\])(?::\d*)?$`)
 	percentRE  = regexp.MustCompile(`%(?:[0-9A-Fa-f]{2})?`)
 )
 
@@ -53,7 +53,7 @@ func resolveURL(base *url.URL, ref string) (resolved, host string) {
 	authority := ref[:strings.IndexAny(ref+"/", "/?#")]
 	user := authority[:strings.LastIndexByte(authority, '@')+1]
 	hostPort, err := url.PathUnescape(authority[len(user):])
-	match := hostPortRE.FindStringSubmatch(strings.ToLower(hostPort))
+	match := hostPortRE().FindStringSubmatch(strings.ToLower(hostPort))
 	if err != nil || match == nil {
 		return "", ""
 	}

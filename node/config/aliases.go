@@ -130,10 +130,10 @@ func aliasesIn(section string) map[string]string {
 
 // CurrentPath replaces each old name in the dotted path of a key or section. Unknown names are unchanged.
 func CurrentPath(path string) string {
-	names, sec := strings.Split(path, "."), configSchema.sections[0]
+	names, sec := strings.Split(path, "."), configSchema().sections[0]
 	for i := 0; i < len(names) && sec != nil; i++ {
 		names[i] = sec.currentName(names[i])
-		sec = configSchema.sectionByPath[joinPath(sec.path, names[i])]
+		sec = configSchema().sectionByPath[joinPath(sec.path, names[i])]
 	}
 	return strings.Join(names, ".")
 }

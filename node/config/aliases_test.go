@@ -28,13 +28,13 @@ func TestReleasedKeysAreAccepted(t *testing.T) {
 			list, name := splitPath(path)
 			path, value = list, "[{"+name+": {}}]"
 		}
-		k := configSchema.keys[CurrentPath(path)]
-		if k == nil || oldPath(k.path) != path || hasEnv && configSchema.byEnv[env] != k {
+		k := configSchema().keys[CurrentPath(path)]
+		if k == nil || oldPath(k.path) != path || hasEnv && configSchema().byEnv[env] != k {
 			t.Errorf("%s %s is no longer accepted; if it was renamed, add it to oldNames", path, env)
 			continue
 		}
 		text := strings.ReplaceAll(path, ".", ": {") + ": " + value + strings.Repeat("}", strings.Count(path, "."))
-		l := newLoader(Options{FS: fsWithFile(t, "c.yaml", text), File: "c.yaml"}, configSchema)
+		l := newLoader(Options{FS: fsWithFile(t, "c.yaml", text), File: "c.yaml"}, configSchema())
 		if err := l.loadFile(); err != nil || len(l.problems) != 1 || !strings.HasPrefix(l.problems[0].Key, k.path) ||
 			!strings.HasPrefix(l.problems[0].Message, "a section is not") {
 			t.Errorf("%s: got %v, %v; want only an invalid value of %s", text, l.problems, err, k.path)
@@ -128,8 +128,8 @@ func TestInheritanceIsSentWithOldNames(t *testing.T) {
 // outdatedWords returns the replacement for each old name that cannot be mistaken for an ordinary word.
 func outdatedWords() map[string]string {
 	words := map[string]string{}
-	for _, path := range slices.Concat(slices.Collect(maps.Keys(configSchema.keys)),
-		slices.Collect(maps.Keys(configSchema.sectionByPath)), slices.Collect(maps.Keys(oldNames))) {
+	for _, path := range slices.Concat(slices.Collect(maps.Keys(configSchema().keys)),
+		slices.Collect(maps.Keys(configSchema().sectionByPath)), slices.Collect(maps.Keys(oldNames))) {
 		for _, old := range spellings(path) {
 			if old != path {
 				words[old], words[envName(old)] = path, envName(path)

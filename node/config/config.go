@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"bsmtpd/account/auth"
@@ -86,8 +87,8 @@ type Config struct {
 // Warnings describes settings that are valid but that the operator should change.
 func (c *Config) Warnings() []string { return c.warnings }
 
-// configSchema is the schema of Config. It is never modified.
-var configSchema = schemaOf(reflect.TypeFor[Config]())
+// configSchema returns the schema of Config, which must not be modified. Most commands never need it.
+var configSchema = sync.OnceValue(func() *schema { return schemaOf(reflect.TypeFor[Config]()) })
 
 // Check validates the constraints between sections. Each section validates its own settings.
 func (c Config) Check() error {

@@ -33,9 +33,9 @@ const docsHeader = "# Configuration reference\n\n<!-- Generated from the code: g
 func Docs() string {
 	var b strings.Builder
 	b.WriteString(docsHeader)
-	configSchema.writeDocs(&b)
+	configSchema().writeDocs(&b)
 	b.WriteString(renamedSettingsHeader)
-	configSchema.writeOldNames(&b)
+	configSchema().writeOldNames(&b)
 	b.WriteString(renamedMetricsHeader)
 	for _, name := range slices.Sorted(maps.Keys(metric.OldNames)) {
 		fmt.Fprintf(&b, "| `%[1]s_%[2]s` | `%[1]s_%[3]s` |\n", metric.Namespace, metric.OldNames[name], name)

@@ -17,7 +17,7 @@ func Dump(c *Config) string { return dump(c, nil) }
 func DumpOldNames(c *Config) string { return dump(c, oldNames) }
 
 func dump(c *Config, names map[string]string) string {
-	n := configSchema.toYAML(reflect.ValueOf(c).Elem(), names)
+	n := configSchema().toYAML(reflect.ValueOf(c).Elem(), names)
 	out, err := yaml.Marshal(n)
 	if err != nil {
 		panic("config: cannot encode the loaded settings: " + err.Error())

@@ -18,12 +18,12 @@ import (
 // Generate returns a configuration file with the given settings. The values are by key, in the syntax of
 // Options.Flags. Unknown keys and malformed values are reported as Problems. The other checks are left to Load.
 func Generate(values map[string]string) ([]byte, error) {
-	l := newLoader(Options{Flags: values}, configSchema)
+	l := newLoader(Options{Flags: values}, configSchema())
 	if l.loadFlags(); len(l.problems) > 0 {
 		return nil, l.problems
 	}
 	root := &yaml.Node{Kind: yaml.MappingNode}
-	for _, k := range configSchema.keysInOrder() {
+	for _, k := range configSchema().keysInOrder() {
 		s, ok := l.layers.Get(k.path).(*setting)
 		if !ok {
 			continue
@@ -96,7 +96,7 @@ func HasSettings(file []byte) bool {
 		if err := dec.Decode(&doc); err != nil {
 			return !errors.Is(err, io.EOF)
 		}
-		configSchema.walk(doc.Content[0], func(*key, *yaml.Node, *yaml.Node) { found = true }, func(*yaml.Node, string, string) { found = true })
+		configSchema().walk(doc.Content[0], func(*key, *yaml.Node, *yaml.Node) { found = true }, func(*yaml.Node, string, string) { found = true })
 	}
 	return true
 }
@@ -143,14 +143,14 @@ type RADIUSClient struct {
 func (c *Config) Inheritance(fs host.FS) (in Inheritance, err error) {
 	in = Inheritance{Settings: map[string]string{}, RADIUSListen: c.Login.Radius.Listen}
 	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
-	for _, k := range configSchema.keysInOrder() {
+	for _, k := range configSchema().keysInOrder() {
 		v := current.FieldByIndex(k.index)
 		if isCopiedIndirectly(k.path) || reflect.DeepEqual(v.Interface(), defaults.FieldByIndex(k.index).Interface()) {
 			continue
 		}
 		if !isInherited(k.path) {
 			// A secret that was read from a file is listed only under the file's key.
-			if file := configSchema.keys[k.path+"_file"]; !k.secret || file == nil || current.FieldByIndex(file.index).IsZero() {
+			if file := configSchema().keys[k.path+"_file"]; !k.secret || file == nil || current.FieldByIndex(file.index).IsZero() {
 				in.Omitted = append(in.Omitted, oldPath(k.path))
 			}
 			continue
@@ -180,14 +180,14 @@ func (in Inheritance) KnownSettings() map[string]string {
 	for path, value := range in.Settings {
 		known[CurrentPath(path)] = value
 	}
-	maps.DeleteFunc(known, func(path, _ string) bool { return configSchema.keys[path] == nil || !isInherited(path) })
+	maps.DeleteFunc(known, func(path, _ string) bool { return configSchema().keys[path] == nil || !isInherited(path) })
 	return known
 }
 
 // MissingFrom returns the keys in Omitted that have their default value in c.
 func (in Inheritance) MissingFrom(c *Config) (missing []string) {
 	current, defaults := reflect.ValueOf(c).Elem(), reflect.ValueOf(Default()).Elem()
-	for _, k := range configSchema.keysInOrder() {
+	for _, k := range configSchema().keysInOrder() {
 		if slices.Contains(in.Omitted, oldPath(k.path)) && reflect.DeepEqual(current.FieldByIndex(k.index).Interface(), defaults.FieldByIndex(k.index).Interface()) {
 			missing = append(missing, k.path)
 		}

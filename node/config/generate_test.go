@@ -18,7 +18,7 @@ func TestHasSettings(t *testing.T) {
 
 func TestInheritedKeysExistAndNameNoFiles(t *testing.T) {
 	for _, path := range inheritedKeys {
-		if k := configSchema.keys[path]; k == nil || k.access != "" && k.access != "no" {
+		if k := configSchema().keys[path]; k == nil || k.access != "" && k.access != "no" {
 			t.Errorf("%s cannot be inherited", path)
 		}
 	}

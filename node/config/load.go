@@ -41,7 +41,7 @@ const maxFileBytes = 1 << 20
 // Default returns the configuration in which every key has its default value.
 func Default() *Config {
 	c := new(Config)
-	configSchema.setDefaults(reflect.ValueOf(c).Elem())
+	configSchema().setDefaults(reflect.ValueOf(c).Elem())
 	return c
 }
 
@@ -49,7 +49,7 @@ func Default() *Config {
 // problem. If the file cannot be read, Load returns the read error.
 func Load(o Options) (*Config, error) {
 	c := new(Config)
-	l := newLoader(o, configSchema)
+	l := newLoader(o, configSchema())
 	if err := l.load(c); err != nil {
 		return nil, err
 	}

@@ -191,7 +191,7 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 			}
 		}
 	}
-	check("", configSchema)
+	check("", configSchema())
 }
 
 func FuzzFile(f *testing.F) {

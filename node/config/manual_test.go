@@ -41,7 +41,7 @@ func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
 		} else if err != nil {
 			t.Errorf("%s: %v", b.Position(), err)
 		}
-		for _, name := range keysNotIn(configSchema, "", values) {
+		for _, name := range keysNotIn(configSchema(), "", values) {
 			t.Errorf("%s: %s is not the current name of a setting", b.Position(), name)
 		}
 	}
@@ -77,7 +77,7 @@ func TestSetFlagsInDocumentsCanBeUsed(t *testing.T) {
 			name, value, _ := strings.Cut(arg, "=")
 			switch {
 			case i == 0 || c.Args[i-1] != "--set" || manual.HasPlaceholder(name):
-			case configSchema.keys[name] == nil:
+			case configSchema().keys[name] == nil:
 				t.Errorf("%s: %s is not the current name of a setting", c, name)
 			case !manual.HasPlaceholder(value):
 				flags[name] = value
@@ -101,8 +101,8 @@ func TestDocumentsNameSettingsThatExist(t *testing.T) {
 		socket sum txt yaml yml com example invalid net nl org uk`)
 	otherNames := strings.Fields(`attr_filter.accounting_response bsmtpd.token file.r model.apply size.prtotal
 		BSMTPD_CONFIG BSMTPD_DATA BSMTPD_SERVER BSMTPD_TOKEN BSMTPD_TEST_CORPUS BSMTPD_TEST_PROGRAM BSMTPD_TEST_TIER`)
-	known := slices.AppendSeq(otherNames, maps.Keys(configSchema.sectionByPath))
-	for _, k := range configSchema.keys {
+	known := slices.AppendSeq(otherNames, maps.Keys(configSchema().sectionByPath))
+	for _, k := range configSchema().keys {
 		known = append(known, k.path, k.env)
 	}
 	for _, b := range manual.Code(t, "../..") {

@@ -45,7 +45,7 @@ type Path struct {
 // Paths returns the configured files and directories that a running node needs. The sandbox uses them as its
 // allowlist.
 func (c *Config) Paths() []Path {
-	paths := configSchema.paths("", reflect.ValueOf(c).Elem(), false)
+	paths := configSchema().paths("", reflect.ValueOf(c).Elem(), false)
 	for i, p := range paths {
 		if p.Key == "login.files.dir" && !filepath.IsAbs(p.Name) {
 			paths[i].Name = filepath.Join(c.Node.DataDir, p.Name)

@@ -27,7 +27,7 @@ func TestEveryFileKeyHasAPathTag(t *testing.T) {
 			}
 		}
 	}
-	check(configSchema)
+	check(configSchema())
 }
 
 func TestPathsAreFoundInListsAndBelowTheDataDirectory(t *testing.T) {

@@ -64,7 +64,7 @@ type Shared map[string]string
 // api.token_file and its permissions.
 func (c *Config) Shared(apiTokens []string) Shared {
 	out, root := Shared{}, reflect.ValueOf(c).Elem()
-	for _, k := range configSchema.keysInOrder() {
+	for _, k := range configSchema().keysInOrder() {
 		if text := publishedSettings[k.path]; text != nil {
 			out[k.path] = text(c)
 		} else if isShared(k.path, k) {
@@ -195,7 +195,7 @@ func Compare(nodes []Shared) []map[string]string {
 func (c Config) checkLocalSettings(errs *validator) {
 	for _, path := range c.Node.LocalSettings {
 		current := CurrentPath(path)
-		known := configSchema.keys[current] != nil || path != "" && configSchema.sectionByPath[current] != nil
+		known := configSchema().keys[current] != nil || path != "" && configSchema().sectionByPath[current] != nil
 		errs.failIf(!known, "node.local_settings", "%q is neither a setting nor a section; use a name such as smtpd.greet_wait or portal", path)
 	}
 }

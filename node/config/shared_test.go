@@ -47,12 +47,12 @@ func TestCompareNamesDifferencesWithoutSecrets(t *testing.T) {
 // withSetting returns the default configuration with one setting changed, without validating it.
 func withSetting(t *testing.T, path, value string) *Config {
 	t.Helper()
-	l := newLoader(Options{Flags: map[string]string{path: value}}, configSchema)
+	l := newLoader(Options{Flags: map[string]string{path: value}}, configSchema())
 	if l.loadFlags(); len(l.problems) > 0 {
 		t.Fatal(l.problems)
 	}
 	c := Default()
-	reflect.ValueOf(c).Elem().FieldByIndex(configSchema.keys[path].index).Set(l.layers.Get(path).(*setting).value)
+	reflect.ValueOf(c).Elem().FieldByIndex(configSchema().keys[path].index).Set(l.layers.Get(path).(*setting).value)
 	return c
 }
 
@@ -74,7 +74,7 @@ func TestLocalSettingsAreNotCompared(t *testing.T) {
 
 func TestComparisonTablesNameExistingSettings(t *testing.T) {
 	var paths []string
-	for path, k := range configSchema.keys {
+	for path, k := range configSchema().keys {
 		if paths = append(paths, path); k.element != nil {
 			for sub := range k.element.keys {
 				paths = append(paths, path+"."+sub)

@@ -22,7 +22,7 @@ const commentWidth = 100
 func Template() string {
 	var b strings.Builder
 	b.WriteString(templateHeader)
-	configSchema.writeTemplate(&b, reflect.ValueOf(Default()).Elem())
+	configSchema().writeTemplate(&b, reflect.ValueOf(Default()).Elem())
 	return b.String()
 }
 

@@ -15,8 +15,8 @@ func TestTheCommentedFileSetsNothing(t *testing.T) {
 	text := Template()
 	key := regexp.MustCompile(`(?m)^( *)#([a-z0-9_]+:)`)
 	uncommented := key.ReplaceAllString(text, "$1$2")
-	if n := len(key.FindAllString(text, -1)); n != len(configSchema.keys) {
-		t.Errorf("%d keys appear in the file; there are %d", n, len(configSchema.keys))
+	if n := len(key.FindAllString(text, -1)); n != len(configSchema().keys) {
+		t.Errorf("%d keys appear in the file; there are %d", n, len(configSchema().keys))
 	}
 	for name, text := range map[string]string{"as it is": text, "all keys set": uncommented} {
 		file := filepath.Join(t.TempDir(), "bsmtpd.yaml")

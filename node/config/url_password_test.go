@@ -9,7 +9,7 @@ import (
 )
 
 func TestNoSettingShowsAPasswordInAURL(t *testing.T) {
-	for _, k := range configSchema.keysInOrder() {
+	for _, k := range configSchema().keysInOrder() {
 		isText := k.typ.Kind() == reflect.String || k.typ.Kind() == reflect.Slice && k.typ.Elem().Kind() == reflect.String
 		if k.secret || k.access != "" && k.access != accessNone || !isText {
 			continue

@@ -194,7 +194,7 @@ func mergeReloadable(old, loaded *Config) (next *Config, applied, restart []stri
 	c := *old
 	next = &c
 	src, dst := reflect.ValueOf(loaded).Elem(), reflect.ValueOf(next).Elem()
-	for _, sec := range configSchema.sections {
+	for _, sec := range configSchema().sections {
 		for _, k := range sec.keys {
 			a, b := dst.FieldByIndex(k.index), src.FieldByIndex(k.index)
 			switch {
