@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/tier"
 )
 
@@ -20,7 +21,7 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 				rng := w.random.stream("story")
 				w.AddAccount("jansen")
 				w.AddAccountWith("pietersen", func(account *wire.Account) { account.Quota = 1 << 20 })
-				w.Net.SetLink(w.Server("pietersen").addr, Link{Latency: 100 * time.Millisecond, Rate: 20_000})
+				w.Net.SetLink(w.Server("pietersen").addr, simnet.Link{Latency: 100 * time.Millisecond, Rate: 20_000})
 				w.SetOffline("jansen")
 				for round := range 4 {
 					w.CrashAfter(1 + rng.IntN(150))
@@ -112,7 +113,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 50 * time.Millisecond, Rate: 5000})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 50 * time.Millisecond, Rate: 5000})
 		w.SetOffline("jansen")
 		var messages []*Message
 		for range 30 {

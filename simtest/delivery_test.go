@@ -11,6 +11,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/node/config"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/tier"
 )
 
@@ -78,7 +79,7 @@ func TestALargeMessagePassesASlowLine(t *testing.T) {
 			Run(t, func(w *World) {
 				s := w.AddAccount("jansen")
 				s.SetBehavior(behavior)
-				w.Net.SetLink(s.addr, Link{Latency: 150 * time.Millisecond, Rate: 1200}) // 9600 bit/s
+				w.Net.SetLink(s.addr, simnet.Link{Latency: 150 * time.Millisecond, Rate: 1200}) // 9600 bit/s
 				msg := w.NewMessage(3_000_000, "jansen")
 				w.must("post", w.Send(msg))
 				if !msg.IsAccepted() {
@@ -99,7 +100,7 @@ func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
 	Run(t, func(w *World) {
 		s := w.AddAccount("jansen")
 		const rate = 125_000
-		w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: rate})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 100 * time.Millisecond, Rate: rate})
 		first := w.NewMessage(4096, "jansen") // the very first message is sent alone and waits for its replies
 		w.must("post", w.Send(first))
 		w.Sleep(time.Minute)
@@ -133,7 +134,7 @@ func TestAPushResumesAfterAPowerFailure(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 20 * time.Millisecond, Rate: 5000})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 20 * time.Millisecond, Rate: 5000})
 		w.SetOffline("jansen")
 		var messages []*Message
 		for range 10 {
@@ -191,7 +192,7 @@ func TestALoginStormIsServed(t *testing.T) {
 		for i := range customers {
 			name := fmt.Sprintf("c%d", i)
 			s := w.AddAccount(name)
-			w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: 4000})
+			w.Net.SetLink(s.addr, simnet.Link{Latency: 100 * time.Millisecond, Rate: 4000})
 			w.SetOffline(name)
 			w.SendMail(1, name)
 		}
@@ -266,7 +267,7 @@ func TestAShortSessionLimit(t *testing.T) {
 	t.Parallel()
 	RunWith(t, 1, func(c *config.Config) { c.Delivery.SessionLimit = time.Second }, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 900 * time.Millisecond, Rate: 3000})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 900 * time.Millisecond, Rate: 3000})
 		w.SetOffline("jansen")
 		messages := w.SendMail(20)
 		w.Sleep(time.Hour)
@@ -310,7 +311,7 @@ func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 	t.Parallel()
 	RunWith(t, 1, func(c *config.Config) { c.Delivery.ClaimTTL = 30 * time.Second }, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 300 * time.Millisecond, Rate: 4000})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 300 * time.Millisecond, Rate: 4000})
 		w.SetOffline("jansen")
 		msg := w.NewMessage(400_000, "jansen") // takes 100 seconds to send
 		w.must("post", w.Send(msg))

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"bsmtpd/simtest/simnet"
 )
 
 // This file simulates the senders and the customer during an account move.
@@ -92,7 +94,7 @@ func (s *orderedSender) accepted(forMailbox bool) (numbers []int) {
 
 // popClient is a POP3 client that leaves mail on the server, and downloads each message whose UIDL it has not seen.
 type popClient struct {
-	machine   *Machine
+	machine   *simnet.Machine
 	password  string
 	numbers   map[string]int // message numbers by UIDL
 	downloads []int          // message numbers

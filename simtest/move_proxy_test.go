@@ -18,6 +18,8 @@ import (
 	"path"
 	"sync"
 	"time"
+
+	"bsmtpd/simtest/simnet"
 )
 
 var moveProxyAddr = netip.MustParseAddr("192.0.2.101")
@@ -45,7 +47,7 @@ type moveMessage struct {
 // through the scenario.
 type moveProxy struct {
 	destination *World
-	machine     *Machine
+	machine     *simnet.Machine
 	server      *http.Server
 	url, ca     string
 	messages    chan *moveMessage
@@ -65,7 +67,7 @@ func newMoveProxy(destination *World) *moveProxy {
 
 	p := &moveProxy{destination: w, machine: w.Net.AddMachine(moveProxyAddr), url: "https://" + moveProxyAddr.String(),
 		ca: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), messages: make(chan *moveMessage), counts: map[string]int{}}
-	w.Net.SetLink(moveProxyAddr, Link{Latency: 8 * time.Millisecond, Window: nodeLink.Window}) // mail arrives between the steps
+	w.Net.SetLink(moveProxyAddr, simnet.Link{Latency: 8 * time.Millisecond, Window: nodeLink.Window}) // mail arrives between the steps
 	l, err := p.machine.Listen("tcp", moveProxyAddr.String()+":443")
 	w.must("listen", err)
 	p.server = &http.Server{Handler: p, ErrorLog: log.New(io.Discard, "", 0)}
@@ -141,7 +143,7 @@ func (p *moveProxy) exchange(r *http.Request, body []byte) (status int, reply []
 }
 
 // dialPort connects to the first node that responds within a second. It is safe for concurrent use.
-func (ns *nodeSet) dialPort(ctx context.Context, from *Machine, port uint16) (c net.Conn, err error) {
+func (ns *nodeSet) dialPort(ctx context.Context, from *simnet.Machine, port uint16) (c net.Conn, err error) {
 	for _, n := range ns.shuffled() {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		c, err = from.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(n.addr, port).String())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/node"
+	"bsmtpd/simtest/simnet"
 )
 
 // This file handles the nodes as a group. In a single-node scenario, World methods such as Start and Crash act on
@@ -42,7 +43,7 @@ func (w *World) SetClockSkew(skew time.Duration) { w.cluster.nodes[0].SetClockSk
 // nodeSet is the provider's nodes. It finds the leader, reads the replicated state and simulates partitions.
 type nodeSet struct {
 	*testRun
-	net *Net
+	net *simnet.Net
 
 	nodes       []*Node
 	clockJumps  []time.Time // times at which a wall clock was changed

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"bsmtpd/simtest/simnet"
 )
 
 // objectStoreAddr is the address of the S3 service.
@@ -53,7 +55,7 @@ type ObjectBehavior struct {
 // client. It does not check signatures. Its methods are safe for concurrent use.
 type ObjectStore struct {
 	w       *World
-	machine *Machine
+	machine *simnet.Machine
 
 	mu       sync.Mutex // guards the fields below
 	rng      *rand.Rand

@@ -4,15 +4,17 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"bsmtpd/simtest/simnet"
 )
 
 // This file simulates network faults between the nodes.
 
-// nodeLink is the default link between two nodes. See Link.Window for the window size.
-var nodeLink = Link{Latency: 500 * time.Microsecond, Window: 4 << 20}
+// nodeLink is the default link between two nodes. See simnet.Link.Window for the window size.
+var nodeLink = simnet.Link{Latency: 500 * time.Microsecond, Window: 4 << 20}
 
 // setPeerLinks sets the links between n and all other nodes.
-func (n *Node) setPeerLinks(l Link) {
+func (n *Node) setPeerLinks(l simnet.Link) {
 	for _, other := range n.w.cluster.nodes {
 		if other != n {
 			n.w.Net.SetLinkBetween(n.addr, other.addr, l)
@@ -45,17 +47,17 @@ func (ns *nodeSet) partition(description string, nodes []*Node, blockOut, blockI
 		names = append(names, n.name)
 	}
 	ns.Logf("%s: %s", description, strings.Join(names, ", "))
-	var blocked []direction
+	var blocked []simnet.Direction
 	for n := range isolated {
 		for _, other := range ns.nodes {
 			if isolated[other] {
 				continue
 			}
 			if blockOut {
-				blocked = append(blocked, direction{n.addr, other.addr})
+				blocked = append(blocked, simnet.Direction{From: n.addr, To: other.addr})
 			}
 			if blockIn {
-				blocked = append(blocked, direction{other.addr, n.addr})
+				blocked = append(blocked, simnet.Direction{From: other.addr, To: n.addr})
 			}
 		}
 	}

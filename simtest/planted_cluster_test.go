@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -30,7 +31,7 @@ var plantedClusterBugs = []plantedBug{
 	{"apply without fsync", 1, (*simulation).loseSyncedWrites},
 	{"a claim that is not fenced", 2, func(sim *simulation) {
 		for _, s := range sim.w.peers.servers { // make the sessions last long
-			sim.w.Net.SetLink(s.addr, Link{Latency: time.Second, Rate: 500})
+			sim.w.Net.SetLink(s.addr, simnet.Link{Latency: time.Second, Rate: 500})
 		}
 		sim.repeat(2*time.Minute, func() {
 			sim.dropClaims()

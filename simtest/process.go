@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/node"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool/body"
 )
 
@@ -18,7 +19,7 @@ import (
 type process struct {
 	owner      *Node
 	generation int
-	machine    *Machine
+	machine    *simnet.Machine
 	disk       *disk
 	node       *node.Node
 	startedAt  time.Time

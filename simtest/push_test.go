@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
 )
@@ -390,7 +391,7 @@ func TestALoginDoesNotBreakASlowPush(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 150 * time.Millisecond, Rate: 1200})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 150 * time.Millisecond, Rate: 1200})
 		msg := w.NewMessage(500_000, "jansen")
 		w.must("post", w.Send(msg))
 		for range 6 {
@@ -414,7 +415,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
 		s := w.AddAccount("jansen")
-		w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: 4000})
+		w.Net.SetLink(s.addr, simnet.Link{Latency: 100 * time.Millisecond, Rate: 4000})
 		w.SetOffline("jansen")
 		var messages []*Message
 		for range 20 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/server/loginevents"
+	"bsmtpd/simtest/simnet"
 )
 
 // This file simulates the network access server (NAS), which reports logins by RADIUS accounting (RFC 2866). It
@@ -48,7 +49,7 @@ type accessServer struct {
 	cluster *nodeSet
 	peers   *peerSet
 
-	machine    *Machine
+	machine    *simnet.Machine
 	sessionSeq int          // counter for session IDs and packet identifiers
 	restarts   atomic.Int64 // number of access server restarts
 }

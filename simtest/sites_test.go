@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/node/config"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/tier"
 )
 
@@ -28,7 +29,7 @@ const (
 type site struct {
 	w       *World
 	nodes   []*Node
-	senders *Machine
+	senders *simnet.Machine
 }
 
 // splitIntoSites divides the nodes into sites of the given sizes, and sets the link latencies accordingly.
@@ -51,7 +52,7 @@ func (w *World) splitIntoSites(sizes ...int) (out []*site) {
 				link = near
 			}
 			for _, n := range b.nodes {
-				w.Net.SetLinkBetween(a.senders.addrs[0], n.addr, link)
+				w.Net.SetLinkBetween(a.senders.Addr(), n.addr, link)
 				for _, m := range a.nodes {
 					w.Net.SetLinkBetween(m.addr, n.addr, link)
 					w.Net.ResetBetween(m.addr, n.addr) // existing connections would keep the old link

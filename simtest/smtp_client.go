@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 )
 
 // Message is a test message in the ledger. Its number appears in its sender address and in its data, so that it can
@@ -183,7 +184,7 @@ func (w *World) TrySendMail(n int, to ...string) []*Message {
 // ledger. If the connection is lost, the remaining messages are not attempted. Send is safe for concurrent use.
 func (w *World) Send(messages ...*Message) error { return w.sendFrom(w.senders, messages...) }
 
-func (w *World) sendFrom(machine *Machine, messages ...*Message) error {
+func (w *World) sendFrom(machine *simnet.Machine, messages ...*Message) error {
 	c, err := w.dialAnyNode(machine)
 	if err != nil {
 		for _, m := range messages {
@@ -225,7 +226,7 @@ const (
 // dial opens an SMTP session from the external senders' machine to the first node that responds.
 func (w *World) dial() (c *smtpClient, err error) { return w.dialAnyNode(w.senders) }
 
-func (w *World) dialAnyNode(machine *Machine) (c *smtpClient, err error) {
+func (w *World) dialAnyNode(machine *simnet.Machine) (c *smtpClient, err error) {
 	for _, n := range w.cluster.shuffled() {
 		if c, err = w.dialNode(machine, n, dialTimeout); err == nil {
 			return c, nil
@@ -234,7 +235,7 @@ func (w *World) dialAnyNode(machine *Machine) (c *smtpClient, err error) {
 	return nil, err
 }
 
-func (w *World) dialNode(machine *Machine, n *Node, timeout time.Duration) (*smtpClient, error) {
+func (w *World) dialNode(machine *simnet.Machine, n *Node, timeout time.Duration) (*smtpClient, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	conn, err := machine.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(n.addr, 25).String())

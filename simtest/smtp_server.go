@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"bsmtpd/simtest/simnet"
 )
 
 // Delivery is a message that a Server has stored for one recipient.
@@ -50,7 +52,7 @@ type Server struct {
 	name    string
 	domain  string
 	addr    netip.Addr
-	machine *Machine
+	machine *simnet.Machine
 
 	mu            sync.Mutex // guards the fields below
 	rng           *rand.Rand
@@ -75,7 +77,7 @@ func (s *Server) listen() {
 	if err != nil {
 		s.w.Fatalf("server %s: %v", s.name, err)
 	}
-	l.(*listener).perPacket = true
+	simnet.ReadPerPacket(l)
 	go func() {
 		for {
 			c, err := l.Accept()

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool/body"
 	"bsmtpd/test/tier"
 )
@@ -130,7 +131,7 @@ type transfer struct {
 }
 
 // transferLink is slow enough that mail arrives and leaves during the transfer, which then takes several rounds.
-var transferLink = Link{Latency: 5 * time.Millisecond, Rate: 400_000, Window: nodeLink.Window}
+var transferLink = simnet.Link{Latency: 5 * time.Millisecond, Rate: 400_000, Window: nodeLink.Window}
 
 // run runs the case with its fault at the given step, or without a fault if step is 0.
 func (c transferCase) run(t *testing.T, step int64) (result transferResult) {
@@ -204,13 +205,13 @@ func (tr *transfer) catchUp() transferResult {
 	want := tr.leader.status().Applied
 
 	step, disk := tr.step, tr.followerProc.disk
-	onWrite := func(c *conn) {
-		if c.local.Addr() == tr.follower.addr && w.cluster.byAddr(c.remote.Addr()) != nil {
+	onWrite := func(d simnet.Direction) {
+		if d.From == tr.follower.addr && w.cluster.byAddr(d.To) != nil {
 			step()
 		}
 	}
 	disk.onWrite.Store(&step)
-	w.Net.onWrite.Store(&onWrite)
+	w.Net.OnWrite(onWrite)
 	var flow sync.WaitGroup
 	flowing, fetched := false, false
 	w.SleepUntil(10*time.Minute, "the follower catches up", func() bool {
@@ -231,7 +232,7 @@ func (tr *transfer) catchUp() transferResult {
 	})
 	w.Sleep(100 * time.Millisecond) // Raft deletes the old log after the installation
 	disk.onWrite.Store(nil)
-	w.Net.onWrite.Store(nil)
+	w.Net.OnWrite(nil)
 	tr.restartCrashed()
 	flow.Wait()
 

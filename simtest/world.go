@@ -2,9 +2,10 @@
 // several components together with simulated time or injected faults belong here; tests of the built program belong
 // in test/.
 //
-// Sub-package:
+// Sub-packages:
 //
 //	machine  deterministic simulation of the state machine and the delivery scheduler
+//	simnet   the in-memory network, which package tests use too
 //
 // A World is one simulation. It has an in-memory network (Net) and resolver (DNS), and one or more Nodes, each of
 // which runs a real node.Node on an in-memory disk. A Server is a customer's or remote mail server, which can be
@@ -30,6 +31,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 )
 
@@ -53,7 +55,7 @@ type World struct {
 	*testRun
 
 	Seed uint64
-	Net  *Net
+	Net  *simnet.Net
 	DNS  *DNS
 
 	// Store is the object store. It is nil unless Config names one.
@@ -64,7 +66,7 @@ type World struct {
 	Config *config.Config
 
 	random  randSource
-	senders *Machine
+	senders *simnet.Machine
 
 	ledger ledger
 	faults faultCounts
@@ -105,7 +107,7 @@ func RunWith(t *testing.T, seed uint64, configure func(*config.Config), scenario
 // newWorld returns a World with the given number of stopped nodes.
 func newWorld(t testing.TB, seed uint64, nodes int) *World {
 	run := &testRun{t: t, journal: newJournal(), done: make(chan struct{})}
-	w := &World{testRun: run, Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: baseConfig(), random: randSource(seed)}
+	w := &World{testRun: run, Seed: seed, Net: simnet.New(), DNS: NewDNS(), Config: baseConfig(), random: randSource(seed)}
 	w.ledger.messages = map[int]*Message{}
 	w.senders = w.Net.AddMachine(senderAddr)
 	w.cluster = &nodeSet{testRun: run, net: w.Net, picker: nodePicker{rng: w.random.stream("choice of a node")}}

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/tier"
 )
 
@@ -162,8 +163,8 @@ func newSimulation(w *World) *simulation {
 		})
 		sim.accounts = append(sim.accounts, name)
 	}
-	w.Net.SetLink(w.Server("visser").addr, Link{Latency: 300 * time.Millisecond, Rate: 4000})
-	w.Net.SetLink(w.Server("bakker").addr, Link{Latency: 80 * time.Millisecond, Rate: 30_000})
+	w.Net.SetLink(w.Server("visser").addr, simnet.Link{Latency: 300 * time.Millisecond, Rate: 4000})
+	w.Net.SetLink(w.Server("bakker").addr, simnet.Link{Latency: 80 * time.Millisecond, Rate: 30_000})
 	w.Server("devries").SetBehavior(Behavior{PIX: true})
 	if w.Store != nil {
 		w.Objects("enable")

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/server/imap"
 	"bsmtpd/server/mailbox"
-	"bsmtpd/simtest"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/mailboxtest"
 )
 
@@ -25,9 +25,9 @@ func largeMessage(size int) string {
 }
 
 // withSimulatedServer runs test against a server with a simulated clock and network link.
-func withSimulatedServer(t *testing.T, line simtest.Link, test func(*testing.T, *testServer)) {
+func withSimulatedServer(t *testing.T, line simnet.Link, test func(*testing.T, *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		network, addr := simtest.NewNet(), netip.MustParseAddr("127.0.0.1")
+		network, addr := simnet.New(), netip.MustParseAddr("127.0.0.1")
 		network.SetLinkBetween(addr, addr, line)
 		test(t, newTestServer(t, mailboxtest.Options{Net: network.AddMachine(addr)}))
 	})
@@ -57,7 +57,7 @@ func TestAPasswordWaitsForTLS(t *testing.T) {
 }
 
 func TestFailedLoginsAndSilenceDisconnect(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		c := s.dial(false)
 		for range imap.MaxLoginFailures {
 			c.want("LOGIN jansen guess", "a NO [AUTHENTICATIONFAILED]")
@@ -102,7 +102,7 @@ func TestRejectedLiteralIsNeverExecuted(t *testing.T) {
 }
 
 func TestWhatDoesNotEndEndsTheConnection(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		for _, text := range []string{"a SEARCH " + strings.Repeat("x", imap.MaxCommandBytes+4096), "a APPEND INBOX {2147483648+}\r\n"} {
 			c := s.login("INBOX")
 			c.send(text)
@@ -124,7 +124,7 @@ func TestOverQuotaOrPartialAppendStoresNothing(t *testing.T) {
 }
 
 func TestIdleSendsUpdatesUntilPasswordChanges(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		c, busy := s.login("INBOX"), s.login("INBOX")
 		c.want("IDLE", "+ ")
 		start := time.Now()
@@ -158,7 +158,7 @@ func TestANodeThatStopsSaysSo(t *testing.T) {
 }
 
 func TestAModemHasAllTheTimeItNeeds(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{Rate: 300, Window: 8 << 10}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{Rate: 300, Window: 8 << 10}, func(t *testing.T, s *testServer) {
 		c, text, start := s.login("INBOX"), largeMessage(800_000), time.Now()
 		c.appendMessage("INBOX", text)
 		if c.want("FETCH 1 BODY[]", text, "a OK"); time.Since(start) < 2*imap.ReadTimeout {
@@ -179,7 +179,7 @@ func TestALargeMessageComesInPiecesInAnyOrder(t *testing.T) {
 }
 
 func TestInterruptedFetchNeverAppearsComplete(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{Window: 8 << 10}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{Window: 8 << 10}, func(t *testing.T, s *testServer) {
 		c, other, text := s.login("INBOX"), s.login("INBOX"), largeMessage(3<<20)
 		other.appendMessage("INBOX", text)
 		c.do("NOOP")
@@ -205,7 +205,7 @@ func TestInterruptedFetchNeverAppearsComplete(t *testing.T) {
 }
 
 func TestSearchTimesOutWaitingForScanSlot(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		s.deliver("Subject: one\n")
 		for range imap.MaxConcurrentScans {
 			s.protocol.ScanSlots() <- struct{}{}
@@ -219,7 +219,7 @@ func TestSearchTimesOutWaitingForScanSlot(t *testing.T) {
 }
 
 func TestExpensiveFetchNeedsScanSlot(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		c, text := s.login("INBOX"), largeMessage(3*imap.MaxBufferedBytes)
 		c.appendMessage("INBOX", text)
 		for range imap.MaxConcurrentScans {
@@ -248,7 +248,7 @@ func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
 }
 
 func TestASilentConnectionEndsWhenItsPasswordChanges(t *testing.T) {
-	withSimulatedServer(t, simtest.Link{}, func(t *testing.T, s *testServer) {
+	withSimulatedServer(t, simnet.Link{}, func(t *testing.T, s *testServer) {
 		c := s.login("INBOX")
 		time.Sleep(time.Second)
 		s.SetPassword("jansen", "another horse")

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/server/mailbox"
-	"bsmtpd/simtest"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/test/mailboxtest"
@@ -23,7 +23,7 @@ import (
 
 func withFixture(t *testing.T, test func(*testing.T, *mailboxtest.Fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		test(t, mailboxtest.New(t, mailboxtest.Options{Net: simtest.NewNet().AddMachine(netip.MustParseAddr("127.0.0.1"))}))
+		test(t, mailboxtest.New(t, mailboxtest.Options{Net: simnet.New().AddMachine(netip.MustParseAddr("127.0.0.1"))}))
 	})
 }
 

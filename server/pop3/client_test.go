@@ -15,7 +15,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/server/pop3"
-	"bsmtpd/simtest"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/test/mailboxtest"
 )
@@ -34,7 +34,7 @@ type testServer struct {
 
 func withServer(t *testing.T, opts mailboxtest.Options, test func(s *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		opts.Net = simtest.NewNet().AddMachine(netip.MustParseAddr("127.0.0.1"))
+		opts.Net = simnet.New().AddMachine(netip.MustParseAddr("127.0.0.1"))
 		s := &testServer{Fixture: mailboxtest.New(t, opts), t: t}
 		s.stop = s.Serve(s.Service.POP3(), pop3.Protocol{})
 		test(s)

@@ -21,14 +21,14 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/simtest"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/test/crashfs"
 )
 
 // fixture is a member that handles join requests, and the machine of a new node.
 type fixture struct {
 	t         *testing.T
-	net       *simtest.Net
+	net       *simnet.Net
 	ca        *pki.Authority
 	token     string
 	record    pki.TokenRecord
@@ -49,7 +49,7 @@ const testCluster = "00c0ffee00c0ffee"
 func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, net: simtest.NewNet(), disk: crashfs.New()}
+		f := &fixture{t: t, net: simnet.New(), disk: crashfs.New()}
 		random := rand.NewChaCha8([32]byte{1})
 		var err error
 		if f.ca, err = pki.NewAuthority(random, testCluster, time.Now()); err != nil {

@@ -24,7 +24,7 @@ import (
 	"bsmtpd/cluster/members/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
-	"bsmtpd/simtest"
+	"bsmtpd/simtest/simnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -35,13 +35,13 @@ const (
 	joinProto = "bsmtpd-join/1"
 )
 
-// nodeLink is the simulated network link of each node; see simtest.Link.
-var nodeLink = simtest.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
+// nodeLink is the simulated network link of each node; see simnet.Link.
+var nodeLink = simnet.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
 
 // fixture is a set of nodes on a simulated network or on loopback.
 type fixture struct {
 	t   testing.TB
-	net *simtest.Net // nil for loopback
+	net *simnet.Net // nil for loopback
 	ca  *pki.Authority
 
 	mu        sync.Mutex // guards the fields below
@@ -56,7 +56,7 @@ type node struct {
 	f       *fixture
 	name    string
 	host    host.Host
-	machine *simtest.Machine
+	machine *simnet.Machine
 	addr    netip.Addr
 	log     *strings.Builder // captured log output
 	metrics *metric.Registry
@@ -68,10 +68,10 @@ type node struct {
 
 func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(newFixture(t, simtest.NewNet())) })
+	synctest.Test(t, func(t *testing.T) { test(newFixture(t, simnet.New())) })
 }
 
-func newFixture(t testing.TB, n *simtest.Net) *fixture {
+func newFixture(t testing.TB, n *simnet.Net) *fixture {
 	f := &fixture{t: t, net: n, addresses: map[string]string{}, revoked: map[string]bool{}}
 	f.ca = f.newCA(1)
 	return f
@@ -113,7 +113,7 @@ func (f *fixture) newIdentity(ca *pki.Authority, name string) *pki.Identity {
 }
 
 // newMachine adds a host to the network.
-func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
+func (f *fixture) newMachine() (host.Host, *simnet.Machine, netip.Addr) {
 	f.mu.Lock()
 	f.next++
 	addr := netip.AddrFrom4([4]byte{10, 0, 0, f.next})

@@ -1,4 +1,4 @@
-package simtest
+package simnet
 
 import (
 	"net/netip"
@@ -24,12 +24,12 @@ func (n *Net) SetLink(a netip.Addr, l Link) { n.update(func() { n.links[a] = l }
 
 // SetLinkBetween sets the link between two addresses, overriding their individual links.
 func (n *Net) SetLinkBetween(a, b netip.Addr, l Link) {
-	n.update(func() { n.pairLinks[direction{a, b}], n.pairLinks[direction{b, a}] = l, l })
+	n.update(func() { n.pairLinks[Direction{a, b}], n.pairLinks[Direction{b, a}] = l, l })
 }
 
 // linkBetween returns the link set for the pair a and b, or else the slower combination of their individual links.
 func (n *Net) linkBetween(a, b netip.Addr) Link {
-	if l, ok := n.pairLinks[direction{a, b}]; ok {
+	if l, ok := n.pairLinks[Direction{a, b}]; ok {
 		return l
 	}
 	get := func(a netip.Addr) Link {
@@ -46,11 +46,11 @@ func (n *Net) linkBetween(a, b netip.Addr) Link {
 	return l
 }
 
-// direction identifies the traffic from one address to another.
-type direction struct{ from, to netip.Addr }
+// Direction identifies the traffic from one address to another.
+type Direction struct{ From, To netip.Addr }
 
 func (n *Net) isBlocked(from, to netip.Addr) bool {
-	return n.blackholed[from] || n.blackholed[to] || n.blocked[direction{from, to}] || n.partitioned[direction{from, to}]
+	return n.blackholed[from] || n.blackholed[to] || n.blocked[Direction{from, to}] || n.partitioned[Direction{from, to}]
 }
 
 // SetBlackhole sets whether all traffic to and from an address is dropped, as if its link were down.
@@ -61,11 +61,11 @@ func (n *Net) SetRefusing(a netip.Addr, on bool) { n.update(func() { n.refusing[
 
 // SetBlocked sets whether traffic in one direction is dropped.
 func (n *Net) SetBlocked(from, to netip.Addr, on bool) {
-	n.update(func() { n.blocked[direction{from, to}] = on })
+	n.update(func() { n.blocked[Direction{from, to}] = on })
 }
 
 // Partition drops traffic in the given directions. It replaces the previous partition.
-func (n *Net) Partition(blocked ...direction) {
+func (n *Net) Partition(blocked ...Direction) {
 	n.update(func() {
 		clear(n.partitioned)
 		for _, dir := range blocked {

@@ -1,4 +1,4 @@
-package simtest
+package simnet
 
 import (
 	"net"

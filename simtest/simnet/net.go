@@ -1,4 +1,5 @@
-package simtest
+// Package simnet provides an in-memory network with faults, for tests that run in simulated time.
+package simnet
 
 import (
 	"context"
@@ -19,7 +20,7 @@ import (
 //
 // An address that belongs to no machine behaves as if it were unrouted: it never responds.
 type Net struct {
-	onWrite atomic.Pointer[func(*conn)] // if set, called before every write to a connection
+	onWrite atomic.Pointer[func(Direction)] // see OnWrite
 
 	mu          sync.Mutex // guards the fields below; never held while blocking
 	changed     chan struct{}
@@ -28,20 +29,23 @@ type Net struct {
 	sockets     map[netip.AddrPort]*packetConn
 	conns       map[*conn]struct{} // open connection ends
 	links       map[netip.Addr]Link
-	pairLinks   map[direction]Link // set by SetLinkBetween, for both directions
+	pairLinks   map[Direction]Link // set by SetLinkBetween, for both directions
 	blackholed  map[netip.Addr]bool
 	refusing    map[netip.Addr]bool
-	blocked     map[direction]bool
-	partitioned map[direction]bool
+	blocked     map[Direction]bool
+	partitioned map[Direction]bool
 	lastPort    uint16 // most recently allocated ephemeral port
 }
 
-// NewNet returns an empty network.
-func NewNet() *Net {
+// New returns an empty network.
+func New() *Net {
 	return &Net{changed: make(chan struct{}), owners: map[netip.Addr]*Machine{}, listeners: map[string]*listener{},
-		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, links: map[netip.Addr]Link{}, pairLinks: map[direction]Link{},
-		blackholed: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, blocked: map[direction]bool{}, partitioned: map[direction]bool{}, lastPort: 32768}
+		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, links: map[netip.Addr]Link{}, pairLinks: map[Direction]Link{},
+		blackholed: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, blocked: map[Direction]bool{}, partitioned: map[Direction]bool{}, lastPort: 32768}
 }
+
+// OnWrite sets a function that is called before every write to a connection. nil removes it.
+func (n *Net) OnWrite(f func(Direction)) { n.onWrite.Store(&f) }
 
 // Machine is a host on a Net, from power-on until Fail. After a reboot, the host is a new Machine with the same
 // addresses.
@@ -59,7 +63,7 @@ func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 	n.update(func() {
 		for _, a := range addrs {
 			if n.owners[a] != nil {
-				panic(fmt.Sprintf("simtest: two machines with the address %s", a))
+				panic(fmt.Sprintf("simnet: two machines with the address %s", a))
 			}
 			n.owners[a] = m
 		}
@@ -72,6 +76,9 @@ func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 	})
 	return m
 }
+
+// Addr returns the machine's first address.
+func (m *Machine) Addr() netip.Addr { return m.addrs[0] }
 
 // update calls f with n.mu held. It then wakes waiting dialers and blocks or unblocks connections to match the new
 // state.
@@ -225,6 +232,9 @@ type listener struct {
 	closed    chan struct{}
 	perPacket bool // accepted connections read one packet at a time
 }
+
+// ReadPerPacket makes each Read return at most one packet, on the connections that a Machine's listener accepts.
+func ReadPerPacket(l net.Listener) { l.(*listener).perPacket = true }
 
 func (l *listener) stop() { l.once.Do(func() { close(l.closed) }) }
 

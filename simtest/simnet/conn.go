@@ -1,4 +1,4 @@
-package simtest
+package simnet
 
 import (
 	"io"
@@ -35,8 +35,8 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // Write implements net.Conn. As with TCP, it returns once the data is buffered, whether or not it will arrive.
 func (c *conn) Write(p []byte) (int, error) {
-	if f := c.machine.net.onWrite.Load(); f != nil {
-		(*f)(c)
+	if f := c.machine.net.onWrite.Load(); f != nil && *f != nil {
+		(*f)(Direction{c.local.Addr(), c.remote.Addr()})
 	}
 	n, err := c.out.write(p)
 	return c.wrapError("write", n, err)

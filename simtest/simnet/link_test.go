@@ -1,4 +1,4 @@
-package simtest
+package simnet
 
 import (
 	"bufio"
@@ -80,7 +80,7 @@ func (e *echoClient) roundTrip() (time.Duration, error) {
 // previous one.
 func TestNetworkPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := NewNet()
+		n := New()
 		m := startEchoServers(t, n, 3)
 		defer func() {
 			for _, m := range m {
@@ -95,10 +95,10 @@ func TestNetworkPartition(t *testing.T) {
 			}
 		}
 		expect("before", one, true)
-		n.Partition(direction{m[0].addrs[0], m[1].addrs[0]})
+		n.Partition(Direction{m[0].addrs[0], m[1].addrs[0]})
 		expect("in one direction", one, false)
 		expect("beside it", two, true)
-		n.Partition(direction{m[2].addrs[0], m[1].addrs[0]})
+		n.Partition(Direction{m[2].addrs[0], m[1].addrs[0]})
 		expect("in the other direction", two, false)
 		expect("after", one, true)
 		n.Heal()
@@ -112,7 +112,7 @@ func TestNetworkPartition(t *testing.T) {
 // A link set for a pair of addresses overrides their individual links.
 func TestLinkBetweenTwoAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := NewNet()
+		n := New()
 		m := startEchoServers(t, n, 3)
 		defer func() {
 			for _, m := range m {
