@@ -5,18 +5,26 @@ BIN = bin/bsmtpd
 PACKAGED_BIN = bin/packaged/bsmtpd
 PGO ?= deploy/bsmtpd.pgo
 
-# Every development build of the program goes through "build", so all of them share Go's build cache.
-# With -trimpath the cache also serves other checkouts.
-export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null))) -trimpath
+# With -trimpath the build cache also serves other checkouts. The tag omits pebble's C library for zstd, which
+# the state store does not use.
+COMMON_FLAGS = -trimpath -tags=pebblegozstd
+export GOFLAGS := $(COMMON_FLAGS) $(filter-out $(COMMON_FLAGS),$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null)))
 
-# Tests are built without cgo, because the external linker would slow down each of the many test binaries.
-test test-integration test-long lint fuzz sim: export CGO_ENABLED = 0
+# The development targets share one configuration, so that each package is compiled once. It omits debug
+# information, and cgo, whose external linker would slow down each of the many test binaries. Packages and
+# benchmarks use cgo if there is a C compiler.
+DEVELOPMENT = build site screens provider test test-integration test-long lint fuzz sim chaos
+$(DEVELOPMENT): export CGO_ENABLED ?= 0
+$(DEVELOPMENT): export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(GOFLAGS)
+
+# The compiler and the linker run faster if they collect garbage only near a memory limit.
+export TOOL_ENV = GOGC=off GOMEMLIMIT=1GiB
 
 .PHONY: build packaged pgo cache-notice install uninstall deb demo site screens cluster provider \
 	test test-integration test-long lint fuzz bench sim chaos clean
 
 build: cache-notice
-	$(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
+	$(TOOL_ENV) $(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
 
 # packaged builds the program for install and deb, with profile-guided optimization (PGO).
 packaged:
@@ -81,8 +89,9 @@ test: cache-notice
 test-integration: cache-notice
 	test/scripts/test.sh integration
 
+# test-long continues where its last run stopped. test/scripts/long.sh describes STAGES, SCALE and RESTART.
 test-long: cache-notice
-	test/scripts/test.sh long
+	test/scripts/long.sh
 
 # lint runs gofmt, vet and staticcheck on all code, including tests.
 lint:

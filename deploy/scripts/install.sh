@@ -38,7 +38,7 @@ find_program() {
 	# Under sudo there is often no go on the path.
 	if ! command -v "${GO:-go}" >/dev/null; then
 		if [ -x bin/bsmtpd ] && [ -z "$(newer bin/bsmtpd)" ]; then
-			echo "installing the development build bin/bsmtpd; for an optimized one, run \"make packaged\" first" >&2
+			echo "installing the development build bin/bsmtpd, which cannot look up LDAP or sssd users; for a complete and optimized one, run \"make packaged\" first" >&2
 			program=$PWD/bin/bsmtpd
 			return
 		fi

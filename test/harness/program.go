@@ -8,12 +8,15 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // Program returns the path of the bsmtpd binary: $BSMTPD_TEST_PROGRAM if that is set, otherwise a binary that is
 // built on first use. A package that calls it must use Main.
 func Program(t testing.TB) string {
 	t.Helper()
+	tier.NoCache()
 	file, err := program()
 	if err != nil {
 		t.Fatal(err)

@@ -84,6 +84,7 @@ virtual_alias_maps = inline:{info@jansen.example=anna@jansen.example}`, "")
 
 // The domain's account has a route without TLS, which its mail must not take.
 func TestMigratedMailWaitsUntilItsTLSProblemIsAccepted(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	dest, s := newSink(t), startServer(t, noDNS())
 	s.CLI("account", "add", "bank", "--route", dest.addr)
@@ -100,6 +101,7 @@ func TestMigratedMailWaitsUntilItsTLSProblemIsAccepted(t *testing.T) {
 
 // The first run stands for an earlier release, which ignored the settings that the second configuration adds.
 func TestRepeatedMigrationReportsWhatIsStillWrong(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := startServer(t, noDNS())
 	const base = "relay_domains = bank.example\nrelay_transport = relay:[127.0.0.1]:1\nvirtual_mailbox_maps = inline:{box.example=x, anna@box.example=x, bert@box.example=x}\n"
@@ -142,6 +144,7 @@ func TestMigrationWaitsForASmarthostWithTLSOnEveryNode(t *testing.T) {
 }
 
 func TestMigrationRefusesOversizedInputWithinTheMemoryCap(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	doubling := "v0 = a.example,b\nrelay_domains = $v40\n"
 	for i := 1; i <= 40; i++ {

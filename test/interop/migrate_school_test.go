@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 const (
@@ -100,6 +101,7 @@ func (s *school) expectMail(name, user string, texts ...string) {
 }
 
 func TestMigratedSchoolWorksWithItsOldUserNames(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := migrateSchool(t)
 	for _, to := range []string{"teachers@school.example", "postmaster@school.example", "bram+tag@school.example"} {

@@ -23,7 +23,7 @@ mapfile -t dirs < <(cut -d ' ' -f 1 <<<"$targets" | sort -u)
 
 # Each package is linked into its own directory, because several packages have the same name.
 build() {
-	local flags="-gcflags=$module/...=-d=libfuzzer"
+	local flags="-gcflags=$module/...=-dwarf=false -d=libfuzzer"
 	"${GO:-go}" list -export -test "$flags" "${dirs[@]}" >/dev/null &&
 		printf '%s\n' "${dirs[@]}" | xargs -P "$(nproc)" -I{} "${GO:-go}" test -c -vet=off "$flags" -ldflags=-w -o "$work/{}/fuzz.test" {}
 }

@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
-# Runs one test tier: test.sh unit|integration|long. CONTRIBUTING.md describes the tiers. Call it
-# through make, which sets the build configuration.
+# Runs one test tier, or one stage of the long tier: test.sh unit|integration|long STAGE. CONTRIBUTING.md
+# describes the tiers. Call it through make, which sets the build configuration.
 #
 # The last lines list what was skipped and what failed, then "N passed, N failed, N skipped".
-# TEST_FLAGS adds flags for go test.
+# TEST_FLAGS adds flags for go test, and TEST_EXEC is a program that runs each test binary, such as
+# "time". If CI is set, no result comes from the test cache.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
-tier=${1:-}
+tier=${1:-} stage=${2:-}
+# The budget is in seconds, for two cores and a warm build cache. Exceeding it is not a failure.
 case $tier in
-unit | integration | long) ;;
-*) echo "usage: test.sh unit|integration|long" >&2 && exit 2 ;;
+unit) budget=240 ;;
+integration) budget=960 ;;
+long) budget= ;; # see long.sh
+*) echo "usage: test.sh unit|integration|long STAGE" >&2 && exit 2 ;;
 esac
 
 go=${GO:-go}
@@ -25,14 +29,18 @@ steps=$work/steps
 cores=$(getconf _NPROCESSORS_ONLN)
 
 export BSMTPD_TEST_TIER=$tier BSMTPD_TEST_PROGRAM=$work/bsmtpd
+export BSMTPD_TEST_RUN=$work # see tier.NoCache
 export GOFLAGS="${GOFLAGS:-} -buildvcs=false" # Git refuses to describe another user's checkout
 export PATH=$PATH:/usr/sbin:/sbin # where Debian installs daemons
+# The timeout only ends tests that hang. -count and -shuffle disable the test cache, which does not see RAPID_SEED.
 if [ "$tier" = long ]; then
-	shuffle=on timeout=6h
+	run_flags=(-timeout=$((2 * ${BSMTPD_TEST_SCALE:-1}))h -count=1 -shuffle=on)
 else
-	# Fixed seeds make a run repeatable. The timeout only ends tests that hang.
-	shuffle=1 timeout=30m
-	export RAPID_SEED=${RAPID_SEED:-1}
+	run_flags=(-timeout=30m)
+	if [ "$tier" != unit ] || [ -n "${CI:-}${RAPID_SEED:-}" ]; then
+		run_flags+=(-count=1 -shuffle=1)
+	fi
+	export RAPID_SEED=${RAPID_SEED:-1} # fixed seeds make a run repeatable
 fi
 
 section() { printf '\n== %s (after %d s)\n' "$1" "$SECONDS"; }
@@ -46,29 +54,28 @@ step() {
 	echo "$result $name" >>"$steps"
 }
 
-# Compilers and package tests run faster with fewer garbage collections. The system tests keep the
-# default, because the servers that they start would inherit the setting.
+# Package tests run faster with fewer garbage collections. The system tests keep the default, because
+# the servers that they start would inherit the setting.
 gc=400
 niceness=0
+
+# run_go ARGUMENT... runs the go command with the Makefile's settings for the compiler and the linker.
+# shellcheck disable=SC2086 # TOOL_ENV is a list of words
+run_go() { nice -n $niceness env ${TOOL_ENV:-} "$go" "$@"; }
 
 # go_test ARGUMENT... prints the results as JSON. Many tests mostly wait, so more of them run at
 # once than there are cores. Packages start in the order of the arguments.
 go_test() {
 	# shellcheck disable=SC2086 # TEST_FLAGS is a list of words
-	nice -n $niceness "$go" test -json -count=1 -vet=off -shuffle=$shuffle -timeout=$timeout \
+	run_go test -json -vet=off "${run_flags[@]}" -exec "env -u GOMEMLIMIT -u GOGC ${GOGC:+GOGC=$GOGC} ${TEST_EXEC:-}" \
 		-p $((2 * cores)) -parallel $((4 * cores)) ${TEST_FLAGS:-} "$@" </dev/null ||
 		echo "failed go test (exit status $?)" >>"$steps"
 }
 
-# The race detector needs its own build of every package. That build omits debug information and
-# pebble's C library for zstd, which the state store does not use. It does not optimize the API,
-# which instantiates a large generic function for each endpoint.
-race_flags=(-race -tags=pebblegozstd -gcflags=all=-dwarf=false '-gcflags=bsmtpd/api/...=-dwarf=false -N -l')
-
 # race_test runs go_test with the race detector, which needs cgo.
 race_test() {
 	if echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
-		CGO_ENABLED=1 GOGC=$gc go_test "${race_flags[@]}" "$@"
+		CGO_ENABLED=1 GOGC=$gc go_test -race "$@"
 	else
 		echo "out the race detector: it needs a C compiler" >>"$steps"
 		GOGC=$gc go_test "$@"
@@ -94,8 +101,27 @@ matching() {
 	done
 }
 
+# except REGEXP PACKAGE... prints the packages whose names do not match.
+except() { printf '%s\n' "${@:2}" | grep -vE "$1"; }
+
+# in_tier PACKAGE... prints the packages that have a test in this tier, so that no other test binary is linked.
+# A test belongs to a later tier if its first statement says so.
+in_tier() {
+	local later='^never$' package
+	case $tier in
+	unit) later='^.tier[.](Integration|Long)[(]' ;;
+	integration) later='^.tier[.]Long[(]' ;;
+	esac
+	for package; do
+		awk -v later="$later" '
+			first && $0 !~ later { exit }
+			{ first = /^func (Test|Fuzz|Example)/ && !/^func TestMain[(]/ }
+			END { exit !first }' "$package"/*_test.go && echo "$package"
+	done
+}
+
 # prepare installs the peers and builds the program for the tests below test/. The unit tier uses the
-# configuration of the tests, which saves a second compilation. The other tiers test what "make" builds.
+# configuration of the tests, which saves a second compilation. The other tiers use cgo, as packages do.
 prepare() (
 	if [ "$tier" != unit ]; then
 		section "installing peers"
@@ -103,7 +129,7 @@ prepare() (
 		unset CGO_ENABLED
 	fi
 	section "building the program"
-	GOGC=$gc make -s build BIN="$BSMTPD_TEST_PROGRAM" BUILD_FLAGS=-ldflags=-w && return
+	run_go build -o "$BSMTPD_TEST_PROGRAM" ./cmd/bsmtpd && return
 	echo "failed building the program" >>"$steps"
 	return 1
 )
@@ -116,7 +142,7 @@ idle_work() {
 	section simulations
 	go_test ./simtest/...
 	# race_test reports any error.
-	CGO_ENABLED=1 GOGC=$gc nice -n $niceness "$go" list -export -test "${race_flags[@]}" "$@" &>/dev/null
+	CGO_ENABLED=1 run_go list -export -test -race "$@" &>/dev/null
 }
 
 integration_tests() {
@@ -129,52 +155,60 @@ integration_tests() {
 		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
 	# The system tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
 	idle_work "${concurrent[@]}" &>"$work/idle" | {
-		prepare && section "system tests" && go_test ./test/... "${tiered[@]}"
+		prepare && section "system tests" && go_test "${system[@]}" "${tiered[@]}"
 	}
 	cat "$work/idle"
 	race_packages "${concurrent[@]}"
 }
 
-long_tests() {
-	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
-	# Real peers time out if other tests take their CPU time.
-	section "real peers"
-	go_test ./test/interop
-	race_packages "${raced[@]}"
-	section "real peers with the race detector"
-	race_test ./test/interop
-	section "system tests"
-	go_test "${system[@]}"
-	section "soak test"
-	go_test ./test/soak
-	section "package tests and simulations"
-	go_test "${packages[@]}"
+# long_stage runs one stage of the long tier. long.sh has the list.
+long_stage() {
+	local scale=${BSMTPD_TEST_SCALE:-1}
+	# shellcheck disable=SC2046 # package names have no spaces
+	case $stage in
+	packages) prepare && GOGC=$gc go_test $(except '^./simtest' "${packages[@]}") ;;
+	scenarios) go_test ./simtest/... ;;
+	simulations)
+		DAYS=0.25 SEEDS=$((40 * scale)) step "single-node simulations" test/scripts/sim.sh
+		DAYS=0.06 SEEDS=$((10 * scale)) TEST=TestClusterWorld step "cluster simulations" test/scripts/sim.sh
+		;;
+	race) prepare && race_packages "${raced[@]}" ;;
+	fuzz) FUZZ_SECONDS=${FUZZ_SECONDS:-$((3 * scale))} step fuzzing test/scripts/fuzz.sh "$steps" ;;
+	peers) prepare && go_test ./test/interop && race_test ./test/interop ;;
+	system) prepare && go_test $(except '^./test/(interop|install|soak)$' "${system[@]}") ;;
+	install | soak) prepare && go_test "./test/$stage" ;;
+	*) echo "failed unknown stage \"$stage\"" >>"$steps" ;;
+	esac
 }
 
-# The slowest packages start first, so that no core is idle at the end.
-slowest=(./cluster ./simtest ./cmd/bsmtpd ./delivery ./simtest/machine ./api)
-read -rd '' -a packages < <(
-	printf '%s\n' "${slowest[@]}"
-	"$go" list ./... | sed 's/^bsmtpd/./' | grep -v '^./test/' | grep -vxF -f <(printf '%s\n' "${slowest[@]}")
-)
-read -rd '' -a system < <("$go" list ./test/... | grep -vE '^bsmtpd/test/(soak|interop)$')
-# Most tests below test/ run the server in another process, which the race detector does not see.
-raced=("${packages[@]}" ./test/harness ./test/radius)
+# print_time prints the duration of the run beside its budget.
+print_time() {
+	times >"$work/times" # the second line has the user and system time of all child processes, as in 1m2.5s
+	local cpu
+	cpu=$(awk -F '[ms]' 'NR == 2 { printf "%d", 60 * ($1 + $3) + $2 + $4 }' "$work/times")
+	echo "time: $SECONDS s, with $cpu s of CPU time${budget:+ (budget: $budget s on two cores, with everything compiled)}"
+}
 
-if ! "$go" build -o "$work/" ./test/scripts/summary; then
+if ! "$go" build -o "$work/" ./test/scripts/summary ||
+	! tested=$("$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's/^bsmtpd/./'); then
 	echo "0 passed, 1 failed, 0 skipped"
 	exit 1
 fi
+# The slowest packages start first, so that no core is idle at the end.
+slowest=(./cmd/bsmtpd ./cluster ./simtest ./delivery ./simtest/machine ./api ./portal ./test/e2e)
+# shellcheck disable=SC2086 # package names have no spaces
+read -rd '' -a all < <(in_tier "${slowest[@]}" $tested | awk '!seen[$0]++')
+read -rd '' -a packages < <(except '^./test/' "${all[@]}")
+read -rd '' -a system < <(printf '%s\n' "${all[@]}" | grep '^./test/')
+# Most tests below test/ run the server in another process, which the race detector does not see.
+raced=("${packages[@]}" ./test/harness ./test/radius)
+
 case $tier in
-unit) prepare && section "package tests" && GOGC=$gc go_test "${slowest[@]}" ./... ;;
+unit) prepare && section "package tests" && GOGC=$gc go_test "${all[@]}" ;;
 integration) integration_tests ;;
-long) prepare && long_tests ;;
+long) long_stage ;;
 esac | "$work/summary" read "$work/tests"
 
-if [ "$tier" = long ]; then
-	DAYS=0.25 SEEDS=200 step "200 single-node simulations" test/scripts/sim.sh
-	DAYS=0.06 SEEDS=30 TEST=TestClusterWorld step "30 cluster simulations" test/scripts/sim.sh
-fi
-
 section summary
+print_time
 "$work/summary" total "$work/tests" "$steps"

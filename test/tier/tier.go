@@ -6,8 +6,10 @@
 package tier
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"strconv"
 	"testing"
 )
 
@@ -52,8 +54,26 @@ func NoRace(t testing.TB) {
 	}
 }
 
+// NoCache keeps "make test" from reusing the result of the calling test's package. It is for tests that run the built
+// program or the go command, whose inputs Go's test cache cannot see. The cache compares the environment variables
+// that a test has read, and test/scripts/test.sh changes this one for each run.
+func NoCache() { _, _ = os.LookupEnv("BSMTPD_TEST_RUN") }
+
+// scaleVariable is the environment variable that multiplies the number of seeds in the long tier.
+const scaleVariable = "BSMTPD_TEST_SCALE"
+
+// Seeds is Pick for a number of random runs. In the long tier, "make test-long SCALE=N" multiplies it by N.
+func Seeds[T int | uint64](unit, integration, long T) T {
+	text := cmp.Or(os.Getenv(scaleVariable), "1")
+	scale, err := strconv.Atoi(text)
+	if err != nil || scale < 1 {
+		panic(fmt.Sprintf("%s=%q is not a positive integer", scaleVariable, text))
+	}
+	return Pick(unit, integration, long*T(scale))
+}
+
 // Pick returns the value for the selected tier. A test uses it to scale its work, such as the
-// number of seeds or the duration of a run. It panics if the tier's name is unknown.
+// number of messages or the duration of a run. It panics if the tier's name is unknown.
 func Pick[T any](unit, integration, long T) T {
 	switch name := os.Getenv(Variable); name {
 	case "", "unit":

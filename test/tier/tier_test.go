@@ -40,6 +40,16 @@ func TestATierRunsItsOwnTestsAndThoseOfEarlierTiers(t *testing.T) {
 	}
 }
 
+func TestScaleMultipliesOnlyTheSeedsOfTheLongTier(t *testing.T) {
+	t.Setenv(scaleVariable, "10")
+	for name, want := range map[string]int{"unit": 1, "integration": 2, "long": 30} {
+		t.Setenv(Variable, name)
+		if got := Seeds(1, 2, 3); got != want {
+			t.Errorf("tier %s has %d seeds, want %d", name, got, want)
+		}
+	}
+}
+
 // A mistyped tier must not pass as a green run of fewer tests.
 func TestAnUnknownTierPanics(t *testing.T) {
 	t.Setenv(Variable, "intergration")

@@ -6,6 +6,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -44,7 +45,14 @@ type results struct {
 	Skipped   []string            // "package.Test: reason"
 	OtherTier int                 `json:",omitempty"` // tests that were skipped because of their tier; not in Skipped
 	Packages  int
-	Seconds   float64 // sum over the packages
+	Cached    int           `json:",omitempty"` // packages whose results came from the test cache
+	Times     []packageTime // of the other packages
+}
+
+// packageTime is the wall-clock time of one run of a package's tests.
+type packageTime struct {
+	Package string
+	Seconds float64
 }
 
 // event is a line of go test -json; see go doc test2json and go help buildjson.
@@ -144,9 +152,16 @@ func (r *reader) testEnd(e event, name string) {
 	}
 }
 
+// cachedRE matches the line with which go test reports a cached result.
+var cachedRE = regexp.MustCompile(`^ok\s+\S+\s+\(cached\)`)
+
 func (r *reader) packageEnd(e event, name string) {
 	r.Packages++
-	r.Seconds += e.Elapsed
+	if slices.ContainsFunc(r.output[name], cachedRE.MatchString) {
+		r.Cached++
+		return
+	}
+	r.Times = append(r.Times, packageTime{e.Package, e.Elapsed})
 	switch {
 	case e.Action == "fail":
 		// A package can fail without a failed test if it does not build, times out, crashes or has a data race. Its
@@ -234,11 +249,12 @@ func printTotals(out io.Writer, testsFile, stepsFile string) (bool, error) {
 		}
 	}
 	passed += fuzzed + len(ran)
-	ran = append(ran, fmt.Sprintf("%d tests in %d packages (%.0f s of testing)", r.Passed+len(r.Failed), r.Packages, r.Seconds))
+	ran = append(ran, fmt.Sprintf("%d tests in %d packages (%d packages cached)", r.Passed+len(r.Failed), r.Packages, r.Cached))
 	if fuzzed > 0 {
 		ran = append(ran, fmt.Sprintf("fuzz of %d targets", fuzzed))
 	}
 	fmt.Fprintln(out, "ran:", strings.Join(ran, ", "))
+	printSlowest(out, r.Times)
 	if r.OtherTier > 0 {
 		fmt.Fprintf(out, "not in this tier: %d tests\n", r.OtherTier)
 	}
@@ -256,4 +272,15 @@ func printTotals(out io.Writer, testsFile, stepsFile string) (bool, error) {
 	}
 	fmt.Fprintf(out, "%d passed, %d failed, %d skipped\n", passed, len(failed), skipped)
 	return len(failed) > 0, nil
+}
+
+// maxSlowest is the number of packages that printSlowest lists.
+const maxSlowest = 6
+
+// printSlowest prints the packages that took longest. It sorts times.
+func printSlowest(out io.Writer, times []packageTime) {
+	slices.SortStableFunc(times, func(a, b packageTime) int { return cmp.Compare(b.Seconds, a.Seconds) })
+	for _, t := range times[:min(len(times), maxSlowest)] {
+		fmt.Fprintf(out, "slowest: %4.0f s %s\n", t.Seconds, t.Package)
+	}
 }

@@ -45,7 +45,8 @@ func TestReadPrintsOnlyFailures(t *testing.T) {
 		t.Errorf("shows what a good test wrote:\n%s", &out)
 	}
 	text, _ := os.ReadFile(file)
-	want := `{"Passed":1,"Failed":["m/a.TestBad","m/b","m/c"],"Why":{"m/a.TestBad":["a_test.go:5: it is wrong"]},"Skipped":["m/a.TestSkip: no exim here"],"Packages":3,"Seconds":601.5}`
+	want := `{"Passed":1,"Failed":["m/a.TestBad","m/b","m/c"],"Why":{"m/a.TestBad":["a_test.go:5: it is wrong"]},"Skipped":["m/a.TestSkip: no exim here"],"Packages":3,` +
+		`"Times":[{"Package":"m/a","Seconds":1.5},{"Package":"m/b","Seconds":0},{"Package":"m/c","Seconds":600}]}`
 	if string(text) != want {
 		t.Errorf("got  %s\nwant %s", text, want)
 	}
@@ -59,11 +60,11 @@ func TestTotalCountsStepsLikeTests(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write(tests, `{"Passed":40,"Skipped":["m/a.TestSkip: no exim here"],"Packages":3,"Seconds":9}`)
+	write(tests, `{"Passed":40,"Skipped":["m/a.TestSkip: no exim here"],"Packages":3}`)
 	write(steps, "ok gofmt\nok fuzz ./a FuzzA\nout swaks: not here\n")
 	var out bytes.Buffer
 	failed, err := printTotals(&out, tests, steps)
-	want := `ran: gofmt, 40 tests in 3 packages (9 s of testing), fuzz of 1 targets
+	want := `ran: gofmt, 40 tests in 3 packages (0 packages cached), fuzz of 1 targets
 left out: m/a.TestSkip: no exim here
 left out: swaks: not here
 42 passed, 0 failed, 1 skipped
@@ -102,6 +103,24 @@ func TestATestOfALaterTierIsNotReportedAsSkipped(t *testing.T) {
 	}
 	failed, err := printTotals(&out, file, os.DevNull)
 	if want := "not in this tier: 1 tests\nleft out: nothing\n1 passed, 0 failed, 0 skipped\n"; failed || err != nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
+	}
+}
+
+func TestSlowestPackagesExcludeCachedOnes(t *testing.T) {
+	const events = `{"Action":"pass","Package":"m/quick","Elapsed":2}
+{"Action":"output","Package":"m/old","Output":"ok  \tm/old\t(cached)\n"}
+{"Action":"pass","Package":"m/old","Elapsed":5}
+{"Action":"pass","Package":"m/slow","Elapsed":4000}
+`
+	file := filepath.Join(t.TempDir(), "tests")
+	var out bytes.Buffer
+	if err := readEvents(strings.NewReader(events), &out, file); err != nil {
+		t.Fatal(err)
+	}
+	failed, err := printTotals(&out, file, os.DevNull)
+	const want = "3 packages (1 packages cached)\nslowest: 4000 s m/slow\nslowest:    2 s m/quick\nleft out"
+	if failed || err != nil || !strings.Contains(out.String(), want) {
 		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
 	}
 }

@@ -1,0 +1,91 @@
+#!/usr/bin/env bash
+# Runs the stages of the long tier, which is the release check. Call it through "make test-long".
+#
+# .cache/test-long holds each stage's log, and the commit on which it passed. An unfinished check continues with the
+# stages that have not passed, even on a later commit. After a complete check, the next run starts a new one.
+#
+#   STAGES   runs these stages, even if they have passed; "none" only prints the record
+#   SCALE    multiplies the number of seeds and the fuzzing time (1); a pass at a smaller scale does not count
+#   RESTART  1 discards the record first
+set -uo pipefail
+cd "$(dirname "$0")/../.."
+
+all_stages=(packages scenarios simulations race fuzz peers system install soak) # see long_stage in test.sh
+budget_minutes=90
+record=.cache/test-long
+scale=${SCALE:-1}
+chosen=${STAGES:-}
+chosen=${chosen//,/ }
+
+refuse() {
+	echo "$1" >&2
+	exit 2
+}
+[[ $scale =~ ^[1-9][0-9]{0,3}$ ]] || refuse "SCALE=$scale is not a whole number from 1 to 9999"
+[ -z "${TEST_FLAGS:-}" ] || refuse "TEST_FLAGS could record part of a stage as passed; use go test with BSMTPD_TEST_TIER=long"
+for stage in $chosen; do
+	[[ " none ${all_stages[*]} " == *" $stage "* ]] || refuse "unknown stage $stage; the stages are: ${all_stages[*]}"
+done
+
+# current_commit prints the commit, and marks uncommitted changes. Under sudo, the checkout belongs to another user.
+current_commit() {
+	local git=(git --no-optional-locks -c safe.directory="$PWD") commit
+	commit=$("${git[@]}" rev-parse --short=8 HEAD 2>/dev/null) || commit=unknown
+	[ -z "$("${git[@]}" status --porcelain 2>/dev/null)" ] || commit+=-modified
+	echo "$commit"
+}
+
+# pending prints the stages that have not passed at this scale.
+pending() {
+	local stage result at_scale
+	for stage in "${all_stages[@]}"; do
+		result=
+		[ ! -e "$record/$stage" ] || read -r result at_scale _ <"$record/$stage"
+		if [ "$result" != passed ] || [ "$at_scale" -lt "$scale" ]; then echo "$stage"; fi
+	done
+}
+
+# run_stage STAGE runs a stage, and records "RESULT SCALE SECONDS COMMIT DATE OMISSIONS".
+run_stage() {
+	local stage=$1 began=$SECONDS result=passed commit omissions
+	commit=$(current_commit)
+	rm -f "$record/$stage"
+	printf '\n==== stage %s\n' "$stage"
+	BSMTPD_TEST_SCALE=$scale test/scripts/test.sh long "$stage" 2>&1 | tee "$record/$stage.log" || result=FAILED
+	omissions=$(grep '^left out: ' "$record/$stage.log" | sort -u | grep -vcx 'left out: nothing')
+	echo "$result $scale $((SECONDS - began)) $commit $(date +%F) $omissions" >"$record/$stage"
+	[ $result = passed ]
+}
+
+print_record() {
+	local format='%-12s %-8s %5s %7s %8s  %-10s  %s\n' total=0 stage result at_scale seconds commit day omissions
+	printf "\n$format" STAGE RESULT SCALE SECONDS "LEFT OUT" DATE COMMIT
+	for stage in "${all_stages[@]}"; do
+		if [ -s "$record/$stage" ]; then
+			read -r result at_scale seconds commit day omissions <"$record/$stage"
+			printf "$format" "$stage" "$result" "$at_scale" "$seconds" "$omissions" "$day" "$commit"
+			total=$((total + seconds))
+		else
+			printf '%-12s not run\n' "$stage"
+		fi
+	done
+	echo "time: $((total / 60)) minutes (budget: $budget_minutes on two cores, at scale 1)"
+	echo "The current commit is $(current_commit). The logs are in $record."
+	if [ -n "$(pending)" ]; then
+		echo "The check is incomplete at scale $scale. \"make test-long\" continues with:" $(pending)
+	else
+		echo "All stages have passed."
+	fi
+}
+
+if [ "${RESTART:-0}" != 0 ] || [ -z "$chosen$(pending)" ]; then
+	rm -rf "$record"
+fi
+mkdir -p "$record" || exit 1
+trap 'print_record; exit 130' INT TERM
+status=0
+for stage in ${chosen:-$(pending)}; do
+	[ "$stage" = none ] || run_stage "$stage" || status=1
+done
+print_record
+exit $status
