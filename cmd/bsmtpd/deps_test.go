@@ -4,6 +4,7 @@ package main_test
 // deps_rules_test.go, and each of the other deps_*_test.go files implements one kind of check.
 
 import (
+	"bytes"
 	"fmt"
 	"go/token"
 	"os"
@@ -20,12 +21,32 @@ import (
 // TestArchitectureRules checks this module against the rules.
 func TestArchitectureRules(t *testing.T) {
 	tier.NoRace(t)
+	tier.NoCache()
 	m := checkModule(t, "../..")
 	for _, v := range m.violations {
 		t.Errorf("%s: %s", v.position, v.message)
 	}
 	for _, s := range m.staleEntries() {
 		t.Errorf("deps_rules_test.go: %s", s)
+	}
+	m.checkPebbleStaysHidden(t)
+}
+
+// checkPebbleStaysHidden checks that the main users of package kv do not compile copies of pebble's generic types.
+func (m *checkedModule) checkPebbleStaysHidden(t *testing.T) {
+	wantCopies := map[string]bool{"internal/kv": true, "cluster": false, "cluster/machine": false, "node": false}
+	for _, p := range m.packages {
+		want, ok := wantCopies[p.name]
+		if !ok {
+			continue
+		}
+		object, err := os.ReadFile(p.ExportFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := bytes.Contains(object, []byte("pebble/v2/internal/manifest.(*btree[")); got != want {
+			t.Errorf("%s instantiates pebble's generic types: %t, want %t; see type opaque in internal/kv", p.name, got, want)
+		}
 	}
 }
 
@@ -97,7 +118,7 @@ func checkModule(t *testing.T, dir string) *checkedModule {
 	t.Helper()
 	// Without NeedDeps, the types of dependencies come from the build cache's export data.
 	loaded, err := packages.Load(&packages.Config{
-		Mode: packages.NeedName | packages.NeedFiles | packages.NeedModule | packages.NeedImports |
+		Mode: packages.NeedName | packages.NeedExportFile | packages.NeedFiles | packages.NeedModule | packages.NeedImports |
 			packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedTypesSizes,
 		Dir: dir,
 	}, "./...")

@@ -28,6 +28,7 @@ var update = flag.Bool("update", false, "write what is printed into the scripts 
 
 func TestMain(m *testing.M) {
 	root.CompletionTimeout = time.Minute
+	time.Local = time.UTC
 	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "smtpsend": smtpClientMain})
 }
 
@@ -36,32 +37,26 @@ func TestMain(m *testing.M) {
 func TestScripts(t *testing.T) {
 	tier.LongUnderRace(t)
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/script",
+		Dir:                 absolutePath(t, "testdata/script"),
 		RequireExplicitExec: true,
 		UpdateScripts:       *update,
 		Setup: func(e *testscript.Env) error {
 			e.Vars = append(e.Vars, "TZ=UTC", "BSMTPD_DATA="+filepath.Join(e.WorkDir, "data"))
 			return os.Mkdir(filepath.Join(e.WorkDir, "data"), 0o700)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"api": startAPI, "exit": wantExit, "requested": wantRequest},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"api": startAPI, "call": callCommand, "exit": wantExit, "requested": wantRequest,
+		},
 	})
 }
 
-// wantExit implements "exit CODE COMMAND...", which runs a command and checks its exit code.
-func wantExit(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
-		ts.Fatalf("usage: exit CODE COMMAND...")
+// absolutePath returns a path that stays valid while a script changes the working directory.
+func absolutePath(t *testing.T, path string) string {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		t.Fatal(err)
 	}
-	err := ts.Exec(args[1], args[2:]...)
-	code := 0
-	if exit, ok := err.(interface{ ExitCode() int }); ok {
-		code = exit.ExitCode()
-	} else {
-		ts.Check(err)
-	}
-	if strconv.Itoa(code) != args[0] {
-		ts.Fatalf("exit code %d, want %s", code, args[0])
-	}
+	return path
 }
 
 // wantRequest implements "requested METHOD PATH [TEXT]", which checks that the fake API received a matching

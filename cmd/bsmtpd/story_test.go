@@ -38,12 +38,10 @@ import (
 //	arrived RECIPIENT            waits for a delivery, and writes its envelope and message to the file "got"
 func TestStories(t *testing.T) {
 	tier.LongUnderRace(t)
-	docDir, err := filepath.Abs("../../doc")
-	if err != nil {
-		t.Fatal(err)
-	}
+	tier.NoCache()
+	docDir := absolutePath(t, "../../doc")
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/story",
+		Dir:                 absolutePath(t, "testdata/story"),
 		RequireExplicitExec: true,
 		UpdateScripts:       *update,
 		Setup: func(e *testscript.Env) error {
@@ -53,7 +51,10 @@ func TestStories(t *testing.T) {
 			e.Defer(f.close)
 			return f.start()
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": stopServer, "publish": publishRecords, "until": waitUntil, "arrived": waitForMessage, "exit": wantExit, "endpoint": startWebhookEndpoint},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"server": startServer, "reload": reloadServer, "halt": stopServer, "publish": publishRecords,
+			"call": callCommand, "until": waitUntil, "arrived": waitForMessage, "exit": wantExit, "endpoint": startWebhookEndpoint,
+		},
 	})
 }
 
@@ -234,13 +235,15 @@ func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: until TEXT COMMAND...")
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
+	var result commandResult
 	ts.Check(harness.Poll(func() error {
-		ts.Exec(args[1], args[2:]...) // a nonzero exit code may be expected
-		if stdout := ts.ReadFile("stdout"); !pattern.MatchString(stdout) {
-			return fmt.Errorf("the output is still:\n%s%s", stdout, ts.ReadFile("stderr"))
+		result = runCommand(ts, args[1:]) // a nonzero exit code may be expected
+		if !pattern.MatchString(result.stdout) {
+			return fmt.Errorf("the output is still:\n%s%s", result.stdout, result.stderr)
 		}
 		return nil
 	}))
+	result.publish(ts)
 }
 
 // smtpClientMain implements the smtpsend program, an SMTP client that sends one message and prints the result. It
