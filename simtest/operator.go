@@ -178,9 +178,7 @@ func (w *World) SetOnline(name string) {
 }
 
 func (w *World) isOffline(name string) bool {
-	w.Net.mu.Lock()
-	defer w.Net.mu.Unlock()
-	return w.Net.blackholed[w.peers.account(name).server.addr]
+	return w.Net.IsBlackholed(w.peers.account(name).server.addr)
 }
 
 // SetRefusing sets whether a customer's server refuses connections.

@@ -93,7 +93,7 @@ func TestAnOverQuotaRecipientBounces(t *testing.T) {
 		w.AddAccountWith("jansen", withQuota(1000))
 		w.AddAccount("pietersen")
 		senderMX := w.AddRemoteMX(senderDomain)
-		senderMX.machine.net.SetBlackhole(senderMX.addr, true)
+		w.Net.SetBlackhole(senderMX.addr, true)
 		msg := w.NewMessage(3000, "jansen", "pietersen")
 		w.must("post", w.Send(msg))
 		if !msg.IsAccepted() {
@@ -104,7 +104,7 @@ func TestAnOverQuotaRecipientBounces(t *testing.T) {
 			t.Errorf("%d notifications wait for the sender", n)
 		}
 		w.WantDelivered("pietersen", msg)
-		senderMX.machine.net.SetBlackhole(senderMX.addr, false)
+		w.Net.SetBlackhole(senderMX.addr, false)
 		w.Sleep(10 * time.Minute)
 		got := senderMX.Deliveries()
 		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From || !strings.Contains(string(got[0].Data), "5.2.2") {

@@ -56,6 +56,13 @@ func (n *Net) isBlocked(from, to netip.Addr) bool {
 // SetBlackhole sets whether all traffic to and from an address is dropped, as if its link were down.
 func (n *Net) SetBlackhole(a netip.Addr, on bool) { n.update(func() { n.blackholed[a] = on }) }
 
+// IsBlackholed reports whether SetBlackhole is in effect for an address.
+func (n *Net) IsBlackholed(a netip.Addr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.blackholed[a]
+}
+
 // SetRefusing sets whether an address refuses new connections, even if it has a listener.
 func (n *Net) SetRefusing(a netip.Addr, on bool) { n.update(func() { n.refusing[a] = on }) }
 
