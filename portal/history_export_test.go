@@ -22,6 +22,7 @@ func TestHistoryDateRangeAppliesToPagesAndExport(t *testing.T) {
 		query = r.URL.Query()
 		return slices.Repeat([]any{exportedRow}, 120)
 	}})
+	fx.server = newServer(fx)
 	fx.server.site().Zone = time.FixedZone("CET", 3600)
 	for role, path := range map[string]string{"helpdesk": "/history?hours=24&", "customer": "/my/history?"} {
 		fx.role, fx.account = role, "jansen"

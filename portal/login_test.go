@@ -298,7 +298,9 @@ func TestSecretsDoNotLeakIntoPagesOrLogs(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := startNode(t, nil)
-	secrets := []string{fx.addCustomer("jansen"), fx.addUser("marloes", "operator"), "mistyped secret"}
+	operator, err := fx.admin.PutUser(t.Context(), "marloes", wire.PutUser{Role: "operator", Generate: true})
+	fx.must(nil, err)
+	secrets := []string{fx.addCustomer("jansen"), operator.Secret, "mistyped secret"}
 	all := ""
 	for i, name := range []string{"jansen", "marloes"} {
 		b := fx.newBrowser()

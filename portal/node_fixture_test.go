@@ -15,9 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node"
 	"bsmtpd/node/config"
@@ -108,17 +111,21 @@ func (fx *nodeFixture) addCustomer(login string) string {
 	ctx := fx.t.Context()
 	fx.must(fx.admin.AddAccount(ctx, wire.Account{Login: mail.Login(login)}))
 	fx.must(fx.admin.AddDomain(ctx, wire.Domain{Name: mail.Domain(login + ".example"), Login: mail.Login(login)}))
-	created, err := fx.admin.SetPassword(ctx, mail.Login(login), "", wire.SetPassword{})
+	created, err := fx.admin.SetPassword(ctx, mail.Login(login), "", wire.SetPassword{Scram: true}) // faster than Argon2
 	fx.must(nil, err)
 	return created.Secret
 }
 
-// addUser creates a staff user or partner and returns their password.
+// addUser creates a staff user or partner and returns their password. It bypasses the API, which always uses the slow
+// Argon2 hash for users.
 func (fx *nodeFixture) addUser(name, role string) string {
 	fx.t.Helper()
-	created, err := fx.admin.PutUser(fx.t.Context(), name, wire.PutUser{Role: role, Generate: true})
+	password := "the-password-of-" + name
+	hash, err := pwhash.NewScram(password, []byte("salt"), true)
 	fx.must(nil, err)
-	return created.Secret
+	put := users.Put{Name: name, Role: users.Role(role), Hash: hash, By: "test"}
+	fx.must(nil, command.Do(fx.t.Context(), fx.node.Cluster(), put))
+	return password
 }
 
 // browser simulates a web browser with its own cookies and no JavaScript.

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,9 +35,17 @@ var attrValuePattern = regexp.MustCompile(`="[^"]*"`)
 
 var resourcePattern = regexp.MustCompile(`^(GET /(?:accounts|domains|queues/\w+|quarantine|people|logins|messages|overview/topics)/)[^/?]+`)
 
+func newServer(api http.Handler) *Server {
+	return New(Config{TimeZone: "UTC"}, Deps{API: api, Node: "n1", Hostname: "mx1.provider.example", Version: "test", Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+}
+
+// sharedServer serves all fixtures, so that the templates are parsed once. A test that changes the server needs its own.
+var sharedServer = sync.OnceValue(func() *Server { return newServer(nil) })
+
+// newFixture connects sharedServer to a new fake API, which replaces the previous one. The test must not be parallel.
 func newFixture(t *testing.T, responses map[string]any) *fixture {
-	fx := &fixture{t: t, role: "operator", responses: responses}
-	fx.server = New(Config{TimeZone: "UTC"}, Deps{API: fx, Node: "n1", Hostname: "mx1.provider.example", Version: "test", Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	fx := &fixture{t: t, server: sharedServer(), role: "operator", responses: responses}
+	fx.server.site().API = fx
 	return fx
 }
 
