@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -195,7 +196,7 @@ func (fx *fixture) operations() (out []operation) {
 	var doc struct {
 		Paths map[string]map[string]operation
 	}
-	_, text := fx.rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	text := openAPIJSON(fx.t)
 	if err := json.Unmarshal([]byte(text), &doc); err != nil {
 		fx.t.Fatal(err)
 	}
@@ -287,7 +288,9 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 	if r.name == "socket" {
 		return fx.rawAdmin(op.method, path, body)
 	}
-	header := []string{"Authorization", "Bearer " + r.name}
+	req := httptest.NewRequestWithContext(fx.ctx(), op.method, path, strings.NewReader(body))
+	req.RemoteAddr = "127.0.0.1:1234"
+	req.Header.Set("Authorization", "Bearer "+r.name)
 	if r.principal != "" { // a new session each time, because an earlier request may have ended it
 		s := fx.startSession(r.name, r.principal)
 		if r.name == "session_looks" {
@@ -295,9 +298,11 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 		}
 	}
 	if r.onBehalf {
-		header = append(header, wire.ForHeader, r.account)
+		req.Header.Set(wire.ForHeader, r.account)
 	}
-	return fx.rawRequest(fx.tcp.URL, op.method, path, body, header...)
+	rec := httptest.NewRecorder()
+	fx.server.tcp.ServeHTTP(rec, req)
+	return rec.Code, rec.Body.String()
 }
 
 // Every operation is tested with every role. Account-restricted callers may use only those in accountRequests, and
@@ -306,10 +311,14 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 func TestAccountIsolation(t *testing.T) {
 	tier.LongUnderRace(t)
 	original, jansen, other := newTwoAccountFixture(t)
+	fx := newFixture(t)
 	for _, op := range original.operations() {
-		t.Run(op.ID, func(t *testing.T) { original.clone(t).checkAllRoles(op, jansen, other) })
+		t.Run(op.ID, func(t *testing.T) {
+			fx.resetTo(t, original)
+			fx.checkAllRoles(op, jansen, other)
+		})
 		t.Run(op.ID+"/damaged", func(t *testing.T) {
-			fx := original.clone(t)
+			fx.resetTo(t, original)
 			for key := range fx.recordsWith(zebra) {
 				if strings.Contains(key, zebra) {
 					noError(t, fx.apply(func(txn *spool.Txn) error { return txn.Tx.Set([]byte(key), []byte("no zebra wrote this")) }))

@@ -100,7 +100,7 @@ func (s openAPISchema) goType() string {
 
 // clientOperations returns the server's operations by ID.
 func clientOperations(t *testing.T) map[string]clientOperation {
-	_, text := newFixture(t).rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	text := openAPIJSON(t)
 	var doc struct {
 		Paths map[string]map[string]clientOperation
 	}

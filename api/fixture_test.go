@@ -28,6 +28,7 @@ import (
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/fasthash"
 )
 
 // fixture is an API server with a real state store and a fake node that applies commands immediately.
@@ -67,14 +68,24 @@ type fixture struct {
 
 var _ Node = (*fixture)(nil)
 
-func newFixture(t testing.TB) *fixture {
+// resetNode gives the fake node an empty store, and resets the state of the other fakes.
+func (fx *fixture) resetNode(t testing.TB) {
 	t.Helper()
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
-	fx := &fixture{t: t, store: store, limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30}, busy: map[mail.ID]bool{}}
-	fx.net = &fakeNetwork{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}, banners: map[string]string{}}
+	*fx = fixture{
+		t: t, server: fx.server, admin: fx.admin, tcp: fx.tcp, net: fx.net,
+		store: store, limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30}, busy: map[mail.ID]bool{},
+	}
+	*fx.net = fakeNetwork{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}, banners: map[string]string{}}
+}
+
+func newFixture(t testing.TB) *fixture {
+	t.Helper()
+	fx := &fixture{net: &fakeNetwork{}}
+	fx.resetNode(t)
 	sys := host.System()
 	fx.server = New(testConfig(), Deps{
 		Node: fx, Mirror: fakeMirror{fx}, LDAP: fakeLDAP{fx}, Orders: fakeOrders{fx}, Registrar: fakeRegistrar{fx}, Hasher: fastHasher{}, Users: fx, Auth: fakeAuthenticator{fx}, Port25: fakePort25{fx}, Events: fakeEvents{fx}, Filter: &fx.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
@@ -85,6 +96,7 @@ func newFixture(t testing.TB) *fixture {
 	})
 	socket := httptest.NewServer(fx.server.admin)
 	fx.tcp = httptest.NewServer(fx.server.tcp)
+	var err error
 	if fx.admin, err = client.URL(sys.Net, socket.URL, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +105,7 @@ func newFixture(t testing.TB) *fixture {
 		socket.Close()
 		fx.tcp.Close()
 		fx.server.resources.overview.Close()
-		store.Close()
+		fx.store.Close()
 	})
 	return fx
 }
@@ -104,7 +116,7 @@ type fastHasher struct{}
 func (fastHasher) GenerateSecret() string { return nextSecret() }
 
 func (fastHasher) HashPassword(_ context.Context, password string, _, _ bool) (pwhash.Hash, error) {
-	return pwhash.NewScram(password, []byte("salt"), true)
+	return fasthash.New(password)
 }
 
 func testConfig() Config {
@@ -228,6 +240,20 @@ func serveRequest(h http.Handler, method, path, body string) (int, string) {
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, httptest.NewRequest(method, path, strings.NewReader(body)))
 	return rec.Code, rec.Body.String()
+}
+
+// openAPICache holds the result of openAPIJSON.
+var openAPICache struct {
+	once sync.Once
+	text string
+}
+
+// openAPIJSON returns the OpenAPI document. It is slow to generate, so all tests share one copy.
+func openAPIJSON(t testing.TB) string {
+	openAPICache.once.Do(func() {
+		_, openAPICache.text = newFixture(t).rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	})
+	return openAPICache.text
 }
 
 // setDeps changes the server's dependencies and resets the handlers' in-memory state. No request may be running.

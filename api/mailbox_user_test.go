@@ -77,12 +77,13 @@ func TestMailboxUserIsolation(t *testing.T) {
 		noError(t, original.PutForward(original.ctx(), relay.PutForward{Login: login, From: address, To: []mail.Address{mail.Address(p[1] + "@else.example")}, KeepCopy: true, MaxForwards: 10}))
 	}
 	callers := []role{{name: "session_user", principal: "account/ursula"}, {name: "her-admin"}, {name: "admin", account: "ursula", onBehalf: true}}
-	prepare := func() *fixture {
-		fx := original.clone(t)
+	prepare := func(fx *fixture) *fixture {
+		fx.resetTo(t, original)
 		noError(t, fx.setTokens("her-admin admin "+digest("her-admin")+" ursula", "admin admin "+digest("admin")))
 		return fx
 	}
-	unchanged := prepare()
+	unchanged := prepare(newFixture(t))
+	scratch := newFixture(t)
 	for _, op := range original.operations() {
 		if op.path == wire.Prefix+"/me" || strings.HasPrefix(op.path, wire.Prefix+"/me/") || op.method == "POST" && strings.HasPrefix(op.path, wire.Prefix+"/sessions") {
 			continue // these operations concern only the caller, or precede authentication
@@ -97,7 +98,7 @@ func TestMailboxUserIsolation(t *testing.T) {
 		for _, r := range callers {
 			fx := unchanged
 			if allowed {
-				fx = prepare()
+				fx = prepare(scratch)
 			}
 			for _, input := range inputs {
 				fx.checkMailboxUser(r, op, input, allowed, parties)

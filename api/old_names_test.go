@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"bsmtpd/api/wire"
 )
 
 func TestOldMetricNamesCanBeTurnedOff(t *testing.T) {
@@ -112,7 +110,7 @@ func TestSchemaNamesMatchAliases(t *testing.T) {
 	if _, aliases := declarations(t, "wire"); !maps.Equal(aliases, schemaNames) {
 		t.Errorf("schemaNames is %v, want %v", schemaNames, aliases)
 	}
-	_, text := newFixture(t).rawAdmin("GET", wire.Prefix+"/openapi.json", "")
+	text := openAPIJSON(t)
 	var doc struct {
 		Components struct{ Schemas map[string]any }
 	}

@@ -2,7 +2,6 @@ package api
 
 import (
 	"encoding/json"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -13,10 +12,6 @@ import (
 // Client generators need a schema for every response, including streamed lists.
 func TestOpenAPIDescribesEveryStreamedResponse(t *testing.T) {
 	tier.LongUnderRace(t)
-	fx := newFixture(t)
-	r, err := http.Get(fx.tcp.URL + wire.Prefix + "/openapi.json")
-	noError(t, err)
-	defer r.Body.Close()
 	type response struct{ Content map[string]any }
 	var doc struct {
 		Paths map[string]map[string]struct {
@@ -24,7 +19,7 @@ func TestOpenAPIDescribesEveryStreamedResponse(t *testing.T) {
 			Responses map[string]response
 		}
 	}
-	noError(t, json.NewDecoder(r.Body).Decode(&doc))
+	noError(t, json.Unmarshal([]byte(openAPIJSON(t)), &doc))
 	lists := 0
 	for path, calls := range doc.Paths {
 		for method, c := range calls {

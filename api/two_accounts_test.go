@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"errors"
 	"net/netip"
 	"strings"
@@ -20,37 +21,53 @@ const zebra = "zebra"
 type resourceOwner struct{ login, domain, id string }
 
 func (o *resourceOwner) expand(text string) string {
-	return strings.NewReplacer("{login}", o.login, "{domain}", o.domain, "{address}", "info@"+o.domain, "{kind}", "account", "{name}", o.login, "{server}", "office", "{ip}", "198.51.100.7", "{id}", o.id,
-		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1", "{mailbox}", "pupil@"+o.domain).Replace(text)
+	for _, p := range []struct{ placeholder, value string }{
+		{"{login}", o.login}, {"{name}", o.login}, {"{domain}", o.domain}, {"{id}", o.id},
+		{"{address}", "info@" + o.domain}, {"{mailbox}", "pupil@" + o.domain},
+		{"{kind}", "account"}, {"{server}", "office"}, {"{ip}", "198.51.100.7"},
+		{"{case}", "1"}, {"{webhook}", "1"}, {"{folder}", "2"}, {"{uid}", "1"}, {"{part}", "1"},
+	} {
+		text = strings.ReplaceAll(text, p.placeholder, p.value)
+	}
+	return text
 }
 
-// newFullFixture returns a fixture with all optional components and no records.
-func newFullFixture(t *testing.T) *fixture {
-	fx, _ := newClusterFixture(t)
-	fx.setDeps(func(d *Deps) { d.DNSWatch = fakeDNSWatch{fx} })
+// enableAll adds all optional components.
+func (fx *fixture) enableAll() {
+	fx.setDeps(func(d *Deps) {
+		d.Cluster = &fakeCluster{}
+		d.DNSWatch = fakeDNSWatch{fx}
+	})
 	fx.enableWebmail()
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	fx.net.addrs["mail.jansen.example"] = []netip.Addr{netip.MustParseAddr("192.0.2.99")}
-	return fx
 }
 
-// clone returns a new full fixture with the records of fx, which is much faster than creating them through the API.
-func (fx *fixture) clone(t *testing.T) *fixture {
-	clone := newFullFixture(t)
-	clone.lastID = fx.lastID
-	noError(t, clone.apply(func(txn *spool.Txn) error {
-		for key, value := range fx.recordsWith("") {
+// resetTo makes fx a fixture of t with all optional components and the records of original. Of its former state, only
+// the server's routes and metrics remain. This is much faster than building a server and filling it through the API.
+func (fx *fixture) resetTo(t *testing.T, original *fixture) {
+	fx.resetHandlers() // ends background reads of the store
+	fx.store.Close()
+	fx.resetNode(t)
+	fx.server.deps.DataDir = t.TempDir()
+	fx.server.tokenAges = tokenAges{}
+	fx.server.rates = rateLimiter{}
+	fx.server.tokens.Store(&tokenSet{})
+	fx.enableAll()
+	fx.lastID = original.lastID
+	noError(t, fx.apply(func(txn *spool.Txn) error {
+		for key, value := range original.recordsWith("") {
 			noError(t, txn.Tx.Set([]byte(key), []byte(value)))
 		}
 		return nil
 	}))
-	return clone
 }
 
 // newTwoAccountFixture returns a fixture with every kind of data for the accounts jansen and zebra. One message is
 // addressed to both.
 func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwner) {
-	fx = newFullFixture(t)
+	fx = newFixture(t)
+	fx.enableAll()
 	fx.addAccount("jansen", "192.0.2.10")
 	fx.addAccount(zebra, "192.0.2.99")
 	fx.addAccount("gone")
@@ -151,7 +168,7 @@ func (fx *fixture) recordsWith(word string) map[string]string {
 	out := map[string]string{}
 	var err error
 	for k, v := range fx.store.Scan([]byte{0}, []byte{0xff}, &err) {
-		if strings.Contains(string(k)+string(v), word) {
+		if bytes.Contains(k, []byte(word)) || bytes.Contains(v, []byte(word)) {
 			out[string(k)] = string(v)
 		}
 	}

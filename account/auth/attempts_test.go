@@ -113,7 +113,7 @@ func TestCachedPasswordCannotBeGuessedOverTheLimit(t *testing.T) {
 
 func TestGuessesAgainstCachedPasswordAreBoundedAtKnownAddress(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.setPassword("jansen", "goed zo")
+		f.setPasswordForGuessing("jansen", "goed zo")
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 		concurrently(300, func(i int) error { return f.check("jansen", fmt.Sprint("guess ", i), customerAddr) })
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")

@@ -206,7 +206,7 @@ func TestADamagedSecretIsNoWrongPassword(t *testing.T) {
 
 func TestGuessingIsLimitedWithoutLockingOutCustomer(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.setPassword("jansen", "goed zo")
+		f.setPasswordForGuessing("jansen", "goed zo")
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 		guess := func(from netip.Addr, n int) (limited int) {
 			for i := range n {

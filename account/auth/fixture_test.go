@@ -24,6 +24,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/fasthash"
 )
 
 type nopLogger struct{}
@@ -107,6 +108,16 @@ func (f *fixture) putAccount(login mail.Login, change ...func(*directory.Account
 func (f *fixture) setPassword(name, password string) {
 	f.t.Helper()
 	h, err := pwhash.NewScram(password, []byte("salt"), true)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.putSecret(name, h, "")
+}
+
+// setPasswordForGuessing is setPassword for tests with hundreds of checks. SCRAM clients reject its hash.
+func (f *fixture) setPasswordForGuessing(name, password string) {
+	f.t.Helper()
+	h, err := fasthash.New(password)
 	if err != nil {
 		f.t.Fatal(err)
 	}
