@@ -71,12 +71,35 @@ func messageOrigin(h mimeparse.Header) string {
 	return ""
 }
 
+// keywordPattern matches any of several keywords, ignoring case.
+type keywordPattern struct {
+	re       *regexp.Regexp
+	keywords []string
+}
+
+// newKeywordPattern compiles a regular expression of lowercase ASCII keywords. It may use only |, \b and \. as syntax.
+func newKeywordPattern(expr string) keywordPattern {
+	plain := strings.NewReplacer(`\b`, "", `\.`, ".").Replace(expr)
+	return keywordPattern{regexp.MustCompile("(?i)" + expr), strings.Split(plain, "|")}
+}
+
+// replace replaces all matches in text. The regular expression is slow, so it runs only if text contains a keyword.
+func (p keywordPattern) replace(text, replacement string) string {
+	folded := strings.ToLower(strings.ToUpper(text)) // also maps U+017F to "s", as the regular expression does
+	for _, keyword := range p.keywords {
+		if strings.Contains(folded, keyword) {
+			return p.re.ReplaceAllString(text, replacement)
+		}
+	}
+	return text
+}
+
 // Patterns for text that is peculiar to a collection, such as who collected or anonymized it, and when.
 var (
-	collectorPattern = regexp.MustCompile(`(?i)spamassassin|sightings|netnoteinc|jmason|taint\.org|sourceforge|freshrpms|exmh|` +
+	collectorPattern = newKeywordPattern(`spamassassin|sightings|netnoteinc|jmason|taint\.org|sourceforge|freshrpms|exmh|` +
 		`zzzz|yyyy|ilug|\bfork\b|\brazor\b|linux\.ie|deathtospam|\bjose\b|monkey|bruce|guenter|untroubled|john doe|michael|marcy|stowe|baddomain|redacted|mozilla|firefox`)
 	// brandPattern matches names that are mostly in spam here, but common in wanted mail elsewhere.
-	brandPattern = regexp.MustCompile(`(?i)whatsapp|usaa|american express|\bamex\b|wells fargo|bank of america|\bchase\b|paypal|wetransfer|docusign|\bdhl\b|fedex|netflix`)
+	brandPattern = newKeywordPattern(`whatsapp|usaa|american express|\bamex\b|wells fargo|bank of america|\bchase\b|paypal|wetransfer|docusign|\bdhl\b|fedex|netflix`)
 	datePattern  = regexp.MustCompile(`(?i)\b(jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|june?|july?|aug(ust)?|sept?(ember)?|oct(ober)?|` +
 		`nov(ember)?|dec(ember)?|(mon|tues?|wed(nes)?|thu(rs)?|fri|satur|sun)(day)?|(199|20[012])[0-9])\b`)
 	// feedPattern matches the lines that the collectors' software added to news feed items.
@@ -88,21 +111,22 @@ func stripArtifacts(summary mimeparse.Summary) *mimeparse.Summary {
 	summary.Header, summary.Texts = slices.Clone(summary.Header), slices.Clone(summary.Texts)
 	for i, f := range summary.Header {
 		if strings.EqualFold(f.Name, "Subject") {
-			summary.Header[i].Value = brandPattern.ReplaceAllString(collectorPattern.ReplaceAllString(f.Value, ""), "")
+			summary.Header[i].Value = brandPattern.replace(collectorPattern.replace(f.Value, ""), "")
 		}
 	}
 	for i := range summary.Texts {
 		t := &summary.Texts[i]
 		t.Links = slices.Clone(t.Links)
 		for j, l := range t.Links {
-			if collectorPattern.MatchString(l.URL) || strings.Contains(l.URL, "listinfo") {
+			if collectorPattern.re.MatchString(l.URL) || strings.Contains(l.URL, "listinfo") {
 				t.Links[j].URL = "http://example.com/"
 			}
 		}
 		t.Text = strings.ReplaceAll(t.Text, ".example", ".com")
-		for _, re := range []*regexp.Regexp{feedPattern, collectorPattern, brandPattern, datePattern} {
-			t.Text = re.ReplaceAllString(t.Text, " ")
-		}
+		t.Text = feedPattern.ReplaceAllString(t.Text, " ")
+		t.Text = collectorPattern.replace(t.Text, " ")
+		t.Text = brandPattern.replace(t.Text, " ")
+		t.Text = datePattern.ReplaceAllString(t.Text, " ")
 	}
 	return &summary
 }
