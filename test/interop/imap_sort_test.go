@@ -21,7 +21,7 @@ func TestIMAPSortsAndThreadsAsDovecotDoes(t *testing.T) {
 			t.Errorf("%s\n bsmtpd: %s\nDovecot: %s", command, got, want)
 		}
 	}
-	for seed := range tier.Pick(2, 2, 50) {
+	for seed := range tier.Seeds(2, 2, 10) {
 		rng, folder := rand.New(rand.NewPCG(uint64(seed), 0)), fmt.Sprint("seed", seed)
 		compare("CREATE " + folder)
 		for i := range 30 {

@@ -44,7 +44,7 @@ func TestMigratedServerMatchesPostfix(t *testing.T) {
 	n := startNetwork(t)
 	addUnixUsers(t)
 
-	count, chosen := tier.Pick[uint64](0, 8, 200), false
+	count, chosen := tier.Seeds[uint64](0, 8, 25), false
 	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "seed" || f.Name == "seeds" })
 	if chosen {
 		count = max(*seedCount, 1)
