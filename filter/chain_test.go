@@ -82,6 +82,9 @@ func (nopLogger) Infof(string, ...any)      {}
 func (nopLogger) Errorf(string, ...any)     {}
 func (nopLogger) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 
+// sampleSenderKey returns the sample sender's DKIM key, which is slow to generate.
+var sampleSenderKey = sync.OnceValues(func() (*rsa.PrivateKey, error) { return rsa.GenerateKey(rand.Reader, 2048) })
+
 // newWarmFilter returns a Filter for which the sample sender has passed greylisting and the recipient is verified,
 // along with a DKIM-signed message.
 func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
@@ -90,7 +93,7 @@ func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { db.Close() })
-	secret, err := rsa.GenerateKey(rand.Reader, 2048)
+	secret, err := sampleSenderKey()
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -99,6 +99,7 @@ type fixture struct {
 	deps     outbound.Deps
 	evidence []relay.Evidence
 	log      bytes.Buffer
+	usedKeys int // see nextRSAKey
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -152,7 +153,7 @@ func (fx *fixture) addKey(login mail.Login, domain mail.Domain, ed25519 bool) []
 		fx.register(login, domain)
 	}
 	c := relay.PutDKIM{Login: login, Domain: domain, By: "op"}
-	c.RSA, _ = dnsrecords.NewRSA()
+	c.RSA = fx.nextRSAKey()
 	if ed25519 {
 		c.Ed25519, _ = dnsrecords.NewEd25519(rng)
 	}
@@ -166,6 +167,27 @@ func (fx *fixture) addKey(login mail.Login, domain mail.Domain, ed25519 bool) []
 		fx.t.Fatal(err)
 	}
 	return records
+}
+
+// rsaKeys holds the RSA keys that all fixtures share, because they are slow to generate.
+var rsaKeys struct {
+	mu   sync.Mutex
+	list [][]byte
+}
+
+// nextRSAKey returns a private key that this fixture has not used yet.
+func (fx *fixture) nextRSAKey() []byte {
+	rsaKeys.mu.Lock()
+	defer rsaKeys.mu.Unlock()
+	if fx.usedKeys == len(rsaKeys.list) {
+		key, err := dnsrecords.NewRSA()
+		if err != nil {
+			fx.t.Fatal(err)
+		}
+		rsaKeys.list = append(rsaKeys.list, key)
+	}
+	fx.usedKeys++
+	return rsaKeys.list[fx.usedKeys-1]
 }
 
 // register creates an account, if necessary, and gives it a domain.

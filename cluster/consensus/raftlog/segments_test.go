@@ -142,9 +142,13 @@ func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantEntries(t, "verify", checked.GetLog, all)
+		var segments [][]byte
+		for _, name := range f.segments() {
+			segments = append(segments, f.read(name))
+		}
 		for _, e := range slices.Concat(next[1:]...) { // the first batch seals the segment that uses the previous key
-			found := func(name string) bool { return bytes.Contains(f.read(name), e.Data[:32]) }
-			if len(e.Data) >= 32 && slices.ContainsFunc(f.segments(), found) != (key == 0) {
+			found := func(data []byte) bool { return bytes.Contains(data, e.Data[:32]) }
+			if len(e.Data) >= 32 && slices.ContainsFunc(segments, found) != (key == 0) {
 				t.Fatalf("key %d, entry %d: in clear where it should not be, or not where it should", key, e.Index)
 			}
 		}

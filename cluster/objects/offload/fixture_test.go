@@ -89,10 +89,11 @@ func (b *bucket) Get(_ context.Context, name string, offset, length int64) (r io
 		if !ok {
 			return objstore.ErrNotFound
 		}
-		if length == objstore.ToEnd {
-			length = int64(len(o.data))
+		data := o.data[min(offset, int64(len(o.data))):]
+		if length != objstore.ToEnd {
+			data = data[:min(length, int64(len(data)))]
 		}
-		r = io.NopCloser(io.NewSectionReader(bytes.NewReader(bytes.Clone(o.data)), offset, length)) // tests damage o.data in place
+		r = io.NopCloser(bytes.NewReader(bytes.Clone(data))) // tests damage o.data in place
 		return nil
 	})
 	return r, err
