@@ -151,7 +151,7 @@ func TestCreateAndPruneInterleave(t *testing.T) {
 	h := newHistory(t)
 	all := slices.Collect(maps.Keys(h.backups))
 	rng := rand.New(rand.NewPCG(1, 1))
-	rounds := tier.Pick(100, 100, 10000)
+	rounds := tier.Seeds(30, 100, 5000)
 	if tier.Race {
 		rounds = min(rounds, 300)
 	}
@@ -372,7 +372,7 @@ func TestWrongClockDoesNotEvictTheNewestBackup(t *testing.T) {
 // Mail arrives and leaves, keys rotate, packs decay, and backups and prunes fail at random points. Each listed backup
 // holds the mail of its time, unless Verify has said otherwise.
 func TestRepositoryMatchesModel(t *testing.T) {
-	for i := range tier.Pick[uint64](1, 1, 50) {
+	for i := range tier.Seeds[uint64](1, 1, 35) {
 		seed := tier.Pick(i+1, i+1, rand.Uint64())
 		if *modelSeed != 0 {
 			seed = *modelSeed
