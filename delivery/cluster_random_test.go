@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 var clusterSeed = flag.Uint64("cluster-seed", 0, "the only seed for TestRandomClusters; 0: several")
@@ -17,7 +18,7 @@ var clusterSeed = flag.Uint64("cluster-seed", 0, "the only seed for TestRandomCl
 // sessions at once, and no node may exceed its slots. All mail must arrive in order, with duplicates only if a node
 // crashed during a session.
 func TestRandomClusters(t *testing.T) {
-	seeds := []uint64{1, 2, 3, 4, 5, 6}
+	seeds := []uint64{1, 2, 3, 4, 5, 6}[:tier.Pick(2, 6, 6)]
 	if *clusterSeed != 0 {
 		seeds = []uint64{*clusterSeed}
 	}

@@ -42,7 +42,8 @@ type fixture struct {
 	reg *metric.Registry
 
 	db          *kv.Store
-	mu          sync.Mutex // guards the following fields and serializes commands
+	commits     atomic.Uint64 // commands committed to db; only they may add to the schedule
+	mu          sync.Mutex    // guards the following fields and serializes commands
 	index       uint64
 	clockSkew   atomic.Int64 // how far the state machine's time is ahead of the system clock
 	spoolErr    error        // if not nil, every command fails with it
@@ -108,9 +109,10 @@ func (f *fixture) config(opts ...func(*Config)) Config {
 
 // deps returns a node's dependencies, except for Spool.
 func (f *fixture) deps(node string, reg *metric.Registry) Deps {
+	state := &cachingState{Reader: spool.Reader{R: f.db}, commits: &f.commits}
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
-		Mailboxes: f, State: spool.Reader{R: f.db}, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,
+		Mailboxes: f, State: state, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,
 		Log: slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }
 
@@ -181,6 +183,7 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 	err := fn(tx)
 	if err == nil {
 		err = b.Commit()
+		f.commits.Add(1)
 	} else {
 		b.Discard()
 	}

@@ -17,7 +17,7 @@ import (
 // must be reported, and all mail must arrive once the users exist.
 func TestNewServerWithoutUsersBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var hasUsers atomic.Bool
 		m.script = func(c *mxConn, line string) (string, bool) {
 			if hasUsers.Load() {
@@ -48,7 +48,7 @@ func TestNewServerWithoutUsersBouncesNothing(t *testing.T) {
 // at first.
 func TestNewServerWithoutUsersBouncesNoInfrequentMail(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("postmaster")
 		f.migrateTo(m)
 		for i := range 24 {
@@ -65,7 +65,7 @@ func TestNewServerWithoutUsersBouncesNoInfrequentMail(t *testing.T) {
 // The server without users serves only one domain, while the customer's old server accepts mail for the others.
 func TestNewServerOfOneDomainBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		f.addCustomer(m)
 		f.serve("192.0.2.11:25", &fakeMX{script: acceptOnly("postmaster")})
 		f.dir.putDomain("jansen.example", "jansen", nexthop.Route{})
@@ -127,16 +127,17 @@ func TestANewQuotaMakesNoNewServer(t *testing.T) {
 // Mail for nonexistent users eventually bounces, even if the server gets no other mail.
 func TestMailForMadeUpNamesEnds(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("info", "postmaster")
 		f.addCustomer(m)
 		f.markRouteChanged()
 		for i := range 9 {
 			f.enqueueFor("jansen", "spam\r\n", fmt.Sprintf("x%d@jansen.example", i))
 		}
-		f.advance(4 * 24 * time.Hour)
+		f.advance(12 * time.Hour)
+		f.fastForward(4*24*time.Hour - 12*time.Hour)
 		f.wantQueued(customerQueue, 9)
-		f.advance(2 * 24 * time.Hour)
+		f.fastForward(2 * 24 * time.Hour)
 		f.wantQueued(customerQueue, 0)
 	})
 }

@@ -34,7 +34,7 @@ func rebuiltServerScript(down, rebuilt *atomic.Bool) func(*mxConn, string) (stri
 // checkServerReplacement takes a working server down, calls duringOutage to queue total messages, and brings the
 // server back without users. Nothing may bounce, and all mail must arrive once the users exist.
 func checkServerReplacement(t *testing.T, total int, duringOutage func(f *fixture)) {
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var down, rebuilt atomic.Bool
 		m.script = rebuiltServerScript(&down, &rebuilt)
 		f.addCustomer(m)
@@ -70,7 +70,7 @@ func TestRebuiltServerBouncesNothing(t *testing.T) {
 // Each message has its own grace period.
 func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var down, rebuilt atomic.Bool
 		m.script = rebuiltServerScript(&down, &rebuilt)
 		f.addCustomer(m)
@@ -106,7 +106,7 @@ func TestPostmasterMailDoesNotProveRebuiltServer(t *testing.T) {
 // mail.
 func TestRebuiltServerOfOneDomainBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
-	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
+	forMainModes(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var down, rebuilt atomic.Bool
 		f.addTwoRoutes(m, &fakeMX{script: rebuiltServerScript(&down, &rebuilt)})
 		f.advance(48 * time.Hour)

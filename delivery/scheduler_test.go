@@ -353,7 +353,7 @@ func TestLostHintsLoseNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		const n = 2500 // more than scanPageSize and MaxWaiting
+		n := tier.Pick(1200, 1200, 2500) // more than scanPageSize and MaxWaiting
 		for i := range n {
 			login := fmt.Sprintf("c%d", i)
 			a := netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})
@@ -371,7 +371,7 @@ func TestLostHintsLoseNothing(t *testing.T) {
 				t.Fatalf("%+v", q)
 			}
 		}
-		if done := f.metric("delivery_sessions_total", "done"); done != n {
+		if done := f.metric("delivery_sessions_total", "done"); done != float64(n) {
 			t.Fatal(done, "sessions")
 		}
 	})

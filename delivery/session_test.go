@@ -2,12 +2,15 @@ package delivery
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 var customerQueue = spool.AccountQueue("jansen")
@@ -37,8 +40,30 @@ var serverModes = map[string]*fakeMX{
 	"pix":        {banner: "220 **************2*****0*", extensions: allExtensions, strict: true},
 }
 
+var (
+	allModes = slices.Sorted(maps.Keys(serverModes))
+
+	// mainModes has one server for each way of sending a message. The others get it in lockstep, as "plain" does.
+	mainModes = []string{"chunking", "pipelining", "plain"}
+)
+
+// forEachMode runs fn with each of the serverModes. Under the race detector, it is forMainModes.
 func forEachMode(t *testing.T, fn func(t *testing.T, f *fixture, m *fakeMX)) {
-	for name, m := range serverModes {
+	if tier.Race {
+		forMainModes(t, fn)
+		return
+	}
+	forModes(t, allModes, fn)
+}
+
+// forMainModes is for scenarios with hundreds of sessions. It runs fn with the mainModes, and with all in the long tier.
+func forMainModes(t *testing.T, fn func(t *testing.T, f *fixture, m *fakeMX)) {
+	forModes(t, tier.Pick(mainModes, mainModes, allModes), fn)
+}
+
+func forModes(t *testing.T, names []string, fn func(t *testing.T, f *fixture, m *fakeMX)) {
+	for _, name := range names {
+		m := serverModes[name]
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				fn(t, f, &fakeMX{banner: m.banner, extensions: m.extensions, strict: m.strict, delay: 200 * time.Millisecond})
