@@ -27,6 +27,9 @@ type entrySnapshot struct {
 }
 
 func snapshotEntry(k copyKey, m folders.FlagSet) entrySnapshot {
+	if len(m.Keywords) == 0 {
+		return entrySnapshot{key: k, flags: m.Flags}
+	}
 	return entrySnapshot{k, m.Flags, strings.Join(slices.Sorted(slices.Values(m.Keywords)), " ")}
 }
 

@@ -1,9 +1,11 @@
 package machine
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -14,20 +16,32 @@ import (
 
 var (
 	seed      = flag.Uint64("seed", 0, "the only seed to run; 0: several")
-	runCount  = flag.Uint64("runs", tier.Pick[uint64](20, 50, 200), "number of simulations in TestRandom")
-	firstSeed = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
+	runCount  = flag.Uint64("runs", tier.Seeds[uint64](20, 150, 500), "number of simulations in TestRandom")
+	firstSeed = flag.Uint64("first", tier.Pick(1, 1, 1+rand.Uint64N(1e9)), "the seed of the first of them; the next one has the next seed")
 )
 
 // stepsPerRun is the number of random steps in one simulation.
 const stepsPerRun = 250
 
+// rareSeeds are runs in which the rarest command kinds succeed. They only shorten the search in TestRandom. After a
+// change to the generators, replace them with the list that the test logs in the unit tier.
+var rareSeeds = []uint64{21, 23, 25, 27, 29, 33, 35, 38, 41, 45, 96, 376}
+
+// maxSearchSeed is the last seed that TestRandom tries for a command kind that has not succeeded.
+const maxSearchSeed = 1000
+
 func seeds(n uint64) []uint64 {
 	if *seed != 0 {
 		return []uint64{*seed}
 	}
+	return seedRange(*firstSeed, n)
+}
+
+// seedRange returns n consecutive seeds.
+func seedRange(first, n uint64) []uint64 {
 	out := make([]uint64, n)
 	for i := range out {
-		out[i] = uint64(i) + *firstSeed
+		out[i] = first + uint64(i)
 	}
 	return out
 }
@@ -38,25 +52,45 @@ func TestRandom(t *testing.T) {
 	tier.NoRace(t)
 	start := time.Now()
 	total := newStats()
-	known, runs := knownKinds(t), uint64(0)
+	known, tried := knownKinds(t), map[uint64]bool{}
 	run := func(s uint64) {
 		st, err := runSimulation(s, stepsPerRun, nil)
 		if err != nil {
 			t.Errorf("seed %d: %v", s, err)
 		}
 		total.add(st)
-		runs++
+		tried[s] = true
 	}
+	t.Logf("the first seed is %d", cmp.Or(*seed, *firstSeed))
 	for _, s := range seeds(*runCount) {
 		run(s)
 	}
 	// Add runs until every command kind has succeeded. Some kinds need many preceding steps, and each new kind
 	// changes what every seed generates.
 	neverSucceeded := func(kind uint64) bool { return total.kinds[kind] == total.refused[kind] }
-	for *seed == 0 && !t.Failed() && runs < max(5**runCount, 1000) && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverSucceeded) {
-		run(*firstSeed + runs)
+	countMissing := func() (n int) {
+		for kind := range known {
+			if neverSucceeded(kind) {
+				n++
+			}
+		}
+		return n
 	}
-	t.Logf("%d towns, %.0f a minute; %s", runs, float64(runs)/time.Since(start).Minutes(), total)
+	var useful []uint64
+	for _, s := range slices.Concat(rareSeeds, seedRange(1, maxSearchSeed)) {
+		missing := countMissing()
+		if missing == 0 || *seed != 0 || t.Failed() {
+			break
+		}
+		if !tried[s] {
+			run(s)
+		}
+		if countMissing() < missing {
+			useful = append(useful, s)
+		}
+	}
+	t.Logf("seeds for rareSeeds: %v", useful)
+	t.Logf("%d runs, %.0f a minute; %s", len(tried), float64(len(tried))/time.Since(start).Minutes(), total)
 	if *seed != 0 {
 		return
 	}

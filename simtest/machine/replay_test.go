@@ -22,6 +22,9 @@ const (
 	hashInterval    = 20 // log entries between state hashes
 )
 
+// oldRunStride is the distance between the replayed runs of an earlier protocol version.
+var oldRunStride = tier.Pick(4, 1, 1)
+
 // recordedRun is the log of one simulation run, with the state hashes of the build that recorded it.
 type recordedRun struct {
 	Entries [][]byte
@@ -39,6 +42,9 @@ func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 	}
 	for version := oldestRecording; version <= machine.ProtocolVersion; version++ {
 		for i, run := range readRecording(t, version) {
+			if version < machine.ProtocolVersion && (i+version)%oldRunStride != 0 {
+				continue
+			}
 			for n, hash := range replayHashes(run.Entries) {
 				if hash != run.Hashes[n] {
 					t.Errorf("protocol version %d, run %d: the state differs after entries %d to %d", version, i, n*hashInterval+1, (n+1)*hashInterval)

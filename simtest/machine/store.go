@@ -68,8 +68,8 @@ func (m *sortedMap) search(key []byte) int {
 // Scan implements kv.Reader.
 func (m *sortedMap) Scan(lower, upper []byte, _ *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
-		for _, k := range m.keys[m.search(lower):max(m.search(lower), m.search(upper))] {
-			if !yield([]byte(k), m.values[k]) {
+		for _, k := range m.keys[m.search(lower):] {
+			if k >= string(upper) || !yield([]byte(k), m.values[k]) {
 				return
 			}
 		}
