@@ -14,7 +14,7 @@ import (
 // The power fails repeatedly at random points, including during startup, and some unsynced data is lost. Every
 // accepted message is still delivered or queued, and every duplicate is explained (guarantee B23).
 func TestAPowerFailureLosesNoMail(t *testing.T) {
-	for _, seed := range seeds(1, powerFailureSeeds) {
+	for _, seed := range seeds(powerFailureSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			RunWith(t, seed, nil, func(w *World) {
@@ -65,7 +65,7 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 // reply and the stored chunks are eventually deleted.
 func TestAPowerFailureAmidALargeMessage(t *testing.T) {
 	tier.LongUnderRace(t)
-	for _, seed := range seeds(1, 4) {
+	for _, seed := range seeds(orUnderRace(tier.Pick[uint64](1, 4, 4), 1)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			RunWith(t, seed, nil, func(w *World) {

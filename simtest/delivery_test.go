@@ -71,6 +71,7 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 
 // A large message takes most of an hour over a modem link, and no timeout aborts it.
 func TestALargeMessagePassesASlowLine(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	for _, behavior := range []Behavior{{}, {NoPipelining: true}} {
@@ -95,6 +96,7 @@ func TestALargeMessagePassesASlowLine(t *testing.T) {
 // One connection drains a queue at line speed regardless of latency (guarantee B21). The link has 1 Mbit/s and a
 // round-trip time of 200 ms.
 func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -183,7 +185,8 @@ func TestTwoRoutesOfOneAccount(t *testing.T) {
 // never exceeded (guarantee B22).
 func TestALoginStormIsServed(t *testing.T) {
 	t.Parallel()
-	const customers, sessions = 120, 10
+	const sessions = 10
+	customers := orUnderRace(tier.Pick(40, 120, 120), 40)
 	RunWith(t, 1, func(c *config.Config) {
 		c.Delivery.Sessions = sessions
 		c.Delivery.SessionsPerNetwork = 0
@@ -240,6 +243,7 @@ func TestAHoldExpiresAutomatically(t *testing.T) {
 
 // A global suspension lasts overnight and across a restart. Delivery continues once the operator resumes it.
 func TestASuspensionIsResumed(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {

@@ -49,9 +49,11 @@ func (w *World) digests(q spool.QueueName) (out []string) {
 }
 
 // sleepUntilClock sleeps until the given time (HH:MM) on the current simulated day.
-func (w *World) sleepUntilClock(clock string) {
+func (w *World) sleepUntilClock(clock string) { w.Sleep(untilClock(clock)) }
+
+func untilClock(clock string) time.Duration {
 	at, _ := time.ParseInLocation("2006-01-02 15:04", time.Now().Format("2006-01-02 ")+clock, time.Local)
-	w.Sleep(time.Until(at))
+	return time.Until(at)
 }
 
 // The power fails at each step of sending digests. Each customer still gets one digest that lists all their
@@ -59,7 +61,7 @@ func (w *World) sleepUntilClock(clock string) {
 func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 	tier.Integration(t)
 	tier.LongUnderRace(t)
-	for steps := range 6 {
+	for steps := range orUnderRace(6, 2) {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			t.Parallel()
 			RunWith(t, uint64(steps), nil, func(w *World) {
@@ -69,7 +71,7 @@ func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 					w.quarantine("jansen", fmt.Sprint("offer ", i))
 				}
 				w.quarantine("pietersen", "offer")
-				w.sleepUntilClock("06:58")
+				w.fastForward(untilClock("06:58"))
 				if n := len(w.digests("mailbox/jansen")); n != 0 {
 					t.Fatalf("%d digests were sent too early", n)
 				}

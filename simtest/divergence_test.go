@@ -16,7 +16,7 @@ import (
 // whether the others compact their logs, and where the power fails during its recovery.
 func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
 	tier.NoRace(t)
-	for _, seed := range worldSeeds(tier.Pick[uint64](1, 2, 100)) {
+	for _, seed := range worldSeeds(tier.Seeds[uint64](1, 2, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			RunCluster(t, 3, seed, func(c *config.Config) { c.Node.Raft.SnapshotBytes, c.Node.Raft.RetainBytes = 1<<20, 1<<20 }, func(w *World) {

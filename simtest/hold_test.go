@@ -16,7 +16,7 @@ import (
 func TestOutboundMailDoesNotExpireWhileHeld(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
-	lifetime, queue := tier.Pick[time.Duration](1, 1, 5)*24*time.Hour, "out/"+senderDomain
+	lifetime, queue := 24*time.Hour, "out/"+senderDomain
 	suspend := func(scope string, d time.Duration) apiCall {
 		return func(ctx context.Context, c *client.Client) error {
 			s := wire.Suspension{Scope: scope}
@@ -48,7 +48,7 @@ func TestOutboundMailDoesNotExpireWhileHeld(t *testing.T) {
 				w.causeBounce().AllowLoss()
 				w.Sleep(time.Hour)
 				w.mustCallAPI("hold", tc.begin)
-				w.Sleep(holdTime)
+				w.fastForward(holdTime)
 				if n := w.QueueLen(queue); n != 1 {
 					t.Errorf("%d notifications wait while they are held", n)
 				}

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"flag"
+	"math/rand/v2"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -11,16 +12,16 @@ import (
 
 var (
 	worldsFlag = flag.Uint64("worlds", 0, "number of seeds in TestWorld and TestClusterWorld; 0: as the test tier says")
-	fromFlag   = flag.Uint64("from", 1, "first seed of TestWorld and TestClusterWorld")
+	fromFlag   = flag.Uint64("from", tier.Pick(1, 1, 1+rand.Uint64N(1e9)), "first seed of the random simulations; random in the long tier")
 	daysFlag   = flag.Float64("days", 0, "average number of simulated days with faults; 0: as the test tier says")
 	seedFlag   = flag.Uint64("seed", 0, "the only seed to run, in tests that run several; 0: all")
 )
 
 // The amount of work in the longer scenarios.
 var (
-	daysOffline          = orUnderRace(tier.Pick(1, 8, 8), 1) // how long a customer's mail stays queued
-	outboundLifetimeDays = orUnderRace(tier.Pick(1, 5, 5), 1) // the queue lifetime of outbound mail
-	powerFailureSeeds    = orUnderRace(tier.Pick[uint64](4, 8, 16), tier.Pick[uint64](1, 1, 6))
+	timeOffline          = orUnderRace(tier.Pick[time.Duration](5, 8*24, 8*24), 5) * time.Hour // how long a customer's mail stays queued
+	outboundLifetimeDays = orUnderRace(tier.Pick(1, 1, 5), 1)                                  // the queue lifetime of outbound mail
+	powerFailureSeeds    = orUnderRace(tier.Seeds[uint64](1, 8, 8), tier.Seeds[uint64](1, 1, 2))
 )
 
 func TestMain(m *testing.M) {
@@ -40,14 +41,14 @@ func orUnderRace[T any](normal, reduced T) T {
 	return normal
 }
 
-// seeds returns the seeds from first to last, or only that of the -seed flag.
-func seeds(first, last uint64) []uint64 {
+// seeds returns n seeds from that of the -from flag, or only that of the -seed flag.
+func seeds(n uint64) []uint64 {
 	if *seedFlag != 0 {
 		return []uint64{*seedFlag}
 	}
 	var out []uint64
-	for s := first; s <= last; s++ {
-		out = append(out, s)
+	for i := range n {
+		out = append(out, *fromFlag+i)
 	}
 	return out
 }
@@ -57,7 +58,20 @@ func worldSeeds(n uint64) []uint64 {
 	if *worldsFlag != 0 {
 		n = *worldsFlag
 	}
-	return seeds(*fromFlag, *fromFlag+n-1)
+	return seeds(n)
+}
+
+// fastForward is like Sleep, for a single node. An idle node costs seconds of CPU time per simulated
+// day, so below the long tier it runs only in the last hour.
+func (w *World) fastForward(d time.Duration) {
+	w.t.Helper()
+	end := time.Now().Add(d)
+	if d > time.Hour && tier.Pick(true, true, false) {
+		w.Stop()
+		w.Sleep(d - time.Hour)
+		w.Start()
+	}
+	w.Sleep(time.Until(end))
 }
 
 // faultDuration returns how long a simulation injects faults: between a third of the average and five

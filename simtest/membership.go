@@ -27,6 +27,9 @@ const electionTimeout = 10 * time.Second
 // joinTokenTTL is the lifetime of a join token. It is long because some nodes join late.
 const joinTokenTTL = 24 * time.Hour
 
+// statusPollInterval is the time between requests for the cluster's status, each of which calls every node.
+const statusPollInterval = 250 * time.Millisecond
+
 // RunCluster is like RunWith, but runs a cluster with the given number of nodes.
 func RunCluster(t *testing.T, nodes int, seed uint64, configure func(*config.Config), scenario func(w *World)) {
 	t.Helper()
@@ -51,7 +54,7 @@ func (w *World) FormCluster() {
 		n.Join(w.cluster.nodes[0])
 		n.Start()
 	}
-	w.SleepUntil(5*time.Minute, "all nodes have a vote", func() bool { return w.cluster.countVoters() == len(w.cluster.nodes) })
+	w.pollUntil(statusPollInterval, 5*time.Minute, "all nodes have a vote", func() bool { return w.cluster.countVoters() == len(w.cluster.nodes) })
 }
 
 // countVoters returns the number of voters according to the leader, or 0 if there is no leader.

@@ -217,6 +217,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 // The Raft log limits are so large that size never triggers compaction. One message stays queued for longer than
 // the log's retention time.
 func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	RunWith(t, 1, func(c *config.Config) {

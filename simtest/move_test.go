@@ -106,7 +106,7 @@ func TestAMoveSurvivesAFaultAtEveryStep(t *testing.T) {
 		if step.name != "open" && tier.Pick(true, false, false) {
 			continue
 		}
-		for i, fault := range moveFaults[:tier.Pick(mainMoveFaults, mainMoveFaults, len(moveFaults))] {
+		for i, fault := range moveFaults[:tier.Pick(1, mainMoveFaults, len(moveFaults))] {
 			seed := cmp.Or(*seedFlag, uint64(1+k+i*len(moveSteps)))
 			t.Run(fmt.Sprint(step, "/", fault.name), func(t *testing.T) {
 				t.Parallel()
@@ -131,6 +131,7 @@ func TestTheStepsOfAMoveAreListed(t *testing.T) {
 
 // Of "cancel" and "open", the first to reach the destination decides.
 func TestACancelRacesTheOpen(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	for _, fault := range []moveFault{cancelFirst, cancelSecond} {
@@ -149,7 +150,7 @@ func TestAMoveSurvivesRandomFaults(t *testing.T) {
 	faults := append(slices.Clone(moveFaults),
 		moveFault{"source crashes while writing", true, func(r *moveRun, _ *moveMessage) { r.crashWhileWriting(&r.source) }},
 		moveFault{"destination crashes while writing", false, func(r *moveRun, _ *moveMessage) { r.crashWhileWriting(&r.destination) }})
-	for _, seed := range worldSeeds(40) {
+	for _, seed := range worldSeeds(tier.Seeds[uint64](0, 0, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			runMove(t, seed, func(r *moveRun) {

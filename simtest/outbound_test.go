@@ -87,6 +87,7 @@ func TestANullMXTakesNoMail(t *testing.T) {
 
 // A DNS outage is a temporary failure.
 func TestOutboundMailStaysQueuedWithoutDNS(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -131,6 +132,7 @@ func TestOnlyMailForCustomersGetsTheSummaryHeader(t *testing.T) {
 // Outbound mail is retried at increasing intervals until its queue lifetime (five days by default) ends. An expired
 // bounce is dropped without a further notification.
 func TestOutboundMailBacksOffAndExpires(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	lifetime := time.Duration(outboundLifetimeDays) * 24 * time.Hour

@@ -127,7 +127,7 @@ const plantedSeeds = 200
 // Each injected bug is detected by the check for the invariant that it violates.
 func TestPlantedBugsAreFound(t *testing.T) {
 	tier.Integration(t)
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.mustDetect(t, plantedSeeds, func(w *World) {

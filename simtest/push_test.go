@@ -39,12 +39,13 @@ func TestMailIsKeptInOrder(t *testing.T) {
 		w.AddAccount("jansen")
 		w.SetOffline("jansen")
 		var messages []*Message
-		for range 4 * daysOffline {
+		rounds := tier.Pick(4, 32, 32)
+		for range rounds {
 			messages = append(messages, w.SendMail(2)...)
-			w.Sleep(6 * time.Hour)
+			w.Sleep(timeOffline / time.Duration(rounds))
 		}
-		if n := w.QueueLen("account/jansen"); n != int64(8*daysOffline) {
-			t.Fatalf("%d messages are queued after %d days", n, daysOffline)
+		if n := w.QueueLen("account/jansen"); n != int64(len(messages)) {
+			t.Fatalf("%d messages are queued after %s", n, timeOffline)
 		}
 		w.SetOnline("jansen")
 		w.Sleep(21 * time.Minute)

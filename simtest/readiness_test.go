@@ -38,13 +38,14 @@ type lateCustomer struct {
 // TestReadinessAfterLogin simulates customers who log in within ten minutes, and whose servers become ready 0 to 300
 // seconds later. Until then, half of the lines drop packets and the others refuse connections. A tenth of the
 // customers lose their Start and are first reported by an Interim-Update a minute later. Another tenth reconnect
-// three times in two minutes. The log of this test is the source of the figures in doc/reference/benchmarks.md.
+// three times in two minutes. The log of this test in the long tier, at scale 10, is the source of the figures in
+// doc/reference/benchmarks.md.
 func TestReadinessAfterLogin(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
 		rng := w.random.stream("late customers")
-		customers := make([]lateCustomer, tier.Pick(50, 50, orUnderRace(10_000, 500)))
+		customers := make([]lateCustomer, tier.Seeds(50, 50, orUnderRace(1000, 50)))
 		for i := range customers {
 			c := &customers[i]
 			c.name, c.line = fmt.Sprintf("c%05d", i), map[int]string{0: "lost Start", 5: "flapping"}[i%10]

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,35 +16,52 @@ import (
 func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	var covered sync.Map
-	all := worldSeeds(orUnderRace(tier.Pick[uint64](0, 4, 300), 4))
+	covered := map[string]bool{}
+	all := worldSeeds(orUnderRace(tier.Seeds[uint64](0, 4, 30), 2))
 	if len(all) == 0 {
 		all = []uint64{3} // a short run
 	}
-	t.Cleanup(func() {
-		if len(all) >= 100 && !t.Failed() {
-			checkRecoveryCoverage(t, &covered)
-		}
-	})
-	for _, seed := range all {
+	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed, 1)
 				defer w.close()
 				r := newRecoveryRun(w)
 				defer r.close()
 				r.setUp()
-				r.injectFaults(&covered)
+				r.injectFaults(covered)
 				r.recover()
 				r.completeMove()
 				r.checkNothingBounced()
 			})
 		})
 	}
+	for _, seed := range all {
+		run(seed)
+	}
+	if len(all) < minCoveringRuns {
+		return
+	}
+	for n := uint64(len(all)); !t.Failed(); n++ {
+		missing := missingRecoveryCases(covered)
+		if len(missing) == 0 {
+			return
+		}
+		if n >= maxCoveringRuns {
+			t.Fatalf("no run has covered %q", missing)
+		}
+		run(all[0] + n)
+	}
 }
 
-func checkRecoveryCoverage(t *testing.T, covered *sync.Map) {
+// A series of at least minCoveringRuns continues until it has covered every phase and fault, or has maxCoveringRuns.
+const (
+	minCoveringRuns = 30
+	maxCoveringRuns = 600
+)
+
+// missingRecoveryCases returns the phases and faults that are not in covered.
+func missingRecoveryCases(covered map[string]bool) []string {
 	var want []string
 	for _, p := range recoveryPhases {
 		want = append(want, p.name)
@@ -53,16 +69,12 @@ func checkRecoveryCoverage(t *testing.T, covered *sync.Map) {
 	for _, f := range recoveryFaults {
 		want = append(want, "source: "+f.name, "destination: "+f.name)
 	}
-	for _, name := range want {
-		if _, found := covered.Load(name); !found {
-			t.Errorf("no run has covered %q", name)
-		}
-	}
+	return slices.DeleteFunc(want, func(name string) bool { return covered[name] })
 }
 
 // injectFaults injects one to three faults, and stores in covered those that have struck in their phase. It takes the
 // copies for the restores in a phase too.
-func (r *recoveryRun) injectFaults(covered *sync.Map) {
+func (r *recoveryRun) injectFaults(covered map[string]bool) {
 	phases := r.rng.Perm(len(recoveryPhases))[:2+r.rng.IntN(3)]
 	sortMovePhases(phases)
 	held := func() {}
@@ -78,8 +90,8 @@ func (r *recoveryRun) injectFaults(covered *sync.Map) {
 		s.t.Logf("%s: %s: %s, in phase %q (at the reply: %v, reached: %v)", s.Now(), s.name, f.name, p.name, atReply, reached)
 		s.Logf("FAULT at the %s: %s", s.name, f.name)
 		if reached {
-			covered.Store(p.name, true)
-			covered.Store(s.name+": "+f.name, true)
+			covered[p.name] = true
+			covered[s.name+": "+f.name] = true
 		}
 		r.strike(f, s, release)
 		if i < len(phases)-1 && r.rng.IntN(4) == 0 {

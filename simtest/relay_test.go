@@ -71,7 +71,8 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 				t.Errorf("the news does not say %q:\n%s", want, dsn)
 			}
 		}
-		w.Sleep(4 * 24 * time.Hour)
+		w.Sleep(5 * time.Hour) // long enough for another attempt, and for a second warning
+		w.fastForward(4*24*time.Hour - 5*time.Hour)
 		wantDSNs(1)
 		w.Sleep(24 * time.Hour)
 		if dsn = wantDSNs(2); !strings.Contains(dsn, "Action: failed") {

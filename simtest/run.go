@@ -56,8 +56,8 @@ func (r *testRun) Logf(format string, args ...any) {
 }
 
 func (r *testRun) must(action string, err error) {
-	r.t.Helper()
 	if err != nil {
+		r.t.Helper()
 		r.Fatalf("%s: %v", action, err)
 	}
 }

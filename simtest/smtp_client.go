@@ -141,9 +141,14 @@ func (w *World) NewMessage(size int, to ...string) *Message {
 		m.To = append(m.To, t)
 	}
 	var b bytes.Buffer
+	b.Grow(size)
 	fmt.Fprintf(&b, "From: <%s>\r\nSubject: letter %d\r\nX-Letter: %d\r\n\r\n", m.From, m.Number, m.Number)
-	for i := 0; b.Len() < size-maxLineLen; i++ {
-		fmt.Fprintf(&b, "%.*s line %d of letter %d\r\n", i%3, "...", i, m.Number)
+	lineEnd := fmt.Sprintf(" of letter %d\r\n", m.Number)
+	for i := int64(0); b.Len() < size-maxLineLen; i++ {
+		b.WriteString(".."[:i%3])
+		b.WriteString(" line ")
+		b.Write(strconv.AppendInt(b.AvailableBuffer(), i, 10))
+		b.WriteString(lineEnd)
 	}
 	fmt.Fprintf(&b, "%s\r\n", strings.Repeat("x", max(0, size-2-b.Len())))
 	m.Data = b.Bytes()

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // addSplitAccount adds the account jansen, whose address bob has a route to a second server.
@@ -25,6 +26,8 @@ func (w *World) addSplitAccount() (office, cloud *Server) {
 // Guarantee B34. The customer is reported offline, which stops new mail from advancing a failing queue's retry.
 func TestADestinationThatIsDownDelaysNoOther(t *testing.T) {
 	t.Parallel()
+	// Each fault strikes the account's own server and then, in a full run, the server of the address route.
+	officeDown := []bool{true, false}[:orUnderRace(tier.Pick(1, 2, 2), 1)]
 	for name, fault := range map[string]Behavior{
 		"unreachable":  {},
 		"no greeting":  {HangAt: stageGreeting},
@@ -33,7 +36,7 @@ func TestADestinationThatIsDownDelaysNoOther(t *testing.T) {
 		"defers":       {Replies: map[string]string{stageRcpt: "451 4.3.0 try again later"}},
 		"denies relay": {Replies: map[string]string{stageRcpt: "554 5.7.1 relay access denied"}},
 	} {
-		for _, isOfficeDown := range []bool{true, false} {
+		for _, isOfficeDown := range officeDown {
 			t.Run(fmt.Sprint(name, " office ", isOfficeDown), func(t *testing.T) {
 				Run(t, func(w *World) {
 					down, up := w.addSplitAccount()

@@ -37,21 +37,21 @@ type transferCase struct {
 	fault     func(*transfer) // called by the goroutine that is about to take the step
 	joins     bool            // the follower is a new node
 	encrypted bool
-	noLinks   bool  // the file system lacks hard links, so all bodies are copied out of the log
-	keepsLog  bool  // the third node keeps its log, so it needs no snapshot if it becomes the leader
-	stride    int64 // distance between the steps that the long tier tries; 0 means 1
+	noLinks   bool // the file system lacks hard links, so all bodies are copied out of the log
+	keepsLog  bool // the third node keeps its log, so it needs no snapshot if it becomes the leader
+	samples   int  // number of steps that the long tier tries at scale 1, of about 430
 }
 
 var transferCases = []transferCase{
-	{name: "follower crashes", fault: (*transfer).crashFollower},
-	{name: "encrypted joining node crashes", fault: (*transfer).crashFollower, joins: true, encrypted: true},
-	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, stride: 9},
-	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, stride: 9},
-	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, stride: 9},
-	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, stride: 9},
-	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, stride: 9},
-	{name: "connections are reset", fault: func(tr *transfer) { tr.w.Net.Reset(tr.follower.addr) }, stride: 9},
-	{name: "new leader has the log", fault: (*transfer).crashFollowerAndChangeLeader, keepsLog: true, stride: 9},
+	{name: "follower crashes", fault: (*transfer).crashFollower, samples: 50},
+	{name: "encrypted joining node crashes", fault: (*transfer).crashFollower, joins: true, encrypted: true, samples: 50},
+	{name: "leader crashes", fault: func(tr *transfer) { tr.crash(tr.leaderProc) }, samples: 5},
+	{name: "encrypted follower crashes", fault: (*transfer).crashFollower, encrypted: true, samples: 5},
+	{name: "follower without hard links crashes", fault: (*transfer).crashFollower, noLinks: true, samples: 5},
+	{name: "third node crashes", fault: func(tr *transfer) { tr.crash(tr.thirdProc) }, encrypted: true, samples: 5},
+	{name: "leader changes", fault: (*transfer).changeLeader, joins: true, samples: 5},
+	{name: "connections are reset", fault: func(tr *transfer) { tr.w.Net.Reset(tr.follower.addr) }, samples: 5},
+	{name: "new leader has the log", fault: (*transfer).crashFollowerAndChangeLeader, keepsLog: true, samples: 50},
 }
 
 // After a fault at any step, the follower catches up, all nodes have the same state and can read all accepted mail, and
@@ -69,7 +69,7 @@ func TestCatchUpSurvivesAFaultAtEveryStep(t *testing.T) {
 			if t.Failed() {
 				return
 			}
-			stride := cmp.Or(*strideFlag, tier.Pick(steps/3+1, steps/3+1, cmp.Or(c.stride, 1)))
+			stride := cmp.Or(*strideFlag, steps/int64(tier.Seeds(1, 3, c.samples))+1)
 			var outcomes transferOutcomes
 			t.Cleanup(func() { outcomes.check(t, c, steps) })
 			first := tier.Pick(1+stride/2, 1+stride/2, 1+rand.Int64N(stride)) // long runs differ, so that together they try every step

@@ -169,12 +169,18 @@ func (w *World) Sleep(d time.Duration) {
 // SleepUntil advances simulated time until cond returns true, and fails the test after timeout.
 func (w *World) SleepUntil(timeout time.Duration, description string, cond func() bool) {
 	w.t.Helper()
+	w.pollUntil(10*time.Millisecond, timeout, description, cond)
+}
+
+// pollUntil is like SleepUntil, but calls cond at the given interval.
+func (w *World) pollUntil(interval, timeout time.Duration, description string, cond func() bool) {
+	w.t.Helper()
 	synctest.Wait()
 	for deadline := time.Now().Add(timeout); !cond(); {
 		if !time.Now().Before(deadline) {
 			w.Fatalf("not within %s: %s", timeout, description)
 		}
-		time.Sleep(min(time.Until(deadline), 10*time.Millisecond))
+		time.Sleep(min(time.Until(deadline), interval))
 		synctest.Wait()
 	}
 }

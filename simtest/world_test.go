@@ -22,13 +22,13 @@ import (
 //
 // A failed run prints its seed. Use -seed N to repeat it.
 func TestWorld(t *testing.T) {
-	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](1, 5, 20), tier.Pick[uint64](1, 1, 12))) {
+	for _, s := range worldSeeds(orUnderRace(tier.Seeds[uint64](1, 5, 6), tier.Seeds[uint64](1, 1, 2))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			RunWith(t, s, simulationConfig(s), func(w *World) {
 				sim := newSimulation(w)
 				checkMirror := sim.setUpMirror()
-				sim.run(faultDuration(s, orUnderRace(6*time.Hour, 3*time.Hour)))
+				sim.run(faultDuration(s, orUnderRace(tier.Pick[time.Duration](2, 6, 6), 3)*time.Hour))
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()
@@ -46,14 +46,14 @@ func TestWorld(t *testing.T) {
 // TestClusterWorld is like TestWorld, but with three or five nodes.
 func TestClusterWorld(t *testing.T) {
 	tier.NoRace(t)
-	for _, s := range worldSeeds(tier.Pick[uint64](1, 5, 5)) {
+	for _, s := range worldSeeds(tier.Seeds[uint64](1, 5, 2)) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			RunCluster(t, clusterSize(s), s, simulationConfig(s), func(w *World) {
 				sim := newSimulation(w)
 				checkMirror := sim.setUpMirror()
 				sim.leaveNodeBehind()
-				sim.run(faultDuration(s, tier.Pick(20*time.Minute, 40*time.Minute, 90*time.Minute)))
+				sim.run(faultDuration(s, tier.Pick(8*time.Minute, 40*time.Minute, 90*time.Minute)))
 				sim.heal()
 				sim.waitForReencryption()
 				checkMirror()
