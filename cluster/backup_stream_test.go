@@ -2,9 +2,9 @@ package cluster
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"math/rand/v2"
 	"testing"
@@ -55,9 +55,32 @@ func loadStream(t *testing.T, stream []byte) (*kv.Store, *dump.Reader, error) {
 	return db, in, err
 }
 
-func hashOf(t *testing.T, r spool.Reader) [sha256.Size]byte {
+var hashSeed = maphash.MakeSeed()
+
+// hashRecords hashes the replicated records as machine.Hash does, but with a much faster function. It omits the keys
+// for which skip, which may be nil, returns true.
+func hashRecords(r spool.Reader, skip func(key string) bool) (uint64, error) {
+	var h maphash.Hash
+	h.SetSeed(hashSeed)
+	var scanErr error
+	for k, v := range r.R.Scan([]byte{0}, []byte{0xff}, &scanErr) {
+		v, shared, err := r.Canonical(k, v)
+		if err != nil {
+			return 0, err
+		}
+		skipped := skip != nil && skip(string(k))
+		if shared && !skipped {
+			maphash.WriteComparable(&h, [2]int{len(k), len(v)})
+			h.Write(k)
+			h.Write(v)
+		}
+	}
+	return h.Sum64(), scanErr
+}
+
+func hashOf(t *testing.T, r spool.Reader) uint64 {
 	t.Helper()
-	h, err := machine.Hash(r)
+	h, err := hashRecords(r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,6 +124,7 @@ func (fx *fixture) addRandomMail(rng *rand.Rand, n int) map[mail.ID]string {
 
 func TestStreamReproducesState(t *testing.T) {
 	tier.LongUnderRace(t)
+	t.Parallel()
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			fx := newFixture(t)
@@ -168,6 +192,7 @@ func checkStream(stream []byte) error {
 }
 
 func TestAStreamThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
+	t.Parallel()
 	stream := smallStream(t)
 	if err := checkStream(stream); err != nil {
 		t.Fatal(err)
@@ -205,6 +230,7 @@ func (f failingReader) Read([]byte) (int, error) { return 0, f.err }
 // A chunk that a stream cannot read from the log is taken from the state store if it has been copied out, and is
 // otherwise marked as lost. The announced size stays correct.
 func TestUnreadableBodyIsReportedLost(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)
@@ -270,6 +296,7 @@ func (failingChunkReader) Chunk(p body.LogPos) ([]byte, error) {
 
 // An open stream prevents normal log truncation. Closing the stream early releases the pin.
 func TestOpenStreamPinsLog(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)

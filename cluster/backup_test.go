@@ -103,6 +103,7 @@ func (fx *fixture) wantNoMembers() {
 
 // A backup taken while mail arrives is a consistent copy of the spool, and restores to a working standalone node.
 func TestABackupBecomesANewCluster(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
 	fx.addAccount("devries", 1<<30)
@@ -182,6 +183,7 @@ func backupHash(t *testing.T, backup []byte) string {
 }
 
 func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
 	if _, err := fx.sendMail(testBody(1, 400), "jansen"); err != nil {
@@ -224,50 +226,53 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 // restored again.
 func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 	tier.LongUnderRace(t)
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<30)
-	fx.addAccount("devries", 1<<30)
-	bodies := fx.addRandomMail(rand.New(rand.NewPCG(3, 4)), 10)
-	backup, _ := fx.backup()
-	fx.node.Close()
-	for cut := int64(1); ; cut += 7 {
-		disk := crashfs.New()
-		var after *crashfs.FS
-		count := &countingFS{FS: host.MemFS(disk)}
-		count.setHook(cut, func() {
-			after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
-		})
-		h, _ := offlineOptions(disk, "/data", "n1")
-		h.FS = count
-		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1}, bytes.NewReader(backup)); err != nil {
-			t.Fatal(err)
-		}
-		count.setHook(-1, nil)
-		if after == nil {
-			if cut < 30 {
-				t.Errorf("only %d writes were seen", cut)
+	simulate(t, func(t *testing.T) {
+		fx := newFixture(t)
+		fx.addAccount("jansen", 1<<30)
+		fx.addAccount("devries", 1<<30)
+		bodies := fx.addRandomMail(rand.New(rand.NewPCG(3, 4)), 10)
+		backup, _ := fx.backup()
+		fx.node.Close()
+		for cut := int64(1); ; cut += 7 {
+			disk := crashfs.New()
+			var after *crashfs.FS
+			count := &countingFS{FS: host.MemFS(disk)}
+			count.setHook(cut, func() {
+				after = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+			})
+			h, _ := offlineOptions(disk, "/data", "n1")
+			h.FS = count
+			if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1}, bytes.NewReader(backup)); err != nil {
+				t.Fatal(err)
 			}
-			return
-		}
-		if _, err := after.Stat("/data/" + datadir.IdentityName); err == nil {
-			v := &fixture{t: t, disk: after}
-			v.start(false)
-			v.wantBodies(bodies)
-			v.node.Close()
-			continue
-		}
-		if _, err := after.Stat("/data"); err == nil {
-			if _, err := Open((&fixture{t: t, disk: after}).options(false)); mail.KindOf(err) != mail.Denied {
-				t.Errorf("cut at %d: a start is answered with %v", cut, err)
+			count.setHook(-1, nil)
+			if after == nil {
+				if cut < 30 {
+					t.Errorf("only %d writes were seen", cut)
+				}
+				return
 			}
+			if _, err := after.Stat("/data/" + datadir.IdentityName); err == nil {
+				v := &fixture{t: t, disk: after}
+				v.start(false)
+				v.wantBodies(bodies)
+				v.node.Close()
+				continue
+			}
+			if _, err := after.Stat("/data"); err == nil {
+				if _, err := Open((&fixture{t: t, disk: after}).options(false)); mail.KindOf(err) != mail.Denied {
+					t.Errorf("cut at %d: a start is answered with %v", cut, err)
+				}
+			}
+			again := restoreFixture(t, after, backup)
+			again.wantBodies(bodies)
+			again.node.Close()
 		}
-		again := restoreFixture(t, after, backup)
-		again.wantBodies(bodies)
-		again.node.Close()
-	}
+	})
 }
 
 func TestABackupEndsWithItsReader(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)
@@ -306,70 +311,72 @@ var _ io.Writer = failingWriter{}
 // A rescued node keeps every entry in its log, including entries that were not known to be committed.
 func TestRescuedNodeRunsStandalone(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPairWithTimeout(t, 10*time.Second) // long enough that the two voters never lose contact
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 30)
-	f := p.newFollower("n2")
-	if err := p.node.raft.AddVoter("n2", "n2", 0, 10*time.Second).Error(); err != nil {
-		t.Fatal(err)
-	}
-	for id, body := range p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30) {
-		bodies[id] = body
-	}
-	f.wantSameState(p, nil)
-	f.putMemberRecords()
-	f.node.Close()
-	p.node.Close()
-	// Append an entry to n2's log without marking it as committed.
-	h, o := f.options(false)
-	o.Node = "n2"
-	n := f.openOffline(h, o)
-	last, err := n.logs.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	body := testBody(999, 800)
-	c, err := machine.NewCommand(spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
-		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "r0@example.com"}}}}}, []byte(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
-	if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: entryOf(machine.Header{At: n.Now()}, c)}}), n.closeStores()); err != nil {
-		t.Fatal(err)
-	}
-	bodies[mail.NewID(last+1, 0)] = body
-	host.WriteFile(f.disk, "/data/node.pem", []byte("x"))
-	before := f.disk.CrashClone(vfs.CrashCloneCfg{})
-
-	for cut := int64(1); ; cut += 8 {
-		g := &fixture{t: t, disk: crashableCopy(t, before)}
-		var after *crashfs.FS
-		count := &countingFS{FS: host.MemFS(g.disk)}
-		count.setHook(cut, func() {
-			after = g.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
-		})
-		h, _ := offlineOptions(g.disk, "/data", "n2")
-		h.FS = count
-		done, err := Rescue(h, "/data", "n2", atrest.Keyring{})
+	simulate(t, func(t *testing.T) {
+		p := newPairWithTimeout(t, 10*time.Second) // long enough that the two voters never lose contact
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 30)
+		f := p.newFollower("n2")
+		if err := p.node.raft.AddVoter("n2", "n2", 0, 10*time.Second).Error(); err != nil {
+			t.Fatal(err)
+		}
+		for id, body := range p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30) {
+			bodies[id] = body
+		}
+		f.wantSameState(p, nil)
+		f.putMemberRecords()
+		f.node.Close()
+		p.node.Close()
+		// Append an entry to n2's log without marking it as committed.
+		h, o := f.options(false)
+		o.Node = "n2"
+		n := f.openOffline(h, o)
+		last, err := n.logs.LastIndex()
 		if err != nil {
 			t.Fatal(err)
 		}
-		count.setHook(-1, nil)
-		if done.Entry != last+1 || done.Tail == 0 {
-			t.Errorf("%+v; the log ends at %d", done, last+1)
+		body := testBody(999, 800)
+		c, err := machine.NewCommand(spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
+			Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "r0@example.com"}}}}}, []byte(body))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if after != nil {
-			g.disk = after
-			h.FS = host.MemFS(after)
-			if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
-				t.Fatalf("cut at %d: %v", cut, err)
+		term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
+		if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: entryOf(machine.Header{At: n.Now()}, c)}}), n.closeStores()); err != nil {
+			t.Fatal(err)
+		}
+		bodies[mail.NewID(last+1, 0)] = body
+		host.WriteFile(f.disk, "/data/node.pem", []byte("x"))
+		before := f.disk.CrashClone(vfs.CrashCloneCfg{})
+
+		for cut := int64(1); ; cut += 8 {
+			g := &fixture{t: t, disk: crashableCopy(t, before)}
+			var after *crashfs.FS
+			count := &countingFS{FS: host.MemFS(g.disk)}
+			count.setHook(cut, func() {
+				after = g.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+			})
+			h, _ := offlineOptions(g.disk, "/data", "n2")
+			h.FS = count
+			done, err := Rescue(h, "/data", "n2", atrest.Keyring{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			count.setHook(-1, nil)
+			if done.Entry != last+1 || done.Tail == 0 {
+				t.Errorf("%+v; the log ends at %d", done, last+1)
+			}
+			if after != nil {
+				g.disk = after
+				h.FS = host.MemFS(after)
+				if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
+					t.Fatalf("cut at %d: %v", cut, err)
+				}
+			}
+			g.wantRunsStandalone(p.node.Identity().Cluster, bodies)
+			if after == nil {
+				break
 			}
 		}
-		g.wantRunsStandalone(p.node.Identity().Cluster, bodies)
-		if after == nil {
-			break
-		}
-	}
+	})
 }
 
 // crashableCopy copies the data directory to a new disk, on which a crash can lose only later writes.
@@ -423,91 +430,95 @@ func (fx *fixture) wantRunsStandalone(old string, bodies map[mail.ID]string) {
 // After installing a snapshot, a node's state can be ahead of its log. If that node is rescued, it must not skip
 // new entries as already applied.
 func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
-	p := newPair(t)
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 40)
-	backup, _ := p.backup()
-	p.node.Close()
-	disk := crashfs.New()
-	h, _ := offlineOptions(disk, "/data", "n2")
-	if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n2", Now: 1}, bytes.NewReader(backup)); err != nil {
-		t.Fatal(err)
-	}
-	// Simulate a snapshot whose index is a few entries before the state that was streamed.
-	db, err := kv.Open("/data/state", kv.Options{FS: disk})
-	if err != nil {
-		t.Fatal(err)
-	}
-	from, err := datadir.LoadOrigin(db)
-	if err != nil {
-		t.Fatal(err)
-	}
-	from.Index -= 5
-	from.ID = snapshots.ID(from.Index, from.Term)
-	tx := db.Begin()
-	if err := errors.Join(from.Write(tx), tx.Commit(), db.Flush(), db.Close()); err != nil {
-		t.Fatal(err)
-	}
-	snaps := snapshots.NewOffline(host.MemFS(disk), "/data/snapshots")
-	metas, err := snaps.List()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(disk.Remove("/data/snapshots/"+metas[0].ID+".json"), snaps.SaveMeta(snapshots.SingleNodeMeta("n1", from.Index, from.Term))); err != nil {
-		t.Fatal(err)
-	}
-	fx := &fixture{t: t, disk: disk}
-	if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
-		t.Fatal(err)
-	}
-	fx.wantRunsStandalone("", bodies)
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 40)
+		backup, _ := p.backup()
+		p.node.Close()
+		disk := crashfs.New()
+		h, _ := offlineOptions(disk, "/data", "n2")
+		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n2", Now: 1}, bytes.NewReader(backup)); err != nil {
+			t.Fatal(err)
+		}
+		// Simulate a snapshot whose index is a few entries before the state that was streamed.
+		db, err := kv.Open("/data/state", kv.Options{FS: disk})
+		if err != nil {
+			t.Fatal(err)
+		}
+		from, err := datadir.LoadOrigin(db)
+		if err != nil {
+			t.Fatal(err)
+		}
+		from.Index -= 5
+		from.ID = snapshots.ID(from.Index, from.Term)
+		tx := db.Begin()
+		if err := errors.Join(from.Write(tx), tx.Commit(), db.Flush(), db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		snaps := snapshots.NewOffline(host.MemFS(disk), "/data/snapshots")
+		metas, err := snaps.List()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(disk.Remove("/data/snapshots/"+metas[0].ID+".json"), snaps.SaveMeta(snapshots.SingleNodeMeta("n1", from.Index, from.Term))); err != nil {
+			t.Fatal(err)
+		}
+		fx := &fixture{t: t, disk: disk}
+		if _, err := Rescue(h, "/data", "n2", atrest.Keyring{}); err != nil {
+			t.Fatal(err)
+		}
+		fx.wantRunsStandalone("", bodies)
+	})
 }
 
 // A backup contains no key that gives access to the cluster. A restored cluster has its own CA and admits new
 // nodes, even if the backup includes member records, as those of older builds do.
 func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
-	tc := newTestCluster(t, 1, nil)
-	old := tc.leader()
-	tc.addAccount(old, "jansen")
-	var key []byte
-	tc.eventually("an authority", func() (err error) {
-		var ok bool
-		if key, ok, err = old.Membership().Authority(); err == nil && !ok {
-			err = errors.New("there is none")
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, nil)
+		old := tc.leader()
+		tc.addAccount(old, "jansen")
+		var key []byte
+		tc.eventually("an authority", func() (err error) {
+			var ok bool
+			if key, ok, err = old.Membership().Authority(); err == nil && !ok {
+				err = errors.New("there is none")
+			}
+			return err
+		})
+		var now, before bytes.Buffer
+		if _, err := old.Backup(t.Context(), &now); err != nil {
+			t.Fatal(err)
 		}
-		return err
+		stream, err := old.openStream()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.Copy(&before, stream); err != nil {
+			t.Fatal(err)
+		}
+		stream.Close()
+		if !bytes.Contains(before.Bytes(), key) || bytes.Contains(now.Bytes(), key) || bytes.Contains(now.Bytes(), []byte("PRIVATE KEY")) {
+			t.Error("a backup holds the key of the cluster's authority, or a follower is not sent it")
+		}
+		for name, backup := range map[string][]byte{"without members": now.Bytes(), "with members": before.Bytes()} {
+			next := newEmptyCluster(t, tc.net, "")
+			first := &testNode{name: "r1", address: tc.freeAddress(), disk: crashfs.New()}
+			h, o := next.options(first)
+			if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: o.Dir, Node: first.name, Now: 1}, bytes.NewReader(backup)); err != nil {
+				t.Fatal(name, err)
+			}
+			next.nodes[first.name] = first
+			next.start(first)
+			next.startNodes(1) // joins a second node
+			if a, err := next.nodes["n1"].Directory().Account("jansen"); err != nil || a == nil {
+				t.Errorf("%s: the new node does not know the account: %v", name, err)
+			}
+			if fresh, _, err := first.Membership().Authority(); err != nil || len(fresh) == 0 || bytes.Equal(fresh, key) {
+				t.Errorf("%s: the restored cluster has the old one's authority (%v)", name, err)
+			}
+		}
 	})
-	var now, before bytes.Buffer
-	if _, err := old.Backup(t.Context(), &now); err != nil {
-		t.Fatal(err)
-	}
-	stream, err := old.openStream()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.Copy(&before, stream); err != nil {
-		t.Fatal(err)
-	}
-	stream.Close()
-	if !bytes.Contains(before.Bytes(), key) || bytes.Contains(now.Bytes(), key) || bytes.Contains(now.Bytes(), []byte("PRIVATE KEY")) {
-		t.Error("a backup holds the key of the cluster's authority, or a follower is not sent it")
-	}
-	for name, backup := range map[string][]byte{"without members": now.Bytes(), "with members": before.Bytes()} {
-		next := &testCluster{t: t, nodes: map[string]*testNode{}}
-		first := &testNode{name: "r1", address: freeAddress(t), disk: crashfs.New()}
-		h, o := next.options(first)
-		if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: o.Dir, Node: first.name, Now: 1}, bytes.NewReader(backup)); err != nil {
-			t.Fatal(name, err)
-		}
-		next.nodes[first.name] = first
-		next.start(first)
-		next.startNodes(1) // joins a second node
-		if a, err := next.nodes["n1"].Directory().Account("jansen"); err != nil || a == nil {
-			t.Errorf("%s: the new node does not know the account: %v", name, err)
-		}
-		if fresh, _, err := first.Membership().Authority(); err != nil || len(fresh) == 0 || bytes.Equal(fresh, key) {
-			t.Errorf("%s: the restored cluster has the old one's authority (%v)", name, err)
-		}
-	}
 }
 
 func entryOf(h machine.Header, c machine.Command) []byte {

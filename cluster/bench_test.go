@@ -73,9 +73,10 @@ func BenchmarkEnqueue(b *testing.B) {
 // BenchmarkEnqueueOfThree is like BenchmarkEnqueue, with 4 KiB messages spread evenly over three in-process nodes.
 // It also reports the CPU time.
 func BenchmarkEnqueueOfThree(b *testing.B) {
-	tc := &testCluster{t: b, dir: b.TempDir(), nodes: map[string]*testNode{}, tweak: func(o *Options) {
+	tc := newEmptyCluster(b, host.System().Net, b.TempDir())
+	tc.tweak = func(o *Options) {
 		o.ElectionTimeout, o.Log = 0, slog.New(slog.DiscardHandler)
-	}}
+	}
 	tc.startNodes(3)
 	if _, err := command.Propose(b.Context(), tc.leader(), directory.PutAccounts{Items: []directory.PutAccount{
 		{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}}); err != nil {

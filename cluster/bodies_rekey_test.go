@@ -17,6 +17,7 @@ import (
 // data key is rotated.
 func TestRekeyingSegmentsLosesNoMail(t *testing.T) {
 	tier.LongUnderRace(t)
+	t.Parallel()
 	fx := newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 1 << 20 })
 	fx.addAccount("jansen", 1<<30)
@@ -55,6 +56,7 @@ func TestRekeyingSegmentsLosesNoMail(t *testing.T) {
 // Rekeying must not delete a segment with a damaged header, because its mail is intact and the header can be
 // reconstructed.
 func TestSegmentWithDamagedHeaderStaysRetained(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 1 << 20 })
 	fx.addAccount("jansen", 1<<30)

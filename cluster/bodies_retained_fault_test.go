@@ -61,6 +61,7 @@ func (f *retainedHookFS) Link(from, to string) error {
 // A process without free file descriptors cannot read any retained segment, and with low disk space all of them are
 // pruned in quick succession. These failures must not count as damage or lose mail.
 func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
 	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
@@ -89,6 +90,7 @@ func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
 
 // A retained segment can be released after a reader has looked it up and before the reader opens it.
 func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
 	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
@@ -109,6 +111,7 @@ func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
 
 // A backup contains the bodies of all messages that were queued when it started.
 func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	s, err := fx.node.openStream()
 	if err != nil {
@@ -126,6 +129,7 @@ func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
 
 // Copying mail out needs disk space, whereas deleting a segment without live mail needs almost none.
 func TestLowSpacePrunesEmptySegmentsFirst(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
 	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
@@ -152,52 +156,55 @@ func TestLowSpacePrunesEmptySegmentsFirst(t *testing.T) {
 // The power fails at various writes while some segments are released and others are retained.
 func TestPowerCutWhileRetainingAndPruning(t *testing.T) {
 	tier.LongUnderRace(t)
-	for cut := int64(3); ; cut += 53 {
-		fx, ids := newRetainedFixture(t)
-		var disk *countingFS
-		fx.restartWith(func(h *host.Host, _ *Options) {
-			disk = &countingFS{FS: h.FS}
-			h.FS = disk
-		})
-		bodies := map[mail.ID]string{}
-		for n, id := range ids {
-			if n < len(ids)/3 && n%3 > 0 {
-				fx.markDelivered(id)
-			} else {
-				bodies[id] = testBody(n, 1000)
+	simulate(t, func(t *testing.T) {
+		for cut := int64(3); ; cut += 53 {
+			fx, ids := newRetainedFixture(t)
+			var disk *countingFS
+			fx.restartWith(func(h *host.Host, _ *Options) {
+				disk = &countingFS{FS: h.FS}
+				h.FS = disk
+			})
+			bodies := map[mail.ID]string{}
+			for n, id := range ids {
+				if n < len(ids)/3 && n%3 > 0 {
+					fx.markDelivered(id)
+				} else {
+					bodies[id] = testBody(n, 1000)
+				}
 			}
-		}
-		var after *crashfs.FS
-		disk.setHook(disk.n.Load()+cut, func() {
-			after = fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: int(cut*37) % 101, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
-		})
-		fx.node.pruneRetained(false)
-		for n := range 20 {
-			if _, err := fx.sendMail(testBody(n, 1000), "jansen"); err != nil {
-				t.Fatal(err)
+			var after *crashfs.FS
+			disk.setHook(disk.n.Load()+cut, func() {
+				after = fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: int(cut*37) % 101, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+			})
+			fx.node.pruneRetained(false)
+			for n := range 20 {
+				if _, err := fx.sendMail(testBody(n, 1000), "jansen"); err != nil {
+					t.Fatal(err)
+				}
 			}
-		}
-		fx.truncateLog()
-		fx.node.Close()
-		if after == nil {
-			if cut < 100 {
-				t.Errorf("only %d writes were seen", cut)
+			fx.truncateLog()
+			fx.node.Close()
+			if after == nil {
+				if cut < 100 {
+					t.Errorf("only %d writes were seen", cut)
+				}
+				return
 			}
-			return
-		}
-		fx.disk = after
-		fx.start(false)
-		for id, body := range bodies {
-			if got := fx.readBody("account/jansen", id); got != body {
-				t.Fatalf("after a cut at %d body %s is read as %.20q", cut, id, got)
+			fx.disk = after
+			fx.start(false)
+			for id, body := range bodies {
+				if got := fx.readBody("account/jansen", id); got != body {
+					t.Fatalf("after a cut at %d body %s is read as %.20q", cut, id, got)
+				}
 			}
+			fx.node.Close()
 		}
-		fx.node.Close()
-	}
+	})
 }
 
 // Several retained segments share one flush of the state store, which must precede the truncation.
 func TestPowerCutJustAfterRetaining(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	after := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	fx.node.Close()

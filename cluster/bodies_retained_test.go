@@ -51,6 +51,7 @@ func (fx *fixture) wantReadable(ids []mail.ID, from int) {
 // Mail that outlasts the log, as for a customer who is offline for weeks, stays in retained segments and is not
 // copied.
 func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
+	t.Parallel()
 	fx, ids := newRetainedFixture(t)
 	files, bytes := fx.node.retained.Size()
 	inState, _ := fx.countChunks()
@@ -82,6 +83,7 @@ func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
 }
 
 func TestMissingRetainedSegmentIsDetectedAtStart(t *testing.T) {
+	t.Parallel()
 	fx, _ := newRetainedFixture(t)
 	if err := fx.node.Close(); err != nil {
 		t.Fatal(err)

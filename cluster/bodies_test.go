@@ -40,6 +40,7 @@ func (fx *fixture) countChunks() (inState, inLog int) {
 }
 
 func TestMailStaysInLogUntilTruncation(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
 	const every = 3 // every third message stays queued
@@ -71,6 +72,7 @@ func TestMailStaysInLogUntilTruncation(t *testing.T) {
 
 func TestCopyOutSurvivesPowerCutsAndConcurrentReads(t *testing.T) {
 	tier.LongUnderRace(t)
+	t.Parallel()
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testCopyOut(t, seed) })
 	}
@@ -153,6 +155,7 @@ func testCopyOut(t *testing.T, seed uint64) {
 
 // A large body spans several entries, and a batch or segment may end between them.
 func TestBatchedCopyOutMissesNothing(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 64 << 20 })
 	fx.addAccount("jansen", 1<<30)

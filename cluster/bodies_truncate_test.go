@@ -91,6 +91,7 @@ func (fx *fixture) truncateLog() {
 
 // A read error may be temporary, and the segment holds the only copy of its mail, so it must stay in the log.
 func TestUnreadableMailIsNotTruncated(t *testing.T) {
+	t.Parallel()
 	fx, disk, bodies, fourth := newFullLogFixture(t, 1)
 	before, _ := fx.node.logs.SealedSegments()
 	disk.name.Store(fourth)
@@ -118,6 +119,7 @@ func TestUnreadableMailIsNotTruncated(t *testing.T) {
 // A bad sector must not block truncation forever, because an ever-growing log would stop the server. The segment is
 // retained, so its mail survives if the disk recovers later.
 func TestMailThatCannotBeReadForLongDoesNotKeepTheLog(t *testing.T) {
+	t.Parallel()
 	fx, disk, bodies, fourth := newFullLogFixture(t, 2) // the fourth segment shares a step with the readable third
 	disk.name.Store(fourth)
 	for range maxReadFailures + 1 {
@@ -142,6 +144,7 @@ func TestMailThatCannotBeReadForLongDoesNotKeepTheLog(t *testing.T) {
 
 // If an unreadable segment cannot be retained, its mail is abandoned so that the log can be truncated.
 func TestMailThatCanNeverBeReadIsGivenUpWhereNoFileCanBeKept(t *testing.T) {
+	t.Parallel()
 	fx, disk, bodies, fourth := newFullLogFixture(t, 1)
 	disk.noLinks.Store(true)
 	disk.name.Store(fourth)
@@ -191,6 +194,7 @@ func TestALogHasFewSegments(t *testing.T) {
 // A read that fails because the segment was closed concurrently does not indicate damage. It must be retried, and
 // the mail must not be truncated.
 func TestReadFromClosedSegmentIsRetried(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	n := fx.node
 	n.chunks = bodystore.New(failingLog{fmt.Errorf("read: %w", os.ErrClosed)}, nil, nil)

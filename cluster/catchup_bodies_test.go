@@ -60,16 +60,20 @@ func (tc *testCluster) wantSnapshotInstalled(tn *testNode, fetched int64) {
 
 // The node's earlier mail is only in its log, because it was killed before a flush.
 func TestCatchUpFetchesOnlyMissedMail(t *testing.T) {
-	tc, lagging := newLaggingCluster(t, 10)
-	tc.wantSnapshotInstalled(tc.boot(lagging), 10*catchUpBodyBytes)
+	simulate(t, func(t *testing.T) {
+		tc, lagging := newLaggingCluster(t, 10)
+		tc.wantSnapshotInstalled(tc.boot(lagging), 10*catchUpBodyBytes)
+	})
 }
 
 func TestOlderFollowerGetsAllBodiesInTheSnapshot(t *testing.T) {
-	tc, lagging := newLaggingCluster(t, 10)
-	tc.tweak = func(o *Options) {
-		o.RPCHandlers = map[string]http.Handler{bodysync.PathPrepare: http.NotFoundHandler()}
-	}
-	tc.wantSnapshotInstalled(tc.boot(lagging), 0)
+	simulate(t, func(t *testing.T) {
+		tc, lagging := newLaggingCluster(t, 10)
+		tc.tweak = func(o *Options) {
+			o.RPCHandlers = map[string]http.Handler{bodysync.PathPrepare: http.NotFoundHandler()}
+		}
+		tc.wantSnapshotInstalled(tc.boot(lagging), 0)
+	})
 }
 
 // bootWithFullDisk starts a node whose disk reports no free space, and waits until the leader shows that cause.
@@ -79,7 +83,7 @@ func (tc *testCluster) bootWithFullDisk(tn *testNode) (fresh *testNode, disk *us
 	disk = &usageFS{FS: h.FS}
 	h.FS = disk
 	tc.eventually(tn.name+" starts", func() (err error) {
-		fresh.Node, err = Open(h, o)
+		fresh.Node, err = tc.open(h, o)
 		return err
 	})
 	tc.nodes[tn.name] = fresh
@@ -111,49 +115,56 @@ func (fs *usageFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // A leader that waits for a follower can still hand over and stop, and the next leader completes the catch-up.
 func TestCatchUpWaitsForSpaceAcrossLeaders(t *testing.T) {
-	tc, lagging := newLaggingCluster(t, 10)
-	lagging, disk := tc.bootWithFullDisk(lagging)
-	for _, next := range tc.followers() {
-		if next != lagging {
-			tc.makeLeader(next)
-			tc.waitStuckFetching(lagging)
-			if err := next.Close(); err != nil {
-				t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		tc, lagging := newLaggingCluster(t, 10)
+		lagging, disk := tc.bootWithFullDisk(lagging)
+		for _, next := range tc.followers() {
+			if next != lagging {
+				tc.makeLeader(next)
+				tc.waitStuckFetching(lagging)
+				if err := next.Close(); err != nil {
+					t.Fatal(err)
+				}
+				tc.boot(next)
+				break
 			}
-			tc.boot(next)
-			break
 		}
-	}
-	disk.free.Store(1 << 39)
-	tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
+		disk.free.Store(1 << 39)
+		tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
+	})
 }
 
 // A node can raise its term while it is cut off from the leader. Its log is too short to win an election.
 func TestFollowerWithAHigherTermCatchesUp(t *testing.T) {
+	t.Parallel()
 	for _, isVoter := range []bool{true, false} {
 		t.Run(fmt.Sprint("voter=", isVoter), func(t *testing.T) {
-			tc, lagging := newLaggingCluster(t, 10)
-			if !isVoter {
-				tc.eventually("the node is demoted", func() error { return tc.leader().raft.DemoteVoter(raft.ServerID(lagging.name), 0, 0).Error() })
-			}
-			lagging, _ = tc.bootWithFullDisk(lagging)
-			if err := errors.Join(lagging.logs.SetUint64([]byte(raftlog.CurrentTermKey), 1<<40), lagging.Close()); err != nil {
-				t.Fatal(err)
-			}
-			tc.boot(lagging)
-			tc.waitConverged()
+			simulate(t, func(t *testing.T) {
+				tc, lagging := newLaggingCluster(t, 10)
+				if !isVoter {
+					tc.eventually("the node is demoted", func() error { return tc.leader().raft.DemoteVoter(raft.ServerID(lagging.name), 0, 0).Error() })
+				}
+				lagging, _ = tc.bootWithFullDisk(lagging)
+				if err := errors.Join(lagging.logs.SetUint64([]byte(raftlog.CurrentTermKey), 1<<40), lagging.Close()); err != nil {
+					t.Fatal(err)
+				}
+				tc.boot(lagging)
+				tc.waitConverged()
+			})
 		})
 	}
 }
 
 func TestWaitForAFollowerEndsWhenItIsRemoved(t *testing.T) {
-	l := newTestCluster(t, 1, nil).leader()
-	_, term := l.leaderAndTerm()
-	args := raft.InstallSnapshotRequest{Term: term}
-	err := (&guardedTransport{l.trans, l.Node}).InstallSnapshot("n9", "n9", &args, &raft.InstallSnapshotResponse{}, deferredStream{})
-	if !errors.Is(err, errNotReplicating) {
-		t.Errorf("got %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		l := newTestCluster(t, 1, nil).leader()
+		_, term := l.leaderAndTerm()
+		args := raft.InstallSnapshotRequest{Term: term}
+		err := (&guardedTransport{l.trans, l.Node}).InstallSnapshot("n9", "n9", &args, &raft.InstallSnapshotResponse{}, deferredStream{})
+		if !errors.Is(err, errNotReplicating) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 func TestLogIsKeptForAFollowerWithinTheFreeSpace(t *testing.T) {
@@ -196,35 +207,39 @@ func TestLogIsKeptForAFollowerWithinTheFreeSpace(t *testing.T) {
 
 // Raft rejects all commands during a transfer, and a second one would last until the follower has caught up.
 func TestLeadershipIsNotTransferredToANodeThatIsCatchingUp(t *testing.T) {
-	tc, lagging := newLaggingCluster(t, 10)
-	lagging, disk := tc.bootWithFullDisk(lagging)
-	for range 3 {
-		tc.eventually("the transfer is refused, and the cluster still commits", func() error {
-			leader := tc.leader() // a busy machine can cause an election at any time
-			if term, _ := leader.catchingUp.Load(lagging.name); term != leader.raft.CurrentTerm() {
-				return errors.New("the catch-up has not begun in this term")
-			}
-			if err := leader.TransferLeadership(t.Context(), lagging.name); mail.KindOf(err) != mail.Conflict {
-				return fmt.Errorf("the transfer returned %v", err)
-			}
-			return leader.Barrier(t.Context())
-		})
-	}
-	disk.free.Store(1 << 39)
-	tc.makeLeader(lagging)
+	simulate(t, func(t *testing.T) {
+		tc, lagging := newLaggingCluster(t, 10)
+		lagging, disk := tc.bootWithFullDisk(lagging)
+		for range 3 {
+			tc.eventually("the transfer is refused, and the cluster still commits", func() error {
+				leader := tc.leader() // a busy machine can cause an election at any time
+				if term, _ := leader.catchingUp.Load(lagging.name); term != leader.raft.CurrentTerm() {
+					return errors.New("the catch-up has not begun in this term")
+				}
+				if err := leader.TransferLeadership(t.Context(), lagging.name); mail.KindOf(err) != mail.Conflict {
+					return fmt.Errorf("the transfer returned %v", err)
+				}
+				return leader.Barrier(t.Context())
+			})
+		}
+		disk.free.Store(1 << 39)
+		tc.makeLeader(lagging)
+	})
 }
 
 // A new leader that has applied less than the previous one can apply no more until the follower completes its quorum.
 func TestCatchUpFromALeaderThatIsBehindThePrefetchedMail(t *testing.T) {
-	tc, lagging := newLaggingCluster(t, 10)
-	lagging, disk := tc.bootWithFullDisk(lagging)
-	first := tc.leader()
-	at, err := bodysync.PositionOf(first.db)
-	at.Index += 1000
-	if err := errors.Join(err, lagging.writeLocal(prefetch.Marker(at).Write)); err != nil {
-		t.Fatal(err)
-	}
-	tc.kill(first)
-	disk.free.Store(1 << 39)
-	tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
+	simulate(t, func(t *testing.T) {
+		tc, lagging := newLaggingCluster(t, 10)
+		lagging, disk := tc.bootWithFullDisk(lagging)
+		first := tc.leader()
+		at, err := bodysync.PositionOf(first.db)
+		at.Index += 1000
+		if err := errors.Join(err, lagging.writeLocal(prefetch.Marker(at).Write)); err != nil {
+			t.Fatal(err)
+		}
+		tc.kill(first)
+		disk.free.Store(1 << 39)
+		tc.wantSnapshotInstalled(lagging, 10*catchUpBodyBytes)
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,7 +21,6 @@ type rewindTransport struct {
 	*raft.InmemTransport
 	rewind    atomic.Bool  // the next response of n2 is replaced by that of a follower with an empty log
 	snapshots atomic.Int64 // InstallSnapshot requests sent
-	pause     sync.RWMutex // locked while the follower restarts, so that no request waits for its timeout
 }
 
 func (r *rewindTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -30,8 +28,6 @@ func (r *rewindTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddres
 }
 
 func (r *rewindTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	r.pause.RLock()
-	defer r.pause.RUnlock()
 	if id == "n2" && args.PrevLogEntry > 0 && r.rewind.Swap(false) {
 		*resp = raft.AppendEntriesResponse{Term: args.Term, NoRetryBackoff: true}
 		return nil
@@ -57,7 +53,6 @@ func newCatchUpFixture(t *testing.T) *catchUpFixture {
 	c.rewinder = &rewindTransport{InmemTransport: c.leaderTrans}
 	c.transport = c.rewinder
 	c.startLeader() // in a later term
-	t.Cleanup(func() { c.node.Close() })
 	return c
 }
 
@@ -132,137 +127,147 @@ func (c *catchUpFixture) wantSurvivesRewind(f *follower) {
 	if now, err := datadir.LoadOrigin(f.node.db); err != nil || now != origin || f.firstIndex() != first {
 		c.t.Errorf("origin %+v, first entry %d; want %+v, %d (error: %v)", now, f.firstIndex(), origin, first, err)
 	}
-	func() {
-		c.rewinder.pause.Lock()
-		defer c.rewinder.pause.Unlock()
-		f.crash(1)
-		f.join(c.pair)
-	}()
+	f.crash(1)
+	f.join(c.pair)
 	c.wantReplicates(f)
 }
 
 func TestFollowerLogEndsAtSnapshotIndexWithAnotherTerm(t *testing.T) {
-	c := newCatchUpFixture(t)
-	index := c.compact(c.fixture, 1, func() {})
-	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
-	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}}
-	for i := uint64(2); i <= index; i++ {
-		entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
-	}
-	c.wantReplicates(c.addFollower(entries...))
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		index := c.compact(c.fixture, 1, func() {})
+		conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+		entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}}
+		for i := uint64(2); i <= index; i++ {
+			entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
+		}
+		c.wantReplicates(c.addFollower(entries...))
+	})
 }
 
 func TestFollowerHasConfigurationEntryAfterLeaderSnapshot(t *testing.T) {
-	c := newCatchUpFixture(t)
-	f := c.addFollower()
-	c.compact(c.fixture, 1, func() { f.waitCaughtUp(c.pair) })
-	c.addNonvoter("n3")
-	c.wantReplicates(f)
-	c.wantSurvivesRewind(f)
-	if servers := f.node.raft.GetConfiguration().Configuration().Servers; len(servers) != 3 {
-		t.Errorf("the follower's configuration is %v, want three servers", servers)
-	}
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		f := c.addFollower()
+		c.compact(c.fixture, 1, func() { f.waitCaughtUp(c.pair) })
+		c.addNonvoter("n3")
+		c.wantReplicates(f)
+		c.wantSurvivesRewind(f)
+		if servers := f.node.raft.GetConfiguration().Configuration().Servers; len(servers) != 3 {
+			t.Errorf("the follower's configuration is %v, want three servers", servers)
+		}
+	})
 }
 
 func TestFollowerCompactedBeyondLeaderSnapshot(t *testing.T) {
-	c := newCatchUpFixture(t)
-	f := c.addFollower()
-	wait := func() { f.waitCaughtUp(c.pair) }
-	index := c.compact(c.fixture, 1, wait)
-	c.compact(f.fixture, index+trailingLogs+1, wait) // more than one batch of entries
-	c.wantSurvivesRewind(f)
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		f := c.addFollower()
+		wait := func() { f.waitCaughtUp(c.pair) }
+		index := c.compact(c.fixture, 1, wait)
+		c.compact(f.fixture, index+trailingLogs+1, wait) // more than one batch of entries
+		c.wantSurvivesRewind(f)
+	})
 }
 
 func TestFollowerCompactedWhileLeaderHasWholeLog(t *testing.T) {
-	c := newCatchUpFixture(t)
-	f := c.addFollower()
-	c.compact(f.fixture, 1, func() { f.waitCaughtUp(c.pair) })
-	c.wantSurvivesRewind(f)
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		f := c.addFollower()
+		c.compact(f.fixture, 1, func() { f.waitCaughtUp(c.pair) })
+		c.wantSurvivesRewind(f)
+	})
 }
 
 func TestFollowerLogBeginsRightAfterLeaderSnapshot(t *testing.T) {
-	c := newCatchUpFixture(t)
-	c.compact(c.fixture, 1, func() {})
-	f := c.addFollower()
-	c.wantReplicates(f)
-	c.wantSurvivesRewind(f)
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		c.compact(c.fixture, 1, func() {})
+		f := c.addFollower()
+		c.wantReplicates(f)
+		c.wantSurvivesRewind(f)
+	})
 }
 
 // A follower must not acknowledge the entries of a leader with a different history.
 func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
-	c := newCatchUpFixture(t)
-	f := c.addFollower()
-	c.compact(f.fixture, 20, func() { f.waitCaughtUp(c.pair) })
-	c.enqueue(2)
-	f.waitCaughtUp(c.pair)
-	first, last, oldTerm, before := f.firstIndex(), c.node.raft.LastIndex(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
-	c.node.Close()
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}
-	appends := func(term, index, entryTerm uint64) (bool, error) {
-		var resp raft.AppendEntriesResponse
-		req := raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: index - 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: index, Term: entryTerm}}}
-		err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp)
-		return resp.Success, err
-	}
-	installs := func(term, index, entryTerm uint64) (bool, error) {
-		var resp raft.InstallSnapshotResponse
-		req := raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: term, LastLogIndex: index, LastLogTerm: entryTerm, Size: 4,
-			Configuration: raft.EncodeConfiguration(raft.Configuration{})}
-		err := c.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data"))
-		return resp.Success, err
-	}
-	c.leaderTrans.Connect("n2", f.trans)
-	term := oldTerm + 10
-	for _, step := range []struct {
-		name                   string
-		send                   func(term, index, entryTerm uint64) (bool, error)
-		term, index, entryTerm uint64
-		acknowledged, diverged bool
-	}{
-		{"compacted entry", appends, term, first - 2, oldTerm, true, false},
-		{"compacted snapshot", installs, term, first - 2, oldTerm, true, false},
-		{"entry from a deposed leader", appends, oldTerm, first - 2, oldTerm, false, false},
-		{"snapshot from a deposed leader", installs, oldTerm, first - 2, oldTerm, false, false},
-		{"conflict with a deposed leader", appends, oldTerm, first, oldTerm - 1, false, false},
-		{"snapshot with a lower term at an entry after the follower's snapshot", installs, term, last - 1, oldTerm - 1, false, true},
-		{"lower term at the first entry", appends, term, first, oldTerm - 1, false, true},
-		{"later term at the first entry", appends, term, first, term, false, true},
-		{"compacted entry with a later term", appends, term, first - 2, term, false, true},
-		{"compacted snapshot with a later term", installs, term, first - 2, term, false, true},
-	} {
-		got, err := step.send(step.term, step.index, step.entryTerm)
-		if got != step.acknowledged || errors.Is(err, errDiverged) != step.diverged || errors.Is(f.node.Failed(), errDiverged) != step.diverged {
-			t.Errorf("%s: acknowledged = %v with error %v; the node's error is %v", step.name, got, err, f.node.Failed())
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		f := c.addFollower()
+		c.compact(f.fixture, 20, func() { f.waitCaughtUp(c.pair) })
+		c.enqueue(2)
+		f.waitCaughtUp(c.pair)
+		first, last, oldTerm, before := f.firstIndex(), c.node.raft.LastIndex(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
+		c.node.Close()
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}
+		appends := func(term, index, entryTerm uint64) (bool, error) {
+			var resp raft.AppendEntriesResponse
+			req := raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: index - 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: index, Term: entryTerm}}}
+			err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp)
+			return resp.Success, err
 		}
-		if hashOf(t, f.node.Spool()) != before || f.firstIndex() != first {
-			t.Fatalf("%s: the follower's state or log changed", step.name)
+		installs := func(term, index, entryTerm uint64) (bool, error) {
+			var resp raft.InstallSnapshotResponse
+			req := raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: term, LastLogIndex: index, LastLogTerm: entryTerm, Size: 4,
+				Configuration: raft.EncodeConfiguration(raft.Configuration{})}
+			err := c.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data"))
+			return resp.Success, err
 		}
-		if !step.diverged {
-			continue
+		c.leaderTrans.Connect("n2", f.trans)
+		term := oldTerm + 10
+		for _, step := range []struct {
+			name                   string
+			send                   func(term, index, entryTerm uint64) (bool, error)
+			term, index, entryTerm uint64
+			acknowledged, diverged bool
+		}{
+			{"compacted entry", appends, term, first - 2, oldTerm, true, false},
+			{"compacted snapshot", installs, term, first - 2, oldTerm, true, false},
+			{"entry from a deposed leader", appends, oldTerm, first - 2, oldTerm, false, false},
+			{"snapshot from a deposed leader", installs, oldTerm, first - 2, oldTerm, false, false},
+			{"conflict with a deposed leader", appends, oldTerm, first, oldTerm - 1, false, false},
+			{"snapshot with a lower term at an entry after the follower's snapshot", installs, term, last - 1, oldTerm - 1, false, true},
+			{"lower term at the first entry", appends, term, first, oldTerm - 1, false, true},
+			{"later term at the first entry", appends, term, first, term, false, true},
+			{"compacted entry with a later term", appends, term, first - 2, term, false, true},
+			{"compacted snapshot with a later term", installs, term, first - 2, term, false, true},
+		} {
+			got, err := step.send(step.term, step.index, step.entryTerm)
+			if got != step.acknowledged || errors.Is(err, errDiverged) != step.diverged || errors.Is(f.node.Failed(), errDiverged) != step.diverged {
+				t.Errorf("%s: acknowledged = %v with error %v; the node's error is %v", step.name, got, err, f.node.Failed())
+			}
+			if hashOf(t, f.node.Spool()) != before || f.firstIndex() != first {
+				t.Fatalf("%s: the follower's state or log changed", step.name)
+			}
+			if !step.diverged {
+				continue
+			}
+			if r, err := datadir.LoadResync(f.node.host, "/data"); r == nil || !r.IsForked() {
+				t.Fatalf("%s: the resync request is %+v (error: %v)", step.name, r, err)
+			}
+			f.node.Close()
+			f.join(c.pair)                     // cancels the resync, because the fixture has no member list
+			before = hashOf(t, f.node.Spool()) // a failed node does not flush its state
+			if ok, err := appends(term, first-2, oldTerm); !ok {
+				t.Fatalf("%s: no acknowledgement after the restart: %v", step.name, err)
+			}
 		}
-		if r, err := datadir.LoadResync(f.node.host, "/data"); r == nil || !r.IsForked() {
-			t.Fatalf("%s: the resync request is %+v (error: %v)", step.name, r, err)
-		}
-		f.node.Close()
-		f.join(c.pair)                     // cancels the resync, because the fixture has no member list
-		before = hashOf(t, f.node.Spool()) // a failed node does not flush its state
-		if ok, err := appends(term, first-2, oldTerm); !ok {
-			t.Fatalf("%s: no acknowledgement after the restart: %v", step.name, err)
-		}
-	}
+	})
 }
 
 // Entries after the end of a request have not been compared with the leader's log.
 func TestFollowerCommitsOnlyComparedEntries(t *testing.T) {
-	c := newCatchUpFixture(t)
-	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
-	f := c.newFollower("n2", &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
-		&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop})
-	defer f.node.Close()
-	var resp raft.AppendEntriesResponse
-	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")},
-		Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
-	if err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
-		t.Errorf("commit index %d, want 1 (response %+v, error %v)", f.node.raft.CommitIndex(), resp, err)
-	}
+	simulate(t, func(t *testing.T) {
+		c := newCatchUpFixture(t)
+		conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+		f := c.newFollower("n2", &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
+			&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop})
+		defer f.node.Close()
+		var resp raft.AppendEntriesResponse
+		req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")},
+			Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
+		if err := c.leaderTrans.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
+			t.Errorf("commit index %d, want 1 (response %+v, error %v)", f.node.raft.CommitIndex(), resp, err)
+		}
+	})
 }

@@ -15,41 +15,43 @@ import (
 // A node whose clock is three days ahead becomes the leader. Its entries must not carry that time, because the
 // cluster time can never be set back.
 func TestLeaderWithSkewedClockUsesPeerTime(t *testing.T) {
-	const off = 72 * time.Hour
-	tc := newTestCluster(t, 3, func(o *Options) {
-		if o.Node == "n3" {
-			o.Wall = func() time.Time { return time.Now().Add(off) }
-		}
-	})
-	skewed := tc.nodes["n3"]
-	tc.eventually("n3 leads", func() error {
-		if !skewed.leaderReady.Load() {
-			tc.leader().TransferLeadership(t.Context(), "n3")
-			return errLeaderChanged
-		}
-		return nil
-	})
-	tc.addAccount(tc.nodes["n1"], "jansen")
-	if skewed.progress().now < mail.At(time.Now().Add(-time.Hour)) {
-		t.Error("no entry was made")
-	}
-	for name, o := range tc.nodes {
-		if ahead := o.progress().now.Sub(mail.At(time.Now())); ahead > time.Hour {
-			t.Errorf("the spool's time on %s is %s ahead", name, ahead)
-		}
-		tc.eventually(name+" knows whose clock is wrong", func() error {
-			all, err := o.Status(t.Context())
-			for _, m := range all {
-				if skewed := m.ClockOffset > time.Hour; skewed != (m.Node == "n3") {
-					err = errors.Join(err, fmt.Errorf("the clock of %s is %s ahead", m.Node, m.ClockOffset))
-				}
+	simulate(t, func(t *testing.T) {
+		const off = 72 * time.Hour
+		tc := newTestCluster(t, 3, func(o *Options) {
+			if o.Node == "n3" {
+				o.Wall = func() time.Time { return time.Now().Add(off) }
 			}
-			return err
 		})
-	}
-	if got := skewed.ClockOffset(); got < off-time.Hour {
-		t.Errorf("n3 knows its clock to be %s ahead", got)
-	}
+		skewed := tc.nodes["n3"]
+		tc.eventually("n3 leads", func() error {
+			if !skewed.leaderReady.Load() {
+				tc.leader().TransferLeadership(t.Context(), "n3")
+				return errLeaderChanged
+			}
+			return nil
+		})
+		tc.addAccount(tc.nodes["n1"], "jansen")
+		if skewed.progress().now < mail.At(time.Now().Add(-time.Hour)) {
+			t.Error("no entry was made")
+		}
+		for name, o := range tc.nodes {
+			if ahead := o.progress().now.Sub(mail.At(time.Now())); ahead > time.Hour {
+				t.Errorf("the spool's time on %s is %s ahead", name, ahead)
+			}
+			tc.eventually(name+" knows whose clock is wrong", func() error {
+				all, err := o.Status(t.Context())
+				for _, m := range all {
+					if skewed := m.ClockOffset > time.Hour; skewed != (m.Node == "n3") {
+						err = errors.Join(err, fmt.Errorf("the clock of %s is %s ahead", m.Node, m.ClockOffset))
+					}
+				}
+				return err
+			})
+		}
+		if got := skewed.ClockOffset(); got < off-time.Hour {
+			t.Errorf("n3 knows its clock to be %s ahead", got)
+		}
+	})
 }
 
 func TestMedian(t *testing.T) {
@@ -78,6 +80,7 @@ func (c *skewedClock) now() time.Time                 { return time.Now().Add(ti
 // The cluster time is stored in the state. After a wrong clock is corrected and the node restarts, queued mail is
 // still due and a new claim is not already expired.
 func TestANodeWhoseClockWasWrongGoesOnAfterARestart(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	wall := &skewedClock{}
 	restart := func() {
@@ -87,7 +90,7 @@ func TestANodeWhoseClockWasWrongGoesOnAfterARestart(t *testing.T) {
 		}
 		h, o := fx.options(false)
 		o.Wall = wall.now
-		n, err := Open(h, o)
+		n, err := fx.openNode(h, o)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 
 // SIGTERM must stop the node even if its disk is unresponsive.
 func TestNodeStopsWithStalledDisk(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -23,16 +22,24 @@ import (
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/simtest/simnet"
 	"bsmtpd/spool"
 	"bsmtpd/test/crashfs"
+	"bsmtpd/test/tier"
 )
 
-// testCluster is a cluster on the loopback interface, with in-memory or real disks.
+// testCluster is a cluster on a simulated or real loopback interface, with in-memory or real disks.
 type testCluster struct {
 	t     testing.TB
+	net   host.Net
 	dir   string // parent of the data directories; empty for in-memory disks
 	nodes map[string]*testNode
 	tweak func(*Options)
+
+	closing sync.WaitGroup // calls of closeInBackground
+
+	mu     sync.Mutex // guards opened
+	opened []*Node
 }
 
 type testNode struct {
@@ -45,6 +52,7 @@ type testNode struct {
 
 func (tc *testCluster) options(tn *testNode) (host.Host, Options) {
 	h, dir := host.System(), "/data"
+	h.Net = tc.net
 	if tc.dir != "" {
 		dir = filepath.Join(tc.dir, tn.name)
 	} else {
@@ -53,6 +61,10 @@ func (tc *testCluster) options(tn *testNode) (host.Host, Options) {
 	}
 	opts := Options{Dir: dir, Node: tn.name, Listen: tn.address, Settings: machine.DefaultSettings(), Registry: metric.New(), ElectionTimeout: time.Second, ApplyTimeout: time.Minute,
 		Log: slog.New(slog.NewTextHandler(newTestWriter(tc.t, tn.name), nil)), Version: "test"}
+	if _, isSimulated := tc.net.(*simnet.Machine); isSimulated {
+		opts.SimulatedTime = true
+		opts.CacheBytes, opts.MemTableBytes = testCacheBytes, testMemTableBytes
+	}
 	if tc.tweak != nil {
 		tc.tweak(&opts)
 	}
@@ -92,22 +104,22 @@ var lastPort atomic.Uint32
 
 // freeAddress returns an unused loopback address. Its port is below the ephemeral range and the range of
 // test/harness, so it is still free when a stopped node restarts.
-func freeAddress(t testing.TB) string {
+func (tc *testCluster) freeAddress() string {
 	lastPort.CompareAndSwap(0, 10_000+rand.Uint32N(8_000))
 	for range 1000 {
 		address := fmt.Sprint("127.0.0.1:", lastPort.Add(1))
-		if l, err := net.Listen("tcp", address); err == nil {
+		if l, err := tc.net.Listen("tcp", address); err == nil {
 			l.Close()
 			return address
 		}
 	}
-	t.Fatal("no port of loopback is free")
+	tc.t.Fatal("no port of loopback is free")
 	return ""
 }
 
 func (tc *testCluster) start(tn *testNode) {
 	tc.t.Helper()
-	n, err := Open(tc.options(tn))
+	n, err := tc.open(tc.options(tn))
 	if err != nil {
 		tc.t.Fatal(err)
 	}
@@ -119,31 +131,51 @@ func (tc *testCluster) start(tn *testNode) {
 	}
 }
 
-// newTestCluster starts a cluster of count nodes. It marks the test as parallel, because the nodes mostly wait for
-// each other.
+// newTestCluster starts a cluster of count nodes. The test must run under simulate.
 func newTestCluster(t *testing.T, count int, tweak func(*Options)) *testCluster {
-	t.Parallel()
-	tc := &testCluster{t: t, nodes: map[string]*testNode{}, tweak: tweak}
+	tc := newEmptyCluster(t, simulatedLoopback(), "")
+	tc.tweak = tweak
 	tc.startNodes(count)
 	return tc
 }
+
+// newEmptyCluster returns a cluster without nodes. See testCluster for dir.
+func newEmptyCluster(t testing.TB, network host.Net, dir string) *testCluster {
+	tc := &testCluster{t: t, net: network, dir: dir, nodes: map[string]*testNode{}}
+	t.Cleanup(func() {
+		tc.closing.Wait()
+		for _, n := range tc.opened {
+			tc.closeInBackground(n)
+		}
+		tc.closing.Wait()
+	})
+	return tc
+}
+
+// open opens a node that is closed at the end of the test.
+func (tc *testCluster) open(h host.Host, o Options) (*Node, error) {
+	n, err := Open(h, o)
+	if err != nil {
+		return nil, err
+	}
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.opened = append(tc.opened, n)
+	return n, nil
+}
+
+// closeInBackground begins to close a node. The test must not close it again; see simulate.
+func (tc *testCluster) closeInBackground(n *Node) { tc.closing.Go(func() { n.Close() }) }
 
 func (tc *testCluster) startNodes(count int) {
 	for i := range count {
 		tc.join(fmt.Sprintf("n%d", i+1))
 	}
-	tc.t.Cleanup(func() {
-		var wg sync.WaitGroup
-		for _, o := range tc.nodes {
-			wg.Go(func() { o.Close() })
-		}
-		wg.Wait()
-	})
 }
 
 func (tc *testCluster) join(name string) *testNode {
 	tc.t.Helper()
-	tn := &testNode{name: name, address: freeAddress(tc.t), disk: crashfs.New()}
+	tn := &testNode{name: name, address: tc.freeAddress(), disk: crashfs.New()}
 	if len(tc.nodes) > 0 {
 		m := tc.anyNode()
 		var text string
@@ -160,6 +192,9 @@ func (tc *testCluster) join(name string) *testNode {
 	tc.nodes[name] = tn
 	tc.start(tn)
 	tc.eventually(name+" has a vote", func() error {
+		if role := roleOf(name, "", tn.raft.GetConfiguration().Configuration()); role != RoleVoter {
+			return fmt.Errorf("its role is %q", role) // Status is too expensive to poll
+		}
 		all, err := tn.Status(tc.t.Context())
 		for _, m := range all {
 			if m.Node == name && (m.Role == RoleVoter || m.Role == RoleLeader) {
@@ -220,7 +255,7 @@ func (tc *testCluster) others(tn *testNode) (out []*testNode) {
 func (tc *testCluster) crash(tn *testNode, seed uint64) {
 	tn.link.Close() // first, so that nothing after the power cut reaches the peers
 	after := tn.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
-	go tn.Node.Close()
+	tc.closeInBackground(tn.Node)
 	tn.disk = after
 }
 
@@ -265,9 +300,9 @@ func (tc *testCluster) waitConverged() {
 			return err
 		}
 		var first *testNode
-		var want [32]byte
+		var want uint64
 		for _, o := range tc.nodes {
-			h, err := machine.Hash(o.Spool())
+			h, err := hashRecords(o.Spool(), nil)
 			if err != nil {
 				return err
 			}
@@ -301,115 +336,120 @@ func (tn *testNode) sendMail(ctx context.Context, body, login string) (spool.Enq
 }
 
 func TestEachNodeTakesMailAndAllHaveIt(t *testing.T) {
-	tc := newTestCluster(t, 3, nil)
-	tc.addAccount(tc.followers()[0], "jansen")
-	for _, size := range []int{100, 3 * spool.ChunkBytes} {
-		for name, o := range tc.nodes {
-			body := name + strings.Repeat(" text", size/5)
-			got, err := o.sendMail(t.Context(), body, "jansen")
-			if err != nil {
-				t.Fatal(name, err)
-			}
-			for reader, r := range tc.nodes {
-				if err := r.Barrier(t.Context()); err != nil {
-					t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 3, nil)
+		tc.addAccount(tc.followers()[0], "jansen")
+		for _, size := range []int{100, 3 * spool.ChunkBytes} {
+			for name, o := range tc.nodes {
+				body := name + strings.Repeat(" text", size/5)
+				got, err := o.sendMail(t.Context(), body, "jansen")
+				if err != nil {
+					t.Fatal(name, err)
 				}
-				fx := &fixture{t: t, node: r.Node}
-				if fx.readBody("account/jansen", got.ID) != body {
-					t.Errorf("%s reads another text than %s has taken", reader, name)
+				for reader, r := range tc.nodes {
+					if err := r.Barrier(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+					fx := &fixture{t: t, node: r.Node}
+					if fx.readBody("account/jansen", got.ID) != body {
+						t.Errorf("%s reads another text than %s has taken", reader, name)
+					}
 				}
 			}
 		}
-	}
-	tc.waitConverged()
+		tc.waitConverged()
+	})
 }
 
 // All nodes accept mail while three leaders and then a follower lose power in turn. Every acknowledged message is
 // stored exactly once, and no other message is duplicated.
 func TestNothingIsLostOrDoubledWhenLeadersDie(t *testing.T) {
-	tc := newTestCluster(t, 3, nil)
-	tc.addAccount(tc.leader(), "jansen")
-	var mu sync.Mutex
-	acked, tried := map[string]int{}, map[string]bool{}
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
-	current := func(name string) *testNode {
-		mu.Lock()
-		defer mu.Unlock()
-		c := *tc.nodes[name]
-		return &c
-	}
-	for name := range tc.nodes {
-		for k := range 4 {
-			wg.Go(func() {
-				for i := 0; ; i++ {
-					select {
-					case <-stop:
-						return
-					default:
-					}
-					body := fmt.Sprintf("%s/%d/%d", name, k, i)
-					mu.Lock()
-					tried[body] = true
-					mu.Unlock()
-					_, err := current(name).sendMail(t.Context(), body, "jansen")
-					mu.Lock()
-					if err == nil {
-						acked[body]++
-					}
-					mu.Unlock()
-					time.Sleep(5 * time.Millisecond)
-				}
-			})
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 3, nil)
+		tc.addAccount(tc.leader(), "jansen")
+		var mu sync.Mutex
+		acked, tried := map[string]int{}, map[string]bool{}
+		stop := make(chan struct{})
+		var wg sync.WaitGroup
+		current := func(name string) *testNode {
+			mu.Lock()
+			defer mu.Unlock()
+			return tc.nodes[name]
 		}
-	}
-	for seed := range uint64(4) {
+		// Slow syncs let the power fail between a write and its sync, and limit the number of messages.
+		syncTime := tier.Pick[time.Duration](15, 8, 2) * time.Millisecond
+		for name, o := range tc.nodes {
+			o.slow.setSyncTime(syncTime)
+			for k := range 4 {
+				wg.Go(func() {
+					for i := 0; t.Context().Err() == nil; i++ {
+						select {
+						case <-stop:
+							return
+						default:
+						}
+						body := fmt.Sprintf("%s/%d/%d", name, k, i)
+						mu.Lock()
+						tried[body] = true
+						mu.Unlock()
+						_, err := current(name).sendMail(t.Context(), body, "jansen")
+						mu.Lock()
+						if err == nil {
+							acked[body]++
+						}
+						mu.Unlock()
+						time.Sleep(5 * time.Millisecond)
+					}
+				})
+			}
+		}
+		for seed := range uint64(4) {
+			time.Sleep(400 * time.Millisecond)
+			victim := tc.leader()
+			if seed == 3 {
+				victim = tc.followers()[0]
+			}
+			tc.crash(victim, seed)
+			time.Sleep(200 * time.Millisecond)
+			fresh := &testNode{name: victim.name, address: victim.address, disk: victim.disk}
+			tc.start(fresh)
+			fresh.slow.setSyncTime(syncTime)
+			mu.Lock()
+			tc.nodes[victim.name] = fresh
+			mu.Unlock()
+		}
 		time.Sleep(400 * time.Millisecond)
-		victim := tc.leader()
-		if seed == 3 {
-			victim = tc.followers()[0]
+		close(stop)
+		wg.Wait()
+		tc.waitConverged()
+		for name, o := range tc.nodes {
+			if reason, _ := o.RollbackWarning(); reason != "" {
+				t.Errorf("%s lost its power and nothing else: %s", name, reason)
+			}
 		}
-		mu.Lock()
-		tc.crash(victim, seed)
-		mu.Unlock()
-		time.Sleep(200 * time.Millisecond)
-		fresh := &testNode{name: victim.name, address: victim.address, disk: victim.disk}
-		tc.start(fresh)
-		mu.Lock()
-		tc.nodes[victim.name] = fresh
-		mu.Unlock()
-	}
-	time.Sleep(400 * time.Millisecond)
-	close(stop)
-	wg.Wait()
-	tc.waitConverged()
-	for name, o := range tc.nodes {
-		if reason, _ := o.RollbackWarning(); reason != "" {
-			t.Errorf("%s lost its power and nothing else: %s", name, reason)
+		have := map[string]int{}
+		var err error
+		r := tc.leader()
+		fx := &fixture{t: t, node: r.Node}
+		for m := range r.Spool().Messages("account/jansen", 0, &err) {
+			have[fx.readBody("account/jansen", m.ID)]++
 		}
-	}
-	have := map[string]int{}
-	var err error
-	r := tc.leader()
-	fx := &fixture{t: t, node: r.Node}
-	for m := range r.Spool().Messages("account/jansen", 0, &err) {
-		have[fx.readBody("account/jansen", m.ID)]++
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	for body := range acked {
-		if have[body] != 1 {
-			t.Errorf("%s was acknowledged and is there %d times", body, have[body])
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	for body, n := range have {
-		if n > 1 {
-			t.Errorf("%s is there %d times", body, n)
+		for body := range acked {
+			if have[body] != 1 {
+				t.Errorf("%s was acknowledged and is there %d times", body, have[body])
+			}
 		}
-		if !tried[body] {
-			t.Errorf("%s was never sent", body)
+		for body, n := range have {
+			if n > 1 {
+				t.Errorf("%s is there %d times", body, n)
+			}
+			if !tried[body] {
+				t.Errorf("%s was never sent", body)
+			}
 		}
-	}
-	t.Logf("%d tried, %d acknowledged, %d there", len(tried), len(acked), len(have))
+		t.Logf("%d tried, %d acknowledged, %d there", len(tried), len(acked), len(have))
+	})
 }

@@ -106,6 +106,7 @@ func expireHistory(t testing.TB, n *Node) error {
 }
 
 func TestDamagedHistoryIsDroppedOnAnyRead(t *testing.T) {
+	t.Parallel()
 	for name, find := range map[string]func(fx *fixture){
 		"a command": func(fx *fixture) {
 			fx.start(false)
@@ -153,6 +154,7 @@ func TestDamagedHistoryIsDroppedOnAnyRead(t *testing.T) {
 }
 
 func TestARescueDropsDamagedHistory(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	recordRefusals(t, fx.node, 200)
@@ -176,6 +178,7 @@ func TestARescueDropsDamagedHistory(t *testing.T) {
 }
 
 func TestDamagedMailIsNeverDropped(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	fx.sendMail("kept", "jansen")
@@ -199,6 +202,7 @@ func TestDamagedMailIsNeverDropped(t *testing.T) {
 
 // A replica that has dropped history still compares equal, and so raises no false alarm.
 func TestTheDigestLeavesOutTheHistory(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer fx.node.Close()
 	recordRefusals(t, fx.node, 30)
@@ -215,27 +219,29 @@ func TestTheDigestLeavesOutTheHistory(t *testing.T) {
 
 // The joining node must get the state without the dropped records, not replay the log that made them.
 func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
-	tc := newTestCluster(t, 1, nil)
-	first := tc.anyNode()
-	accounts := directory.PutAccounts{By: "test"}
-	for i := range uint64(300) {
-		accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login("a" + randomText(i, 20))}})
-	}
-	if _, err := command.Propose(t.Context(), first, accounts); err != nil {
-		t.Fatal(err)
-	}
-	tc.eventually("the node has its member record", func() error { // until then it assumes that it has peers
-		if first.hasPeers() {
-			return io.ErrNoProgress
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, nil)
+		first := tc.anyNode()
+		accounts := directory.PutAccounts{By: "test"}
+		for i := range uint64(300) {
+			accounts.Items = append(accounts.Items, directory.PutAccount{Account: directory.Account{Login: mail.Login("a" + randomText(i, 20))}})
 		}
-		return nil
+		if _, err := command.Propose(t.Context(), first, accounts); err != nil {
+			t.Fatal(err)
+		}
+		tc.eventually("the node has its member record", func() error { // until then it assumes that it has peers
+			if first.hasPeers() {
+				return io.ErrNoProgress
+			}
+			return nil
+		})
+		first.Close()
+		damageMiddleOf(t, first.disk, "z/")
+		tc.start(first)
+		if _, err := first.Backup(t.Context(), io.Discard); err != nil || first.dropWarning() == "" {
+			t.Fatalf("the damaged audit log was not dropped: %v", err)
+		}
+		tc.join("n2")
+		tc.waitConverged()
 	})
-	first.Close()
-	damageMiddleOf(t, first.disk, "z/")
-	tc.start(first)
-	if _, err := first.Backup(t.Context(), io.Discard); err != nil || first.dropWarning() == "" {
-		t.Fatalf("the damaged audit log was not dropped: %v", err)
-	}
-	tc.join("n2")
-	tc.waitConverged()
 }

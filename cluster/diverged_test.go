@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -27,7 +26,7 @@ func (tc *testCluster) boot(tn *testNode) *testNode {
 	tc.t.Helper()
 	fresh := &testNode{name: tn.name, address: tn.address, disk: tn.disk}
 	tc.eventually(tn.name+" starts", func() (err error) {
-		fresh.Node, err = Open(tc.options(fresh))
+		fresh.Node, err = tc.open(tc.options(fresh))
 		return err
 	})
 	tc.nodes[tn.name] = fresh
@@ -38,7 +37,7 @@ func (tc *testCluster) boot(tn *testNode) *testNode {
 func (tc *testCluster) kill(tn *testNode) {
 	tn.link.Close()
 	disk := tn.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-	go tn.Node.Close()
+	tc.closeInBackground(tn.Node)
 	tn.disk = disk
 	delete(tc.nodes, tn.name)
 }
@@ -106,75 +105,78 @@ func (tn *testNode) contents(t *testing.T) map[string]int {
 }
 
 func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
+	t.Parallel()
 	for _, by := range []string{"log", "snapshot"} {
 		t.Run(by, func(t *testing.T) {
-			tc := newTestCluster(t, 3, func(o *Options) { o.SegmentBytes = 4 << 10 })
-			tc.addAccount(tc.leader(), "jansen")
-			tc.addAccount(tc.leader(), "paused")
-			removedLater := tc.leader().storeMessage(t, "account/jansen", "before the fork")
-			want := map[string]int{}
-			holder, off, rolledBack := tc.fork(func(o *testNode) {
-				for _, q := range []spool.QueueName{"account/jansen", "mailbox/jansen", "quarantine/jansen", "out/example.com"} {
-					o.storeMessage(t, q, "acknowledged")
-				}
-				o.storeMessage(t, "account/jansen", strings.Repeat("large", spool.ChunkBytes/4))
-				held := o.storeMessage(t, "account/jansen", "held")
-				inHeldQueue := o.storeMessage(t, "account/paused", "queue on hold")
-				tc.addAccount(o, "new")
-				o.storeMessage(t, "account/new", "unknown account")
-				_, err := o.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{held}, By: "test"})
-				if err = errors.Join(err, o.HoldQueue(t.Context(), spool.HoldQueue{Queue: inHeldQueue.Queue, By: "test"})); err != nil {
+			simulate(t, func(t *testing.T) {
+				tc := newTestCluster(t, 3, func(o *Options) { o.SegmentBytes = 4 << 10 })
+				tc.addAccount(tc.leader(), "jansen")
+				tc.addAccount(tc.leader(), "paused")
+				removedLater := tc.leader().storeMessage(t, "account/jansen", "before the fork")
+				want := map[string]int{}
+				holder, off, rolledBack := tc.fork(func(o *testNode) {
+					for _, q := range []spool.QueueName{"account/jansen", "mailbox/jansen", "quarantine/jansen", "out/example.com"} {
+						o.storeMessage(t, q, "acknowledged")
+					}
+					o.storeMessage(t, "account/jansen", strings.Repeat("large", spool.ChunkBytes/4))
+					held := o.storeMessage(t, "account/jansen", "held")
+					inHeldQueue := o.storeMessage(t, "account/paused", "queue on hold")
+					tc.addAccount(o, "new")
+					o.storeMessage(t, "account/new", "unknown account")
+					_, err := o.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{held}, By: "test"})
+					if err = errors.Join(err, o.HoldQueue(t.Context(), spool.HoldQueue{Queue: inHeldQueue.Queue, By: "test"})); err != nil {
+						t.Fatal(err)
+					}
+					for m := range o.contents(t) {
+						if !strings.Contains(m, "before") {
+							// The account "new" of the cluster may belong to another customer.
+							want[strings.NewReplacer("paused held=false", "paused held=true", "new held=false", "new held=true").Replace(m)] = 1
+						}
+					}
+				})
+				tc.boot(off)
+				tc.boot(rolledBack)
+				leader := tc.leader()
+				if _, err := leader.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{removedLater}, By: "test"}); err != nil {
 					t.Fatal(err)
 				}
-				for m := range o.contents(t) {
-					if !strings.Contains(m, "before") {
-						// The account "new" of the cluster may belong to another customer.
-						want[strings.NewReplacer("paused held=false", "paused held=true", "new held=false", "new held=true").Replace(m)] = 1
+				leader.storeMessage(t, "account/jansen", "after the fork")
+				if by == "snapshot" {
+					for _, o := range tc.nodes {
+						tc.compactPast(o, holder.raft.LastIndex())
 					}
 				}
-			})
-			tc.boot(off)
-			tc.boot(rolledBack)
-			leader := tc.leader()
-			if _, err := leader.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{removedLater}, By: "test"}); err != nil {
-				t.Fatal(err)
-			}
-			leader.storeMessage(t, "account/jansen", "after the fork")
-			if by == "snapshot" {
-				for _, o := range tc.nodes {
-					tc.compactPast(o, holder.raft.LastIndex())
-				}
-			}
-			maps.Copy(want, leader.contents(t))
+				maps.Copy(want, leader.contents(t))
 
-			holder = tc.boot(holder)
-			tc.eventually("the node finds the conflict", func() error {
-				if err := holder.Failed(); !errors.Is(err, errDiverged) {
-					return fmt.Errorf("its error is %v", err)
+				holder = tc.boot(holder)
+				tc.eventually("the node finds the conflict", func() error {
+					if err := holder.Failed(); !errors.Is(err, errDiverged) {
+						return fmt.Errorf("its error is %v", err)
+					}
+					return nil
+				})
+				tc.waitWarning(tc.leader(), holder.name+" has diverged")
+				tc.kill(holder)
+				holder = tc.boot(holder)
+				tc.waitWarning(holder, "7 messages were queued again. Keep /data/diverged-1: it holds the only copy of 1 more")
+				tc.kill(holder)
+				holder = tc.boot(holder)
+				tc.waitWarning(holder, "there is no account new")
+				tc.addAccount(holder, "new")
+				tc.waitWarning(holder, "8 messages that only it held were queued again; none is left")
+				tc.waitConverged()
+				if got := leader.contents(t); !maps.Equal(got, want) {
+					t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
 				}
-				return nil
-			})
-			tc.waitWarning(tc.leader(), holder.name+" has diverged")
-			tc.kill(holder)
-			holder = tc.boot(holder)
-			tc.waitWarning(holder, "7 messages were queued again. Keep /data/diverged-1: it holds the only copy of 1 more")
-			tc.kill(holder)
-			holder = tc.boot(holder)
-			tc.waitWarning(holder, "there is no account new")
-			tc.addAccount(holder, "new")
-			tc.waitWarning(holder, "8 messages that only it held were queued again; none is left")
-			tc.waitConverged()
-			if got := leader.contents(t); !maps.Equal(got, want) {
-				t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
-			}
-			if err := holder.disk.RemoveAll("/data/diverged-1"); err != nil {
-				t.Fatal(err)
-			}
-			tc.eventually("the warnings end", func() error {
-				if all := slices.Concat(holder.Warnings(), tc.leader().Warnings()); strings.Contains(fmt.Sprint(all), "diverged") {
-					return fmt.Errorf("%q", all)
+				if err := holder.disk.RemoveAll("/data/diverged-1"); err != nil {
+					t.Fatal(err)
 				}
-				return nil
+				tc.eventually("the warnings end", func() error {
+					if all := slices.Concat(holder.Warnings(), tc.leader().Warnings()); strings.Contains(fmt.Sprint(all), "diverged") {
+						return fmt.Errorf("%q", all)
+					}
+					return nil
+				})
 			})
 		})
 	}
@@ -195,23 +197,26 @@ func (tc *testCluster) compactPast(tn *testNode, index uint64) {
 }
 
 func TestNoElectionWhileAMemberIsReachableButSilent(t *testing.T) {
-	tc := newTestCluster(t, 3, nil)
-	tc.addAccount(tc.leader(), "jansen")
-	holder, off, rolledBack := tc.fork(func(tn *testNode) { tn.storeMessage(t, "account/jansen", "acknowledged") })
-	paused, err := net.Listen("tcp", holder.address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer paused.Close()
-	off, rolledBack = tc.boot(off), tc.boot(rolledBack)
-	for range 50 {
-		if host.Sleep(t.Context(), 100*time.Millisecond); off.IsLeader() || rolledBack.IsLeader() {
-			t.Fatal("a node that lacks mail was elected")
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 3, nil)
+		tc.addAccount(tc.leader(), "jansen")
+		holder, off, rolledBack := tc.fork(func(tn *testNode) { tn.storeMessage(t, "account/jansen", "acknowledged") })
+		paused, err := tc.net.Listen("tcp", holder.address)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer paused.Close()
+		off, rolledBack = tc.boot(off), tc.boot(rolledBack)
+		for range 50 {
+			if host.Sleep(t.Context(), 100*time.Millisecond); off.IsLeader() || rolledBack.IsLeader() {
+				t.Fatal("a node that lacks mail was elected")
+			}
+		}
+	})
 }
 
 func TestConflictsWithTheLeadersEntries(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer fx.node.Close()
 	fx.addAccount("jansen", 1<<20)

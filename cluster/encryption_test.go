@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -43,7 +44,7 @@ func (fx *fixture) startWith(files vfs.FS, keyring atrest.Keyring) error {
 	h, o := fx.options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
 	o.Keyring, o.SimulatedTime, o.StandaloneElectionTimeout, o.MemTableBytes, o.CacheBytes = keyring, true, time.Second, 256<<10, 1<<20
-	n, err := Open(h, o)
+	n, err := fx.openNode(h, o)
 	if err != nil {
 		return err
 	}
@@ -107,8 +108,11 @@ func plaintextFiles(disk vfs.FS) (names []string) {
 
 // crashRecorder records the disk image that a power cut before each modification would leave.
 type crashRecorder struct {
+	skip int // modifications to leave out after each recorded one
+
 	mu      sync.Mutex
 	enabled bool
+	seen    int
 	disks   []*crashfs.FS
 }
 
@@ -118,7 +122,10 @@ func (r *crashRecorder) wrap(disk *crashfs.FS) vfs.FS {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.enabled && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
-			r.disks = append(r.disks, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
+			if r.seen%(r.skip+1) == 0 {
+				r.disks = append(r.disks, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
+			}
+			r.seen++
 		}
 		return nil
 	}))
@@ -132,6 +139,7 @@ func (r *crashRecorder) record(on bool) {
 
 func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 	tier.LongUnderRace(t)
+	t.Parallel()
 	off := testKeyring(1)
 	off.DecryptOnly = true
 	for name, c := range map[string]struct{ before, during, after atrest.Keyring }{
@@ -153,7 +161,15 @@ func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 				if len(cuts.disks) < 30 {
 					t.Fatalf("only %d steps", len(cuts.disks))
 				}
-				for step, disk := range append(cuts.disks, fx.disk) {
+				tested := map[uint64]bool{}
+				cuts.disks = append(cuts.disks, fx.disk)
+				for step, disk := range cuts.disks {
+					cuts.disks[step] = nil // frees its memory after this step
+					image := maphash.String(hashSeed, fmt.Sprint(allFiles(disk, "/data")))
+					if tested[image] { // an earlier power cut has left the same files
+						continue
+					}
+					tested[image] = true
 					t.Log("step", step)
 					v := &fixture{t: t, disk: disk}
 					v.must(v.startWith(disk, c.during))
@@ -176,6 +192,7 @@ func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
 }
 
 func TestDMARCCountsFollowKeyChanges(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
@@ -197,6 +214,7 @@ func TestDMARCCountsFollowKeyChanges(t *testing.T) {
 }
 
 func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, testKeyring(1)))
@@ -236,6 +254,7 @@ func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
 }
 
 func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, atrest.Keyring{}))
@@ -269,6 +288,7 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 }
 
 func TestReceivedSnapshotIsEncryptedAndKeepsItsKey(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.must(fx.startWith(fx.disk, testKeyring(1)))
@@ -293,6 +313,7 @@ func TestReceivedSnapshotIsEncryptedAndKeepsItsKey(t *testing.T) {
 }
 
 func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for _, before := range []atrest.Keyring{{}, testKeyring(1)} {
 			fx := &fixture{t: t, disk: crashfs.New()}
@@ -307,6 +328,7 @@ func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
 }
 
 func TestFailedKeyRotationAdvisesKeepingBothKeys(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx, broken := &fixture{t: t, disk: crashfs.New()}, &atomic.Bool{}
 		fx.must(fx.startWith(errorfs.Wrap(fx.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -333,6 +355,7 @@ func TestFailedKeyRotationAdvisesKeepingBothKeys(t *testing.T) {
 }
 
 func TestLogRekeyNeedsFreeSpace(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fx := &fixture{t: t, disk: crashfs.New()}
 		fx.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})

@@ -44,6 +44,7 @@ func (f *fatalFile) Sync() error {
 // After a fatal error Pebble holds its locks forever. Close must still return, or the process would never be
 // restarted.
 func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
+	t.Parallel()
 	for name, trigger := range map[string]func(fx *fixture){
 		"in a snapshot": func(fx *fixture) {
 			fx.node.fsm.snapshotDue <- struct{}{}
@@ -52,6 +53,7 @@ func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
 		"while it is closed": func(*fixture) {},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			fx := newFixture(t)
 			fx.addAccount("jansen", 1<<20)
 			broken := &fatalFS{}
@@ -87,6 +89,7 @@ func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
 
 // A fatal error on a full disk must advise freeing space, so that the operator does not replace a good disk.
 func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
+	t.Parallel()
 	for cause, full := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
 		fx := newFixture(t)
 		go fx.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as Pebble does
@@ -99,6 +102,7 @@ func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 
 // Writes and fsyncs on deleted files still succeed, so mail acknowledged after the deletion would be lost.
 func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
+	t.Parallel()
 	for name, trigger := range map[string]func(fx *fixture){
 		"automatically, after mail": func(fx *fixture) {
 			if _, err := fx.sendMail("late", "jansen"); err != nil {
@@ -109,6 +113,7 @@ func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 		"when it is stopped":   func(fx *fixture) { fx.node.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			fx := newFixture(t)
 			fx.addAccount("jansen", 1<<20)
 			if err := fx.disk.RemoveAll(fx.node.opts.Dir); err != nil {
@@ -130,6 +135,7 @@ func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 
 // Open returns an error even for failures on which Pebble would exit the process.
 func TestOpenFailsIfStateStoreFails(t *testing.T) {
+	t.Parallel()
 	fx := &fixture{t: t, disk: crashfs.New()}
 	h, o := fx.options(false)
 	broken := &fatalFS{FS: h.FS}

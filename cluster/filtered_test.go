@@ -17,6 +17,7 @@ import (
 // Headers added by the filter and quarantined copies survive a power cut and a restore. Verification accepts that
 // an account with only quarantined mail has no quota usage.
 func TestFilteredMailSurvivesCrashAndRestore(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "devries"} {
 		fx.addAccount(login, 1<<30)

@@ -29,7 +29,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pair is a leader, n1, to which tests attach followers over an in-memory transport.
+// pair is a leader, n1, to which tests attach followers over an in-memory transport. They must run under simulate.
 type pair struct {
 	*fixture
 	leaderTrans *raft.InmemTransport
@@ -38,6 +38,27 @@ type pair struct {
 	dropResponse func(attempts int) bool // decides whether an InstallSnapshot response is lost; may be nil
 
 	transport raft.Transport // replaces leaderTrans as the transport of n1 if set
+}
+
+// inmemTransport is a raft.InmemTransport, or a wrapper around one.
+type inmemTransport interface {
+	raft.Transport
+	raft.WithClose
+	raft.WithPreVote
+}
+
+// delayedTransport makes the leader's requests take time. Raft repeats some of them without a pause, which would
+// otherwise stop simulated time.
+type delayedTransport struct{ inmemTransport }
+
+func (d delayedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	time.Sleep(time.Millisecond)
+	return d.inmemTransport.AppendEntries(id, target, args, resp)
+}
+
+func (d delayedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	time.Sleep(150 * time.Millisecond)
+	return d.inmemTransport.InstallSnapshot(id, target, args, resp, data)
 }
 
 // lossyTransport drops InstallSnapshot responses according to pair.dropResponse.
@@ -58,7 +79,6 @@ func (l *lossyTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAdd
 func newPair(t *testing.T) *pair { return newPairWithTimeout(t, 0) }
 
 func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
-	t.Parallel() // the nodes mostly wait for each other
 	p := &pair{fixture: &fixture{t: t, disk: crashfs.New()}, election: election}
 	_, p.leaderTrans = raft.NewInmemTransportWithTimeout("n1", raftTimeout)
 	p.startLeader()
@@ -70,14 +90,15 @@ func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
 func (p *pair) startLeader() {
 	p.t.Helper()
 	h, o := p.options(false)
-	o.transport, o.StandaloneElectionTimeout, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // generous for a busy machine
+	o.transport, o.StandaloneElectionTimeout = p.leaderTrans, p.election
 	if p.dropResponse != nil {
 		o.transport = &lossyTransport{InmemTransport: p.leaderTrans, p: p}
 	}
 	if p.transport != nil {
 		o.transport = p.transport
 	}
-	n, err := Open(h, o)
+	o.transport = delayedTransport{o.transport.(inmemTransport)}
+	n, err := p.openNode(h, o)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -149,7 +170,7 @@ func (f *follower) join(p *pair) {
 	_, f.trans = raft.NewInmemTransportWithTimeout(raft.ServerAddress(f.name), raftTimeout)
 	o.transport, o.StandaloneElectionTimeout = f.trans, p.election
 	f.trans.Connect("n1", p.leaderTrans)
-	n, err := Open(h, o)
+	n, err := f.openNode(h, o)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -192,6 +213,15 @@ func (f *follower) wantSameState(p *pair, bodies map[mail.ID]string) {
 	}
 }
 
+// addSmallMail extends the log by count entries, and adds little to the state.
+func (p *pair) addSmallMail(count int) {
+	p.t.Helper()
+	for n := range count {
+		_, err := p.sendMail(testBody(n, 500), "jansen")
+		p.must(err)
+	}
+}
+
 func (p *pair) addNonvoter(name string) {
 	p.t.Helper()
 	if err := p.node.raft.AddNonvoter(raft.ServerID(name), raft.ServerAddress(name), 0, 10*time.Second).Error(); err != nil {
@@ -212,143 +242,145 @@ func (f *follower) verify() {
 // log, and keeps all data across power cuts.
 func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPair(t)
-	defer func() { p.node.Close() }()
-	rng := rand.New(rand.NewPCG(1, 2))
-	bodies := p.addRandomMail(rng, 120)
-	p.truncateLog()
-	if p.firstIndex() == 1 {
-		t.Fatal("the log was not cut")
-	}
-	f := p.newFollower("n2")
-	stop := make(chan struct{})
-	var senders sync.WaitGroup
-	var mu sync.Mutex
-	senders.Go(func() {
-		for n := range 1000 { // bounded, or a slow machine would also have more work
-			select {
-			case <-stop:
-				return
-			default:
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		rng := rand.New(rand.NewPCG(1, 2))
+		bodies := p.addRandomMail(rng, 120)
+		p.truncateLog()
+		if p.firstIndex() == 1 {
+			t.Fatal("the log was not cut")
+		}
+		f := p.newFollower("n2")
+		stop := make(chan struct{})
+		var senders sync.WaitGroup
+		var mu sync.Mutex
+		senders.Go(func() {
+			for n := range 1000 {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				time.Sleep(time.Millisecond)
+				body := testBody(n, n%2000)
+				got, err := p.sendMail(body, "jansen", "devries")
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				mu.Lock()
+				bodies[got.ID] = body
+				mu.Unlock()
+				if n%50 == 0 {
+					p.node.takeSnapshot()
+				}
 			}
-			time.Sleep(time.Millisecond)
-			body := testBody(n, n%2000)
-			got, err := p.sendMail(body, "jansen", "devries")
-			if err != nil {
-				t.Error(err)
-				return
+		})
+		p.addNonvoter("n2")
+		f.waitCaughtUp(p)
+		close(stop)
+		senders.Wait()
+		f.wantSameState(p, bodies)
+		o, err := datadir.LoadOrigin(f.node.db)
+		if err != nil || o.ID == "" {
+			t.Errorf("the follower's rows came with the log: %+v, %v", o, err)
+		}
+		for cut := range uint64(3) {
+			f.crash(cut)
+			f.join(p)
+			more := p.addRandomMail(rng, 30)
+			for id, body := range more {
+				bodies[id] = body
 			}
-			mu.Lock()
-			bodies[got.ID] = body
-			mu.Unlock()
-			if n%50 == 0 {
-				p.node.takeSnapshot()
+			f.wantSameState(p, more)
+			if cut == 1 {
+				f.truncateLog()
 			}
 		}
+		f.wantSameState(p, bodies)
+		if err := f.node.Close(); err != nil {
+			t.Error(err)
+		}
+		f.verify()
 	})
-	p.addNonvoter("n2")
-	f.waitCaughtUp(p)
-	close(stop)
-	senders.Wait()
-	f.wantSameState(p, bodies)
-	o, err := datadir.LoadOrigin(f.node.db)
-	if err != nil || o.ID == "" {
-		t.Errorf("the follower's rows came with the log: %+v, %v", o, err)
-	}
-	for cut := range uint64(3) {
-		f.crash(cut)
-		f.join(p)
-		more := p.addRandomMail(rng, 30)
-		for id, body := range more {
-			bodies[id] = body
-		}
-		f.wantSameState(p, more)
-		if cut == 1 {
-			f.truncateLog()
-		}
-	}
-	f.wantSameState(p, bodies)
-	if err := f.node.Close(); err != nil {
-		t.Error(err)
-	}
-	f.verify()
 }
 
 // The power fails at various writes of a snapshot installation, more densely toward the end. The follower restarts
 // and catches up, and never has a partially installed state.
 func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPair(t)
-	defer func() { p.node.Close() }()
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
-	for p.firstIndex() == 1 {
-		p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
-		p.truncateLog()
-	}
-	seen := map[string]int{}
-	for cut, number := int64(1), 0; ; number++ {
-		switch cut += 3; {
-		case cut < 160 && tier.Race:
-			cut += 45
-		case cut < 160:
-			cut += 20
-		case tier.Race:
-			cut += 9
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
+		for p.firstIndex() == 1 {
+			p.addSmallMail(12)
+			p.truncateLog()
 		}
-		f := p.newFollower(fmt.Sprintf("f%d", number))
-		f.node.Close()
-		var mu sync.Mutex
-		var after *crashfs.FS
-		count := &countingFS{FS: host.MemFS(f.disk)}
-		f.fs = count
-		f.join(p)
-		count.setHook(count.n.Load()+cut, func() {
-			mu.Lock()
-			defer mu.Unlock()
-			after = f.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
-		})
-		p.addNonvoter(f.name)
-		f.waitCaughtUp(p)
-		if _, err := p.sendMail(testBody(number, 300), "jansen"); err != nil {
-			t.Fatal(err)
-		}
-		f.waitCaughtUp(p) // this message arrives through the log, so the installation is complete
-		mu.Lock()
-		count.setHook(-1, nil)
-		crashed := after
-		mu.Unlock()
-		if crashed != nil {
-			p.leaderTrans.Disconnect(raft.ServerAddress(f.name))
+		seen := map[string]int{}
+		for cut, number := int64(1), 0; ; number++ {
+			switch cut += 3; {
+			case cut < 90 && tier.Race:
+				cut += 20
+			case cut < 90:
+				cut += 5
+			case tier.Race:
+				cut += 9
+			}
+			f := p.newFollower(fmt.Sprintf("f%d", number))
 			f.node.Close()
-			f.disk, f.fs = crashed, nil
-			seen[f.installState()]++
-			f.verify()
+			var mu sync.Mutex
+			var after *crashfs.FS
+			count := &countingFS{FS: host.MemFS(f.disk)}
+			f.fs = count
 			f.join(p)
+			count.setHook(count.n.Load()+cut, func() {
+				mu.Lock()
+				defer mu.Unlock()
+				after = f.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(uint64(cut), 7))})
+			})
+			p.addNonvoter(f.name)
+			f.waitCaughtUp(p)
+			if _, err := p.sendMail(testBody(number, 300), "jansen"); err != nil {
+				t.Fatal(err)
+			}
+			f.waitCaughtUp(p) // this message arrives through the log, so the installation is complete
+			mu.Lock()
+			count.setHook(-1, nil)
+			crashed := after
+			mu.Unlock()
+			if crashed != nil {
+				p.leaderTrans.Disconnect(raft.ServerAddress(f.name))
+				f.node.Close()
+				f.disk, f.fs = crashed, nil
+				seen[f.installState()]++
+				f.verify()
+				f.join(p)
+			}
+			f.wantSameState(p, bodies)
+			f.node.Close()
+			f.verify()
+			if err := p.node.raft.RemoveServer(raft.ServerID(f.name), 0, 10*time.Second).Error(); err != nil {
+				t.Fatal(err)
+			}
+			if crashed == nil {
+				break
+			}
 		}
-		f.wantSameState(p, bodies)
-		f.node.Close()
-		f.verify()
-		if err := p.node.raft.RemoveServer(raft.ServerID(f.name), 0, 10*time.Second).Error(); err != nil {
-			t.Fatal(err)
+		t.Log(seen)
+		// Concurrent writes shift the crash points, so a run may not see all five states. It must see crashes both
+		// before and after the state is replaced.
+		before, after := 0, 0
+		for state, n := range seen {
+			if strings.Contains(state, "old rows") {
+				before += n
+			} else {
+				after += n
+			}
 		}
-		if crashed == nil {
-			break
+		if before == 0 || after == 0 {
+			t.Errorf("power cuts came %d times before the rows were exchanged and %d times after", before, after)
 		}
-	}
-	t.Log(seen)
-	// Concurrent writes shift the crash points, so a run may not see all five states. It must see crashes both
-	// before and after the state is replaced.
-	before, after := 0, 0
-	for state, n := range seen {
-		if strings.Contains(state, "old rows") {
-			before += n
-		} else {
-			after += n
-		}
-	}
-	if before == 0 || after == 0 {
-		t.Errorf("power cuts came %d times before the rows were exchanged and %d times after", before, after)
-	}
+	})
 }
 
 // installState describes the snapshot stream, state and log that a power cut has left.
@@ -396,97 +428,99 @@ func TestSnapshotSupersedesLog(t *testing.T) { testLogSuperseded(t, false) }
 func TestTwoSnapshotsSupersedeLog(t *testing.T) { testLogSuperseded(t, true) }
 
 func testLogSuperseded(t *testing.T, twice bool) {
-	p := newPair(t)
-	defer func() { p.node.Close() }()
-	p.node.Close()
-	installed := make(chan struct{}) // closed when the final snapshot has been sent
-	if !twice {
-		close(installed)
-	} else {
-		p.dropResponse = func(attempts int) bool {
-			if attempts == 2 {
-				close(installed)
-			}
-			if attempts > 1 {
-				return false
-			}
-			for end, _ := p.node.logs.LastIndex(); p.firstIndex() <= end; { // truncate n1's log past the first snapshot
-				p.addRandomMail(rand.New(rand.NewPCG(9, 10)), 12)
-				p.truncateLog()
-			}
-			return true
-		}
-	}
-	p.startLeader() // so that n1's entries have a later term
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 100)
-	p.truncateLog()
-	last, err := p.node.logs.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	first := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
-	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)}}
-	for i := uint64(2); i <= last+500; i++ {
-		entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
-	}
-	f := p.newFollower("n2", entries...)
-	p.addNonvoter("n2")
-	<-installed
-	f.wantSameState(p, bodies)
-	if _, err := p.sendMail("behind the snapshot", "jansen"); err != nil {
-		t.Fatal(err)
-	}
-	want, err := p.node.logs.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	// the follower must append entries, not just install snapshots
-	for start, next := time.Now(), time.Second; ; time.Sleep(5 * time.Millisecond) {
-		if time.Since(start) > next { // a late snapshot may have included that message
-			next += time.Second
-			if _, err := p.sendMail("and another one", "jansen"); err != nil {
-				t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		p.node.Close()
+		installed := make(chan struct{}) // closed when the final snapshot has been sent
+		if !twice {
+			close(installed)
+		} else {
+			p.dropResponse = func(attempts int) bool {
+				if attempts == 2 {
+					close(installed)
+				}
+				if attempts > 1 {
+					return false
+				}
+				for end, _ := p.node.logs.LastIndex(); p.firstIndex() <= end; { // truncate n1's log past the first snapshot
+					p.addSmallMail(12)
+					p.truncateLog()
+				}
+				return true
 			}
 		}
-		if got, err := f.node.logs.LastIndex(); err != nil || got >= want {
-			break
-		} else if time.Since(start) > 5*time.Minute {
-			t.Fatalf("the follower's log ends at %d, and that of n1 at %d", got, want)
+		p.startLeader() // so that n1's entries have a later term
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 100)
+		p.truncateLog()
+		last, err := p.node.logs.LastIndex()
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	more := p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30)
-	f.wantSameState(p, more)
-	f.crash(1)
-	f.join(p)
-	f.wantSameState(p, more)
-	f.node.Close()
-	f.verify()
+		first := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+		entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)}}
+		for i := uint64(2); i <= last+500; i++ {
+			entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
+		}
+		f := p.newFollower("n2", entries...)
+		p.addNonvoter("n2")
+		<-installed
+		f.wantSameState(p, bodies)
+		if _, err := p.sendMail("behind the snapshot", "jansen"); err != nil {
+			t.Fatal(err)
+		}
+		want, err := p.node.logs.LastIndex()
+		if err != nil {
+			t.Fatal(err)
+		}
+		// the follower must append entries, not just install snapshots
+		for start, next := time.Now(), time.Second; ; time.Sleep(5 * time.Millisecond) {
+			if time.Since(start) > next { // a late snapshot may have included that message
+				next += time.Second
+				if _, err := p.sendMail("and another one", "jansen"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got, err := f.node.logs.LastIndex(); err != nil || got >= want {
+				break
+			} else if time.Since(start) > 5*time.Minute {
+				t.Fatalf("the follower's log ends at %d, and that of n1 at %d", got, want)
+			}
+		}
+		more := p.addRandomMail(rand.New(rand.NewPCG(7, 8)), 30)
+		f.wantSameState(p, more)
+		f.crash(1)
+		f.join(p)
+		f.wantSameState(p, more)
+		f.node.Close()
+		f.verify()
+	})
 }
 
 // The follower's disk is temporarily too full to install a snapshot. The follower keeps its old state until a retry
 // succeeds.
 func TestFailedSnapshotInstallIsRetried(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPair(t)
-	defer func() { p.node.Close() }()
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 30)
-	for p.firstIndex() == 1 {
-		p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 12)
-		p.truncateLog()
-	}
-	f := p.newFollower("n2")
-	f.node.Close()
-	disk := &noTablesFS{FS: host.MemFS(f.disk)}
-	disk.failures.Store(2)
-	f.fs = disk
-	f.join(p)
-	p.addNonvoter("n2")
-	f.wantSameState(p, bodies)
-	if left := disk.failures.Load(); left > 0 {
-		t.Errorf("the disk was to be full %d times more", left)
-	}
-	f.node.Close()
-	f.verify()
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 30)
+		for p.firstIndex() == 1 {
+			p.addSmallMail(12)
+			p.truncateLog()
+		}
+		f := p.newFollower("n2")
+		f.node.Close()
+		disk := &noTablesFS{FS: host.MemFS(f.disk)}
+		disk.failures.Store(2)
+		f.fs = disk
+		f.join(p)
+		p.addNonvoter("n2")
+		f.wantSameState(p, bodies)
+		if left := disk.failures.Load(); left > 0 {
+			t.Errorf("the disk was to be full %d times more", left)
+		}
+		f.node.Close()
+		f.verify()
+	})
 }
 
 // noTablesFS fails the creation of snapshot table files with ENOSPC a set number of times.
@@ -505,5 +539,6 @@ func (f *noTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 // offlineOptions returns a host and options for offline access to a data directory.
 func offlineOptions(disk vfs.FS, dir, node string) (host.Host, Options) {
 	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
-	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), SegmentBytes: 16 << 10, LogBytes: 16 << 10}
+	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler),
+		SegmentBytes: 16 << 10, LogBytes: 16 << 10, CacheBytes: testCacheBytes, MemTableBytes: testMemTableBytes}
 }

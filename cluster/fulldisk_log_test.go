@@ -81,6 +81,7 @@ func (f *noSpaceFile) Write(p []byte) (int, error) {
 
 // The last write to a segment exceeds its preallocated size.
 func TestLogWaitsForFreeSpace(t *testing.T) {
+	t.Parallel()
 	for _, preallocErr := range []error{nil, syscall.EOPNOTSUPP} {
 		fx := newFixture(t)
 		disk := &noSpaceFS{preallocErr: preallocErr, maxRefusals: 3}
@@ -111,6 +112,7 @@ func TestLogWaitsForFreeSpace(t *testing.T) {
 
 // Stopping a node whose log is waiting for disk space must not be reported as a log failure.
 func TestNodeWaitingForFreeSpaceCanBeStopped(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	disk := &noSpaceFS{}
 	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS, o.SegmentBytes = h.FS, disk, 256<<10 })

@@ -31,6 +31,7 @@ func (f *fullFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 
 // On a full disk the node neither stops nor retries in a busy loop.
 func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &fullFS{}
@@ -67,6 +68,7 @@ func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
 
 // Close must not wait indefinitely for free space.
 func TestNodeCanBeClosedOnFullDisk(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &fullFS{}

@@ -16,6 +16,7 @@ import (
 
 // A node initializes a cluster, creates a token and admits a member with it. All of this survives a power cut.
 func TestMembershipSurvivesCrash(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	random := rand.NewChaCha8([32]byte{3})
 	ca, err := pki.NewAuthority(random, fx.node.Identity().Cluster, time.Now())

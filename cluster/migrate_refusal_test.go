@@ -15,6 +15,7 @@ import (
 )
 
 func TestDowngradesNameTheNewerDataThatTheyRefuse(t *testing.T) {
+	t.Parallel()
 	notes := record.OfCluster("test/", "<id>", "test notes", record.LastDowngradable+1, record.Reported, record.Refused)
 	defer func(old record.Kinds) { machine.RecordKinds = old }(machine.RecordKinds)
 	machine.RecordKinds = slices.Concat(machine.RecordKinds, record.Kinds{notes})

@@ -131,6 +131,7 @@ func (fx *fixture) wantNoLegacyKeys() {
 }
 
 func TestLegacyDirectoryOpensIntact(t *testing.T) {
+	t.Parallel()
 	fx := &fixture{t: t, disk: legacyDisk(t)}
 	fx.wantVerified()
 	fx.start(false)
@@ -157,34 +158,37 @@ func TestLegacyDirectoryOpensIntact(t *testing.T) {
 // The migration of node-local records can be interrupted after any step.
 func TestPowerCutDuringMigrationLosesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
-	for steps := range 12 {
-		fx := &fixture{t: t, disk: legacyDisk(t)}
-		h, o := offlineOptions(fx.disk, "/data", "n1")
-		db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for range steps {
-			tx := db.Begin()
-			if _, err := spool.MigrateLocal(tx, db, 3); err != nil {
+	simulate(t, func(t *testing.T) {
+		for steps := range 12 {
+			fx := &fixture{t: t, disk: legacyDisk(t)}
+			h, o := offlineOptions(fx.disk, "/data", "n1")
+			db, err := datadir.OpenState(h.FS, o.Dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
+			if err != nil {
 				t.Fatal(err)
 			}
-			if err := tx.Commit(); err != nil {
+			for range steps {
+				tx := db.Begin()
+				if _, err := spool.MigrateLocal(tx, db, 3); err != nil {
+					t.Fatal(err)
+				}
+				if err := tx.Commit(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := errors.Join(db.Flush(), db.Close()); err != nil {
 				t.Fatal(err)
 			}
+			fx.wantVerified()
+			fx.start(false)
+			fx.wantLegacyContents()
+			fx.wantNoLegacyKeys()
+			fx.node.Close()
 		}
-		if err := errors.Join(db.Flush(), db.Close()); err != nil {
-			t.Fatal(err)
-		}
-		fx.wantVerified()
-		fx.start(false)
-		fx.wantLegacyContents()
-		fx.wantNoLegacyKeys()
-		fx.node.Close()
-	}
+	})
 }
 
 func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
+	t.Parallel()
 	fx := restoreFixture(t, crashfs.New(), readGzip(t, "backup.gz"))
 	fx.wantLegacyContents()
 	again, _ := fx.backup()
@@ -197,6 +201,7 @@ func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
 // DowngradeDir moves the node-local records back to their legacy keys. After an interrupted downgrade, this build
 // still starts with all mail.
 func TestDowngradeDir(t *testing.T) {
+	t.Parallel()
 	for _, interrupted := range []bool{false, true} {
 		fx := &fixture{t: t, disk: legacyDisk(t)}
 		fx.start(false)
@@ -246,6 +251,7 @@ func TestDowngradeDir(t *testing.T) {
 // data4.tar.gz is from a build without the filter. It has five messages for two customers. One message was removed,
 // and one was bounced and still has a pending DSN.
 func TestPreFilterDirectoryOpensIntact(t *testing.T) {
+	t.Parallel()
 	fx := &fixture{t: t, disk: diskFromArchive(t, "data4.tar.gz")}
 	fx.wantVerified()
 	fx.start(false)
@@ -287,6 +293,7 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 }
 
 func TestDowngradeDiscardsPrefetchedChunks(t *testing.T) {
+	t.Parallel()
 	fx := &fixture{t: t, disk: legacyDisk(t)}
 	fx.start(false)
 	_, err := fx.node.Downgrade(t.Context(), "test")

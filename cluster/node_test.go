@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +22,12 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/crashfs"
+)
+
+// The sizes of a test node's caches. The defaults take long to allocate.
+const (
+	testCacheBytes    = 1 << 20
+	testMemTableBytes = 1 << 20
 )
 
 // fixture is a node on an in-memory disk that can lose unsynced data.
@@ -43,12 +49,31 @@ func (fx *fixture) options(init bool) (host.Host, Options) {
 	fx.fatal = fail
 	h := host.Host{FS: host.MemFS(fx.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
-		Log: slog.New(slog.DiscardHandler), OnFatal: func(err error) { fail <- err }}
+		CacheBytes: testCacheBytes, MemTableBytes: testMemTableBytes,
+		ApplyTimeout: time.Minute, // generous for a busy machine
+		Log:          slog.New(slog.DiscardHandler), OnFatal: func(err error) { fail <- err }}
+}
+
+// openNode opens a node that is closed at the end of the test.
+func (fx *fixture) openNode(h host.Host, o Options) (*Node, error) {
+	n, err := Open(h, o)
+	if err != nil {
+		return nil, err
+	}
+	var running atomic.Pointer[Node] // cleared by Close, so that a test with many restarts can reuse the memory
+	running.Store(n)
+	context.AfterFunc(n.ctx, func() { running.Store(nil) })
+	fx.t.Cleanup(func() {
+		if n := running.Load(); n != nil {
+			n.Close()
+		}
+	})
+	return n, nil
 }
 
 func (fx *fixture) start(init bool) {
 	fx.t.Helper()
-	n, err := Open(fx.options(init))
+	n, err := fx.openNode(fx.options(init))
 	if err != nil {
 		fx.t.Fatal(err)
 	}
@@ -96,66 +121,69 @@ func (fx *fixture) readBody(queue spool.QueueName, id mail.ID) string {
 	if err != nil {
 		fx.t.Fatal(err)
 	}
-	b, err := io.ReadAll(r)
-	if err != nil {
+	b := bytes.NewBuffer(make([]byte, 0, m.Size+bytes.MinRead))
+	if _, err := b.ReadFrom(r); err != nil {
 		fx.t.Fatal(err)
 	}
-	return string(b)
+	return b.String()
 }
 
 func TestAcknowledgedMailSurvivesPowerCuts(t *testing.T) {
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<30)
-	type sent struct {
-		id   mail.ID
-		body string
-	}
-	var acked []sent
-	rng := rand.New(rand.NewPCG(3, 4))
-	for cut := range uint64(6) {
-		var mu sync.Mutex
-		var wg sync.WaitGroup
-		for i := range 20 {
-			size := 1 + rng.IntN(9000)
-			if i == 0 {
-				size = spool.ChunkBytes*2 + rng.IntN(1000) // large enough to be staged
-			}
-			body := fmt.Sprintf("%d/%d %s", cut, i, bytes.Repeat([]byte{byte('a' + i)}, size))
-			wg.Go(func() {
-				got, err := fx.sendMail(body, "jansen")
-				if err != nil {
-					t.Error(err)
-					return
+	simulate(t, func(t *testing.T) {
+		fx := newFixture(t)
+		fx.addAccount("jansen", 1<<30)
+		type sent struct {
+			id   mail.ID
+			body string
+		}
+		var acked []sent
+		rng := rand.New(rand.NewPCG(3, 4))
+		for cut := range uint64(6) {
+			var mu sync.Mutex
+			var wg sync.WaitGroup
+			for i := range 20 {
+				size := 1 + rng.IntN(9000)
+				if i == 0 {
+					size = spool.ChunkBytes*2 + rng.IntN(1000) // large enough to be staged
 				}
-				mu.Lock()
-				defer mu.Unlock()
-				acked = append(acked, sent{got.ID, body})
-			})
-		}
-		wg.Wait()
-		if cut == 2 {
-			fx.node.takeSnapshot()
-		}
-		fx.crash(cut)
-		fx.start(false)
-		for _, s := range acked {
-			if fx.readBody("account/jansen", s.id) != s.body {
-				t.Fatalf("after cut %d: the body of %s has changed", cut, s.id)
+				body := fmt.Sprintf("%d/%d %s", cut, i, bytes.Repeat([]byte{byte('a' + i)}, size))
+				wg.Go(func() {
+					got, err := fx.sendMail(body, "jansen")
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					mu.Lock()
+					defer mu.Unlock()
+					acked = append(acked, sent{got.ID, body})
+				})
+			}
+			wg.Wait()
+			if cut == 2 {
+				fx.node.takeSnapshot()
+			}
+			fx.crash(cut)
+			fx.start(false)
+			for _, s := range acked {
+				if fx.readBody("account/jansen", s.id) != s.body {
+					t.Fatalf("after cut %d: the body of %s has changed", cut, s.id)
+				}
 			}
 		}
-	}
-	var bytesHeld int64
-	for _, s := range acked {
-		bytesHeld += int64(len(s.body))
-	}
-	u, err := fx.node.Quota().Usage("jansen")
-	if err != nil || u.Bytes != bytesHeld || u.Messages != int64(len(acked)) {
-		t.Errorf("usage %+v, %v; want %d bytes in %d messages", u, err, bytesHeld, len(acked))
-	}
-	fx.node.Close()
+		var bytesHeld int64
+		for _, s := range acked {
+			bytesHeld += int64(len(s.body))
+		}
+		u, err := fx.node.Quota().Usage("jansen")
+		if err != nil || u.Bytes != bytesHeld || u.Messages != int64(len(acked)) {
+			t.Errorf("usage %+v, %v; want %d bytes in %d messages", u, err, bytesHeld, len(acked))
+		}
+		fx.node.Close()
+	})
 }
 
 func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	if _, err := fx.sendMail("x", "nobody"); err != nil {
 		t.Fatal(err)
@@ -197,6 +225,7 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 }
 
 func TestQuotaIsExactHoweverManySend(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 10_000)
@@ -225,6 +254,7 @@ func TestQuotaIsExactHoweverManySend(t *testing.T) {
 }
 
 func TestAFailingDiskStopsTheNodeAndAcknowledgesNothing(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	fx.node.Close()

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,11 +20,20 @@ import (
 	"bsmtpd/spool"
 )
 
-// slowFS blocks syncs of log segments while it is stalled.
+// slowFS blocks syncs of log segments while it is stalled. In simulated time, a test must neither fill a segment of
+// a slow or stalled disk nor close a stalled node, because both wait for the log's mutex.
 type slowFS struct {
 	host.FS
-	mu   sync.Mutex // guards gate
-	gate chan struct{}
+	mu       sync.Mutex // guards the fields below
+	gate     chan struct{}
+	syncTime time.Duration
+}
+
+// setSyncTime sets how long each sync takes.
+func (s *slowFS) setSyncTime(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.syncTime = d
 }
 
 // stall blocks syncs until release is called.
@@ -55,8 +65,9 @@ type slowFile struct {
 
 func (f *slowFile) SyncData() error {
 	f.fs.mu.Lock()
-	c := f.fs.gate
+	c, syncTime := f.fs.gate, f.fs.syncTime
 	f.fs.mu.Unlock()
+	time.Sleep(syncTime)
 	if c != nil {
 		<-c
 	}
@@ -69,7 +80,7 @@ func (fx *fixture) restartWith(change func(*host.Host, *Options)) {
 	fx.node.Close()
 	h, o := fx.options(false)
 	change(&h, &o)
-	n, err := Open(h, o)
+	n, err := fx.openNode(h, o)
 	if err != nil {
 		fx.t.Fatal(err)
 	}
@@ -81,29 +92,31 @@ func (fx *fixture) restartWith(change func(*host.Host, *Options)) {
 
 func TestAProposalThatWaitsTooLongIsUnavailable(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	fx := newFixture(t)
-	fx.addAccount("jansen", 1<<20)
-	disk := &slowFS{}
-	fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 3 * time.Second })
-	release := disk.stall()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	if _, err := fx.node.Claim(ctx, spool.Claim{Queue: "account/jansen"}); mail.KindOf(err) != mail.Unavailable || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the caller's time is over: %v, want unavailable", err)
-	}
-	if _, err := fx.sendMail("perhaps", "jansen"); mail.KindOf(err) != mail.Unavailable {
-		t.Errorf("the node's time is over: %v, want unavailable", err)
-	}
-	release()
-	if _, err := fx.sendMail("surely", "jansen"); err != nil {
-		t.Errorf("the disk is back: %v", err)
-	}
-	if u, _ := fx.node.Quota().Usage("jansen"); u.Messages != 1 && u.Messages != 2 {
-		t.Errorf("%d messages are kept; one is sure, one is open", u.Messages)
-	}
-	if err := fx.node.Close(); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		fx := newFixture(t)
+		fx.addAccount("jansen", 1<<20)
+		disk := &slowFS{}
+		fx.restartWith(func(h *host.Host, o *Options) { disk.FS, h.FS = h.FS, disk; o.ApplyTimeout = 3 * time.Second })
+		release := disk.stall()
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		if _, err := fx.node.Claim(ctx, spool.Claim{Queue: "account/jansen"}); mail.KindOf(err) != mail.Unavailable || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the caller's time is over: %v, want unavailable", err)
+		}
+		if _, err := fx.sendMail("perhaps", "jansen"); mail.KindOf(err) != mail.Unavailable {
+			t.Errorf("the node's time is over: %v, want unavailable", err)
+		}
+		release()
+		if _, err := fx.sendMail("surely", "jansen"); err != nil {
+			t.Errorf("the disk is back: %v", err)
+		}
+		if u, _ := fx.node.Quota().Usage("jansen"); u.Messages != 1 && u.Messages != 2 {
+			t.Errorf("%d messages are kept; one is sure, one is open", u.Messages)
+		}
+		if err := fx.node.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // queueBehindStalledWrite calls send, which proposes a command in another goroutine, 1+queued times. It returns when
@@ -124,6 +137,7 @@ func (fx *fixture) queueBehindStalledWrite(queued int, send func()) {
 }
 
 func TestWaitingProposalsShareNextBatch(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &slowFS{}
@@ -187,6 +201,7 @@ func TestCloseFailsPendingProposals(t *testing.T) {
 }
 
 func TestStateIsReadableWhenEffectArrives(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	var mu sync.Mutex
@@ -223,6 +238,7 @@ func TestStateIsReadableWhenEffectArrives(t *testing.T) {
 
 // Every command in the log must be decodable, because it would be replayed at every start.
 func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	act := spool.Act{Action: spool.ActRetry, By: "op"}
@@ -246,6 +262,7 @@ func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
 
 // The audit log must show the filter that selected the messages, not just their number.
 func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	if _, err := fx.sendMail("x", "jansen"); err != nil {
@@ -271,6 +288,7 @@ func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
 
 // A remote server's reply text can be in any encoding.
 func TestLatin1ReplyTextDoesNotStopNode(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	if _, err := fx.sendMail("x", "jansen"); err != nil {

@@ -21,23 +21,25 @@ import (
 // After a crash the member records may exist only in the log. Members at an older protocol version would stop at an
 // entry that is proposed with this build's version before the log is replayed.
 func TestANodeWithoutMemberRecordsAssumesOlderPeers(t *testing.T) {
-	tc := newTestCluster(t, 2, nil)
-	tc.waitConverged()
-	leader, follower := tc.leader(), tc.followers()[0]
-	tc.kill(follower)
-	tc.kill(leader)
-	n := tc.boot(leader)                       // it has no quorum, so it applies nothing
-	err := n.writeLocal(func(tx kv.Tx) error { // in case the state was flushed
-		return errors.Join(tx.Delete([]byte(membership.Prefix+"m/"+leader.name)), tx.Delete([]byte(membership.Prefix+"m/"+follower.name)))
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 2, nil)
+		tc.waitConverged()
+		leader, follower := tc.leader(), tc.followers()[0]
+		tc.kill(follower)
+		tc.kill(leader)
+		n := tc.boot(leader)                       // it has no quorum, so it applies nothing
+		err := n.writeLocal(func(tx kv.Tx) error { // in case the state was flushed
+			return errors.Join(tx.Delete([]byte(membership.Prefix+"m/"+leader.name)), tx.Delete([]byte(membership.Prefix+"m/"+follower.name)))
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
+		active, err := machine.ActiveProtocol(n.db)
+		if protocol, _ := n.CommonProtocol(); err != nil || protocol != 1 || n.entryProtocol() > max(active, 1) {
+			t.Errorf("commands of version %d are proposed in entries of version %d; active: %d, %v", protocol, n.entryProtocol(), active, err)
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	n.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
-	active, err := machine.ActiveProtocol(n.db)
-	if protocol, _ := n.CommonProtocol(); err != nil || protocol != 1 || n.entryProtocol() > max(active, 1) {
-		t.Errorf("commands of version %d are proposed in entries of version %d; active: %d, %v", protocol, n.entryProtocol(), active, err)
-	}
 }
 
 // addMemberRecord makes n believe in a member n9 with the given protocol version.
@@ -60,125 +62,134 @@ func storeOutbound(t *testing.T, n *Node, source intake.Source, size int) (spool
 }
 
 func TestMailFlowsWhileAMemberRunsThePreviousRelease(t *testing.T) {
-	tc := newTestCluster(t, 1, nil)
-	l := tc.leader()
-	tc.waitInitialized(l)
-	addMemberRecord(t, l.Node, machine.PreviousProtocol)
-	out, err := storeOutbound(t, l.Node, intake.Client, 100)
-	if err != nil || len(l.Warnings()) > 0 {
-		t.Fatal(err, l.Warnings())
-	}
-	if stored, ok, err := l.Spool().Message("out/x.example", out.ID); !ok || !strings.Contains(stored.PrependHeaders, out.ID.String()) {
-		t.Errorf("stored %+v, %v", stored, err)
-	}
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, nil)
+		l := tc.leader()
+		tc.waitInitialized(l)
+		addMemberRecord(t, l.Node, machine.PreviousProtocol)
+		out, err := storeOutbound(t, l.Node, intake.Client, 100)
+		if err != nil || len(l.Warnings()) > 0 {
+			t.Fatal(err, l.Warnings())
+		}
+		if stored, ok, err := l.Spool().Message("out/x.example", out.ID); !ok || !strings.Contains(stored.PrependHeaders, out.ID.String()) {
+			t.Errorf("stored %+v, %v", stored, err)
+		}
+	})
 }
 
 func TestAnOlderMemberDefersNewMailButNotDelivery(t *testing.T) {
-	tc := newTestCluster(t, 1, nil)
-	l, ctx := tc.leader(), t.Context()
-	tc.waitInitialized(l)
-	for _, protocol := range []int{1, 13, machine.PreviousProtocol - 1} {
-		addMemberRecord(t, l.Node, machine.ProtocolVersion)
-		queued, err := storeOutbound(t, l.Node, intake.Client, 100)
-		if err != nil {
-			t.Fatal(err)
-		}
-		addMemberRecord(t, l.Node, protocol)
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 1, nil)
+		l, ctx := tc.leader(), t.Context()
+		tc.waitInitialized(l)
+		for _, protocol := range []int{1, 13, machine.PreviousProtocol - 1} {
+			addMemberRecord(t, l.Node, machine.ProtocolVersion)
+			queued, err := storeOutbound(t, l.Node, intake.Client, 100)
+			if err != nil {
+				t.Fatal(err)
+			}
+			addMemberRecord(t, l.Node, protocol)
 
-		for _, source := range []intake.Source{intake.Client, intake.Notice, intake.Report, intake.Rerouted, intake.Recovered} {
-			for _, size := range []int{100, spool.ChunkBytes + 1} {
-				if _, err := storeOutbound(t, l.Node, source, size); mail.KindOf(err) != mail.Unavailable {
-					t.Errorf("version %d, source %d, %d bytes: %v", protocol, source, size, err)
+			for _, source := range []intake.Source{intake.Client, intake.Notice, intake.Report, intake.Rerouted, intake.Recovered} {
+				for _, size := range []int{100, spool.ChunkBytes + 1} {
+					if _, err := storeOutbound(t, l.Node, source, size); mail.KindOf(err) != mail.Unavailable {
+						t.Errorf("version %d, source %d, %d bytes: %v", protocol, source, size, err)
+					}
 				}
 			}
-		}
-		if got, want := strings.Join(l.Warnings().Texts(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
-			t.Errorf("the warnings lack %q: %s", want, got)
-		}
+			if got, want := strings.Join(l.Warnings().Texts(), "\n"), fmt.Sprintf("n9 (version %d); upgrade and restart", protocol); !strings.Contains(got, want) {
+				t.Errorf("the warnings lack %q: %s", want, got)
+			}
 
-		claim, err := l.Claim(ctx, spool.Claim{Queue: "out/x.example", Node: l.name, TTL: time.Minute, Cause: spool.CauseOperator})
-		if err != nil || claim.Denial != spool.Granted {
-			t.Fatalf("version %d: %+v, %v", protocol, claim, err)
+			claim, err := l.Claim(ctx, spool.Claim{Queue: "out/x.example", Node: l.name, TTL: time.Minute, Cause: spool.CauseOperator})
+			if err != nil || claim.Denial != spool.Granted {
+				t.Fatalf("version %d: %+v, %v", protocol, claim, err)
+			}
+			sent := []spool.Result{{ID: queued.ID, To: []spool.RecipientResult{{Address: "a@x.example", Status: spool.Sent}}}}
+			if _, err := l.Finish(ctx, spool.Finish{Queue: "out/x.example", Session: claim.Session, Results: sent, PrevAttempt: 1}); err != nil {
+				t.Fatalf("version %d: %v", protocol, err)
+			}
+			if q, _, err := l.Spool().Queue("out/x.example"); err != nil || q.Messages != 0 {
+				t.Errorf("version %d: %d messages are queued: %v", protocol, q.Messages, err)
+			}
 		}
-		sent := []spool.Result{{ID: queued.ID, To: []spool.RecipientResult{{Address: "a@x.example", Status: spool.Sent}}}}
-		if _, err := l.Finish(ctx, spool.Finish{Queue: "out/x.example", Session: claim.Session, Results: sent, PrevAttempt: 1}); err != nil {
-			t.Fatalf("version %d: %v", protocol, err)
+		addMemberRecord(t, l.Node, 12)
+		_, err := command.Propose(ctx, l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
+		if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+			t.Error(err)
 		}
-		if q, _, err := l.Spool().Queue("out/x.example"); err != nil || q.Messages != 0 {
-			t.Errorf("version %d: %d messages are queued: %v", protocol, q.Messages, err)
-		}
-	}
-	addMemberRecord(t, l.Node, 12)
-	_, err := command.Propose(ctx, l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
-	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
-		t.Error(err)
-	}
+	})
 }
 
 // The record of a sole member has the version of the build that ran before. The node must update it before it is ready,
 // even if it no longer has a cluster port.
 func TestAnUpgradedSoleMemberAcceptsMailWhenReady(t *testing.T) {
+	t.Parallel()
 	for name, withPort := range map[string]bool{"with a cluster port": true, "without": false} {
 		t.Run(name, func(t *testing.T) {
-			tc := newTestCluster(t, 1, nil)
-			l := tc.leader()
-			tc.waitInitialized(l)
-			if _, err := l.Downgrade(t.Context(), "op"); err != nil {
-				t.Fatal(err)
-			}
-			if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings().Texts(), "\n"), "spool downgrade") {
-				t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
-			}
-			tc.eventually("the metric shows the deferral", func() error {
-				families, err := l.opts.Registry.Gatherer().Gather()
-				for _, f := range families {
-					if f.GetName() == "bsmtpd_cluster_members_too_old" && f.GetMetric()[0].GetGauge().GetValue() == 1 {
-						return nil
-					}
+			simulate(t, func(t *testing.T) {
+				tc := newTestCluster(t, 1, nil)
+				l := tc.leader()
+				tc.waitInitialized(l)
+				if _, err := l.Downgrade(t.Context(), "op"); err != nil {
+					t.Fatal(err)
 				}
-				return fmt.Errorf("it is not set: %v", err)
+				if err := l.CheckIntake(); err == nil || !strings.Contains(strings.Join(l.Warnings().Texts(), "\n"), "spool downgrade") {
+					t.Fatalf("after the downgrade: %v, %q", err, l.Warnings())
+				}
+				tc.eventually("the metric shows the deferral", func() error {
+					families, err := l.opts.Registry.Gatherer().Gather()
+					for _, f := range families {
+						if f.GetName() == "bsmtpd_cluster_members_too_old" && f.GetMetric()[0].GetGauge().GetValue() == 1 {
+							return nil
+						}
+					}
+					return fmt.Errorf("it is not set: %v", err)
+				})
+				tc.kill(l)
+				if !withPort {
+					l.address = ""
+				}
+				n := tc.boot(l)
+				if err := n.WaitReady(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := storeOutbound(t, n.Node, intake.Client, 100); err != nil {
+					t.Error(err)
+				}
 			})
-			tc.kill(l)
-			if !withPort {
-				l.address = ""
-			}
-			n := tc.boot(l)
-			if err := n.WaitReady(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := storeOutbound(t, n.Node, intake.Client, 100); err != nil {
-				t.Error(err)
-			}
 		})
 	}
 }
 
 // A node that missed a downgrade sees its own version in its outdated record. Its start must still cancel the downgrade.
 func TestAStartCancelsADowngradeThatTheNodeHasNotAppliedYet(t *testing.T) {
-	tc := newTestCluster(t, 3, nil)
-	tc.waitConverged()
-	l, late := tc.leader(), tc.followers()[0]
-	tc.eventually("the records are flushed", func() error {
-		if m, ok := late.view.Load().byName[late.name]; !ok || m.Protocol != machine.ProtocolVersion {
-			return errors.New("no record yet")
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 3, nil)
+		tc.waitConverged()
+		l, late := tc.leader(), tc.followers()[0]
+		tc.eventually("the records are flushed", func() error {
+			if m, ok := late.view.Load().byName[late.name]; !ok || m.Protocol != machine.ProtocolVersion {
+				return errors.New("no record yet")
+			}
+			return late.db.Flush()
+		})
+		tc.kill(late)
+		n := tc.boot(late)
+		if err := n.publishSelf(t.Context()); err != nil { // as reconcileLoop does before the node is ready
+			t.Fatal(err)
 		}
-		return late.db.Flush()
-	})
-	tc.kill(late)
-	n := tc.boot(late)
-	if err := n.publishSelf(t.Context()); err != nil { // as reconcileLoop does before the node is ready
-		t.Fatal(err)
-	}
-	if _, err := propose[machine.DowngradeResult](t.Context(), &l.proposer, machine.Downgrade{Limit: 1}); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.WaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	tc.eventually("the node has published its version", func() error {
-		if m := n.view.Load().byName[n.name]; m.Protocol != machine.ProtocolVersion {
-			return fmt.Errorf("its record has version %d", m.Protocol)
+		if _, err := propose[machine.DowngradeResult](t.Context(), &l.proposer, machine.Downgrade{Limit: 1}); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		if err := n.WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		tc.eventually("the node has published its version", func() error {
+			if m := n.view.Load().byName[n.name]; m.Protocol != machine.ProtocolVersion {
+				return fmt.Errorf("its record has version %d", m.Protocol)
+			}
+			return nil
+		})
 	})
 }

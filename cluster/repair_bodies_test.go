@@ -102,76 +102,80 @@ func (s *storedMail) copyOutAll(tn *testNode) {
 }
 
 func TestDamagedBodiesAreRepairedWithoutARestart(t *testing.T) {
-	s := newStoredMail(t, 3)
-	victim := s.followers()[0]
+	simulate(t, func(t *testing.T) {
+		s := newStoredMail(t, 3)
+		victim := s.followers()[0]
 
-	// In the log. The reader finds one of three damaged messages, and at least one other is in the same segment.
-	victim.Close()
-	damageInLog(t, victim.disk, s.texts[100])
-	damageInLog(t, victim.disk, s.texts[101])
-	damageInLog(t, victim.disk, s.texts[99])
-	s.start(victim)
-	s.wantUnreadable(victim, 100)
-	s.eventually("the neighbor is repaired", func() error {
-		if chunks, _ := victim.bodyRepair.Repaired(); chunks < 2 {
-			return io.ErrNoProgress
+		// In the log. The reader finds one of three damaged messages, and at least one other is in the same segment.
+		victim.Close()
+		damageInLog(t, victim.disk, s.texts[100])
+		damageInLog(t, victim.disk, s.texts[101])
+		damageInLog(t, victim.disk, s.texts[99])
+		s.start(victim)
+		s.wantUnreadable(victim, 100)
+		s.eventually("the neighbor is repaired", func() error {
+			if chunks, _ := victim.bodyRepair.Repaired(); chunks < 2 {
+				return io.ErrNoProgress
+			}
+			return nil
+		})
+		s.eventually("a neighbor in another segment is repaired", func() error { return errors.Join(s.read(victim, 99), s.read(victim, 101)) })
+		s.wantRepaired(victim, 2)
+		s.waitWarning(victim, "was repaired from other members (chunks: 3), but check the disk")
+
+		// Retained segments are missing at a start.
+		s.truncate(victim, 30)
+		victim.Close()
+		if err := victim.disk.RemoveAll("/data/" + datadir.RetainedDir); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		s.start(victim)
+		s.wantRepaired(victim, 30)
+
+		// In blob files. A repair covers those of the table in which the damage was found, so there must be only one table.
+		s.copyOutAll(victim)
+		from, to := body.ChunkKeyRange()
+		if err := victim.db.Compact(t.Context(), from, to); err != nil {
+			t.Fatal(err)
+		}
+		victim.Close()
+		for name, data := range allFiles(victim.disk, "/data/state") {
+			if strings.HasSuffix(name, kv.BlobSuffix) {
+				flipBit(t, victim.disk, name, int64(len(data)/10*9)) // in a small block, which pebble examines quickly
+			}
+		}
+		s.start(victim)
+		if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
+			t.Fatalf("reading the bodies: %v", err)
+		}
+		s.wantRepaired(victim, 0)
+		s.crash(victim, 1)
+		s.start(victim)
+		s.waitConverged()
+		if w := victim.DamageWarning(); strings.Contains(w, ".blob") {
+			t.Errorf("the repair has not survived a crash: %s", w)
+		}
 	})
-	s.eventually("a neighbor in another segment is repaired", func() error { return errors.Join(s.read(victim, 99), s.read(victim, 101)) })
-	s.wantRepaired(victim, 2)
-	s.waitWarning(victim, "was repaired from other members (chunks: 3), but check the disk")
-
-	// Retained segments are missing at a start.
-	s.truncate(victim, 30)
-	victim.Close()
-	if err := victim.disk.RemoveAll("/data/" + datadir.RetainedDir); err != nil {
-		t.Fatal(err)
-	}
-	s.start(victim)
-	s.wantRepaired(victim, 30)
-
-	// In blob files. A repair covers those of the table in which the damage was found, so there must be only one table.
-	s.copyOutAll(victim)
-	from, to := body.ChunkKeyRange()
-	if err := victim.db.Compact(t.Context(), from, to); err != nil {
-		t.Fatal(err)
-	}
-	victim.Close()
-	for name, data := range allFiles(victim.disk, "/data/state") {
-		if strings.HasSuffix(name, kv.BlobSuffix) {
-			flipBit(t, victim.disk, name, int64(len(data)/10*9)) // in a small block, which pebble examines quickly
-		}
-	}
-	s.start(victim)
-	if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
-		t.Fatalf("reading the bodies: %v", err)
-	}
-	s.wantRepaired(victim, 0)
-	s.crash(victim, 1)
-	s.start(victim)
-	s.waitConverged()
-	if w := victim.DamageWarning(); strings.Contains(w, ".blob") {
-		t.Errorf("the repair has not survived a crash: %s", w)
-	}
 }
 
 func TestABodyThatIsLostInATruncationIsFetchedWhenAPeerReturns(t *testing.T) {
-	s := newStoredMail(t, 2)
-	victim, peer := s.leader(), s.followers()[0]
-	victim.Close()
-	peer.Close()
-	damageInLog(t, victim.disk, s.texts[1][body.ChunkBytes:])
-	victim = s.boot(victim)
-	s.copyOutAll(victim)
-	s.truncate(victim, 30)
-	s.waitWarning(victim, "message data is unreadable on this node (chunks: 1), and no other member has supplied it ("+peer.name)
+	simulate(t, func(t *testing.T) {
+		s := newStoredMail(t, 2)
+		victim, peer := s.leader(), s.followers()[0]
+		victim.Close()
+		peer.Close()
+		damageInLog(t, victim.disk, s.texts[1][body.ChunkBytes:])
+		victim = s.boot(victim)
+		s.copyOutAll(victim)
+		s.truncate(victim, 30)
+		s.waitWarning(victim, "message data is unreadable on this node (chunks: 1), and no other member has supplied it ("+peer.name)
 
-	s.kill(victim)
-	s.boot(peer)
-	victim = s.boot(victim)
-	s.wantRepaired(victim, 0)
-	if w := victim.bodyRepair.Warning(); w != "" {
-		t.Errorf("the node warns: %s", w)
-	}
+		s.kill(victim)
+		s.boot(peer)
+		victim = s.boot(victim)
+		s.wantRepaired(victim, 0)
+		if w := victim.bodyRepair.Warning(); w != "" {
+			t.Errorf("the node warns: %s", w)
+		}
+	})
 }

@@ -15,69 +15,71 @@ import (
 // Together they are a majority, but must not elect a leader, because that would discard the mail that the third
 // node still has.
 func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
-	tc := newTestCluster(t, 3, nil)
-	a := tc.leader()
-	tc.addAccount(a, "jansen")
-	tc.waitConverged()
-	followers := tc.others(a)
-	b, f := followers[0], followers[1]
-	old := f.disk.CrashClone(vfs.CrashCloneCfg{})
-	tc.crash(b, 1)
-	for i := range 20 {
-		if _, err := a.sendMail(t.Context(), fmt.Sprint("letter ", i), "jansen"); err != nil {
+	simulate(t, func(t *testing.T) {
+		tc := newTestCluster(t, 3, nil)
+		a := tc.leader()
+		tc.addAccount(a, "jansen")
+		tc.waitConverged()
+		followers := tc.others(a)
+		b, f := followers[0], followers[1]
+		old := f.disk.CrashClone(vfs.CrashCloneCfg{})
+		tc.crash(b, 1)
+		for i := range 20 {
+			if _, err := a.sendMail(t.Context(), fmt.Sprint("letter ", i), "jansen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		tc.makeLeader(a) // only the leader records how much of the log f has
+		if err := a.Barrier(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-	}
-	tc.makeLeader(a) // only the leader records how much of the log f has
-	if err := a.Barrier(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	tc.crash(f, 2)
-	f.disk = old
+		tc.crash(f, 2)
+		f.disk = old
 
-	release := a.slow.stall() // it still answers RPCs, but sends no heartbeats
-	defer release()
-	go a.Barrier(t.Context())
-	for a.IsLeader() && !a.isDiskStalled() {
-		time.Sleep(10 * time.Millisecond)
-	}
-	for _, o := range []*testNode{b, f} {
-		fresh := &testNode{name: o.name, address: o.address, disk: o.disk}
-		h, opts := tc.options(fresh)
-		opts.rollbackTimeout = time.Minute
-		n, err := Open(h, opts)
-		if err != nil {
-			t.Fatal(err)
+		release := a.slow.stall() // it still answers RPCs, but sends no heartbeats
+		defer release()
+		go a.Barrier(t.Context())
+		for a.IsLeader() && !a.isDiskStalled() {
+			time.Sleep(10 * time.Millisecond)
 		}
-		fresh.Node, tc.nodes[o.name] = n, fresh
-	}
-	b, f = tc.nodes[b.name], tc.nodes[f.name]
-	tc.eventually("it knows that its data is old", func() error {
-		if warning, ongoing := f.RollbackWarning(); !ongoing || !strings.Contains(warning, "restarted with old data") {
-			return fmt.Errorf("%q", warning)
+		for _, o := range []*testNode{b, f} {
+			fresh := &testNode{name: o.name, address: o.address, disk: o.disk}
+			h, opts := tc.options(fresh)
+			opts.rollbackTimeout = time.Minute
+			n, err := tc.open(h, opts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			fresh.Node, tc.nodes[o.name] = n, fresh
 		}
-		return nil
-	})
-	if warning, _ := b.RollbackWarning(); warning != "" {
-		t.Errorf("an offline node was mistaken for a rolled-back node: %s", warning)
-	}
-	for range 100 {
-		if b.IsLeader() || f.IsLeader() {
-			t.Fatal("a node leads that lacks mail")
+		b, f = tc.nodes[b.name], tc.nodes[f.name]
+		tc.eventually("it knows that its data is old", func() error {
+			if warning, ongoing := f.RollbackWarning(); !ongoing || !strings.Contains(warning, "restarted with old data") {
+				return fmt.Errorf("%q", warning)
+			}
+			return nil
+		})
+		if warning, _ := b.RollbackWarning(); warning != "" {
+			t.Errorf("an offline node was mistaken for a rolled-back node: %s", warning)
 		}
-		time.Sleep(30 * time.Millisecond)
-	}
+		for range 100 {
+			if b.IsLeader() || f.IsLeader() {
+				t.Fatal("a node leads that lacks mail")
+			}
+			time.Sleep(30 * time.Millisecond)
+		}
 
-	release()
-	tc.waitConverged()
-	if m := f.countMessages(t, "account/jansen"); m != 20 {
-		t.Errorf("found %d of 20 messages", m)
-	}
-	tc.eventually("it says that it has all again", func() error {
-		if warning, ongoing := f.RollbackWarning(); ongoing || !strings.Contains(warning, "recovered the missing entries from its peers") {
-			return fmt.Errorf("%q", warning)
+		release()
+		tc.waitConverged()
+		if m := f.countMessages(t, "account/jansen"); m != 20 {
+			t.Errorf("found %d of 20 messages", m)
 		}
-		return nil
+		tc.eventually("it says that it has all again", func() error {
+			if warning, ongoing := f.RollbackWarning(); ongoing || !strings.Contains(warning, "recovered the missing entries from its peers") {
+				return fmt.Errorf("%q", warning)
+			}
+			return nil
+		})
 	})
 }
 

@@ -328,7 +328,7 @@ func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 		h, o := fx.options(false)
 		o.Keyring = keyring
 		var err error
-		fx.node, err = Open(h, o)
+		fx.node, err = fx.openNode(h, o)
 		fx.must(err)
 		fx.must(fx.node.WaitReady(t.Context()))
 	}

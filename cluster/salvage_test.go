@@ -193,13 +193,14 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 		})
 	}
 	files := filesOf(s.disk)
-	for _, name := range slices.Sorted(maps.Keys(files)) {
+	for number, name := range slices.Sorted(maps.Keys(files)) {
 		size, ext := len(strings.TrimRight(files[name], "\x00")), path.Ext(name)
 		flips := tier.Pick(2, 2, 12)
 		if ext == ".wal" && !strings.Contains(name, "shelf") {
 			flips = tier.Pick(1, 1, 4)
 		}
-		for i := 0; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i++ {
+		stride := min(flips, tier.Pick(2, 1, 1)) // with 2, the files alternate between an early and a late bit
+		for i := number % stride; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i += stride {
 			at := int64(size * (2*i + 1) / (2 * flips))
 			t.Run(fmt.Sprint(name, ":", at), func(t *testing.T) {
 				disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
@@ -252,6 +253,7 @@ func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
 }
 
 func TestAnInterruptedSalvageIsRefusedAndCanBeRepeated(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	sent, _ := fx.sendMail("kept", "jansen")

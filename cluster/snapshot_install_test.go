@@ -49,6 +49,7 @@ func (fx *fixture) snapshotFiles() string {
 
 // A corrupt, foreign or unsupported snapshot is rejected and leaves no files behind.
 func TestInvalidSnapshotIsRejected(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)
@@ -110,58 +111,61 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 // erase later acknowledged entries.
 func TestRedundantSnapshotKeepsLog(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPair(t)
-	defer func() { p.node.Close() }()
-	bodies := p.addRandomMail(rand.New(rand.NewPCG(1, 2)), 40)
-	f := p.newFollower("n2")
-	defer func() { f.node.Close() }()
-	p.addNonvoter("n2")
-	for range 8 { // so that the last entries are not configuration changes
-		if _, err := p.sendMail("x", "jansen"); err != nil {
+	simulate(t, func(t *testing.T) {
+		p := newPair(t)
+		defer func() { p.node.Close() }()
+		bodies := p.addRandomMail(rand.New(rand.NewPCG(1, 2)), 40)
+		f := p.newFollower("n2")
+		defer func() { f.node.Close() }()
+		p.addNonvoter("n2")
+		for range 8 { // so that the last entries are not configuration changes
+			if _, err := p.sendMail("x", "jansen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f.wantSameState(p, bodies)
+		last, err := f.node.logs.LastIndex()
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	f.wantSameState(p, bodies)
-	last, err := f.node.logs.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	firstIndex, index := f.firstIndex(), last-3
-	var l raft.Log
-	if err := f.node.logs.WAL.GetLog(index, &l); err != nil {
-		t.Fatal(err)
-	}
-	stream, err := p.node.openStream()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stream.Close()
-	conf := p.node.raft.GetConfiguration()
-	if err := conf.Error(); err != nil {
-		t.Fatal(err)
-	}
-	var resp raft.InstallSnapshotResponse
-	req := raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("n1")}, SnapshotVersion: 1, Term: l.Term,
-		LastLogIndex: index, LastLogTerm: l.Term, Size: stream.Size(), Configuration: raft.EncodeConfiguration(conf.Configuration()), ConfigurationIndex: conf.Index()}
-	if err := p.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, stream); err != nil || !resp.Success {
-		t.Fatal(resp, err)
-	}
-	if now, err := f.node.logs.LastIndex(); err != nil || now != last || f.firstIndex() != firstIndex {
-		t.Errorf("the log has the entries %d to %d, and had %d to %d, %v", f.firstIndex(), now, firstIndex, last, err)
-	}
-	if o, err := datadir.LoadOrigin(f.node.db); err != nil || o.ID != "" {
-		t.Errorf("the rows were exchanged: %+v, %v", o, err)
-	}
-	for id, body := range p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 20) {
-		bodies[id] = body
-	}
-	f.wantSameState(p, bodies)
-	f.crash(3)
-	f.join(p)
-	f.wantSameState(p, bodies)
+		firstIndex, index := f.firstIndex(), last-3
+		var l raft.Log
+		if err := f.node.logs.WAL.GetLog(index, &l); err != nil {
+			t.Fatal(err)
+		}
+		stream, err := p.node.openStream()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stream.Close()
+		conf := p.node.raft.GetConfiguration()
+		if err := conf.Error(); err != nil {
+			t.Fatal(err)
+		}
+		var resp raft.InstallSnapshotResponse
+		req := raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("n1")}, SnapshotVersion: 1, Term: l.Term,
+			LastLogIndex: index, LastLogTerm: l.Term, Size: stream.Size(), Configuration: raft.EncodeConfiguration(conf.Configuration()), ConfigurationIndex: conf.Index()}
+		if err := p.leaderTrans.InstallSnapshot("n2", "n2", &req, &resp, stream); err != nil || !resp.Success {
+			t.Fatal(resp, err)
+		}
+		if now, err := f.node.logs.LastIndex(); err != nil || now != last || f.firstIndex() != firstIndex {
+			t.Errorf("the log has the entries %d to %d, and had %d to %d, %v", f.firstIndex(), now, firstIndex, last, err)
+		}
+		if o, err := datadir.LoadOrigin(f.node.db); err != nil || o.ID != "" {
+			t.Errorf("the rows were exchanged: %+v, %v", o, err)
+		}
+		for id, body := range p.addRandomMail(rand.New(rand.NewPCG(3, 4)), 20) {
+			bodies[id] = body
+		}
+		f.wantSameState(p, bodies)
+		f.crash(3)
+		f.join(p)
+		f.wantSameState(p, bodies)
+	})
 }
 
 func TestAStreamThatIsTooOldIsRefused(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)
@@ -182,12 +186,13 @@ func TestAStreamThatIsTooOldIsRefused(t *testing.T) {
 
 // The disk has too little space for the snapshot in addition to the current state.
 func TestSnapshotIsRejectedWithoutFreeSpace(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
 	fx.node.Close()
 	h, o := fx.options(false)
 	h.FS = smallFS{h.FS}
-	n, err := Open(h, o)
+	n, err := fx.openNode(h, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,6 +217,7 @@ func (f readFunc) Read([]byte) (int, error) { return 0, f() }
 
 // A backup started during an installation would read a database snapshot that the replacement silently invalidates.
 func TestNoBackupDuringSnapshotInstall(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
 	fx.addAccount("jansen", 1<<30)

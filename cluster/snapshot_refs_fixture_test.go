@@ -77,7 +77,7 @@ func newRefsFixture(t *testing.T, keyring atrest.Keyring) *refsFixture {
 func (fx *refsFixture) hostAndOptions(files vfs.FS) (host.Host, Options) {
 	h, o := (&fixture{t: fx.t}).options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
-	o.Keyring, o.MemTableBytes, o.CacheBytes, o.OnFatal = fx.keyring, 1<<20, 1<<20, func(error) {}
+	o.Keyring, o.OnFatal = fx.keyring, func(error) {}
 	return h, o
 }
 

@@ -350,11 +350,12 @@ func (f *refsFollower) wantOnlyOldChunks() {
 // After a power cut at any file operation, the follower has its old state or the leader's, with all mail.
 func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
 	tier.LongUnderRace(t)
+	t.Parallel()
 	for name, keyring := range map[string]atrest.Keyring{"plain": {}, "encrypted": testKeyring(1)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fx := newRefsFixture(t, keyring)
-			stream, recorder := fx.stream(nil), &crashRecorder{}
+			stream, recorder := fx.stream(nil), &crashRecorder{skip: tier.Pick(13, 3, 0)}
 			f := fx.newFollower(t, recorder.wrap)
 			recorder.record(true)
 			f.must(f.install(stream))
@@ -366,7 +367,7 @@ func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
 				t.Errorf("plaintext in %v", names)
 			}
 			seen := map[string]int{}
-			for i := 0; i < len(disks); i += tier.Pick(14, 4, 1) {
+			for i := range disks {
 				hash := fx.verifyDisk(t, disks[i], "/data")
 				if hash != oldHash && hash != newHash {
 					t.Fatalf("cut %d: neither the old state nor the new one", i)

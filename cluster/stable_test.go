@@ -51,6 +51,7 @@ func (f *brokenLogFile) SyncData() error {
 // A node that cannot write its log loses leadership and starts an election. Raft then saves the new term and panics
 // if that fails. The node must shut down cleanly instead.
 func TestALogThatCannotBeWrittenIsNoPanic(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	broken := &brokenLogFS{}
@@ -79,6 +80,7 @@ func (f *noMetaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 
 // A failed log truncation is a fatal disk error, like a failed write.
 func TestTruncationFailureStopsNode(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &noMetaFS{}

@@ -64,6 +64,7 @@ func TestAbandonedProposalsUseBudgetAndAreDropped(t *testing.T) {
 
 // The caller has reported a temporary failure, so a later leader must not get the command.
 func TestAnAbandonedProposalStopsWaitingForALeader(t *testing.T) {
+	t.Parallel()
 	n := &newFixture(t).node.proposer
 	setTerm := func(term uint64) {
 		n.outbox.mu.Lock()

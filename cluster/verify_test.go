@@ -15,6 +15,7 @@ import (
 
 // Verify warns about set-aside records for as long as they exist, but they do not prevent a start.
 func TestVerifyReportsRecordsSetAside(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	if _, err := fx.sendMail("a body", "jansen"); err != nil {
@@ -60,6 +61,7 @@ func TestVerifyReportsRecordsSetAside(t *testing.T) {
 
 // The hash that Verify computes offline equals the hash of the running node at the same entry.
 func TestVerifyReportsStateHash(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	if _, err := fx.sendMail("a body", "jansen"); err != nil {
@@ -94,6 +96,7 @@ func TestVerifyReportsStateHash(t *testing.T) {
 // Formats outside the supported range are rejected. The oldest supported format lacks only later additions, and is
 // upgraded at startup.
 func TestUnsupportedDirectoryFormatIsRejected(t *testing.T) {
+	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	if err := fx.node.Close(); err != nil {
