@@ -89,6 +89,9 @@ func (n *bodies) ReclaimSpace() {
 func (n *bodies) reclaimLoop() {
 	ticker := time.NewTicker(reclaim.Interval)
 	defer ticker.Stop()
+	if n.opts.manualCleanup {
+		ticker.Stop()
+	}
 	n.deletions.Add(reclaim.Everything, 0)
 	var compacted time.Time
 	// Each of these is nil during its pause, after which the other channel of the pair fires.

@@ -126,6 +126,7 @@ type Options struct {
 	OnFatal func(error)
 
 	transport       raft.Transport // replaces the network transport in tests
+	manualCleanup   bool           // for tests that inspect segments: no periodic expiry, pruning or reclaiming
 	rollbackTimeout time.Duration  // for tests on slow machines; default rollbackCheckTimeout
 	restartOf       *Node          // the failed start that found damage; its metrics are reused
 	standalone      bool           // open the last member without its cluster port; see downgradeStandalone

@@ -50,8 +50,9 @@ func (fx *fixture) options(init bool) (host.Host, Options) {
 	h := host.Host{FS: host.MemFS(fx.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
 		CacheBytes: testCacheBytes, MemTableBytes: testMemTableBytes,
-		ApplyTimeout: time.Minute, // generous for a busy machine
-		Log:          slog.New(slog.DiscardHandler), OnFatal: func(err error) { fail <- err }}
+		manualCleanup: true,        // otherwise the place of a body would depend on the speed of the machine
+		ApplyTimeout:  time.Minute, // generous for a busy machine
+		Log:           slog.New(slog.DiscardHandler), OnFatal: func(err error) { fail <- err }}
 }
 
 // openNode opens a node that is closed at the end of the test.

@@ -15,6 +15,9 @@ func (n *Node) snapshotLoop() {
 	defer n.wg.Done()
 	ticker := time.NewTicker(min(pruneInterval, n.opts.MaxLogAge/logAgeChecks))
 	defer ticker.Stop()
+	if n.opts.manualCleanup {
+		ticker.Stop()
+	}
 	for {
 		select {
 		case <-n.stop:
