@@ -39,8 +39,8 @@ func TestDefectsOfGoSMTPDoNotReachThrough(t *testing.T) {
 		{"NUL is passed on", begin + "BDAT 3 LAST\r\na\x00bQUIT\r\n",
 			[]string{"250", "250", "250", "250", "221"}, []string{"a\x00b"},
 			[]string{"250", "250", "250", "550", "221"}, nil},
-		{"no postmaster", begin + "RCPT TO:<PostMaster>\r\nQUIT\r\n",
-			[]string{"250", "250", "250", "501", "221"}, nil,
+		{"postmaster needs no domain", begin + "RCPT TO:<PostMaster>\r\nQUIT\r\n",
+			[]string{"250", "250", "250", "250", "221"}, nil,
 			[]string{"250", "250", "250", "250", "221"}, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
