@@ -34,7 +34,7 @@ func TestArchitectureRules(t *testing.T) {
 
 // checkPebbleStaysHidden checks that the main users of package kv do not compile copies of pebble's generic types.
 func (m *checkedModule) checkPebbleStaysHidden(t *testing.T) {
-	wantCopies := map[string]bool{"internal/kv": true, "cluster": false, "cluster/machine": false, "node": false}
+	wantCopies := map[string]bool{"internal/kv": true, "cluster": false, "cluster/consensus/dump": false, "node": false}
 	for _, p := range m.packages {
 		want, ok := wantCopies[p.name]
 		if !ok {
@@ -44,7 +44,7 @@ func (m *checkedModule) checkPebbleStaysHidden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := bytes.Contains(object, []byte("pebble/v2/internal/manifest.(*btree[")); got != want {
+		if got := bytes.Contains(object, []byte("pebble/v2/internal/manifest.(*btree[go.shape")); got != want {
 			t.Errorf("%s instantiates pebble's generic types: %t, want %t; see type opaque in internal/kv", p.name, got, want)
 		}
 	}
