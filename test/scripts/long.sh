@@ -6,7 +6,7 @@
 #
 #   STAGES   runs these stages, even if they have passed; "none" only prints the record
 #   SCALE    multiplies the number of seeds and the fuzzing time (1); a pass at a smaller scale does not count
-#   RESTART  1 discards the record first
+#   RESTART  1 starts a new check
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -22,7 +22,10 @@ refuse() {
 	exit 2
 }
 [[ $scale =~ ^[1-9][0-9]{0,3}$ ]] || refuse "SCALE=$scale is not a whole number from 1 to 9999"
-[ -z "${TEST_FLAGS:-}" ] || refuse "TEST_FLAGS could record part of a stage as passed; use go test with BSMTPD_TEST_TIER=long"
+[[ ${RESTART:-0} == [01] ]] || refuse "RESTART=$RESTART is neither 0 nor 1"
+if [ -n "${TEST_FLAGS:-}" ] || [[ " ${GOFLAGS:-}" =~ \ -(run|skip|short) ]]; then
+	refuse "TEST_FLAGS or GOFLAGS could record part of a stage as passed; use go test with BSMTPD_TEST_TIER=long"
+fi
 for stage in $chosen; do
 	[[ " none ${all_stages[*]} " == *" $stage "* ]] || refuse "unknown stage $stage; the stages are: ${all_stages[*]}"
 done
@@ -58,28 +61,38 @@ run_stage() {
 }
 
 print_record() {
-	local format='%-12s %-8s %5s %7s %8s  %-10s  %s\n' total=0 stage result at_scale seconds commit day omissions
+	local format='%-12s %-8s %5s %7s %8s  %-10s  %s\n' total=0 left_out=0 older=0
+	local stage result at_scale seconds commit day omissions current
+	current=$(current_commit)
 	printf "\n$format" STAGE RESULT SCALE SECONDS "LEFT OUT" DATE COMMIT
 	for stage in "${all_stages[@]}"; do
 		if [ -s "$record/$stage" ]; then
 			read -r result at_scale seconds commit day omissions <"$record/$stage"
 			printf "$format" "$stage" "$result" "$at_scale" "$seconds" "$omissions" "$day" "$commit"
 			total=$((total + seconds))
+			left_out=$((left_out + omissions))
+			[ "$commit" = "$current" ] || older=$((older + 1))
 		else
 			printf '%-12s not run\n' "$stage"
 		fi
 	done
 	echo "time: $((total / 60)) minutes (budget: $budget_minutes on two cores, at scale 1)"
-	echo "The current commit is $(current_commit). The logs are in $record."
+	echo "The current commit is $current. The logs are in $record."
+	[ $older = 0 ] || echo "$older stages ran on another commit; RESTART=1 runs all of them again."
 	if [ -n "$(pending)" ]; then
-		echo "The check is incomplete at scale $scale. \"make test-long\" continues with:" $(pending)
+		echo "The check is incomplete at scale $scale. \"make test-long SCALE=$scale\" continues with:" $(pending)
+	elif [ $left_out -gt 0 ]; then
+		echo "No stage has failed, but $left_out tests or programs were left out; see: grep '^left out' $record/*.log"
 	else
 		echo "All stages have passed."
 	fi
 }
 
 if [ "${RESTART:-0}" != 0 ] || [ -z "$chosen$(pending)" ]; then
-	rm -rf "$record"
+	if [ -d "$record" ]; then
+		echo "Starting a new check. The previous record is now in $record.previous."
+		rm -rf "$record.previous" && mv "$record" "$record.previous" || exit 1
+	fi
 fi
 mkdir -p "$record" || exit 1
 trap 'print_record; exit 130' INT TERM

@@ -12,6 +12,7 @@ import (
 const stubTestScript = `#!/bin/sh
 printf '%s ' "$2" >>ran
 [ "$2" != "$KILL" ] || kill -KILL $PPID
+echo "left out: ${MISSING:-nothing}"
 [ "$2" != "$FAIL" ]
 `
 
@@ -39,12 +40,16 @@ func TestReleaseCheckContinuesWhereItStopped(t *testing.T) {
 		{"STAGES=none", "", true, "continues with: scenarios race fuzz"},
 		{"COMMIT=bbbb FAIL=soak", "scenarios race fuzz peers system install soak", false, "aaaa\nscenarios    passed"},
 		{"COMMIT=cccc", "soak", true, "bbbb\nsoak         passed"},
+		{"COMMIT=cccc STAGES=none", "", true, "8 stages ran on another commit"},
 		{"STAGES=fuzz,race SCALE=2", "fuzz race", true, "incomplete at scale 2"},
 		{"SCALE=2", "packages scenarios simulations peers system install soak", true, "All stages have passed"},
 		{"FAIL=fuzz", all, false, "continues with: fuzz\n"},
 		{"RESTART=1", all, true, "All stages have passed"},
 		{"STAGES=race KILL=race", "race", false, ""},
 		{"", "race", true, "All stages have passed"},
+		{"STAGES=peers MISSING=exim", "peers", true, "1 tests or programs were left out"},
+		{"RESTART=no", "", false, "RESTART=no"},
+		{"GOFLAGS=-run=None", "", false, "GOFLAGS"},
 		{"STAGES=rice", "", false, "unknown stage rice"},
 		{"SCALE=0", "", false, "SCALE=0"},
 		{"TEST_FLAGS=-short", "", false, "TEST_FLAGS"},

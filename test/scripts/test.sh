@@ -3,8 +3,7 @@
 # describes the tiers. Call it through make, which sets the build configuration.
 #
 # The last lines list what was skipped and what failed, then "N passed, N failed, N skipped".
-# TEST_FLAGS adds flags for go test, and TEST_EXEC is a program that runs each test binary, such as
-# "time". If CI is set, no result comes from the test cache.
+# TEST_FLAGS adds flags for go test. If CI is set, no result comes from the test cache.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 tier=${1:-} stage=${2:-}
@@ -59,15 +58,14 @@ step() {
 gc=400
 niceness=0
 
-# run_go ARGUMENT... runs the go command with the Makefile's settings for the compiler and the linker.
-# shellcheck disable=SC2086 # TOOL_ENV is a list of words
-run_go() { nice -n $niceness env ${TOOL_ENV:-} "$go" "$@"; }
+# run_go COMMAND ARGUMENT... runs the go command with the Makefile's settings for the compiler and the linker.
+run_go() { nice -n $niceness "$go" "$1" -toolexec "env ${TOOL_ENV:-}" "${@:2}"; }
 
 # go_test ARGUMENT... prints the results as JSON. Many tests mostly wait, so more of them run at
 # once than there are cores. Packages start in the order of the arguments.
 go_test() {
 	# shellcheck disable=SC2086 # TEST_FLAGS is a list of words
-	run_go test -json -vet=off "${run_flags[@]}" -exec "env -u GOMEMLIMIT -u GOGC ${GOGC:+GOGC=$GOGC} ${TEST_EXEC:-}" \
+	run_go test -json -vet=off "${run_flags[@]}" \
 		-p $((2 * cores)) -parallel $((4 * cores)) ${TEST_FLAGS:-} "$@" </dev/null ||
 		echo "failed go test (exit status $?)" >>"$steps"
 }
@@ -80,16 +78,6 @@ race_test() {
 		echo "out the race detector: it needs a C compiler" >>"$steps"
 		GOGC=$gc go_test "$@"
 	fi
-}
-
-# race_packages PACKAGE... tests ./cluster alone, and then the other packages. Its Raft nodes run in real time,
-# and lose their leader if other tests take their CPU time.
-race_packages() {
-	local others
-	read -rd '' -a others < <(printf '%s\n' "$@" | grep -vxF ./cluster)
-	section "package tests with the race detector"
-	race_test ./cluster
-	race_test "${others[@]}"
 }
 
 # matching REGEXP PACKAGE... prints the packages whose code or tests contain a match.
@@ -151,14 +139,15 @@ integration_tests() {
 	local signs='^\s*go \S|\bchan\b|AfterFunc|"(sync.*|.*/x/sync/.*|testing/synctest|net/http/httptest|unsafe)"$'
 	local concurrent tiered
 	read -rd '' -a concurrent < <(matching "$signs" "${raced[@]}")
-	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick)' "${packages[@]}" |
+	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick|Seeds)' "${packages[@]}" |
 		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
 	# The system tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
 	idle_work "${concurrent[@]}" &>"$work/idle" | {
 		prepare && section "system tests" && go_test "${system[@]}" "${tiered[@]}"
 	}
 	cat "$work/idle"
-	race_packages "${concurrent[@]}"
+	section "package tests with the race detector"
+	race_test "${concurrent[@]}"
 }
 
 # long_stage runs one stage of the long tier. long.sh has the list.
@@ -169,10 +158,11 @@ long_stage() {
 	packages) prepare && GOGC=$gc go_test $(except '^./simtest' "${packages[@]}") ;;
 	scenarios) go_test ./simtest/... ;;
 	simulations)
+		export FROM=${FROM:-$((RANDOM * 32768 + RANDOM + 1))}
 		DAYS=0.25 SEEDS=$((40 * scale)) step "single-node simulations" test/scripts/sim.sh
 		DAYS=0.06 SEEDS=$((10 * scale)) TEST=TestClusterWorld step "cluster simulations" test/scripts/sim.sh
 		;;
-	race) prepare && race_packages "${raced[@]}" ;;
+	race) prepare && race_test "${raced[@]}" ;;
 	fuzz) FUZZ_SECONDS=${FUZZ_SECONDS:-$((3 * scale))} step fuzzing test/scripts/fuzz.sh "$steps" ;;
 	peers) prepare && go_test ./test/interop && race_test ./test/interop ;;
 	system) prepare && go_test $(except '^./test/(interop|install|soak)$' "${system[@]}") ;;
