@@ -136,11 +136,12 @@ func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
 	binary, redis := harness.Need(t, "rspamd", "rspamd"), harness.Need(t, "redis-server", "redis-server")
 	harness.NeedRoot(t, "Rspamd in a network of its own")
 	dir := publicTempDir(t)
-	// Keep a cache, because the first start spends most of a minute compiling Rspamd's patterns.
-	cacheDir, err := filepath.Abs("../../.cache/rspamd")
+	// All checkouts share a cache, because the first start spends most of a minute compiling Rspamd's patterns.
+	userCache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
 	}
+	cacheDir := filepath.Join(userCache, "bsmtpd-test", "rspamd")
 	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
 	redisSocket := dir + "/run/redis.sock" // with Redis, Rspamd greylists by default
 	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: redisSocket, Files: operatorRules}.Write(dir, binary)
