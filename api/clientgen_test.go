@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 var updateClient = flag.Bool("update", false, "rewrite the generated files of api/client")
@@ -21,6 +22,7 @@ var updateClient = flag.Bool("update", false, "rewrite the generated files of ap
 // TestGeneratedClient checks that client/*_gen.go match the OpenAPI document and client/methods.txt, which describes
 // its own format.
 func TestGeneratedClient(t *testing.T) {
+	tier.LongUnderRace(t)
 	operations := clientOperations(t)
 	table, err := os.ReadFile("client/methods.txt")
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
 )
 
 // Mail can be rejected although the customer's server is healthy. The explanation must report that, except for
@@ -50,6 +51,7 @@ func TestExplainReportsRejectedMail(t *testing.T) {
 
 // A spam run must not hide an earlier rejection or, beyond the limit of the scan, do so silently.
 func TestExplainScansPastRejectedSpam(t *testing.T) {
+	tier.LongUnderRace(t)
 	fx := newHealthyFixture(t)
 	noError(t, fx.admin.PutForward(fx.ctx(), "sales@jansen.example", wire.PutForward{To: []mail.Address{"jan@else.example"}}))
 	const overQuota, spam = "there is no room: 9MiB of 10MiB are used", "its words (12.0)"

@@ -192,6 +192,7 @@ func checkStream(stream []byte) error {
 }
 
 func TestAStreamThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	stream := smallStream(t)
 	if err := checkStream(stream); err != nil {

@@ -183,6 +183,7 @@ func backupHash(t *testing.T, backup []byte) string {
 }
 
 func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)

@@ -26,6 +26,7 @@ import (
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 	"bsmtpd/test/crashfs"
+	"bsmtpd/test/tier"
 )
 
 // withoutEarlyLog replaces the node with one restored from its backup. All records are then in older
@@ -86,6 +87,7 @@ func (fx *fixture) putDomain(d directory.Domain) {
 }
 
 func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	const queue = "account/jansen"
 	for prefix, change := range map[string]func(fx *fixture, it spool.Item){
@@ -204,6 +206,7 @@ func TestSalvageIgnoresAnOutdatedQuota(t *testing.T) {
 // The messages of a log entry get consecutive IDs. If the first has another result when the entry is applied
 // again, the others get their neighbours' IDs.
 func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	const queue = "out/example.com"
 	enqueue := func(queue spool.QueueName, to mail.Address, size int64, staged spool.BodyID) spool.Enqueue {
@@ -272,6 +275,7 @@ func TestSalvageDoesNotRestoreAnotherMessageOfTheSameEntry(t *testing.T) {
 }
 
 func TestSalvageFindsTheOldStateAtEveryStepOfAResync(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -400,6 +404,7 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 
 // The records, the index and the bodies of all messages are lost.
 func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	const queue = "account/jansen"
 	fx := newFixture(t)
@@ -440,6 +445,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 
 // Neither the log nor the history has the message, so only the index by ID names the queues of its copies.
 func TestSalvageKeepsEveryCopyIfASmallTableOfMessagesIsLost(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)

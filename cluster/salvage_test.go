@@ -193,14 +193,13 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 		})
 	}
 	files := filesOf(s.disk)
-	for number, name := range slices.Sorted(maps.Keys(files)) {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
 		size, ext := len(strings.TrimRight(files[name], "\x00")), path.Ext(name)
 		flips := tier.Pick(2, 2, 12)
 		if ext == ".wal" && !strings.Contains(name, "shelf") {
 			flips = tier.Pick(1, 1, 4)
 		}
-		stride := min(flips, tier.Pick(2, 1, 1)) // with 2, the files alternate between an early and a late bit
-		for i := number % stride; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i += stride {
+		for i := 0; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i++ {
 			at := int64(size * (2*i + 1) / (2 * flips))
 			t.Run(fmt.Sprint(name, ":", at), func(t *testing.T) {
 				disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
@@ -238,6 +237,7 @@ func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
 }
 
 func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	s := newSalvageFixture(t, true)
 	for name, damage := range map[string]func(*crashfs.FS){

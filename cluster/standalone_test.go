@@ -56,6 +56,7 @@ func powerCutsDuring(disk *crashfs.FS, step int64, op func(host.Host)) (cuts []*
 }
 
 func TestRenameKeepsMailThroughPowerCuts(t *testing.T) {
+	tier.LongUnderRace(t)
 	simulate(t, func(t *testing.T) {
 		fx := newFixture(t)
 		fx.addAccount("jansen", 1<<20)
@@ -64,7 +65,7 @@ func TestRenameKeepsMailThroughPowerCuts(t *testing.T) {
 			t.Fatal(err)
 		}
 		fx.crash(1) // the message is only in the log
-		cuts := powerCutsDuring(fx.disk, int64(tier.Pick(4, 1, 1)), func(h host.Host) {
+		cuts := powerCutsDuring(fx.disk, 1, func(h host.Host) {
 			if previous, err := Rename(h, "/data", "mx1", atrest.Keyring{}); err != nil || previous != "n1" {
 				t.Fatalf("previous name %q, %v", previous, err)
 			}

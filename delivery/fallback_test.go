@@ -8,6 +8,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // addFallback creates the account jansen with a route to customerAddr, where nothing listens yet, and starts m as
@@ -39,6 +40,7 @@ func TestFallbackIsUsedOnlyWhileTheRouteIsUnreachable(t *testing.T) {
 
 // Guarantee B40.
 func TestFallbackBouncesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	for name, m := range map[string]*fakeMX{
 		"unknown user": {extensions: allExtensions, script: acceptOnly("postmaster")},
 		"content":      {extensions: allExtensions, onData: func(*mxConn, *receivedMessage) string { return "554 5.7.1 spam" }},

@@ -105,9 +105,6 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 func TestRandomRejectionsAfterData(t *testing.T) {
 	tier.NoRace(t)
 	for seed := range uint64(42) {
-		if seed < 40 && seed%tier.Pick[uint64](2, 1, 1) != 0 {
-			continue
-		}
 		rng := rand.New(rand.NewPCG(seed, 77))
 		n := 2 + rng.IntN(1+int(seed)*3)
 		unknown := 1 + rng.IntN(min(n, 1+int(seed)/4))

@@ -14,6 +14,7 @@ import (
 // Neither side of an idle move warns while both run, or about a short outage. Each reports the other's absence.
 func TestEachSideOfAMoveNoticesThatTheOtherIsGone(t *testing.T) {
 	tier.Integration(t)
+	tier.LongUnderRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1)

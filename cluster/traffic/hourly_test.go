@@ -10,9 +10,11 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 func TestHoursSurviveRestartsAndOlderBuilds(t *testing.T) {
+	tier.LongUnderRace(t)
 	const day = 24 * time.Hour
 	db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {

@@ -10,11 +10,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
+
+	"bsmtpd/test/tier"
 )
 
 // A batch reads its own writes, for any order of gets, scans, sets and deletes, and for small and large values.
 // Other readers see all of the batch or nothing.
 func TestBatchReadsItsOwnWrites(t *testing.T) {
+	tier.LongUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		s, err := Open("db", Options{FS: vfs.NewMem()})
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/internal/cborscan"
+	"bsmtpd/test/tier"
 )
 
 // wideRecord adds further types to those of testRecord.
@@ -41,6 +42,7 @@ func checkDecoder(t *testing.T, decode Decoder[wideRecord], data []byte) {
 
 // Older builds in the same cluster use only Decode, so any difference would make replicas diverge.
 func TestDecoderAgreesWithDecodeAfterAnyChangeOfOneByte(t *testing.T) {
+	tier.LongUnderRace(t)
 	decode := NewDecoder[wideRecord]()
 	for _, record := range supportedRecords {
 		data := Encode(record)

@@ -68,6 +68,7 @@ func (h *history) check(store *memStore) int {
 }
 
 func TestCreateFailsAtEveryOperation(t *testing.T) {
+	tier.LongUnderRace(t)
 	h := newHistory(t)
 	for _, mode := range faultModes() {
 		starts := []*memStore{h.store}
@@ -96,6 +97,7 @@ func TestCreateFailsAtEveryOperation(t *testing.T) {
 }
 
 func TestPruneFailsAtEveryOperation(t *testing.T) {
+	tier.LongUnderRace(t)
 	h := newHistory(t)
 	for _, mode := range faultModes() {
 		for n, failed := 0, true; failed; n++ {

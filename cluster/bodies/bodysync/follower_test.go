@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/tier"
 )
 
 // testPair runs a test with a leader n1 and a follower n2.
@@ -41,6 +42,7 @@ func (m *member) wantStuck(cause Cause, text string) {
 }
 
 func TestOnlyMissingChunksAreFetched(t *testing.T) {
+	tier.LongUnderRace(t)
 	testPair(t, func(t *testing.T, _ *network, leader, follower *member) {
 		const last = maxPageChunks + 1000
 		leader.receive("a", 2, last, 1, 300)

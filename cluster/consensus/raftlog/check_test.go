@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/disk/fulldisk"
 	"bsmtpd/host"
 	"bsmtpd/test/crashfs"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
@@ -145,6 +146,7 @@ func (f *fixture) checkIntact() error {
 
 // After any damage to a segment, the log is either rejected or still has every synced entry.
 func TestADamagedLogIsRefusedOrWhole(t *testing.T) {
+	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(11, 12))
 	f := newFixture(t)
 	f.fill(rng)

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/cluster/disk/atrest"
 	"bsmtpd/internal/kv"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -32,6 +33,7 @@ func eachEncryption(t *testing.T, test func(*fixture, *rand.Rand)) {
 
 // A false report would stop a healthy node for a repair.
 func TestVerifyAcceptsAnIntactLog(t *testing.T) {
+	tier.LongUnderRace(t)
 	eachEncryption(t, func(f *fixture, rng *rand.Rand) {
 		first := uint64(1)
 		for step := range 200 {
@@ -61,6 +63,7 @@ func TestVerifyAcceptsAnIntactLog(t *testing.T) {
 }
 
 func TestVerifyFindsEveryChangedEntry(t *testing.T) {
+	tier.LongUnderRace(t)
 	eachEncryption(t, func(f *fixture, rng *rand.Rand) {
 		f.fill(rng)
 		f = f.crash()

@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"bsmtpd/test/tier"
 )
 
 // hashFSM is a state machine whose state is the hash of all applied entries.
@@ -177,7 +179,11 @@ func TestRaftSurvivesPartitions(t *testing.T) {
 		}()
 		rng := newRNG("cuts")
 		n := uint64(0)
-		for range 25 {
+		rounds := 25
+		if tier.Race {
+			rounds = tier.Pick(6, 6, rounds)
+		}
+		for range rounds {
 			x, y := all[rng.IntN(3)], all[rng.IntN(3)]
 			switch rng.IntN(3) {
 			case 0:

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/tier"
 )
 
 // The user mailboxes of the account. The last one is removed.
@@ -58,6 +59,7 @@ func (f *fixture) mailboxState() map[string]string {
 }
 
 func TestMailboxesMoveAwayAndBackWithTheirAccount(t *testing.T) {
+	tier.LongUnderRace(t)
 	a, b := newPair(t)
 	a.addMailboxes()
 	want := a.mailboxState()

@@ -26,6 +26,7 @@ import (
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
 )
 
 // settings returns the account's records that are the same in any cluster.
@@ -198,6 +199,7 @@ func (f *fixture) addMany(n int) {
 }
 
 func TestRepeatedAndRestartedExports(t *testing.T) {
+	tier.LongUnderRace(t)
 	a, b := newPair(t)
 	a.addMany(1000)
 	r := begin(a, b, "move")
