@@ -8,14 +8,14 @@ PGO ?= deploy/bsmtpd.pgo
 # With -trimpath the build cache also serves other checkouts. The tag omits pebble's C library for zstd, which
 # the state store does not use.
 COMMON_FLAGS = -trimpath -tags=pebblegozstd
-export GOFLAGS := $(COMMON_FLAGS) $(filter-out $(COMMON_FLAGS),$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null)))
+override export GOFLAGS := $(COMMON_FLAGS) $(filter-out $(COMMON_FLAGS),$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null)))
 
 # The development targets share one configuration, so that each package is compiled once. It omits debug
 # information, and cgo, whose external linker would slow down each of the many test binaries. Packages and
 # benchmarks use cgo if there is a C compiler.
 DEVELOPMENT = build site screens provider test test-integration test-long lint fuzz sim chaos
 $(DEVELOPMENT): export CGO_ENABLED ?= 0
-$(DEVELOPMENT): export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(GOFLAGS)
+$(DEVELOPMENT): override export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(GOFLAGS)
 
 # The compiler and the linker run faster if they collect garbage only near a memory limit.
 export TOOL_ENV = GOGC=off GOMEMLIMIT=1GiB
