@@ -15,7 +15,7 @@ func (fx *fixture) reclaimWhenIdle() {
 	now := time.Now()
 	work, due := fx.node.deletions.Due(now.Add(time.Hour))
 	if !due {
-		work = reclaim.Everything // on a slow machine, reclaimLoop has taken it
+		work = reclaim.Everything // no deletion is pending
 	}
 	if !fx.node.reclaimIdle(work) {
 		fx.t.Fatal("the pass is incomplete")

@@ -247,14 +247,14 @@ func customerLogin(i int) mail.Login { return mail.Login(fmt.Sprintf("c%d", i+1)
 // countSessions returns the number of unexpired claims per node and updates peakSessions.
 func (f *clusterFixture) countSessions() map[string]int {
 	counts := map[string]int{}
-	for i := range 250 {
-		row, ok, err := spool.Reader{R: f.db}.Queue(spool.AccountQueue(customerLogin(i)))
-		if err != nil {
-			f.t.Fatal(err)
+	var err error
+	for queue := range (spool.Reader{R: f.db}).Queues("", &err) {
+		if queue.Claim != nil && queue.Claim.Until > f.now() {
+			counts[queue.Claim.Node]++
 		}
-		if ok && row.Claim != nil && row.Claim.Until > f.now() {
-			counts[row.Claim.Node]++
-		}
+	}
+	if err != nil {
+		f.t.Fatal(err)
 	}
 	total := 0
 	for node, n := range counts {

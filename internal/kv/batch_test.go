@@ -19,7 +19,7 @@ import (
 func TestBatchReadsItsOwnWrites(t *testing.T) {
 	tier.LongUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
-		s, err := Open("db", Options{FS: vfs.NewMem()})
+		s, err := Open("db", Options{FS: vfs.NewMem(), CacheBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -89,7 +89,7 @@ func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
 			fs := newPopulatedFS(t)
 			c.damage(fs)
 			reports := 0
-			s, err := Open("db", Options{FS: fs, MustExist: true, OnDamage: func(*DamageError) { reports++ }})
+			s, err := Open("db", Options{FS: fs, CacheBytes: 1 << 20, MustExist: true, OnDamage: func(*DamageError) { reports++ }})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -159,7 +159,7 @@ func TestALostFileIsSeenWhenTheDatabaseIsOpened(t *testing.T) {
 				if err := change(fs, file); err != nil {
 					t.Fatal(err)
 				}
-				s, err := Open("db", Options{FS: fs, MustExist: true, ReadOnly: true})
+				s, err := Open("db", Options{FS: fs, CacheBytes: 1 << 20, MustExist: true, ReadOnly: true})
 				if err == nil {
 					s.Close()
 					t.Fatal("it opened")

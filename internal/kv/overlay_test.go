@@ -12,7 +12,7 @@ import (
 // An overlay on a batch on a store must read like one map, for any mix of sets and deletes in each layer.
 func TestOverlayReadsLikeOneMap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s, err := Open("db", Options{FS: vfs.NewMem()})
+		s, err := Open("db", Options{FS: vfs.NewMem(), CacheBytes: 1 << 20})
 		if err != nil {
 			rt.Fatal(err)
 		}

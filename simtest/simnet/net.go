@@ -39,9 +39,20 @@ type Net struct {
 
 // New returns an empty network.
 func New() *Net {
-	return &Net{changed: make(chan struct{}), owners: map[netip.Addr]*Machine{}, listeners: map[string]*listener{},
-		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, links: map[netip.Addr]Link{}, pairLinks: map[Direction]Link{},
-		blackholed: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, blocked: map[Direction]bool{}, partitioned: map[Direction]bool{}, lastPort: 32768}
+	return &Net{
+		changed:     make(chan struct{}),
+		owners:      map[netip.Addr]*Machine{},
+		listeners:   map[string]*listener{},
+		sockets:     map[netip.AddrPort]*packetConn{},
+		conns:       map[*conn]struct{}{},
+		links:       map[netip.Addr]Link{},
+		pairLinks:   map[Direction]Link{},
+		blackholed:  map[netip.Addr]bool{},
+		refusing:    map[netip.Addr]bool{},
+		blocked:     map[Direction]bool{},
+		partitioned: map[Direction]bool{},
+		lastPort:    32768,
+	}
 }
 
 // OnWrite sets a function that is called before every write to a connection. nil removes it.

@@ -77,7 +77,8 @@ func newFixture(t *testing.T) *fixture {
 
 func (f *fixture) open() {
 	node, err := cluster.Open(f.host, cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 1 << 20, ProviderDomains: []mail.Domain{"isp.example"},
-		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
+		CacheBytes: 1 << 20,
+		Settings:   machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
 	f.must(err)
 	f.Cleanup(func() { node.Close() })
 	f.must(node.WaitReady(f.Context()))

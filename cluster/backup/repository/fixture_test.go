@@ -255,6 +255,7 @@ func startServer(t *testing.T, disk *crashfs.FS, keyring atrest.Keyring, message
 func startServerWith(t *testing.T, disk *crashfs.FS, keyring atrest.Keyring, messages mailSet, objects *testObjects) *server {
 	t.Helper()
 	node, err := cluster.Open(hostOf(disk), cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 256 << 10, LogBytes: 256 << 10, Keyring: keyring,
+		CacheBytes:  1 << 20,
 		ObjectStore: objects.Store, CheckObjectStore: objects.Check,
 		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), OnFatal: func(error) {}})
 	must(t, err)

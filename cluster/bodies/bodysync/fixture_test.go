@@ -92,7 +92,8 @@ func (m *member) must(err error) {
 
 func (m *member) start() {
 	var err error
-	m.db, err = kv.Open("/", kv.Options{FS: m.disk, Logger: logadapter.Pebble{Log: slog.New(slog.DiscardHandler), Fail: m.must}})
+	logger := logadapter.Pebble{Log: slog.New(slog.DiscardHandler), Fail: m.must}
+	m.db, err = kv.Open("/", kv.Options{FS: m.disk, CacheBytes: 1 << 20, Logger: logger})
 	m.must(err)
 	server := &Server{State: m.db, Recalls: &m.recalls, NewLog: func() body.Log { return m }, IsLeader: func(uint64) bool { return true }}
 	m.follower = NewFollower(m, server, m.net.client(), slog.New(slog.DiscardHandler))

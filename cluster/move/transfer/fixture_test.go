@@ -65,7 +65,8 @@ func newFixture(t testing.TB) *fixture {
 	base := rand.Uint64()
 	h := host.Host{FS: host.MemFS(vfs.NewMem()), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(base, seed.Add(1))) }}
 	node, err := cluster.Open(h, cluster.Options{Dir: "/data", Node: "n1", SegmentBytes: 4 << 20, ProviderDomains: []mail.Domain{"isp.example"},
-		Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
+		CacheBytes: 1 << 20,
+		Settings:   machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler)})
 	f := &fixture{TB: t, node: node, cluster: node, src: Source{node}, dst: Destination{node}}
 	f.must(err)
 	t.Cleanup(func() { node.Close() })

@@ -194,6 +194,7 @@ func newFixture(t *testing.T, disk *crashfs.FS, store objstore.Store) *fixture {
 		}})
 	var err error
 	fx.node, err = cluster.Open(h, cluster.Options{Dir: "/data", Node: "n1", Settings: machine.DefaultSettings(), SimulatedTime: true,
+		CacheBytes:   1 << 20,
 		SegmentBytes: 1 << 20, LogBytes: 1 << 20, SnapshotBytes: 1 << 20, StandaloneElectionTimeout: time.Second,
 		Log: log, Registry: reg, ObjectStore: fx.Store, ObjectCacheBytes: fx.CacheBytes, CheckObjectStore: fx.Check})
 	fx.must(err)
