@@ -226,6 +226,7 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 // After a power cut at any point of a restore, the data directory is either complete, or unusable and can be
 // restored again.
 func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	simulate(t, func(t *testing.T) {
 		fx := newFixture(t)

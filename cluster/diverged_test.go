@@ -16,6 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -105,6 +106,7 @@ func (tn *testNode) contents(t *testing.T) map[string]int {
 }
 
 func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	for _, by := range []string{"log", "snapshot"} {
 		t.Run(by, func(t *testing.T) {

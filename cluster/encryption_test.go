@@ -138,6 +138,7 @@ func (r *crashRecorder) record(on bool) {
 }
 
 func TestPowerCutAtEachStepOfKeyRotation(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	off := testKeyring(1)

@@ -308,6 +308,7 @@ func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 // The power fails at various writes of a snapshot installation, more densely toward the end. The follower restarts
 // and catches up, and never has a partially installed state.
 func TestPowerCutDuringSnapshotInstall(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	simulate(t, func(t *testing.T) {
 		p := newPair(t)

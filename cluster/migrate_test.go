@@ -157,6 +157,7 @@ func TestLegacyDirectoryOpensIntact(t *testing.T) {
 
 // The migration of node-local records can be interrupted after any step.
 func TestPowerCutDuringMigrationLosesNothing(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	simulate(t, func(t *testing.T) {
 		for steps := range 12 {

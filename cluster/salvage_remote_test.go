@@ -67,6 +67,7 @@ func compactState(t *testing.T, disk *crashfs.FS) {
 // The last upload and a rewrite are only in the log, and the rewritten object is gone. The first uploads are flushed
 // separately, and are so few that both copies of their records would fit in one block.
 func TestSalvageKeepsRemoteBodies(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	fx := &fixture{t: t, disk: crashfs.New()}

@@ -176,6 +176,7 @@ func (s *salvageFixture) salvage(t *testing.T, disk *crashfs.FS) (res *datadir.S
 }
 
 func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	s := newSalvageFixture(t, false)

@@ -36,6 +36,7 @@ type emptyLog struct{}
 func (emptyLog) Chunk(body.LogPos) ([]byte, error) { return nil, mail.Fail(mail.NotFound, "lost") }
 
 func TestInstallSnapshotWithoutBodies(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	fx := newRefsFixture(t, atrest.Keyring{})
 	stream := fx.stream(nil)

@@ -56,6 +56,7 @@ func powerCutsDuring(disk *crashfs.FS, step int64, op func(host.Host)) (cuts []*
 }
 
 func TestRenameKeepsMailThroughPowerCuts(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	simulate(t, func(t *testing.T) {
 		fx := newFixture(t)

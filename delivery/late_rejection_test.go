@@ -103,6 +103,7 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 // In every scenario, valid recipients must receive the message once and the others must bounce. Splitting must end
 // within a bounded number of transmissions.
 func TestRandomRejectionsAfterData(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	for seed := range uint64(42) {
 		rng := rand.New(rand.NewPCG(seed, 77))

@@ -177,6 +177,7 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 }
 
 func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	RunWith(t, 1, cheapPasswords, func(w *World) {

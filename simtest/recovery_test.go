@@ -14,6 +14,7 @@ import (
 // After up to three faults at any phase of a move, an upload or a backup, the advice of "status" leads back to normal
 // service, with all mail that still exists (invariant 17).
 func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	covered := map[string]bool{}

@@ -57,6 +57,7 @@ var transferCases = []transferCase{
 // After a fault at any step, the follower catches up, all nodes have the same state and can read all accepted mail, and
 // the follower's data directory verifies. Each case first runs without a fault, to count its steps.
 func TestCatchUpSurvivesAFaultAtEveryStep(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	for _, c := range transferCases[:tier.Pick(1, 3, len(transferCases))] {
 		t.Run(c.name, func(t *testing.T) {

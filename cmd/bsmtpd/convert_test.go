@@ -16,6 +16,7 @@ import (
 
 // A conversion is interrupted after each step. Every address reaches the same mailboxes throughout.
 func TestMailArrivesAlikeAfterEachStepOfAConversion(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
 	t.Parallel()
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"node.provider_domains": []string{"provider.example"}}))

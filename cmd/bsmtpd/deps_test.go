@@ -20,8 +20,8 @@ import (
 
 // TestArchitectureRules checks this module against the rules.
 func TestArchitectureRules(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
-	tier.NoCache()
 	m := checkModule(t, "../..")
 	for _, v := range m.violations {
 		t.Errorf("%s: %s", v.position, v.message)
@@ -53,6 +53,7 @@ func (m *checkedModule) checkPebbleStaysHidden(t *testing.T) {
 // TestArchitectureViolationsAreReported checks the module in testdata/deps, which breaks every
 // rule. Each line that must be reported has a comment "// want TEXT".
 func TestArchitectureViolationsAreReported(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	m := checkModule(t, "testdata/deps")
 	want := m.wantComments(t)

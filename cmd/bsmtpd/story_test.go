@@ -37,8 +37,8 @@ import (
 //	endpoint                     starts a customer's web server at $HOOK; see webhook_test.go
 //	arrived RECIPIENT            waits for a delivery, and writes its envelope and message to the file "got"
 func TestStories(t *testing.T) {
+	tier.Integration(t)
 	tier.LongUnderRace(t)
-	tier.NoCache()
 	docDir := absolutePath(t, "../../doc")
 	testscript.Run(t, testscript.Params{
 		Dir:                 absolutePath(t, "testdata/story"),

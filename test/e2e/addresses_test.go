@@ -18,6 +18,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // destinationsOf lists, for each kind of address, the mailboxes and the "server:recipient" pairs that get its mail.
@@ -134,6 +135,7 @@ func (s *school) sendByWebmail(t *testing.T, login mail.Login, from, to string) 
 }
 
 func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	text := func(from string) string { return "From: " + from + "\r\nSubject: Hello\r\n\r\nHello.\r\n" }
 	bySMTP := func(addr, from, to, text string) error {
@@ -192,6 +194,7 @@ func TestAnAddressMeansTheSameWhereverMailEnters(t *testing.T) {
 }
 
 func TestQueuedMailFollowsTheAddressesOfANewlyHostedDomain(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend out/club.example")
 	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "board@club.example, cas@club.example, other@club.example"); err != nil {
@@ -204,6 +207,7 @@ func TestQueuedMailFollowsTheAddressesOfANewlyHostedDomain(t *testing.T) {
 }
 
 func TestQueuedMailForANewForwardWaitsForAFullMailbox(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend out/club.example")
 	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "team@club.example"); err != nil {
@@ -222,6 +226,7 @@ func TestQueuedMailForANewForwardWaitsForAFullMailbox(t *testing.T) {
 }
 
 func TestALateBounceDoesNotReachTheNextUserOfAnAddress(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend out/world.example")
 	for _, user := range []string{"cas", "dirk", "els", "fien"} {
@@ -243,6 +248,7 @@ func TestALateBounceDoesNotReachTheNextUserOfAnAddress(t *testing.T) {
 }
 
 func TestQueuedMailKeepsItsAddressRouteWhenTheDomainLeaves(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("delivery suspend account/school")
 	if err := s.sendByWebmail(t, "jansen", "jansen@provider.example", "bob+tag@school.example, other@school.example"); err != nil {
@@ -253,6 +259,7 @@ func TestQueuedMailKeepsItsAddressRouteWhenTheDomainLeaves(t *testing.T) {
 }
 
 func TestAMailboxDomainReturnsWithItsKindAndAddresses(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("domain add club.example --account school --kind mailbox --addresses info", "mailbox add cas@club.example --no-password",
 		"domain remove club.example", "domain add club.example --account school")
@@ -262,6 +269,7 @@ func TestAMailboxDomainReturnsWithItsKindAndAddresses(t *testing.T) {
 }
 
 func TestAUsersMailToAGroupLeavesLikeTheirOtherMail(t *testing.T) {
+	tier.Integration(t)
 	s := startSchool(t)
 	s.run("dkim add school.example", "dkim activate school.example bsmtp1 --force", "mailbox add cas@school.example --no-password",
 		"forward add cas@school.example --to cas@world.example")

@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 const junkPassword = "a good password"
@@ -37,6 +38,7 @@ func converse(t *testing.T, addr string, lines ...string) string {
 }
 
 func TestTaggedSpamIsFiledInJunkAndListedByPOP3(t *testing.T) {
+	tier.Integration(t)
 	imapAddr, popAddr := harness.FreeAddr(t, "127.0.0.1"), harness.FreeAddr(t, "127.0.0.1")
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"mailbox.imap.listen": []string{imapAddr}, "mailbox.pop3.listen": []string{popAddr}, "filter.lookups.resolver": []string{"127.0.0.1:1"},
@@ -128,6 +130,7 @@ func TestTaggedSpamIsFiledInJunkAndListedByPOP3(t *testing.T) {
 }
 
 func TestDeletedJunkFolderIsReplacedForAllClients(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	o.send(catalog, owner)
 	o.imap("office", `RENAME Junk "Deleted Items/Junk"`, "CREATE Junk")

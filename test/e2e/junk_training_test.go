@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 const (
@@ -124,6 +125,7 @@ func (o office) moveInWebmail(from, to string) {
 }
 
 func TestMovesIntoAndOutOfJunkTrainOnlyTheirMailbox(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	o.run("account set office --spam reject --certain-spam reject") // moves alone can only tag
 	untrained := o.try(catalog, anna).Score
@@ -159,6 +161,7 @@ func TestMovesIntoAndOutOfJunkTrainOnlyTheirMailbox(t *testing.T) {
 }
 
 func TestMovingTaggedMailOutOfJunkTrainsItAsWanted(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	o.run("account set office --spam tag --certain-spam tag --subject SPAM:")
 	if err := o.TryInput(catalog, "filter", "train", "--spam", "--account", "office", "-").Err(); err != nil {
@@ -180,6 +183,7 @@ func TestMovingTaggedMailOutOfJunkTrainsItAsWanted(t *testing.T) {
 }
 
 func TestMovesOfUnfilteredMailAndBlockedFilesDoNotTrain(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	program := "From: eva@world.example\r\nSubject: Setup\r\nMIME-Version: 1.0\r\nContent-Type: application/octet-stream; name=setup.exe\r\n\r\nMZ\r\n"
 	before := o.try(program, anna)
@@ -199,6 +203,7 @@ func TestMovesOfUnfilteredMailAndBlockedFilesDoNotTrain(t *testing.T) {
 }
 
 func TestRestoringJunkThroughTrashUndoesTraining(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	untrained := o.try(catalog, anna).Score
 	o.send(catalog, anna)
@@ -213,6 +218,7 @@ func TestRestoringJunkThroughTrashUndoesTraining(t *testing.T) {
 }
 
 func TestMovesAffectNeitherOtherBouncesNorSharedForwards(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	bounce := func(to string) {
 		text := strings.Replace(catalog, "Hello Jan,", "Delivery to "+to+" failed:", 1)
@@ -235,6 +241,7 @@ func TestMovesAffectNeitherOtherBouncesNorSharedForwards(t *testing.T) {
 }
 
 func TestMovesApplyToForwardsThatOnlyTheirUserReads(t *testing.T) {
+	tier.Integration(t)
 	o := startOffice(t)
 	o.run("forward add sales@office.example --to "+anna, "forward add billing@office.example --to "+owner,
 		"forward add team@office.example --to "+anna+" --to piet@world.example", "account set office --certain-spam tag")

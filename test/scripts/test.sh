@@ -57,6 +57,7 @@ step() {
 # the servers that they start would inherit the setting.
 gc=400
 niceness=0
+skips_race='NoRace|LongUnderRace' # functions of package tier
 
 # run_go COMMAND ARGUMENT... runs the go command with the Makefile's settings for the compiler and the linker.
 run_go() { nice -n $niceness "$go" "$1" -toolexec "env ${TOOL_ENV:-}" "${@:2}"; }
@@ -72,8 +73,13 @@ go_test() {
 
 # race_test runs go_test with the race detector, which needs cgo.
 race_test() {
+	# By default, the detector waits a second at exit, and maps new shadow memory for each large allocation.
+	local -x GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((64 << 20)) ${GORACE:-}"
+	# Go's own linker is faster than the system's, but does not support cgo on every platform.
+	local link_mode=auto
+	[ "$(uname -sm)" != "Linux x86_64" ] || link_mode=internal
 	if echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
-		CGO_ENABLED=1 GOGC=$gc go_test -race "$@"
+		CGO_ENABLED=1 GOGC=$gc go_test -race -ldflags="-w -linkmode=$link_mode" "$@"
 	else
 		echo "out the race detector: it needs a C compiler" >>"$steps"
 		GOGC=$gc go_test "$@"
@@ -92,20 +98,29 @@ matching() {
 # except REGEXP PACKAGE... prints the packages whose names do not match.
 except() { printf '%s\n' "${@:2}" | grep -vE "$1"; }
 
-# in_tier PACKAGE... prints the packages that have a test in this tier, so that no other test binary is linked.
-# A test belongs to a later tier if its first statement says so.
-in_tier() {
-	local later='^never$' package
-	case $tier in
-	unit) later='^.tier[.](Integration|Long)[(]' ;;
-	integration) later='^.tier[.]Long[(]' ;;
-	esac
+# list_tests PACKAGE... prints a line for each test: its package, its name, and the functions of package tier that
+# its first statements call, as in "./cluster TestSalvage Integration NoRace".
+list_tests() {
+	local package
 	for package; do
-		awk -v later="$later" '
-			first && $0 !~ later { exit }
-			{ first = /^func (Test|Fuzz|Example)/ && !/^func TestMain[(]/ }
-			END { exit !first }' "$package"/*_test.go && echo "$package"
+		awk -F '[ .(]' -v package="$package" '
+			test && /^\ttier[.]/ { test = test " " $2; next }
+			test { print test; test = "" }
+			/^func (Test|Fuzz|Example)/ && $2 != "TestMain" { test = package " " $2 }
+			END { if (test) print test }' "$package"/*_test.go
 	done
+}
+
+# packages_of prints the packages of the tests on its input, each once.
+packages_of() { awk '!seen[$1]++ { print $1 }'; }
+
+# in_tier PACKAGE... prints the packages that have a test in this tier, so that no other test binary is linked.
+in_tier() {
+	list_tests "$@" | case $tier in
+	unit) grep -vwE 'Integration|Long' ;;
+	integration) grep -vw Long ;;
+	long) cat ;;
+	esac | packages_of
 }
 
 # prepare installs the peers and builds the program for the tests below test/. The unit tier uses the
@@ -122,6 +137,15 @@ prepare() (
 	return 1
 )
 
+# tests_without_race PACKAGE... runs the integration tests that race_test skips, and no others.
+tests_without_race() {
+	local tests names
+	tests=$(list_tests "$@" | grep -w Integration | grep -wE "$skips_race") || return 0
+	names=$(cut -d ' ' -f 2 <<<"$tests" | paste -sd '|' -)
+	# shellcheck disable=SC2046 # package names have no spaces
+	GOGC=$gc TEST_FLAGS="-run ^($names)\$ ${TEST_FLAGS:-}" go_test $(packages_of <<<"$tests")
+}
+
 # idle_work PACKAGE... does the work that needs only CPU time, at the lowest priority: lint, the
 # simulations, and compiling the packages for race_test.
 idle_work() {
@@ -137,17 +161,23 @@ integration_tests() {
 	# The race detector can find nothing in a package without a sign of concurrency or unsafe memory
 	# access. The unit tier has run its tests, except for those that depend on the tier.
 	local signs='^\s*go \S|\bchan\b|AfterFunc|"(sync.*|.*/x/sync/.*|testing/synctest|net/http/httptest|unsafe)"$'
-	local concurrent tiered
+	local concurrent with_race tiered
 	read -rd '' -a concurrent < <(matching "$signs" "${raced[@]}")
+	read -rd '' -a with_race < <(list_tests "${concurrent[@]}" | grep -vwE "Long|$skips_race" | packages_of)
 	read -rd '' -a tiered < <(matching 'tier\.(Integration|Pick|Seeds)' "${packages[@]}" |
 		grep -vxF -f <(printf '%s\n' "${concurrent[@]}") | grep -v '^./simtest')
 	# The system tests mostly wait. A pipeline runs both sides at once, and Ctrl-C reaches both.
-	idle_work "${concurrent[@]}" &>"$work/idle" | {
-		prepare && section "system tests" && go_test "${system[@]}" "${tiered[@]}"
+	idle_work "${with_race[@]}" &>"$work/idle" | {
+		prepare || exit
+		section "system tests"
+		go_test "${system[@]}" "${tiered[@]}"
+		section "package tests without the race detector"
+		# shellcheck disable=SC2046 # package names have no spaces
+		tests_without_race $(except '^./(simtest|test/)' "${concurrent[@]}")
 	}
 	cat "$work/idle"
 	section "package tests with the race detector"
-	race_test "${concurrent[@]}"
+	race_test "${with_race[@]}"
 }
 
 # long_stage runs one stage of the long tier. long.sh has the list.
@@ -185,9 +215,9 @@ if ! "$go" build -o "$work/" ./test/scripts/summary ||
 	exit 1
 fi
 # The slowest packages start first, so that no core is idle at the end.
-slowest=(./cmd/bsmtpd ./cluster ./simtest ./delivery ./simtest/machine ./api ./portal ./test/e2e)
+slowest=(./cluster ./simtest ./delivery ./api ./portal ./cmd/bsmtpd ./test/browser ./test/interop ./test/upgrade)
 # shellcheck disable=SC2086 # package names have no spaces
-read -rd '' -a all < <(in_tier "${slowest[@]}" $tested | awk '!seen[$0]++')
+read -rd '' -a all < <(in_tier "${slowest[@]}" $tested)
 read -rd '' -a packages < <(except '^./test/' "${all[@]}")
 read -rd '' -a system < <(printf '%s\n' "${all[@]}" | grep '^./test/')
 # Most tests below test/ run the server in another process, which the race detector does not see.
