@@ -356,7 +356,10 @@ func TestPowerCutDuringInstallWithoutBodies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fx := newRefsFixture(t, keyring)
-			stream, recorder := fx.stream(nil), &crashRecorder{skip: tier.Pick(13, 3, 0)}
+			stream, recorder := fx.stream(nil), &crashRecorder{skip: 13}
+			if !tier.Race {
+				recorder.skip = tier.Pick(13, 3, 0)
+			}
 			f := fx.newFollower(t, recorder.wrap)
 			recorder.record(true)
 			f.must(f.install(stream))

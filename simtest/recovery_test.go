@@ -18,10 +18,7 @@ func TestTheAdviceOfStatusLeadsToRecovery(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	covered := map[string]bool{}
-	all := worldSeeds(orUnderRace(tier.Seeds[uint64](0, 4, 30), 2))
-	if len(all) == 0 {
-		all = []uint64{3} // a short run
-	}
+	all := worldSeeds(orUnderRace(tier.Seeds[uint64](4, 4, 30), 2))
 	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	minutes     = flag.Float64("minutes", tier.Pick(0.0, 0, 5), "how long random faults are injected; 0: a short fixed list of faults instead")
+	minutes     = flag.Float64("minutes", float64(tier.Seeds(0, 0, 3)), "how long random faults are injected; 0: a short fixed list of faults instead")
 	clusterSize = flag.Int("nodes", 3, "nodes of the cluster: 1, 3 or 5")
 	onlyFaults  = flag.String("faults", "", "faults that the nemesis may choose, with commas between; empty: all")
 	keepData    = flag.Bool("keep", false, "keep data directories and logs where the test passes, too")

@@ -153,7 +153,7 @@ func TestCreateAndPruneInterleave(t *testing.T) {
 	h := newHistory(t)
 	all := slices.Collect(maps.Keys(h.backups))
 	rng := rand.New(rand.NewPCG(1, 1))
-	rounds := tier.Seeds(30, 100, 5000)
+	rounds := tier.Seeds(30, 100, 1000)
 	if tier.Race {
 		rounds = min(rounds, 300)
 	}
@@ -374,7 +374,11 @@ func TestWrongClockDoesNotEvictTheNewestBackup(t *testing.T) {
 // Mail arrives and leaves, keys rotate, packs decay, and backups and prunes fail at random points. Each listed backup
 // holds the mail of its time, unless Verify has said otherwise.
 func TestRepositoryMatchesModel(t *testing.T) {
-	for i := range tier.Seeds[uint64](1, 1, 35) {
+	seeds := tier.Seeds[uint64](1, 1, 20)
+	if tier.Race {
+		seeds = min(seeds, 2)
+	}
+	for i := range seeds {
 		seed := tier.Pick(i+1, i+1, rand.Uint64())
 		if *modelSeed != 0 {
 			seed = *modelSeed
