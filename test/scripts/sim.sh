@@ -55,6 +55,6 @@ if [ -n "$failed" ]; then
 	grep -h 'invariant [0-9]\|unexpected log record\|does not start\|_test.go:[0-9]*: day' "$work"/*.log | head -20 || true
 	# A seed does not always reproduce a failure, so print the end of the log now.
 	grep -hA 150 'everything is healed' "$work"/*.log | cut -c 1-300 | head -300 || true
-	echo "to reproduce: go test ./simtest -run '$TEST\$' -seed N -days $days"
+	echo "to reproduce: BSMTPD_TEST_TIER=${BSMTPD_TEST_TIER:-unit} go test ./simtest -run '$TEST\$' -seed N -days $days"
 	exit 1
 fi

@@ -73,8 +73,8 @@ go_test() {
 
 # race_test runs go_test with the race detector, which needs cgo.
 race_test() {
-	# By default, the detector waits a second at exit, and maps new shadow memory for each large allocation.
-	local -x GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((64 << 20)) ${GORACE:-}"
+	# By default, the detector maps new shadow memory for each large allocation.
+	local -x GORACE="clear_shadow_mmap_threshold=$((64 << 20)) ${GORACE:-}"
 	# Go's own linker is faster than the system's, but does not support cgo on every platform.
 	local link_mode=auto
 	[ "$(uname -sm)" != "Linux x86_64" ] || link_mode=internal
@@ -99,13 +99,13 @@ matching() {
 except() { printf '%s\n' "${@:2}" | grep -vE "$1"; }
 
 # list_tests PACKAGE... prints a line for each test: its package, its name, and the functions of package tier that
-# its first statements call, as in "./cluster TestSalvage Integration NoRace".
+# it calls unconditionally, as in "./cluster TestSalvage Integration NoRace".
 list_tests() {
 	local package
 	for package; do
 		awk -F '[ .(]' -v package="$package" '
-			test && /^\ttier[.]/ { test = test " " $2; next }
-			test { print test; test = "" }
+			test && /^\t[a-z]*tier[.]/ { test = test " " $2 }
+			test && /^func / { print test; test = "" }
 			/^func (Test|Fuzz|Example)/ && $2 != "TestMain" { test = package " " $2 }
 			END { if (test) print test }' "$package"/*_test.go
 	done
@@ -194,7 +194,7 @@ long_stage() {
 		;;
 	race) prepare && race_test "${raced[@]}" ;;
 	fuzz) FUZZ_SECONDS=${FUZZ_SECONDS:-$((3 * scale))} step fuzzing test/scripts/fuzz.sh "$steps" ;;
-	peers) prepare && go_test ./test/interop && race_test ./test/interop ;;
+	peers) prepare && go_test ./test/interop && BSMTPD_TEST_TIER=integration race_test ./test/interop ;;
 	system) prepare && go_test $(except '^./test/(interop|install|soak)$' "${system[@]}") ;;
 	install | soak) prepare && go_test "./test/$stage" ;;
 	*) echo "failed unknown stage \"$stage\"" >>"$steps" ;;
