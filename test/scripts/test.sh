@@ -75,11 +75,8 @@ go_test() {
 race_test() {
 	# By default, the detector maps new shadow memory for each large allocation.
 	local -x GORACE="clear_shadow_mmap_threshold=$((64 << 20)) ${GORACE:-}"
-	# Go's own linker is faster than the system's, but does not support cgo on every platform.
-	local link_mode=auto
-	[ "$(uname -sm)" != "Linux x86_64" ] || link_mode=internal
 	if echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
-		CGO_ENABLED=1 GOGC=$gc go_test -race -ldflags="-w -linkmode=$link_mode" "$@"
+		CGO_ENABLED=1 GOGC=$gc go_test -race "$@"
 	else
 		echo "out the race detector: it needs a C compiler" >>"$steps"
 		GOGC=$gc go_test "$@"
