@@ -91,7 +91,7 @@ func (c *Config) DefaultSmarthost() (r nexthop.Route, err error) {
 
 // parseSmarthost parses the route of a smarthost. Without a scheme, port 465 means implicit TLS.
 func parseSmarthost(text string, defaultPort int) (nexthop.Route, error) {
-	r, err := nexthop.Parse(text)
+	r, err := nexthop.ParseSmarthost(text)
 	switch {
 	case err != nil || text == "":
 		return r, err
@@ -119,7 +119,7 @@ func withPassword(r nexthop.Route, password, routeKey, passwordKey string) (next
 		return r, fmt.Errorf("%s: the user name and password must each be one line without control characters", passwordKey)
 	}
 	r.Password = password
-	canonical, err := r.Canonical()
+	canonical, err := r.CanonicalSmarthost()
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", routeKey, err)
 	}

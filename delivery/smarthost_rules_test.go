@@ -263,6 +263,8 @@ func TestSmarthostSettingsFormOneRoute(t *testing.T) {
 		{"relay.example", "", "", 2525, "relay.example:2525 opportunistic"},
 		{"relay.example", "", "", 465, "smtps://relay.example:465 require"},
 		{"[relay.example]:587", "me@provider.example", "", 25, "me@provider.example@relay.example:587 verify"},
+		{"0.0.0.0:25", "", "", 25, "0.0.0.0:25 opportunistic"},
+		{"[fe80::1%eth0]:25", "", "", 25, "[fe80::1%eth0]:25 opportunistic"},
 		{"2001:db8::1", "", "none", 25, "[2001:db8::1]:25/none none"},
 		{"relay.example:465", "me", "opportunistic", 25, "smtps://me@relay.example:465/require require"},
 		{"smtp://relay.example:465", "", "", 25, "relay.example:465 opportunistic"},

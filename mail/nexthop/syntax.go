@@ -19,7 +19,12 @@ const optionList = "none, opportunistic, require, verify, pin=SHA256, cert=NAME 
 // Parse parses a route; see Syntax. HOST is a name or an IP address; an IPv6 address needs brackets if a port
 // follows. USER may be percent-encoded. The empty string yields the zero Route. An error never contains the part
 // before an @, which may be a password.
-func Parse(s string) (Route, error) {
+func Parse(s string) (Route, error) { return parseCanonical(s, isDestination) }
+
+// ParseSmarthost is like Parse, with the rules of Route.CanonicalSmarthost.
+func ParseSmarthost(s string) (Route, error) { return parseCanonical(s, isSmarthost) }
+
+func parseCanonical(s string, allowed func(netip.Addr) bool) (Route, error) {
 	if s == "" {
 		return Route{}, nil
 	}
@@ -27,7 +32,7 @@ func Parse(s string) (Route, error) {
 	if err != nil {
 		return Route{}, fmt.Errorf("route %q: %w", Redact(s), err)
 	}
-	return r.Canonical()
+	return r.canonical(allowed)
 }
 
 // Redact returns the text of a route without its user name and password, for messages about invalid input.

@@ -23,7 +23,17 @@ const pinDigits = 64
 
 // Canonical validates a route and returns its canonical form, with an IP address formatted by netip or a host name
 // in lower case.
-func (r Route) Canonical() (Route, error) {
+func (r Route) Canonical() (Route, error) { return r.canonical(isDestination) }
+
+// CanonicalSmarthost is like Canonical, but also allows addresses whose meaning depends on the node: the unspecified
+// address, which reaches the local host, and an address with a zone.
+func (r Route) CanonicalSmarthost() (Route, error) { return r.canonical(isSmarthost) }
+
+func isSmarthost(a netip.Addr) bool { return !a.IsMulticast() }
+
+func isDestination(a netip.Addr) bool { return isSmarthost(a) && a.Zone() == "" && !a.IsUnspecified() }
+
+func (r Route) canonical(allowed func(netip.Addr) bool) (Route, error) {
 	if r == (Route{}) {
 		return r, nil
 	}
@@ -35,7 +45,7 @@ func (r Route) Canonical() (Route, error) {
 		err = r.checkLogin()
 	}
 	if err == nil {
-		r.Host, err = canonicalHost(r.Host)
+		r.Host, err = canonicalHost(r.Host, allowed)
 	}
 	if err != nil {
 		return Route{}, err
@@ -97,9 +107,9 @@ func (r Route) checkLogin() error {
 	return nil
 }
 
-func canonicalHost(host string) (string, error) {
+func canonicalHost(host string, allowed func(netip.Addr) bool) (string, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
-		if a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
+		if !allowed(a) {
 			return "", fmt.Errorf("route address %s is not a valid delivery destination", host)
 		}
 		return a.Unmap().String(), nil

@@ -44,7 +44,7 @@ func newServer(ctx context.Context, cl *client.Client) (*Server, error) {
 		domains: map[string]wire.Domain{}, senders: map[string]string{}, removed: map[string]bool{}, loaded: map[mail.Login]bool{},
 		forwards: map[string]wire.Forward{}, mailboxes: map[mail.Login]wire.UserMailbox{}, holders: map[string]mail.Login{}}
 	s.node, s.maxForwards = status.Node, status.MaxForwards
-	s.smarthost, _ = nexthop.Parse(status.Smarthost) // the server has formatted it
+	s.smarthost, _ = nexthop.ParseSmarthost(status.Smarthost) // the server has formatted it
 	if status.RecipientDelimiter != nil {
 		s.delimiters = cmp.Or(directory.Delimiters(*status.RecipientDelimiter), directory.NoDelimiters)
 	}
@@ -97,7 +97,7 @@ func (s *Server) readOtherSmarthosts(ctx context.Context) error {
 	}
 	cluster, err := s.client.Cluster(ctx)
 	for _, m := range cluster.Members {
-		if other, _ := nexthop.Parse(m.Rules["delivery.smarthost"]); m.Node != s.node && (other.Host == "" || isWeaker(other, s.smarthost)) {
+		if other, _ := nexthop.ParseSmarthost(m.Rules["delivery.smarthost"]); m.Node != s.node && (other.Host == "" || isWeaker(other, s.smarthost)) {
 			s.smarthost = other
 		}
 	}
