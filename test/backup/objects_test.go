@@ -29,13 +29,8 @@ type remoteMail struct {
 	sent     int
 }
 
-func objectSettings(bucket *s3server.Server, prefix string) harness.Settings {
-	return harness.Settings{"objects.endpoint": bucket.Endpoint, "objects.bucket": s3server.Bucket, "objects.prefix": prefix,
-		"objects.access_key": s3server.AccessKey, "objects.secret_key": s3server.SecretKey, "objects.move_after": "0s"}
-}
-
 func startRemoteMail(t *testing.T, bucket *s3server.Server, prefix string) *remoteMail {
-	m := newRemoteMail(t, bucket, prefix, objectSettings(bucket, prefix))
+	m := newRemoteMail(t, bucket, prefix, bucket.ObjectSettings(prefix))
 	m.CLI("objects", "enable")
 	return m
 }
@@ -120,14 +115,14 @@ func testObjectCommands(t *testing.T, bucket *s3server.Server) {
 		"does not exist":           {"objects.bucket": "missing"},
 		"already holds other data": {"objects.prefix": "commands/used"},
 	} {
-		m.Reload(objectSettings(bucket, "commands").With(mistake))
+		m.Reload(bucket.ObjectSettings("commands").With(mistake))
 		expectOutput(want, "objects", "status")
 		expectFailure(t, m.Try("objects", "enable"), want)
 	}
 	if err := m.store.Delete(t.Context(), "used/file"); err != nil {
 		t.Fatal(err)
 	}
-	m.Reload(objectSettings(bucket, "commands"))
+	m.Reload(bucket.ObjectSettings("commands"))
 	expectOutput("reaches the store", "objects", "status")
 	expectOutput("object storage is enabled", "objects", "enable")
 
@@ -220,10 +215,10 @@ func testRestoreServerToObjects(t *testing.T, bucket *s3server.Server) {
 	create(t, m.Server, "--repo", repo)
 	m.Stop()
 
-	s := newServer(t, objectSettings(bucket, "old"))
+	s := newServer(t, bucket.ObjectSettings("old"))
 	restore := []string{"backup", "restore", "--repo", repo, "--config", s.Config, "--objects"}
 	expectFailure(t, s.Try(restore...), "belongs to cluster")
-	s.Set(objectSettings(bucket, "new"))
+	s.Set(bucket.ObjectSettings("new"))
 	s.CLI(restore...)
 	s.Start()
 	if status, err := s.API.Objects(t.Context()); err != nil || status.Mode != wire.ObjectsOn || status.RemoteChunks != 1 {

@@ -55,6 +55,12 @@ func (s *Server) Config() s3.Config {
 	return s3.Config{Endpoint: s.Endpoint, AccessKey: AccessKey, SecretKey: SecretKey}
 }
 
+// ObjectSettings returns the settings with which bsmtpd moves all message bodies to a prefix in the bucket at once.
+func (s *Server) ObjectSettings(prefix string) harness.Settings {
+	return harness.Settings{"objects.endpoint": s.Endpoint, "objects.bucket": Bucket, "objects.prefix": prefix,
+		"objects.access_key": AccessKey, "objects.secret_key": SecretKey, "objects.move_after": "0s"}
+}
+
 // Env returns the environment variables with which a client reaches the server.
 func (s *Server) Env() []string {
 	return []string{"AWS_ENDPOINT_URL=" + s.Endpoint, "AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey}
