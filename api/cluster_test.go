@@ -77,6 +77,11 @@ func (fc *fakeCluster) Rotate(_ context.Context, by, reason string) (wire.Cluste
 
 func (fc *fakeCluster) Snapshot(context.Context) error { fc.record("snapshot"); return fc.err }
 
+func (fc *fakeCluster) Finalize(_ context.Context, by string) (wire.ClusterFinalized, error) {
+	fc.record("finalize by %s", by)
+	return wire.ClusterFinalized{Changed: true}, nil
+}
+
 func (fc *fakeCluster) LowerProtocol(_ context.Context, by string) (int, error) {
 	fc.record("downgrade by %s", by)
 	return 7, fc.err
@@ -146,6 +151,9 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if r, err := fx.admin.RotateCA(fx.ctx(), "stolen"); err != nil || r.Tokens[0] != "ab" || r.Pending[0] != "n2" {
 		t.Fatal(r, err)
 	}
+	if f, err := fx.admin.Finalize(fx.ctx()); err != nil || !f.Changed {
+		t.Errorf("%+v, %v", f, err)
+	}
 	if d, err := fx.admin.Downgrade(fx.ctx()); err != nil || d.Changed != 7 {
 		t.Fatal(d, err)
 	}
@@ -157,7 +165,7 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 	if c, _ := fx.admin.Cluster(fx.ctx()); len(c.Members) != 1 {
 		t.Error(c.Members)
 	}
-	want := []string{"token for 1, 1h0m0s, by ", "token for 4, 10m0s, by ", "drop ab by ", `transfer to "n2"`, "snapshot", "rotate by ", "downgrade by ", "remove n2 by "}
+	want := []string{"token for 1, 1h0m0s, by ", "token for 4, 10m0s, by ", "drop ab by ", `transfer to "n2"`, "snapshot", "rotate by ", "finalize by ", "downgrade by ", "remove n2 by "}
 	for i, s := range fc.calls {
 		if i >= len(want) || !strings.HasPrefix(s, want[i]) || strings.Contains(want[i], " by ") && !strings.Contains(s, "admin.sock") {
 			t.Errorf("%d: %s", i, s)

@@ -228,7 +228,7 @@ func (s *Server) connectResources() {
 		Rulebook: &r.rules, Search: &r.search, Summarizer: &r.summarizer, Setup: d.Setup, DNS: d.Host.DNS, Addresses: &r.addresses,
 	}
 	r.status = diagnose.StatusHandler{
-		Node: d.Node, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
+		Node: d.Node, Cluster: d.Cluster, NodeName: d.Name, Version: d.Version, NotReady: d.NotReady, Warnings: d.Warnings,
 		Sandbox: d.Sandbox, Encryption: d.Encryption, Setup: d.Setup, Leader: d.Leader, Started: s.started,
 		TokenWarnings: s.formerTokenWarnings, UnmatchedLogins: d.UnmatchedLogins, Rulebook: &r.rules, Settings: &r.settings,
 	}

@@ -39,9 +39,8 @@ func (n *proposer) StoreMessage(ctx context.Context, m intake.Message, body io.R
 	data = m.AttachCopies(data...)
 	defer n.intakeCounts.begin(1)()
 	out, err = proposeScreened[spool.EnqueueResult](ctx, n, m.Rules, rescreen, data, func(rules rulebook.Screening) any {
-		protocol, _ := n.CommonProtocol() // propose reports an error
 		m.Rules = rules
-		return machine.MessageCommand(m, protocol)
+		return m
 	})
 	if err == nil {
 		release()

@@ -39,6 +39,8 @@ type membershipReconciler struct {
 	nextCert           *pki.Identity // latest result of signNextCert, or nil
 	recordedCert       *pki.Identity // latest certificate that recordReplacedCert has recorded
 
+	rollbackTimer rollbackTimer
+
 	caPEM  []byte            // the CA that hasOutdatedCA parsed last
 	caCert *x509.Certificate // its certificate
 }
@@ -153,6 +155,11 @@ func (n *membershipReconciler) publishSelf(ctx context.Context) error {
 	}
 	if !ok || view.fromPeerList || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
 		return nil
+	}
+	if m.Protocol < self.Protocol { // first, because the new record allows finalization
+		if err := n.recordUpgrade(true); err != nil {
+			return err
+		}
 	}
 	_, err := command.Propose(ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: self.Address, Site: self.Site, Learner: self.Learner, Version: self.Version, Protocol: self.Protocol})
 	return err

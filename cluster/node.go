@@ -95,6 +95,10 @@ type Options struct {
 	ObjectStore      func() (objstore.Store, error)
 	ObjectCacheBytes func() int64
 
+	// RollbackWindow returns how long this node must have run this release before the upgrade is finalized
+	// automatically. If it is nil or returns false, only an operator finalizes it.
+	RollbackWindow func() (time.Duration, bool)
+
 	// Sandbox returns the sandbox restrictions of this process, for SelfStatus.
 	Sandbox func() *host.SandboxStatus
 
@@ -246,6 +250,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.rekeyLoop)
 	n.wg.Go(n.damageLoop)
 	n.wg.Go(n.resyncLoop)
+	n.wg.Go(n.finalizeLoop)
 	if n.link != nil {
 		for _, loop := range []func(){n.memberRefreshLoop, n.leaderlessLoop, n.advertiseLoop, n.watchQuorum, n.clockLoop, n.rollbackCheckLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.bodyRepairLoop, n.removeDamagedStates} {
 			n.wg.Go(loop)

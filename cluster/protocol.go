@@ -20,13 +20,13 @@ import (
 // every member runs at least the previous release; see CheckIntake. Commands for membership, downgrade and delivery always
 // work: they fall back to a simpler command, so that an upgrade from any release finishes and no delivery repeats.
 
-// CommonProtocol returns the highest protocol version that all members support.
+// CommonProtocol returns the highest protocol version that all members support and the rollback window allows.
 func (n *store) CommonProtocol() (int, error) {
 	protocol, _, err := n.lowestProtocol()
 	return protocol, err
 }
 
-// lowestProtocol is like CommonProtocol, but also returns a member with that version. The member records are
+// lowestProtocol is like CommonProtocol, but also returns the member with the oldest build. The member records are
 // missing until a joining node has its snapshot, and may be missing after a crash until the log is replayed. The
 // other members then count as version 1, because a newer entry could stop them.
 func (n *store) lowestProtocol() (protocol int, node string, err error) {
@@ -34,17 +34,22 @@ func (n *store) lowestProtocol() (protocol int, node string, err error) {
 	if node == "" && (n.identity.Joined || n.published.hadPeers.Load()) {
 		return 1, "(not yet known)", err
 	}
-	return protocol, node, err
+	return min(protocol, machine.MaxProtocol(n.directoryProtocol())), node, err
 }
 
-// recordedProtocol returns the lowest protocol version in the member records, and its member. Without records it
-// returns this build's version and no member. It skips records that do not decode.
+// directoryProtocol returns the protocol version that the data directory requires. Unlike the active version in the
+// state, it is already correct before the log is replayed after a crash.
+func (n *store) directoryProtocol() int {
+	return max(n.identity.Protocol, int(n.published.requiredProtocol.Load()))
+}
+
+// recordedProtocol is machine.CommonProtocol for the current state. It skips member records that do not decode.
 func (n *store) recordedProtocol() (protocol int, node string, err error) {
 	version := n.MembersVersion()
 	if cached := n.published.protocol.Load(); cached != nil && cached.membersVersion == version { // cached because every message needs it
 		return cached.protocol, cached.node, nil
 	}
-	protocol, node, err = n.Membership().CommonProtocol(machine.ProtocolVersion)
+	protocol, node, err = machine.CommonProtocol(n.db)
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
 	}
@@ -70,11 +75,14 @@ func (n *store) entryProtocol() int {
 // requireProtocol records in the data directory that only builds that support the given protocol version may open
 // it. It must be called before state of that version is written.
 func (n *store) requireProtocol(version int) error {
-	if version <= max(n.identity.Protocol, int(n.published.requiredProtocol.Load())) {
+	if version <= n.directoryProtocol() {
 		return nil
 	}
 	err := n.diskRetrier.Retry("the data directory's identity", func() error {
-		return n.updateIdentity(func(id *datadir.Identity) { id.Protocol = max(id.Protocol, version) })
+		return n.updateIdentity(func(id *datadir.Identity) {
+			id.Protocol = max(id.Protocol, version)
+			id.Upgrade = datadir.Upgrade{}
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("record protocol version %d: %w", version, err)
@@ -100,7 +108,11 @@ func (n *store) allSupport(payload any) bool {
 // checkSupport returns an error if a member does not support a command. Commands of protocol version 1 need no
 // lookup.
 func (n *store) checkSupport(payload any) error {
-	if _, isDowngrade := payload.(machine.Downgrade); isDowngrade || machine.RequiredProtocol(payload) <= 1 { // Node.Downgrade does its own check
+	switch payload.(type) {
+	case machine.Downgrade, machine.Finalize: // Node.Downgrade and Node.Finalize ask the members themselves
+		return nil
+	}
+	if machine.RequiredProtocol(payload) <= 1 {
 		return nil
 	}
 	protocol, node, err := n.lowestProtocol()
@@ -120,7 +132,7 @@ func (n *store) oldMembersWarning() string {
 		return fmt.Sprintf(wire.OldMembers+"%d or unknown; wait until this node has caught up, or replace it if its member records are damaged", machine.PreviousProtocol)
 	}
 	var names []string
-	advice := "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade.md)"
+	advice := "upgrade and restart each named node, or remove it if it is permanently down (to continue a downgrade instead, see doc/howto/upgrade-older.md)"
 	for _, m := range members {
 		if m.Protocol >= machine.PreviousProtocol {
 			continue

@@ -45,6 +45,7 @@ func (n *Node) startRaft() error {
 	if err := n.checkRollback(); err != nil {
 		return fmt.Errorf("check the Raft log for a rollback: %w", err)
 	}
+	n.rollbackTimer.termAtStart, _ = n.logs.GetUint64([]byte(raftlog.CurrentTermKey)) // NewRaft reports an error
 	var snaps raft.SnapshotStore = n.snaps
 	if n.trans != nil {
 		snaps = deferredSnapshots{n.snaps}
@@ -145,6 +146,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 			return err
 		}
 	}
+	n.ensureUpgradeRecorded()
 	n.caughtUp.Store(true)
 	if !n.opts.standalone { // the version in its record decides whether the node accepts mail
 		if err := n.publishSelf(ctx); err != nil && n.link == nil && n.CheckIntake() != nil { // with a link, reconcileLoop retries

@@ -66,6 +66,8 @@ type SelfStatus struct {
 
 	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
 
+	FinalizeAfter time.Time `json:"finalize_after,omitzero"` // end of its rollback window; zero if there is none
+
 	Encryption EncryptionStatus `json:"encryption,omitzero"`
 
 	CatchUp *bodysync.Progress `json:"catch_up,omitempty"` // see Node.CatchUpProgress
@@ -162,6 +164,7 @@ func (n *Node) selfStatus(allSettings bool) SelfStatus {
 		s.CAFingerprint = pki.FingerprintOf(id.CA).String()
 	}
 	s.Encryption, s.CatchUp = n.Encryption(), n.CatchUpProgress()
+	s.FinalizeAfter = n.finalizeAfter()
 	s.UnmatchedLogins = n.unmatched.list()
 	warnings := n.Warnings()
 	if n.opts.Warnings != nil {

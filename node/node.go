@@ -75,6 +75,9 @@ import (
 	"bsmtpd/spool/queuemetrics"
 )
 
+// ProtocolVersion is the newest protocol version that this build supports.
+const ProtocolVersion = machine.ProtocolVersion
+
 // Options holds the configuration and dependencies of a Node.
 type Options struct {
 	Config        *config.Config
@@ -230,12 +233,22 @@ func (n *Node) openCluster() error {
 		CacheBytes: int64(store.CacheSize), MemTableBytes: uint64(store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
 		ObjectStore: n.objects.Store, CheckObjectStore: n.objects.Check, ObjectCacheBytes: n.objects.CacheBytes,
 		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered, SignNotice: n.signNotice,
-		OnFatal: func(err error) { n.fatalErr <- err },
+		RollbackWindow: n.rollbackWindow,
+		OnFatal:        func(err error) { n.fatalErr <- err },
 	})
 	if err == nil {
 		n.catchUp = clusteradmin.NewCatchUpMonitor(n.cluster.CatchUpProgress, n.log, n.reg)
 	}
 	return err
+}
+
+// rollbackWindow implements cluster.Options.RollbackWindow.
+func (n *Node) rollbackWindow() (time.Duration, bool) {
+	c := n.appliedConfig.Load()
+	if c == nil { // the node is starting
+		return 0, false
+	}
+	return c.Node.FinalizeAfter()
 }
 
 func clusterSettings(c *config.Config) machine.Settings {

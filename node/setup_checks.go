@@ -18,6 +18,8 @@ func (n *Node) describeSetup() diagnose.Setup {
 	s := diagnose.Setup{Trial: true, Public: config.PublicMXListener(c, addrStrings(listeners)) != "",
 		Smarthost: n.hasSmarthost(), CheckDNS: c.Node.CheckDNS, MaxBackupAge: c.Node.MaxBackupAge, MaxForwards: c.Relay.MaxForwards}
 	s.TestCopy, s.Recovery, s.HasBackupRepo = n.testCopy, n.backups.Recovery(), c.Backup.Repo != ""
+	s.InRollbackWindow = n.cluster.InRollbackWindow()
+	s.Protocol, _ = n.cluster.CommonProtocol()              // the damage check reports a read error
 	s.DefaultRoute, _ = c.Delivery.DefaultSmarthost()       // the configuration is valid
 	s.Postmaster, _ = mail.ParseAddress(c.SMTPD.Postmaster) // empty if it is not set
 	for _, listener := range listeners {

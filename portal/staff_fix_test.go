@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/api/wire"
 )
@@ -153,5 +154,19 @@ func TestDashboardListsLoginsWithoutAnAccount(t *testing.T) {
 	responses["GET /overview"] = wire.Overview{UnmatchedLogins: []wire.UnmatchedLogin{{Name: "020@dsl" + hostile, NAS: hostile, Address: "192.0.2.10"}}}
 	if _, text, _ := newFixture(t, responses).request("/", nil); !strings.Contains(text, "020@dsl&lt;script") || strings.Contains(text, "<script>alert") {
 		t.Error(text)
+	}
+}
+
+func TestDashboardShowsTheRollbackWindow(t *testing.T) {
+	for want, window := range map[string]wire.RollbackWindow{
+		"2031-05-04":                  {Until: time.Date(2031, 5, 4, 12, 0, 0, 0, time.UTC)},
+		"bsmtpd cluster finalize":     {},
+		"finalized yet: n2&lt;script": {Obstacles: []string{"n2" + hostile}},
+	} {
+		responses := defaultResponses()
+		responses["GET /overview"] = wire.Overview{Rollback: &window}
+		if _, text, _ := newFixture(t, responses).request("/", nil); !strings.Contains(text, want) {
+			t.Errorf("the dashboard lacks %q:\n%s", want, text)
+		}
 	}
 }

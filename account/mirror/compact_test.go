@@ -90,7 +90,7 @@ func (c *mirroredCluster) StageMirrorCopy(_ context.Context, r io.Reader, _ int6
 }
 
 // newCopier returns a function that makes the copies of a message for some domains.
-func newCopier(t testing.TB, c *mirroredCluster, size int64, domains int) func(attach bool) []catalog.StagedCopy {
+func newCopier(t testing.TB, c *mirroredCluster, size int64, domains int) func() []catalog.StagedCopy {
 	c.record = kv.Encode(catalog.Mirror{Retention: 30 * 24 * time.Hour, Key: catalog.Key{ID: 1, Public: mustParseIdentity(t).Recipient().String()}})
 	s := New(Config{MaxBytes: 1 << 30}, Deps{Host: host.System(), Dir: t.TempDir(), Cluster: c, Log: slog.Default(), Metrics: metric.New()})
 	if err := s.storeSecrets([]keySecret{testSecret(1)}); err != nil {
@@ -101,23 +101,21 @@ func newCopier(t testing.TB, c *mirroredCluster, size int64, domains int) func(a
 		target.To = append(target.To, mail.Recipient{Address: mail.Address(fmt.Sprintf("info@d%d.example", i))})
 	}
 	cmd, data := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Size: size, Targets: []spool.Target{target}}}, bytes.NewReader(make([]byte, size))
-	return func(attach bool) []catalog.StagedCopy { return s.StageCopies(context.Background(), cmd, data, attach) }
+	return func() []catalog.StagedCopy { return s.StageCopies(context.Background(), cmd, data) }
 }
 
 func TestCopiesAreAttachedIfTheyFit(t *testing.T) {
 	for name, c := range map[string]struct {
 		size              int64
 		domains, attached int
-		forwarded         bool
 	}{
 		"small":        {size: 4096, domains: 1, attached: 1},
-		"forwarded":    {size: 4096, domains: 1, forwarded: true},
 		"many domains": {size: 100, domains: catalog.MaxAttached + 2, attached: catalog.MaxAttached},
 		"medium":       {size: spool.ChunkBytes / 3, domains: 3, attached: 1},
 		"large":        {size: spool.ChunkBytes + 1, domains: 1},
 	} {
 		cluster := &mirroredCluster{}
-		copies, attached := newCopier(t, cluster, c.size, c.domains)(!c.forwarded), 0
+		copies, attached := newCopier(t, cluster, c.size, c.domains)(), 0
 		for _, staged := range copies {
 			if staged.Data != nil {
 				attached++
@@ -137,7 +135,7 @@ func TestASmallCopyAllocatesLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // stops the clock, on which the number of key agreements depends
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		allocs := testing.AllocsPerRun(runs, func() { stage(true) })
+		allocs := testing.AllocsPerRun(runs, func() { stage() })
 		runtime.ReadMemStats(&after)
 		if size := (after.TotalAlloc - before.TotalAlloc) / runs; allocs > maxAllocs || size > maxBytes {
 			t.Errorf("%v allocations and %d bytes, want at most %d and %d", allocs, size, maxAllocs, maxBytes)

@@ -20,21 +20,18 @@ const copyTimeout = time.Minute
 // StageCopies encrypts a message for each recipient domain that has a mirror, and stages the copies. The command
 // that stores the message also commits them. Quarantined mail is copied on release instead; see StageForRelease.
 // Mail for user mailboxes is not copied: it is stored here, and the owner's mirror password must not unlock it.
-// If attach is set, the copies that fit into that command are returned in their Data instead of being staged.
+// The copies that fit into that command are returned in their Data instead of being staged.
 //
 // StageCopies never fails: a copy that cannot be made has neither Body nor Data. data must implement io.ReaderAt,
 // and its read position does not change.
-func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, data io.Reader, attach bool) []catalog.StagedCopy {
+func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, data io.Reader) []catalog.StagedCopy {
 	if !s.Cluster.HasMirrors() {
 		return nil
 	}
 	ctx, cancel := withCopyTimeout(ctx)
 	defer cancel()
 	size := cmd.Enqueue.Size
-	var space attachSpace
-	if attach {
-		space = attachSpace{copies: catalog.MaxAttached, bytes: spool.ChunkBytes - size}
-	}
+	space := attachSpace{copies: catalog.MaxAttached, bytes: spool.ChunkBytes - size}
 	return s.stageAll(ctx, cmd, &space, func() (io.ReadCloser, error) {
 		readerAt, ok := data.(io.ReaderAt)
 		if !ok {

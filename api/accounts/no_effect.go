@@ -124,7 +124,7 @@ func activationAdvice(scope policy.Scope) string {
 }
 
 // isDormant reports whether recipients=listed is the effective setting for scope but is not enforced, because the
-// filter is off and the list was never activated (doc/howto/upgrade.md).
+// filter is off and the list was never activated (doc/howto/upgrade-older.md).
 func (h *SettingsHandler) isDormant(scope policy.Scope) bool {
 	dir := h.Node.Directory()
 	if scope.Domain != "" {

@@ -150,6 +150,7 @@ func (h *OverviewHandler) overview(ctx context.Context, in *struct {
 	stats, system := c.queues, c.system
 	out := wire.Overview{At: stats.at, Waiting: stats.Total, Boxed: stats.mailboxes.Messages, Kept: stats.quarantined, Reasons: stats.reasons, Leader: system.cluster.Leader, Members: system.cluster.Members, Flow: h.flowToWire()}
 	out.UnmatchedLogins, out.Recovery, out.Checks = system.unmatched, c.setup.Recovery, c.findings
+	out.Rollback = system.cluster.Rollback
 	out.AgesPending = stats.isOutline
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}

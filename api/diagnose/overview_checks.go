@@ -209,7 +209,7 @@ func (c *healthChecker) checkVersions() {
 		}
 	}
 	if len(versions) > 1 {
-		c.report(wire.TopicVersions, "versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(versions)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
+		c.report(wire.TopicVersions, "versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(versions)), ", "), "New features become available once all nodes are upgraded and the upgrade is finalized.", "Upgrade the remaining nodes one at a time.")
 		return
 	}
 	c.reportOK("versions")

@@ -28,6 +28,9 @@ type Setup struct {
 
 	TestCopy bool           // the node was restored with --test
 	Recovery *wire.Recovery // nil on a test copy
+
+	Protocol         int // the protocol version in use
+	InRollbackWindow bool
 }
 
 // checkBackup reports that no recent backup can be restored. A trial server needs none, until its first one is made. If

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/api/accounts"
 	"bsmtpd/api/endpoint"
 	"bsmtpd/api/filtering"
+	"bsmtpd/api/nodes"
 	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -18,6 +19,7 @@ import (
 // StatusHandler reports this node's health and totals.
 type StatusHandler struct {
 	Node          Node
+	Cluster       nodes.Cluster
 	NodeName      string // this node's name
 	Version       string
 	NotReady      func() []string
@@ -51,6 +53,11 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 		setup := h.Setup()
 		out.Smarthost, out.MaxForwards = setup.DefaultRoute.String(), setup.MaxForwards
 		out.TestCopy, out.Recovery = setup.TestCopy, setup.Recovery
+		out.Protocol = setup.Protocol
+		if setup.InRollbackWindow { // its end depends on all members
+			cluster, _ := h.Cluster.State(ctx) // the rest of the status is useful without it
+			out.Rollback = cluster.Rollback
+		}
 	}
 	out.UnmatchedLogins = h.UnmatchedLogins.get(ctx)
 	if h.Encryption != nil {

@@ -55,6 +55,9 @@ type Cluster interface {
 	// one at a time. It returns mail.Conflict if a node was already rolled back or the cluster has only one node.
 	LowerProtocol(ctx context.Context, by string) (changed int, err error)
 
+	// Finalize ends the rollback window, if there is one. It returns mail.Conflict if that is not possible yet.
+	Finalize(ctx context.Context, by string) (wire.ClusterFinalized, error)
+
 	// Backup returns a consistent snapshot of the cluster's mail and settings, and its size in bytes. Closing r
 	// early cancels the backup. For an encrypted backup, size is -1 (unknown) and r implements BackupDescriber.
 	Backup(ctx context.Context) (r io.ReadCloser, size int64, err error)
@@ -95,9 +98,11 @@ func (h *ClusterHandler) RegisterCluster(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", endpoint.ScopeAdmin)), h.removeMember)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", endpoint.ScopeAdmin)), h.transferLeadership)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", endpoint.ScopeAdmin))), h.rotateCA)
-	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version so that nodes can be rolled back to the previous release", endpoint.ScopeAdmin)), h.downgrade)
+	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version to 1, so that nodes can be downgraded to the first release", endpoint.ScopeAdmin)), h.downgrade)
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", endpoint.ScopeAdmin)), h.snapshot)
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("POST", "/cluster/adopt", tag, "adopt-cluster", "Make this cluster the owner of its backups, account moves and object store", endpoint.ScopeAdmin)), h.adopt)
+	finalize := endpoint.Operation("POST", "/cluster/finalize", tag, "finalize", "Finalize an upgrade, after which it cannot be rolled back", endpoint.ScopeAdmin)
+	endpoint.Register(a, finalize, h.finalize)
 	backup := endpoint.Operation("GET", "/cluster/backup", tag, "backup", "Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
 		" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
 		" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", endpoint.ScopeAdmin)
@@ -172,6 +177,11 @@ func (h *ClusterHandler) downgrade(ctx context.Context, _ *struct{}) (*endpoint.
 	return &endpoint.Response[wire.ClusterDowngrade]{Body: wire.ClusterDowngrade{Changed: changed}}, err
 }
 
+func (h *ClusterHandler) finalize(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.ClusterFinalized], error) {
+	f, err := h.Cluster.Finalize(ctx, endpoint.CallerOf(ctx).Name)
+	return &endpoint.Response[wire.ClusterFinalized]{Body: f}, err
+}
+
 // backup streams a backup to the client. An error before the first byte produces a normal error response. A later
 // error aborts the connection, so the client gets no checksum trailer.
 func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
@@ -243,6 +253,9 @@ func (Standalone) Remove(context.Context, string, string, string) (wire.ClusterR
 }
 func (Standalone) Rotate(context.Context, string, string) (wire.ClusterRotated, error) {
 	return wire.ClusterRotated{}, ErrStandalone
+}
+func (Standalone) Finalize(context.Context, string) (wire.ClusterFinalized, error) {
+	return wire.ClusterFinalized{}, ErrStandalone
 }
 func (Standalone) Transfer(context.Context, string) (string, error)     { return "", ErrStandalone }
 func (Standalone) Snapshot(context.Context) error                       { return ErrStandalone }

@@ -15,10 +15,12 @@ type Cluster struct {
 	Node    string          `json:"node" doc:"the responding node"`
 	Leader  string          `json:"leader" doc:"current leader; empty if none is known, in which case no mail is accepted"`
 	Term    uint64          `json:"term"`
-	Speaks  int             `json:"speaks" doc:"highest protocol version that all members support; it increases when the last member is upgraded"`
+	Speaks  int             `json:"speaks" doc:"protocol version in use; it increases when an upgrade is finalized"`
 	Members []ClusterMember `json:"members" doc:"sorted by name"`
 
 	Backup *ClusterBackup `json:"backup,omitempty" doc:"the last complete backup; absent if none is recorded"`
+
+	Rollback *RollbackWindow `json:"rollback_window,omitempty" doc:"present while the upgrade can be rolled back"`
 }
 
 // HasTwoVoters reports whether the cluster has exactly two voters. A quorum then needs both, so the cluster is less
@@ -161,7 +163,19 @@ type ClusterLeader struct {
 // ClusterDowngrade is the result of lowering the protocol version, after which the nodes can be rolled back to an
 // older build.
 type ClusterDowngrade struct {
-	Changed int `json:"changed" doc:"number of records converted to the previous release's format"`
+	Changed int `json:"changed" doc:"number of records converted to the format of protocol version 1"`
+}
+
+// RollbackWindow describes an upgrade that is not finalized, so that the previous release can be installed again.
+type RollbackWindow struct {
+	Until     time.Time `json:"until,omitzero" doc:"earliest time of the automatic finalization; absent if node.rollback_window is never, or while a node is down or not upgraded"`
+	Obstacles []string  `json:"obstacles,omitempty" doc:"why the upgrade cannot be finalized now"`
+}
+
+// ClusterFinalized is the result of finalizing an upgrade.
+type ClusterFinalized struct {
+	Changed  bool `json:"changed" doc:"false if there was nothing to finalize"`
+	Protocol int  `json:"protocol" doc:"protocol version in use"`
 }
 
 // ClusterRotate is a request to rotate the cluster CA.

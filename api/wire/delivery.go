@@ -150,4 +150,7 @@ type Status struct {
 	Confinement *Sandbox `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
+
+	Protocol int             `json:"protocol,omitempty" doc:"protocol version in use"`
+	Rollback *RollbackWindow `json:"rollback_window,omitempty" doc:"present while the upgrade can be rolled back"`
 }

@@ -23,6 +23,8 @@ type Overview struct {
 	UnmatchedLogins []UnmatchedLogin `json:"unmatched_logins,omitempty" doc:"the latest user names in login events that match no account, on any node; newest first"`
 
 	Recovery *Recovery `json:"recovery,omitempty" doc:"what could be restored if all nodes were lost; absent on a test copy"`
+
+	Rollback *RollbackWindow `json:"rollback_window,omitempty" doc:"present while the upgrade can be rolled back"`
 }
 
 // Finding is the result of one health check in an Overview.

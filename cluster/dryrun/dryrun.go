@@ -10,7 +10,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -30,15 +29,15 @@ type Run struct {
 	now      func() mail.Time
 	maxBytes int
 
-	protocol   int    // the highest version that all members support
-	oldestNode string // a member that supports no higher one
+	protocol   int    // see machine.CommonProtocol
+	oldestNode string // the member with the oldest build
 }
 
 // New returns a Run on top of base, the real state. now returns the cluster time.
 func New(base kv.Reader, now func() mail.Time) (*Run, error) {
 	r := &Run{state: &state{Overlay: kv.NewOverlay(readOnly{base})}, now: now, maxBytes: MaxBytes}
 	var err error
-	r.protocol, r.oldestNode, err = membership.Reader{R: base}.CommonProtocol(machine.ProtocolVersion)
+	r.protocol, r.oldestNode, err = machine.CommonProtocol(base)
 	if err == nil || mail.KindOf(err) == mail.Broken { // a real proposal also skips damaged member records
 		r.machine, err = machine.Load(r.state)
 	}
@@ -59,7 +58,7 @@ func (r *Run) ProposeCommand(ctx context.Context, req command.Request) (any, err
 		return nil, err
 	}
 	entry, _ := machine.EncodeEntry([]*machine.Command{&c})
-	machine.Header{At: r.now(), Protocol: min(r.protocol, machine.ProtocolVersion)}.AppendTo(entry[:0])
+	machine.Header{At: r.now(), Protocol: r.protocol}.AppendTo(entry[:0])
 	result, err := r.machine.Apply(r.state, machine.Position{Index: r.machine.Applied() + 1}, entry)
 	if err != nil {
 		return nil, err

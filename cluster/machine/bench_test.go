@@ -66,7 +66,6 @@ func BenchmarkApply(b *testing.B) {
 		payload any
 		setup   any
 	}{{"without history", noticeMessage(msg), Compare{}}, {"with history", withHistory, Compare{}}, {"filtered", filtered, Compare{}},
-		{"for the previous release", MessageCommand(withHistory, PreviousProtocol), Compare{}},
 		{"with history and another's feed", withHistory, events.SetEnabled{Login: "bakker", Enabled: true}}, {"with history and a feed", withHistory, events.SetEnabled{Login: "jansen", Enabled: true}}} {
 		apply(entry(c.setup, nil, 1))
 		batch := entry(c.payload, make([]byte, 4096), batchSize)

@@ -159,7 +159,7 @@ func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
 		}
 		value := payload.Elem().Interface()
 		c := Command{kind: kind, version: payloadVersion(kind, value), payload: kv.Encode(value), data: cs[0].data}
-		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) > PreviousProtocol {
+		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) > 22 {
 			t.Errorf("%s needs protocol version %d, and is encoded as %x", name, RequiredProtocol(value), got)
 		}
 	}

@@ -13,15 +13,12 @@ import (
 )
 
 // This file holds the commands that stored mail before protocol version 23. They are kept for the replay of logs, and
-// for clusters with a member of the previous release. Do not extend them: add a field to intake.Message.
-
-// messageProtocol is the protocol version that introduced intake.Message.
-const messageProtocol = 23
+// for older members, which still propose them. Do not extend them: add a field to intake.Message.
 
 // withLegacyCommands adds the old commands to the table.
 func withLegacyCommands(table map[Kind]commandSpec) map[Kind]commandSpec {
 	maps.Copy(table, map[Kind]commandSpec{
-		// MessageCommand returns these for the previous release.
+		// Protocol version 22 uses these.
 		1:   {1, 1, newMail, handleLegacy(noticeMessage, 0)},
 		70:  {1, 6, newMail, handleLegacy(EnqueueRelayed.message, 0)},
 		214: {1, 14, newMail, handleLegacy(withRules(Resend.message), 0)},
@@ -59,35 +56,6 @@ func withRules[C any](convert func(C) intake.Message) func(Screened[C]) intake.M
 		m.Rules = c.Rules
 		return m
 	}
-}
-
-// MessageCommand returns the payload that stores m in a cluster whose members all support the given protocol version.
-// For the previous release, that is the old command with the same effect.
-func MessageCommand(m intake.Message, protocol int) any {
-	if protocol >= messageProtocol {
-		return m
-	}
-	traced := EnqueueTraced{Headers: m.History.Headers, Received: m.Mail.Received, AllOrNone: m.Mail.AllOrNone}
-	m.History.Headers, m.Mail.Received, m.Mail.AllOrNone = history.Headers{}, spool.Received{}, false // the previous release cannot decode these
-	relayed := EnqueueRelayed{Message: m.Mail, History: m.History, Submission: m.Submission}
-	traced.Message = EnqueueMirrored{Relayed: relayed, Pickup: m.Pickup, Copies: m.MirrorCopies}
-	switch {
-	case m.Source == intake.Notice:
-		return m.Mail.Enqueue
-	case m.Source == intake.Report:
-		return relayed
-	case m.Source == intake.Rerouted && len(m.Mail.Copies) == 0: // a forwarded one is stored like new mail
-		return Screened[spool.Enqueue]{m.Mail.Enqueue, m.Rules}
-	case m.Source == intake.Mirror:
-		return Screened[Resend]{Resend{*m.Resent, m.Mail}, m.Rules}
-	case m.Source == intake.Recovered:
-		return Screened[Requeue]{Requeue{EnqueueFiltered{m.Mail, m.History}, m.Hold}, m.Rules}
-	case m.Forwarded != nil:
-		return Screened[EnqueueForwarded]{EnqueueForwarded{*m.Forwarded, traced}, m.Rules}
-	}
-	sizes := make([]int, len(m.MirrorCopies))
-	copy(sizes, m.AttachedSizes)
-	return Screened[EnqueueWithCopies]{EnqueueWithCopies{traced, sizes}, m.Rules}
 }
 
 func noticeMessage(c spool.Enqueue) intake.Message {

@@ -273,8 +273,10 @@ func (m *Machine) applyCommand(tx *kv.Overlay, mtx *txn, index uint64, c *Comman
 	if spec.props&memberCache != 0 {
 		m.membersVersion++
 	}
-	if c.kind == kindDowngrade {
-		m.protocol = 0
+	if c.kind == kindDowngrade || c.kind == kindFinalize {
+		if m.protocol, err = ActiveProtocol(tx); err != nil {
+			return Reply{}, err
+		}
 		m.directoryVersion++ // a downgrade deletes settings that are cached with accounts
 	}
 	if changed := spec.props & (memberCache | feedCache); changed != 0 {

@@ -14,8 +14,9 @@ import (
 // commands are applied by the rules of that version (spool.Txn.Since). Old entries therefore replay
 // as they were first applied, and an older build stops at a newer entry instead of applying it differently.
 //
-// The state records the highest version that all members have supported: the active version. It is a
-// lower bound for later entries, and only Downgrade resets it.
+// The state records the highest version that has been in use: the active version. It is a lower bound for
+// later entries, and only Downgrade resets it. While it is that of the previous release, nodes propose nothing newer
+// except Finalize, so that the upgrade can be rolled back.
 
 // FirstStampedProtocol is the first protocol version that entries carry. Entries without a version follow the
 // rules of the version before it.
@@ -31,6 +32,25 @@ func ActiveProtocol(r kv.Reader) (int, error) {
 		return 0, fmt.Errorf("record %s has %d bytes instead of 8: the state store is damaged", protocolKey, len(v))
 	}
 	return int(binary.BigEndian.Uint64(v)), nil
+}
+
+// MaxProtocol returns the highest protocol version that this build may use for data with the given active version.
+func MaxProtocol(active int) int {
+	if active == PreviousProtocol {
+		return PreviousProtocol
+	}
+	return ProtocolVersion
+}
+
+// CommonProtocol returns the highest protocol version that all members support and MaxProtocol allows, and the member
+// with the oldest build, if there are members. Errors are those of membership.Reader.Members.
+func CommonProtocol(r kv.Reader) (protocol int, node string, err error) {
+	active, err := ActiveProtocol(r)
+	if err != nil {
+		return 0, "", err
+	}
+	protocol, node, err = membership.Reader{R: r}.CommonProtocol(ProtocolVersion)
+	return min(protocol, MaxProtocol(active)), node, err
 }
 
 // Protocol returns the active protocol version, or 0 if it is below FirstStampedProtocol.
@@ -57,12 +77,38 @@ func (m *Machine) activateProtocol(tx kv.Tx, version int) error {
 	if common < version {
 		return nil
 	}
+	m.protocol = version
+	m.membersVersion++ // readers cache the version together with the member list
+	return setActiveProtocol(tx, version, m.now)
+}
+
+// setActiveProtocol makes the changes with which a protocol version begins.
+func setActiveProtocol(tx kv.Tx, version int, now mail.Time) error {
 	if version >= policy.SigningProtocol {
-		if err := policy.StartMailboxSigning(tx, m.now); err != nil {
+		if err := policy.StartMailboxSigning(tx, now); err != nil {
 			return err
 		}
 	}
-	m.protocol = version
-	m.membersVersion++ // readers cache the version together with the member list
 	return tx.Set([]byte(protocolKey), binary.BigEndian.AppendUint64(nil, uint64(version)))
+}
+
+// Finalize is the command that ends the rollback window, by activating a protocol version. The previous release stops
+// at this command whatever its result, so all checks must be made before it is proposed.
+type Finalize struct {
+	Protocol int    `cbor:"1,keyasint"`
+	By       string `cbor:"2,keyasint"`
+}
+
+func applyFinalize(tx *txn, c Finalize) error {
+	active, err := ActiveProtocol(tx.Tx)
+	if err != nil || active == 0 || c.Protocol != active+1 { // a Downgrade or another Finalize came first
+		return err
+	}
+	if err := CheckProtocol(c.Protocol); err != nil {
+		return err
+	}
+	if err := setActiveProtocol(tx.Tx, c.Protocol, tx.Now); err != nil {
+		return err
+	}
+	return tx.audit(c.By, "cluster finalize", "cluster", fmt.Sprint("protocol version ", c.Protocol), "")
 }

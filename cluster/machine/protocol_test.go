@@ -49,8 +49,11 @@ func TestTheActiveProtocolVersionRisesAndOnlyADowngradeLowersIt(t *testing.T) {
 		{"an entry of an older build", 0, 0, cmd(Compare{})},
 		{"a stamped entry", FirstStampedProtocol, FirstStampedProtocol, cmd(Compare{})},
 		{"an entry of a node that lags", 0, FirstStampedProtocol, cmd(Compare{})},
+		{"a finalization", 0, FirstStampedProtocol + 1, cmd(Finalize{Protocol: FirstStampedProtocol + 1, By: "op"})},
+		{"an outdated finalization", 0, FirstStampedProtocol + 1, cmd(Finalize{Protocol: FirstStampedProtocol, By: "op"})},
 		{"a downgrade", FirstStampedProtocol, 0, cmd(Downgrade{Limit: DowngradeBatch})},
 		{"an entry proposed before the downgrade", FirstStampedProtocol, 0, cmd(Compare{})},
+		{"a finalization proposed before the downgrade", 0, 0, cmd(Finalize{Protocol: ProtocolVersion, By: "op"})},
 	} {
 		if got := applyStamped(t, r, step.protocol, step.command); got != step.want {
 			t.Errorf("after %s the active version is %d, want %d", step.name, got, step.want)

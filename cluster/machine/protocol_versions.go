@@ -12,7 +12,7 @@ import (
 // requires a higher version than some member supports, because that member would have to stop.
 //
 // It rises by one per release: all changes since the last release share the new version, and data written by a commit
-// between two releases needs no migration. The releases have versions 1 (6bf927dd), 13 (b6beae44) and 22 (d16fd1eb).
+// between two releases needs no migration. doc/reference/compatibility.md lists the releases.
 // Describe each version in the list below.
 //
 // The commands that add and remove nodes stay at version 1, so that every member supports them and an outdated node
@@ -62,10 +62,11 @@ import (
 //	    route options, RADIUS names and backup MX domains; a line's accounting sessions and former addresses;
 //	    moves into and out of Junk train the mailbox (learned.LearnMoves);
 //	    a move reconnects after a restore (move.RecoveryVersion); tagged spam is filed in Junk (spool/folders/junk.go)
-const ProtocolVersion = 23
+//	24  an upgrade is finalized by a command (Finalize)
+const ProtocolVersion = 24
 
 // PreviousProtocol is the protocol version of the previous release. A node defers new mail while a member is older.
-const PreviousProtocol = 22
+const PreviousProtocol = 23
 
 // RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
 // values into account.
@@ -90,20 +91,26 @@ func payloadVersion(kind Kind, payload any) uint64 {
 	return spec.version
 }
 
-// CheckProposal returns an error if some member does not support the command. protocol and node are the results of
-// membership.Reader.CommonProtocol.
+// CheckProposal returns an error if the command cannot be used yet. protocol and node are the results of
+// CommonProtocol.
 func CheckProposal(payload any, protocol int, node string) error {
-	if required := RequiredProtocol(payload); required > protocol {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
-			"has %d): upgrade it first, or remove it if it is permanently down; after \"bsmtpd cluster downgrade\", finish or cancel the downgrade instead",
-			node, KindOf(payload), required, protocol))
+	required := RequiredProtocol(payload)
+	switch {
+	case required <= protocol:
+		return nil
+	case protocol == PreviousProtocol:
+		return mail.Fail(mail.Conflict, "this change is not possible until the upgrade is finalized: once all nodes are upgraded, "+
+			`run "bsmtpd cluster finalize", after which you cannot roll back`)
 	}
-	return nil
+	return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
+		"has %d): upgrade it first, or remove it if it is permanently down; after \"bsmtpd cluster downgrade\", finish or cancel the downgrade instead",
+		node, KindOf(payload), required, protocol))
 }
 
 // ifAllSupport calls fn only if all members support the protocol version. It guards the changes that an older
 // command makes to records introduced in that version. A member at an older version applies the command without
-// these changes, so all replicas must skip them while such a member exists.
+// these changes, so all replicas must skip them while such a member exists. It ignores the rollback
+// window, so new code must use Since instead.
 func (tx *txn) ifAllSupport(protocol int, fn func() error) error {
 	common, _, err := membership.Reader{R: tx.Tx}.CommonProtocol(protocol)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {

@@ -46,6 +46,9 @@ type Salvage struct {
 	// LastEntry is the index of the last log entry that Replay will get.
 	LastEntry uint64
 
+	// Protocol is the version that the damaged directory requires, in case the state has lost its active version.
+	Protocol int
+
 	uncertainRoutes map[mail.Login]bool      // accounts whose route may be wrong
 	bodyRefs        map[uint64]map[int]bool  // see referencedBodies
 	skippedDeletes  map[spool.QueueName]bool // queues in which the replay has skipped an IMAP deletion
@@ -187,7 +190,8 @@ func (s *Salvage) lockFailedRemovals() error {
 }
 
 func (s *Salvage) begin(now mail.Time) *txn {
-	tx := s.Machine.begin(s.Tx, ProtocolVersion, history.Writer{Tx: s.Tx}, nil)
+	protocol := MaxProtocol(max(s.Protocol, s.Machine.protocol))
+	tx := s.Machine.begin(s.Tx, protocol, history.Writer{Tx: s.Tx}, nil)
 	if tx.Now == 0 {
 		tx.Now = now
 	}

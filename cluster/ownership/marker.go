@@ -27,7 +27,7 @@ type Marker struct {
 	Adopted  time.Time `json:"adopted,omitzero"`
 	Released bool      `json:"released,omitempty"` // the owner is not renewing the marker
 
-	// The marker of an object store has neither of these, because the previous release must accept its checksum.
+	// The marker of an object store has neither of these, because builds of protocol version 22 must accept its checksum.
 	Host    string   `json:"host,omitempty"` // for messages
 	History *History `json:"history,omitempty"`
 

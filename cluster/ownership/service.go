@@ -238,7 +238,7 @@ func (s *Service) isSupported() bool {
 }
 
 // Adopt declares this cluster the owner. Each node takes over a marker when it next reads it, and the previous owner
-// then stops. Adopt does nothing while a member runs the previous release.
+// then stops. Adopt does nothing while a member is below claims.Version.
 func (s *Service) Adopt(ctx context.Context, by string) error {
 	if s == nil || !s.isSupported() {
 		return nil

@@ -19,7 +19,7 @@ var RecordKinds = record.Kinds{
 	record.OfAccount(settingsPrefix, "<login>/<domain>", kindName, 4, record.CleanedUp, record.Frozen, record.Restored, record.Reported, record.Kept),
 
 	// An empty record says that recipients=listed applies without the spam filter, because it was set at protocol
-	// version 15 or later. An older setting is dormant: its list had no effect and may be stale. See doc/howto/upgrade.md.
+	// version 15 or later. An older setting is dormant: its list had no effect and may be stale. See doc/howto/upgrade-older.md.
 	record.OfAccount(enforcedPrefix, "<login>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
 	record.OfAccount(enforcedPrefix, "<login>/<domain>", kindName, 15, record.CleanedUp, record.Copied, record.Restored, record.Reported, record.Dropped),
 

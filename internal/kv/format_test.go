@@ -8,7 +8,7 @@ import (
 )
 
 // releasedFormat is the pebble format version that released builds write. Raising it makes a downgrade impossible:
-// "bsmtpd spool downgrade" must then refuse, and doc/howto/upgrade.md must say so.
+// "bsmtpd spool downgrade" must then refuse, and doc/howto/upgrade-older.md must say so.
 const releasedFormat = "024"
 
 func TestPebbleFormatVersionIsPinned(t *testing.T) {

@@ -1,5 +1,5 @@
 // Package clusteradmin performs the cluster operations that the API offers: status, join tokens, node removal, CA
-// rotation, leadership transfer, log compaction, protocol downgrade and backups. [Admin] implements them on a
+// rotation, leadership transfer, log compaction, protocol changes and backups. [Admin] implements them on a
 // [cluster.Node]. [EncryptionToWire] and [SandboxToWire] convert a node's status to its API form, and
 // [CatchUpMonitor] logs and measures its catch-up.
 package clusteradmin
@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/consensus/dump"
 	"bsmtpd/cluster/consensus/leadership"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/members/membership"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
@@ -115,6 +116,12 @@ func (a Admin) LowerProtocol(ctx context.Context, by string) (int, error) {
 		return a.Node.Downgrade(ctx, by)
 	}
 	return 0, err
+}
+
+// Finalize implements nodes.Cluster.
+func (a Admin) Finalize(ctx context.Context, by string) (wire.ClusterFinalized, error) {
+	changed, err := a.Node.Finalize(ctx, by)
+	return wire.ClusterFinalized{Changed: changed, Protocol: machine.ProtocolVersion}, err
 }
 
 // Transfer implements nodes.Cluster. It transfers leadership and returns the new leader.

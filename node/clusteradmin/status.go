@@ -23,6 +23,7 @@ func (a Admin) State(ctx context.Context) (wire.Cluster, error) {
 	if out.Speaks, err = a.CommonProtocol(); err != nil {
 		return out, err
 	}
+	out.Rollback = a.RollbackWindow(members)
 	leaderIndex := self.Committed
 	for _, m := range members {
 		if m.Node == out.Leader && m.Reachable {

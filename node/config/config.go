@@ -166,6 +166,7 @@ type Node struct {
 	StopTimeout        time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
 	CheckDNS           bool          `key:"check_dns" default:"true" reload:"yes" doc:"Check the provider's own DNS records for \"bsmtpd status --all\" and the dashboard, if smtpd.listen is public. Turn it off if this server's resolver does not see the public records."`
 	MaxBackupAge       time.Duration `key:"max_backup_age" default:"48h" reload:"yes" doc:"Age of the last backup at which \"bsmtpd status --all\", the dashboard and the alert BsmtpdBackupOld warn. 0: never warn."`
+	RollbackWindow     string        `key:"rollback_window" default:"7d" reload:"yes" doc:"How long all nodes must have run a new release before the upgrade is finalized automatically, after which it cannot be rolled back. 0: at once. never: only \"bsmtpd cluster finalize\" does it. Remove this setting before a rollback to 1.0.0."`
 	LocalSettings      []string      `key:"local_settings" default:"" reload:"yes" doc:"Settings or sections that intentionally differ on this node, such as portal.enabled. \"bsmtpd status --all\" does not compare them with the other nodes."`
 	Log                Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
 	LowSpace           LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
@@ -174,6 +175,12 @@ type Node struct {
 	Store              Store         `key:"store" doc:"The state store, which is the spool's database."`
 	Encryption         Encryption    `key:"encryption" doc:"Encryption at rest for this node's mail, state store and backups. See doc/howto/encryption.md."`
 	GCPercent          int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
+}
+
+// FinalizeAfter returns RollbackWindow as a duration. automatic is false for "never".
+func (n Node) FinalizeAfter() (window time.Duration, automatic bool) {
+	window, err := mail.ParseDuration(n.RollbackWindow)
+	return window, err == nil
 }
 
 // Log holds the logging settings.
@@ -277,6 +284,9 @@ func (n Node) Check() error {
 		"invalid value %q; list characters from %s without separators, as in \"+-\"", n.RecipientDelimiter, directory.DelimiterCharacters)
 	n.Sandbox.check(&errs)
 	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
+	_, automatic := n.FinalizeAfter()
+	errs.failIf(!automatic && !strings.EqualFold(n.RollbackWindow, "never"), "rollback_window",
+		"%q is not a duration; use a value such as 12h or 7d, or 0 or never", n.RollbackWindow)
 	errs.failIf(n.MaxBackupAge < 0, "max_backup_age", "%s is not allowed; use 0 or more", n.MaxBackupAge)
 	switch n.Log.Level {
 	case "debug", "info", "warn", "error":

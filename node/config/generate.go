@@ -124,7 +124,7 @@ func isCopiedIndirectly(path string) bool {
 }
 
 // Inheritance is the part of a member's configuration that "bsmtpd quickstart --join" copies to a new node. It
-// contains secrets. Keys have their old names, because the new node may run the previous release.
+// contains secrets. Keys have their old names, because the new node may run an older release.
 type Inheritance struct {
 	Settings      map[string]string `json:"settings"` // values that differ from the default, as in Options.Flags
 	RADIUSListen  string            `json:"radius_listen"`

@@ -62,7 +62,7 @@ func (p markerPlace) call(ctx context.Context, r request) (reply, error) {
 	return peer.call(ctx, stepMarker, r)
 }
 
-// ReadMarker implements ownership.Place. There is no marker at a destination that runs the previous release, or for a
+// ReadMarker implements ownership.Place. There is no marker at a destination that is below claims.Version, or for a
 // source that has a new cluster ID.
 func (p markerPlace) ReadMarker(ctx context.Context) ([]byte, error) {
 	out, err := p.call(ctx, request{})

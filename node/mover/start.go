@@ -24,7 +24,8 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 	if r.Token = strings.TrimSpace(r.Token); r.Token == "" || strings.ContainsFunc(r.Token, func(c rune) bool { return c <= ' ' || c > '~' }) {
 		return plan, mail.Fail(mail.Invalid, "the token must be one word: the destination's API token itself, not a line of its api.token_file")
 	}
-	if protocol, err := s.deps.Cluster.CommonProtocol(); err != nil || protocol < move.Version {
+	protocol, err := s.deps.Cluster.CommonProtocol()
+	if err != nil || protocol < move.Version {
 		return plan, cmp.Or[error](err, mail.Fail(mail.Conflict, "accounts can move once all nodes of this cluster have been upgraded"))
 	}
 	o, err := s.moves().Outgoing(login)
@@ -39,6 +40,9 @@ func (s *Service) Start(ctx context.Context, login mail.Login, r wire.StartMove,
 	default:
 		if plan, err = s.plan(ctx, login, r); err != nil || r.DryRun {
 			return plan, err
+		}
+		if current, _ := s.deps.Cluster.CommonProtocol(); current != protocol { // the destination has checked the earlier one
+			return plan, mail.Fail(mail.Conflict, "this cluster's protocol version has just changed; try again")
 		}
 		err = s.begin(ctx, plan, r, by)
 	}

@@ -34,8 +34,8 @@ func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Read
 	if m.Rules, err = q.rules.CheckMessage(ctx, m.Mail, m.History, body); err != nil {
 		return result, err
 	}
-	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body, m.Forwarded == nil) // the previous release attaches none to forwarded mail
-	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 {             // copying does not count against the timeout
+	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body)
+	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), deadline.Sub(start))
 		defer cancel()

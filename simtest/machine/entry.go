@@ -39,16 +39,16 @@ func encodeEntry(at mail.Time, commands ...proposal) []byte {
 	return b
 }
 
-// messageProposal returns the command for a new message, sometimes in the format of the previous release.
+// messageProposal returns the command for a new message, sometimes in the format of protocol version 22.
 func (e *environment) messageProposal(m intake.Message, data []byte) proposal {
-	return proposal{machine.MessageCommand(m, pick(e.rng, machine.ProtocolVersion, machine.ProtocolVersion, machine.PreviousProtocol)), data}
+	return proposal{pick[any](e.rng, m, m, legacyCommand(m)), data}
 }
 
 // modeled returns the proposal as the model takes it. The model predicts both formats of a new message with the code
-// for that of the previous release, which also checks that they have the same effect.
+// for the older one, which also checks that they have the same effect.
 func (p proposal) modeled() proposal {
 	if m, ok := p.payload.(intake.Message); ok {
-		p.payload = machine.MessageCommand(m, machine.PreviousProtocol)
+		p.payload = legacyCommand(m)
 	}
 	return p
 }

@@ -103,7 +103,7 @@ func runMoves() []*moveSide {
 	message := movedMessage("mailbox/anna")
 	item := spool.Item{Queue: "mailbox/anna", ID: src.submit(message, []byte(movedText)).(spool.EnqueueResult).ID}
 	forwarded := intake.Message{Mail: spool.EnqueueFiltered{Enqueue: message}, Forwarded: &move.Receipt{Ref: ref, Key: move.MessageKey{Queue: item.Queue, ID: item.ID}}}
-	dst.submit(machine.MessageCommand(forwarded, machine.PreviousProtocol), []byte(movedText))
+	dst.submit(legacyCommand(forwarded), []byte(movedText))
 	forwarded.Forwarded.Key.ID++
 	dst.submit(forwarded, []byte(movedText))
 	src.do(move.Report{Ref: ref, Forwarded: &item}, move.End{Ref: ref, By: "op"}, move.DeleteCopy{Ref: ref}, move.Resend{Ref: ref})

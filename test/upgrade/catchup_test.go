@@ -19,7 +19,7 @@ var shortLog = harness.Settings{
 func TestNodesCatchUpDuringAnUpgrade(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	for _, old := range []build{buildProtocol13, buildProtocol22} {
+	for _, old := range []build{buildProtocol13, buildPrevious} {
 		t.Run(string(old), func(t *testing.T) {
 			t.Parallel()
 			tc := newTestClusterWith(t, 3, old, func(s *server) { s.Set(shortLog) })
@@ -29,7 +29,7 @@ func TestNodesCatchUpDuringAnUpgrade(t *testing.T) {
 
 			tc.catchUp(t, store, tc[0], tc[2], buildCurrent) // a new follower and an old leader
 			tc.catchUp(t, store, tc[2], tc[1], old)          // an old follower and a new leader
-			if old == buildProtocol22 {
+			if old == buildPrevious {
 				tc.upgrade(t, tc[1], buildCurrent)
 				tc.catchUp(t, store, tc[2], tc[0], buildCurrent) // the last node
 			} else {

@@ -81,7 +81,9 @@ func newTestClusterWith(t testing.TB, count int, build build, configure func(*se
 			configure(s)
 		}
 		if i == 0 {
-			s.InitCluster()
+			if s.Settings["node.cluster.listen"] != nil {
+				s.InitCluster()
+			}
 			s.Start()
 		} else {
 			s.Start("--join", tc[0].PeerAddr(), "--token", tc[0].JoinToken())

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A standalone server is upgraded from protocol version 1 and downgraded again, as doc/howto/upgrade.md describes.
+// A standalone server is upgraded from protocol version 1 and downgraded again, as doc/howto/upgrade-older.md describes.
 // Mail is accepted and removed along the way, and all of it is delivered in the end.
 func TestServerDowngrade(t *testing.T) {
 	tier.Integration(t)

@@ -44,10 +44,16 @@ type features struct {
 
 // newFeatures starts three nodes with the customers jansen (relay, forward), bakker (MailMirror) and visser (filter),
 // and a rule that holds invoices.
-func newFeatures(t *testing.T, build build) *features {
+func newFeatures(t *testing.T, build build) *features { return newFeaturesWith(t, 3, build, nil) }
+
+// newFeaturesWith is like newFeatures, for any number of nodes and with additional settings.
+func newFeaturesWith(t *testing.T, nodes int, build build, settings harness.Settings) *features {
 	l := newLedger()
 	sink := l.startSink(t)
-	tc := newTestClusterWith(t, 3, build, func(s *server) { s.enableFeatures(sink) })
+	tc := newTestClusterWith(t, nodes, build, func(s *server) {
+		s.enableFeatures(sink)
+		s.Set(settings)
+	})
 	s := tc[0]
 	s.AddAccount(wire.Account{Login: "bakker", Route: sink})
 	if _, err := s.API.SetMirror(t.Context(), "bakker.example", wire.SetMirror{Password: password}); err != nil {

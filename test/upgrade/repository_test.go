@@ -8,8 +8,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// An upgrade is often tried on a copy while production still runs the previous release, which writes no marker.
-func TestRepositoryOfThePreviousRelease(t *testing.T) {
+// An upgrade is often tried on a copy while production still runs protocol version 22, which writes no marker.
+func TestRepositoryWithoutAMarker(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	settings := harness.Isolated().With(harness.Settings{"backup.repo": t.TempDir(), "backup.every": "0s"})

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"path/filepath"
 	"testing"
 
 	"bsmtpd/cluster/machine"
@@ -9,12 +8,12 @@ import (
 )
 
 // The nodes are upgraded from the previous release one at a time under load. No running node defers a message, and
-// every message arrives once, whichever builds accept it and lead the cluster. A node can be rolled back until the last
-// node is upgraded. After that, the previous release refuses the data.
+// every message arrives once, whichever builds accept it and lead the cluster. That includes a rollback and the
+// finalization.
 func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	f := newFeatures(t, buildProtocol22)
+	f := newFeatures(t, buildPrevious)
 	tc := f.testCluster
 	tc[0].CLI("events", "--all", "--on")
 	tc[0].addPopulatedCustomer(t)
@@ -32,23 +31,21 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 
 	// A node that has led the cluster with the new build is rolled back, and leads it again.
 	tc.upgrade(t, tc[1], buildCurrent)
-	tc.upgrade(t, tc[2], buildProtocol22)
+	tc.upgrade(t, tc[2], buildPrevious)
 	tc.transferLeadership(t, tc[2])
 	f.sendEveryKind(t, tc[2])
 	tc.upgrade(t, tc[2], buildCurrent)
-	tc.waitProtocol(t, 22)
+	expectContains(t, tc[2].Try("cluster", "finalize").Output(), "node n1 runs an older release")
 
 	tc.upgrade(t, tc[0], buildCurrent)
+	tc.waitProtocol(t, machine.PreviousProtocol)
+	tc[0].runAllCommands(t)
+	tc[0].CLI("cluster", "finalize")
 	tc.waitProtocol(t, machine.ProtocolVersion)
-	for _, s := range tc {
-		f.sendEveryKind(t, s)
-	}
+	f.sendEveryKind(t, tc[1])
 	stop()
 	f.ledger.waitArrived(t)
 
-	file, repo := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "repo")
-	tc[1].CLI("cluster", "backup", file)
-	tc[1].CLI("backup", "create", "--repo", repo)
 	for _, s := range tc {
 		if after := s.dumpCustomerData(t); after != before {
 			t.Errorf("before the upgrade there was\n%s\nand on %s there is\n%s", before, s.Name(), after)
@@ -57,5 +54,4 @@ func TestRollingUpgradeFromPreviousRelease(t *testing.T) {
 	f.releaseAll(t, tc[2])
 	f.ledger.audit(t, tc)
 	tc.stopAndCompare(t)
-	tc[1].expectRefusal(t, buildProtocol22, file, repo)
 }

@@ -20,6 +20,7 @@ func TestDataAndBackupsOfReleasesOpenWhole(t *testing.T) {
 	for _, c := range []storedDataCase{
 		{buildProtocol13, false, false}, {buildProtocol13, true, true},
 		{buildProtocol22, false, true}, {buildProtocol22, true, false},
+		{buildPrevious, false, true},
 	} {
 		t.Run(fmt.Sprintf("%s,encrypted=%t,standalone=%t", c.old, c.encrypted, c.standalone), func(t *testing.T) {
 			t.Parallel()
@@ -91,7 +92,7 @@ func (c storedDataCase) run(t *testing.T) {
 	}
 	s.CLI("cluster", "backup", file)
 	checkRestored(store, "cluster", "restore", file)
-	if c.old == buildProtocol22 {
+	if c.old != buildProtocol13 {
 		s.CLI("backup", "create", "--repo", repo)
 		checkRestored(store, "backup", "restore", "--repo", repo)
 	}
@@ -100,6 +101,14 @@ func (c storedDataCase) run(t *testing.T) {
 	s.Kill()
 	s.useBuild(buildCurrent)
 	store = check(s, store)
+	if c.old == buildPrevious { // neither build's crash prevents a rollback
+		for _, b := range []build{buildPrevious, buildCurrent} {
+			s.Kill()
+			s.useBuild(b)
+			store = check(s, store)
+		}
+		s.CLI("cluster", "finalize")
+	}
 	file = filepath.Join(dir, "new.backup")
 	s.CLI("cluster", "backup", file)
 	s.CLI("backup", "create", "--repo", repo) // builds on the release's backup, if there is one

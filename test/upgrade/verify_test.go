@@ -77,7 +77,7 @@ func (tc testCluster) stopAndCompare(t *testing.T) {
 func (s *server) expectRefusal(t *testing.T, old build, file, repo string) {
 	t.Helper()
 	before := hashFiles(t, s.Data, file, repo)
-	dirError := fmt.Sprintf("protocol version %d is in use, and this build supports version 22", machine.ProtocolVersion)
+	dirError := fmt.Sprintf("protocol version %d is in use, and this build supports version", machine.ProtocolVersion)
 	backupError := dirError
 	restores := [][]string{{"cluster", "restore", file}, {"backup", "restore", "--repo", repo}}
 	if old == buildProtocol13 {

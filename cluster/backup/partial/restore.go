@@ -10,7 +10,6 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/backup/repository"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/members/membership"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool/folders"
@@ -22,7 +21,7 @@ type job struct {
 	cluster  Cluster
 	source   *repository.Reader
 	budget   memoryBudget
-	protocol int // the highest version that all members support
+	protocol int // see machine.CommonProtocol
 
 	checkSpace func() error // see Restorer.CheckSpace
 
@@ -122,7 +121,7 @@ func (j *job) checkProtocol(ctx context.Context) error {
 	if err := j.cluster.Barrier(ctx); err != nil {
 		return err
 	}
-	protocol, node, err := membership.Reader{R: j.cluster.Spool().R}.CommonProtocol(machine.ProtocolVersion)
+	protocol, node, err := machine.CommonProtocol(j.cluster.Spool().R)
 	if err != nil {
 		return err
 	}

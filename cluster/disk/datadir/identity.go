@@ -74,6 +74,9 @@ type Identity struct {
 	// It is written before the state that requires it.
 	Protocol int `json:"protocol,omitempty"`
 
+	// Upgrade is set during the rollback window. The previous release ignores it.
+	Upgrade Upgrade `json:"upgrade,omitzero"`
+
 	// TestCopy means that the node accepts and sends no mail, and changes nothing outside the directory. It is never
 	// cleared.
 	TestCopy bool `json:"test_copy,omitempty"`
@@ -87,6 +90,12 @@ type Identity struct {
 	// MoveTo is set while the directory still has files of the previous identity. It names the subdirectory for them;
 	// see BeginMoveAside.
 	MoveTo string `json:"move_to,omitempty"`
+}
+
+// Upgrade records since when a node has run a release that is newer than its data.
+type Upgrade struct {
+	At   mail.Time `json:"at"`
+	Term uint64    `json:"term"` // the Raft term after that release's latest start
 }
 
 // LoadIdentity reads the identity of a data directory without modifying anything. fresh is true if the directory
@@ -174,7 +183,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName)))
 	}
 	if id.Format < OldestFormat || id.Format > NewestFormat {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade.md", dir, max(1, id.Format), Format+protocolOffset))
+		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade-older.md", dir, max(1, id.Format), Format+protocolOffset))
 	}
 	if id.Format > FormatEncrypted+protocolOffset {
 		id.Format, id.TestCopy = id.Format-testCopyOffset, true

@@ -188,12 +188,7 @@ func originOf(meta *raft.SnapshotMeta) Origin {
 // temporary directory for kv.Store.Replace.
 type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 
-// createSingleNode makes the data directory of the only node of a new cluster. It writes the identity last.
-func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
-	return createNode(h, o, SingleNodeIdentity(h, o.Node, o.Now), fill)
-}
-
-// createNode is createSingleNode with a given identity.
+// createNode makes the data directory of the only node of a new cluster. It writes the identity last.
 func createNode(h host.Host, o RestoreOptions, id Identity, fill stateFiller) error {
 	if err := beginRestore(h, o.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
@@ -214,7 +209,7 @@ func createNode(h host.Host, o RestoreOptions, id Identity, fill stateFiller) er
 	if err != nil {
 		return err
 	}
-	id.Protocol = protocol
+	id.Protocol = max(id.Protocol, protocol)
 	if err := raftlog.CreateEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
 		return fmt.Errorf("initialize the Raft log: %w", err)
 	}

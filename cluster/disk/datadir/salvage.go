@@ -79,7 +79,9 @@ func Salvage(h host.Host, o SalvageOptions) (*SalvageResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := createSingleNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring, TestCopy: IsTestCopy(h, o.From)}, s.fill); err != nil {
+	id := SingleNodeIdentity(h, s.result.Node, o.Now)
+	id.Protocol = s.protocol
+	if err := createNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring, TestCopy: IsTestCopy(h, o.From)}, id, s.fill); err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), removePartialRestore(h.FS, o.To, created))
 	}
 	return &s.result, nil
@@ -92,6 +94,8 @@ type salvage struct {
 	source string // opts.From, or the old state in it during a resync
 	moving bool   // the resync has not moved all folders to source yet
 	result SalvageResult
+
+	protocol int // Identity.Protocol of the source; a salvage must not end the rollback window
 
 	log           *raftlog.Salvager
 	state         *kv.Store // nil if it cannot be opened and the log replaces it
@@ -157,7 +161,7 @@ func (s *salvage) identify() (Identity, error) {
 	id, err := readIdentity(s.host, dir, s.opts.Node, []string{LogDir, StateDir, SnapshotDir})
 	switch {
 	case err == nil:
-		s.result.Node = id.Node
+		s.result.Node, s.protocol = id.Node, id.Protocol
 	case mail.KindOf(err) != mail.Broken && !errors.Is(err, fs.ErrNotExist):
 		return id, err
 	case s.opts.Node == "":

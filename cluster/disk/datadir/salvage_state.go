@@ -46,6 +46,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 		repair.Entry = func(uint64) (p machine.Position, entry []byte, ok bool) { return p, nil, false }
 	}
 	repair.IsOutdated, repair.PackContents = s.mayBeOutdated, s.opts.PackContents
+	repair.Protocol = s.protocol
 	s.reportGaps(repair.Gaps)
 	if err := repair.Prepare(s.opts.Now); err != nil {
 		return nil, err

@@ -64,7 +64,11 @@ type Needs struct {
 // Plan reads all records of an account, and changes nothing. It returns mail.NotFound if there is no such account.
 func (s Source) Plan(ctx context.Context, login mail.Login) (p Plan, err error) {
 	state := s.Cluster.Spool().R
-	p = Plan{Login: login, Protocol: machine.ProtocolVersion}
+	active, err := machine.ActiveProtocol(state)
+	if err != nil {
+		return p, err
+	}
+	p = Plan{Login: login, Protocol: machine.MaxProtocol(active)}
 	if p.Account, err = (move.Reader{R: state}).Candidate(login); err != nil {
 		return p, err
 	}
@@ -162,8 +166,13 @@ func (s Source) describeSettings(p *Plan) error {
 
 // Check compares a plan with this cluster, and changes nothing. It reports all names that are taken.
 func (d Destination) Check(p Plan) (f Findings, err error) {
-	if p.Protocol != machine.ProtocolVersion {
-		f.problemf("the source has protocol version %d and the destination %d; upgrade the older cluster first", p.Protocol, machine.ProtocolVersion)
+	active, err := machine.ActiveProtocol(d.Cluster.Spool().R)
+	if err != nil {
+		return f, err
+	}
+	if protocol := machine.MaxProtocol(active); p.Protocol != protocol {
+		f.problemf("the source has protocol version %d and the destination %d; "+
+			`upgrade the older cluster first, and run "bsmtpd cluster finalize" there`, p.Protocol, protocol)
 		return f, nil
 	}
 	common, node, err := membership.Reader{R: d.Cluster.Spool().R}.CommonProtocol(p.Protocol)

@@ -92,6 +92,7 @@ func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 		p.Line("last minute", fmt.Sprintf("%d in, %d out", o.Flow.In[n-2], o.Flow.Out[n-2]))
 		p.Line("since "+output.Timestamp(o.Flow.From), fmt.Sprintf("%d in, %d out, %d rejected", in, out, o.Flow.Refused))
 	}
+	p.Line("rollback", output.RollbackWindow(now, o.Rollback))
 	p.Line("restorable", formatRecovery(o.Recovery, now))
 	showUnmatchedLogins(p, o.UnmatchedLogins, now)
 	p.Line(p.Label("updated", "counted"), output.Since(now, o.At))

@@ -62,6 +62,10 @@ func showStatus(ctx context.Context, a *cli.App, cl *client.Client, s *wire.Stat
 	p := a.Sheet()
 	p.Line("node", s.Node)
 	p.Line("version", s.Version)
+	if s.Protocol != 0 {
+		p.Line("protocol", fmt.Sprint(s.Protocol))
+	}
+	p.Line("rollback", output.RollbackWindow(now, s.Rollback))
 	p.Line("started", output.Since(now, s.Started))
 	p.Line("leader", s.Leader)
 	p.Line("ready", output.YesNo(s.Ready))

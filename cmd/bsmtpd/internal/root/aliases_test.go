@@ -3,6 +3,7 @@ package root
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/node"
 )
 
 // renamedLines pairs former command lines with their current form. It is deliberately not derived
@@ -225,7 +227,7 @@ func TestTopLevelCommandsAreGrouped(t *testing.T) {
 }
 
 func TestVersionCommand(t *testing.T) {
-	if got, want := runLine(t, "version"), "bsmtpd version "+cli.Version()+"\n"; got != want {
+	if got, want := runLine(t, "version"), fmt.Sprintf("bsmtpd version %s (protocol %d)\n", cli.Version(), node.ProtocolVersion); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	var got struct{ Version string }

@@ -31,7 +31,8 @@ A server with node.cluster.listen set is a single-node cluster that other nodes 
 
 init, join, restore, rescue and resync operate on the data directory of a stopped server.
 The other commands connect to any running node.`)
-	online := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotateCA(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a), clusterAdopt(a)}
+	online := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotateCA(a),
+		clusterSnapshot(a), clusterFinalize(a), clusterDowngrade(a), clusterBackup(a), clusterAdopt(a)}
 	for _, sub := range online {
 		a.AddDataFlag(sub)
 		a.AddServerFlags(sub)
@@ -124,7 +125,7 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 		leader = "none"
 	}
 	if !a.CSV() {
-		fmt.Fprintf(a.Out, "cluster %s, leader %s, term %d\n", output.Sanitize(s.Cluster), output.Sanitize(leader), s.Term)
+		fmt.Fprintf(a.Out, "cluster %s, leader %s, term %d, protocol %d\n", output.Sanitize(s.Cluster), output.Sanitize(leader), s.Term, s.Speaks)
 	}
 	t := a.Table("NODE", "ROLE", "ADDRESS", "SITE", ">CONTACT", ">APPLIED", ">LAG", ">CLOCK", ">DISK FREE", "VERSION",
 		">CERTIFICATE", "READY").WithNotes()
@@ -140,7 +141,11 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 			}
 			ready = output.YesNo(m.Ready)
 		}
-		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version,
+		version := m.Version
+		if !a.CSV() {
+			version = output.Version(m.Version, m.Speaks)
+		}
+		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, version,
 			a.Until(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
 			if r != wire.MemberUnreachable { // the READY column already shows "no answer"
@@ -156,6 +161,9 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 		return err
 	}
 	showNodeSandboxes(a, s.Members)
+	if s.Rollback != nil {
+		fmt.Fprintln(a.Out, "rollback:", output.Sanitize(output.RollbackWindow(now, s.Rollback)))
+	}
 	if s.HasTwoVoters() {
 		fmt.Fprintln(a.Out, "With two voters, the cluster stops accepting mail if either fails. "+
 			"Add a third node, even a small one, or make one node a learner (node.cluster.learner).")

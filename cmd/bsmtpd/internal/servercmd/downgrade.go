@@ -62,7 +62,7 @@ func spoolDowngradeCommand(a *cli.App) *cobra.Command {
 		Short: "Downgrade a stopped server's data directory to protocol version 1",
 		Long: `Convert a stopped server's data directory so that the release that predates the spam
 filter (protocol version 1) can read it. Run this command with the current build, then
-install the older one. No other release can be the target. See doc/howto/upgrade.md.
+install the older one. No other release can be the target. See doc/howto/upgrade-older.md.
 
 Accounts and mail are preserved, but bounced and quarantined messages move to the trash,
 where they expire after spool.trash_retention. The conversion destroys data such as the message
