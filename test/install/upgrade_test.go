@@ -12,6 +12,7 @@ import (
 
 const (
 	conffileRelease = "d16fd1eb" // the last release whose configuration was a conffile
+	previousRelease = "9f36cb4d"
 	configFile      = "/etc/bsmtpd/bsmtpd.yaml"
 
 	// quickstartOnLoopback sets up the first node of a cluster, for chroot.serve.
@@ -20,12 +21,14 @@ const (
 		" --set filter.rspamd.address= --set filter.clamd.address="
 )
 
-// buildConffileDeb builds the package of conffileRelease. Below the long tier it has the current program and no
+func (c *chroot) buildConffileDeb() string { return c.buildReleaseDeb(conffileRelease, "v0.9.0") }
+
+// buildReleaseDeb builds the package of an earlier release. Below the long tier it has the current program and no
 // manual, to save time.
-func (c *chroot) buildConffileDeb() string {
+func (c *chroot) buildReleaseDeb(commit, version string) string {
 	c.t.Helper()
 	sources, program := c.t.TempDir(), harness.Program(c.t)
-	args := []string{"-C", "../..", "archive", "--output", sources + "/sources.tar", conffileRelease}
+	args := []string{"-C", "../..", "archive", "--output", sources + "/sources.tar", commit}
 	long := tier.Pick(false, false, true)
 	if !long {
 		args = append(args, "Makefile", "deploy")
@@ -43,7 +46,7 @@ func (c *chroot) buildConffileDeb() string {
 		mustRun(c.t, sources, "sed", "-i", "/for page in/,/done/d; /find README.md/,/done/d", "deploy/scripts/install.sh")
 	}
 	mustRun(c.t, sources, "ln", "-sf", "/bin/true", "deploy/scripts/notices.sh") // its go.mod lacks newer libraries
-	return c.buildDebFrom(sources, program, "v0.9.0")
+	return c.buildDebFrom(sources, program, version)
 }
 
 // watchConfig returns a function that checks that the configuration still has its current contents and permissions.
@@ -87,6 +90,43 @@ func TestUpgradeNeverTouchesTheConfiguration(t *testing.T) {
 		}
 		c.run("rm -r /etc/bsmtpd /var/lib/bsmtpd /var/spool/bsmtpd")
 	}
+}
+
+// The packages restart the service, so the steps of doc/howto/upgrade.md need only dpkg.
+func TestPackageUpgradeIsRolledBackAndFinalized(t *testing.T) {
+	tier.Long(t)
+	harness.Need(t, "systemd-nspawn", "systemd-container")
+	t.Parallel()
+	c := newChroot(t, "systemd")
+	c.boot() // empties /tmp
+	previous, current := c.buildReleaseDeb(previousRelease, ""), c.buildDeb(harness.Program(t), "")
+	messages := 0
+	installAndSend := func(deb string) {
+		t.Helper()
+		c.install(deb)
+		harness.Until(t, "the server is ready", func() bool { return strings.Contains(c.run(unitState), "StatusText=ready") })
+		if messages == 0 {
+			c.run("bsmtpd account add away --route 127.0.0.1:1 && bsmtpd domain add away.example --account away")
+		}
+		c.run("echo patience | sendmail -f anna@sender.example info@away.example")
+		messages++
+		harness.Until(t, "all messages are queued", func() bool {
+			return strings.Count(c.run("bsmtpd queue list"), "info@away.example") == messages
+		})
+	}
+	installAndSend(previous)
+	unchanged := c.watchConfig()
+	installAndSend(current)
+	c.expectOutput("bsmtpd cluster finalize", "bsmtpd status")
+	installAndSend(previous)
+	c.expectOutput("1.0.0", "bsmtpd status")
+	installAndSend(current)
+	c.expectOutput("the upgrade is finalized", "bsmtpd cluster finalize")
+
+	c.install(previous)
+	c.expectOutput("older than the build that wrote the data", "journalctl --sync && journalctl -u bsmtpd")
+	installAndSend(current)
+	unchanged("the upgrades and rollbacks")
 }
 
 // An encrypted cluster node is upgraded from conffileRelease, and then purged with and without mail.

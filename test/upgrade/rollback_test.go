@@ -1,0 +1,192 @@
+package upgrade
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/s3server"
+	"bsmtpd/test/tier"
+)
+
+// Until an upgrade is finalized, the previous release can use all data, backups and objects. Afterward it refuses them.
+// Whatever a change stores in a new way belongs in rollbackTest.work.
+func TestUpgradeCanBeRolledBackUntilFinalized(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	for _, c := range []rollbackCase{
+		{nodes: 1},
+		{nodes: 1, encrypted: true, objects: true},
+		{nodes: 3, objects: true},
+		{nodes: 3, encrypted: true},
+	} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			t.Parallel()
+			c.start(t).run(t)
+		})
+	}
+}
+
+type rollbackCase struct {
+	nodes              int // 1 is a standalone server
+	encrypted, objects bool
+}
+
+type rollbackTest struct {
+	rollbackCase
+	*features
+	repo   string
+	queued []int // numbers of the messages for offlineAddress
+}
+
+// offlineAddress belongs to a customer whose mail stays queued until the end of the test.
+const offlineAddress = "info@smit.example"
+
+// start starts the previous release.
+func (c rollbackCase) start(t *testing.T) *rollbackTest {
+	settings := harness.Settings{}
+	if c.nodes == 1 {
+		settings["node.cluster.listen"] = nil
+	}
+	if c.encrypted {
+		key := filepath.Join(t.TempDir(), "key")
+		harness.MustRun(t, buildPrevious.binary(t), "key", "new", key)
+		settings["node.encryption.key_file"] = key
+	}
+	if c.objects {
+		settings = settings.With(s3server.Start(t).ObjectSettings("mail"))
+	}
+	f := newFeaturesWith(t, c.nodes, buildPrevious, settings)
+	s := f.testCluster[0]
+	if c.objects {
+		s.CLI("objects", "enable")
+	}
+	s.AddAccount(wire.Account{Login: "smit", Route: f.ledger.startSink(t)})
+	s.CLI("delivery", "suspend", "account/smit")
+	s.addPopulatedCustomer(t)
+	return &rollbackTest{rollbackCase: c, features: f, repo: filepath.Join(t.TempDir(), "repo")}
+}
+
+func (r *rollbackTest) run(t *testing.T) {
+	tc := r.testCluster
+	s := tc[0]
+	customerData := s.dumpCustomerData(t)
+	install := func(b build) (backup string) {
+		t.Helper()
+		tc.rollOut(t, b, func(s *server) { s.verifyDataDir(t, buildPrevious) })
+		backup = r.work(t)
+		tc.waitProtocol(t, machine.PreviousProtocol)
+		if got := s.dumpCustomerData(t); got != customerData {
+			t.Errorf("at first there was\n%s\nand with build %s there is\n%s", customerData, b, got)
+		}
+		return backup
+	}
+	r.work(t)
+
+	backup := install(buildCurrent)
+	firstEnd := s.rollbackWindowEnd(t)
+	for _, restore := range [][]string{{"cluster", "restore", backup}, {"backup", "restore", "--repo", r.repo}} {
+		harness.MustRun(t, append(append([]string{buildPrevious.binary(t)}, restore...), "--config", s.Config, "--data", t.TempDir())...)
+	}
+	install(buildPrevious)
+	r.deliverQueued(t)
+	install(buildCurrent)
+	if end := s.rollbackWindowEnd(t); !end.After(firstEnd) {
+		t.Errorf("the window of the second upgrade ends at %s, and that of the first at %s", end, firstEnd)
+	}
+
+	expectContains(t, s.CLI("cluster", "finalize"), "the upgrade is finalized")
+	tc.waitProtocol(t, machine.ProtocolVersion)
+	if status := s.CLI("status"); strings.Contains(status, "finalize") {
+		t.Errorf("the status still has a rollback window:\n%s", status)
+	}
+	backup = r.work(t)
+	r.deliverQueued(t)
+	r.releaseAll(t, s)
+	r.ledger.audit(t, tc)
+	tc.stopAndCompare(t)
+	s.expectRefusal(t, buildPrevious, backup, r.repo)
+}
+
+// work accepts, queues and delivers mail, and makes a backup in the repository and in the file that it returns.
+func (r *rollbackTest) work(t *testing.T) (backup string) {
+	t.Helper()
+	s := r.testCluster[0]
+	for _, lines := range []int{10, largeLines} {
+		number, message := r.ledger.newMessage(fromHeader, lines)
+		s.mustAccept(offlineAddress, message)
+		r.queued = append(r.queued, number)
+	}
+	r.sendEveryKind(t, s)
+	if r.objects {
+		harness.Until(t, "the queued mail is in the object store", func() bool {
+			status, err := s.API.Objects(t.Context())
+			return err == nil && status.RemoteBytes >= s.Queue("smit").Bytes
+		})
+	}
+	backup = filepath.Join(t.TempDir(), "backup")
+	s.CLI("cluster", "backup", backup)
+	s.CLI("backup", "create", "--repo", r.repo)
+	return backup
+}
+
+// deliverQueued delivers the mail for offlineAddress.
+func (r *rollbackTest) deliverQueued(t *testing.T) {
+	t.Helper()
+	for _, number := range r.queued {
+		r.ledger.expect(number, offlineAddress)
+	}
+	r.queued = nil
+	s := r.testCluster[0]
+	s.CLI("delivery", "resume", "account/smit")
+	r.ledger.waitArrived(t)
+	s.WaitEmpty("smit")
+	s.CLI("delivery", "suspend", "account/smit")
+}
+
+// rollbackWindowEnd returns the end of the default rollback window, and checks that the status commands show it.
+func (s *server) rollbackWindowEnd(t *testing.T) time.Time {
+	t.Helper()
+	for _, command := range [][]string{{"status"}, {"status", "--all"}, {"cluster", "status"}} {
+		harness.Until(t, fmt.Sprint(command, " shows the window"), func() bool {
+			return strings.Contains(s.Try(command...).Stdout, `or until you run "bsmtpd cluster finalize"`)
+		})
+	}
+	status, err := s.API.Status(t.Context())
+	if err != nil || status.Rollback == nil || time.Until(status.Rollback.Until).Round(24*time.Hour) != 7*24*time.Hour {
+		t.Fatalf("the window is %+v: %v", status.Rollback, err)
+	}
+	return status.Rollback.Until
+}
+
+// In the rollback window, accounts move to and from the previous release, but not to or from a finalized cluster.
+func TestMovesInTheRollbackWindow(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	start := func(b build) *server { return newTestCluster(t, 1, b)[0] }
+	moveTo := func(to *server, login string) []string {
+		tokenFile := filepath.Join(to.Data, "api-token")
+		return []string{"account", "move", login, "--to", "http://" + to.Addr("api.address"), "--to-token-file", tokenFile}
+	}
+	old, upgraded, fresh := start(buildPrevious), start(buildPrevious), start(buildCurrent)
+	testCluster{upgraded}.upgrade(t, upgraded, buildCurrent)
+	old.CLI("account", "add", "jansen")
+	upgraded.CLI("account", "add", "bakker")
+	fresh.CLI("account", "add", "visser")
+
+	old.CLI(moveTo(upgraded, "jansen")...)
+	upgraded.CLI(moveTo(old, "bakker")...)
+	expectContains(t, upgraded.Try(moveTo(fresh, "jansen")...).Output(), "bsmtpd cluster finalize")
+	expectContains(t, fresh.Try(moveTo(upgraded, "visser")...).Output(), "bsmtpd cluster finalize")
+	expectContains(t, fresh.CLI("cluster", "finalize"), "nothing to finalize")
+
+	upgraded.Set(harness.Settings{"node.rollback_window": 0})
+	testCluster{upgraded}.upgrade(t, upgraded, buildCurrent)
+	testCluster{upgraded}.waitProtocol(t, machine.ProtocolVersion)
+	fresh.CLI(moveTo(upgraded, "visser")...)
+}
