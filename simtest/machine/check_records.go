@@ -1,7 +1,10 @@
 package machine
 
 import (
+	"slices"
+
 	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/schema"
 	"bsmtpd/internal/kv"
@@ -24,7 +27,15 @@ func (r *replica) checkRemoval(p proposal, reply machine.Reply) {
 	if !ok || reply.Err != nil || r.m.Protocol() != machine.ProtocolVersion {
 		return
 	}
+	feeds, _, err := events.Reader{R: r.store}.GlobalState()
+	must(err)
+	common, _, err := machine.CommonProtocol(r.store)
+	must(err)
 	for _, k := range machine.RecordKinds {
+		// While no events are published, a feed stays until it is replaced. It is bound to its former account.
+		if suspended := feeds.Paused || common < k.Since; suspended && slices.Contains(events.RecordKinds, k) {
+			continue
+		}
 		if k.Removal != record.Deleted && k.Removal != record.CleanedUp {
 			continue
 		}
