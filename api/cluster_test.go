@@ -171,7 +171,7 @@ func TestAnOperatorSeesAndChangesTheMembers(t *testing.T) {
 			t.Errorf("%d: %s", i, s)
 		}
 	}
-	if len(fc.calls) != len(want) || !strings.HasSuffix(fc.calls[7], ": it burned") {
+	if len(fc.calls) != len(want) || !strings.HasSuffix(fc.calls[8], ": it burned") {
 		t.Error(fc.calls)
 	}
 	fc.err = mail.Fail(mail.Unavailable, "no leader")

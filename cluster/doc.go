@@ -98,5 +98,6 @@
 //	divergence and resync        diverged diverged_requeue resync
 //	replica comparison           compare
 //	snapshots and backups        snapshot backup backup_source snapshot_install catchup
+//	rollback window              finalize
 //	rescue and downgrade         rescue downgrade
 package cluster

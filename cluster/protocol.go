@@ -88,7 +88,7 @@ func (n *store) requireProtocol(version int) error {
 		return fmt.Errorf("record protocol version %d: %w", version, err)
 	}
 	n.published.requiredProtocol.Store(int64(version))
-	n.log.Info("a new protocol version is active; older builds can no longer open this data directory", "version", version)
+	n.log.Info("the protocol version is finalized; older builds can no longer open this data directory", "version", version)
 	return nil
 }
 

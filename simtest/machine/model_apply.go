@@ -244,7 +244,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		m.policies.putPolicy(c, r)
 	case policy.PutKey:
 		m.policies.putKey(c, r)
-	case machine.Compare, machine.AuditTrace:
+	case machine.Compare, machine.AuditTrace, machine.Finalize: // the simulation has no rollback window
 		expectErr(r.Err, false, 0)
 	case machine.Settings:
 		m.spool.putSettings(c, r.Err)

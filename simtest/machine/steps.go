@@ -204,7 +204,8 @@ func (sim *simulation) randomCommand() proposal {
 	case n == 114 && sim.isUpgraded():
 		return sim.ruleGen.requeue()
 	case n > 113:
-		return proposal{payload: pick[any](sim.rng, machine.Compare{}, machine.AuditTrace{By: "op", Account: "anna", Description: "account anna"})}
+		return proposal{payload: pick[any](sim.rng, machine.Compare{}, machine.AuditTrace{By: "op", Account: "anna", Description: "account anna"},
+			machine.Finalize{Protocol: machine.ProtocolVersion, By: "op"})}
 	case n > 106:
 		return sim.noticeGen.problemCommand()
 	case n > 99:

@@ -18,7 +18,7 @@ func versionCommand(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd version",
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			result := map[string]string{
+			result := map[string]string{ // only strings, as in earlier releases
 				"version":  cli.Version(),
 				"release":  cli.Release,
 				"commit":   cli.Commit(),
