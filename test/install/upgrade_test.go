@@ -100,6 +100,9 @@ func TestPackageUpgradeIsRolledBackAndFinalized(t *testing.T) {
 	c := newChroot(t, "systemd")
 	c.boot() // empties /tmp
 	previous, current := c.buildReleaseDeb(previousRelease, ""), c.buildDeb(harness.Program(t), "")
+	c.install(previous)
+	c.run("install -d -o bsmtpd -g bsmtpd -m 1733 /var/spool/bsmtpd")
+	c.configure("node: {data_dir: /var/lib/bsmtpd/data}\nrelay: {pickup: {dir: /var/spool/bsmtpd}}\n")
 	messages := 0
 	installAndSend := func(deb string) {
 		t.Helper()

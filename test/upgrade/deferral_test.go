@@ -83,7 +83,7 @@ func TestRemovingTheLastOldNodeEndsTheDeferral(t *testing.T) {
 	t.Parallel()
 	l := newLedger()
 	sink := l.startSink(t)
-	tc := newTestClusterWith(t, 1, buildProtocol13, func(s *server) { s.enableFeatures(sink) })
+	tc := newTestClusterWith(t, 1, buildProtocol22, func(s *server) { s.enableFeatures(sink) })
 	old := tc[0]
 	tc.addCustomer(t, sink)
 	tc.suspend(t)
