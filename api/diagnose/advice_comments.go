@@ -14,6 +14,8 @@ var dutchComments = strings.NewReplacer(
 	"if Postfix relays to another server, verify recipients there", "stuurt Postfix door naar een andere server, controleer ontvangers dan daar",
 	"at the start of the acl_smtp_rcpt ACL", "aan het begin van de ACL acl_smtp_rcpt",
 	"in the acl_smtp_rcpt ACL", "in de ACL acl_smtp_rcpt",
+	"by default, all but ten messages of a connection wait for the next queue run",
+	"standaard wachten na tien berichten per verbinding de overige op de volgende wachtrijverwerking",
 	"in the main section, before the first", "in de hoofdsectie, voor de eerste",
 	"in the transports section", "in de sectie transports",
 	"in the authenticators section", "in de sectie authenticators",

@@ -101,7 +101,9 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 			"smtpd_client_restrictions = permit_mynetworks, permit_sasl_authenticated, " + PostfixClientAccess + "\n" +
 			"smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, " + PostfixClientAccess + "\n" +
 			"smtpd_client_event_limit_exceptions = $mynetworks" + limitExceptions.String() + "\n"},
-		{For: "exim", Text: "# at the start of the acl_smtp_rcpt ACL\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
+		{For: "exim", Text: "# in the main section, before the first \"begin\"\n" +
+			"# by default, all but ten messages of a connection wait for the next queue run\nsmtp_accept_queue_per_connection = 0\n" +
+			"# at the start of the acl_smtp_rcpt ACL\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
 		{For: "exchange", Text: "# Exchange Management Shell; on Exchange 2010 and older, omit -TransportRole FrontendTransport\nNew-ReceiveConnector -Name \"From provider\" -Usage Custom -TransportRole FrontendTransport -Bindings 0.0.0.0:25 -RemoteIPRanges " + list +
 			" -PermissionGroups AnonymousUsers | Add-ADPermission -User \"NT AUTHORITY\\ANONYMOUS LOGON\" -ExtendedRights ms-Exch-Bypass-Anti-Spam\n"},
 		{For: "microsoft365", Text: "# Exchange Online PowerShell\nNew-InboundConnector -Name \"From provider\" -ConnectorType Partner -SenderDomains * -SenderIPAddresses " + list +
