@@ -3,6 +3,7 @@ package directory
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -103,9 +104,26 @@ func (a *Account) hasExtendedRoute() bool {
 }
 func (d *Domain) hasExtendedRoute() bool { return d.Route.IsExtended() || d.FallbackRoute.IsExtended() }
 
+// messageLimitVersion is the first protocol version with the route option messages=N.
+const messageLimitVersion = 24
+
+func (a *Account) hasMessageLimit() bool {
+	return a.Route.MaxMessages != 0 || a.FallbackRoute.MaxMessages != 0
+}
+
+func (d *Domain) hasMessageLimit() bool {
+	return d.Route.MaxMessages != 0 || d.FallbackRoute.MaxMessages != 0 || anyHasMessageLimit(d.AddressRoutes)
+}
+
+func anyHasMessageLimit(routes []AddressRoute) bool {
+	return slices.ContainsFunc(routes, func(r AddressRoute) bool { return r.Route.MaxMessages != 0 })
+}
+
 // RequiredProtocol returns the protocol version that can decode the account.
 func (a *Account) RequiredProtocol() int {
 	switch {
+	case a.hasMessageLimit():
+		return messageLimitVersion
 	case a.IsMailbox() || a.Allowance != nil || a.NoLoginAddress || len(a.SendAs) > 0:
 		return UserMailboxVersion
 	case a.hasExtendedRoute() || len(a.RADIUSNames) > 0:
@@ -121,6 +139,8 @@ func (a *Account) RequiredProtocol() int {
 // RequiredProtocol returns the protocol version that can decode the domain.
 func (d *Domain) RequiredProtocol() int {
 	switch {
+	case d.hasMessageLimit():
+		return messageLimitVersion
 	case len(d.AddressRoutes) > 0:
 		return UserMailboxVersion
 	case d.hasExtendedRoute() || d.BackupMX:

@@ -93,11 +93,11 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
+		without := []string{"nexthop.Route.MaxMessages"} // keeps the released lines; package directory tests its key
 		if commands[kind].protocol < messageProtocol {
-			fillDistinct(reflect.ValueOf(sample).Elem(), &n, messageOnlyFields...)
-		} else {
-			fillDistinct(reflect.ValueOf(sample).Elem(), &n)
+			without = append(without, messageOnlyFields...)
 		}
+		fillDistinct(reflect.ValueOf(sample).Elem(), &n, without...)
 		c := Command{kind: kind, version: payloadVersion(kind, sample), payload: kv.Encode(sample), data: []byte("beside")}
 		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4, 0}.AppendTo(nil)))
 	}

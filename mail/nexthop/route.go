@@ -43,6 +43,8 @@ type Route struct {
 	// Session selects the address of the customer's current session instead of the addresses of Host, which is then
 	// only the name in the server's certificate.
 	Session bool `cbor:"10,keyasint,omitempty"`
+
+	MaxMessages uint16 `cbor:"11,keyasint,omitempty"` // messages per connection; 0 means no limit
 }
 
 // DefaultPort returns the port that applies if r.Port is 0.

@@ -14,7 +14,7 @@ import (
 // Syntax summarizes the syntax of a route, for help texts.
 const Syntax = "[smtps://|lmtp://|lmtps://][USER@]HOST[:PORT][/OPTION]..."
 
-const optionList = "none, opportunistic, require, verify, pin=SHA256, cert=NAME or session"
+const optionList = "none, opportunistic, require, verify, messages=N, pin=SHA256, cert=NAME or session"
 
 // Parse parses a route; see Syntax. HOST is a name or an IP address; an IPv6 address needs brackets if a port
 // follows. USER may be percent-encoded. The empty string yields the zero Route. An error never contains the part
@@ -119,6 +119,12 @@ func (r *Route) setOption(option string) error {
 		r.Pins = strings.TrimSpace(r.Pins + " " + strings.NewReplacer("sha256", "", ":", "", " ", "").Replace(strings.ToLower(value)))
 	case name == "cert" && value != "" && r.ClientCert == "":
 		r.ClientCert = value
+	case name == "messages" && r.MaxMessages == 0:
+		n, err := strconv.ParseUint(value, 10, 16)
+		if err != nil || n == 0 {
+			return fmt.Errorf("option %q needs a number of messages per connection from 1 to 65535, as in messages=10", option)
+		}
+		r.MaxMessages = uint16(n)
 	case hasValue || name == "pin" || name == "cert":
 		return fmt.Errorf("option %q is unknown, repeated or lacks its value; use %s", option, optionList)
 	case r.TLS != TLSDefault:
@@ -160,6 +166,9 @@ func (r Route) String() string {
 	}
 	if r.ClientCert != "" {
 		s += "/cert=" + r.ClientCert
+	}
+	if r.MaxMessages != 0 {
+		s += "/messages=" + strconv.Itoa(int(r.MaxMessages))
 	}
 	return s
 }

@@ -22,6 +22,7 @@ var validRoutes = []struct {
 	{"a@example.com@mail.example.com:587", "a@example.com@mail.example.com:587", 587, TLSVerify, true},
 	{`OFFICE\a b+c@mail.example.com/opportunistic`, "OFFICE%5Ca%20b%2Bc@mail.example.com/opportunistic", 25, TLSOpportunistic, true},
 	{"a@mail.example.com/pin=SHA256:" + strings.Repeat("AB:", 31) + "AB/session", "a@mail.example.com/session/pin=" + pin, 25, TLSRequire, true},
+	{"mail.example.com/messages=010/verify", "mail.example.com/verify/messages=10", 25, TLSVerify, true},
 	{"mail.example.com/cert=m365", "mail.example.com/cert=m365", 25, TLSRequire, true},
 }
 
@@ -41,6 +42,9 @@ func TestParseErrorsNameTheCauseAndHidePasswords(t *testing.T) {
 		"a:s3://cret@mail.example.com":        "scheme is unknown",
 		"mail.example.com/session":            "needs /pin=SHA256 or /verify",
 		"mail.example.com/pin=abc":            "64 hexadecimal digits",
+		"mail.example.com/messages=0":         "from 1 to 65535",
+		"mail.example.com/messages=65536":     "from 1 to 65535",
+		"a.example/messages=1/messages=2":     "repeated",
 		"lmtp:unix:/run/lmtp":                 "Postfix transport",
 		"mail.example.com/sesion":             "cert=NAME or session",
 		"mail.example.com/pin":                "lacks its value",

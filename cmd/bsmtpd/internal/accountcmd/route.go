@@ -85,6 +85,7 @@ ROUTE is ` + nexthop.Syntax + `
   /verify         require TLS with a valid certificate for HOST
   /pin=SHA256     require this certificate or public key; --dry-run shows it (repeatable)
   /cert=NAME      present this client certificate from the configuration (operators only)
+  /messages=N     send at most N messages per connection
   /session        connect to the address of the customer's current RADIUS session; needs
                   /pin or /verify
 
