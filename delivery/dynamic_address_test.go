@@ -29,6 +29,8 @@ func (l fakeLines) IsReassigned(login mail.Login, a netip.Addr) (bool, error) {
 	return login == "jansen" && slices.Contains(l.reassigned, a), nil
 }
 
+func (l fakeLines) HasLeft(_ mail.Login, a netip.Addr) bool { return !slices.Contains(l.session, a) }
+
 // Guarantee B33.
 func TestRoutesToDynamicAddresses(t *testing.T) {
 	const name, inDNS, private = "mail.jansen.example", "192.0.2.66", "10.0.0.5"

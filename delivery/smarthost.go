@@ -16,7 +16,7 @@ import (
 
 // SmarthostRule is an entry of Config.SmarthostRules.
 type SmarthostRule struct {
-	Route        string   `key:"route" default:"" doc:"The smarthost, in the syntax of delivery.smarthost, or direct for delivery to the MX hosts."`
+	Route        string   `key:"route" default:"" doc:"The smarthost, in the syntax of delivery.smarthost, or direct for delivery to the MX hosts. Append /messages=N to either to limit the messages per connection."`
 	Password     string   `key:"password" default:"" secret:"yes" doc:"Password for the user in route."`
 	PasswordFile string   `key:"password_file" path:"read" default:"" doc:"File that contains the password, as an alternative to password."`
 	Domains      []string `key:"domains" default:"" doc:"Recipient domains, with their subdomains."`
@@ -33,7 +33,25 @@ const maxSmarthostRules = 1000
 
 // RelaysAll reports whether all outbound mail is sent through smarthosts.
 func (c *Config) RelaysAll() bool {
-	return c.Smarthost != "" && !slices.ContainsFunc(c.SmarthostRules, func(r SmarthostRule) bool { return strings.EqualFold(r.Route, directRoute) })
+	return c.Smarthost != "" && !slices.ContainsFunc(c.SmarthostRules, SmarthostRule.isDirect)
+}
+
+// isDirect reports whether the rule's route is directRoute, with or without a limit on the messages per connection.
+func (e SmarthostRule) isDirect() bool {
+	name, _, _ := strings.Cut(e.Route, "/")
+	if strings.Contains(e.Route, "/messages") {
+		return strings.EqualFold(name, directRoute)
+	}
+	return strings.EqualFold(e.Route, directRoute)
+}
+
+// parseDirect returns the messages per connection of a direct route, or 0 if it has no limit.
+func parseDirect(text string) (maxMessages int, err error) {
+	if strings.Count(text, "/") > 1 {
+		return 0, errors.New("direct delivery has only the option messages=N; remove the others")
+	}
+	r, err := nexthop.Parse(text)
+	return int(r.MaxMessages), err
 }
 
 // smarthosts returns the configured rules, followed by one for Config.Smarthost if that is set.
@@ -138,12 +156,16 @@ func (e *SmarthostRule) parse(key string, defaultPort int) (session.SmarthostRul
 		errs = append(errs, fmt.Errorf("%s: the rule has no domains, mx, senders or accounts; for all other mail, set delivery.smarthost", key))
 	}
 	var err error
-	switch isDirect := strings.EqualFold(e.Route, directRoute); {
+	switch {
 	case e.Route == "":
 		err = fmt.Errorf("%s.route: is missing; specify a smarthost, or %s", key, directRoute)
-	case isDirect && e.Password != "":
+	case e.isDirect() && e.Password != "":
 		err = fmt.Errorf("%s.password: direct delivery uses no password; remove it", key)
-	case !isDirect:
+	case e.isDirect():
+		if rule.MaxMessages, err = parseDirect(e.Route); err != nil {
+			err = fmt.Errorf("%s.route: %w", key, err)
+		}
+	default:
 		if rule.Route, err = parseSmarthost(e.Route, defaultPort); err != nil {
 			err = fmt.Errorf("%s.route: %w", key, err)
 		} else {

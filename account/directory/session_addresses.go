@@ -155,3 +155,14 @@ func ignoreUndecodable(err error) error {
 	}
 	return err
 }
+
+// HasLeft reports whether the customer has logged out, or had an address only in a former session. Another machine
+// may then answer in place of their server.
+func (p *Presence) HasLeft(a netip.Addr) bool {
+	if !p.Online {
+		_, timedOut := p.TimedOutSession() // an always-on line may produce no events
+		return p.LastEvent != 0 && !timedOut
+	}
+	current, _ := p.CurrentAddresses()
+	return len(current) > 0 && slices.Contains(p.PastAddresses, a) && !p.isOnlineAt(a)
+}

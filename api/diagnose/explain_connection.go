@@ -14,17 +14,20 @@ import (
 // causeRemedies holds the advice for each cause of a failed connection. {set} is the command that sets the route,
 // and {fixed} is the result of correctRoute.
 var causeRemedies = map[smtpclient.Cause]string{
-	smtpclient.CausePinMismatch:  "another machine may have the server's address; if the customer confirms that the certificate was replaced: {set} {fixed}",
-	smtpclient.CauseUnverified:   "the customer must install a valid certificate for the route's host name; or, if they confirm this one, pin it: {set} {fixed}",
-	smtpclient.CauseNoStartTLS:   "the customer must enable STARTTLS on the server; then test it: {set} {route} --dry-run",
-	smtpclient.CausePlainPort:    "use STARTTLS on this port: {set} {fixed}",
-	smtpclient.CauseTLSPort:      "use implicit TLS on this port: {set} {fixed}",
-	smtpclient.CauseCertUnknown:  "add the certificate to delivery.client_certificates on every node, or correct the name in the route; then test it: {set} {route} --dry-run",
-	smtpclient.CauseCertRefused:  "the server must trust the client certificate that the route selects with /cert=NAME; after correcting either, test it: {set} {route} --dry-run",
-	smtpclient.CauseNoPassword:   "enter the password: {set} {route} --route-password-file -",
-	smtpclient.CauseNoAuth:       "the customer must enable AUTH PLAIN or LOGIN; or remove the login: {set} {fixed}",
-	smtpclient.CauseLoginRefused: "check the user name with the customer, and enter the current password: {set} {route} --route-password-file -",
-	smtpclient.CauseNotLMTP:      "correct the port; or, if the server speaks SMTP: {set} {fixed}",
+	smtpclient.CausePinMismatch:   "another machine may have the server's address; if the customer confirms that the certificate was replaced: {set} {fixed}",
+	smtpclient.CauseUnverified:    "the customer must install a valid certificate for the route's host name; or, if they confirm this one, pin it: {set} {fixed}",
+	smtpclient.CauseNoStartTLS:    "the customer must enable STARTTLS on the server; then test it: {set} {route} --dry-run",
+	smtpclient.CausePlainPort:     "use STARTTLS on this port: {set} {fixed}",
+	smtpclient.CauseTLSPort:       "use implicit TLS on this port: {set} {fixed}",
+	smtpclient.CauseCertUnknown:   "add the certificate to delivery.client_certificates on every node, or correct the name in the route; then test it: {set} {route} --dry-run",
+	smtpclient.CauseCertRefused:   "the server must trust the client certificate that the route selects with /cert=NAME; after correcting either, test it: {set} {route} --dry-run",
+	smtpclient.CauseCertUsage:     "select a client certificate with the extended key usage clientAuth; test it: {set} {route} --dry-run",
+	smtpclient.CauseTLSFailed:     "the customer must check the server's certificate, key and log; then test it: {set} {route} --dry-run",
+	smtpclient.CauseLoginDeferred: "the customer must check the server's authentication service; then test it: {set} {route} --dry-run",
+	smtpclient.CauseNoPassword:    "enter the password: {set} {route} --route-password-file -",
+	smtpclient.CauseNoAuth:        "the customer must enable AUTH PLAIN or LOGIN; or remove the login: {set} {fixed}",
+	smtpclient.CauseLoginRefused:  "check the user name with the customer, and enter the current password: {set} {route} --route-password-file -",
+	smtpclient.CauseNotLMTP:       "correct the port; or, if the server speaks SMTP: {set} {fixed}",
 }
 
 // correctRoute returns the route that avoids a cause, or r if no change of the route does. cert is the server's

@@ -243,7 +243,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 			}
 			if cause := smtpclient.CauseOf(p.quote); cause != "" {
 				p.adviceKey = "port25-" + string(cause)
-				if isLocalReply(t.problem.Rejection.Reply) {
+				if smtpclient.IsLocalReply(t.problem.Rejection.Reply) {
 					p.key, p.quote = p.adviceKey, ""
 				}
 			} else if t.failedRoute != nil {

@@ -47,9 +47,14 @@ func (e *inboundExplainer) checkServer() wire.Check {
 	}
 	earlier := fmt.Sprintf("the customer's server refused all mail before the account was last changed: %s", problem.Rejection.Reply)
 	finding := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply)
-	if isLocalReply(problem.Rejection.Reply) {
-		earlier = "no login was possible before the account was last changed: " + problem.Rejection.Reply.Text
-		finding = fmt.Sprintf("for the last %s, no login to server %s has been possible: %s", e.formatElapsed(problem.Since), problem.Rejection.Remote, problem.Rejection.Reply.Text)
+	if r := problem.Rejection; smtpclient.IsLocalReply(r.Reply) {
+		step := "TLS connection"
+		if replyclass.Class(r.Category) == replyclass.AuthRequired {
+			step = "login"
+		}
+		earlier = fmt.Sprintf("no %s was possible before the account was last changed: %s", step, r.Reply.Text)
+		finding = fmt.Sprintf("for the last %s, no %s to server %s has been possible: %s",
+			e.formatElapsed(problem.Since), step, r.Remote, r.Reply.Text)
 	}
 	if problem.Since < e.acct.Changed {
 		return endpoint.NewCheck("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login), "%s", earlier)
@@ -61,12 +66,6 @@ func (e *inboundExplainer) checkServer() wire.Check {
 		finding += "; " + e.describeUnknownUser()
 	}
 	return endpoint.NewCheck("server", wire.Bad, advice, "%s", finding)
-}
-
-// isLocalReply reports whether a stored reply stands for a login that was never attempted. The server did not send it.
-func isLocalReply(r mail.Reply) bool {
-	cause := smtpclient.CauseOf(r.String())
-	return cause == smtpclient.CauseNoPassword || cause == smtpclient.CauseNoAuth
 }
 
 // describeUnknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,6 +98,17 @@ func (t *routeTester) run(ctx context.Context, domains []string) {
 	if c := t.connect(ctx); c != nil {
 		defer c.Quit()
 		t.checkDomains(c, domains)
+		if slices.ContainsFunc(t.checks, func(c wire.Check) bool { return c.Verdict == wire.Bad }) {
+			t.checkClientCert()
+		}
+	}
+}
+
+// checkClientCert warns about a client certificate that is not valid for client authentication. It explains failures
+// for which the server gives another reason or none.
+func (t *routeTester) checkClientCert() {
+	if get := t.h.Addresses.ClientCert; get != nil && smtpclient.ForbidsClientAuth(get(t.route.ClientCert)) {
+		t.addCheck("certificate", wire.Warn, "cert-usage", "cert-usage")
 	}
 }
 
@@ -180,6 +192,9 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		t.addCheck(name, wire.Bad, key, key, "remote", remote, "detail", reason, "fixed", fixed.String())
 	}
 	switch {
+	case cause == smtpclient.CauseTLSFailed:
+		fail(string(cause))
+		t.checkClientCert()
 	case cause != "":
 		fail(string(cause))
 	case mayBeLMTP(failure):
@@ -193,6 +208,7 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 		fail("closed")
 	case failure.Reply.Code != 0:
 		fail("session-refused")
+		t.checkClientCert()
 	default:
 		fail("silent")
 	}

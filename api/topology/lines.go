@@ -27,6 +27,13 @@ func (l Lines) IsReassigned(login mail.Login, a netip.Addr) (bool, error) {
 	return l.Node.Directory().IsReassigned(login, a, now, lifetime)
 }
 
+// HasLeft implements smtpclient.Lines.
+func (l Lines) HasLeft(login mail.Login, a netip.Addr) bool {
+	now, lifetime := endpoint.SessionClock(l.Node)
+	p, err := l.Node.Directory().Presence(login, now, lifetime)
+	return err == nil && p.HasLeft(a)
+}
+
 // Lines returns the addresses of the customers' sessions.
 func (t *Addresses) Lines() Lines { return Lines{t.Node} }
 

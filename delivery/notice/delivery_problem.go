@@ -13,6 +13,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -146,15 +147,28 @@ func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string,
 	if err != nil {
 		return nil, err
 	}
-	for i, paragraph := range []string{"rejecting-intro", "rejecting-reply", "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), p.Rejection.Reply).String(), "rejecting-queued"} {
+	reply := p.Rejection.Reply
+	intro := "rejecting-intro"
+	label := "rejecting-reply"
+	quote := reply.String()
+	if smtpclient.IsLocalReply(reply) {
+		intro = "rejecting-intro-connection"
+		label = "rejecting-error"
+		quote = reply.Text
+	}
+	advice := "rejecting-" + string(smtpclient.CauseOf(reply.String()))
+	if text.Catalog[advice] == "" {
+		advice = "rejecting-" + replyclass.RefineClass(replyclass.Class(p.Rejection.Category), reply).String()
+	}
+	for i, paragraph := range []string{intro, label, advice, "rejecting-queued"} {
 		if i > 0 {
 			text.BlankLine()
 		}
 		if err := text.Add(0, paragraph); err != nil {
 			return nil, err
 		}
-		if paragraph == "rejecting-reply" {
-			text.Paragraph(4, mailgen.Printable(p.Rejection.Reply.String(), true))
+		if paragraph == label {
+			text.Paragraph(4, mailgen.Printable(quote, true))
 		}
 	}
 	return buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<trouble.%d.%s@%s>", p.Since, mail.ID(now), hostname), now), nil

@@ -7,22 +7,59 @@ import (
 	"bsmtpd/spool"
 )
 
-// recordConnectError records a permanent rejection of the connection, or a login that cannot succeed, as a confirmed
-// server fault.
+// The number of failed attempts after which a TLS or login failure that may be transient is a delivery problem. A
+// problem ends the fast retries, which a server that is still starting needs.
+const (
+	lastingFailures         = 7 // about ten minutes of fast retries
+	lastingOutboundFailures = 2
+)
+
+// recordConnectError records a permanent rejection of the connection, or a lasting TLS or login failure, as a
+// confirmed server fault.
 func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
-	reply, isLogin := connErr.Reply, connErr.Cause().IsLogin()
-	if isLogin && reply.Code == 0 {
-		reply = mail.Reply{Code: 530, Status: mail.Status{5, 7, 0}, Text: smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)}
-	}
-	if !rp.isEnabled() || !reply.Permanent() || connErr.AppliesToAll {
-		return
-	}
 	st := &rp.serverState
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.faultClass, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: reply}.Classify()
-	if isLogin {
-		st.faultClass = replyclass.AuthRequired
+	if !rp.isEnabled() || connErr.AppliesToAll || !rp.needsRepair(connErr) {
+		return
 	}
-	st.fault, st.faultConfirmed = &refusal{result: spool.RecipientResult{Reply: reply}, server: connErr.Remote}, true
+	reply := connErr.AsReply()
+	cause := connErr.Cause()
+	switch {
+	case cause.IsLogin():
+		st.faultClass = replyclass.AuthRequired
+	case cause == "", cause == smtpclient.CauseNotLMTP:
+		st.faultClass, _ = replyclass.Rejection{Stage: replyclass.Connect, Reply: reply}.Classify()
+	default:
+		st.faultClass = replyclass.TLSRequired
+	}
+	st.fault = &refusal{result: spool.RecipientResult{Reply: reply}, server: connErr.Remote}
+	st.faultConfirmed = true
+	if p := st.problem; p != nil && smtpclient.CauseOf(p.Rejection.Reply.String()) != cause {
+		p.Rejection.Reply = mail.Reply{} // forces an update, because different causes share a class and a reply code
+	}
+}
+
+// needsRepair reports whether a connection failure will probably last until the route or its server is corrected.
+// The caller must hold serverState.mu.
+func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
+	hasLasted := rp.serverState.failures >= lastingFailures
+	if rp.queue.IsOutbound() {
+		hasLasted = rp.serverState.failures >= lastingOutboundFailures
+	}
+	switch cause := connErr.Cause(); {
+	case cause == "", cause == smtpclient.CauseNotLMTP:
+		return connErr.Reply.Permanent()
+	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
+		return true
+	case connErr.MaybeStranger:
+		return false
+	case connErr.Reply.Permanent():
+		return true
+	case cause == smtpclient.CauseTLSFailed, cause == smtpclient.CauseTLSPort, cause == smtpclient.CauseLoginDeferred:
+		return hasLasted
+	case cause == smtpclient.CauseCertUnknown: // another node may have the certificate
+		return hasLasted
+	}
+	return true
 }

@@ -34,6 +34,7 @@ type serverState struct {
 	lastSuccess     mail.Time // when mail was last delivered
 	problem         *spool.DeliveryProblem
 	lastSessionLost bool // the last session ended with a lost connection
+	failures        int  // consecutive failed attempts
 
 	// From this session.
 	acceptingServer    string                        // the last server that accepted mail; see conn.server
@@ -118,6 +119,7 @@ func (st *serverState) load(state State, q spool.QueueName) {
 	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
 	if row, ok, err := state.Queue(q); err == nil && ok {
 		st.lastSuccess, st.lastSessionLost = row.LastSuccess, row.LastOutcome == spool.OutcomeLost
+		st.failures = row.Failures
 	}
 	if t, ok, err := state.Problem(q); err == nil && ok {
 		st.problem = &t

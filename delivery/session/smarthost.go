@@ -19,10 +19,12 @@ import (
 type NextHop struct {
 	Route nexthop.Route // the smarthost, with its port and password
 	Err   error         // why the next hop cannot be determined now
+
+	MaxMessages int // messages per connection to an MX host; 0 means no limit
 }
 
 // IsDirect reports whether mail goes to the MX hosts of the recipient's domain.
-func (h NextHop) IsDirect() bool { return h == NextHop{} }
+func (h NextHop) IsDirect() bool { return h.Route.Host == "" && h.Err == nil }
 
 // Target returns the servers for mail to d.
 func (h NextHop) Target(ctx context.Context, c *smtpclient.Client, cfg *Config, d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
@@ -30,7 +32,9 @@ func (h NextHop) Target(ctx context.Context, c *smtpclient.Client, cfg *Config, 
 	case h.Err != nil:
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: h.Err}
 	case h.IsDirect():
-		return c.ResolveMX(ctx, d, uint16(cfg.OutboundPort))
+		t, connErr := c.ResolveMX(ctx, d, uint16(cfg.OutboundPort))
+		t.MaxMessages = h.MaxMessages
+		return t, connErr
 	}
 	t := smtpclient.RouteTarget(h.Route)
 	t.Name = h.Server() // without the user name, because errors reach senders in DSNs

@@ -88,6 +88,8 @@ type Conn struct {
 	LastServer bool   // the target has no further server to try
 	TLS        string // TLS version and cipher suite, or "none" and the reason
 
+	MaxMessages int // see Target.MaxMessages; the caller enforces it
+
 	heloName   string // the name sent in EHLO
 	SkipPolicy bool   // the domain's TLS policy was not consulted (Target.SkipPolicy)
 
@@ -119,7 +121,8 @@ type ConnectError struct {
 	PolicyFailed bool                // the server does not meet the domain's TLS policy
 	Err          error
 
-	Unreachable bool // none of the target's servers answered
+	Unreachable   bool // none of the target's servers answered
+	MaybeStranger bool // the server that answered may not be the customer's; see Lines.HasLeft
 
 	retryLegacyTLS bool // retry with TLS settings for old servers
 	retryCleartext bool // retry without TLS

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"bsmtpd/host"
@@ -80,6 +81,8 @@ type Target struct {
 	Pins        []string     // see nexthop.Route.PinList; TLS must be require or verify
 	ClientCert  string       // the name of a certificate of Identity.ClientCert; TLS must be require or verify
 
+	MaxMessages int // messages per connection; 0 means no limit
+
 	ChosenBy mail.Login // the account whose RouteGuard applies; empty unless a customer or partner chose the target
 
 	Account   mail.Login // the customer whose server this is; empty for other targets
@@ -95,6 +98,7 @@ type Target struct {
 func RouteTarget(r nexthop.Route) Target {
 	r = r.WithPort()
 	t := Target{Name: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: r.Policy(), ImplicitTLS: r.ImplicitTLS, LMTP: r.LMTP, Pins: r.PinList(), ClientCert: r.ClientCert}
+	t.MaxMessages = int(r.MaxMessages)
 	_, notIP := netip.ParseAddr(r.Host)
 	t.Session, t.TrustsDNS = r.Session, notIP != nil && !r.AuthenticatesServer()
 	if r.User != "" {
@@ -200,13 +204,33 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 
 var errExcluded = errors.New("the server was already tried, and no other is available")
 
-// moreSevere chooses which of two failures to report. A TLS policy failure or a failure with a Cause takes
-// precedence, because it needs attention and a server that is down does not. Otherwise it returns next.
+// moreSevere chooses which of two failures to report. prev may be nil. Of equally severe ones it returns next, unless
+// this node has no route to that address, as is common with IPv6.
 func moreSevere(prev, next *ConnectError) *ConnectError {
-	if prev != nil && !next.PolicyFailed && (prev.PolicyFailed || prev.Cause() != "" && next.Cause() == "") {
+	switch {
+	case prev == nil:
+		return next
+	case prev.severity() > next.severity(), prev.Unreachable && errors.Is(next.Err, syscall.ENETUNREACH):
 		return prev
 	}
 	return next
+}
+
+// severity ranks a failure by how much it says about what to correct. A server that is down ranks lowest.
+func (e *ConnectError) severity() int {
+	switch cause := e.Cause(); {
+	case e.PolicyFailed:
+		return 5
+	case cause == CauseTLSFailed:
+		return 3
+	case cause != "":
+		return 4
+	case e.Reply.Code != 0:
+		return 2
+	case e.Host != "":
+		return 1
+	}
+	return 0
 }
 
 // resolveHost looks up a host's addresses and TLS policy.
@@ -278,6 +302,7 @@ func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip
 			return nil, cerr
 		}
 		conn.policy, conn.SkipPolicy, conn.Trace, conn.LMTP = h.policy, t.SkipPolicy, trace, t.LMTP
+		conn.MaxMessages = t.MaxMessages
 		trace.SetState("greeting")
 		stop := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		cerr = conn.handshake(ctx, c.Self, attempt)
@@ -298,6 +323,8 @@ func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip
 		case cerr.retryCleartext:
 			attempt.fallbackErr = conn.TLSFailure
 		default:
+			cerr.explainClientCert(cert)
+			cerr.MaybeStranger = c.Lines != nil && t.Account != "" && c.Lines.HasLeft(t.Account, dest.Addr())
 			return nil, cerr
 		}
 	}

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
+
+	"bsmtpd/mail"
 )
 
 // Identity describes this server, for use in EHLO and to detect routes that loop back to it.
@@ -38,6 +41,27 @@ func (id *Identity) clientCert(name string) (cert *tls.Certificate, err error) {
 		return nil, fmt.Errorf("%s %q: it is not in delivery.client_certificates on %s", textCertUnknown, name, id.Hostname)
 	}
 	return cert, nil
+}
+
+// ForbidsClientAuth reports whether a certificate's extended key usage excludes client authentication (RFC 5280
+// section 4.2.1.12). Some servers accept it regardless. cert may be nil.
+func ForbidsClientAuth(cert *tls.Certificate) bool {
+	if cert == nil {
+		return false
+	}
+	leaf, err := x509.ParseCertificate(cert.Certificate[0])
+	if err != nil || len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) == 0 {
+		return false
+	}
+	return !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
+}
+
+// explainClientCert turns CauseCertRefused into CauseCertUsage if that applies to cert, which may be nil.
+func (e *ConnectError) explainClientCert(cert *tls.Certificate) {
+	if ForbidsClientAuth(cert) && e.Cause() == CauseCertRefused {
+		e.Err = fmt.Errorf("%s: %s", textCertUsage, e.Error())
+		e.Reply = mail.Reply{}
+	}
 }
 
 // isOwnName reports whether name is this server's host name. It is always false if that name is empty or

@@ -21,6 +21,8 @@ type Lines interface {
 	SessionAddrs(mail.Login) (addrs []netip.Addr, selfReported bool, err error)
 	// IsReassigned reports whether an account's former session address has since been given to another account.
 	IsReassigned(mail.Login, netip.Addr) (bool, error)
+	// HasLeft reports whether a customer is known to be offline, or had the address only in a former session.
+	HasLeft(mail.Login, netip.Addr) bool
 }
 
 // SessionAddrs returns the addresses of a target with Session set. It returns ErrNoSession if there are none. lines

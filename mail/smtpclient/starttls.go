@@ -117,8 +117,8 @@ func (c *Conn) handleNoStartTLS(t tlsAttempt, reply mail.Reply, reason string) *
 	c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.NoStartTLS, Text: reason}
 	if requiredBy := t.requiredBy(); requiredBy != "" {
 		cerr := c.connectError(mail.Reply{}, fmt.Errorf("%s: %s, and %s", c.Host, reason, requiredBy))
-		if t.domainPolicy == nil {
-			cerr.Reply = reply
+		if t.domainPolicy == nil && reply.Code != 0 {
+			return c.refusalError(reply, textTLSRefused)
 		}
 		cerr.PolicyFailed = t.domainPolicy != nil
 		return cerr
@@ -142,6 +142,8 @@ func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
 	requiredBy := t.requiredBy()
 	if t.domainPolicy != nil && requiredBy != "" {
 		err = fmt.Errorf("%s: %w, and %s", c.Host, c.TLSFailure, requiredBy)
+	} else if !strings.HasPrefix(err.Error(), "TLS: ") { // the prefix identifies CauseTLSFailed
+		err = fmt.Errorf("TLS: %w", err)
 	}
 	cerr := c.connectError(mail.Reply{}, err)
 	cerr.retryCleartext, cerr.PolicyFailed = requiredBy == "", t.domainPolicy != nil && requiredBy != ""

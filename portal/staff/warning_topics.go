@@ -200,11 +200,12 @@ var helpByTopic = map[wire.Topic]topicHelp{
 		fixes:   []fixButton{queuesByReasonLink(wire.WaitsDue), clusterLink},
 	},
 	wire.TopicRefusingServers: {
-		Title:   "Customer servers refuse all mail",
-		Meaning: "These customers' own mail servers answer, but refuse everything. The usual cause is a change in their relay settings or spam filter.",
-		Effect:  "These customers receive no mail. It stays queued until their server accepts it or it expires.",
-		Action:  "Open each customer below for the server's reply and an explanation to pass on. Choose Retry now once it is fixed. If many are affected at once, alert an operator: the provider's IP address may be on a blocklist.",
-		fixes:   []fixButton{queuesByReasonLink(wire.WaitsRefused)},
+		Title: "Customer servers refuse all mail",
+		Meaning: "These customers' own mail servers answer, but refuse everything, or TLS or the login fails. " +
+			"The usual cause is a change in their relay settings, spam filter, certificate or password.",
+		Effect: "These customers receive no mail. It stays queued until their server accepts it or it expires.",
+		Action: "Open each customer below for the server's reply and an explanation to pass on. Choose Retry now once it is fixed. If many are affected at once, alert an operator: the provider's IP address may be on a blocklist.",
+		fixes:  []fixButton{queuesByReasonLink(wire.WaitsRefused)},
 	},
 	wire.TopicDeferringServers: {
 		Title:   "Customer servers defer all mail",
