@@ -21,6 +21,7 @@ const corpusVariable = "BSMTPD_TEST_CORPUS"
 //	exim         the Exim binary
 //	mdbook       the binary of the mdBook site generator
 //	minio        the binary of the MinIO S3 server
+//	opensmtpd    the OpenSMTPD binary
 //
 // A relative corpus directory is relative to the module root.
 func Path(t testing.TB, name string) string {
@@ -43,8 +44,10 @@ func Path(t testing.TB, name string) string {
 		path, advice = ".cache/mdbook/bin/mdbook", "run test/scripts/peers.sh, which installs conda-forge's mdbook if micromamba is installed"
 	case name == "minio":
 		path, advice = ".cache/minio/bin/minio", "run test/scripts/peers.sh, which installs conda-forge's minio-server if micromamba is installed"
+	case name == "opensmtpd":
+		path, advice = ".cache/opensmtpd/usr/sbin/smtpd", "run test/scripts/peers.sh as root, which unpacks Debian's opensmtpd"
 	default:
-		t.Fatalf("unknown external test data %q; use corpus, corpus/PATH, axe, exim, mdbook or minio", name)
+		t.Fatalf("unknown external test data %q; use corpus, corpus/PATH, axe, exim, mdbook, minio or opensmtpd", name)
 	}
 	if !filepath.IsAbs(path) {
 		root, err := moduleRoot()

@@ -76,7 +76,7 @@ func TestPathSaysHowToGetMissingData(t *testing.T) {
 		{"exim", "skip: ", "test/scripts/peers.sh"},
 		{"mdbook", "skip: ", "micromamba"},
 		{"minio", "skip: ", "micromamba"},
-		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe, exim, mdbook or minio"},
+		{"corpuses", "fail: ", "use corpus, corpus/PATH, axe, exim, mdbook, minio or opensmtpd"},
 	} {
 		if got := outcome(t, c.name); !strings.HasPrefix(got, c.prefix) || !strings.Contains(got, c.advice) {
 			t.Errorf("%s: got %q, want %q with %q", c.name, got, c.prefix, c.advice)

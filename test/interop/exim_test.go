@@ -44,7 +44,6 @@ host_lookup =
 rfc1413_hosts =
 dns_dnssec_ok = 0
 smtp_accept_max = 100
-smtp_accept_max_per_connection = 0
 smtp_accept_queue_per_connection = 0
 smtp_accept_max_nonmail = 1000
 remote_max_parallel = 10

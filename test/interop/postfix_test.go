@@ -80,6 +80,8 @@ retry     unix  - - n - - error
 discard   unix  - - n - - discard
 box       unix  - n n - 10 pipe
   flags=DORX user=nobody null_sender= argv=/bin/sh DIR/keep ${user} ${queue_id}
+flush     unix  n - n 1000? 0 flush
+scache    unix  - - n - 1 scache
 anvil     unix  - - n - 1 anvil
 postlog   unix-dgram n - n - 1 postlogd
 `
@@ -112,18 +114,28 @@ func newPostfix(t *testing.T) *postfix {
 	writeFile(t, p.dir+"/etc/master.cf", strings.ReplaceAll(master, "DIR", p.dir))
 	runAtExit(t, "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop")
 	t.Cleanup(func() {
-		if log, _ := os.ReadFile(p.dir + "/log"); t.Failed() || harness.Verbose() {
-			t.Logf("Postfix said:\n%s", harness.Tail(string(log), 60))
+		if t.Failed() || harness.Verbose() {
+			t.Logf("Postfix said:\n%s", harness.Tail(p.log(), 60))
 		}
 	})
 	return p
 }
 
+// postconf edits main.cf.
+func (p *postfix) postconf(args ...string) {
+	p.t.Helper()
+	harness.MustRun(p.t, append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc"}, args...)...)
+}
+
+func (p *postfix) log() string {
+	log, _ := os.ReadFile(p.dir + "/log")
+	return string(log)
+}
+
 func (p *postfix) start() {
 	p.t.Helper()
 	if r := harness.Run(p.t, "", "/usr/sbin/postfix", "-c", p.dir+"/etc", "start"); r.Code != 0 {
-		log, _ := os.ReadFile(p.dir + "/log")
-		p.t.Fatalf("postfix start: %s%s\n%s", r.Stdout, r.Stderr, log)
+		p.t.Fatalf("postfix start: %s%s\n%s", r.Stdout, r.Stderr, p.log())
 	}
 	for _, port := range p.ports {
 		waitListening(p.t, "127.0.0.1:"+port)

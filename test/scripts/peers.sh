@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Installs the test peers on Debian, as root: Postfix, Dovecot, Pebble (the ACME test server), swaks, FreeRADIUS, nft,
 # Rspamd, clamd, OpenDKIM, slapd, fetchmail, getmail, mpop, unbound, Knot, PHP, Roundcube, Chromium, headless LibreOffice
-# (a 104 MB download), archivers, debootstrap and a C compiler for the race detector. Exim conflicts with Postfix, so it
-# is unpacked into .cache/exim. Debian 12 has no S3 server and no mdBook, so micromamba installs MinIO and mdBook from
-# conda-forge into .cache/minio and .cache/mdbook. No service is started.
+# (a 104 MB download), archivers, debootstrap and a C compiler for the race detector. Exim and OpenSMTPD conflict with
+# Postfix, so they are unpacked into .cache. Debian 12 has no S3 server and no mdBook, so micromamba installs MinIO and
+# mdBook from conda-forge into .cache/minio and .cache/mdbook. No service is started.
 #
 # Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
 # an argument. Tests that need them are skipped.
@@ -12,6 +12,7 @@ cd "$(dirname "$0")/../.."
 steps=${1:-/dev/null}
 root=$PWD
 exim=$root/.cache/exim
+opensmtpd=$root/.cache/opensmtpd
 policy=/usr/sbin/policy-rc.d
 
 # binary → package, and what is not tested without it
@@ -113,30 +114,34 @@ linked() { # linked BINARY: all its libraries are there
 	libraries=$(ldd "$1" 2>/dev/null) && ! grep -q 'not found' <<<"$libraries"
 }
 
-unpack_exim() {
-	local dir
+unpack() { # unpack DIRECTORY BINARY PACKAGE…: the first package contains BINARY
+	local target=$1 binary=$2 dir
+	shift 2
+	echo "unpacking $1 into ${target#"$root"/}"
 	dir=$(mktemp -d)
 	# apt's own user must be able to write here.
 	chmod 755 "$dir"
 	(
-		cd "$dir" && apt-get download -q exim4-daemon-light exim4-base &&
+		cd "$dir" && apt-get download -q "$@" &&
 			for deb in *.deb; do dpkg -x "$deb" tree || exit 1; done
 	) >"$log" 2>&1
-	if [ ! -x "$dir/tree/usr/sbin/exim4" ]; then
-		echo "apt-get download exim4-daemon-light failed; its last lines:"
+	if [ ! -x "$dir/tree/$binary" ]; then
+		echo "apt-get download $1 failed; its last lines:"
 		tail -n 5 "$log"
 		rm -rf "$dir"
 		return 1
 	fi
-	# Exim's libraries have no conflicts, so install them as packages.
-	if ! linked "$dir/tree/usr/sbin/exim4"; then
-		install $(apt-cache depends --important exim4-daemon-light | sed -nE 's/^ *Depends: (lib[a-z0-9.+-]+)$/\1/p')
+	# The libraries have no conflicts, so install them as packages.
+	if ! linked "$dir/tree/$binary"; then
+		install $(apt-cache depends --important "$1" | sed -nE 's/^ *Depends: (lib[a-z0-9.+-]+)$/\1/p')
 	fi
-	# Debian's Exim does not start without its user, which its package makes.
-	getent passwd Debian-exim >/dev/null ||
-		useradd --system --user-group --no-create-home --home-dir /var/spool/exim4 --shell /usr/sbin/nologin Debian-exim
-	mkdir -p "$root/.cache" && rm -rf "$exim" && mv "$dir/tree" "$exim"
+	mkdir -p "$root/.cache" && rm -rf "$target" && mv "$dir/tree" "$target"
 	rm -rf "$dir"
+}
+
+add_user() { # add_user NAME HOME: a user that an unpacked package would create at installation
+	getent passwd "$1" >/dev/null ||
+		useradd --system --user-group --no-create-home --home-dir "$2" --shell /usr/sbin/nologin "$1"
 }
 
 # axe-core checks accessibility. It is a single file, used only by tests.
@@ -163,6 +168,7 @@ from_conda() { # from_conda PROGRAM PACKAGE WHAT: installs .cache/PROGRAM/bin/PR
 }
 
 runs_exim() { [ -x "$exim/usr/sbin/exim4" ] && "$exim/usr/sbin/exim4" -C /dev/null -bV >/dev/null 2>&1; }
+runs_opensmtpd() { linked "$opensmtpd/usr/sbin/smtpd" && getent passwd opensmtpd opensmtpq >/dev/null; }
 
 log=$(mktemp)
 trap 'rm -f "$log"; may_start_again' EXIT
@@ -175,7 +181,7 @@ elif [ "$(id -u)" != 0 ]; then
 	echo "not root: nothing is installed"
 else
 	want=$(missing)
-	if [ -n "$want" ] || ! runs_exim; then
+	if [ -n "$want" ] || ! runs_exim || ! runs_opensmtpd; then
 		apt-get update -q >"$log" 2>&1 || tail -n 3 "$log"
 	fi
 	if [ -n "$want" ]; then
@@ -186,8 +192,11 @@ else
 		fi
 	fi
 	if ! runs_exim; then
-		echo "unpacking exim into .cache/exim"
-		unpack_exim
+		unpack "$exim" usr/sbin/exim4 exim4-daemon-light exim4-base && add_user Debian-exim /var/spool/exim4
+	fi
+	if ! runs_opensmtpd && unpack "$opensmtpd" usr/sbin/smtpd opensmtpd; then
+		add_user opensmtpd /var/lib/opensmtpd/empty
+		add_user opensmtpq /var/lib/opensmtpd/empty
 	fi
 fi
 
@@ -205,4 +214,5 @@ from_conda minio minio-server "a real S3 server"
 from_conda mdbook mdbook=0.5 "the manual as a site"
 [ -e "$axe" ] || left_out "whether everybody can use the pages: no .cache/axe/axe.min.js (npm package axe-core)"
 runs_exim || left_out "deliveries to a real Exim: no .cache/exim/usr/sbin/exim4 (Debian package exim4-daemon-light, unpacked)"
+runs_opensmtpd || left_out "deliveries to a real OpenSMTPD: no .cache/opensmtpd/usr/sbin/smtpd (Debian package opensmtpd, unpacked)"
 exit 0

@@ -1,0 +1,203 @@
+package interop
+
+import (
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/scenario"
+	"bsmtpd/test/tier"
+)
+
+var scenarioCount = flag.Uint64("scenarios", tier.Seeds[uint64](8, 8, 60), "how many backlogs to compare with Postfix, from -seed on")
+
+// bsmtpd and Postfix get the same backlog for equal servers. When both are idle after one login or ETRN, bsmtpd has
+// delivered at least as much, apart from mail whose fast retry is pending, and has bounced no more.
+func TestBacklogIsDeliveredNoWorseThanByPostfix(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	p := newPostfix(t)
+	var routes, transports []string
+	for i := range *scenarioCount {
+		port := harness.FreePort(t)
+		routes = append(routes, "127.0.0.1:"+port)
+		transports = append(transports, fmt.Sprintf("customer%d.example=smtp:[127.0.0.1]:%s", i, port))
+	}
+	// Postfix keeps its default concurrency and connection cache, but delivers only at ETRN.
+	p.postconf("myhostname=relay.example", "virtual_mailbox_domains=", "default_transport=discard", "defer_transports=smtp",
+		"transport_maps=inline:{"+strings.Join(transports, ",")+"}", "relay_domains=$transport_maps",
+		"minimal_backoff_time=1d", "maximal_backoff_time=1d")
+	p.start()
+	s := startServer(t, nil)
+	for i, route := range routes {
+		seed := harness.Seed() + uint64(i)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			parent := s.t
+			s.t, s.T = t, t
+			defer func() { s.t, s.T = parent, parent }()
+			sc := scenario.Generate(seed)
+			login := fmt.Sprint("customer", i)
+			t.Logf("-seed %d -scenarios 1: %s", seed, sc)
+			compareBacklogs(t, sc, s.deliverBacklog(sc, login), p.deliverBacklog(t, sc, login+".example", route))
+		})
+	}
+}
+
+// backlogResult is what a sender has achieved when it becomes idle. Mail is counted per recipient.
+type backlogResult struct {
+	log          scenario.Log
+	connections  int
+	errorsBefore []int // for each delivery, the error replies that preceded it
+	bounced      int
+	pending      int // acceptable mail that waits for a fast retry, or whose end of data got no reply
+}
+
+func newBacklogResult(sc *scenario.Scenario, server *scenario.Server) (r backlogResult) {
+	r.log, r.connections = server.Log()
+	for _, c := range sc.Copies {
+		if i := r.log.Delivery(c); i >= 0 {
+			r.errorsBefore = append(r.errorsBefore, r.log[:i].Errors())
+		}
+	}
+	slices.Sort(r.errorsBefore)
+	return r
+}
+
+func (r backlogResult) delivered() int { return len(r.errorsBefore) }
+
+func (r backlogResult) String() string {
+	sum := 0
+	for _, n := range r.errorsBefore {
+		sum += n
+	}
+	mean := float64(sum) / float64(max(1, r.delivered()))
+	return fmt.Sprintf("%9d %7d %7d %6d %11d %6.1f", r.delivered(), r.pending, r.bounced, r.log.Errors(), r.connections, mean)
+}
+
+func compareBacklogs(t *testing.T, sc *scenario.Scenario, got, want backlogResult) {
+	t.Logf("\n        delivered pending bounced errors connections mean errors before a delivery\nbsmtpd  %s\nPostfix %s", got, want)
+	if got.delivered()+got.pending < want.delivered() {
+		t.Error("bsmtpd has delivered less than Postfix")
+	}
+	// Postfix bounces spam and mail for unknown users whenever it reaches them, and also bounces at a 5xx limit.
+	if limit := sc.Count(scenario.Message.MustBounce); got.bounced > limit {
+		t.Errorf("bsmtpd has bounced %d copies, want at most %d", got.bounced, limit)
+	}
+	// Postfix's order varies, so any of its errors could precede a delivery. Its parallel connections seldom reach a limit
+	// per connection, which costs bsmtpd an error each time, and once all messages that it has pipelined.
+	limit := want.log.Errors() + 3*got.connections
+	if sc.Streaming() {
+		limit += len(sc.Backlog)
+	}
+	if n := min(got.delivered(), want.delivered()); n > 0 && got.errorsBefore[n-1] > limit {
+		t.Errorf("bsmtpd caused %d errors before delivery %d, want at most %d", got.errorsBefore[n-1], n, limit)
+	}
+	if t.Failed() || harness.Verbose() {
+		t.Logf("bsmtpd:%s\nPostfix:%s", got.log, want.log)
+	}
+}
+
+func serveScenario(t *testing.T, sc *scenario.Scenario, addr string) *scenario.Server {
+	var l net.Listener
+	harness.Retry(t, addr+" is free", func() (err error) {
+		l, err = net.Listen("tcp", addr)
+		return err
+	})
+	server := sc.Serve(l, scenario.Stopped)
+	t.Cleanup(server.Close)
+	return server
+}
+
+// sendBacklog submits the backlog to the SMTP server at addr, and returns the number of recipients.
+func sendBacklog(t *testing.T, sc *scenario.Scenario, addr, domain string) (copies int) {
+	c := connect(t, addr).hello()
+	defer c.conn.Close()
+	for _, m := range sc.Backlog {
+		expectQueued(t, c.sendData(message{from: m.From, to: m.To(domain), body: []byte(m.Text())}))
+		copies += len(m.Users)
+	}
+	return copies
+}
+
+func (p *postfix) deliverBacklog(t *testing.T, sc *scenario.Scenario, domain, route string) backlogResult {
+	copies := sendBacklog(t, sc, p.route("data"), domain)
+	count := func(status string) int {
+		return len(regexp.MustCompile("@"+domain+">, relay=.* status="+status).FindAllString(p.log(), -1))
+	}
+	harness.Until(t, "Postfix has deferred the backlog", func() bool {
+		if count("deferred") < copies {
+			return false
+		}
+		active, err := os.ReadDir(p.dir + "/queue/active")
+		return err == nil && len(active) == 0
+	})
+	server := serveScenario(t, sc, route)
+	connect(t, p.route("data")).hello().expect("250 ", "ETRN "+domain)
+	harness.Until(t, "Postfix has tried each recipient", func() bool { return count("") >= 2*copies })
+	r := newBacklogResult(sc, server)
+	r.bounced = count("bounced")
+	return r
+}
+
+func (s *server) deliverBacklog(sc *scenario.Scenario, login string) backlogResult {
+	route := harness.FreeAddr(s.t, "127.0.0.1")
+	domain := login + ".example"
+	s.addCustomer(login, route)
+	if sc.UsedBefore {
+		server := serveScenario(s.t, &scenario.Scenario{}, route)
+		expectQueued(s.t, s.send(newMessage("earlier", "anna@"+domain)))
+		s.WaitEmpty(login)
+		server.Close()
+	}
+	s.CLI("login", "send", login, "--event", "stop")
+	sendBacklog(s.t, sc, s.SMTP(), domain)
+	s.WaitDeferred(login, int64(len(sc.Backlog)))
+	server := serveScenario(s.t, sc, route)
+	s.CLI("login", "send", login, "--address", "127.0.0.1")
+	q := s.waitIdle(login)
+
+	// The queue is read first, so that mail that a fast retry delivers meanwhile does not count as bounced.
+	queued := map[scenario.Copy]bool{}
+	for _, row := range s.queuedMessages(login) {
+		for _, to := range row.Recipients {
+			queued[scenario.Copy{From: row.Sender, User: strings.TrimSuffix(string(to.Address), "@"+domain)}] = true
+		}
+	}
+	r := newBacklogResult(sc, server)
+	fastRetry := q.NextCause == "retry" && q.NextAttempt.Sub(q.LastAttempt) < 5*time.Minute
+	// The fast retry of one recipient does not excuse the mail of others.
+	resets := sc.Count(func(m scenario.Message, _ string) bool { return m.ResetAt != "" })
+	routeMayStop := sc.LateStart.For > 0 || sc.Greylisting.For > 0 || resets > 0
+	for m, c := range sc.Copies {
+		acceptable := !m.MustBounce(c.User) && !m.NewSender && c.User != scenario.DeferredUser
+		switch {
+		case r.log.Delivery(c) >= 0:
+		case !queued[c]:
+			r.bounced++
+		case sc.Unanswered(m) && r.log.Tried(c):
+			r.pending++
+		case fastRetry && routeMayStop && acceptable:
+			r.pending++
+		}
+	}
+	return r
+}
+
+// waitIdle waits until an account's queue has no session and none is due, and returns its state.
+func (s *server) waitIdle(login string) (q wire.QueueSummary) {
+	s.t.Helper()
+	harness.Until(s.t, "the queue of "+login+" is idle", func() bool {
+		q = s.Queue(login)
+		nothingDue := q.Messages == 0 || time.Until(q.NextAttempt) > time.Second
+		return q.Active == "" && nothingDue
+	})
+	return q
+}

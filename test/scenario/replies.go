@@ -1,0 +1,77 @@
+package scenario
+
+// Step is a point in an SMTP session at which the server replies.
+type Step string
+
+// The steps. With CHUNKING, the server replies to both Data and EndOfData after the last chunk.
+const (
+	Greeting  Step = "greeting"
+	Mail      Step = "MAIL"
+	Rcpt      Step = "RCPT"
+	Data      Step = "DATA"
+	EndOfData Step = "end of data"
+)
+
+// Refusal is an error reply and the step at which it is sent. The server replaces ADDRESS with the recipient, and
+// disconnects after a 421.
+type Refusal struct {
+	At    Step
+	Reply string
+}
+
+// Reset in place of a reply resets the connection.
+const Reset = "(reset)"
+
+// MailboxFull is the reply of Postfix with Dovecot's quota service.
+const MailboxFull = "452 4.2.2 <ADDRESS>: Recipient address rejected: Quota exceeded (mailbox for user is full)"
+
+const (
+	unexplained   = "451 Temporary local problem - please try later"                                         // Exim
+	unknownUser   = "550 5.1.1 <ADDRESS>: Recipient address rejected: User unknown in local recipient table" // Postfix
+	tooManyErrors = "421 4.7.0 customer.example Error: too many errors"                                      // Postfix
+	spam          = "554 5.7.1 Spam message rejected"                                                        // Rspamd
+
+	gmailRate = "The user you are trying to contact is receiving mail at a rate that prevents additional messages from being delivered."
+)
+
+var connMessageRefusals = []Refusal{
+	{Data, "452 4.4.5 Maximum number of messages per session exceeded."}, // Stalwart
+	{Mail, "452 4.5.3 Too many recipients: Too many messages sent"},      // OpenSMTPD
+	{Mail, "421 too many messages in this connection"},                   // Exim
+	{Mail, unexplained},
+}
+
+var connByteRefusals = []Refusal{
+	{EndOfData, "552 4.3.1 Session size exceeds fixed maximum session size"},    // Microsoft IIS
+	{EndOfData, "452 4.7.28 customer.example Session exceeded transfer quota."}, // Stalwart
+	{EndOfData, unexplained},
+}
+
+var clientRateRefusals = []Refusal{
+	{Mail, "450 4.7.1 Error: too much mail from 198.51.100.1"},                                    // Postfix
+	{Rcpt, "450 4.7.1 Error: too many recipients from 198.51.100.1"},                              // Postfix
+	{Mail, "421 4.4.2 Message submission rate for this client has exceeded the configured limit"}, // Exchange
+	{Rcpt, "554 5.7.1 <ADDRESS>: Recipient address rejected: Rate limit exceeded"},                // a Postfix policy service
+	{EndOfData, unexplained},
+}
+
+var userRateRefusals = []Refusal{
+	{Rcpt, "450 4.2.1 " + gmailRate},
+	{Rcpt, "550 5.2.1 " + gmailRate},
+	{Rcpt, "550 5.2.122 Recipient's per hour message receive limit exceeded"}, // Microsoft 365
+	{Rcpt, unexplained},
+}
+
+var startRefusals = []Refusal{
+	{Greeting, Reset},
+	{Greeting, "421 customer.example Service unavailable - try again later"}, // Postfix
+	{Mail, "451 4.7.1 Service unavailable - try again later"},                // Postfix without its milter
+	{Rcpt, unexplained},
+}
+
+var userRefusals = []Refusal{{Rcpt, MailboxFull}, {Rcpt, unexplained}}
+
+var greylistRefusals = []Refusal{
+	{Rcpt, "450 4.2.0 <ADDRESS>: Recipient address rejected: Greylisted"}, // Postgrey
+	{EndOfData, "451 4.7.1 Try again later"},                              // Rspamd
+}

@@ -1,0 +1,212 @@
+package scenario
+
+import (
+	"bufio"
+	"cmp"
+	"io"
+	"net"
+	"net/textproto"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The defaults of Postfix's smtpd_soft_error_limit, smtpd_hard_error_limit and smtpd_error_sleep_time.
+const (
+	softErrorLimit = 10
+	hardErrorLimit = 20
+	ErrorDelay     = time.Second
+)
+
+const (
+	okReply      = "250 2.0.0 Ok"
+	needMail     = "503 5.5.1 Error: need MAIL command"
+	noRecipients = "554 5.5.1 Error: no valid recipients"
+)
+
+// session is one connection to a Server.
+type session struct {
+	server    *Server
+	conn      net.Conn
+	r         *textproto.Reader
+	number    int
+	delivered int // messages
+	bytes     int // of message data
+	errors    int // since the last delivery
+	transaction
+}
+
+type transaction struct {
+	open           bool
+	message        Message
+	users          []string // accepted recipients
+	reservedClient bool     // has passed Scenario.ClientRate
+	reservedUser   bool     // has passed Scenario.UserRate
+}
+
+func (s *Server) newSession(conn net.Conn) *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := &session{server: s, conn: conn, r: textproto.NewReader(bufio.NewReader(conn)), number: len(s.sessions) + 1}
+	s.sessions = append(s.sessions, c)
+	return c
+}
+
+func (c *session) run() {
+	defer c.conn.Close()
+	reply := cmp.Or(c.server.decide(c, Greeting), "220 customer.example ESMTP")
+	for c.send(reply) {
+		line, err := c.r.ReadLine()
+		if err != nil {
+			break
+		}
+		reply = c.handle(line)
+	}
+	c.endTransaction()
+	tcp, ok := c.conn.(*net.TCPConn)
+	if !ok {
+		return
+	}
+	if reply == Reset {
+		tcp.SetLinger(0)
+		return
+	}
+	tcp.CloseWrite()
+	io.Copy(io.Discard, tcp) // closing with unread input would reset the connection
+}
+
+// send sends a reply, and reports whether the session continues.
+func (c *session) send(reply string) bool {
+	if reply == Reset {
+		return false
+	}
+	if c.server.scenario.ErrorLimits && reply[0] >= '4' {
+		c.errors++
+		if c.errors > softErrorLimit && c.server.clock == Running {
+			time.Sleep(ErrorDelay)
+		}
+	}
+	_, err := io.WriteString(c.conn, reply+"\r\n")
+	if err != nil || reply[:3] == "421" || reply[:3] == "221" {
+		return false
+	}
+	if c.errors >= hardErrorLimit {
+		return c.send(tooManyErrors)
+	}
+	return true
+}
+
+func (c *session) endTransaction() {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	c.transaction = transaction{}
+}
+
+// handle executes a command and returns its reply.
+func (c *session) handle(line string) string {
+	verb, arg, _ := strings.Cut(line, " ")
+	_, address, _ := strings.Cut(arg, "<")
+	address, _, _ = strings.Cut(address, ">")
+	switch verb {
+	case "EHLO":
+		reply := "250-customer.example\r\n"
+		if c.server.scenario.Pipelining {
+			reply += "250-PIPELINING\r\n"
+		}
+		if c.server.scenario.Chunking {
+			reply += "250-CHUNKING\r\n"
+		}
+		return reply + "250-8BITMIME\r\n250 ENHANCEDSTATUSCODES"
+	case "MAIL":
+		return c.mail(address)
+	case "RCPT":
+		return c.rcpt(address)
+	case "DATA":
+		return c.data()
+	case "BDAT":
+		return c.bdat(arg)
+	case "RSET":
+		c.endTransaction()
+	case "QUIT":
+		return "221 2.0.0 Bye"
+	}
+	return okReply
+}
+
+func (c *session) mail(from string) string {
+	if c.open {
+		return "503 5.5.1 Error: nested MAIL command"
+	}
+	c.message = Message{From: from}
+	for _, m := range c.server.scenario.Backlog {
+		if m.From == from {
+			c.message = m
+		}
+	}
+	refusal := c.server.decide(c, Mail, c.message.Users...)
+	c.open = refusal == ""
+	return cmp.Or(refusal, okReply)
+}
+
+func (c *session) rcpt(address string) string {
+	if !c.open {
+		return needMail
+	}
+	user, _, _ := strings.Cut(address, "@")
+	if refusal := c.server.decide(c, Rcpt, user); refusal != "" {
+		return strings.ReplaceAll(refusal, "ADDRESS", address)
+	}
+	c.users = append(c.users, user)
+	return okReply
+}
+
+// dataRefusal returns the reply that refuses the message data, or "".
+func (c *session) dataRefusal() string {
+	if !c.open {
+		return needMail
+	}
+	if len(c.users) == 0 {
+		return noRecipients
+	}
+	return c.server.decide(c, Data, c.users...)
+}
+
+func (c *session) data() string {
+	if refusal := c.dataRefusal(); refusal != "" {
+		return refusal
+	}
+	defer c.endTransaction()
+	c.send("354 End data with <CR><LF>.<CR><LF>")
+	n, err := io.Copy(io.Discard, c.r.DotReader())
+	if err != nil {
+		return Reset
+	}
+	c.bytes += int(n)
+	return c.endOfData()
+}
+
+func (c *session) bdat(arg string) string {
+	size, last, _ := strings.Cut(arg, " ")
+	n, _ := strconv.Atoi(size)
+	if _, err := c.r.R.Discard(n); err != nil {
+		return Reset
+	}
+	c.bytes += n
+	if last == "" {
+		return okReply
+	}
+	defer c.endTransaction()
+	if refusal := c.dataRefusal(); refusal != "" {
+		return refusal
+	}
+	return c.endOfData()
+}
+
+func (c *session) endOfData() string {
+	if refusal := c.server.decide(c, EndOfData, c.users...); refusal != "" {
+		return refusal
+	}
+	c.delivered++
+	c.errors = 0
+	return okReply
+}
