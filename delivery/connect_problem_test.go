@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"crypto/x509"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -9,7 +10,6 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Guarantee B28.
 func TestLastingTLSOrLoginFailureIsAProblem(t *testing.T) {
 	const server = "192.0.2.10"
 	for _, c := range []struct {
@@ -27,8 +27,8 @@ func TestLastingTLSOrLoginFailureIsAProblem(t *testing.T) {
 	} {
 		for _, address := range []string{server, "192.0.2.99"} {
 			withFixture(t, func(t *testing.T, f *fixture) {
-				conf, roots := selfSignedCert(t, "mail.jansen.example")
-				f.scheduler.Self.Roots = roots
+				conf, _ := selfSignedCert(t, "mail.jansen.example")
+				f.scheduler.Self.Roots = x509.NewCertPool()
 				f.scheduler.Lines = fakeLines{session: addrs(address)}
 				script := func(_ *mxConn, line string) (string, bool) {
 					return c.reply, c.verb != "" && strings.HasPrefix(line, c.verb)

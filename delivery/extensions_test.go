@@ -267,7 +267,7 @@ func TestTLSPolicies(t *testing.T) {
 		"verify, untrusted certificate":      {"verify", true, false, nil, "certificate", false, 1},
 		"verify, certificate that is known":  {"verify", true, true, nil, "", true, 1},
 		"verify, offered by an injection":    {"verify", true, true, injected, "sent extra data after its STARTTLS reply", false, 1},
-		"require, refused by the server":     {"require", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "454 4.7.0 no", false, 1},
+		"require, refused by the server":     {"require", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "454 4.7.0 STARTTLS refused: no", false, 1},
 		"opportunistic, refused by a server": {"", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "", false, 1},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -204,7 +204,7 @@ func TestUnreachableOperatorIsLogged(t *testing.T) {
 }
 
 func TestTLSProblemNoticeNamesTheRemedy(t *testing.T) {
-	reply := mail.Reply{Code: 530, Status: mail.Status{5, 7, 0}, Text: "TLS: the server's certificate does not match the route's pin"}
+	reply := ours.Reply{Code: 530, Status: ours.Status{5, 7, 0}, Text: "TLS: the server's certificate does not match the route's pin"}
 	p := spool.DeliveryProblem{Queue: "account/jansen", Rejection: spool.Rejection{Category: uint8(replyclass.TLSRequired), Reply: reply}}
 	for locale, want := range map[mailgen.Locale]string{mailgen.English: "was replaced", mailgen.Dutch: "vervangen"} {
 		body, err := composeProblem(&p, Recipients{Locale: locale}, "mx.example", 0)
