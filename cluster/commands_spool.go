@@ -27,6 +27,9 @@ func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult,
 // Settle records delivery results of a session.
 func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
 	if !n.allSupport(c) {
+		c.Results = spool.WithoutDeferrals(c.Results)
+	}
+	if !n.allSupport(c) {
 		c.Results = spool.WithoutGrace(c.Results)
 	}
 	if !n.allSupport(c) {
@@ -52,6 +55,11 @@ func hasBounces(results []spool.Result) bool {
 
 // Finish records the last results of a delivery session and ends the session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
+	if !n.allSupport(c) {
+		c.Results = spool.WithoutDeferrals(c.Results)
+		c.Attempts = nil
+		c.Progress = spool.Progress{}
+	}
 	if !n.allSupport(c) {
 		c.Routes = nil
 	}

@@ -113,7 +113,7 @@ func (d *dialWaiters) setLimit(limit int) {
 func (d *dialWaiters) BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) session.Dial {
 	w := &dialWaiter{owner: d, shortenTimeout: shortenTimeout, background: classOf(cause) == background}
 	delay := slotReleaseDelay
-	if cause == spool.CauseLogin || cause == spool.CauseFastRetry {
+	if cause.Properties().Repeated {
 		delay = customerSlotReleaseDelay
 	}
 	w.timer = time.AfterFunc(delay, func() { d.add(w) })

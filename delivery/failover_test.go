@@ -264,7 +264,7 @@ func TestALoginEndsAConnectionThatIsDead(t *testing.T) {
 			f.enqueueFor("jansen", strings.Repeat("x", 10_000)+"\r\n")
 			f.advance(10 * time.Second)
 			f.login("jansen")
-			f.advance(session.LivenessTimeout + time.Second)
+			f.advance(spool.LivenessTimeout + time.Second)
 			if f.wantQueued(customerQueue, 0); len(m.received()) != 1 {
 				t.Error(verb, len(m.received()), "arrived")
 			}

@@ -193,6 +193,8 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 			switch e.Kind {
 			case spool.EffectDue:
 				p.Wake(e.Queue, e.Cause)
+			case spool.EffectAbortStalled:
+				p.AbortStalled(e.Queue)
 			case spool.EffectStop:
 				p.Stop(e.Queue)
 			case spool.EffectResumed:

@@ -76,7 +76,7 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 		f.scheduler.Pause(false)
 		f.advance(19 * time.Minute)
 		f.wantQueued(customerQueue, 10)
-		if q := f.accountQueue("jansen"); m.connections() != session.MaxUnansweredConns || !q.Failing || q.LastOutcome != spool.OutcomeLost {
+		if q := f.accountQueue("jansen"); m.connections() != 1+session.MaxUnansweredConns || !q.Failing || q.LastOutcome != spool.OutcomeLost {
 			t.Fatalf("%d connections; %+v", m.connections(), q)
 		}
 	})

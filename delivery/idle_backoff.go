@@ -46,7 +46,7 @@ func (b idleBackoff) record(q spool.QueueName, idle bool, now mail.Time) {
 
 // notBefore returns the earliest time at which a session for the item may start.
 func (b idleBackoff) notBefore(it planItem) mail.Time {
-	if it.Cause < spool.CauseNew {
+	if it.Cause.Properties().Request {
 		return it.At
 	}
 	return max(it.At, b[it.Queue].until)

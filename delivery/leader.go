@@ -225,7 +225,7 @@ func (sch *Scheduler) dispatch(ctx context.Context, it planItem) {
 func (sch *Scheduler) reschedule(it planItem, delay time.Duration) {
 	now := sch.Now()
 	pendingCause := sch.plan.Done(it.Queue)
-	sch.plan.Add(now, planItem{Queue: it.Queue, Cause: moreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
+	sch.plan.Add(now, planItem{Queue: it.Queue, Cause: spool.MoreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
 // dispatchRemote assigns a queue to another node. The outcome is sent to p.remoteEvents.

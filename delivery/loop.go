@@ -113,12 +113,12 @@ func (sch *Scheduler) handleWakeups(sysNow time.Time) {
 	for _, w := range wakeups {
 		if s := sch.sessions[w.queue]; s != nil {
 			s.Wake()
-			if w.cause < spool.CauseNew {
+			if w.abortsStalled {
 				s.AbortStalled()
 			}
 		}
 		switch {
-		case !isLeaderTerm(sch.term):
+		case !isLeaderTerm(sch.term), w.cause == spool.CauseNone:
 		case w.cause == spool.CauseFastRetry, w.cause == spool.CauseBackoff:
 			sch.scheduleBackoff(now, w.queue)
 		default:

@@ -90,7 +90,7 @@ var errMXUnknown = errors.New("the MX hosts are unknown")
 func (sch *Scheduler) queueMXLookup(it planItem) bool {
 	c := &sch.mxCache
 	if prev, ok := c.pending[it.Queue]; ok {
-		prev.Cause, prev.At = moreUrgent(prev.Cause, it.Cause), min(prev.At, it.At)
+		prev.Cause, prev.At = spool.MoreUrgent(prev.Cause, it.Cause), min(prev.At, it.At)
 		c.pending[it.Queue] = prev
 		return true
 	}

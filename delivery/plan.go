@@ -1,8 +1,6 @@
 package delivery
 
 import (
-	"time"
-
 	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -136,24 +134,9 @@ func newPlan(l planLimits, limiter *destLimiter) *plan {
 	return p
 }
 
-// rankDelay returns how long a queue with cause c can be overtaken by the most urgent queues added after it.
-func rankDelay(c spool.Cause) time.Duration {
-	switch {
-	case c < spool.CauseNew:
-		return 0
-	case c < spool.CauseTimer, c == spool.CauseBackoff, c == spool.CauseOtherRoutes:
-		return 30 * time.Second
-	case c == spool.CauseFastRetry:
-		return 2 * time.Minute // longer than the logins of a storm take to arrive
-	case c < spool.CauseSweep:
-		return 5 * time.Minute
-	}
-	return 20 * time.Minute
-}
-
 // classOf returns the priority class of a cause. All retries are in the background.
 func classOf(c spool.Cause) int {
-	if c >= spool.CauseTimer {
+	if c.Properties().Background {
 		return background
 	}
 	return foreground
@@ -164,7 +147,7 @@ func classOf(c spool.Cause) int {
 // queue then stays due in the spool, which the caller must rescan later.
 func (p *plan) Add(now mail.Time, it planItem) bool {
 	if r := p.running[it.Queue]; r != nil {
-		r.pendingCause = moreUrgent(r.pendingCause, it.Cause)
+		r.pendingCause = spool.MoreUrgent(r.pendingCause, it.Cause)
 		return true
 	}
 	if w := p.waiting[it.Queue]; w != nil {
@@ -172,8 +155,8 @@ func (p *plan) Add(now mail.Time, it planItem) bool {
 			return true
 		}
 		p.remove(w)
-		w.Cause, w.At = moreUrgent(w.Cause, it.Cause), min(w.At, it.At)
-		w.rank = min(w.rank, now.Add(rankDelay(w.Cause)))
+		w.Cause, w.At = spool.MoreUrgent(w.Cause, it.Cause), min(w.At, it.At)
+		w.rank = min(w.rank, now.Add(w.Cause.Properties().Yield))
 		p.insert(now, w)
 		return true
 	}
@@ -181,7 +164,7 @@ func (p *plan) Add(now mail.Time, it planItem) bool {
 		return false
 	}
 	p.seq++
-	w := &waiter{planItem: it, rank: now.Add(rankDelay(it.Cause)), seq: p.seq, index: -1}
+	w := &waiter{planItem: it, rank: now.Add(it.Cause.Properties().Yield), seq: p.seq, index: -1}
 	p.waiting[it.Queue] = w
 	p.insert(now, w)
 	return true
@@ -421,11 +404,3 @@ func (p *plan) SetLimits(l planLimits) {
 
 // Contains reports whether a queue is waiting or running.
 func (p *plan) Contains(q spool.QueueName) bool { return p.waiting[q] != nil || p.running[q] != nil }
-
-// moreUrgent returns the more urgent of two causes. CauseNone is the least urgent.
-func moreUrgent(a, b spool.Cause) spool.Cause {
-	if a == spool.CauseNone || b != spool.CauseNone && b < a {
-		return b
-	}
-	return a
-}

@@ -173,7 +173,7 @@ func TestPlanMatchesModel(t *testing.T) {
 					break
 				}
 				if old, ok := added[it.Queue]; ok {
-					it.Cause, it.At = moreUrgent(old.Cause, it.Cause), min(old.At, it.At)
+					it.Cause, it.At = spool.MoreUrgent(old.Cause, it.Cause), min(old.At, it.At)
 				}
 				added[it.Queue] = it
 			case 2:

@@ -68,7 +68,8 @@ func (h *Housekeeper) isDelayedBySuspension(d spool.Due, settings spool.Settings
 	if err != nil || !ok || q.Claim != nil || q.Hold != nil {
 		return false // an unreadable record is reported by the queue's next session
 	}
-	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.NextAccountRetry(settings, q.LastAttempt, 0)
+	isOverdue := q.Name.IsAccount() && d.At > spool.NextAccountRetry(settings, q.LastAttempt, 0)
+	return !d.Cause.Properties().Background || q.LastAttempt == 0 || isOverdue
 }
 
 func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {

@@ -209,7 +209,15 @@ func (sch *Scheduler) Sources() []netip.Addr {
 func (sch *Scheduler) RelaysAll() bool { return sch.conf.Load().RelaysAll() }
 
 // Wake notifies the scheduler that a queue is due or has new mail. It never blocks.
-func (sch *Scheduler) Wake(queue spool.QueueName, cause spool.Cause) { sch.wakeups.add(queue, cause) }
+func (sch *Scheduler) Wake(queue spool.QueueName, cause spool.Cause) {
+	sch.wakeups.add(queue, cause, cause.Properties().Request)
+}
+
+// AbortStalled makes the session of a queue, if there is one, give up a connection that makes no progress. It never
+// blocks.
+func (sch *Scheduler) AbortStalled(queue spool.QueueName) {
+	sch.wakeups.add(queue, spool.CauseNone, true)
+}
 
 // Stop asks the session of a queue, if there is one, to end after the messages in flight. The name spool.ScopeAll
 // stops every session. Stop never blocks.
@@ -306,7 +314,7 @@ func (sch *Scheduler) finishSession(res session.Result) {
 	sch.idleBackoff.record(res.Queue, res.Idle, now)
 	if res.Retry {
 		dest, _ := sch.destination(res.Queue)
-		sch.plan.Add(now, planItem{Queue: res.Queue, Cause: moreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
+		sch.plan.Add(now, planItem{Queue: res.Queue, Cause: spool.MoreUrgent(pendingCause, res.Cause), At: now.Add(claimRetryDelay), Dest: dest})
 		return
 	}
 	if res.Next != 0 {
@@ -320,7 +328,7 @@ func (sch *Scheduler) finishSession(res session.Result) {
 	}
 	row, ok, err := sch.State.Queue(res.Queue)
 	if err == nil && ok && row.Next != 0 && row.Next <= now {
-		sch.schedule(now, planItem{Queue: res.Queue, Cause: moreUrgent(row.Cause, pendingCause), At: row.Next})
+		sch.schedule(now, planItem{Queue: res.Queue, Cause: spool.MoreUrgent(row.Cause, pendingCause), At: row.Next})
 	}
 }
 

@@ -379,10 +379,10 @@ func TestLostHintsLoseNothing(t *testing.T) {
 
 func TestWakesAreBoundedAndKeepTheMostUrgentCause(t *testing.T) {
 	q := newWakeupQueue(2)
-	q.add("account/a", spool.CauseNew)
-	q.add("account/a", spool.CauseLogin)
-	q.add("account/b", spool.CauseNew)
-	q.add("account/c", spool.CauseNew)
+	q.add("account/a", spool.CauseNew, false)
+	q.add("account/a", spool.CauseLogin, false)
+	q.add("account/b", spool.CauseNew, false)
+	q.add("account/c", spool.CauseNew, false)
 	pending, _, overflow := q.drain()
 	if len(pending) != 2 || pending[0].cause != spool.CauseLogin || !overflow {
 		t.Fatal(pending, overflow)

@@ -311,7 +311,7 @@ func TestDeferredMailKeepsItsOrder(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := &fakeMX{extensions: allExtensions}
 		u := f.withUsers(m)
-		want := make([]string, session.MaxPostponed+10)
+		want := make([]string, 266)
 		f.scheduler.Pause(true)
 		for i := range want {
 			want[i] = fmt.Sprint(i)

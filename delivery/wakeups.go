@@ -22,21 +22,23 @@ type wakeupQueue struct {
 
 // wakeup is a hint that a queue is due or has new mail.
 type wakeup struct {
-	queue spool.QueueName
-	cause spool.Cause
+	queue         spool.QueueName
+	cause         spool.Cause // CauseNone if it concerns only the running session
+	abortsStalled bool
 }
 
 func newWakeupQueue(limit int) *wakeupQueue {
 	return &wakeupQueue{limit: limit, ready: make(chan struct{}, 1), index: map[spool.QueueName]int{}}
 }
 
-func (w *wakeupQueue) add(q spool.QueueName, c spool.Cause) {
+func (w *wakeupQueue) add(q spool.QueueName, c spool.Cause, abortsStalled bool) {
 	w.mu.Lock()
 	if i, ok := w.index[q]; ok {
-		w.pending[i].cause = moreUrgent(w.pending[i].cause, c)
+		w.pending[i].cause = spool.MoreUrgent(w.pending[i].cause, c)
+		w.pending[i].abortsStalled = w.pending[i].abortsStalled || abortsStalled
 	} else if len(w.pending) < w.limit {
 		w.index[q] = len(w.pending)
-		w.pending = append(w.pending, wakeup{q, c})
+		w.pending = append(w.pending, wakeup{q, c, abortsStalled})
 	} else {
 		w.overflow = true
 	}

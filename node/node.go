@@ -403,6 +403,8 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 		switch e.Kind {
 		case spool.EffectDue:
 			n.delivery.Wake(e.Queue, e.Cause)
+		case spool.EffectAbortStalled:
+			n.delivery.AbortStalled(e.Queue)
 		case spool.EffectStop:
 			n.delivery.Stop(e.Queue)
 		case spool.EffectResumed:

@@ -107,19 +107,20 @@ func (txn *Txn) deleteAccepted(q QueueName) error {
 	return kv.DeletePrefix(txn.Tx, acceptedKeyPrefix(q))
 }
 
-// hasGracePeriod reports whether any recipient has an UnknownSince, which older builds cannot decode.
-func (m *Message) hasGracePeriod() bool {
-	return slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 })
-}
-
 // resultsVersion returns the protocol version that a command with these values requires.
 func resultsVersion(results []Result, prevAttempt mail.Time) int {
+	version := prevAttemptVersion(prevAttempt)
 	for i := range results {
-		if slices.ContainsFunc(results[i].To, func(r RecipientResult) bool { return r.StartsGrace }) {
-			return acceptedProtocol
+		for _, r := range results[i].To {
+			if results[i].IsExtra || r.Deferral != (Deferral{}) {
+				return routeScheduleProtocol
+			}
+			if r.StartsGrace {
+				version = acceptedProtocol
+			}
 		}
 	}
-	return prevAttemptVersion(prevAttempt)
+	return version
 }
 
 // WithoutGrace returns a copy of results without StartsGrace, for a cluster that has a node at an older protocol

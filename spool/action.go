@@ -97,9 +97,7 @@ func (txn *Txn) afterAct(q *Queue, c *Act, out *ActResult) error {
 			}
 		}
 	}
-	if err := txn.reschedule(q); err != nil {
-		return err
-	}
+	txn.reschedule(q)
 	return txn.putQueue(q)
 }
 
@@ -215,9 +213,7 @@ func (c HoldQueue) Apply(txn *Txn) error {
 			txn.addEffect(EffectStop, q.Name, CauseOperator)
 		}
 	}
-	if err := txn.reschedule(q); err != nil {
-		return err
-	}
+	txn.reschedule(q)
 	return txn.putQueue(q)
 }
 

@@ -28,9 +28,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		if q.isClaimed(txn.Now) || q.Next == 0 && retry == 0 { // the current claim keeps its schedule entry, or there is nothing to change
 			return ClaimResult{Denial: denial}, nil
 		}
-		if err := txn.schedule(q, retry, q.Cause); err != nil {
-			return ClaimResult{}, err
-		}
+		q.schedule(retry, q.Cause)
 		return ClaimResult{Denial: denial}, txn.putQueue(q)
 	}
 	cause := claimCause(q, c.Cause, txn.Now)
@@ -59,10 +57,9 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 	}
 	until := c.expiry(txn)
 	q.Claim = &ActiveClaim{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
-	if err := txn.schedule(q, until, CauseTimer); err != nil {
-		return ClaimResult{}, err
-	}
-	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin, PrevAttempt: prevAttempt}, txn.putQueue(q)
+	q.schedule(until, CauseTimer)
+	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin,
+		PrevAttempt: prevAttempt, SchedulesRoutes: txn.Since(routeScheduleProtocol)}, txn.putQueue(q)
 }
 
 func (c *Claim) expiry(txn *Txn) mail.Time {
@@ -131,9 +128,7 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 	}
 	if !q.isClaimedBy(c.Session) {
 		if c.Damaged || len(c.Results) > 0 {
-			if err := txn.reschedule(q); err != nil {
-				return FinishResult{}, err
-			}
+			txn.reschedule(q)
 			if err := txn.putQueue(q); err != nil {
 				return FinishResult{}, err
 			}
@@ -153,7 +148,7 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		}
 	}
 	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
-	if err := c.endSession(txn, q); err != nil {
+	if err := txn.scheduler().endSession(q, &c); err != nil {
 		return FinishResult{}, err
 	}
 	q.PendingCause = CauseNone
@@ -161,91 +156,6 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		txn.addEffect(EffectDue, q.Name, q.Cause)
 	}
 	return FinishResult{Next: q.Next, Remaining: q.Messages, Settled: settled}, txn.putQueue(q)
-}
-
-// endSession releases the claim, records the outcome in q and schedules the next attempt.
-func (c *Finish) endSession(txn *Txn, q *Queue) error {
-	partial := c.isPartial(q)
-	delivered, err := c.storeRoutes(txn, q)
-	if err != nil {
-		return err
-	}
-	if q.Claim = nil; c.Sent > 0 {
-		q.LastSuccess = txn.Now
-	}
-	if !partial {
-		c.recordOutcome(q)
-	}
-	if err := c.scheduleNext(txn, q, partial || c.Outcome.isFailure(), delivered); err != nil {
-		return err
-	}
-	if partial || q.PendingCause == CauseBackoff {
-		if err := txn.retryForNewMail(q); err != nil {
-			return err
-		}
-	}
-	_, err = txn.scheduleOtherRoutes(q)
-	return err
-}
-
-func (c *Finish) recordOutcome(q *Queue) {
-	q.LastAttempt, q.LastCause = c.Began, c.Cause
-	if !q.Failing || !c.Outcome.IsInconclusive() {
-		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
-	}
-	switch {
-	case c.Outcome.isFailure():
-		q.Failing = true
-		q.Failures++
-	case !c.Outcome.IsInconclusive():
-		q.Failing, q.Failures = false, 0
-	}
-}
-
-// scheduleNext schedules the attempt that follows the session. delivered is as in wantsFastRetry.
-func (c *Finish) scheduleNext(txn *Txn, q *Queue, failed, delivered bool) error {
-	if q.Messages == 0 {
-		return txn.schedule(q, 0, CauseNone)
-	}
-	if q.isHeld(txn.Now) {
-		return txn.schedule(q, q.Hold.Until, CauseOperator)
-	}
-	switch {
-	case q.ReservedUntil > txn.Now:
-		return txn.schedule(q, q.ReservedUntil, moreUrgent(q.PendingCause, CauseTimer))
-	case q.PendingCause != CauseNone && q.PendingCause != CauseBackoff && (failed || q.PendingCause.IsUrgent()):
-		// A trigger arrived during the session, which may not have covered it. A login must not wait for the retry
-		// timer. Nor must a message that an operator released or requeued after the session had passed it.
-		return txn.schedule(q, txn.Now, q.PendingCause)
-	case failed:
-		return txn.scheduleRetry(q, delivered)
-	}
-	hasNew, err := hasMessageAfter(txn.Tx, q.Name, c.LastSeenID)
-	if err != nil {
-		return err
-	}
-	switch {
-	case hasNew:
-		return txn.schedule(q, txn.Now, CauseNew)
-	case c.EarliestRetry != 0:
-		at := max(c.EarliestRetry, txn.Now)
-		if q.Name.IsAccount() { // guarantee B3 holds however long a message is deferred
-			at = min(at, NextAccountRetry(txn.Settings, c.Began, txn.Now))
-		}
-		return txn.schedule(q, at, CauseTimer)
-	}
-	return txn.schedule(q, NextAccountRetry(txn.Settings, c.Began, txn.Now), CauseTimer)
-}
-
-// scheduleRetry schedules the attempt that follows a failed one.
-func (txn *Txn) scheduleRetry(q *Queue, delivered bool) error {
-	if err := txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer); err != nil {
-		return err
-	}
-	if fast, err := txn.wantsFastRetry(q, delivered); err != nil || !fast {
-		return err
-	}
-	return txn.scheduleFastRetry(q)
 }
 
 // hasMessageAfter reports whether a queue has a message with an ID greater than id. It returns false if id is 0.

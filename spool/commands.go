@@ -59,6 +59,9 @@ type ClaimResult struct {
 	Messages    int64     `cbor:"5,keyasint,omitempty"`
 	LastLogin   mail.Time `cbor:"6,keyasint,omitempty"`
 	PrevAttempt mail.Time `cbor:"7,keyasint,omitempty"` // when the previous attempt began
+
+	// SchedulesRoutes means that the spool applies Attempt, Progress and Deferral, which need protocol version 24.
+	SchedulesRoutes bool `cbor:"8,keyasint,omitempty"`
 }
 
 // Settle is the command that records delivery results. A session may send any number of them, in any order. A Sent
@@ -69,10 +72,42 @@ type Settle struct {
 	Session     uint64    `cbor:"2,keyasint"`
 	Results     []Result  `cbor:"3,keyasint"`
 	PrevAttempt mail.Time `cbor:"4,keyasint,omitempty"` // from ClaimResult; lets Txn.OnDisposition record why delivery was late
+	Attempts    []Attempt `cbor:"5,keyasint,omitempty"` // attempts that have ended while the session continues on other routes
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c Settle) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
+func (c Settle) MinProtocol() int {
+	if len(c.Attempts) > 0 {
+		return routeScheduleProtocol
+	}
+	return resultsVersion(c.Results, c.PrevAttempt)
+}
+
+// Attempt reports a delivery attempt on one route. The fields without a comment are as in Finish and RouteState.
+type Attempt struct {
+	Route         uint64    `cbor:"1,keyasint"`           // RouteState.ID
+	Due           mail.Time `cbor:"2,keyasint,omitempty"` // RouteState.Next when the attempt began, which reveals a later trigger
+	Cause         Cause     `cbor:"3,keyasint,omitempty"`
+	Began         mail.Time `cbor:"4,keyasint,omitempty"`
+	Outcome       Outcome   `cbor:"5,keyasint"`
+	Reason        string    `cbor:"6,keyasint,omitempty"`
+	Remote        string    `cbor:"7,keyasint,omitempty"`
+	Banner        string    `cbor:"8,keyasint,omitempty"`
+	LastSuccess   mail.Time `cbor:"9,keyasint,omitempty"`
+	HasProblem    bool      `cbor:"10,keyasint,omitempty"`
+	EarliestRetry mail.Time `cbor:"11,keyasint,omitempty"`
+	Progress      Progress  `cbor:"12,keyasint,omitzero"`
+	Unfinished    bool      `cbor:"13,keyasint,omitempty"` // it was stopped before it had tried the route's mail
+	Empty         bool      `cbor:"14,keyasint,omitempty"` // no mail is left for the route
+}
+
+// Progress describes how far an attempt got at a customer's server.
+type Progress struct {
+	Delivered bool `cbor:"1,keyasint,omitempty"` // the server accepted some mail
+	// Deferred means that the server is reachable, but defers a recipient or all mail, probably not for long.
+	Deferred   bool      `cbor:"2,keyasint,omitempty"`
+	EarlyRetry mail.Time `cbor:"3,keyasint,omitempty"` // when the first Deferral.EarlyAt has passed; 0 if there is none
+}
 
 func prevAttemptVersion(at mail.Time) int {
 	if at != 0 {
@@ -87,6 +122,7 @@ type Result struct {
 	To      []RecipientResult `cbor:"2,keyasint"`
 	RetryAt mail.Time         `cbor:"3,keyasint,omitempty"` // next attempt for the deferred recipients
 	Remote  string            `cbor:"4,keyasint,omitempty"` // host name of the remote server, for DSNs
+	IsExtra bool              `cbor:"5,keyasint,omitempty"` // the attempt came before the regular retry, so Message.Attempts omits it
 }
 
 // DeliveryStatus is the outcome of a delivery attempt for one recipient.
@@ -110,7 +146,8 @@ type RecipientResult struct {
 	Relayed bool `cbor:"4,keyasint,omitempty"`
 
 	// StartsGrace sets Recipient.UnknownSince of a deferred recipient to the current time.
-	StartsGrace bool `cbor:"5,keyasint,omitempty"`
+	StartsGrace bool     `cbor:"5,keyasint,omitempty"`
+	Deferral    Deferral `cbor:"6,keyasint,omitzero"` // for a deferred recipient
 }
 
 // SettleResult is the result of a Settle.
@@ -132,8 +169,8 @@ type Finish struct {
 	Banner  string    `cbor:"7,keyasint,omitempty"`
 	Sent    int       `cbor:"8,keyasint,omitempty"` // number of recipients delivered in the session
 
-	// EarliestRetry is the earliest RetryAt of the messages that the session read and left in the queue, or 0 if it
-	// left none.
+	// EarliestRetry is when the first message that the session left in the queue is due, or 0. It need not cover
+	// the mail that waits for RouteState.RetryAt.
 	EarliestRetry mail.Time `cbor:"9,keyasint,omitempty"`
 	// Cause is what started the session. It becomes Queue.LastCause.
 	Cause Cause `cbor:"10,keyasint,omitempty"`
@@ -147,16 +184,23 @@ type Finish struct {
 	Results     []Result  `cbor:"13,keyasint,omitempty"`
 	PrevAttempt mail.Time `cbor:"14,keyasint,omitempty"` // as in Settle
 
-	// Routes is the state of the routes of a split queue. LastSeenID then disregards the routes that are failing.
-	Routes []RouteState `cbor:"15,keyasint,omitempty"`
+	// A split queue has Attempts, which the fields above only summarize, or Routes in protocol version 23. LastSeenID
+	// then disregards the routes that are failing.
+	Routes   []RouteState `cbor:"15,keyasint,omitempty"`
+	Attempts []Attempt    `cbor:"16,keyasint,omitempty"`
+	Progress Progress     `cbor:"17,keyasint,omitzero"`
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Finish) MinProtocol() int {
-	if len(c.Routes) > 0 {
-		return routesProtocol
+	version := resultsVersion(c.Results, c.PrevAttempt)
+	switch {
+	case len(c.Attempts) > 0, c.Progress != Progress{}:
+		return routeScheduleProtocol
+	case len(c.Routes) > 0:
+		return max(version, routesProtocol)
 	}
-	return resultsVersion(c.Results, c.PrevAttempt)
+	return version
 }
 
 // FinishResult is the result of a Finish. Next is the time of the queue's next attempt.

@@ -44,7 +44,7 @@ func lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAtte
 	if prevAttempt < msg.Arrived {
 		return FailedAttempt{}
 	}
-	if q.LastOutcome.isFailure() {
+	if q.LastOutcome.IsFailure() {
 		return FailedAttempt{prevAttempt, q.LastReason}
 	}
 	for i := range msg.To {

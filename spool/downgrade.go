@@ -3,6 +3,7 @@ package spool
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -92,12 +93,38 @@ func (r *Recipient) suppressFailureDSN() {
 	}
 }
 
+func (m *Message) needsDowngrade() bool {
+	hasRetries := slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 || r.Deferral != Deferral{} })
+	return hasRetries || m.PrependHeaders != "" || m.Tracked || m.Sender != nil || m.TLS != 0 || m.DelayWarned || m.Queue.IsQuarantine()
+}
+
+// DowngradeQueues clears the fields of protocol version 24 in at most limit queues, and returns how many it changed.
+func DowngradeQueues(txn *Txn, limit int) (changed int, err error) {
+	var queues []Queue
+	for q := range (Reader{R: txn.Tx}).Queues("", &err) {
+		if q.RetryAt != 0 || q.WorksOffline {
+			queues = append(queues, q)
+		}
+		if len(queues) == limit {
+			break
+		}
+	}
+	if isUndecodable(err) {
+		err = nil
+	}
+	for _, q := range queues {
+		q.RetryAt, q.WorksOffline = 0, false
+		err = errors.Join(err, txn.putQueue(&q))
+	}
+	return len(queues), err
+}
+
 // downgrade clears the fields of m that builds without filter support cannot decode.
 func (m *Message) downgrade() {
 	m.Size = m.BodySize()
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
 	for i := range m.To {
-		m.To[i].UnknownSince = 0
+		m.To[i].resetRetries()
 	}
 }
 
@@ -121,7 +148,7 @@ func DowngradeMessages(txn *Txn, after Item, limit int) (changed int, last Item,
 			continue
 		}
 		last = Item{Queue: QueueName(queue), ID: mail.ID(id)}
-		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && (msg.PrependHeaders != "" || msg.Tracked || msg.Sender != nil || msg.TLS != 0 || msg.DelayWarned || msg.hasGracePeriod() || last.Queue.IsQuarantine()) {
+		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && msg.needsDowngrade() {
 			all = append(all, msg)
 		}
 		if n++; n == limit {

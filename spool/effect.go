@@ -41,6 +41,8 @@ const (
 	EffectRules // an operator rule was added or has ended; see package rulebook
 
 	EffectEvents // Login has a new event, or its webhooks changed; see package events
+
+	EffectAbortStalled // Queue's running session must give up a connection that makes no progress
 )
 
 // MailboxGrowthStep is the number of messages by which a mailbox grows between two EffectMailboxGrowth effects.

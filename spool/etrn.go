@@ -33,21 +33,18 @@ func (c RequestDelivery) Apply(txn *Txn) (RequestResult, error) {
 	if err != nil {
 		return RequestResult{}, err
 	}
-	if at := q.LastAttempt.Add(minRequestInterval); q.LastCause.isCustomerRequest() && txn.Now < at && q.Messages > 0 && !q.isClaimed(txn.Now) && !q.isHeld(txn.Now) {
+	at := q.LastAttempt.Add(minRequestInterval)
+	isTooSoon := causes[q.LastCause].atWill && txn.Now < at
+	if isTooSoon && q.Messages > 0 && !q.isClaimed(txn.Now) && !q.isHeld(txn.Now) {
 		if at = max(at, q.ReservedUntil); q.Next != 0 && q.Next <= at {
 			return RequestResult{Messages: q.Messages, Coalesced: true}, nil
 		}
-		if err := txn.schedule(q, at, c.Cause); err != nil {
-			return RequestResult{}, err
-		}
+		q.schedule(at, c.Cause)
 		return RequestResult{Messages: q.Messages, Coalesced: true}, txn.putQueue(q)
 	}
 	t, err := Trigger{Queue: c.Queue, Cause: c.Cause}.Apply(txn)
 	return RequestResult{Messages: t.Messages, Denial: t.Denial}, err
 }
-
-// isCustomerRequest reports whether c is a cause that customers can trigger at will.
-func (c Cause) isCustomerRequest() bool { return c == CauseWakeup || c == CauseETRN }
 
 // TakeOver is the command that claims a queue for a customer's ATRN connection (guarantee B20). If a delivery
 // session is running, it is asked to stop, and the queue is reserved so that the caller can repeat the command

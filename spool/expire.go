@@ -145,9 +145,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 		return err
 	}
 	out.Messages++
-	if err := txn.reschedule(q); err != nil {
-		return err
-	}
+	txn.reschedule(q)
 	return txn.putQueue(q)
 }
 
@@ -161,9 +159,7 @@ func (txn *Txn) repairQueueByName(name QueueName) error {
 	if err := txn.repairQueue(q); err != nil {
 		return err
 	}
-	if err := txn.reschedule(q); err != nil {
-		return err
-	}
+	txn.reschedule(q)
 	return txn.putQueue(q)
 }
 

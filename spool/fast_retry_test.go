@@ -112,7 +112,7 @@ func TestFastRetriesCountNoAttempt(t *testing.T) {
 	msg, _, _ := s.reader().Message(jansen, id)
 	s.EndSession(jansen, OutcomeLost, func(f *Finish) {
 		f.Cause = CauseFastRetry
-		f.Results = []Result{{ID: id, To: []RecipientResult{{Address: msg.To[0].Address, Status: Deferred, Reply: mail.Reply{Code: 451}}}}}
+		f.Results = []Result{{ID: id, IsExtra: true, To: []RecipientResult{{Address: msg.To[0].Address, Status: Deferred, Reply: mail.Reply{Code: 451}}}}}
 	})
 	if msg, _, _ = s.reader().Message(jansen, id); msg.Attempts != 0 || msg.To[0].LastReply.Code != 451 {
 		t.Errorf("the message has %d attempts and the reply %v", msg.Attempts, msg.To[0].LastReply)

@@ -68,6 +68,16 @@ type lifetimeChecker struct {
 	lifetimes map[mail.Domain]*DomainLifetimes
 	hosted    HostedName
 	stopped   bool // delivery is held, suspended, or blocked by a lease or a local fault
+
+	lastRegular mail.Time // every route with mail has had a regular attempt since this time
+}
+
+// lastRegularAttempt returns the start of the last attempt on a route of q that is known not to be a fast retry.
+func (q *Queue) lastRegularAttempt(r RouteState) mail.Time {
+	if r.LastCause == CauseFastRetry {
+		return min(q.LastLoginTrigger, r.LastAttempt)
+	}
+	return r.LastAttempt
 }
 
 func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail.Time) (*lifetimeChecker, error) {
@@ -76,7 +86,14 @@ func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail
 	for i := range records {
 		lc.lifetimes[records[i].Domain] = &records[i]
 	}
-	return lc, err
+	split, splitErr := r.Split(q.Name)
+	lc.lastRegular = q.lastRegularAttempt(q.Route())
+	for _, route := range split.Routes {
+		if route.Next != 0 {
+			lc.lastRegular = min(lc.lastRegular, q.lastRegularAttempt(route))
+		}
+	}
+	return lc, errors.Join(err, splitErr)
 }
 
 // hasFailedAtAge reports whether delivery to r failed in an attempt that began when msg was at least age old. Local
@@ -103,7 +120,7 @@ func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[lc.hosted.of(r.Address)]
 	return domain != nil && !lc.isDraining() &&
-		max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(domain.Lifetimes.MaxAge)) <= lc.q.lastRegularAttempt() && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
+		max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(domain.Lifetimes.MaxAge)) <= lc.lastRegular && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
 }
 
 // needsCheck reports whether msg has reached the last day of its lifetime for r, and a periodic check of r's domain
@@ -330,5 +347,7 @@ func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 	if msg.To = remaining; len(remaining) > 0 {
 		return true, txn.putMessage(msg)
 	}
-	return true, errors.Join(txn.dequeue(lc.q, msg), txn.releaseBody(msg.Body), txn.reschedule(lc.q), txn.putQueue(lc.q))
+	err = errors.Join(txn.dequeue(lc.q, msg), txn.releaseBody(msg.Body))
+	txn.reschedule(lc.q)
+	return true, errors.Join(err, txn.putQueue(lc.q))
 }

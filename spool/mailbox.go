@@ -72,9 +72,10 @@ func (txn *Txn) RemoveCopies(it Item, to []mail.Address, opts RemoveOptions) (re
 	if msg.To = slices.DeleteFunc(msg.To, func(r Recipient) bool { return isRemoved[r.Address] }); len(msg.To) > 0 {
 		return removed, txn.putMessage(&msg)
 	}
-	if err := errors.Join(txn.dequeue(q, &msg), txn.releaseBody(msg.Body), txn.reschedule(q)); err != nil {
+	if err := errors.Join(txn.dequeue(q, &msg), txn.releaseBody(msg.Body)); err != nil {
 		return nil, err
 	}
+	txn.reschedule(q)
 	return removed, txn.putQueue(q)
 }
 

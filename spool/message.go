@@ -77,7 +77,38 @@ type Recipient struct {
 	LastReply mail.Reply   `cbor:"4,keyasint,omitempty"` // the most recent reply for this recipient
 
 	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
+	Deferral     Deferral  `cbor:"6,keyasint,omitzero"`  // zero if it is untried, or was last tried before protocol version 24
 }
+
+// resetRetries forgets the earlier attempts, except for their last reply.
+func (r *Recipient) resetRetries() {
+	r.UnknownSince = 0
+	r.Deferral = Deferral{}
+}
+
+// Deferral is what delivery knows about a recipient that stayed queued after an attempt.
+type Deferral struct {
+	At      mail.Time    `cbor:"1,keyasint,omitempty"`
+	RetryAt mail.Time    `cbor:"2,keyasint,omitempty"` // its regular retry; a Message.RetryAt of 0 overrides it
+	EarlyAt mail.Time    `cbor:"3,keyasint,omitempty"` // an extra retry before that; 0 if there is none
+	Scope   FailureScope `cbor:"4,keyasint,omitempty"`
+
+	Interruptions  int  `cbor:"5,keyasint,omitempty"` // consecutive attempts in which the connection was lost
+	LateRejections int  `cbor:"6,keyasint,omitempty"` // consecutive rejections after DATA that may concern another recipient
+	Kept           bool `cbor:"7,keyasint,omitempty"` // it was rejected in an extra attempt, and kept for a regular one
+}
+
+// FailureScope is what a temporary failure probably applies to.
+type FailureScope uint8
+
+// The scopes. The values are stored and must not change.
+const (
+	ScopeNone       FailureScope = 0 // a rejection, a local fault or a possible delivery, which waits for the regular retry
+	ScopeMessage    FailureScope = 1
+	ScopeRecipient  FailureScope = 2
+	ScopeRoute      FailureScope = 3
+	ScopeConnection FailureScope = 4
+)
 
 // Envelope returns the message's envelope with its remaining recipients.
 func (m *Message) Envelope() mail.Envelope {

@@ -121,46 +121,8 @@ func (q QueueName) checkDeliverable() error {
 	return nil
 }
 
-// Cause is the reason for a delivery attempt. Lower values have priority.
-type Cause uint8
-
-// The causes, in order of urgency. The values are stored and must not change.
-const (
-	CauseNone     Cause = 0
-	CauseLogin    Cause = 10 // the customer came online
-	CauseOperator Cause = 11
-	CauseWakeup   Cause = 12 // a customer mailed one of the account's domains
-	CauseETRN     Cause = 13
-	CauseATRN     Cause = 14
-	CauseNew      Cause = 20 // new mail
-	CauseTimer    Cause = 30
-	CauseSweep    Cause = 40
-
-	// CauseFastRetry follows a failed attempt soon after a login or a delivery. It bounces no mail early, is not
-	// counted in Message.Attempts, and skips the messages that the server deferred or rejected until they are due.
-	CauseFastRetry Cause = 45
-
-	// CauseBackoff is new mail for a failing account queue; see NewMailBackoff. It yields to the causes above, and
-	// has the same name as CauseNew.
-	CauseBackoff Cause = 50
-
-	// CauseOtherRoutes is new mail for a failing account queue with several routes; see routes.go. It yields even to
-	// CauseBackoff, and has the same name.
-	CauseOtherRoutes Cause = 60
-)
-
-var causeNames = map[Cause]string{CauseNone: "", CauseLogin: "login", CauseOperator: "operator", CauseWakeup: "wakeup",
-	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep", CauseFastRetry: "retry", CauseBackoff: "new", CauseOtherRoutes: "new"}
-
-// String returns the cause's name, as used in logs and JSON.
-func (c Cause) String() string { return causeNames[c] }
-
-// IsUrgent reports whether an attempt with this cause tries every message, even if its RetryAt is in the future.
-func (c Cause) IsUrgent() bool {
-	return c != CauseNone && c != CauseNew && c != CauseFastRetry && c != CauseBackoff && c != CauseOtherRoutes
-}
-
-// Queue is the record of one queue: its totals, schedule, claim and last delivery attempt.
+// Queue is the record of one queue: its totals, schedule and claim. The fields that RouteState has too are the state of
+// the queue's only route, or a copy from the worst of several.
 type Queue struct {
 	Name     QueueName `cbor:"-"`
 	Messages int64     `cbor:"1,keyasint,omitempty"`
@@ -171,7 +133,7 @@ type Queue struct {
 
 	Claim    *ActiveClaim `cbor:"5,keyasint,omitempty"` // the current session's claim, possibly expired; nil if there is none
 	Failing  bool         `cbor:"6,keyasint,omitempty"` // an attempt has failed since the last success or login
-	Failures int          `cbor:"7,keyasint,omitempty"` // failed attempts since then; see fast_retry.go
+	Failures int          `cbor:"7,keyasint,omitempty"` // see RouteState
 
 	LastAttempt mail.Time `cbor:"8,keyasint,omitempty"` // when the last attempt began
 	LastCause   Cause     `cbor:"9,keyasint,omitempty"`
@@ -195,6 +157,11 @@ type Queue struct {
 	ReservedUntil mail.Time `cbor:"20,keyasint,omitempty"`
 
 	Held int64 `cbor:"21,keyasint,omitempty"` // number of messages that are held individually
+
+	RetryAt      mail.Time `cbor:"22,keyasint,omitempty"` // see RouteState
+	WorksOffline bool      `cbor:"23,keyasint,omitempty"`
+
+	unsaved queueChanges `cbor:"-"`
 }
 
 // Hold records who stopped delivery of a queue or message, why, and until when.
@@ -227,8 +194,8 @@ const (
 	OutcomeExpired     Outcome = 5 // the claim expired before the session reported a result
 )
 
-// isFailure reports whether the outcome shows that the remote server is unavailable.
-func (o Outcome) isFailure() bool { return o == OutcomeFailed || o == OutcomeLost }
+// IsFailure reports whether the outcome shows that the remote server is unavailable.
+func (o Outcome) IsFailure() bool { return o == OutcomeFailed || o == OutcomeLost }
 
 // IsInconclusive reports whether the attempt revealed nothing about the remote server, so that its known
 // reachability and last reply remain valid.

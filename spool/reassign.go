@@ -63,9 +63,10 @@ func (txn *Txn) ReassignMessage(msg Message, domain mail.Domain, to QueueName, h
 	if err != nil {
 		return ef, out, err
 	}
-	if err := errors.Join(txn.dequeue(q, &msg), txn.releaseBody(msg.Body), txn.reschedule(q)); err != nil {
+	if err := errors.Join(txn.dequeue(q, &msg), txn.releaseBody(msg.Body)); err != nil {
 		return ef, out, err
 	}
+	txn.reschedule(q)
 	return ef, out, txn.putQueue(q)
 }
 
@@ -121,5 +122,6 @@ func (txn *Txn) discardMessages(name QueueName, messages []Message) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(txn.reschedule(q), txn.putQueue(q))
+	txn.reschedule(q)
+	return txn.putQueue(q)
 }

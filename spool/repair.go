@@ -101,9 +101,7 @@ func (txn *Txn) rebuildQueue(name QueueName, decodeErr error) (*Queue, error) {
 			return nil, err
 		}
 		q.Claim = &ActiveClaim{Node: rebuiltClaimNode, Since: txn.Now, Until: txn.Now.Add(rebuiltClaimTTL), Cause: CauseTimer}
-		if err := txn.schedule(q, q.Claim.Until, CauseTimer); err != nil {
-			return nil, err
-		}
+		q.schedule(q.Claim.Until, CauseTimer)
 	}
 	return q, txn.putQueue(q)
 }

@@ -212,9 +212,10 @@ func (txn *Txn) DropMessage(msg *Message) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(txn.dequeue(q, msg), txn.releaseBody(msg.Body), txn.reschedule(q)); err != nil {
+	if err := errors.Join(txn.dequeue(q, msg), txn.releaseBody(msg.Body)); err != nil {
 		return err
 	}
+	txn.reschedule(q)
 	return txn.putQueue(q)
 }
 
@@ -230,5 +231,5 @@ func (txn *Txn) DropQueue(name QueueName) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(txn.schedule(q, 0, CauseNone), txn.deleteQueueRecords(name))
+	return txn.deleteQueueRecords(q)
 }

@@ -1,10 +1,196 @@
 package spool
 
 import (
+	"cmp"
 	"time"
 
 	"bsmtpd/mail"
 )
+
+// This file holds the retry rules, which doc/design/queue.md shows as a table.
+
+// FirstFastRetry is the delay between the start of a failed attempt and the first fast retry (guarantee B31).
+const FirstFastRetry = 5 * time.Second
+
+// LivenessTimeout is how long a connection may make no progress after a login or an operator's request, which suggest
+// that its link is gone. Sending one chunk of a body takes almost this long on the slowest links.
+const LivenessTimeout = 30 * time.Second
+
+// routeEvent is something that can change a route's next attempt.
+type routeEvent struct {
+	kind    eventKind
+	cause   Cause    // for eventTrigger
+	attempt *Attempt // for eventAttempt
+}
+
+type eventKind uint8
+
+const (
+	eventAttempt eventKind = iota // an attempt has ended
+	eventTrigger                  // the whole queue was made due
+	eventNewMail
+	eventLogin
+	eventDebouncedLogin
+	eventLogout
+	eventETRN
+)
+
+// routeContext holds the inputs of the retry rules that all routes of a queue share.
+type routeContext struct {
+	*Settings
+	now              mail.Time
+	isOutbound       bool
+	lastLogin        mail.Time // as in Queue
+	lastLoginTrigger mail.Time
+	offlineSince     mail.Time // see Txn.OfflineSince
+}
+
+// after returns the state of a route after an event, including its next attempt. It is a pure function.
+func (r RouteState) after(e routeEvent, c *routeContext) RouteState {
+	isWaiting := r.Failing && r.Next != 0
+	switch e.kind {
+	case eventAttempt:
+		r.endAttempt(e.attempt, c)
+	case eventTrigger:
+		if r.IsDue(c.now) {
+			e.cause = MoreUrgent(r.Cause, e.cause)
+		}
+		r.Next, r.Cause = c.now, e.cause
+	case eventNewMail: // guarantee B30
+		if isWaiting && !r.lacksLine(c) {
+			r.advance(max(r.LastAttempt.Add(NewMailBackoff(*c.Settings, r.Failures)), c.now), CauseBackoff)
+		}
+	case eventLogin:
+		r.Failing, r.Failures = false, 0
+	case eventDebouncedLogin:
+		if isWaiting {
+			r.advance(r.nextFastRetry(c), CauseFastRetry)
+		}
+	case eventLogout:
+		if isWaiting && r.Cause == CauseFastRetry && !r.WorksOffline {
+			r.Next, r.Cause = NextAccountRetry(*c.Settings, r.LastAttempt, c.now), CauseTimer
+		}
+	case eventETRN:
+		if !c.isOutbound && r.nextFastRetry(c) == 0 {
+			r.Failures = 0
+		}
+	}
+	return r
+}
+
+// advance moves the next attempt to an earlier time. It ignores a time of 0.
+func (r *RouteState) advance(at mail.Time, cause Cause) {
+	isEarlier := r.Next == 0 || at < r.Next
+	if at != 0 && isEarlier {
+		r.Next, r.Cause = at, cause
+	}
+}
+
+// lacksLine reports whether the route is probably unreachable because the customer is offline.
+func (r *RouteState) lacksLine(c *routeContext) bool { return c.offlineSince != 0 && !r.WorksOffline }
+
+// endAttempt records an attempt and schedules the next one.
+func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
+	trigger := CauseNone // one that arrived during the attempt, which may not have covered it
+	if r.Next != a.Due && r.IsDue(c.now) {
+		trigger = r.Cause
+	}
+	r.recordAttempt(a, c)
+	r.Next, r.Cause = 0, CauseNone
+	failed := a.Outcome.IsFailure()
+	switch {
+	case trigger.IsUrgent(), trigger == CauseNew && failed:
+		r.advance(c.now, trigger)
+	case failed && c.isOutbound:
+		r.advance(a.Began.Add(OutboundBackoff(*c.Settings, r.Failures)), CauseTimer)
+	case failed:
+		r.advance(a.Began.Add(c.Retry), CauseTimer)
+		r.advance(r.fastRetryAfterFailure(a, c), CauseFastRetry)
+	case a.Unfinished:
+		r.advance(c.now, CauseNew)
+	case a.Empty:
+	case c.isOutbound:
+		r.advance(cmp.Or(a.EarliestRetry, a.Began.Add(c.Retry)), CauseTimer)
+	default:
+		r.advance(r.RetryAt, CauseTimer) // guarantee B3
+		r.advance(a.EarliestRetry, CauseTimer)
+		r.advance(a.Progress.EarlyRetry, CauseFastRetry)
+		if a.Progress.Deferred {
+			r.advance(r.nextFastRetry(c), CauseFastRetry)
+		}
+	}
+}
+
+// recordAttempt updates everything but the next attempt.
+func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
+	r.HasProblem = a.HasProblem
+	r.LastSuccess = min(a.LastSuccess, c.now)
+	isInconclusive := a.Outcome.IsInconclusive()
+	isRegular := a.Cause.IsUrgent() || r.RetryAt <= a.Began
+	switch {
+	case a.Empty:
+		r.Failing, r.Failures = false, 0
+		r.RetryAt = 0
+		if isInconclusive {
+			return
+		}
+	case isRegular && !c.isOutbound:
+		r.RetryAt = a.Began.Add(c.Retry)
+	}
+	if !isInconclusive || !a.Unfinished { // mail must not expire because of an attempt that was stopped
+		r.LastAttempt, r.LastCause = a.Began, a.Cause
+	}
+	if !isInconclusive || !r.Failing {
+		r.LastOutcome, r.LastReason = a.Outcome, truncateText(a.Reason)
+		r.LastRemote, r.LastBanner = truncateText(a.Remote), truncateText(a.Banner)
+	}
+	if isInconclusive {
+		return
+	}
+	if a.Progress.Delivered && !c.isOutbound {
+		r.Failures = 0
+	}
+	r.Failing = a.Outcome.IsFailure()
+	switch {
+	case !r.Failing && !a.Progress.Deferred:
+		r.Failures = 0
+	case r.Failing, r.Failures == 0, a.Cause != CauseNew: // new mail does not use up the fast retries of a reachable server
+		r.Failures++
+	}
+	wasOffline := c.offlineSince != 0 && c.offlineSince < a.Began
+	if wasOffline && a.Progress.Delivered {
+		r.WorksOffline = true
+	} else if wasOffline && r.Failing && r.nextFastRetry(c) == 0 {
+		r.WorksOffline = false
+	}
+}
+
+// fastRetryAfterFailure returns the time of the fast retry that follows a failed attempt, or 0 if there is none.
+func (r *RouteState) fastRetryAfterFailure(a *Attempt, c *routeContext) mail.Time {
+	// A server that rejects everything needs a repair, and may ban a client that repeats a failed login.
+	rejectsAll := r.HasProblem && r.LastBanner != "" && !a.Progress.Delivered
+	wasAlive := c.lastLogin != 0 || r.LastSuccess != 0 || a.Progress.Delivered || a.Cause == CauseETRN || a.Cause == CauseFastRetry
+	stalledAtLogin := a.Began < c.lastLogin && c.now.Sub(a.Began) >= LivenessTimeout
+	switch {
+	case rejectsAll, !wasAlive, r.lacksLine(c):
+		return 0
+	case stalledAtLogin:
+		return c.now
+	}
+	return r.nextFastRetry(c)
+}
+
+// nextFastRetry returns the time of the next fast retry, or 0 if the delay has reached Settings.Retry. Each failure
+// doubles the delay. It grows no faster than the time since the login or delivery, so that attempts outside the
+// series, such as an operator's, do not use up its steps.
+func (r *RouteState) nextFastRetry(c *routeContext) mail.Time {
+	elapsed := max(0, r.LastAttempt.Sub(max(c.lastLoginTrigger, r.LastSuccess)))
+	delay := min(backoff(FirstFastRetry, c.Retry, r.Failures), FirstFastRetry+min(elapsed, c.Retry))
+	if delay >= c.Retry {
+		return 0
+	}
+	return max(r.LastAttempt.Add(delay), c.now)
+}
 
 // NextAccountRetry returns when an account queue is retried after an attempt that started at began. That is
 // Settings.Retry later (guarantee B3), but not before now.
@@ -15,43 +201,9 @@ func NextAccountRetry(s Settings, began, now mail.Time) mail.Time {
 // minNewMailBackoff is the result of NewMailBackoff after one failed attempt.
 const minNewMailBackoff = 30 * time.Second
 
-// backoffProtocol is the protocol version from which new mail triggers an attempt on a failing account queue.
-const backoffProtocol = 19
-
 // NewMailBackoff returns how long new mail waits after the start of the nth consecutive failed attempt on an account
 // queue. It doubles from 30 seconds up to Settings.Retry.
 func NewMailBackoff(s Settings, n int) time.Duration { return backoff(minNewMailBackoff, s.Retry, n) }
-
-// retryForNewMail advances the next attempt of a failing account queue that has new mail to the end of its backoff,
-// unless the customer is known to be offline (guarantee B30). During a session it leaves the decision to Finish.
-// Fast retries come sooner, so this matters only for a server without a login or a delivery on record.
-func (txn *Txn) retryForNewMail(q *Queue) error {
-	switch {
-	case !q.Name.IsAccount() || !txn.Since(backoffProtocol):
-		return nil
-	case q.isClaimed(txn.Now):
-		q.PendingCause = moreUrgent(q.PendingCause, CauseBackoff)
-		return nil
-	case !q.Failing || q.isHeld(txn.Now):
-		return nil
-	}
-	at := max(q.LastAttempt.Add(NewMailBackoff(txn.Settings, q.Failures)), txn.Now, q.ReservedUntil)
-	if at >= q.Next {
-		return nil
-	}
-	if offline, err := txn.offlineSince(q); offline != 0 || err != nil {
-		return err
-	}
-	txn.addEffect(EffectDue, q.Name, CauseBackoff)
-	return txn.schedule(q, at, CauseBackoff)
-}
-
-func (txn *Txn) offlineSince(q *Queue) (mail.Time, error) {
-	if txn.OfflineSince == nil {
-		return 0, nil
-	}
-	return txn.OfflineSince(q.Name.Login())
-}
 
 // OutboundBackoff returns the delay after the nth consecutive failed attempt on an outbound queue. It doubles from
 // OutboundRetryMin up to OutboundRetryMax. (RFC 5321 section 4.5.4.1 recommends 30 minutes or more after the first

@@ -1,34 +1,101 @@
 package spool
 
 import (
+	"cmp"
 	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
-// An account queue is split if its mail has several routes. It has one retry schedule, which serves the routes that
-// are failing. New mail for a failing split queue also starts a partial session (CauseOtherRoutes), which skips those
-// routes and leaves their schedule unchanged (guarantee B34).
+// Retry state belongs to a route (guarantee B37). An account queue is split if its mail has several routes, whose
+// states are then stored in a Split record. Any other queue stores the state of its only route in its own record.
 
 // routesProtocol is the protocol version that introduced split queues.
 const routesProtocol = 23
 
-// MaxRouteStates is the maximum number of routes whose state a queue records.
-const MaxRouteStates = 1000
+const (
+	MaxRouteStates = 1000 // routes whose state a queue records
+	maxIdleRoutes  = 64   // how many of them may have no mail
+)
 
-// RouteState is what delivery sessions have found out about one route of a split queue.
+// RouteState is the retry state and the last attempt of one route. Protocol version 23 has only the first four fields.
 type RouteState struct {
 	ID          uint64    `cbor:"1,keyasint"`           // a hash of the route
-	Failing     bool      `cbor:"2,keyasint,omitempty"` // its last attempt failed
+	Failing     bool      `cbor:"2,keyasint,omitempty"` // its server is unavailable, so new mail waits for a retry
 	HasProblem  bool      `cbor:"3,keyasint,omitempty"` // the queue's DeliveryProblem applies to it
 	LastSuccess mail.Time `cbor:"4,keyasint,omitempty"` // when it last accepted mail
+
+	// Failures counts the attempts since the last login or delivery that failed or ended with Progress.Deferred. It
+	// is the position in the series of fast retries.
+	Failures     int       `cbor:"5,keyasint,omitempty"`
+	Next         mail.Time `cbor:"6,keyasint,omitempty"` // time of the next attempt; 0 if it has no mail
+	Cause        Cause     `cbor:"7,keyasint,omitempty"`
+	RetryAt      mail.Time `cbor:"8,keyasint,omitempty"` // the next regular retry of deferred mail, which new mail does not postpone
+	WorksOffline bool      `cbor:"9,keyasint,omitempty"` // it has accepted mail while the customer's line was down
+
+	// As in Queue.
+	LastAttempt mail.Time `cbor:"10,keyasint,omitempty"`
+	LastCause   Cause     `cbor:"11,keyasint,omitempty"`
+	LastOutcome Outcome   `cbor:"12,keyasint,omitempty"`
+	LastReason  string    `cbor:"13,keyasint,omitempty"`
+	LastRemote  string    `cbor:"14,keyasint,omitempty"`
+	LastBanner  string    `cbor:"15,keyasint,omitempty"`
+}
+
+// IsDue reports whether the time of the route's next attempt has come.
+func (r *RouteState) IsDue(now mail.Time) bool { return r.Next != 0 && r.Next <= now }
+
+// Route returns the state of the queue's only route, without ID and HasProblem.
+func (q *Queue) Route() RouteState {
+	return RouteState{Failing: q.Failing, LastSuccess: q.LastSuccess, Failures: q.Failures, Next: q.Next, Cause: q.Cause,
+		RetryAt: q.RetryAt, WorksOffline: q.WorksOffline, LastAttempt: q.LastAttempt, LastCause: q.LastCause,
+		LastOutcome: q.LastOutcome, LastReason: q.LastReason, LastRemote: q.LastRemote, LastBanner: q.LastBanner}
+}
+
+// setRoute is the inverse of Route, except for the schedule and LastSuccess, which cover all routes.
+func (q *Queue) setRoute(r RouteState) {
+	q.Failing, q.Failures = r.Failing, r.Failures
+	q.RetryAt = r.RetryAt
+	q.WorksOffline = r.WorksOffline
+	q.LastAttempt, q.LastCause = r.LastAttempt, r.LastCause
+	q.LastOutcome, q.LastReason = r.LastOutcome, r.LastReason
+	q.LastRemote, q.LastBanner = r.LastRemote, r.LastBanner
+}
+
+// severity ranks a route by how much attention it needs. It is 0 for a route without mail.
+func (r *RouteState) severity() int {
+	switch {
+	case r.Failing:
+		return 3
+	case r.Failures > 0, r.HasProblem:
+		return 2
+	case r.Next != 0:
+		return 1
+	}
+	return 0
+}
+
+// worstFirst orders routes by severity, and then by their last attempt.
+func worstFirst(a, b RouteState) int {
+	return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.LastAttempt, a.LastAttempt))
+}
+
+func worstRoute(routes []RouteState) RouteState { return slices.MinFunc(routes, worstFirst) }
+
+// earliestAttempt returns the first scheduled attempt of the routes, or 0 if there is none.
+func earliestAttempt(routes []RouteState) (mail.Time, Cause) {
+	var first RouteState
+	for i := range routes {
+		first.advance(routes[i].Next, routes[i].Cause)
+	}
+	return first.Next, first.Cause
 }
 
 // Split is the record of a split queue. It is zero for any other queue.
 type Split struct {
 	Routes     []RouteState `cbor:"1,keyasint"`
-	LastSeenID mail.ID      `cbor:"2,keyasint,omitempty"` // as in the last Finish; a partial session starts after it
+	LastSeenID mail.ID      `cbor:"2,keyasint,omitempty"` // as in the last Finish; the routes of later messages are unknown
 }
 
 // IsSplit reports whether the record describes a split queue.
@@ -36,10 +103,32 @@ func (s Split) IsSplit() bool { return len(s.Routes) > 0 }
 
 // Route returns the state of a route, which is blank if none is recorded.
 func (s Split) Route(id uint64) RouteState {
-	if i := slices.IndexFunc(s.Routes, func(r RouteState) bool { return r.ID == id }); i >= 0 {
+	if i := s.index(id); i >= 0 {
 		return s.Routes[i]
 	}
 	return RouteState{ID: id}
+}
+
+func (s Split) index(id uint64) int {
+	return slices.IndexFunc(s.Routes, func(r RouteState) bool { return r.ID == id })
+}
+
+func (s *Split) put(r RouteState) {
+	if i := s.index(r.ID); i >= 0 {
+		s.Routes[i] = r
+	} else {
+		s.Routes = append(s.Routes, r)
+	}
+}
+
+// prune forgets the least important routes beyond the limits.
+func (s *Split) prune() {
+	slices.SortStableFunc(s.Routes, worstFirst)
+	limit := MaxRouteStates
+	if firstIdle := slices.IndexFunc(s.Routes, func(r RouteState) bool { return r.severity() == 0 }); firstIdle >= 0 {
+		limit = min(limit, firstIdle+maxIdleRoutes)
+	}
+	s.Routes = s.Routes[:min(len(s.Routes), limit)]
 }
 
 func splitKey(q QueueName) []byte { return []byte(splitPrefix + string(q)) }
@@ -54,82 +143,22 @@ func (r Reader) Split(q QueueName) (s Split, err error) {
 	return s, nil
 }
 
+// split returns q's Split with the changes of the current command.
 func (txn *Txn) split(q *Queue) (Split, error) {
 	if !q.Name.IsAccount() || !txn.Since(routesProtocol) {
 		return Split{}, nil
 	}
-	return Reader{R: txn.Tx}.Split(q.Name)
-}
-
-// lastSuccess returns when the servers that q's retries are meant for last accepted mail.
-func (txn *Txn) lastSuccess(q *Queue) (last mail.Time, err error) {
-	s, err := txn.split(q)
-	if !s.IsSplit() {
-		return q.LastSuccess, err
-	}
-	for _, r := range s.Routes {
-		if r.Failing {
-			last = max(last, r.LastSuccess)
+	if q.unsaved.split == nil {
+		s, err := Reader{R: txn.Tx}.Split(q.Name)
+		if err != nil {
+			return s, err
 		}
+		q.unsaved.split = &s
 	}
-	return last, nil
+	return *q.unsaved.split, nil
 }
 
-// storeRoutes records c.Routes, and restarts the count of failures if a route has begun to fail. It reports whether a
-// server that failed has also accepted mail in this session.
-func (c *Finish) storeRoutes(txn *Txn, q *Queue) (delivered bool, err error) {
-	old, err := txn.split(q)
-	switch {
-	case err != nil:
-		return false, err
-	case len(c.Routes) == 0 && old.IsSplit() && !c.Outcome.IsInconclusive() && c.Cause != CauseATRN:
-		return c.Sent > 0, txn.Tx.Delete(splitKey(q.Name))
-	case len(c.Routes) == 0 || !q.Name.IsAccount():
-		return c.Sent > 0, nil
-	}
-	routes := c.Routes[:min(len(c.Routes), MaxRouteStates)]
-	for _, r := range routes {
-		was := old.Route(r.ID)
-		accepted := old.IsSplit() && r.LastSuccess != was.LastSuccess
-		if r.Failing && (!was.Failing || accepted) {
-			q.Failures, delivered = 0, delivered || accepted
-		}
-	}
-	return delivered, txn.Tx.Set(splitKey(q.Name), kv.Encode(Split{Routes: routes, LastSeenID: c.LastSeenID}))
-}
-
-// isPartial reports whether c ends a partial session that has changed nothing about why q is failing.
-func (c *Finish) isPartial(q *Queue) bool {
-	return q.Claim.Cause == CauseOtherRoutes && q.Failing && !c.Outcome.isFailure() && (len(c.Routes) > 0 || c.Outcome.IsInconclusive())
-}
-
-// scheduleOtherRoutes makes a failing split queue due for a partial session, if it has mail that no session has seen.
-func (txn *Txn) scheduleOtherRoutes(q *Queue) (scheduled bool, err error) {
-	at := max(txn.Now, q.ReservedUntil)
-	if !q.Failing || q.Next <= at || q.isClaimed(txn.Now) || q.isHeld(txn.Now) {
-		return false, nil
-	}
-	s, err := txn.split(q)
-	if err != nil || !s.IsSplit() {
-		return false, err
-	}
-	if hasNew, err := hasMessageAfter(txn.Tx, q.Name, s.LastSeenID); err != nil || !hasNew {
-		return false, err
-	}
-	return true, txn.schedule(q, at, CauseOtherRoutes)
-}
-
-// claimCause returns the cause of a new session for q, for which the scheduler has proposed cause.
-func claimCause(q *Queue, cause Cause, now mail.Time) Cause {
-	isDue := q.Next != 0 && q.Next <= now
-	switch {
-	case cause == CauseNew && q.Cause == CauseOtherRoutes: // mail that arrived during the previous session
-		cause = CauseOtherRoutes
-	case isDue:
-		cause = moreUrgent(q.Cause, cause)
-	}
-	if cause == CauseOtherRoutes && !q.Failing {
-		return CauseNew
-	}
-	return cause
+func (q *Queue) setSplit(s Split) {
+	q.unsaved.split = &s
+	q.unsaved.splitChanged = true
 }

@@ -395,7 +395,10 @@ func (s Salvage) recountQueues() error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(s.recount(q), s.schedule(q, q.Next, q.Cause), s.reschedule(q), s.putQueue(q))
+		err = s.recount(q)
+		q.schedule(q.Next, q.Cause) // rewrites a lost schedule record
+		s.reschedule(q)
+		return errors.Join(err, s.putQueue(q))
 	})
 	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(problemPrefix), func(key, _ []byte) error {
 		if v, err := s.Tx.Get(queueKey(QueueName(key[len(problemPrefix):]))); err != nil || v != nil {

@@ -19,9 +19,12 @@ func (c Settle) Apply(txn *Txn) (SettleResult, error) {
 	if err != nil {
 		return SettleResult{}, err
 	}
-	if err := txn.reschedule(q); err != nil {
-		return SettleResult{}, err
+	if len(c.Attempts) > 0 && !out.Stale && q.Name.IsAccount() && txn.Since(routeScheduleProtocol) {
+		if _, err := (routeScheduler{txn}).recordAttempts(q, c.Attempts); err != nil {
+			return SettleResult{}, err
+		}
 	}
+	txn.reschedule(q)
 	return out, txn.putQueue(q)
 }
 
@@ -84,7 +87,8 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			}
 			if rr.Status == Failed {
 				r := msg.To[i]
-				r.LastReply, r.UnknownSince = rr.Reply, 0 // a requeued message gets a new grace period
+				r.LastReply = rr.Reply
+				r.resetRetries() // a requeued message gets a new grace period
 				bounced = append(bounced, r)
 			} else if err := txn.recordAccepted(q.Name, rr.Address); err != nil {
 				return false, 0, err
@@ -92,6 +96,9 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			msg.To = slices.Delete(msg.To, i, i+1)
 		case Deferred:
 			msg.To[i].LastReply = rr.Reply
+			if txn.Since(routeScheduleProtocol) {
+				msg.To[i].Deferral = rr.Deferral
+			}
 			if rr.StartsGrace && txn.Since(acceptedProtocol) {
 				msg.To[i].UnknownSince = txn.Now
 			}
@@ -101,21 +108,21 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	if !changed {
 		return false, 0, nil
 	}
-	if slices.ContainsFunc(settled, func(r RecipientResult) bool { return r.Status == Sent }) {
+	delivered := slices.ContainsFunc(settled, func(r RecipientResult) bool { return r.Status == Sent })
+	if delivered {
 		txn.Flow.Out++
-		if !stale && q.Failures > 0 && txn.hasFastRetries(q) {
-			if s, err := txn.split(q); err != nil {
-				return false, 0, err
-			} else if !s.IsSplit() { // otherwise another route may have accepted it; see storeRoutes
-				q.Failures = 0
-			}
+	}
+	isExtra := false
+	if !stale {
+		if isExtra, err = txn.scheduler().settle(q, res, delivered); err != nil {
+			return false, 0, err
 		}
 	}
 	if err := reportSettled(txn, &msg, settled, res.Remote, lastFailure); err != nil {
 		return false, 0, err
 	}
 	if deferred {
-		if q.Claim.Cause != CauseFastRetry || !txn.hasFastRetries(q) {
+		if !isExtra {
 			msg.Attempts++
 		}
 		msg.RetryAt = res.RetryAt

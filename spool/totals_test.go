@@ -39,9 +39,7 @@ func TestTotalsIgnoreMailboxesForOldest(t *testing.T) {
 		t.Fatal(err)
 	}
 	q.Failing = true
-	if err := txn.schedule(q, 0, CauseNone); err != nil {
-		t.Fatal(err)
-	}
+	q.schedule(0, CauseNone)
 	if err := txn.putQueue(q); err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func (e *TrashEntry) item() Item { return Item{Queue: e.Message.Queue, ID: e.Mes
 type SettleWithTrash Settle
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
-func (c SettleWithTrash) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
+func (c SettleWithTrash) MinProtocol() int { return Settle(c).MinProtocol() }
 
 // Apply records a session's delivery results and moves failed recipients to the trash.
 func (c SettleWithTrash) Apply(txn *Txn) (SettleResult, error) {
@@ -192,7 +192,7 @@ func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActRes
 		msg.Hold = nil
 	}
 	for i := range msg.To { // the grace period for unknown users starts again; the field is zero before version 14
-		msg.To[i].UnknownSince = 0
+		msg.To[i].resetRetries()
 	}
 	if exists {
 		if existing.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message

@@ -11,7 +11,7 @@ func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 		return TriggerResult{Messages: q.Messages, Denial: denial}, err
 	}
 	if c.Cause == CauseETRN {
-		if err := txn.restartFastRetries(q); err != nil {
+		if err := txn.scheduler().handle(q, routeEvent{kind: eventETRN}); err != nil {
 			return TriggerResult{}, err
 		}
 	}
@@ -21,7 +21,7 @@ func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 // LoginTrigger records that a customer came online and makes their queue due. At most one login per
 // Settings.LoginWindow starts an attempt (guarantee B6). The window opens only with a login that finds mail to
 // push; held mail does not count. Any login that is not debounced marks the server as reachable again, so that new
-// mail is tried immediately. A debounced login only resumes the fast retries.
+// mail is tried immediately. A debounced login only ends a stalled connection and resumes the fast retries.
 func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, err error) {
 	q, err := txn.loadQueue(name)
 	if err != nil {
@@ -30,12 +30,17 @@ func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 	q.LastLogin = txn.Now
 	if q.LastLoginTrigger != 0 && txn.Now < q.LastLoginTrigger.Add(txn.Settings.LoginWindow) {
 		q.Debounced++
-		if err := txn.resumeFastRetries(q); err != nil {
+		if q.isClaimed(txn.Now) {
+			txn.addEffect(EffectAbortStalled, name, CauseLogin)
+		}
+		if err := txn.scheduler().handle(q, routeEvent{kind: eventDebouncedLogin}); err != nil {
 			return false, 0, err
 		}
 		return true, q.Messages, txn.putQueue(q)
 	}
-	q.Failing, q.Failures = false, 0
+	if err := txn.scheduler().handle(q, routeEvent{kind: eventLogin}); err != nil {
+		return false, 0, err
+	}
 	if q.Messages <= q.Held { // there is nothing to push
 		return false, q.Messages, txn.putQueue(q)
 	}
@@ -47,6 +52,25 @@ func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 		q.LastLoginTrigger, q.Debounced = txn.Now, 0
 	}
 	return false, q.Messages, txn.putQueue(q)
+}
+
+// PauseFastRetries returns the routes that need the line of a customer who has gone offline to the regular retry
+// interval.
+func (txn *Txn) PauseFastRetries(name QueueName) error {
+	if !txn.Since(fastRetryProtocol) {
+		return nil
+	}
+	q, err := txn.loadQueue(name)
+	if err != nil {
+		return err
+	}
+	if err := txn.scheduler().handle(q, routeEvent{kind: eventLogout}); err != nil {
+		return err
+	}
+	if !q.unsaved.rescheduled && !q.unsaved.splitChanged {
+		return nil
+	}
+	return txn.putQueue(q)
 }
 
 // Apply sweeps one batch of queues (guarantee B4).
@@ -127,16 +151,12 @@ func sweepOne(txn *Txn, q *Queue, repairOnly bool, out *SweepResult) error {
 		} else if q.isHeld(txn.Now) {
 			at = q.Hold.Until
 		}
-		if err := txn.schedule(q, at, CauseSweep); err != nil {
-			return err
-		}
+		q.schedule(at, CauseSweep)
 	case repairOnly || q.Next <= txn.Now || !q.Name.IsAccount() || q.isClaimed(txn.Now) || q.isHeld(txn.Now) || q.ReservedUntil > txn.Now:
 		return nil
 	default:
 		out.Due++
-		if err := txn.schedule(q, txn.Now, CauseSweep); err != nil {
-			return err
-		}
+		q.schedule(txn.Now, CauseSweep)
 	}
 	if q.Next <= txn.Now {
 		txn.addEffect(EffectDue, q.Name, CauseSweep)

@@ -98,95 +98,17 @@ func (txn *Txn) loadQueue(name QueueName) (*Queue, error) {
 // session never finished. An account's record is kept, because it has the last attempt and login, but a blank
 // record is never stored.
 func (txn *Txn) putQueue(q *Queue) error {
+	if err := txn.saveChanges(q); err != nil {
+		return err
+	}
+	if q.Messages == 0 {
+		q.RetryAt = 0
+	}
 	disposable := q.Name.IsOutbound() || *q == Queue{Name: q.Name}
 	if q.Messages == 0 && !q.isClaimed(txn.Now) && q.Hold == nil && disposable {
-		if err := txn.schedule(q, 0, CauseNone); err != nil {
-			return err
-		}
-		return txn.deleteQueueRecords(q.Name)
+		return txn.deleteQueueRecords(q)
 	}
 	return txn.Tx.Set(queueKey(q.Name), kv.Encode(q))
-}
-
-// schedule sets the time and cause of q's next attempt and updates its schedule record. A time of 0 removes q from
-// the schedule.
-func (txn *Txn) schedule(q *Queue, at mail.Time, cause Cause) error {
-	if q.Next != 0 && q.Next != at {
-		if err := txn.Tx.Delete(schedKey(q.Next, q.Name)); err != nil {
-			return err
-		}
-	}
-	q.Next, q.Cause = at, cause
-	if at == 0 {
-		q.Cause = CauseNone
-		return nil
-	}
-	return txn.Tx.Set(schedKey(at, q.Name), []byte{byte(cause)})
-}
-
-// isClaimed reports whether q has an unexpired claim, so that a session may be running.
-func (q *Queue) isClaimed(now mail.Time) bool { return q.Claim != nil && q.Claim.Until > now }
-
-// isHeld reports whether q is held as a whole.
-func (q *Queue) isHeld(now mail.Time) bool {
-	return q.Hold != nil && (q.Hold.Until == 0 || q.Hold.Until > now)
-}
-
-// needsSchedule reports whether q must be in the schedule (guarantee B24), because it has mail to push and is not
-// held indefinitely.
-func (q *Queue) needsSchedule() bool {
-	return q.Messages > 0 && q.Name.IsPushed() && !(q.Hold != nil && q.Hold.Until == 0)
-}
-
-// moreUrgent returns the more urgent of two causes.
-func moreUrgent(a, b Cause) Cause {
-	if a == CauseNone || b != CauseNone && b < a {
-		return b
-	}
-	return a
-}
-
-// reschedule updates q's next attempt after a change outside a session, such as mail being added or removed, or a
-// hold starting or ending. A claimed queue keeps its schedule record.
-func (txn *Txn) reschedule(q *Queue) error {
-	switch {
-	case !q.Name.IsPushed():
-		return nil
-	case q.isClaimed(txn.Now):
-		return nil
-	case q.Messages == 0:
-		return txn.schedule(q, 0, CauseNone)
-	case q.isHeld(txn.Now):
-		return txn.schedule(q, q.Hold.Until, CauseOperator)
-	case q.Next != 0:
-		return nil
-	case q.Failing:
-		return txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer)
-	}
-	return txn.schedule(q, txn.Now, CauseNew)
-}
-
-// makeDue schedules q for an immediate attempt, or for the end of its reservation, or returns why it cannot. If a
-// session is running, it records the cause in PendingCause and signals the session.
-func (txn *Txn) makeDue(q *Queue, cause Cause) (Denial, error) {
-	switch {
-	case !q.Name.IsPushed():
-		return NotPushed, nil
-	case q.isClaimed(txn.Now):
-		q.PendingCause = moreUrgent(q.PendingCause, cause)
-		txn.addEffect(EffectDue, q.Name, cause)
-		return AlreadyClaimed, nil
-	case q.Messages == 0:
-		return Empty, nil
-	case q.isHeld(txn.Now):
-		return Held, nil
-	}
-	at := max(txn.Now, q.ReservedUntil)
-	if q.Next != 0 && q.Next <= at {
-		cause = moreUrgent(q.Cause, cause)
-	}
-	txn.addEffect(EffectDue, q.Name, cause)
-	return Granted, txn.schedule(q, at, cause)
 }
 
 // insert adds a message to its queue and schedules the queue. The caller must already have charged the quota and
@@ -218,21 +140,12 @@ func (txn *Txn) insert(msg *Message) error {
 	if q.isClaimed(txn.Now) { // signal the running session; Finish reschedules mail that it misses
 		txn.addEffect(EffectDue, q.Name, CauseNew)
 	} else if !q.Failing {
-		if _, err := txn.makeDue(q, CauseNew); err != nil {
-			return err
-		}
+		txn.scheduleNow(q, CauseNew)
 	}
-	if err := txn.reschedule(q); err != nil {
-		return err
-	}
+	txn.reschedule(q)
 	if msg.Hold == nil {
-		if err := txn.retryForNewMail(q); err != nil {
+		if err := txn.scheduler().newMail(q); err != nil {
 			return err
-		}
-		if scheduled, err := txn.scheduleOtherRoutes(q); err != nil {
-			return err
-		} else if scheduled {
-			txn.addEffect(EffectDue, q.Name, CauseOtherRoutes)
 		}
 	}
 	return txn.putQueue(q)
@@ -285,13 +198,15 @@ func (txn *Txn) DeleteQueue(name QueueName) error {
 	if q.Messages > 0 {
 		return &mail.Error{Op: "spool", Kind: mail.Conflict, Err: fmt.Errorf("queue %s still holds %d messages", name, q.Messages)}
 	}
-	if err := txn.schedule(q, 0, CauseNone); err != nil {
-		return err
-	}
-	return errors.Join(txn.Tx.Delete(digestKey(name)), txn.deleteAccepted(name), txn.deleteQueueRecords(name))
+	return errors.Join(txn.Tx.Delete(digestKey(name)), txn.deleteAccepted(name), txn.deleteQueueRecords(q))
 }
 
-func (txn *Txn) deleteQueueRecords(name QueueName) error {
+func (txn *Txn) deleteQueueRecords(q *Queue) error {
+	q.schedule(0, CauseNone)
+	if err := txn.saveChanges(q); err != nil {
+		return err
+	}
+	name := q.Name
 	if name.IsAccount() && txn.Since(routesProtocol) {
 		if err := txn.Tx.Delete(splitKey(name)); err != nil {
 			return err

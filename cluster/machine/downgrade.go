@@ -172,7 +172,8 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	drop(c.Limit, users.RecordKinds...)
 	drop(c.Limit, directory.RecordKinds...)
 	res.More = res.More || res.LastLogin != "" || res.LastMessage != (spool.Item{})
-	if !res.More { // run these last, because they scan all domains
+	if !res.More { // run these last, because they scan all queues or domains
+		run(c.Limit, spoolStep(spool.DowngradeQueues))
 		run(c.Limit, stateStep(directory.ClearRouteSetters))
 		run(c.Limit, stateStep(downgradeCredentials))
 		run(c.Limit, func(limit int) (int, error) { return directory.DowngradeDomains(tx.Tx, tx.Now, limit) })

@@ -52,29 +52,29 @@ func (a *ATRN) includes(dir Directory, to mail.Address, route accountRoute) bool
 	return hosted != nil && slices.Contains(a.Domains, hosted.Name)
 }
 
-// atrnRoute is the placeholder route for the domains that were requested with ATRN. An ATRN session has
-// no pass for any other route.
+// atrnRoute is the placeholder route for the domains that were requested with ATRN. An ATRN session tries
+// no other route.
 var atrnRoute = accountRoute{Route: nexthop.Route{Host: "the customer's ATRN connection"}}
 
-// connect starts an SMTP session on the customer's ATRN connection. There is only one connection, so connect halts
+// connectATRN starts an SMTP session on the customer's ATRN connection. There is only one connection, so it halts
 // the session if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a
 // failed handshake means that the customer's ATRN client could not reach their own server.
-func (a *ATRN) connect(ctx context.Context, s *Session) (*conn, *smtpclient.ConnectError) {
+func (a *attempt) connectATRN(ctx context.Context) (*conn, *smtpclient.ConnectError) {
 	var connErr *smtpclient.ConnectError
 	select {
-	case c := <-a.Conn:
+	case c := <-a.req.ATRN.Conn:
 		var nc *smtpclient.Conn
-		if nc, connErr = s.client.ConnectODMR(ctx, c); connErr == nil {
-			return s.client.newConn(nc), nil
+		if nc, connErr = a.client.ConnectODMR(ctx, c); connErr == nil {
+			return a.client.newConn(nc), nil
 		}
-		s.status.update(func(n *progress) {
+		a.status.update(func(n *progress) {
 			n.remote, n.banner = connErr.Remote, connErr.Banner
 			n.reason = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", connErr), spool.MaxReplyTextBytes)
 		})
 	default:
 		connErr = &smtpclient.ConnectError{Err: errors.New("the customer's ATRN connection has closed")}
 	}
-	s.control.halt()
+	a.control.halt()
 	return nil, connErr
 }
 

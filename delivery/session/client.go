@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"strconv"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -40,6 +42,15 @@ type conn struct {
 
 	hostPort   string // see server
 	isFallback bool   // the server is a customer's fallback route
+
+	answered  atomic.Int64 // messages that got a reply
+	delivered atomic.Int64 // those with a delivered recipient
+	completed atomic.Int64 // those with a delivered, bounced or unknown recipient
+	isSpent   atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection
+
+	// credit is how many messages may be in flight. It is 0 while a customer's server defers mail, which then gets one
+	// envelope at a time, because many servers slow down after a few errors.
+	credit atomic.Int64
 }
 
 // wrapError adds a description to a network error. It returns local errors (an unreadable body or an expired claim)
@@ -68,11 +79,23 @@ func (s *Session) checkClaim() error {
 // trackDial calls dial, which performs a lookup or connection attempt. The scheduler may reuse the session's slot
 // meanwhile or shorten the timeout, for an outbound queue, a login and a fast retry, which are repeated soon. Other
 // sessions keep their slot and their full timeout, because some servers are behind dial-on-demand routers.
-func (s *Session) trackDial(dial func()) {
-	if s.sharesSlot || !s.queue.IsOutbound() && s.cause != spool.CauseLogin && s.cause != spool.CauseFastRetry {
+func (a *attempt) trackDial(dial func()) {
+	isRepeated := a.queue.IsOutbound() || a.cause.Properties().Repeated
+	if a.sharesSlot || !isRepeated {
 		dial()
 		return
 	}
-	defer s.deps.Slots.BeginDial(s.req.Cause, s.control.markCongested).Stop()
+	defer a.deps.Slots.BeginDial(a.req.Cause, a.control.markCongested).Stop()
 	dial()
+}
+
+// onConnect updates the watchdog and the metrics. The SMTP client calls it for each new connection.
+func (s *Session) onConnect() {
+	s.watchdog.recordProgress()
+	s.deps.Metrics.connects.Inc()
+	s.firstConnOnce.Do(func() {
+		if s.claimResult.Cause == spool.CauseLogin && s.claimResult.LastLogin != 0 {
+			s.deps.Metrics.firstByte.Observe(max(0, time.Since(s.claimResult.LastLogin.Std()).Seconds()))
+		}
+	})
 }

@@ -3,6 +3,9 @@ package session
 import (
 	"context"
 	"sync"
+	"time"
+
+	"bsmtpd/spool"
 )
 
 // control holds the signals that stop or abort the goroutines of a session.
@@ -16,6 +19,9 @@ type control struct {
 	cancelDial    context.CancelFunc
 	congested     context.Context // see smtpclient.Client.Congested
 	markCongested context.CancelFunc
+
+	limitOnce  sync.Once   // sets limitTimer
+	limitTimer *time.Timer // enforces Config.SessionLimit
 }
 
 func newControl(parent context.Context) *control {
@@ -33,7 +39,7 @@ func (c *control) halt() { c.once.Do(func() { close(c.stop); c.cancelDial() }) }
 func (s *Session) Halt() { s.control.halt() }
 
 // AbortStalled shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
-func (s *Session) AbortStalled() { s.client.Watchdogs.AbortStalled(LivenessTimeout) }
+func (s *Session) AbortStalled() { s.smtp.Watchdogs.AbortStalled(spool.LivenessTimeout) }
 
 func (s *Session) isHalted() bool {
 	select {
@@ -44,10 +50,25 @@ func (s *Session) isHalted() bool {
 	}
 }
 
-// Wake notifies the session of new mail in its queue. It never blocks.
-func (s *Session) Wake() {
+// Wake notifies the session of new mail in its queue, or of a changed schedule. It never blocks.
+func (s *Session) Wake() { signal(s.changed) }
+
+// signal sends on a channel of capacity 1, unless a signal is already pending.
+func signal(c chan<- struct{}) {
 	select {
-	case s.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
+	}
+}
+
+// startTimeLimit starts the session's time limit, unless it is already running. It is not called before the first
+// connection or result, because a session that was halted while connecting would be restarted immediately, forever.
+func (s *Session) startTimeLimit() {
+	s.control.limitOnce.Do(func() { s.control.limitTimer = time.AfterFunc(s.cfg.SessionLimit, s.control.halt) })
+}
+
+func (c *control) stopTimeLimit() {
+	if c.limitTimer != nil {
+		c.limitTimer.Stop()
 	}
 }

@@ -53,10 +53,11 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 
 // summary returns the destination feedback that the session reports to the scheduler.
 func (fb *remoteFeedback) summary(n *progress) DestFeedback {
+	onlyLocal := fb.plan.isSplit && n.outcome().IsFailure() // see attempt.defersFailures
 	switch {
 	case !fb.queue.IsOutbound() || fb.hosted || n.feedback.Status != DestUnknown:
 		return n.feedback
-	case n.answered > 0:
+	case n.answered > 0 && !onlyLocal:
 		return DestFeedback{Status: DestOK}
 	case n.connLost:
 		return DestFeedback{Status: DestThrottled, Reason: n.reason}

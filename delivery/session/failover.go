@@ -40,7 +40,7 @@ func (w *worker) failOver(c *conn) {
 // be sent. Recipients that were already deferred are reported and not retried. failBack returns false if there was
 // no failover, the session is halted, or the last connection was lost without an answer for any message.
 func (w *worker) failBack() bool {
-	if len(w.target.Exclude) == 0 || w.s.isHalted() {
+	if len(w.target.Exclude) == 0 || w.a.isHalted() {
 		return false
 	}
 	w.target.Exclude, w.failover.exhausted = nil, true
@@ -59,7 +59,7 @@ func (w *worker) reportDeferrals(j *job) (complete bool) {
 		return false
 	}
 	deferrals := j.deferrals
-	w.s.results.record(j, deferrals, j.remote)
+	w.a.results.record(j, deferrals, j.remote)
 	j.deferrals = nil
 	j.to = slices.DeleteFunc(append(j.to, j.deferred...), func(r spool.Recipient) bool {
 		return slices.ContainsFunc(deferrals, func(s spool.RecipientResult) bool { return s.Address == r.Address })

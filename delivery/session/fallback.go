@@ -17,19 +17,19 @@ import (
 // users and limits may be out of date. It therefore never bounces mail: what it refuses waits for the route.
 
 // connectOrFallBack connects to a server of t, or else to its fallback. If both fail, the error is that of t.
-func (s *Session) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
-	c, connErr := s.client.connect(ctx, t)
+func (a *attempt) connectOrFallBack(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
+	c, connErr := a.client.connect(ctx, t)
 	if connErr == nil || t.Fallback == nil || len(t.Exclude) > 0 || ctx.Err() != nil { // an excluded server was reachable
 		return c, connErr
 	}
-	s.watchdog.recordProgress()
+	a.watchdog.recordProgress()
 	smtptrace.FromContext(ctx).Note(connErr.Error() + "; trying the fallback route " + t.Fallback.Name)
-	c, fallbackErr := s.client.connect(ctx, *t.Fallback)
+	c, fallbackErr := a.client.connect(ctx, *t.Fallback)
 	if fallbackErr != nil {
 		connErr.Err = fmt.Errorf("%w%s%s", connErr.Err, smtpclient.FallbackSeparator, fallbackErr)
 		return nil, connErr
 	}
-	s.deps.Log.Info("the route is unreachable; using the fallback route", "queue", s.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
+	a.deps.Log.Info("the route is unreachable; using the fallback route", "queue", a.queue, "route", t.Name, "fallback", t.Fallback.Name, "error", connErr.Error())
 	c.isFallback, c.LastServer = true, true
 	return c, nil
 }

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,27 +11,22 @@ import (
 )
 
 const (
-	MaxPageMessages       = 64                    // message records read into memory at a time
-	maxReadAheadJobs      = 16                    // jobs buffered between the feeder and the workers
-	jobsPerExtraWorker    = 100                   // minimum number of jobs between requests for another worker
-	MaxPostponed          = 256                   // messages that can be postponed to the end of a pass
-	postponeAfterAttempts = 2                     // attempts after which a message that breaks connections is sent last
-	maxPageBytes          = 1 << 20               // approximate size limit of the records in a page
-	MaxReadAheadBytes     = 128 << 10             // total size of the bodies that are read ahead
-	BacklogPollInterval   = 20 * time.Millisecond // how often a lingering session checks if other queues need its slot
+	MaxPageMessages     = 64                    // message records read into memory at a time
+	maxReadAheadJobs    = 16                    // jobs buffered between the feeder and the workers
+	jobsPerExtraWorker  = 100                   // minimum number of jobs between requests for another worker
+	maxPageBytes        = 1 << 20               // approximate size limit of the records in a page
+	MaxReadAheadBytes   = 128 << 10             // total size of the bodies that are read ahead
+	BacklogPollInterval = 20 * time.Millisecond // how often a lingering session checks if other queues need its slot
 )
 
-// feeder reads the messages of one pass in order of arrival and sends them to the workers as jobs.
+// feeder reads the messages of one route and sends them to the workers as jobs.
 type feeder struct {
-	s      *Session
-	pass   *pass
+	a      *attempt
 	out    chan *job
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// postponed holds messages that have repeatedly broken the connection or have only unknown recipients. They are
-	// sent last, so that they cannot block the rest of the queue.
-	postponed []spool.Message
+	order mailOrder
 
 	// connected is set once a connection is established. Bodies are not read ahead until then, because most
 	// attempts find the server offline.
@@ -50,26 +44,28 @@ type feeder struct {
 	failedOver      atomic.Bool   // a worker has failed over, so no more workers are requested
 
 	drained  chan struct{} // closed when the feeder first reaches the end of the queue
-	finished bool          // all messages of the pass have been emitted
+	finished bool          // all messages of the attempt have been emitted
 }
 
-func newFeeder(s *Session, p *pass) *feeder {
-	f := &feeder{s: s, pass: p, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
-	f.ctx, f.cancel = context.WithCancel(s.control.ctx)
+func newFeeder(a *attempt) *feeder {
+	f := &feeder{a: a, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
+	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
+	f.order.deferredUsers = map[mail.Address]bool{}
 	f.remote = newRemoteLoader(f)
-	if !s.queue.IsOutbound() {
-		f.signer.current = s.deps.Signer
+	if !a.queue.IsOutbound() {
+		f.signer.current = a.deps.Signer
 	}
 	return f
 }
 
 func (f *feeder) run() {
 	defer f.remote.abandonLate()
+	defer f.abandonPostponed()
 	drained := sync.OnceFunc(func() { close(f.drained) })
 	for {
 		page, more, err := f.nextPage()
 		if err != nil {
-			f.s.recordReadError(err)
+			f.a.recordReadError(err)
 			return
 		}
 		for i := range page {
@@ -80,12 +76,11 @@ func (f *feeder) run() {
 		if more {
 			continue
 		}
-		postponed := f.postponed
-		f.postponed = nil
-		for i := range postponed {
-			if !f.emitMessage(&postponed[i]) {
-				return
-			}
+		if !f.emitPostponed() {
+			return
+		}
+		if len(f.order.postponed) > 0 { // interrupted by new mail
+			continue
 		}
 		if !f.remote.emitLate(true) {
 			return
@@ -107,194 +102,96 @@ func (f *feeder) run() {
 // Mail that arrives after the last page is signaled by Session.Wake (see linger). A lost signal is harmless,
 // because spool.Finish detects messages newer than the last one seen.
 func (f *feeder) nextPage() (page []spool.Message, more bool, err error) {
-	if h := f.s.plan.head; h != nil {
-		f.s.plan.head = nil
+	if h := f.a.head; h != nil {
+		f.a.head = nil
 		return h.messages, h.more, nil
 	}
-	sus, err := f.s.deps.State.ActiveSuspension(f.s.queue, f.s.deps.Now())
+	sus, err := f.a.deps.State.ActiveSuspension(f.a.queue, f.a.deps.Now())
 	if err != nil || sus != nil {
-		f.s.control.halt()
+		f.a.control.halt()
 		return nil, false, err
 	}
-	return f.s.readPage(f.pass.after)
-}
-
-// readPage reads one page of messages whose IDs are greater than after.
-func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err error) {
-	size := 0
-	var rerr error
-	for m := range s.deps.State.Messages(s.queue, after, &rerr) {
-		page = append(page, m)
-		for _, r := range m.To {
-			size += len(r.Address) + len(r.LastReply.Text) + 200
-		}
-		if more = len(page) == MaxPageMessages || size > maxPageBytes; more {
-			break
-		}
-	}
-	return page, more, s.status.ignoreDamaged(rerr)
+	return f.a.readPage(f.a.after)
 }
 
 // suspendedRetryDelay is the delay before rechecking a message that a rule suspends, in case its hold has not been
 // recorded by then.
 const suspendedRetryDelay = time.Minute
 
-// handleMessage skips, postpones or emits a message. It returns false if the pass must end.
+// handleMessage skips, postpones or emits a message. It returns false if the attempt must end.
 func (f *feeder) handleMessage(m *spool.Message) bool {
 	if f.mustEnd() {
 		return false
 	}
-	now := f.s.deps.Now()
-	f.s.status.update(func(n *progress) { n.lastSeen = max(n.lastSeen, m.ID) })
-	own := f.ownPart(m)
-	switch {
-	case f.s.plan.isLane && len(own.To) == 0, f.skipsStopped(m):
-	case f.skipsDeferred(own, now):
-		f.s.status.recordRetryAt(m.RetryAt)
-	case allUnknown(own), // servers slow down or disconnect after a few unknown users, so other mail goes first
-		m.Attempts >= postponeAfterAttempts && (wasInterrupted(own) || f.s.policy.serverState.lastSessionLost && wasRejected(own)) && len(f.postponed) < MaxPostponed:
-		if !f.postpone(m) {
-			return false
-		}
-	default:
-		return f.emitMessage(m)
+	to, ok := f.routeRecipients(m)
+	if len(to) > 0 && !f.skipsStopped(m) {
+		ok = f.emitMessage(m, f.sortOut(m, to))
 	}
-	f.pass.after = m.ID
-	return true
+	if ok {
+		f.a.after = m.ID
+	}
+	return ok
 }
 
-// ownPart returns m with only the recipients of this lane, so that a deferral on another route does not delay them.
-// Outside a lane, it returns m.
-func (f *feeder) ownPart(m *spool.Message) *spool.Message {
-	if !f.s.plan.isLane {
-		return m
-	}
-	own := *m
-	own.To, _ = f.passRecipients(m) // an error fails the lane
-	if !slices.ContainsFunc(own.To, wasTried) {
-		own.RetryAt = 0
-	}
-	return &own
-}
-
-func wasTried(r spool.Recipient) bool { return r.LastReply != mail.Reply{} }
-
-func (f *feeder) mustEnd() bool { return f.s.isHalted() || f.ctx.Err() != nil }
+func (f *feeder) mustEnd() bool { return f.a.isHalted() || f.ctx.Err() != nil }
 
 // skipsStopped reports whether m is held or suspended. For a suspended message, it schedules another check.
 func (f *feeder) skipsStopped(m *spool.Message) bool {
-	now := f.s.deps.Now()
+	now := f.a.deps.Now()
 	switch {
 	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
+		f.a.status.recordRetryAt(0)
 		return true
-	case f.s.deps.IsSuspended != nil && f.s.deps.IsSuspended(m):
-		f.s.status.recordRetryAt(now.Add(suspendedRetryDelay))
+	case f.a.deps.IsSuspended != nil && f.a.deps.IsSuspended(m):
+		f.a.status.recordRetryAt(now.Add(suspendedRetryDelay))
 		return true
 	}
 	return false
 }
 
-// skipsDeferred reports whether the session leaves m for a later attempt because of its previous result.
-//
-// A rejected message may bounce after MaxTries attempts, and any customer's mail can be a wake-up message, so a
-// wake-up does not use up those attempts. It does retry the mail of a server that rejects everything, because the
-// customer may have repaired that server.
-func (f *feeder) skipsDeferred(m *spool.Message, now mail.Time) bool {
-	switch {
-	case m.RetryAt <= now:
-		return false
-	case f.s.cause == spool.CauseFastRetry:
-		return wasAnswered(m)
-	case f.s.cause == spool.CauseWakeup && wasRejected(m):
-		return f.s.policy.serverState.problem == nil
-	}
-	return !f.s.cause.IsUrgent()
-}
-
-// wasInterrupted reports whether the last attempt for m ended with a lost connection, which is stored as reply text
-// without a code.
-func wasInterrupted(m *spool.Message) bool {
+// routeRecipients returns the recipients of a message that belong to the attempt's route. ok is false if the routes
+// cannot be read.
+func (f *feeder) routeRecipients(m *spool.Message) (to []spool.Recipient, ok bool) {
+	a := f.a
 	for _, r := range m.To {
-		if r.LastReply.Code == 0 && r.LastReply.Text != "" {
-			return true
-		}
-	}
-	return false
-}
-
-// wasRejected reports whether m got a permanent rejection in its last attempt but stayed queued. Servers disconnect
-// after a few rejections, so such messages could starve the mail behind them.
-func wasRejected(m *spool.Message) bool {
-	return slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.LastReply.Permanent() })
-}
-
-// passRecipients returns the recipients of a message that belong to this pass, and schedules a pass for each other
-// route. A pass starts at the message that scheduled it, so the first call for each message must be in order
-// of arrival, even if the message is postponed. ok is false if the routes cannot be read.
-func (f *feeder) passRecipients(m *spool.Message) (to []spool.Recipient, ok bool) {
-	plan := &f.s.plan
-	if plan.router == nil {
-		if p := plan.outboundPass(m); !p.sameRoute(f.pass) {
-			plan.schedule(p, m.ID)
-			return nil, true
-		}
-		return m.To, true
-	}
-	for _, r := range m.To {
-		switch p, err := plan.passFor(m, &r); {
+		switch key, err := a.plan.keyFor(m, r.Address); {
 		case err != nil:
-			f.s.recordReadError(err)
+			a.recordReadError(err)
 			return nil, false
-		case p.sameRoute(f.pass):
+		case key == a.plan.routeKey:
 			to = append(to, r)
-		case plan.atrn != nil && (p.route.ofAddress || p.route.inMailbox):
-			if plan.atrn.hasOtherRoutes = true; !wasTried(r) { // another session follows immediately
-				f.s.status.recordUnanswered(m.ID)
+		case a.plan.atrn == nil:
+			if !a.routeSet.scans.Swap(true) {
+				a.Wake()
 			}
-		default:
-			plan.schedule(p, m.ID)
+		case key.route.ofAddress || key.route.inMailbox:
+			if a.plan.atrn.hasOtherRoutes = true; !wasTried(r) { // another session follows immediately
+				a.status.recordUnanswered(m.ID)
+			}
 		}
 	}
 	return to, true
 }
 
-// postpone keeps a message for the end of the pass. It returns false if the pass must end.
-func (f *feeder) postpone(m *spool.Message) bool {
-	if to, ok := f.passRecipients(m); len(to) == 0 {
-		return ok
-	}
-	if f.postponed = append(f.postponed, *m); len(f.postponed) <= MaxPostponed {
-		return true
-	}
-	oldest := &f.postponed[0]
-	f.postponed = f.postponed[1:]
-	return f.emitMessage(oldest)
-}
-
-// emitMessage emits the recipients of m that belong to this pass. It returns false if the pass must end.
-func (f *feeder) emitMessage(m *spool.Message) bool {
-	to, ok := f.passRecipients(m)
-	switch {
+// emitMessage emits m for some of its recipients. It returns false if the attempt must end.
+func (f *feeder) emitMessage(m *spool.Message, to []spool.Recipient) bool {
+	switch to = f.a.scopes.withoutSkipped(to); {
 	case len(to) == 0:
+		return true
 	case f.remote.bodies != nil && f.remote.bodies.IsRemote(m.Body):
-		ok = f.remote.emit(m, to)
-	default:
-		ok = f.emitJobs(m, to, false)
+		return f.remote.emit(m, to)
 	}
-	if ok {
-		f.pass.after = max(f.pass.after, m.ID)
-	}
-	return ok
+	return f.emitJobs(m, to, false)
 }
 
 // emitJobs emits m for the recipients to, in jobs of at most maxJobRecipients. loaded means that its body was loaded
-// from the object store. It returns false if the pass must end.
+// from the object store. It returns false if the attempt must end.
 func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) bool {
 	var loadedBytes int64
 	if loaded {
 		loadedBytes = m.Size
 	}
-	to, batches := f.s.policy.splitRecipients(m, to)
+	to, batches := f.a.policy.splitRecipients(m, to)
 	for len(to) > 0 {
 		n := min(len(to), maxJobRecipients)
 		if !f.emitJob(&job{msg: *m, to: to[:n:n], loadedBytes: loadedBytes}) {
@@ -310,7 +207,7 @@ func (f *feeder) emitJobs(m *spool.Message, to []spool.Recipient, loaded bool) b
 	return true
 }
 
-// emitJob sends a job to the workers. It returns false if the pass must end.
+// emitJob sends a job to the workers. It returns false if the attempt must end.
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
 	f.remote.loadedBytes.Add(j.loadedBytes)
@@ -320,7 +217,7 @@ func (f *feeder) emitJob(j *job) bool {
 	case f.out <- j:
 		return true
 	case <-f.ctx.Done():
-	case <-f.s.control.stop:
+	case <-f.a.control.stop:
 	}
 	f.abandonJob(j)
 	return false
@@ -333,7 +230,7 @@ func (f *feeder) maybeRequestWorker() {
 		return
 	}
 	anySent := false
-	if f.s.status.update(func(n *progress) { anySent = n.sent > 0 }); !anySent {
+	if f.a.status.update(func(n *progress) { anySent = n.sent > 0 }); !anySent {
 		return
 	}
 	select {
@@ -363,27 +260,24 @@ func (f *feeder) readAhead(j *job) {
 	if !f.connected.Load() || n > MaxSmallBody || f.readAheadBytes.Load()+n > MaxReadAheadBytes {
 		return
 	}
-	if b, err := f.s.deps.State.ReadSmall(&j.msg); err == nil && b != nil {
+	if b, err := f.a.deps.State.ReadSmall(&j.msg); err == nil && b != nil {
 		j.smallBody, j.readAheadBytes = b, n
 		f.readAheadBytes.Add(n)
-		f.signer.sign(j, f.s.openBody)
+		f.signer.sign(j, f.a.openBody)
 	}
 }
 
 // jobDone records that a job is no longer outstanding.
 func (f *feeder) jobDone() {
 	if f.outstanding.Add(-1) == 0 {
-		select {
-		case f.idle <- struct{}{}:
-		default:
-		}
+		signal(f.idle)
 	}
 }
 
 // abandonJob releases an unanswered job. Its message stays in the queue unchanged.
 func (f *feeder) abandonJob(j *job) {
 	f.releaseReadAhead(j)
-	f.s.status.recordUnanswered(j.msg.ID)
+	f.a.status.recordUnanswered(j.msg.ID)
 	f.jobDone()
 }
 
@@ -395,24 +289,22 @@ func (f *feeder) releaseReadAhead(j *job) {
 }
 
 // linger waits briefly for new mail and reports whether the queue should be read again. It returns immediately if
-// another pass is pending. If other queues need the session's slot, it waits only for outstanding replies, because
+// another route waits. If other queues need the session's slot, it waits only for outstanding replies, because
 // lingering would take up most of each session during a burst of logins.
 func (f *feeder) linger() bool {
-	for _, p := range f.s.plan.passes {
-		if p != f.pass && p.pending {
-			return false
-		}
+	if f.a.routeSet.hasBacklog.Load() {
+		return false
 	}
-	linger := f.s.cfg.Linger
+	linger := f.a.cfg.Linger
 	interval := min(linger, BacklogPollInterval)
 	t := time.NewTimer(interval)
 	defer t.Stop()
 	var idle <-chan struct{} // replaces the timer while only outstanding replies keep the session open
 	for waited := time.Duration(0); ; {
 		select {
-		case <-f.s.wake:
-			return true
-		case <-f.s.control.stop:
+		case <-f.a.wake:
+			return !f.a.scopes.hasStopped() && !f.a.isOverdue()
+		case <-f.a.control.stop:
 			return false
 		case <-f.ctx.Done():
 			return false
@@ -421,7 +313,7 @@ func (f *feeder) linger() bool {
 		case <-t.C:
 			waited += interval
 		}
-		expired := waited >= linger || f.s.deps.Backlog != nil && f.s.deps.Backlog.Load()
+		expired := waited >= linger || f.a.deps.Backlog != nil && f.a.deps.Backlog.Load()
 		switch {
 		case !expired:
 			idle = nil
@@ -431,5 +323,14 @@ func (f *feeder) linger() bool {
 		default:
 			idle = f.idle
 		}
+	}
+}
+
+func (f *feeder) hasNewMail() bool {
+	select {
+	case <-f.a.wake:
+		return true
+	default:
+		return false
 	}
 }

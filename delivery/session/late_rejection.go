@@ -6,7 +6,6 @@ import (
 	"hash/fnv"
 	"math/bits"
 	"slices"
-	"strings"
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
@@ -18,9 +17,7 @@ import (
 // batches of recipients until every valid recipient has received it. See doc/design/delivery.md.
 
 // These prefixes are prepended to the stored reply text of each recipient of a late rejection. They show users why
-// the recipient is waiting, mark it for splitting in the next attempt, and count its late rejections. The message's
-// attempt count cannot serve as that count, because it includes other failures, such as days of a full disk at the
-// server. Older builds parse these prefixes, so they must not be reworded.
+// the recipient is waiting. See also fillDeferrals.
 const (
 	LatePrefix       = "after the text: "
 	latePrefixFormat = "after the text, %d times: "
@@ -38,25 +35,8 @@ func formatLatePrefix(n int) string {
 	return fmt.Sprintf(latePrefixFormat, n)
 }
 
-// lateRejections returns the number of consecutive times that r was rejected after DATA.
-func lateRejections(r *spool.Recipient) (n int) {
-	switch {
-	case !r.LastReply.Permanent():
-		return 0
-	case strings.HasPrefix(r.LastReply.Text, LatePrefix):
-		return 1
-	}
-	if _, err := fmt.Sscanf(r.LastReply.Text, latePrefixFormat, &n); err != nil || n < 0 {
-		return 0
-	}
-	return min(n, MaxSplitTransmissions)
-}
-
 // lateCount returns the recipient's number of late rejections before this attempt.
-func (r *refusal) lateCount() int {
-	stored := r.storedRecipient()
-	return lateRejections(&stored)
-}
+func (r *refusal) lateCount() int { return r.storedRecipient().Deferral.LateRejections }
 
 // nextLateCount returns the recipient's number of late rejections after this attempt. Beyond MaxTries, only
 // attempts with several batches count, because only they use up the MaxSplitTransmissions allowed for finding the
@@ -91,14 +71,14 @@ func (rp *refusalPolicy) isLateRejection(r *refusal) bool {
 // caused the rejection. Each batch gets its own transaction. The other recipients are returned in rest and are sent
 // together as usual.
 func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient) (rest []spool.Recipient, batches [][]spool.Recipient) {
-	refused := func(r spool.Recipient) bool { return lateRejections(&r) > 0 }
+	refused := func(r spool.Recipient) bool { return r.Deferral.LateRejections > 0 }
 	if !rp.queue.IsAccount() || len(to) < 2 || !slices.ContainsFunc(to, refused) {
 		return to, nil
 	}
 	var suspects, waiting []spool.Recipient
 	rejections := 0
 	for _, r := range to {
-		switch n := lateRejections(&r); {
+		switch n := r.Deferral.LateRejections; {
 		case n >= MaxTries && rp.awaitsUsers(&r):
 			waiting = append(waiting, r)
 		case n > 0:

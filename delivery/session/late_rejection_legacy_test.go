@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
-	"bsmtpd/spool"
 )
 
 // The count of rejections after DATA is stored as a prefix of the reply text. Older builds write
@@ -28,8 +27,8 @@ func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
 		{550, "rejected after the text: user unknown", 0},
 		{450, "after the text: try again later", 0},
 	} {
-		if got := lateRejections(&spool.Recipient{LastReply: mail.Reply{Code: c.code, Text: c.text}}); got != c.want {
-			t.Errorf("lateRejections(%d %q) = %d, want %d", c.code, c.text, got, c.want)
+		if got := parseLatePrefix(mail.Reply{Code: c.code, Text: c.text}); got != c.want {
+			t.Errorf("parseLatePrefix(%d %q) = %d, want %d", c.code, c.text, got, c.want)
 		}
 	}
 }

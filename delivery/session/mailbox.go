@@ -26,29 +26,29 @@ var mailboxFull = mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the
 // reply for each. Failures are always temporary, because a full mailbox may have space later. If a recipient no
 // longer has either, the remaining jobs are left to the next session.
 func (w *worker) deliverToMailbox() {
-	s, quotaLeft := w.s, map[mail.Login]int64{}
-	for s.status.startTimer(s.cfg.SessionLimit, s.control); w.awaitJob(); s.watchdog.recordProgress() {
+	a, quotaLeft := w.a, map[mail.Login]int64{}
+	for a.startTimeLimit(); w.awaitJob(); a.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
 		byHolder := map[mail.Login][]spool.Recipient{}
 		var forwarded []spool.Recipient
 		for _, r := range j.to {
-			if s.plan.router.isForwarded(r.Address) {
+			if a.plan.router.isForwarded(r.Address) {
 				forwarded = append(forwarded, r)
 				continue
 			}
-			dest, err := s.deps.Directory.Lookup(r.Address)
-			if err != nil || !dest.InMailbox() || dest.Account == nil || s.queue.IsAccount() && dest.Account.Login != s.queue.Login() {
+			dest, err := a.deps.Directory.Lookup(r.Address)
+			if err != nil || !dest.InMailbox() || dest.Account == nil || a.queue.IsAccount() && dest.Account.Login != a.queue.Login() {
 				return
 			}
 			byHolder[dest.Holder().Login] = append(byHolder[dest.Holder().Login], r)
 		}
 		for _, login := range slices.Sorted(maps.Keys(byHolder)) {
-			s.moveToMailbox(&job{msg: j.msg, to: byHolder[login]}, login, quotaLeft)
+			a.moveToMailbox(&job{msg: j.msg, to: byHolder[login]}, login, quotaLeft)
 		}
 		for _, r := range forwarded {
 			one := &job{msg: j.msg, to: []spool.Recipient{r}}
-			res, err := s.storeForwarded(one)
-			s.recordStored(one, res, err)
+			res, err := a.storeForwarded(one)
+			a.recordStored(one, res, err)
 		}
 		w.finishJob(j)
 	}
@@ -56,9 +56,9 @@ func (w *worker) deliverToMailbox() {
 
 // moveToMailbox stores j in the mailbox of login and records the result. quotaLeft holds the free space of the
 // mailboxes that have refused a message, which avoids replicating a large body that the quota would then reject.
-func (s *Session) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Login]int64) {
+func (a *attempt) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Login]int64) {
 	if left, isKnown := quotaLeft[login]; isKnown && j.msg.Size > left {
-		s.results.recordAll(j, mailboxFull)
+		a.results.recordAll(j, mailboxFull)
 		return
 	}
 	m := j.msg
@@ -67,16 +67,16 @@ func (s *Session) moveToMailbox(j *job, login mail.Login, quotaLeft map[mail.Log
 	if m.IsJunk() { // the new body starts with these headers, but the mark counts only in PrependHeaders
 		copies = []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: int64(len(m.PrependHeaders))}}
 	}
-	res, err := s.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, copies)
+	res, err := a.store(&m, []spool.Target{{Queue: spool.MailboxQueue(login), To: m.Envelope().To}}, copies)
 	if err == nil && res.ID == 0 {
 		quotaLeft[login] = res.Targets[0].Quota - res.Targets[0].Usage
 	}
-	s.recordStored(j, res, err)
+	a.recordStored(j, res, err)
 }
 
 // storeForwarded stores j, which has one recipient, for the targets of that recipient's forward.
-func (s *Session) storeForwarded(j *job) (spool.EnqueueResult, error) {
-	data, err := s.deps.State.Open(&j.msg)
+func (a *attempt) storeForwarded(j *job) (spool.EnqueueResult, error) {
+	data, err := a.deps.State.Open(&j.msg)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
@@ -84,51 +84,51 @@ func (s *Session) storeForwarded(j *job) (spool.EnqueueResult, error) {
 	if data.Close(); err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	targets, copies, err := s.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size})
+	targets, copies, err := a.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size})
 	switch {
 	case err != nil: // not wrapped, because mail.Unavailable would end the session
 		return spool.EnqueueResult{}, fmt.Errorf("expand the forward of %s: %v", j.to[0].Address, err)
 	case len(targets) == 0:
 		return spool.EnqueueResult{}, fmt.Errorf("the account of %s is being moved, or its forward has just been removed", j.to[0].Address)
 	}
-	return s.store(&j.msg, targets, copies)
+	return a.store(&j.msg, targets, copies)
 }
 
 // store stores m as a new message. Canceling the session does not interrupt it, because the outcome would then be
 // unknown.
-func (s *Session) store(m *spool.Message, targets []spool.Target, copies []spool.Copy) (spool.EnqueueResult, error) {
+func (a *attempt) store(m *spool.Message, targets []spool.Target, copies []spool.Copy) (spool.EnqueueResult, error) {
 	c := spool.Enqueue{Envelope: m.Envelope(), Targets: targets, Size: m.Size}
 	c.Envelope.To = nil
 	for _, t := range targets {
 		c.Envelope.UTF8 = c.Envelope.UTF8 || slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address.NeedsUTF8() })
 	}
-	data, err := s.deps.State.Open(m)
+	data, err := a.deps.State.Open(m)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
 	defer data.Close()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.control.ctx), reportRetryBudget)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.control.ctx), reportRetryBudget)
 	defer cancel()
-	return s.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies, AllOrNone: len(targets) > 1}, data)
+	return a.deps.Mailboxes.Enqueue(ctx, spool.EnqueueFiltered{Enqueue: c, Copies: copies, AllOrNone: len(targets) > 1}, data)
 }
 
 // recordStored records the result of storing j.
-func (s *Session) recordStored(j *job, res spool.EnqueueResult, err error) {
+func (a *attempt) recordStored(j *job, res spool.EnqueueResult, err error) {
 	reply := mailboxFull
 	switch {
 	case body.IsRemoteError(err):
-		s.results.deferRemote(j, err)
+		a.results.deferRemote(j, err)
 		return
 	case err != nil:
-		s.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
+		a.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", a.queue, "id", j.msg.ID, "error", err)
 		reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
 		if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
-			s.control.halt()
+			a.control.halt()
 		}
-	case res.ID != 0 && s.queue.IsOutbound():
+	case res.ID != 0 && a.queue.IsOutbound():
 		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is now hosted locally; stored as %s", res.ID)}
 	case res.ID != 0:
 		reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the address now leads to a mailbox; stored as %s", res.ID)}
 	}
-	s.results.recordAll(j, reply)
+	a.results.recordAll(j, reply)
 }

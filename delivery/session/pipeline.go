@@ -15,12 +15,6 @@ import (
 // quitTimeout limits the wait for the reply to QUIT. No delivery result depends on that reply.
 const quitTimeout = 2 * time.Second
 
-// LivenessTimeout is how long a connection may make no progress once an immediate attempt has been requested for
-// its queue. The request comes from an operator or from a customer login, which suggests that the connection's link
-// is gone. Sending one chunk of a body takes almost this long on the slowest links. On timeout the session ends and
-// the requested attempt follows (see spool.Queue.PendingCause).
-const LivenessTimeout = 30 * time.Second
-
 // missingBodyRetryDelay is the retry delay for a message whose body is not available on this node.
 const missingBodyRetryDelay = 5 * time.Minute
 
@@ -43,6 +37,7 @@ type pipeline struct {
 	openBody    func(*job) (bodyReader, error)
 	signer      jobSigner
 	drained     <-chan struct{} // closed when the feeder first reaches the end of the queue
+	admit       func(*job) bool // see worker.admit
 	onTaken     func(*job)      // called for each job received from the feeder
 	// onAnswered records the results of an answered job and leaves the recipients to resend in job.to. It is called
 	// from both goroutines.
@@ -65,6 +60,7 @@ type pipeline struct {
 	err     error       // why the connection was lost
 	awaited func() bool // the condition on which the writer is blocked in await, or nil
 
+	started     int // transactions; only the writer uses it
 	onBytesSent func(n int64)
 	isStopping  func() bool
 }
@@ -125,14 +121,7 @@ func (p *pipeline) signalIfReady() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.awaited == nil || p.awaited() {
-		p.signal()
-	}
-}
-
-func (p *pipeline) signal() {
-	select {
-	case p.changed <- struct{}{}:
-	default:
+		signal(p.changed)
 	}
 }
 
@@ -180,7 +169,7 @@ func (p *pipeline) abortMidBody(j *job, cause error) {
 // to fully sent messages, because the spool records successful deliveries even without a claim. A partially sent
 // message is never completed, so the server discards it.
 func (p *pipeline) drainAndAbort() {
-	timer := time.NewTimer(LivenessTimeout)
+	timer := time.NewTimer(spool.LivenessTimeout)
 	defer timer.Stop()
 	for inFlight := true; inFlight; {
 		p.mu.Lock()
@@ -210,7 +199,8 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 		p.mu.Lock()
 		err, needResync, full := p.err, p.tracker.needResync, p.isFull()
 		var j *job
-		stop := p.isStopping()
+		isSpent := p.c.isSpent.Load()
+		stop := isSpent || p.isStopping()
 		if stop {
 			in = nil // do not start jobs that were read ahead
 		}
@@ -222,7 +212,7 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 		inputDone := in == nil || atDeferLimit || isClosed(p.drained) // check before reading in, so that no emitted job is missed
 		finished := len(p.tracker.jobs) == 0 || allDeferred && inputDone || stop && p.tracker.count[jobInFlight] == 0
 		p.mu.Unlock()
-		if err == nil && p.ctx.Err() == nil { // a halted session still sends its probes
+		if err == nil && p.ctx.Err() == nil && !isSpent { // a halted session still sends its probes
 			if to := p.nextProbe(finished && inputDone && len(in) == 0); to != "" {
 				if err := p.probe(to); err != nil {
 					return nil, err
@@ -316,7 +306,7 @@ func (p *pipeline) removeJob(j *job) {
 
 func (p *pipeline) isFull() bool {
 	n := p.tracker.count[jobInFlight]
-	return n >= p.c.cfg.WindowMessages || p.win.isFull(n, p.tracker.inFlightBytes)
+	return n >= p.c.cfg.WindowMessages || int64(n) >= max(1, p.c.credit.Load()) || p.win.isFull(n, p.tracker.inFlightBytes)
 }
 
 // resync waits for all outstanding replies and then resets the server's transaction state with RSET.

@@ -28,7 +28,7 @@ const blocklistRetryPeriod = 24 * time.Hour
 // remoteFeedback derives throttling, blocked source addresses and spam complaints from the replies of remote servers.
 type remoteFeedback struct {
 	queue         spool.QueueName
-	plan          *passPlan
+	plan          *routePlan
 	settings      *spool.Settings
 	dir           Directory
 	now           func() mail.Time

@@ -15,6 +15,19 @@ const (
 type reconnectPolicy struct {
 	unanswered int
 	deferred   int
+	wasReset   bool
+}
+
+// forgiveReset reports whether a reset is the first since mail left the queue, which does not count as a failure.
+// completed is as in shouldReconnect.
+func (p *reconnectPolicy) forgiveReset(completed int64) bool {
+	if completed > 0 {
+		*p = reconnectPolicy{}
+		return true
+	}
+	isFirst := !p.wasReset
+	p.wasReset = true
+	return isFirst
 }
 
 // shouldReconnect records the outcome of a lost connection and reports whether to open another. answered is the

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -24,7 +23,7 @@ type refusalPolicy struct {
 	state          State
 	now            func() mail.Time
 	recipientCache RecipientCache // may be nil
-	plan           *passPlan
+	plan           *routePlan
 
 	serverState serverState
 }
@@ -87,7 +86,8 @@ func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult)
 			}
 			rr = ref.result
 			if rr.Status == spool.Deferred && (ref.multiRecipient || j.batches > 0) && rp.isLateRejection(&ref) {
-				rr.Reply.Text = formatLatePrefix(ref.nextLateCount()) + rr.Reply.Text
+				rr.Deferral.LateRejections = min(ref.nextLateCount(), MaxSplitTransmissions)
+				rr.Reply.Text = formatLatePrefix(rr.Deferral.LateRejections) + rr.Reply.Text
 			}
 		}
 		decided, recipients = append(decided, rr), append(recipients, j.to[i])
@@ -151,15 +151,15 @@ func (rp *refusalPolicy) isRetryExpired(m *spool.Message) bool {
 }
 
 // handleProbeReply records the reply to a probe and reports the refusals that waited for it.
-func (s *Session) handleProbeReply(c *conn, to mail.Address, r mail.Reply) {
+func (a *attempt) handleProbeReply(c *conn, to mail.Address, r mail.Reply) {
 	if c.LMTP && to.IsOffice() && replyclass.IsUnknownUser(r) {
 		r = mail.Reply{} // a mailbox server need not have a postmaster, so this proves nothing
 	}
-	st := &s.policy.serverState
+	st := &a.policy.serverState
 	st.mu.Lock()
 	st.recordProbe(probe{c.server(), to}, r)
 	st.mu.Unlock()
-	s.resolvePending(false)
+	a.resolvePending(false)
 }
 
 // decidePending removes and returns the pending refusals that can be decided now, or all of them if final is set.
@@ -181,14 +181,14 @@ func (rp *refusalPolicy) decidePending(final bool) []refusal {
 }
 
 // resolvePending reports the pending refusals that can be decided now. With final set, the others are deferred.
-func (s *Session) resolvePending(final bool) {
-	decided := s.policy.decidePending(final)
+func (a *attempt) resolvePending(final bool) {
+	decided := a.policy.decidePending(final)
 	for len(decided) > 0 { // group the results by message, so that they count as one attempt
 		ref, results := decided[0], []spool.RecipientResult(nil)
 		for len(decided) > 0 && decided[0].job.msg.ID == ref.job.msg.ID && decided[0].host == ref.host {
 			results, decided = append(results, decided[0].result), decided[1:]
 		}
-		s.results.record(ref.job, results, ref.host)
+		a.results.record(ref.job, results, ref.host)
 	}
 }
 
@@ -197,27 +197,6 @@ func (s *Session) resolvePending(final bool) {
 // postmaster or abuse was accepted, since they exist even on a server without users.
 func (rp *refusalPolicy) isSuccessInconclusive() bool {
 	return rp.plan.routes != nil && (rp.plan.atrn != nil || rp.plan.routes.isStale() || rp.serverState.acceptingServer == "")
-}
-
-// reportProblem stores or clears the queue's delivery problem if the server has started or stopped rejecting all
-// mail. It commits the delivery results first, because they must not be delayed.
-func (s *Session) reportProblem(ctx context.Context) {
-	rejection, ok := s.problemUpdate()
-	if s.hops.changesProblem {
-		rejection, ok = s.hops.rejection, true
-	}
-	if !ok || !s.reporter.flush() || s.req.ATRN != nil { // an ATRN session proves nothing about the route's server
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
-	defer cancel()
-	if rejection != nil {
-		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
-			"about", replyclass.Class(rejection.Category), "remote", rejection.Remote, "words", rejection.Reply.String())
-	}
-	if err := s.deps.Spool.SetProblem(ctx, spool.SetProblem{Queue: s.queue, Rejection: rejection, Reset: s.policy.serverState.isProblemStale(s.plan.routeChangedAt())}); err != nil {
-		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
-	}
 }
 
 // stage returns the SMTP stage that determined the result for recipient i of an answered job.

@@ -31,7 +31,7 @@ const (
 	maxLoadedBytes   = 4 << 20 // total size of the loaded bodies that wait for a worker
 	maxLateMessages  = 100_000 // see remoteLoader.late
 
-	// A body is expected within normalLoadTime, plus its size at normalLoadRate. Once the loads of a pass have taken
+	// A body is expected within normalLoadTime, plus its size at normalLoadRate. Once the loads of an attempt have taken
 	// MaxStoreDelay longer than expected, local mail no longer waits for them.
 	normalLoadTime = 250 * time.Millisecond
 	normalLoadRate = 4 << 20 // bytes per second
@@ -68,17 +68,17 @@ type remoteLoader struct {
 
 // lateMessage is a message that waits for the object store.
 type lateMessage struct {
-	id    mail.ID
+	messageRef
 	body  spool.BodyID
 	size  int64
 	noted bool // its record already shows the outage
 }
 
 func newRemoteLoader(f *feeder) *remoteLoader {
-	return &remoteLoader{f: f, bodies: f.s.deps.RemoteBodies, connWanted: make(chan struct{}), connSettled: make(chan struct{}), taken: make(chan struct{}, 1)}
+	return &remoteLoader{f: f, bodies: f.a.deps.RemoteBodies, connWanted: make(chan struct{}), connSettled: make(chan struct{}), taken: make(chan struct{}, 1)}
 }
 
-// settle records whether the jobs of this pass will be sent. Only the first call counts.
+// settle records whether the jobs of this attempt will be sent. Only the first call counts.
 func (l *remoteLoader) settle(needsBodies bool) {
 	l.settleOnce.Do(func() {
 		l.needsBodies = needsBodies
@@ -86,15 +86,15 @@ func (l *remoteLoader) settle(needsBodies bool) {
 	})
 }
 
-// isInUse reports whether the pass has reached a message with a remote body.
+// isInUse reports whether the attempt has reached a message with a remote body.
 func (l *remoteLoader) isInUse() bool { return isClosed(l.connWanted) }
 
 // emit emits a message with a remote body for the recipients to, or adds it to the late messages. It returns false if
-// the pass must end.
+// the attempt must end.
 func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 	if !l.isInUse() {
-		if cause := l.f.s.cause; cause == spool.CauseLogin || cause == spool.CauseETRN || cause == spool.CauseATRN {
-			l.prefetchQueue(m.ID) // the customer is online
+		if l.f.a.cause.Properties().Online {
+			l.prefetchQueue(m.ID)
 		}
 		close(l.connWanted)
 		if !l.await(l.connSettled) {
@@ -115,23 +115,23 @@ func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 			return l.f.emitJobs(m, to, true)
 		}
 	}
-	l.late = append(l.late, lateMessage{m.ID, m.Body, m.Size, showsFault(m, to, spool.FaultObjectStore, l.f.s.deps.Now())})
+	l.late = append(l.late, lateMessage{refTo(m, to), m.Body, m.Size, showsFault(m, to, spool.FaultObjectStore, l.f.a.deps.Now())})
 	return len(l.late) < maxLateMessages || l.emitLate(false)
 }
 
-// await waits for a signal. It returns false if the pass must end.
+// await waits for a signal. It returns false if the attempt must end.
 func (l *remoteLoader) await(signal <-chan struct{}) bool {
 	select {
 	case <-signal:
 		return true
 	case <-l.f.ctx.Done():
-	case <-l.f.s.control.stop:
+	case <-l.f.a.control.stop:
 	}
 	return false
 }
 
 // awaitRoom waits until the workers have taken enough loaded bodies, which the cache would otherwise evict. It returns
-// false if the pass must end.
+// false if the attempt must end.
 func (l *remoteLoader) awaitRoom() bool {
 	for l.loadedBytes.Load() >= maxLoadedBytes {
 		if !l.await(l.taken) {
@@ -148,13 +148,10 @@ func (l *remoteLoader) release(j *job) {
 	}
 	l.loadedBytes.Add(-j.loadedBytes)
 	j.loadedBytes = 0
-	select {
-	case l.taken <- struct{}{}:
-	default:
-	}
+	signal(l.taken)
 }
 
-// load waits at most timeout for a body. It returns errLoadInterrupted if the pass must end or, with yield, if there
+// load waits at most timeout for a body. It returns errLoadInterrupted if the attempt must end or, with yield, if there
 // is new mail.
 //
 // It calls Load only once. A crowded cache evicts the body between two calls, so that repeated calls might never succeed.
@@ -172,28 +169,19 @@ func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) 
 		select {
 		case err := <-result:
 			if errors.Is(err, context.Canceled) && l.f.ctx.Err() == nil { // the node is shutting down
-				l.f.s.control.halt()
+				l.f.a.control.halt()
 			}
 			if err != nil && l.f.mustEnd() {
 				return errLoadInterrupted
 			}
 			return err
 		case <-poll.C:
-			if l.f.mustEnd() || yield && l.hasNewMail() {
+			if l.f.mustEnd() || yield && l.f.hasNewMail() {
 				cancel()
 				<-result
 				return errLoadInterrupted
 			}
 		}
-	}
-}
-
-func (l *remoteLoader) hasNewMail() bool {
-	select {
-	case <-l.f.s.wake:
-		return true
-	default:
-		return false
 	}
 }
 
@@ -203,14 +191,16 @@ func (l *remoteLoader) prefetchQueue(id mail.ID) {
 	if id < l.refillAt {
 		return
 	}
-	s := l.f.s
+	a := l.f.a
 	var bodies []spool.BodyID
-	count, size, now := 0, int64(0), s.deps.Now()
-	for m := range s.deps.State.Messages(s.queue, id-1, new(error)) { // the feeder reports errors when it gets there
+	count, size, now := 0, int64(0), a.deps.Now()
+	for m := range a.deps.State.Messages(a.queue, id-1, new(error)) { // the feeder reports errors when it gets there
 		if count < prefetchMessages/2 && size < prefetchBytes/2 {
 			l.refillAt = m.ID + 1
 		}
-		if m.ID > l.prefetchedTo && m.Hold == nil && !l.f.skipsDeferred(&m, now) {
+		fillDeferrals(&m)
+		isDue := slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return a.isDue(&m, &r, now) })
+		if m.ID > l.prefetchedTo && m.Hold == nil && isDue {
 			bodies, l.prefetchedTo = append(bodies, m.Body), m.ID
 		}
 		if count, size = count+1, size+m.Size; count == prefetchMessages || size >= prefetchBytes {
@@ -239,7 +229,7 @@ func (l *remoteLoader) prefetchLate() {
 }
 
 // emitLate emits or defers the late messages. With yield, it returns early if there is new mail. It returns false if
-// the pass must end.
+// the attempt must end.
 func (l *remoteLoader) emitLate(yield bool) bool {
 	for len(l.late) > 0 {
 		if l.f.mustEnd() || !l.awaitRoom() {
@@ -257,33 +247,21 @@ func (l *remoteLoader) emitLate(yield bool) bool {
 			return false
 		}
 		l.late, l.latePrefetched = l.late[1:], max(0, l.latePrefetched-1)
-		if yield && len(l.late) > 0 && l.hasNewMail() {
+		if yield && len(l.late) > 0 && l.f.hasNewMail() {
 			return true
 		}
 	}
 	return true
 }
 
-// finishLate emits a late message, or defers it if loadErr is not nil. It returns false if the pass must end.
+// finishLate emits a late message, or defers it if loadErr is not nil. It returns false if the attempt must end.
 func (l *remoteLoader) finishLate(late lateMessage, loadErr error) bool {
-	s := l.f.s
+	a := l.f.a
 	if loadErr != nil && late.noted {
-		s.results.recordStoreFault(spool.FaultObjectStore, loadErr)
+		a.results.recordStoreFault(spool.FaultObjectStore, loadErr)
 		return true
 	}
-	var m spool.Message
-	var err error
-	for m = range s.deps.State.Messages(s.queue, late.id-1, &err) {
-		break
-	}
-	if err = s.status.ignoreDamaged(err); err != nil {
-		s.recordReadError(err)
-		return false
-	}
-	if m.ID != late.id || l.f.skipsStopped(&m) {
-		return true
-	}
-	to, ok := l.f.passRecipients(&m)
+	m, to, ok := l.f.reread(late.messageRef)
 	switch {
 	case len(to) == 0:
 		return ok
@@ -291,7 +269,7 @@ func (l *remoteLoader) finishLate(late lateMessage, loadErr error) bool {
 		return l.f.emitJobs(&m, to, true)
 	}
 	for part := range slices.Chunk(to, maxJobRecipients) {
-		s.results.deferRemote(&job{msg: m, to: part}, loadErr)
+		a.results.deferRemote(&job{msg: m, to: part}, loadErr)
 	}
 	return true
 }
@@ -299,6 +277,6 @@ func (l *remoteLoader) finishLate(late lateMessage, loadErr error) bool {
 // abandonLate leaves the remaining late messages to the next session.
 func (l *remoteLoader) abandonLate() {
 	for _, m := range l.late {
-		l.f.s.status.recordUnanswered(m.id)
+		l.f.a.status.recordUnanswered(m.id)
 	}
 }

@@ -10,7 +10,7 @@ import (
 // readLoop reads and processes the server's replies until the connection ends.
 func (p *pipeline) readLoop() {
 	defer close(p.readerDone)
-	defer p.signal()
+	defer signal(p.changed)
 	defer func() {
 		if r := recover(); r != nil {
 			p.abort(&panicError{r})

@@ -41,6 +41,7 @@ type resultReporter struct {
 	unreported []spool.Result     // results left when run returned; committed by flush or finish
 	err        error              // the error that set failed
 	in         chan *spool.Result // pointers keep the buffer small, because most sessions have few results
+	flushes    chan chan struct{} // requests to commit all results so far; run closes each when it is done
 	done       chan struct{}
 	grant      atomic.Pointer[claimGrant]
 	stale      atomic.Bool // another session has claimed the queue
@@ -72,6 +73,14 @@ func (rep *resultReporter) run() {
 				continue
 			}
 		case <-flush.C:
+		case flushed := <-rep.flushes:
+			for pending := len(batch) + len(rep.in); pending > 0; batch, size = nil, 0 {
+				batch = rep.fillBatch(batch, size)
+				pending -= len(batch)
+				rep.settle(batch)
+			}
+			close(flushed)
+			continue
 		case <-renew.C:
 			rep.renewClaim()
 			continue
@@ -103,7 +112,7 @@ func (rep *resultReporter) fillBatch(batch []spool.Result, size int) []spool.Res
 func resultBytes(r *spool.Result) int {
 	n := 64 + len(r.Remote)
 	for i := range r.To {
-		n += 32 + len(r.To[i].Address) + len(r.To[i].Reply.Text)
+		n += 64 + len(r.To[i].Address) + len(r.To[i].Reply.Text)
 	}
 	return n
 }
@@ -134,6 +143,22 @@ func (rep *resultReporter) settle(batch []spool.Result) {
 		rep.stale.Store(true)
 		rep.abort(errStaleClaim)
 	}
+}
+
+// settleAttempts commits all results so far, and then the attempts. It reports whether that has succeeded.
+func (rep *resultReporter) settleAttempts(attempts []spool.Attempt) bool {
+	flushed := make(chan struct{})
+	rep.flushes <- flushed
+	<-flushed
+	if rep.failed.Load() {
+		return false
+	}
+	var res spool.SettleResult
+	err := rep.retry(func(ctx context.Context) (err error) {
+		res, err = rep.spool.Settle(ctx, spool.Settle{Queue: rep.queue, Session: rep.session, Attempts: attempts})
+		return err
+	})
+	return err == nil && !res.Stale
 }
 
 var errStaleClaim = mail.Fail(mail.Conflict, "the queue was reassigned to another session")

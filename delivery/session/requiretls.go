@@ -28,13 +28,13 @@ func (p *pipeline) checkTLS(j *job) bool {
 // allTLSOptional reports whether an outbound queue holds only TLS-optional messages, such as TLS reports.
 // Connections for such a queue are left out of TLS reports, or two servers would exchange reports forever (RFC 8460
 // section 3).
-func (s *Session) allTLSOptional() bool {
-	if !s.queue.IsOutbound() {
+func (a *attempt) allTLSOptional() bool {
+	if !a.queue.IsOutbound() {
 		return false
 	}
 	var err error
 	scanned := 0
-	for m := range s.deps.State.Messages(s.queue, 0, &err) {
+	for m := range a.deps.State.Messages(a.queue, 0, &err) {
 		if scanned++; m.TLS != mail.TLSOptional || scanned == maxTLSOptionalScan {
 			return false
 		}
@@ -46,12 +46,12 @@ func (s *Session) allTLSOptional() bool {
 // due. Such a message may be notifying the domain's postmaster of the failure. Other messages are still deferred.
 // It reports whether the worker should reconnect.
 func (w *worker) relaxTLSPolicy(connErr *smtpclient.ConnectError) bool {
-	if !connErr.PolicyFailed || w.target.SkipPolicy || w.target.RequireTLS || w.s.isHalted() {
+	if !connErr.PolicyFailed || w.target.SkipPolicy || w.target.RequireTLS || w.a.isHalted() {
 		return false
 	}
 	var err error
-	scanned, now := 0, w.s.deps.Now()
-	for m := range w.s.deps.State.Messages(w.s.queue, 0, &err) {
+	scanned, now := 0, w.a.deps.Now()
+	for m := range w.a.deps.State.Messages(w.a.queue, 0, &err) {
 		if m.TLS == mail.TLSOptional && m.Hold == nil && m.RetryAt <= now {
 			w.target.SkipPolicy = true
 			w.policyReply = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)}

@@ -26,9 +26,10 @@ type resultRecorder struct {
 	feedback *remoteFeedback
 	status   *status
 	control  *control
-	reporter *resultReporter // set when the claim is granted
+	reporter *resultReporter
 
-	isFastRetry bool // set when the claim is granted
+	cause           spool.Cause
+	schedulesRoutes bool // see Session.schedulesRoutes
 }
 
 func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
@@ -43,14 +44,14 @@ func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) 
 // record logs, counts and reports the results for some recipients of j. remote is the server that replied, or ""
 // for local results.
 func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remote string) {
-	if rec.isFastRetry {
-		deferRejections(&j.msg, results)
-	}
 	now := rec.now()
-	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote}
+	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote, IsExtra: rec.isExtra(&j.msg, results, now)}
 	sent, reason, isError := 0, "", false
 	for i := range results {
 		rr := &results[i]
+		if r.IsExtra {
+			keepRejected(&j.msg, rr)
+		}
 		minDelay := rec.feedback.applyReplyRules(j, rr, remote)
 		retryAsSevenBit(&j.msg, rr, remote)
 		rec.feedback.reportUnknownRecipient(&j.msg, rr, remote)
@@ -65,9 +66,7 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 			rec.mailLog.Sent(&entry)
 		case spool.Deferred:
 			isError = true
-			if at := max(rec.retryAt(&j.msg, now), now.Add(minDelay)); r.RetryAt == 0 || at < r.RetryAt {
-				r.RetryAt = at
-			}
+			r.RetryAt = earliest(r.RetryAt, rec.scheduleRetry(&j.msg, rr, r.IsExtra, minDelay))
 			rec.mailLog.Deferred(&entry, r.RetryAt.Std())
 		case spool.Failed:
 			isError = true
@@ -81,17 +80,7 @@ func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remot
 			n.reason, n.isError = smtpclient.Printable(reason, spool.MaxReplyTextBytes), isError
 		}
 	})
-	if r.RetryAt != 0 {
-		rec.status.recordRetryAt(r.RetryAt)
-	}
 	rec.reporter.report(r)
-}
-
-func (rec *resultRecorder) retryAt(m *spool.Message, now mail.Time) mail.Time {
-	if rec.queue.IsOutbound() {
-		return now.Add(spool.OutboundBackoff(*rec.settings, m.Attempts+1))
-	}
-	return spool.NextAccountRetry(*rec.settings, now, now)
 }
 
 // retryMissingBody schedules a retry for a message whose body is not available on this node. The message record is
@@ -137,7 +126,7 @@ func (rec *resultRecorder) deferRemote(j *job, err error) {
 		rec.count(spool.Deferred)
 		rec.mailLog.Deferred(&metric.Delivery{ID: j.msg.ID, Queue: string(rec.queue), From: j.msg.From, To: r.Address, Reply: reply, Delay: now.Sub(j.msg.Arrived)}, retryAt.Std())
 	}
-	rec.reporter.report(spool.Result{ID: j.msg.ID, To: j.uniformResults(spool.Deferred, reply)})
+	rec.reporter.report(spool.Result{ID: j.msg.ID, To: j.uniformResults(spool.Deferred, reply), IsExtra: rec.cause == spool.CauseFastRetry})
 }
 
 // recordStoreFault records in the session status that a message stays queued because of the object store. It returns

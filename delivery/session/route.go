@@ -16,12 +16,6 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Limits on the passes of one session.
-const (
-	maxPendingPasses = 16   // passes pending at the same time
-	maxPasses        = 1000 // passes in total
-)
-
 // Directory provides the accounts and domains that determine the routes of customers' mail.
 type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
@@ -64,7 +58,7 @@ type addressRouting struct {
 	pushedUntil mail.Time
 }
 
-// routeCache caches the route of each recipient for one session, so that all passes assign it to the same route.
+// routeCache caches the route of each recipient for one session, so that all attempts assign it to the same route.
 type routeCache struct {
 	dir            Directory
 	account        *directory.Account

@@ -8,7 +8,13 @@ import (
 
 // send sends one job, using the fastest method that is allowed for the server.
 func (p *pipeline) send(j *job) error {
-	if !p.prepare(j) {
+	if p.c.MaxMessages > 0 && p.started == p.c.MaxMessages {
+		p.c.isSpent.Store(true)
+	}
+	if p.c.isSpent.Load() {
+		return nil // the job waits for the next connection
+	}
+	if !p.admit(j) || !p.prepare(j) {
 		p.removeJob(j)
 		return nil
 	}
@@ -20,12 +26,13 @@ func (p *pipeline) send(j *job) error {
 	}
 	r = j.convertBody(r)
 	defer r.Close()
+	p.started++
 	j.annotateTrace(p.c.Trace)
 	p.c.Trace.CountMessage("sending mail")
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.sendLockstep(j, r)
-	case p.isUnproven(), p.c.LMTP:
+	case p.isUnproven(), p.c.LMTP, p.c.credit.Load() == 0:
 		return p.sendEnvelopeFirst(j, r)
 	case e.Chunking:
 		return p.sendChunked(j, r)

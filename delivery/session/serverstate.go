@@ -1,7 +1,6 @@
 package session
 
 import (
-	"slices"
 	"sync"
 
 	"bsmtpd/mail"
@@ -87,13 +86,8 @@ type refusal struct {
 
 func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
 
-// storedRecipient returns the recipient as it was stored before this attempt.
 func (r *refusal) storedRecipient() spool.Recipient {
-	to := r.job.msg.To
-	if i := slices.IndexFunc(to, func(x spool.Recipient) bool { return x.Address == r.result.Address }); i >= 0 {
-		return to[i]
-	}
-	return spool.Recipient{}
+	return storedRecipient(&r.job.msg, r.result.Address)
 }
 
 // probe returns the probe that decides the refusal: for an unknown user the domain's last accepted
@@ -114,15 +108,14 @@ func (r *refusal) reachedMaxTries() bool {
 	return r.job.msg.Attempts+1 >= MaxTries*max(1, r.job.batches) && r.refusedBefore()
 }
 
-// load reads the state that earlier sessions have stored. An unreadable record counts as missing.
-func (st *serverState) load(state State, q spool.QueueName) {
+// init sets what earlier attempts have stored. problem is that of the queue, or nil.
+func (st *serverState) init(route *spool.RouteState, problem *spool.DeliveryProblem) {
 	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
-	if row, ok, err := state.Queue(q); err == nil && ok {
-		st.lastSuccess, st.lastSessionLost = row.LastSuccess, row.LastOutcome == spool.OutcomeLost
-		st.failures = row.Failures
-	}
-	if t, ok, err := state.Problem(q); err == nil && ok {
-		st.problem = &t
+	st.lastSuccess = route.LastSuccess
+	st.lastSessionLost = route.LastOutcome == spool.OutcomeLost
+	st.failures = route.Failures
+	if route.HasProblem && problem != nil {
+		st.problem = new(*problem)
 	}
 }
 

@@ -1,17 +1,16 @@
 // Package session delivers the messages of one queue by SMTP. Package delivery decides when a Session runs, and
 // holds the tests that run both together against simulated servers.
 //
-// A Session is created from a Request and returns a Result. It claims the queue and makes one pass for each route
-// (passPlan); the passes of an account run concurrently (laneSet). In each pass, a feeder reads the messages in order of arrival and turns them into jobs. A worker
-// sends the jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the
-// server allows, and the jobTracker matches the replies to them. The refusalPolicy decides which refusals bounce
-// mail, the resultRecorder logs the results, and the resultReporter commits them.
+// A Session is created from a Request and returns a Result. It claims the queue, and its routeSet runs an attempt
+// for each route that is due. In an attempt, a feeder reads the messages and turns them into jobs. A worker sends the
+// jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the server allows,
+// and the jobTracker matches the replies to them. The scopeJudge decides what a temporary failure applies to, and the
+// refusalPolicy which refusals bounce mail. The resultRecorder logs the results, and the resultReporter commits them.
 package session
 
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -21,9 +20,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Session is one delivery attempt for a queue. It claims the queue, delivers the mail for each route, and
-// commits the results. For each route, a feeder reads the messages in order of arrival and passes them to one or
-// more workers.
+// Session claims a queue, delivers the mail for each route, and commits the results.
 type Session struct {
 	req  Request
 	cfg  *Config
@@ -31,26 +28,19 @@ type Session struct {
 
 	// The claim on the queue.
 	queue       spool.QueueName
-	cause       spool.Cause
 	claimResult spool.ClaimResult
 	attemptTime mail.Time
 	start       time.Time
-	id          uint64
 	reporter    *resultReporter
 
-	client        client
+	smtp          smtpclient.Client
 	firstConnOnce sync.Once // records the login latency at the first connection
 	control       *control
-	wake          chan struct{} // signals new mail
-	status        status
-	plan          passPlan
-	policy        refusalPolicy
-	feedback      remoteFeedback
-	results       resultRecorder
 	watchdog      *watchdog
-	hops          hopReports
-	lanes         *laneSet // nil unless the session runs lanes
-	sharesSlot    bool     // this is a lane, and another one stands for the session in the scheduler
+	changed       chan struct{} // see Wake
+	faults        status        // local faults, which concern all routes
+	routing       routing
+	routeSet      routeSet
 }
 
 // Request describes the delivery attempt that a session makes.
@@ -67,27 +57,14 @@ type Request struct {
 
 // New returns a session that connects with smtp. The caller must call Run. Canceling ctx closes all connections.
 func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, d Deps) *Session {
-	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, cause: req.Cause, control: newControl(ctx), watchdog: new(watchdog)}
+	s := &Session{req: req, cfg: cfg, deps: d, queue: req.Queue, control: newControl(ctx), watchdog: new(watchdog)}
 	smtp.ConnContext, smtp.Congested = s.control.ctx, s.control.congested
 	smtp.OnConnect, smtp.Watchdogs = s.onConnect, smtpclient.NewWatchdogSet()
-	s.client = client{Client: smtp, cfg: cfg, limiter: d.Limiter}
-	s.plan = passPlan{atrn: req.ATRN, sourceIP: req.SourceIP}
-	s.init()
+	s.smtp = smtp
+	s.changed = make(chan struct{}, 1)
+	s.routing = routing{atrn: req.ATRN, sourceIP: req.SourceIP, dir: d.Directory}
+	s.routeSet.s = s
 	return s
-}
-
-// init connects the parts of a session or lane.
-func (s *Session) init() {
-	d, settings := &s.deps, &s.deps.Settings
-	s.wake = make(chan struct{}, 1)
-	s.policy = refusalPolicy{queue: s.queue, settings: settings, state: d.State, now: d.Now,
-		recipientCache: d.RecipientCache, plan: &s.plan}
-	s.feedback = remoteFeedback{queue: s.queue, plan: &s.plan, settings: settings, dir: d.Directory, now: d.Now,
-		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure, onSourceBlock: d.OnSourceBlock,
-		status: &s.status, control: s.control}
-	s.feedback.peer.Store(&netip.Addr{})
-	s.results = resultRecorder{queue: s.queue, settings: settings, now: d.Now, log: d.Log, mailLog: d.MailLog,
-		metrics: d.Metrics, traces: d.Traces, feedback: &s.feedback, status: &s.status, control: s.control}
 }
 
 // Result reports the outcome of a session to the scheduler.
@@ -113,14 +90,14 @@ func (s *Session) recoverPanic() {
 func (s *Session) handlePanic(r any) {
 	s.deps.Metrics.panics.Inc()
 	s.deps.Log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
-	s.status.update(func(n *progress) { n.failed, n.reason, n.isError = true, spool.FaultBug, true })
+	s.faults.update(func(n *progress) { n.failed, n.reason, n.isError = true, spool.FaultBug, true })
 	s.control.cancel(&panicError{r})
 }
 
 // Run claims the queue, delivers its mail and records the results, using reportCtx for its spool commands. A panic
 // ends only this session, and the result then requests a retry.
 func (s *Session) Run(reportCtx context.Context) (result Result) {
-	result = Result{Queue: s.queue, Cause: s.cause, Retry: true}
+	result = Result{Queue: s.queue, Cause: s.req.Cause, Retry: true}
 	defer s.control.cancelDial()
 	defer s.recoverPanic()
 	return s.run(reportCtx)
@@ -128,7 +105,7 @@ func (s *Session) Run(reportCtx context.Context) (result Result) {
 
 // run implements Run. Spool commands use reportCtx, because they must outlive the session's connections.
 func (s *Session) run(reportCtx context.Context) Result {
-	result := Result{Queue: s.queue, Cause: s.cause}
+	result := Result{Queue: s.queue, Cause: s.req.Cause}
 	defer s.control.cancel(nil)
 	if s.deps.LeaderContact != nil {
 		s.deps.LeaderContact(time.Now()) // refresh the contact state, so that a past leader outage does not count
@@ -148,19 +125,19 @@ func (s *Session) run(reportCtx context.Context) Result {
 		result.StillClaimed = res.Denial == spool.AlreadyClaimed
 		return result
 	}
-	s.cause, s.id, s.claimResult = res.Cause, res.Session, res
-	s.policy.serverState.load(s.deps.State, s.queue)
-	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: s.id,
-		cause: s.cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
+	s.claimResult = res
+	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: res.Session,
+		cause: res.Cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
 		metrics: s.deps.Metrics, in: make(chan *spool.Result, reportBacklog), done: make(chan struct{}),
-		abort: func(err error) { s.control.cancel(err) }}
-	s.results.reporter, s.results.isFastRetry = s.reporter, s.cause == spool.CauseFastRetry
+		flushes: make(chan chan struct{}), abort: func(err error) { s.control.cancel(err) }}
 	s.reporter.setGrant(s.start, res.Until)
 	go s.reporter.run()
 	s.deliver()
 	close(s.reporter.in)
 	<-s.reporter.done
-	s.reportProblem(reportCtx)
+	if s.routeSet.problem.isChanged && s.reporter.flush() { // the results must not wait for it
+		s.routeSet.reportProblem()
+	}
 	s.finish(&result)
 	return result
 }
@@ -174,38 +151,51 @@ func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimTTL, Cause: s.cause})
+	return s.deps.Spool.Claim(ctx, spool.Claim{Queue: s.queue, Node: s.deps.Node, TTL: s.cfg.ClaimTTL, Cause: s.req.Cause})
 }
 
 func (s *Session) deliver() {
 	defer s.recoverPanic()
-	defer s.status.stopTimer()
+	defer s.control.stopTimeLimit()
 	deadline := time.AfterFunc(s.cfg.SessionLimit+s.cfg.MessageLimit, func() { s.control.cancel(errTooLong) })
 	defer deadline.Stop()
 	s.startWatchdog()
 	defer s.watchdog.timer.Stop()
-	s.planNextHops()
 	if err := s.planRoutes(); err != nil {
 		s.recordReadError(err)
 		return
 	}
-	if s.plan.routes != nil && s.req.ATRN == nil && s.req.SkipReason == "" {
-		if isSplit, hasMailboxes := s.plan.routes.survey(); isSplit || hasMailboxes {
-			s.runLanes(isSplit)
-			return
+	if s.req.SkipReason != "" && !s.routing.isSplit && s.routing.router == nil {
+		s.faults.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
+		return
+	}
+	s.routeSet.run()
+}
+
+// now returns the time against which schedules are checked. A node whose clock is behind would find nothing due.
+func (s *Session) now() mail.Time { return max(s.deps.Now(), s.deps.AppliedTime()) }
+
+// schedulesRoutes reports whether the spool retries the mail by the rules for customers' routes, which cover the
+// scope of a failure. Otherwise each deferred message only has its retry time.
+func (s *Session) schedulesRoutes() bool {
+	return s.claimResult.SchedulesRoutes && s.queue.IsAccount() && s.req.ATRN == nil
+}
+
+// readPage reads one page of messages whose IDs are greater than after.
+func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err error) {
+	size := 0
+	var rerr error
+	for m := range s.deps.State.Messages(s.queue, after, &rerr) {
+		fillDeferrals(&m)
+		page = append(page, m)
+		for _, r := range m.To {
+			size += len(r.Address) + len(r.LastReply.Text) + 200
+		}
+		if more = len(page) == MaxPageMessages || size > maxPageBytes; more {
+			break
 		}
 	}
-	if s.req.SkipReason != "" && !s.plan.isSplit && !s.feedback.hosted {
-		s.status.update(func(n *progress) { n.failed, n.isError, n.reason = true, true, s.req.SkipReason })
-		return
-	}
-	if err := s.planFirstPass(); err != nil {
-		s.recordReadError(err)
-		return
-	}
-	for p := s.plan.nextPending(); p != nil && !s.isHalted(); p = s.plan.nextPending() {
-		s.runPass(p)
-	}
+	return page, more, s.faults.ignoreDamaged(rerr)
 }
 
 // errStuck is the cause with which the watchdog cancels a stalled session.
@@ -216,123 +206,43 @@ var errTooLong = errors.New("the session ran longer than session_time_limit plus
 // recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
-	s.status.update(func(n *progress) {
+	s.faults.update(func(n *progress) {
 		n.failed, n.isError, n.reason = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxReplyTextBytes)
 	})
 }
 
-// planRoutes prepares the route lookups for an account queue, and for an outbound queue whose domain has been added to
-// an account. That domain's MX records point to this server, so following them would bounce the mail.
-func (s *Session) planRoutes() (err error) {
-	if !s.queue.IsOutbound() {
-		if s.plan.routes, err = newRouteCache(s.deps.Directory, s.queue.Login()); err == nil && s.req.ATRN == nil {
-			s.policy.serverState.siblingDomains = s.plan.routes.siblingDomains
-		}
-		s.plan.router = s.plan.routes
-		return err
-	}
-	d, err := s.deps.Directory.DomainFor(s.queue.Domain())
-	if err != nil || d == nil {
-		return nil // target repeats the lookup and reports the error
-	}
-	if s.plan.router, err = newRouteCache(s.deps.Directory, d.Login); err == nil {
-		s.plan.router.isOutbound, s.plan.router.forwards, s.feedback.hosted = true, s.deps.Forwards, true
-	}
-	return err
-}
-
-// planFirstPass schedules the passes for the first message in the queue. Other routes are discovered as messages
-// are read.
-func (s *Session) planFirstPass() error {
-	switch {
-	case s.req.ATRN != nil:
-		s.plan.passes = []*pass{{route: atrnRoute, pending: true}}
-		return nil
-	case s.plan.router == nil && !s.plan.isSplit && s.plan.sourceIP == nil:
-		s.plan.passes = []*pass{{hop: s.plan.hops[0].NextHop, pending: true}}
-		return nil
-	}
-	head, more, err := s.readPage(0)
-	if err != nil || len(head) == 0 {
-		return err
-	}
-	s.plan.head = &headPage{head, more}
-	for _, to := range head[0].To {
-		p, err := s.plan.passFor(&head[0], &to)
-		if err != nil {
-			return err
-		}
-		s.plan.schedule(p, head[0].ID)
-	}
-	return nil
-}
-
-// runPass delivers the messages of one pass.
-func (s *Session) runPass(p *pass) {
-	defer s.beginHop(p)()
-	f := newFeeder(s, p)
-	s.plan.feeder = f
-	defer f.cancel()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		defer close(f.out)
-		defer s.recoverPanic()
-		f.run()
-	})
-	s.runWorkers(f)
-	s.deferRemaining(f)
-	f.cancel()
-	wg.Wait()
-	s.resolvePending(true)
-	for j := range f.out { // jobs that were read ahead but never started
-		f.abandonJob(j)
-	}
-	p.pending, p.interrupted = false, !f.finished
-}
-
-// outcome returns the session's outcome for spool.Finish.
-func (s *Session) outcome(n *progress) spool.Outcome {
-	switch {
-	case n.connLost && !n.failed: // even if the server refuses all mail, so that the next session reorders it
-		return spool.OutcomeLost
-	case n.failed || s.policy.serverState.refusesAll():
-		return spool.OutcomeFailed
-	case n.answered == 0:
-		return spool.OutcomeNothingSent
-	}
-	return spool.OutcomeDone
-}
-
 func (s *Session) finish(result *Result) {
-	n := s.status.snapshot()
-	if n.firstUnanswered != 0 {
-		n.lastSeen = min(n.lastSeen, n.firstUnanswered-1)
+	rs := &s.routeSet
+	n := s.faults.snapshot()
+	isOwnFault := n.failed
+	n.add(&rs.total)
+	lastSeen := rs.after
+	if id := rs.total.firstUnanswered; id != 0 {
+		lastSeen = min(lastSeen, id-1)
 	}
-	for _, p := range s.plan.passes {
-		if p.pending || p.interrupted {
-			n.lastSeen = min(n.lastSeen, p.after)
-		}
-	}
-	outcome := s.outcome(&n)
+	outcome := n.outcome()
 	if outcome == spool.OutcomeDone && n.storeFault != "" {
 		n.reason = n.storeFault
 	}
 	result.AwaitsStore = n.awaitsStore
 	result.Idle = outcome == spool.OutcomeNothingSent
-	result.Feedback = s.destFeedback(&n)
-	f := spool.Finish{Queue: s.queue, Session: s.id, Outcome: outcome, Began: s.attemptTime, Reason: n.reason, Remote: n.remote,
-		Banner: n.banner, Sent: n.sent, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(n.lastSeen, 1), Cause: s.cause}
-	if ls := s.lanes; ls != nil {
-		f.Routes = ls.routes
-		result.Idle = result.Idle && !(ls.isPartial() && f.LastSeenID > ls.stored.LastSeenID) // it skipped mail for a failing route
+	result.Feedback = n.feedback
+	f := spool.Finish{Queue: s.queue, Session: s.claimResult.Session, Outcome: outcome, Began: s.attemptTime, Reason: n.reason,
+		Remote: n.remote, Banner: n.banner, Damaged: n.damaged, EarliestRetry: n.earliestRetry, LastSeenID: max(lastSeen, 1),
+		Cause: s.claimResult.Cause}
+	if rs.isProven {
+		f.Sent = n.sent
 	}
-	if f.Sent > 0 && (s.lanes != nil && !s.lanes.proven || s.lanes == nil && s.policy.isSuccessInconclusive()) {
-		f.Sent = 0
+	if !isOwnFault {
+		rs.addAttempts(&f)
+	}
+	if rs.isSplit && f.LastSeenID > rs.stored.LastSeenID { // it has at least assigned new mail to a failing route
+		result.Idle = false
 	}
 	if s.req.ATRN != nil {
 		s.req.ATRN.preserveSchedule(&f)
 	}
-	s.deps.Metrics.sessions.WithLabelValues(outcome.String(), s.cause.String()).Inc()
+	s.deps.Metrics.sessions.WithLabelValues(outcome.String(), f.Cause.String()).Inc()
 	res, err := s.reporter.finish(f)
 	if err != nil {
 		result.StillClaimed = true
@@ -340,5 +250,5 @@ func (s *Session) finish(result *Result) {
 			"queue", s.queue, "error", err)
 	}
 	result.Next = res.Next
-	s.deps.MailLog.SessionEnded(string(s.queue), s.cause.String(), n.remote, outcome.String(), n.sent, n.reason, time.Since(s.start), res.Next.Std())
+	s.deps.MailLog.SessionEnded(string(s.queue), f.Cause.String(), n.remote, outcome.String(), n.sent, n.reason, time.Since(s.start), res.Next.Std())
 }

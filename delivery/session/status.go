@@ -1,21 +1,21 @@
 package session
 
 import (
+	"cmp"
 	"errors"
 	"sync"
-	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
-// status is the progress of a session. All of its goroutines update it.
+// status is the progress of an attempt or a session. All of its goroutines update it.
 type status struct {
-	mu         sync.Mutex // guards what follows
-	progress   progress
-	limitTimer *time.Timer // enforces Config.SessionLimit; nil before the first connection
+	mu       sync.Mutex // guards what follows
+	progress progress
 }
 
-// progress accumulates the data that a session reports when it ends.
+// progress accumulates the data that is reported at the end.
 type progress struct {
 	sent            int // number of recipients delivered
 	answered        int
@@ -29,8 +29,9 @@ type progress struct {
 	storeFault      string       // why mail in the object store was deferred; empty if none was
 	awaitsStore     bool         // some of that mail can be sent when the store returns
 	feedback        DestFeedback // the state of the remote servers, for an outbound queue
-	earliestRetry   mail.Time    // earliest retry time of the messages that stay queued
-	lastSeen        mail.ID      // highest message ID that was processed
+	earliestRetry   mail.Time    // see spool.Finish
+	earlyRetry      mail.Time    // see spool.Progress
+	hasWaiting      bool         // some mail stays queued
 	firstUnanswered mail.ID      // lowest message ID of an abandoned job; 0 if there is none
 }
 
@@ -47,22 +48,25 @@ func (st *status) snapshot() progress {
 	return st.progress
 }
 
-// recordRetryAt records that a message stays queued until the given time.
+// earliest returns the lower of two values, of which 0 means none.
+func earliest[T mail.Time | mail.ID](a, b T) T {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// recordRetryAt records that a message stays queued until the given time, or for the route's next retry if that is 0.
 func (st *status) recordRetryAt(until mail.Time) {
 	st.update(func(p *progress) {
-		if p.earliestRetry == 0 || until < p.earliestRetry {
-			p.earliestRetry = until
-		}
+		p.hasWaiting = true
+		p.earliestRetry = earliest(p.earliestRetry, until)
 	})
 }
 
 // recordUnanswered records a message that got no reply and stays queued unchanged.
 func (st *status) recordUnanswered(id mail.ID) {
-	st.update(func(p *progress) {
-		if p.firstUnanswered == 0 || id < p.firstUnanswered {
-			p.firstUnanswered = id
-		}
-	})
+	st.update(func(p *progress) { p.firstUnanswered = earliest(p.firstUnanswered, id) })
 }
 
 // ignoreDamaged returns nil if err reports a damaged record, so that the other messages are still delivered. It
@@ -79,21 +83,40 @@ func (st *status) ignoreDamaged(err error) error {
 	return nil
 }
 
-// startTimer starts the session's time limit, unless it is already running. It is first called when a connection is
-// established, because connecting has its own timeouts. A session that was halted while connecting would have no
-// result and would be restarted immediately, forever.
-func (st *status) startTimer(limit time.Duration, c *control) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.limitTimer == nil {
-		st.limitTimer = time.AfterFunc(limit, c.halt)
+func (p *progress) outcome() spool.Outcome {
+	switch {
+	case p.failed:
+		return spool.OutcomeFailed
+	case p.connLost:
+		return spool.OutcomeLost
+	case p.answered == 0:
+		return spool.OutcomeNothingSent
 	}
+	return spool.OutcomeDone
 }
 
-func (st *status) stopTimer() {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.limitTimer != nil {
-		st.limitTimer.Stop()
+// add adds the progress of an attempt to that of its session, whose reason is that of the first failure.
+func (p *progress) add(o *progress) {
+	isWorse := o.outcome().IsFailure() || p.reason == ""
+	if o.isError && !p.isError {
+		isWorse = true
 	}
+	if isWorse && !p.outcome().IsFailure() {
+		p.reason, p.isError = o.reason, o.isError
+		p.remote, p.banner = o.remote, o.banner
+	}
+	isNews := o.feedback.Status != DestUnknown && p.feedback.Status <= DestOK
+	if isNews || o.feedback.Status == DestPaused {
+		p.feedback = o.feedback
+	}
+	if !o.outcome().IsFailure() {
+		p.firstUnanswered = earliest(p.firstUnanswered, o.firstUnanswered)
+	}
+	p.sent += o.sent
+	p.answered += o.answered
+	p.failed = p.failed || o.failed
+	p.connLost = p.connLost || o.connLost
+	p.awaitsStore = p.awaitsStore || o.awaitsStore
+	p.storeFault = cmp.Or(o.storeFault, p.storeFault)
+	p.earliestRetry = earliest(p.earliestRetry, o.earliestRetry)
 }

@@ -21,7 +21,7 @@ func (j *job) annotateTrace(trace *smtptrace.Session) {
 
 // openTrace registers the worker for SMTP tracing. The caller must close w.trace.
 func (w *worker) openTrace() {
-	w.trace = w.s.deps.Traces.OpenOutbound(string(w.s.queue), w.s.queue.Login())
+	w.trace = w.a.deps.Traces.OpenOutbound(string(w.a.queue), w.a.queue.Login())
 	for _, j := range w.tracker.jobs { // an address filter must match even if the connection fails
 		j.annotateTrace(w.trace)
 	}

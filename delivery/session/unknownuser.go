@@ -2,7 +2,6 @@ package session
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -62,8 +61,8 @@ func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
 	if err != nil {
 		return spool.Acceptance{Known: true}
 	}
-	if a.Last != "" && rp.plan.isLane { // what another route's server has accepted proves nothing about this one
-		if route, err := rp.plan.routes.lookup(a.Last, a.LastAt); err != nil || route != rp.plan.passes[0].route {
+	if a.Last != "" && rp.plan.isMixed { // what another route's server has accepted proves nothing about this one
+		if route, err := rp.plan.routes.lookup(a.Last, a.LastAt); err != nil || route != rp.plan.route {
 			a.Last, a.LastAt = "", 0
 		}
 	}
@@ -150,9 +149,4 @@ func withDeadline(text, reason string, until mail.Time) string {
 		text = strings.ToValidUTF8(text[:limit], "")
 	}
 	return text + note
-}
-
-// allUnknown reports whether the last attempt found every recipient of a message unknown.
-func allUnknown(m *spool.Message) bool {
-	return !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.UnknownSince == 0 || !r.LastReply.Permanent() })
 }

@@ -48,7 +48,7 @@ func (s *Session) checkStalled() {
 	reason := fmt.Sprintf("%s for %s and was terminated", spool.FaultStuck, idle.Round(time.Second))
 	s.deps.Metrics.stuck.Inc()
 	s.deps.Log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", idle.Round(time.Second)),
-		"queue", s.queue, "session", s.id)
-	s.status.update(func(n *progress) { n.failed, n.reason, n.isError = true, reason, true })
+		"queue", s.queue, "session", s.claimResult.Session)
+	s.faults.update(func(n *progress) { n.failed, n.reason, n.isError = true, reason, true })
 	s.control.cancel(errStuck)
 }

@@ -118,7 +118,7 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		go s.Run(t.Context())
 
 		synctest.Wait()
-		s.plan.feeder.outstanding.Add(1)
+		s.routeSet.routes[0].attempt.feeder.outstanding.Add(1)
 		time.Sleep(5 * time.Minute)
 		if store.finished.Load() || accepted.Load() != 1 {
 			t.Fatalf("finished = %v, accepted = %d; want false, 1", store.finished.Load(), accepted.Load())

@@ -1,0 +1,160 @@
+package session
+
+import (
+	"net/netip"
+	"sync"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// attempt delivers the mail of one route. It shares the claim and the signals of its session, but judges its server on
+// its own evidence.
+type attempt struct {
+	*Session
+	plan  routePlan
+	state spool.RouteState // before the attempt
+	cause spool.Cause
+	began mail.Time
+
+	head        *page   // the first page of the queue, if the routeSet has read it
+	after       mail.ID // the feeder has processed all messages up to this ID
+	hasRun      bool
+	interrupted bool          // the feeder did not reach the end of the queue
+	sharesSlot  bool          // another attempt stands for the session in the scheduler
+	wake        chan struct{} // signals new mail
+
+	client   client
+	feeder   *feeder
+	status   status
+	scopes   scopeJudge
+	policy   refusalPolicy
+	feedback remoteFeedback
+	results  resultRecorder
+}
+
+// page is a run of consecutive messages.
+type page struct {
+	messages []spool.Message
+	more     bool
+}
+
+func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.Cause) *attempt {
+	d := &s.deps
+	a := &attempt{Session: s, plan: routePlan{&s.routing, key}, state: state, cause: cause, began: s.now(), wake: make(chan struct{}, 1)}
+	a.client = client{Client: s.smtp, cfg: s.cfg, limiter: d.Limiter}
+	if s.routing.sourceIP != nil && key.hop.IsDirect() {
+		a.client.Sources = key.source.Sources()
+	}
+	a.scopes.a = a
+	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
+	a.policy.serverState.init(&state, s.routeSet.problem.stored)
+	if s.routing.routes != nil && s.req.ATRN == nil && !key.route.ofAddress {
+		a.policy.serverState.siblingDomains = s.routing.routes.siblingDomains
+	}
+	a.feedback = remoteFeedback{queue: s.queue, plan: &a.plan, settings: &d.Settings, dir: d.Directory, now: d.Now,
+		replyRules: d.ReplyRules, complaints: d.Complaints, recordAbuse: d.RecordAbuse, recordFailure: d.RecordFailure,
+		onSourceBlock: d.OnSourceBlock, status: &a.status, control: s.control, hosted: s.queue.IsOutbound() && s.routing.router != nil}
+	a.feedback.peer.Store(&netip.Addr{})
+	a.results = resultRecorder{queue: s.queue, settings: &d.Settings, now: d.Now, log: d.Log, mailLog: d.MailLog, metrics: d.Metrics,
+		traces: d.Traces, feedback: &a.feedback, status: &a.status, control: s.control, reporter: s.reporter,
+		cause: cause, schedulesRoutes: s.schedulesRoutes()}
+	return a
+}
+
+// run delivers the route's messages after a.after. It can be called again for new mail.
+func (a *attempt) run() {
+	f := newFeeder(a)
+	a.feeder = f
+	defer f.cancel()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer close(f.out)
+		defer a.recoverPanic()
+		f.run()
+	})
+	a.runWorkers(f)
+	a.deferRemaining(f)
+	f.cancel()
+	wg.Wait()
+	a.resolvePending(true)
+	for j := range f.out { // jobs that were read ahead but never started
+		f.abandonJob(j)
+	}
+	a.interrupted = !f.finished
+}
+
+// progress returns the attempt's progress so far. A server that refuses all mail counts as failed, unless it has
+// disconnected, after which the next attempt reorders the mail.
+func (a *attempt) progress() progress {
+	n := a.status.snapshot()
+	if !n.connLost && a.policy.serverState.refusesAll() {
+		n.failed = true
+	}
+	return n
+}
+
+// canContinue reports whether an attempt that is not running may go on with new mail.
+func (a *attempt) canContinue() bool {
+	n := a.progress()
+	return !a.interrupted && !n.outcome().IsFailure() && !a.scopes.hasStopped() && !a.isOverdue()
+}
+
+// report summarizes the attempt for the spool and for its session. newest is the last message for its route.
+func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
+	n := a.progress()
+	if a.interrupted || newest > a.after {
+		n.firstUnanswered = earliest(n.firstUnanswered, a.after+1)
+	}
+	n.hasWaiting = n.hasWaiting || a.scopes.hasStopped()
+	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(), Reason: n.reason,
+		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
+		Unfinished: n.firstUnanswered != 0}
+	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
+	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry && n.hasWaiting,
+		EarlyRetry: n.earlyRetry}
+	if out.Outcome == spool.OutcomeDone && n.storeFault != "" {
+		out.Reason = n.storeFault
+	}
+
+	n.feedback = a.feedback.summary(&n)
+	if a.defersFailures() {
+		n.failed, n.connLost = false, false
+		if !a.plan.hop.IsDirect() { // the scheduler's destination is the MX hosts
+			n.feedback = DestFeedback{}
+		}
+	}
+	return out, n
+}
+
+// defersFailures reports whether an unusable route defers its messages one by one instead of failing the queue. That
+// is so for a split outbound queue, because outbound mail has a retry interval per message.
+func (a *attempt) defersFailures() bool { return a.queue.IsOutbound() && a.plan.isSplit }
+
+// hopFailure returns the deferral for the remaining messages, and whether they must be deferred; see defersFailures.
+func (a *attempt) hopFailure() (reply mail.Reply, ok bool) {
+	n := a.status.snapshot()
+	return mail.Reply{Code: 451, Status: mail.Status{4, 4, 1}, Text: n.reason}, a.defersFailures() && n.outcome().IsFailure()
+}
+
+// deferRemaining defers the jobs that the workers have left because of a hopFailure. It does not wait for new mail,
+// which deserves a new attempt.
+func (a *attempt) deferRemaining(f *feeder) {
+	if _, ok := a.hopFailure(); !ok {
+		return
+	}
+	f.remote.settle(false)
+	w := &worker{a: a, feeder: f}
+	defer w.releaseJobs()
+	hasJobs := func() bool { return !isClosed(f.drained) || len(f.out) > 0 }
+	for hasJobs() && w.awaitJob() {
+		w.releaseJobs()
+	}
+}
+
+// isOverdue reports whether the attempt must end so that its deferred mail is scheduled. Steady new mail would
+// otherwise keep it open.
+func (a *attempt) isOverdue() bool {
+	n := a.status.snapshot()
+	return n.hasWaiting && a.schedulesRoutes() && a.now().Sub(a.began) > spool.FirstFastRetry
+}

@@ -1,0 +1,176 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/spool"
+)
+
+// This file reports the attempts of a routeSet, and the delivery problem that they have found, to the spool.
+
+// problemState is the queue's delivery problem and its unreported change.
+type problemState struct {
+	stored    *spool.DeliveryProblem // nil if there is none
+	isChanged bool
+	rejection *spool.Rejection // the new problem; nil to clear it
+}
+
+// concerns reports whether the stored problem of an outbound queue is about a next hop.
+func (p *problemState) concerns(hop NextHop) bool {
+	return p.stored != nil && p.stored.Rejection.Remote == hop.Route.String()
+}
+
+func (rs *routeSet) loadProblem() {
+	rs.problem = problemState{}
+	p, ok, err := rs.s.deps.State.Problem(rs.s.queue)
+	if err != nil || !ok {
+		return
+	}
+	rs.problem.stored = new(p)
+	if hops := rs.s.routing.hops; hops.IsSplit() || hops.HasDirect() { // clear the problem of a former smarthost
+		rs.problem.isChanged = !slices.ContainsFunc(hops, func(r SmarthostRule) bool { return rs.problem.concerns(r.NextHop) })
+	}
+}
+
+// finished returns the routes whose attempt has run and ended.
+func (rs *routeSet) finished() (routes []*route) {
+	for _, r := range rs.routes {
+		if r.attempt != nil && r.attempt.hasRun && !slices.Contains(rs.running, r) {
+			routes = append(routes, r)
+		}
+	}
+	return routes
+}
+
+// checkpoint records the attempts that have ended, so that the spool schedules their routes. A route's next attempt
+// reads the queue again, so the results are committed first.
+func (rs *routeSet) checkpoint() {
+	finished := rs.finished()
+	if len(finished) == 0 || rs.s.isHalted() {
+		return
+	}
+	rs.s.startTimeLimit()
+	rs.endAttempts(finished)
+	if !rs.s.reporter.settleAttempts(rs.ended) {
+		rs.s.Halt()
+		return
+	}
+	rs.ended = nil
+	if rs.problem.isChanged {
+		rs.reportProblem()
+		rs.loadProblem()
+	}
+	rs.reload()
+}
+
+// collect ends all attempts at the end of the session.
+func (rs *routeSet) collect() {
+	for range rs.running { // after a panic
+		rs.s.control.cancel(nil)
+		<-rs.done
+	}
+	if !rs.scans.Load() && len(rs.routes) == 1 && rs.routes[0].attempt != nil {
+		rs.after = rs.routes[0].attempt.after
+	}
+	hasMail := func(id uint64) bool {
+		return slices.ContainsFunc(rs.routes, func(r *route) bool { return r.key.route.id == id })
+	}
+	for _, r := range rs.stored.Routes {
+		isIdle := r.Next == 0 && !r.Failing && !r.HasProblem
+		if rs.complete && rs.scannedAt != 0 && !isIdle && !hasMail(r.ID) {
+			rs.ended = append(rs.ended, spool.Attempt{Route: r.ID, Due: r.Next, Outcome: spool.OutcomeNothingSent,
+				LastSuccess: r.LastSuccess, Empty: true})
+		}
+	}
+	rs.endAttempts(rs.routes)
+}
+
+// endAttempts moves the attempts of the routes to rs.ended.
+func (rs *routeSet) endAttempts(routes []*route) {
+	resolved := false
+	for _, r := range routes {
+		a := r.attempt
+		if a == nil {
+			continue
+		}
+		r.attempt, r.seen = nil, a.after
+		report, n := a.report(r.newest)
+		if a.interrupted && !report.Outcome.IsFailure() { // a local fault, which another attempt would repeat
+			rs.s.Halt()
+		}
+		if n.sent > 0 && !a.policy.isSuccessInconclusive() {
+			report.LastSuccess = rs.s.deps.Now()
+			rs.isProven = true
+		}
+		st := &a.policy.serverState
+		rejection, isChanged := st.problemUpdate(a.plan.routeChangedAt())
+		switch {
+		case rejection != nil:
+			report.HasProblem = true
+			if a.queue.IsOutbound() {
+				rejection.Remote = a.plan.hop.Route.String()
+			}
+			if isChanged && rs.problem.rejection == nil {
+				rs.problem.isChanged, rs.problem.rejection = true, rejection
+			}
+		case st.acceptingServer != "" || st.probeAccepted:
+			resolved = resolved || isChanged || a.queue.IsAccount()
+		default:
+			report.HasProblem = st.problem != nil
+		}
+		rs.total.add(&n)
+		rs.ended = append(rs.ended, report)
+	}
+	if resolved && rs.problem.stored != nil && !rs.anyHasProblem() {
+		rs.problem.isChanged = true
+	}
+}
+
+// anyHasProblem reports whether the server of some route still rejects all mail.
+func (rs *routeSet) anyHasProblem() bool {
+	isOutdated := func(id uint64) bool {
+		return slices.ContainsFunc(rs.ended, func(a spool.Attempt) bool { return a.Route == id })
+	}
+	if slices.ContainsFunc(rs.stored.Routes, func(r spool.RouteState) bool { return r.HasProblem && !isOutdated(r.ID) }) {
+		return true
+	}
+	return slices.ContainsFunc(rs.ended, func(a spool.Attempt) bool { return a.HasProblem })
+}
+
+// addAttempts adds the unreported attempts to f, in the form that the spool expects.
+func (rs *routeSet) addAttempts(f *spool.Finish) {
+	switch {
+	case rs.retriesRoutes():
+		f.Attempts = rs.ended
+	case rs.isSplit:
+		f.Routes = rs.stored.LegacyRoutes(rs.ended)
+	case rs.s.schedulesRoutes():
+		for _, a := range rs.ended {
+			if a.Cause.IsUrgent() { // see causeFor
+				f.Cause = a.Cause
+			}
+			f.Progress = cmp.Or(f.Progress, a.Progress) // that of mailboxes is zero
+		}
+	}
+}
+
+// reportProblem stores or clears the queue's delivery problem.
+func (rs *routeSet) reportProblem() {
+	s, p := rs.s, &rs.problem
+	if s.req.ATRN != nil { // an ATRN session proves nothing about the route's server
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.reporter.ctx, CallTimeout)
+	defer cancel()
+	if r := p.rejection; r != nil {
+		s.deps.Log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
+			"about", replyclass.Class(r.Category), "remote", r.Remote, "words", r.Reply.String())
+	}
+	isStale := p.stored != nil && p.stored.Since < s.routing.routeChangedAt()
+	if err := s.deps.Spool.SetProblem(ctx, spool.SetProblem{Queue: s.queue, Rejection: p.rejection, Reset: isStale}); err != nil {
+		s.deps.Log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
+	}
+}

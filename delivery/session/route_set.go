@@ -1,0 +1,322 @@
+package session
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+const (
+	maxRunningRoutes = 16                   // routes that one session delivers to at the same time
+	maxRoutes        = spool.MaxRouteStates // routes in one session
+
+	// An attempt that ends before its session is recorded after checkpointDelay, or when there are maxUnreported.
+	checkpointDelay = time.Second
+	maxUnreported   = 32
+)
+
+// routeSet finds the routes of a session's mail and runs their attempts concurrently. While one route keeps the
+// session open, the others are retried on their own schedules (guarantee B37). Except for its atomic fields, only the
+// session's goroutine uses it.
+type routeSet struct {
+	s       *Session
+	isSplit bool        // each route has its own state in stored; otherwise the session counts as one attempt
+	queue   spool.Queue // when the session began
+	stored  spool.Split
+	problem problemState
+
+	routes    []*route // in the order of their first message
+	byKey     map[routeKey]*route
+	running   []*route
+	done      chan *route
+	checkedAt mail.Time // when the schedules were last compared with the clock
+
+	// The set reads the whole queue only if it may have several routes. Otherwise the only feeder reads it, and sets
+	// scans if it finds mail for another route.
+	scans      atomic.Bool
+	hasBacklog atomic.Bool // a route waits for a running attempt to end
+	head       *page       // for the first attempt
+	after      mail.ID     // the last message that was read
+	complete   bool        // the end of the queue was reached
+	scannedAt  mail.Time   // when reading last began at the head of the queue; 0 if only new mail was read
+
+	ended    []spool.Attempt // not yet reported
+	total    progress
+	isProven bool // deliveries prove that a route works
+}
+
+// route is a session's state for one route that has mail.
+type route struct {
+	key           routeKey
+	first, newest mail.ID  // its messages
+	seen          mail.ID  // an earlier attempt has processed its messages up to this ID
+	wasTried      bool     // in this session
+	attempt       *attempt // nil once it is in routeSet.ended
+}
+
+// run delivers the queue.
+func (rs *routeSet) run() {
+	s := rs.s
+	rs.init()
+	defer rs.collect()
+	var checkpoint <-chan time.Time
+	for rs.scan(); len(rs.running) > 0; rs.scan() {
+		select {
+		case <-s.changed:
+			if !rs.scans.Load() {
+				signal(rs.running[0].attempt.wake)
+			}
+			rs.reload()
+		case <-rs.nextRetry():
+			rs.reload()
+		case r := <-rs.done:
+			rs.running = slices.DeleteFunc(rs.running, func(o *route) bool { return o == r })
+			if !rs.retriesRoutes() || len(rs.running) == 0 {
+				break
+			}
+			if len(rs.finished()) >= maxUnreported {
+				rs.checkpoint()
+			} else if checkpoint == nil {
+				checkpoint = time.After(checkpointDelay)
+			}
+		case <-checkpoint:
+			checkpoint = nil
+			rs.checkpoint()
+		}
+	}
+}
+
+// init reads what earlier sessions have stored. An unreadable record counts as missing.
+func (rs *routeSet) init() {
+	s := rs.s
+	rs.byKey = map[routeKey]*route{}
+	rs.done = make(chan *route)
+	rs.isSplit = s.routing.isSplit && s.queue.IsAccount()
+	rs.scans.Store(s.routing.isMixed)
+	rs.queue, _, _ = s.deps.State.Queue(s.queue)
+	rs.loadProblem()
+	rs.scannedAt = s.now()
+	if !rs.isSplit {
+		return
+	}
+	rs.stored, _ = s.deps.State.Split(s.queue)
+	if !rs.retriesRoutes() {
+		rs.initLegacy()
+		return
+	}
+	isUnscheduled := func(r spool.RouteState) bool { return r.LastAttempt == 0 }
+	if s.claimResult.Cause == spool.CauseNew && !slices.ContainsFunc(rs.stored.Routes, isUnscheduled) {
+		rs.after, rs.scannedAt = rs.stored.LastSeenID, 0
+		rs.rewindIfDue()
+	}
+}
+
+// retriesRoutes reports whether a route can have several attempts in the session.
+func (rs *routeSet) retriesRoutes() bool { return rs.isSplit && rs.s.schedulesRoutes() }
+
+// reload reads the schedules of the routes again.
+func (rs *routeSet) reload() {
+	if !rs.retriesRoutes() {
+		return
+	}
+	stored, err := rs.s.deps.State.Split(rs.s.queue)
+	if err != nil {
+		rs.s.recordReadError(err)
+		rs.s.Halt()
+	}
+	rs.stored = stored
+	rs.rewindIfDue()
+}
+
+// rewindIfDue starts reading at the head of the queue if mail there may have become due unnoticed. A request can mean
+// that old mail was requeued.
+func (rs *routeSet) rewindIfDue() {
+	now := rs.s.now()
+	for _, r := range rs.stored.Routes {
+		isNewRequest := r.Next > rs.scannedAt && r.Cause.Properties().Request
+		mayBeUnnoticed := rs.scannedAt == 0 || isNewRequest
+		if r.IsDue(now) && mayBeUnnoticed {
+			rs.after, rs.scannedAt = 0, now
+		}
+	}
+}
+
+// nextRetry returns a channel that is ready when the next route is due, or nil if none is scheduled.
+func (rs *routeSet) nextRetry() <-chan time.Time {
+	var next mail.Time
+	for _, r := range rs.stored.Routes {
+		if r.Next > rs.checkedAt {
+			next = earliest(next, r.Next)
+		}
+	}
+	if next == 0 || rs.s.isHalted() {
+		return nil
+	}
+	return time.After(next.Sub(rs.s.now()))
+}
+
+// scan assigns the messages that have not been read yet to their routes, and starts or wakes the attempts.
+func (rs *routeSet) scan() {
+	s := rs.s
+	if s.req.ATRN != nil && len(rs.routes) == 0 {
+		rs.add(routeKey{route: atrnRoute}, 1)
+	}
+	needsReading := func() bool { return rs.scans.Load() || len(rs.routes) == 0 }
+	for rs.complete = false; !rs.complete && needsReading() && !s.isHalted(); rs.start() {
+		messages, more, err := s.readPage(rs.after)
+		if !rs.scans.Load() && len(messages) > 0 {
+			rs.head = &page{messages, more}
+			messages = messages[:1]
+		}
+		for i := 0; i < len(messages) && err == nil; i++ {
+			err = rs.assign(&messages[i])
+		}
+		if err != nil {
+			s.recordReadError(err)
+			break
+		}
+		rs.complete = !more
+	}
+	rs.start()
+}
+
+// assign notifies the routes of m's recipients.
+func (rs *routeSet) assign(m *spool.Message) error {
+	for _, to := range m.To {
+		key, err := rs.s.routing.keyFor(m, to.Address)
+		if err != nil {
+			return err
+		}
+		r := rs.byKey[key]
+		switch {
+		case r == nil && len(rs.routes) == maxRoutes:
+			rs.total.firstUnanswered = earliest(rs.total.firstUnanswered, m.ID)
+			continue
+		case r == nil:
+			r = rs.add(key, m.ID)
+		case r.attempt != nil:
+			signal(r.attempt.wake)
+		}
+		r.newest = max(r.newest, m.ID)
+	}
+	rs.after = m.ID
+	return nil
+}
+
+func (rs *routeSet) add(key routeKey, first mail.ID) *route {
+	r := &route{key: key, first: first}
+	state := rs.stored.Route(key.route.id)
+	if state.Next != 0 {
+		r.seen = rs.stored.LastSeenID
+	}
+	mayHaveOlderMail := state.Next != 0 || state.LastAttempt == 0
+	if mayHaveOlderMail && rs.scannedAt == 0 && rs.retriesRoutes() {
+		r.first = 1
+	}
+	rs.routes = append(rs.routes, r)
+	rs.byKey[key] = r
+	return r
+}
+
+// stateOf returns what the spool has recorded about a route.
+func (rs *routeSet) stateOf(key routeKey) spool.RouteState {
+	if rs.stored.IsSplit() || key.route.ofAddress || key.route.inMailbox {
+		return rs.stored.Route(key.route.id)
+	}
+	state := rs.queue.Route()
+	state.ID = key.route.id
+	state.Next = 0
+	state.HasProblem = rs.problem.stored != nil
+	if rs.s.queue.IsOutbound() && rs.s.routing.isSplit { // the queue's record may be about another next hop
+		state.LastSuccess = 0
+		state.HasProblem = rs.problem.concerns(key.hop)
+	}
+	return state
+}
+
+// causeFor returns why a route without an attempt needs one now, or spool.CauseNone if it does not.
+func (rs *routeSet) causeFor(r *route, state *spool.RouteState) spool.Cause {
+	cause := rs.s.claimResult.Cause
+	followsSession := cause.Properties().AllRoutes || !rs.stored.IsSplit() || state.LastAttempt == 0
+	awaitsRetry := state.Failing && state.Next != 0
+	switch {
+	case !rs.s.schedulesRoutes():
+		return rs.legacyCause(state)
+	case followsSession && !r.wasTried:
+	case state.IsDue(rs.checkedAt):
+		cause = state.Cause
+	case r.newest > r.seen && !awaitsRetry:
+		cause = spool.CauseNew
+	default:
+		return spool.CauseNone
+	}
+	isRetryDue := !state.Failing && state.RetryAt != 0 && state.RetryAt <= rs.checkedAt
+	if isRetryDue && !cause.IsUrgent() {
+		return spool.CauseTimer
+	}
+	return cause
+}
+
+// start runs the attempts that are needed, as far as the limits allow.
+func (rs *routeSet) start() {
+	rs.checkedAt = rs.s.now()
+	hasBacklog := false
+	for _, r := range rs.routes {
+		switch {
+		case slices.Contains(rs.running, r) || !rs.prepare(r) || rs.s.isHalted():
+		case rs.mustWait(r):
+			hasBacklog = true
+		default:
+			a := r.attempt
+			a.head, rs.head = rs.head, nil
+			a.sharesSlot = len(rs.running) > 0
+			a.hasRun = true
+			rs.running = append(rs.running, r)
+			go func() {
+				defer func() { rs.done <- r }()
+				defer a.recoverPanic()
+				a.run()
+			}()
+		}
+	}
+	rs.hasBacklog.Store(hasBacklog)
+}
+
+// prepare reports whether a route that is not running has work, and creates its attempt if necessary.
+func (rs *routeSet) prepare(r *route) bool {
+	if a := r.attempt; a != nil {
+		hasNewMail := r.newest > a.after && a.canContinue()
+		return !a.hasRun || hasNewMail
+	}
+	state := rs.stateOf(r.key)
+	cause := rs.causeFor(r, &state)
+	if cause == spool.CauseNone {
+		return false
+	}
+	isLate := r.wasTried || time.Since(rs.s.start) > checkpointDelay
+	if isLate && rs.isSplit && state.Next != 0 && rs.s.routing.routes.isStale() {
+		rs.s.Halt() // the next session has the new routes
+	}
+	r.attempt = rs.s.newAttempt(r.key, state, cause)
+	switch {
+	case isLate && state.Next != 0: // older mail may have been requeued
+	case r.wasTried:
+		r.attempt.after = r.seen
+	default:
+		r.attempt.after = r.first - 1
+	}
+	r.wasTried = true
+	return true
+}
+
+// mustWait reports whether a running attempt must end before r's. Outbound mail for one next hop shares a
+// connection limit.
+func (rs *routeSet) mustWait(r *route) bool {
+	if len(rs.running) == maxRunningRoutes {
+		return true
+	}
+	return rs.s.queue.IsOutbound() && slices.ContainsFunc(rs.running, func(o *route) bool { return o.key.hop == r.key.hop })
+}

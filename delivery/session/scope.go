@@ -1,0 +1,250 @@
+package session
+
+import (
+	"slices"
+	"sync"
+
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool"
+)
+
+const (
+	// ErrorBudget is how many deferrals stop a recipient or a route for the rest of an attempt. It doubles with the
+	// attempts that deliver nothing, so that a wrong guess cannot block the mail behind for long.
+	ErrorBudget        = 3
+	maxBudgetDoublings = 20
+	maxRateDoublings   = 5 // for an explicit rate limit, at every other attempt
+
+	maxFastInterruptions = 3 // lost connections after which a message no longer causes fast retries
+
+	volumePrefix = "the server limits the amount of mail, so the message is kept: "
+)
+
+// scopeJudge decides what a failure applies to, from the reply and from what the server accepts otherwise. See the
+// table in doc/design/delivery.md.
+type scopeJudge struct {
+	a *attempt
+
+	mu           sync.Mutex           // guards what follows
+	onNewConn    map[replyKind]bool   // deferrals that a connection without deliveries has had too
+	last         replyKind            // the last deferral since a delivery
+	run          int                  // unrelated messages in a row that had it
+	deferrals    map[mail.Address]int // since the recipient's last delivery
+	stopped      map[mail.Address]bool
+	routeStopped bool
+	wantsRetry   bool // see spool.Progress.Deferred
+}
+
+// replyKind is a reply without its text, which varies with the message.
+type replyKind struct {
+	stage  replyclass.Stage
+	code   int
+	status mail.Status
+}
+
+func kindOf(j *job, i int, r mail.Reply) replyKind { return replyKind{j.stage(i), r.Code, r.Status} }
+
+func isSent(r spool.RecipientResult) bool { return r.Status == spool.Sent }
+
+// isConnectionScope reports whether a refused job must be sent again on a new connection instead of being recorded.
+// That is never so for the first job of a connection, so each connection makes progress.
+func (sj *scopeJudge) isConnectionScope(j *job, results []spool.RecipientResult, c *conn) bool {
+	if c.answered.Load() == 0 || slices.ContainsFunc(results, isSent) {
+		return false
+	}
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	for i, r := range results {
+		if sj.mayBeConnectionLimit(kindOf(j, i, r.Reply), r.Reply, c) {
+			return true
+		}
+	}
+	return false
+}
+
+func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn) bool {
+	topic := replyclass.TopicOf(r)
+	hasDelivered := c.delivered.Load() > 0
+	isOutbound := sj.a.queue.IsOutbound()
+	concernsTransaction := kind.stage == replyclass.Mail || kind.stage == replyclass.Data
+	switch {
+	case isOutbound && sj.a.deps.ReplyRules.Match(c.Host, r) != providers.Action{}:
+		return false
+	case topic == replyclass.ConnectionLimit:
+		return hasDelivered || !sj.onNewConn[kind] // refused mail may count toward the limit
+	case !hasDelivered, sj.a.req.ATRN != nil, topic == replyclass.FullMailbox, sj.onNewConn[kind]:
+		return false
+	case isOutbound:
+		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage
+	case r.Code == 552 && kind.stage != replyclass.Rcpt: // the size may be that of all messages
+		return true
+	case topic == replyclass.Unexplained:
+		return r.Temporary() || concernsTransaction
+	}
+	return topic == replyclass.RateLimit
+}
+
+// judge sets the scope of a job's deferrals, and defers the rejections that are about volume. mayStop is false if
+// another server of the route may accept the mail.
+func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, mayStop bool) {
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	counted := slices.ContainsFunc(results, isSent)
+	if counted {
+		sj.last = replyKind{}
+	}
+	for i := range results {
+		r := &results[i]
+		if r.Status == spool.Sent {
+			delete(sj.deferrals, r.Address)
+			continue
+		}
+		kind := kindOf(j, i, r.Reply)
+		topic := replyclass.TopicOf(r.Reply)
+		if r.Status == spool.Failed && sj.isAboutVolume(j, kind, topic, r.Reply, c) {
+			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
+		}
+		if !r.Reply.Temporary() || replyclass.IsRelayDenied(r.Reply) {
+			continue
+		}
+		if sj.deferrals == nil || len(sj.deferrals)+len(sj.onNewConn) >= maxEvidence {
+			sj.deferrals, sj.onNewConn = map[mail.Address]int{}, map[replyKind]bool{}
+		}
+		if c.answered.Load() == 0 {
+			sj.onNewConn[kind] = true
+		}
+		if !sj.a.schedulesRoutes() {
+			continue
+		}
+		r.Deferral.Scope = sj.scopeOf(j, i, topic, c)
+		if r.Deferral.Scope == spool.ScopeMessage {
+			continue
+		}
+		isUnrelated := r.Deferral.Scope == spool.ScopeRoute || sj.countRecipient(r.Address, topic, mayStop) == 1
+		if topic.IsVolume() || r.Deferral.Scope == spool.ScopeRoute {
+			sj.wantsRetry = true
+		}
+		if !counted && topic != replyclass.FullMailbox && topic != replyclass.OneRecipient {
+			counted = true
+			sj.countRoute(kind, topic, isUnrelated, mayStop)
+		}
+	}
+}
+
+// isAboutVolume reports whether a customer's server has rejected a message only because of the mail before it.
+func (sj *scopeJudge) isAboutVolume(j *job, kind replyKind, topic replyclass.Topic, r mail.Reply, c *conn) bool {
+	if !topic.IsVolume() || !sj.a.queue.IsAccount() || sj.a.policy.isRetryExpired(&j.msg) {
+		return false
+	}
+	class, _ := replyclass.Rejection{Stage: kind.stage, Reply: r}.Classify()
+	isTooLarge := topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && class == replyclass.Message
+	return !isTooLarge
+}
+
+// scopeOf returns the widest scope that the deferral of recipient i alone suggests.
+func (sj *scopeJudge) scopeOf(j *job, i int, topic replyclass.Topic, c *conn) spool.FailureScope {
+	stage := j.stage(i)
+	isShared := stage == replyclass.Mail || stage == replyclass.Data
+	if stage == replyclass.EndOfData && !c.LMTP {
+		isShared = j.numAccepted() > 1
+	}
+	isRegular := sj.a.cause.IsUrgent() && !sj.a.cause.Properties().Request
+	isExplicit := topic.IsVolume() || topic == replyclass.FullMailbox
+	switch {
+	case topic == replyclass.OneMessage, isRegular && !isExplicit && j.to[i].LastReply.Temporary(): // it has outlasted any guess
+		return spool.ScopeMessage
+	case !isShared:
+		return spool.ScopeRecipient
+	case topic == replyclass.FullMailbox, topic == replyclass.OneRecipient: // of one of its recipients
+		return spool.ScopeMessage
+	}
+	return spool.ScopeRoute
+}
+
+// countRecipient counts a deferral against a recipient, and returns their number.
+func (sj *scopeJudge) countRecipient(to mail.Address, topic replyclass.Topic, mayStop bool) int {
+	sj.deferrals[to]++
+	isFull := topic == replyclass.FullMailbox
+	mayStop = mayStop || isFull
+	if mayStop && sj.deferrals[to] >= sj.budget(topic) {
+		if sj.stopped == nil {
+			sj.stopped = map[mail.Address]bool{}
+		}
+		sj.stopped[to] = true
+		sj.wantsRetry = sj.wantsRetry || !isFull
+	}
+	return sj.deferrals[to]
+}
+
+// countRoute counts a deferred message against the route. isUnrelated is false if its recipient explains it.
+func (sj *scopeJudge) countRoute(kind replyKind, topic replyclass.Topic, isUnrelated, mayStop bool) {
+	if kind == sj.last {
+		sj.wantsRetry = true
+	} else {
+		sj.last, sj.run = kind, 0
+	}
+	if isUnrelated {
+		sj.run++
+	}
+	if mayStop && sj.run >= sj.budget(topic) {
+		sj.routeStopped = true
+	}
+}
+
+func (sj *scopeJudge) budget(topic replyclass.Topic) int {
+	failures := sj.a.state.Failures
+	switch {
+	case topic == replyclass.FullMailbox:
+		return ErrorBudget
+	case topic.IsVolume():
+		return ErrorBudget << min(failures/2, maxRateDoublings)
+	}
+	return ErrorBudget << min(failures, maxBudgetDoublings)
+}
+
+// interrupted returns the results for a job during which the connection was lost. A message that the server may have
+// received gets no scope, and so waits for the regular retry.
+func (sj *scopeJudge) interrupted(j *job, reason string, mayHaveArrived bool) []spool.RecipientResult {
+	scope := spool.ScopeConnection
+	if mayHaveArrived {
+		scope = spool.ScopeNone
+		reason = smtpclient.Printable(reason, spool.MaxReplyTextBytes-len(possibleDuplicate)) + possibleDuplicate
+	}
+	results := j.uniformResults(spool.Deferred, mail.Reply{Status: mail.Status{4, 4, 2}, Text: reason})
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	for i := range results {
+		n := j.to[i].Deferral.Interruptions + 1
+		results[i].Deferral = spool.Deferral{Scope: scope, Interruptions: n}
+		if !mayHaveArrived && n <= maxFastInterruptions {
+			sj.wantsRetry = true
+		}
+	}
+	return results
+}
+
+// skips reports whether the attempt leaves the remaining mail for a recipient to the next one. Once true, it stays so,
+// which keeps that mail in order.
+func (sj *scopeJudge) skips(to mail.Address) bool {
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	return sj.routeStopped || sj.stopped[to]
+}
+
+// withoutSkipped returns the recipients that are still tried.
+func (sj *scopeJudge) withoutSkipped(to []spool.Recipient) []spool.Recipient {
+	if !sj.hasStopped() {
+		return to
+	}
+	return slices.DeleteFunc(slices.Clone(to), func(r spool.Recipient) bool { return sj.skips(r.Address) })
+}
+
+// hasStopped reports whether the attempt skips any mail.
+func (sj *scopeJudge) hasStopped() bool {
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	return sj.routeStopped || len(sj.stopped) > 0
+}
