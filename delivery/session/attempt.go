@@ -62,8 +62,9 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	return a
 }
 
-// run delivers the route's messages after a.after. It can be called again for new mail.
-func (a *attempt) run() {
+// run delivers the route's messages after a.after. newest is the last one known, which may have left the queue. run can
+// be called again for new mail.
+func (a *attempt) run(newest mail.ID) {
 	f := newFeeder(a)
 	a.feeder = f
 	defer f.cancel()
@@ -82,6 +83,9 @@ func (a *attempt) run() {
 		f.abandonJob(j)
 	}
 	a.interrupted = !f.finished
+	if f.finished {
+		a.after = max(a.after, newest)
+	}
 }
 
 // progress returns the attempt's progress so far. A server that refuses all mail counts as failed, unless it has

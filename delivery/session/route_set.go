@@ -275,10 +275,11 @@ func (rs *routeSet) start() {
 			a.sharesSlot = len(rs.running) > 0
 			a.hasRun = true
 			rs.running = append(rs.running, r)
+			newest := r.newest
 			go func() {
 				defer func() { rs.done <- r }()
 				defer a.recoverPanic()
-				a.run()
+				a.run(newest)
 			}()
 		}
 	}

@@ -18,6 +18,7 @@ const (
 	maxBudgetDoublings = 20
 	maxRateDoublings   = 5 // for an explicit rate limit, at every other attempt
 
+	lastingAttempts      = 2 // after which an unchanged deferral without a reason is blamed on the message
 	maxFastInterruptions = 3 // lost connections after which a message no longer causes fast retries
 
 	volumePrefix = "the server limits the amount of mail, so the message is kept: "
@@ -35,6 +36,7 @@ type scopeJudge struct {
 	deferrals    map[mail.Address]int // since the recipient's last delivery
 	stopped      map[mail.Address]bool
 	routeStopped bool
+	isRecovering bool // the server has accepted mail that it had deferred
 	wantsRetry   bool // see spool.Progress.Deferred
 }
 
@@ -100,6 +102,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ma
 		r := &results[i]
 		if r.Status == spool.Sent {
 			delete(sj.deferrals, r.Address)
+			sj.isRecovering = sj.isRecovering || j.to[i].LastReply.Temporary()
 			continue
 		}
 		kind := kindOf(j, i, r.Reply)
@@ -119,7 +122,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ma
 		if !sj.a.schedulesRoutes() {
 			continue
 		}
-		r.Deferral.Scope = sj.scopeOf(j, i, topic, c)
+		r.Deferral.Scope = sj.scopeOf(j, i, r.Reply, topic, c)
 		if r.Deferral.Scope == spool.ScopeMessage {
 			continue
 		}
@@ -145,16 +148,18 @@ func (sj *scopeJudge) isAboutVolume(j *job, kind replyKind, topic replyclass.Top
 }
 
 // scopeOf returns the widest scope that the deferral of recipient i alone suggests.
-func (sj *scopeJudge) scopeOf(j *job, i int, topic replyclass.Topic, c *conn) spool.FailureScope {
+func (sj *scopeJudge) scopeOf(j *job, i int, r mail.Reply, topic replyclass.Topic, c *conn) spool.FailureScope {
 	stage := j.stage(i)
 	isShared := stage == replyclass.Mail || stage == replyclass.Data
 	if stage == replyclass.EndOfData && !c.LMTP {
 		isShared = j.numAccepted() > 1
 	}
 	isRegular := sj.a.cause.IsUrgent() && !sj.a.cause.Properties().Request
+	prev := j.to[i].LastReply
+	isLasting := prev.Code == r.Code && prev.Status == r.Status && j.msg.Attempts >= lastingAttempts && !sj.isRecovering
 	isExplicit := topic.IsVolume() || topic == replyclass.FullMailbox
 	switch {
-	case topic == replyclass.OneMessage, isRegular && !isExplicit && j.to[i].LastReply.Temporary(): // it has outlasted any guess
+	case topic == replyclass.OneMessage, isRegular && isLasting && !isExplicit:
 		return spool.ScopeMessage
 	case !isShared:
 		return spool.ScopeRecipient
@@ -197,7 +202,7 @@ func (sj *scopeJudge) countRoute(kind replyKind, topic replyclass.Topic, isUnrel
 func (sj *scopeJudge) budget(topic replyclass.Topic) int {
 	failures := sj.a.state.Failures
 	switch {
-	case topic == replyclass.FullMailbox:
+	case topic == replyclass.FullMailbox, sj.isRecovering:
 		return ErrorBudget
 	case topic.IsVolume():
 		return ErrorBudget << min(failures/2, maxRateDoublings)
