@@ -58,6 +58,7 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)
 		c.Attempts = nil
+		c.IsSplit = false
 		c.Progress = spool.Progress{}
 	}
 	if !n.allSupport(c) {

@@ -99,6 +99,7 @@ type Attempt struct {
 	Progress      Progress  `cbor:"12,keyasint,omitzero"`
 	Unfinished    bool      `cbor:"13,keyasint,omitempty"` // it was stopped before it had tried the route's mail
 	Empty         bool      `cbor:"14,keyasint,omitempty"` // no mail is left for the route
+	HasSkipped    bool      `cbor:"15,keyasint,omitempty"`
 }
 
 // Progress describes how far an attempt got at a customer's server.
@@ -189,13 +190,14 @@ type Finish struct {
 	Routes   []RouteState `cbor:"15,keyasint,omitempty"`
 	Attempts []Attempt    `cbor:"16,keyasint,omitempty"`
 	Progress Progress     `cbor:"17,keyasint,omitzero"`
+	IsSplit  bool         `cbor:"18,keyasint,omitempty"` // the queue is still split, even if no route had an attempt
 }
 
 // MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Finish) MinProtocol() int {
 	version := resultsVersion(c.Results, c.PrevAttempt)
 	switch {
-	case len(c.Attempts) > 0, c.Progress != Progress{}:
+	case len(c.Attempts) > 0, c.IsSplit, c.Progress != Progress{}:
 		return routeScheduleProtocol
 	case len(c.Routes) > 0:
 		return max(version, routesProtocol)

@@ -36,10 +36,12 @@ func (c RequestDelivery) Apply(txn *Txn) (RequestResult, error) {
 	at := q.LastAttempt.Add(minRequestInterval)
 	isTooSoon := causes[q.LastCause].atWill && txn.Now < at
 	if isTooSoon && q.Messages > 0 && !q.isClaimed(txn.Now) && !q.isHeld(txn.Now) {
-		if at = max(at, q.ReservedUntil); q.Next != 0 && q.Next <= at {
-			return RequestResult{Messages: q.Messages, Coalesced: true}, nil
+		if at = max(at, q.ReservedUntil); q.Next == 0 || q.Next > at {
+			q.schedule(at, c.Cause)
 		}
-		q.schedule(at, c.Cause)
+		if err := txn.scheduler().handle(q, routeEvent{kind: eventLateTrigger, cause: c.Cause, at: at}); err != nil {
+			return RequestResult{}, err
+		}
 		return RequestResult{Messages: q.Messages, Coalesced: true}, txn.putQueue(q)
 	}
 	t, err := Trigger{Queue: c.Queue, Cause: c.Cause}.Apply(txn)

@@ -90,20 +90,6 @@ func (txn legacyScheduler) endSession(q *Queue, c *Finish) error {
 	return err
 }
 
-func (c *Finish) recordOutcome(q *Queue) {
-	q.LastAttempt, q.LastCause = c.Began, c.Cause
-	if !q.Failing || !c.Outcome.IsInconclusive() {
-		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
-	}
-	switch {
-	case c.Outcome.IsFailure():
-		q.Failing = true
-		q.Failures++
-	case !c.Outcome.IsInconclusive():
-		q.Failing, q.Failures = false, 0
-	}
-}
-
 // scheduleNext schedules the attempt that follows the session. delivered is as in wantsFastRetry.
 func (c *Finish) scheduleNext(txn legacyScheduler, q *Queue, failed, delivered bool) error {
 	if q.Messages == 0 {
@@ -308,21 +294,6 @@ func (txn legacyScheduler) scheduleOtherRoutes(q *Queue) (scheduled bool, err er
 	}
 	q.schedule(at, CauseOtherRoutes)
 	return true, nil
-}
-
-// claimCause returns the cause of a new session for q, for which the scheduler has proposed cause.
-func claimCause(q *Queue, cause Cause, now mail.Time) Cause {
-	isDue := q.Next != 0 && q.Next <= now
-	switch {
-	case cause == CauseNew && q.Cause == CauseOtherRoutes: // mail that arrived during the previous session
-		cause = CauseOtherRoutes
-	case isDue:
-		cause = MoreUrgent(q.Cause, cause)
-	}
-	if cause == CauseOtherRoutes && !q.Failing {
-		return CauseNew
-	}
-	return cause
 }
 
 // LegacyRoutes returns Finish.Routes for a session that began with s and made the given attempts.

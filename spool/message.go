@@ -96,6 +96,7 @@ type Deferral struct {
 	Interruptions  int  `cbor:"5,keyasint,omitempty"` // consecutive attempts in which the connection was lost
 	LateRejections int  `cbor:"6,keyasint,omitempty"` // consecutive rejections after DATA that may concern another recipient
 	Kept           bool `cbor:"7,keyasint,omitempty"` // it was rejected in an extra attempt, and kept for a regular one
+	Skipped        bool `cbor:"8,keyasint,omitempty"` // it is untried, and its LastReply has the code of an earlier message
 }
 
 // FailureScope is what a temporary failure probably applies to.

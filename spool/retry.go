@@ -19,15 +19,17 @@ const LivenessTimeout = 30 * time.Second
 // routeEvent is something that can change a route's next attempt.
 type routeEvent struct {
 	kind    eventKind
-	cause   Cause    // for eventTrigger
-	attempt *Attempt // for eventAttempt
+	cause   Cause     // for eventTrigger and eventLateTrigger
+	at      mail.Time // for eventLateTrigger
+	attempt *Attempt  // for eventAttempt
 }
 
 type eventKind uint8
 
 const (
-	eventAttempt eventKind = iota // an attempt has ended
-	eventTrigger                  // the whole queue was made due
+	eventAttempt     eventKind = iota // an attempt has ended
+	eventTrigger                      // the whole queue was made due
+	eventLateTrigger                  // the same at a later time
 	eventNewMail
 	eventLogin
 	eventDebouncedLogin
@@ -56,6 +58,10 @@ func (r RouteState) after(e routeEvent, c *routeContext) RouteState {
 			e.cause = MoreUrgent(r.Cause, e.cause)
 		}
 		r.Next, r.Cause = c.now, e.cause
+	case eventLateTrigger:
+		if r.Next != 0 {
+			r.advance(e.at, e.cause)
+		}
 	case eventNewMail: // guarantee B30
 		if isWaiting && !r.lacksLine(c) {
 			r.advance(max(r.LastAttempt.Add(NewMailBackoff(*c.Settings, r.Failures)), c.now), CauseBackoff)
@@ -95,6 +101,7 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 	if r.Next != a.Due && r.IsDue(c.now) {
 		trigger = r.Cause
 	}
+	dueCause := r.Cause
 	r.recordAttempt(a, c)
 	r.Next, r.Cause = 0, CauseNone
 	failed := a.Outcome.IsFailure()
@@ -114,6 +121,9 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 	default:
 		r.advance(r.RetryAt, CauseTimer) // guarantee B3
 		r.advance(a.EarliestRetry, CauseTimer)
+		if a.Cause == CauseNew && a.Due > a.Began { // it may have read only the new mail
+			r.advance(a.Due, dueCause)
+		}
 		r.advance(a.Progress.EarlyRetry, CauseFastRetry)
 		if a.Progress.Deferred {
 			r.advance(r.nextFastRetry(c), CauseFastRetry)
@@ -124,6 +134,7 @@ func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
 // recordAttempt updates everything but the next attempt.
 func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 	r.HasProblem = a.HasProblem
+	r.HasSkipped = a.HasSkipped
 	r.LastSuccess = min(a.LastSuccess, c.now)
 	isInconclusive := a.Outcome.IsInconclusive()
 	isRegular := a.Cause.IsUrgent() || r.RetryAt <= a.Began
@@ -147,14 +158,15 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 	if isInconclusive {
 		return
 	}
-	if a.Progress.Delivered && !c.isOutbound {
-		r.Failures = 0
-	}
 	r.Failing = a.Outcome.IsFailure()
 	switch {
 	case !r.Failing && !a.Progress.Deferred:
 		r.Failures = 0
-	case r.Failing, r.Failures == 0, a.Cause != CauseNew: // new mail does not use up the fast retries of a reachable server
+	case !r.Failing && a.Cause == CauseNew: // new mail neither uses up nor restarts the fast retries of a reachable server
+		r.Failures = max(r.Failures, 1)
+	case a.Progress.Delivered && !c.isOutbound:
+		r.Failures = 1
+	default:
 		r.Failures++
 	}
 	wasOffline := c.offlineSince != 0 && c.offlineSince < a.Began
@@ -184,7 +196,11 @@ func (r *RouteState) fastRetryAfterFailure(a *Attempt, c *routeContext) mail.Tim
 // doubles the delay. It grows no faster than the time since the login or delivery, so that attempts outside the
 // series, such as an operator's, do not use up its steps.
 func (r *RouteState) nextFastRetry(c *routeContext) mail.Time {
-	elapsed := max(0, r.LastAttempt.Sub(max(c.lastLoginTrigger, r.LastSuccess)))
+	start := c.lastLoginTrigger
+	if r.Failing { // otherwise the delivery may have been for another recipient
+		start = max(start, r.LastSuccess)
+	}
+	elapsed := max(0, r.LastAttempt.Sub(start))
 	delay := min(backoff(FirstFastRetry, c.Retry, r.Failures), FirstFastRetry+min(elapsed, c.Retry))
 	if delay >= c.Retry {
 		return 0

@@ -136,7 +136,7 @@ func (txn routeScheduler) endSession(q *Queue, c *Finish) error {
 		return err
 	}
 	end := txn.endOnlyRoute
-	leavesRoutes := c.Outcome.IsInconclusive() || c.Cause == CauseATRN
+	leavesRoutes := c.IsSplit || c.Outcome == OutcomeExpired || c.Cause == CauseATRN
 	switch {
 	case len(c.Attempts) > 0 && q.Name.IsAccount(), s.IsSplit() && leavesRoutes:
 		end = txn.endSeveralRoutes

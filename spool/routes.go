@@ -31,8 +31,9 @@ type RouteState struct {
 	Failures     int       `cbor:"5,keyasint,omitempty"`
 	Next         mail.Time `cbor:"6,keyasint,omitempty"` // time of the next attempt; 0 if it has no mail
 	Cause        Cause     `cbor:"7,keyasint,omitempty"`
-	RetryAt      mail.Time `cbor:"8,keyasint,omitempty"` // the next regular retry of deferred mail, which new mail does not postpone
-	WorksOffline bool      `cbor:"9,keyasint,omitempty"` // it has accepted mail while the customer's line was down
+	RetryAt      mail.Time `cbor:"8,keyasint,omitempty"`  // the next regular retry of deferred mail, which new mail does not postpone
+	WorksOffline bool      `cbor:"9,keyasint,omitempty"`  // it has accepted mail while the customer's line was down
+	HasSkipped   bool      `cbor:"16,keyasint,omitempty"` // its last attempt left mail untried, which new mail must not overtake
 
 	// As in Queue.
 	LastAttempt mail.Time `cbor:"10,keyasint,omitempty"`

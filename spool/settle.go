@@ -102,7 +102,8 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 			if rr.StartsGrace && txn.Since(acceptedProtocol) {
 				msg.To[i].UnknownSince = txn.Now
 			}
-			deferred, unreadable = true, unreadable || strings.HasPrefix(rr.Reply.Text, FaultBody)
+			deferred = deferred || !msg.To[i].Deferral.Skipped
+			unreadable = unreadable || strings.HasPrefix(rr.Reply.Text, FaultBody)
 		}
 	}
 	if !changed {

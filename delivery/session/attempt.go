@@ -48,7 +48,7 @@ func (s *Session) newAttempt(key routeKey, state spool.RouteState, cause spool.C
 	}
 	a.scopes.a = a
 	a.policy = refusalPolicy{queue: s.queue, settings: &d.Settings, state: d.State, now: d.Now, recipientCache: d.RecipientCache, plan: &a.plan}
-	a.policy.serverState.init(&state, s.routeSet.problem.stored)
+	a.policy.serverState.init(&a.state, s.routeSet.problem.stored)
 	if s.routing.routes != nil && s.req.ATRN == nil && !key.route.ofAddress {
 		a.policy.serverState.siblingDomains = s.routing.routes.siblingDomains
 	}
@@ -113,7 +113,7 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	n.hasWaiting = n.hasWaiting || a.scopes.hasStopped()
 	out := spool.Attempt{Route: a.state.ID, Due: a.state.Next, Cause: a.cause, Began: a.began, Outcome: n.outcome(), Reason: n.reason,
 		Remote: n.remote, Banner: n.banner, LastSuccess: a.state.LastSuccess, EarliestRetry: n.earliestRetry,
-		Unfinished: n.firstUnanswered != 0}
+		Unfinished: n.firstUnanswered != 0, HasSkipped: a.scopes.hasStopped()}
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry && n.hasWaiting,
 		EarlyRetry: n.earlyRetry}

@@ -43,16 +43,17 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 // needsRepair reports whether a connection failure will probably last until the route or its server is corrected.
 // The caller must hold serverState.mu.
 func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
-	hasLasted := rp.serverState.failures >= lastingFailures
+	route := rp.serverState.route
+	hasLasted := route.Failures >= lastingFailures && smtpclient.CauseOf(route.LastReason) == connErr.Cause()
 	if rp.queue.IsOutbound() {
-		hasLasted = rp.serverState.failures >= lastingOutboundFailures
+		hasLasted = route.Failures >= lastingOutboundFailures || rp.plan.isSplit // which counts no failures
 	}
 	switch cause := connErr.Cause(); {
 	case cause == "", cause == smtpclient.CauseNotLMTP:
 		return connErr.Reply.Permanent()
 	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
 		return true
-	case connErr.MaybeStranger:
+	case connErr.MaybeStranger && !route.WorksOffline:
 		return false
 	case connErr.Reply.Permanent():
 		return true

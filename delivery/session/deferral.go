@@ -21,11 +21,13 @@ const (
 
 	// keptPrefix begins the stored reply of a recipient with spool.Deferral.Kept.
 	keptPrefix = "refused during a fast retry, and kept for one more attempt: "
+	// skippedText replaces the server's text, which may name the sender of another message.
+	skippedText = "not tried yet, because the server defers earlier mail for this recipient"
 	// possibleDuplicate ends the stored reason if a connection was lost after the whole message had been sent.
 	possibleDuplicate = "; the server may have received the message"
 )
 
-func wasTried(r spool.Recipient) bool { return r.LastReply != mail.Reply{} }
+func wasTried(r spool.Recipient) bool { return r.LastReply != mail.Reply{} && !r.Deferral.Skipped }
 
 // storedRecipient returns a recipient of m as it was stored before this attempt.
 func storedRecipient(m *spool.Message, to mail.Address) spool.Recipient {
@@ -135,4 +137,26 @@ func (rec *resultRecorder) recordWaiting(retryAt, earlyAt mail.Time) {
 	if earlyAt != 0 {
 		rec.status.update(func(n *progress) { n.earlyRetry = earliest(n.earlyRetry, earlyAt.Add(earlyRetrySlack)) })
 	}
+}
+
+// withoutSkipped returns the recipients of m that are still tried. Mail that waits behind a recipient's deferral gets
+// that reply once, so that queue lists, delay warnings and lifetimes cover it.
+func (a *attempt) withoutSkipped(m *spool.Message, to []spool.Recipient) (tried []spool.Recipient) {
+	if !a.scopes.hasStopped() {
+		return to
+	}
+	var noted []spool.RecipientResult
+	for _, r := range to {
+		switch reply, skips := a.scopes.skips(r.Address, m.Size); {
+		case !skips:
+			tried = append(tried, r)
+		case reply.Code != 0 && r.LastReply == mail.Reply{}:
+			reply.Text = skippedText
+			noted = append(noted, spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: reply, Deferral: spool.Deferral{Skipped: true}})
+		}
+	}
+	if len(noted) > 0 {
+		a.reporter.report(spool.Result{ID: m.ID, To: noted, IsExtra: true})
+	}
+	return tried
 }

@@ -175,7 +175,7 @@ func (f *feeder) routeRecipients(m *spool.Message) (to []spool.Recipient, ok boo
 
 // emitMessage emits m for some of its recipients. It returns false if the attempt must end.
 func (f *feeder) emitMessage(m *spool.Message, to []spool.Recipient) bool {
-	switch to = f.a.scopes.withoutSkipped(to); {
+	switch to = f.a.withoutSkipped(m, to); {
 	case len(to) == 0:
 		return true
 	case f.remote.bodies != nil && f.remote.bodies.IsRemote(m.Body):

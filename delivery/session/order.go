@@ -30,14 +30,17 @@ type postponedMessage struct {
 
 // messageRef identifies some recipients of a message that is not kept in memory.
 type messageRef struct {
-	id mail.ID
-	to []mail.Address
+	id      mail.ID
+	to      []mail.Address
+	size    int64
+	isBlank bool // one of the recipients has no stored reply
 }
 
 func refTo(m *spool.Message, to []spool.Recipient) messageRef {
-	ref := messageRef{id: m.ID}
+	ref := messageRef{id: m.ID, size: m.Size}
 	for _, r := range to {
 		ref.to = append(ref.to, r.Address)
+		ref.isBlank = ref.isBlank || r.LastReply == mail.Reply{}
 	}
 	return ref
 }
@@ -84,7 +87,7 @@ func (f *feeder) rank(m *spool.Message, to []spool.Recipient) (triedAt mail.Time
 		case !wasTried(r):
 			return 0, true
 		case r.LastReply.Temporary() && r.Deferral.Scope != spool.ScopeNone, r.Deferral.Interruptions >= postponeAfter,
-			isRejected && f.a.policy.serverState.lastSessionLost && m.Attempts >= postponeAfter:
+			isRejected && f.a.state.LastOutcome == spool.OutcomeLost && m.Attempts >= postponeAfter:
 			goesLast = true
 		}
 	}
@@ -123,10 +126,14 @@ func (f *feeder) abandonPostponed() {
 	}
 }
 
-// reread returns a message and those of ref's recipients that are still to be tried. ok is false after a read error.
+// reread returns a message and ref's recipients, or none if there is nothing to do. ok is false after a read error.
 func (f *feeder) reread(ref messageRef) (m spool.Message, to []spool.Recipient, ok bool) {
 	a := f.a
-	if ref.to = slices.DeleteFunc(ref.to, a.scopes.skips); len(ref.to) == 0 {
+	isTried := func(to mail.Address) bool {
+		_, skips := a.scopes.skips(to, ref.size)
+		return !skips
+	}
+	if !ref.isBlank && !slices.ContainsFunc(ref.to, isTried) {
 		return m, nil, true
 	}
 	var err error

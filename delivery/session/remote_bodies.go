@@ -70,7 +70,6 @@ type remoteLoader struct {
 type lateMessage struct {
 	messageRef
 	body  spool.BodyID
-	size  int64
 	noted bool // its record already shows the outage
 }
 
@@ -115,7 +114,7 @@ func (l *remoteLoader) emit(m *spool.Message, to []spool.Recipient) bool {
 			return l.f.emitJobs(m, to, true)
 		}
 	}
-	l.late = append(l.late, lateMessage{refTo(m, to), m.Body, m.Size, showsFault(m, to, spool.FaultObjectStore, l.f.a.deps.Now())})
+	l.late = append(l.late, lateMessage{refTo(m, to), m.Body, showsFault(m, to, spool.FaultObjectStore, l.f.a.deps.Now())})
 	return len(l.late) < maxLateMessages || l.emitLate(false)
 }
 

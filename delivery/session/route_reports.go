@@ -122,7 +122,9 @@ func (rs *routeSet) endAttempts(routes []*route) {
 			report.HasProblem = st.problem != nil
 		}
 		rs.total.add(&n)
-		rs.ended = append(rs.ended, report)
+		if a.hasRun || !a.state.IsDue(a.began) { // otherwise the route stays due for the same cause
+			rs.ended = append(rs.ended, report)
+		}
 	}
 	if resolved && rs.problem.stored != nil && !rs.anyHasProblem() {
 		rs.problem.isChanged = true
@@ -145,6 +147,7 @@ func (rs *routeSet) addAttempts(f *spool.Finish) {
 	switch {
 	case rs.retriesRoutes():
 		f.Attempts = rs.ended
+		f.IsSplit = true
 	case rs.isSplit:
 		f.Routes = rs.stored.LegacyRoutes(rs.ended)
 	case rs.s.schedulesRoutes():

@@ -107,8 +107,8 @@ func (rs *routeSet) init() {
 		rs.initLegacy()
 		return
 	}
-	isUnscheduled := func(r spool.RouteState) bool { return r.LastAttempt == 0 }
-	if s.claimResult.Cause == spool.CauseNew && !slices.ContainsFunc(rs.stored.Routes, isUnscheduled) {
+	hasSchedule := func(r spool.RouteState) bool { return r.LastAttempt != 0 }
+	if s.claimResult.Cause == spool.CauseNew && slices.ContainsFunc(rs.stored.Routes, hasSchedule) {
 		rs.after, rs.scannedAt = rs.stored.LastSeenID, 0
 		rs.rewindIfDue()
 	}
@@ -208,13 +208,8 @@ func (rs *routeSet) assign(m *spool.Message) error {
 
 func (rs *routeSet) add(key routeKey, first mail.ID) *route {
 	r := &route{key: key, first: first}
-	state := rs.stored.Route(key.route.id)
-	if state.Next != 0 {
+	if rs.stored.Route(key.route.id).Next != 0 {
 		r.seen = rs.stored.LastSeenID
-	}
-	mayHaveOlderMail := state.Next != 0 || state.LastAttempt == 0
-	if mayHaveOlderMail && rs.scannedAt == 0 && rs.retriesRoutes() {
-		r.first = 1
 	}
 	rs.routes = append(rs.routes, r)
 	rs.byKey[key] = r
@@ -302,12 +297,13 @@ func (rs *routeSet) prepare(r *route) bool {
 		rs.s.Halt() // the next session has the new routes
 	}
 	r.attempt = rs.s.newAttempt(r.key, state, cause)
+	hasOlderWork := state.IsDue(rs.checkedAt) || state.HasSkipped || state.Failures > 0 || state.LastAttempt == 0
 	switch {
-	case isLate && state.Next != 0: // older mail may have been requeued
-	case r.wasTried:
-		r.attempt.after = r.seen
-	default:
+	case !rs.retriesRoutes(), rs.scannedAt != 0 && !isLate: // no older mail has been skipped or requeued
 		r.attempt.after = r.first - 1
+	case cause == spool.CauseNew && !hasOlderWork:
+		r.attempt.after = max(r.seen, r.first-1)
+		r.attempt.status.progress.hasWaiting = state.Next != 0
 	}
 	r.wasTried = true
 	return true

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"math"
 	"slices"
 	"sync"
 
@@ -14,9 +15,9 @@ import (
 const (
 	// ErrorBudget is how many deferrals stop a recipient or a route for the rest of an attempt. It doubles with the
 	// attempts that deliver nothing, so that a wrong guess cannot block the mail behind for long.
-	ErrorBudget        = 3
-	maxBudgetDoublings = 20
-	maxRateDoublings   = 5 // for an explicit rate limit, at every other attempt
+	ErrorBudget         = 3
+	maxBudgetDoublings  = 20
+	lastingRateFailures = 6 // until which an explicit rate limit is trusted to cover the route or recipient
 
 	lastingAttempts      = 2 // after which an unchanged deferral without a reason is blamed on the message
 	maxFastInterruptions = 3 // lost connections after which a message no longer causes fast retries
@@ -34,10 +35,16 @@ type scopeJudge struct {
 	last         replyKind            // the last deferral since a delivery
 	run          int                  // unrelated messages in a row that had it
 	deferrals    map[mail.Address]int // since the recipient's last delivery
-	stopped      map[mail.Address]bool
+	stopped      map[mail.Address]stop
 	routeStopped bool
 	isRecovering bool // the server has accepted mail that it had deferred
 	wantsRetry   bool // see spool.Progress.Deferred
+}
+
+// stop is why an attempt skips a recipient's mail.
+type stop struct {
+	reply   mail.Reply
+	minSize int64 // smaller messages are still tried, because they may fit in a nearly full mailbox
 }
 
 // replyKind is a reply without its text, which varies with the message.
@@ -126,13 +133,14 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ma
 		if r.Deferral.Scope == spool.ScopeMessage {
 			continue
 		}
-		isUnrelated := r.Deferral.Scope == spool.ScopeRoute || sj.countRecipient(r.Address, topic, mayStop) == 1
+		budget := sj.budget(topic, wasTried(j.to[i]), mayStop)
+		isUnrelated := r.Deferral.Scope == spool.ScopeRoute || sj.countRecipient(r, j.msg.Size, topic, budget) == 1
 		if topic.IsVolume() || r.Deferral.Scope == spool.ScopeRoute {
 			sj.wantsRetry = true
 		}
 		if !counted && topic != replyclass.FullMailbox && topic != replyclass.OneRecipient {
 			counted = true
-			sj.countRoute(kind, topic, isUnrelated, mayStop)
+			sj.countRoute(kind, isUnrelated, budget)
 		}
 	}
 }
@@ -159,7 +167,7 @@ func (sj *scopeJudge) scopeOf(j *job, i int, r mail.Reply, topic replyclass.Topi
 	isLasting := prev.Code == r.Code && prev.Status == r.Status && j.msg.Attempts >= lastingAttempts && !sj.isRecovering
 	isExplicit := topic.IsVolume() || topic == replyclass.FullMailbox
 	switch {
-	case topic == replyclass.OneMessage, isRegular && isLasting && !isExplicit:
+	case topic == replyclass.OneMessage, topic == replyclass.SenderRateLimit, isRegular && isLasting && !isExplicit:
 		return spool.ScopeMessage
 	case !isShared:
 		return spool.ScopeRecipient
@@ -169,23 +177,28 @@ func (sj *scopeJudge) scopeOf(j *job, i int, r mail.Reply, topic replyclass.Topi
 	return spool.ScopeRoute
 }
 
-// countRecipient counts a deferral against a recipient, and returns their number.
-func (sj *scopeJudge) countRecipient(to mail.Address, topic replyclass.Topic, mayStop bool) int {
-	sj.deferrals[to]++
-	isFull := topic == replyclass.FullMailbox
-	mayStop = mayStop || isFull
-	if mayStop && sj.deferrals[to] >= sj.budget(topic) {
-		if sj.stopped == nil {
-			sj.stopped = map[mail.Address]bool{}
-		}
-		sj.stopped[to] = true
-		sj.wantsRetry = sj.wantsRetry || !isFull
+// countRecipient counts a deferral against its recipient, and returns their number.
+func (sj *scopeJudge) countRecipient(r *spool.RecipientResult, size int64, topic replyclass.Topic, budget int) int {
+	sj.deferrals[r.Address]++
+	n := sj.deferrals[r.Address]
+	if n < budget {
+		return n
 	}
-	return sj.deferrals[to]
+	s := stop{reply: r.Reply}
+	if topic == replyclass.FullMailbox {
+		s.minSize = size / 2
+	} else {
+		sj.wantsRetry = true
+	}
+	if sj.stopped == nil {
+		sj.stopped = map[mail.Address]stop{}
+	}
+	sj.stopped[r.Address] = s
+	return n
 }
 
 // countRoute counts a deferred message against the route. isUnrelated is false if its recipient explains it.
-func (sj *scopeJudge) countRoute(kind replyKind, topic replyclass.Topic, isUnrelated, mayStop bool) {
+func (sj *scopeJudge) countRoute(kind replyKind, isUnrelated bool, budget int) {
 	if kind == sj.last {
 		sj.wantsRetry = true
 	} else {
@@ -194,20 +207,31 @@ func (sj *scopeJudge) countRoute(kind replyKind, topic replyclass.Topic, isUnrel
 	if isUnrelated {
 		sj.run++
 	}
-	if mayStop && sj.run >= sj.budget(topic) {
+	if sj.run >= budget {
 		sj.routeStopped = true
 	}
 }
 
-func (sj *scopeJudge) budget(topic replyclass.Topic) int {
+// budget returns the number of deferrals at which a recipient or the route is stopped.
+func (sj *scopeJudge) budget(topic replyclass.Topic, wasTried, mayStop bool) int {
 	failures := sj.a.state.Failures
 	switch {
-	case topic == replyclass.FullMailbox, sj.isRecovering:
+	case topic == replyclass.FullMailbox:
 		return ErrorBudget
-	case topic.IsVolume():
-		return ErrorBudget << min(failures/2, maxRateDoublings)
+	case !mayStop:
+		return math.MaxInt
+	case sj.isRecovering, wasTried && sj.a.cause == spool.CauseNew: // new mail must not resend a deferred backlog
+		return ErrorBudget
+	case topic.IsVolume() && failures < lastingRateFailures:
+		return ErrorBudget << (failures / 2)
 	}
 	return ErrorBudget << min(failures, maxBudgetDoublings)
+}
+
+// isRateLimited reports whether a 421 reply to the first MAIL command of a connection ends the attempt, without
+// deferring that message.
+func (sj *scopeJudge) isRateLimited(r mail.Reply) bool {
+	return sj.a.schedulesRoutes() && sj.a.state.Failures < lastingRateFailures && replyclass.TopicOf(r) == replyclass.RateLimit
 }
 
 // interrupted returns the results for a job during which the connection was lost. A message that the server may have
@@ -231,20 +255,15 @@ func (sj *scopeJudge) interrupted(j *job, reason string, mayHaveArrived bool) []
 	return results
 }
 
-// skips reports whether the attempt leaves the remaining mail for a recipient to the next one. Once true, it stays so,
-// which keeps that mail in order.
-func (sj *scopeJudge) skips(to mail.Address) bool {
+// skips reports whether the attempt leaves a recipient's message to the next one. The reply is zero if the whole route
+// is stopped. A stop lasts for the attempt, which keeps that mail in order.
+func (sj *scopeJudge) skips(to mail.Address, size int64) (mail.Reply, bool) {
 	sj.mu.Lock()
 	defer sj.mu.Unlock()
-	return sj.routeStopped || sj.stopped[to]
-}
-
-// withoutSkipped returns the recipients that are still tried.
-func (sj *scopeJudge) withoutSkipped(to []spool.Recipient) []spool.Recipient {
-	if !sj.hasStopped() {
-		return to
+	if s, ok := sj.stopped[to]; ok && size >= s.minSize {
+		return s.reply, true
 	}
-	return slices.DeleteFunc(slices.Clone(to), func(r spool.Recipient) bool { return sj.skips(r.Address) })
+	return mail.Reply{}, sj.routeStopped
 }
 
 // hasStopped reports whether the attempt skips any mail.

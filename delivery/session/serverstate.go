@@ -30,10 +30,9 @@ type serverState struct {
 	mu sync.Mutex // guards what follows
 
 	// From earlier sessions.
-	lastSuccess     mail.Time // when mail was last delivered
-	problem         *spool.DeliveryProblem
-	lastSessionLost bool // the last session ended with a lost connection
-	failures        int  // consecutive failed attempts
+	lastSuccess mail.Time // when mail was last delivered
+	problem     *spool.DeliveryProblem
+	route       *spool.RouteState
 
 	// From this session.
 	acceptingServer    string                        // the last server that accepted mail; see conn.server
@@ -112,8 +111,7 @@ func (r *refusal) reachedMaxTries() bool {
 func (st *serverState) init(route *spool.RouteState, problem *spool.DeliveryProblem) {
 	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
 	st.lastSuccess = route.LastSuccess
-	st.lastSessionLost = route.LastOutcome == spool.OutcomeLost
-	st.failures = route.Failures
+	st.route = route
 	if route.HasProblem && problem != nil {
 		st.problem = new(*problem)
 	}

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 
@@ -225,7 +224,7 @@ func (w *worker) admit(j *job) bool {
 	if len(j.deferrals) > 0 {
 		return true
 	}
-	j.to = w.a.scopes.withoutSkipped(j.to)
+	j.to = w.a.withoutSkipped(&j.msg, j.to)
 	return len(j.to) > 0
 }
 
@@ -268,135 +267,10 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	}
 }
 
-// handleConnEnd handles the jobs left in the tracker when a connection ends, and reports whether to reconnect.
-func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
-	a := w.a
-	defer w.tracker.reset(false)
-	unconfirmed := w.tracker.numUnconfirmed()
-	a.deps.Metrics.possibleDuplicates.Add(float64(unconfirmed))
-	if err != nil {
-		w.trace.Note("connection closed: " + err.Error())
-	}
-	var panicErr *panicError
-	var bdatErr *bdatRejectedError
-	var readErr *bodyReadError
-	switch {
-	case err == nil:
-		if c.completed.Load() > 0 {
-			w.reconnect = reconnectPolicy{}
-		}
-		a.status.update(func(n *progress) { n.connLost = n.connLost && c.answered.Load() == 0 })
-		if w.tracker.allDeferred() {
-			w.failOver(c)
-		}
-		return true
-	case errors.As(err, &panicErr):
-		a.handlePanic(panicErr.value)
-		return false
-	case errors.As(err, &bdatErr) && !w.noChunking:
-		w.noChunking = true
-		return true
-	case errors.As(err, &readErr):
-		return w.deferUnreadable(err)
-	case isConnLost(err) && len(w.tracker.jobs) == 0 && c.answered.Load() == 0 && w.feeder.remote.isInUse():
-		return true // the connection was idle because of the object store, which is not the server's fault
-	}
-	w.recordPartialReplies(c, err)
-	if !isConnLost(err) || a.control.ctx.Err() != nil && !errors.Is(context.Cause(a.control.ctx), errTooLong) {
-		return false
-	}
-	w.noChunking = w.noChunking || unconfirmed > 1
-	reconnect = w.handleConnLost(c, err)
-	if w.tracker.reset(false); w.tracker.allDeferred() {
-		w.failOver(c)
-	}
-	return reconnect
-}
-
-// deferUnreadable defers the message whose unreadable body aborted the connection. The worker then reconnects for
-// the remaining messages, so that one bad disk block does not stall the queue.
-func (w *worker) deferUnreadable(cause error) (reconnect bool) {
-	j := w.tracker.first(jobInFlight)
-	if j == nil || w.a.control.ctx.Err() != nil {
-		return false
-	}
-	w.a.results.recordBodyError(j, cause)
-	w.finishJob(j)
-	return true
-}
-
 // finishJob removes a job whose results have been recorded. It must not be called while a pipeline is running.
 func (w *worker) finishJob(j *job) {
 	w.tracker.remove(j)
 	w.feeder.jobDone()
-}
-
-// recordPartialReplies records the replies that arrived before a connection was lost. A rejected recipient counts
-// as rejected even if the server then disconnected.
-func (w *worker) recordPartialReplies(c *conn, cause error) {
-	var protoErr *smtpclient.ProtocolError
-	if errors.As(cause, &protoErr) {
-		return // the replies cannot be matched to the commands reliably
-	}
-	for _, j := range slices.Clone(w.tracker.jobs) {
-		if j.state != jobInFlight {
-			continue
-		}
-		n := len(j.to)
-		if w.recordReplies(j, c); len(j.to) < n && w.tracker.advance(j) {
-			w.feeder.jobDone()
-		}
-	}
-}
-
-// handleConnLost handles a lost connection and reports whether to reconnect. After one reset, the mail continues in
-// order. Otherwise the message that the server was processing is deferred, so that its record shows the failure and
-// other messages can proceed. Later messages count as not attempted. If the server disconnected between two messages,
-// none is deferred.
-func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
-	a := w.a
-	reason := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
-	var closeErr *serverClosingError
-	if errors.As(err, &closeErr) {
-		reason = smtpclient.Printable(closeErr.reply.String(), spool.MaxReplyTextBytes)
-		if a.queue.IsOutbound() {
-			a.feedback.applyThrottling(a.feedback.replyRules.Match(c.Host, closeErr.reply), c.Host, c.Local, closeErr.reply)
-		}
-	}
-	answered, completed := c.answered.Load(), c.completed.Load()
-	j := w.tracker.first(jobInFlight)
-	wasCutOff := j != nil && closeErr == nil && j.mail.Code != 0
-	mayHaveArrived := wasCutOff && j.sent && j.mail.Positive()
-	isReset := closeErr == nil && !mayHaveArrived && !c.Watchdog.Fired() && !errors.As(err, new(*smtpclient.ProtocolError))
-	failsOver := completed == 0 && w.canFailOver(c)
-	if isReset && !failsOver && a.req.ATRN == nil && !a.isHalted() && w.reconnect.forgiveReset(completed) {
-		return true
-	}
-	isAffected := answered == 0 || wasCutOff
-	if j != nil && isAffected {
-		results, recipients := a.scopes.interrupted(j, reason, mayHaveArrived), j.to
-		j.clearDeferrals(results)
-		if j.to = nil; failsOver {
-			j.holdDeferrals(recipients, results, c.Host)
-		} else {
-			a.results.record(j, results, c.Host)
-		}
-		if w.tracker.advance(j) {
-			w.feeder.jobDone()
-		}
-	}
-	reconnect = w.reconnect.shouldReconnect(answered, completed, c.Watchdog.Fired())
-	if failsOver {
-		w.failOver(c)
-		reconnect = true
-	}
-	a.status.update(func(n *progress) {
-		if n.connLost = answered == 0 || !reconnect; n.connLost {
-			n.reason, n.isError = reason, true
-			n.remote, n.banner = c.Remote.String(), c.Banner
-		}
-	})
-	return reconnect
 }
 
 // recordConnection logs an established connection and stores its peer in the session status.

@@ -16,13 +16,14 @@ const (
 	Unexplained     Topic = iota
 	ConnectionLimit       // too many messages or bytes for one connection
 	RateLimit             // too much mail in a period, from this client or for one user
+	SenderRateLimit       // the same for one sender
 	FullMailbox
 	OneRecipient // another problem of the recipient, such as an unverified address
 	OneMessage   // the message's size, format or sender, or greylisting
 )
 
 // IsVolume reports whether the reply is about the amount of mail, so that the same message will be accepted later.
-func (t Topic) IsVolume() bool { return t == ConnectionLimit || t == RateLimit }
+func (t Topic) IsVolume() bool { return t == ConnectionLimit || t == RateLimit || t == SenderRateLimit }
 
 // topicPatterns are tried in order. A reply matches if it contains one phrase of each list. The phrases are as in
 // pattern; a final space makes one match only a whole word.
@@ -38,13 +39,14 @@ var topicPatterns = []struct {
 		{"messages", "mails", "emails", "much mail", "mail commands", "transactions", "recipients", "bytes", "session size", "data ",
 			"transfer", "volume", "message limit", "message count", "byte limit"},
 	}},
-	{RateLimit, [][]string{{"rate limit", "ratelimit", "rate exceed", "at a rate", "message rate", "mail rate", "submission rate",
-		"sending rate", "receiving rate", "throttl", "slow down", "too quickly", "too fast", "too frequent", "too many messages",
-		"too many mails", "too many emails", "too much mail", "too many recipients from", "too many connections"}}},
 	{RateLimit, [][]string{
 		{"per second", "per minute", "per hour", "per day", "hourly", "daily", "rate ", "bandwidth"},
 		{"limit", "exceed", "quota", "too many", "too high", "max ", "maximum"},
 	}},
+	{FullMailbox, [][]string{{"4.2.2 ", "5.2.2 "}, {"quota", "mailbox"}}},
+	{RateLimit, [][]string{{"rate limit", "ratelimit", "rate exceed", "at a rate", "message rate", "mail rate", "submission rate",
+		"sending rate", "receiving rate", "throttl", "slow down", "too quickly", "too fast", "too frequent", "too many messages",
+		"too many mails", "too many emails", "too much mail", "too many recipients from", "too many connections"}}},
 	{FullMailbox, [][]string{{"4.2.2 ", "5.2.2 ", "over quota", "overquota", "quota exceeded", "disk quota"}}},
 	{OneMessage, [][]string{{"sender", "spf ", "dkim", "dmarc", "message size", "too large", "too big", "4.1.7 ", "4.1.8 ", "5.1.7 ",
 		"5.1.8 ", "4.2.3 ", "4.3.4 ", "4.6."}}},
@@ -58,7 +60,11 @@ func TopicOf(r mail.Reply) Topic {
 		return !slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
 	}
 	for _, p := range topicPatterns {
-		if !slices.ContainsFunc(p.lists, lacks) {
+		switch {
+		case slices.ContainsFunc(p.lists, lacks):
+		case p.topic == RateLimit && strings.Contains(text, " sender "):
+			return SenderRateLimit
+		default:
 			return p.topic
 		}
 	}

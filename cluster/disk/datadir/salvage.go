@@ -81,7 +81,8 @@ func Salvage(h host.Host, o SalvageOptions) (*SalvageResult, error) {
 	}
 	id := SingleNodeIdentity(h, s.result.Node, o.Now)
 	id.Protocol = s.protocol
-	if err := createNode(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring, TestCopy: IsTestCopy(h, o.From)}, id, s.fill); err != nil {
+	target := RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Keyring: o.Keyring, TestCopy: IsTestCopy(h, o.From)}
+	if err := createNode(h, target, id, s.fill); err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), removePartialRestore(h.FS, o.To, created))
 	}
 	return &s.result, nil
