@@ -23,6 +23,9 @@ func (fx *fixture) wantCustomerText(name string, verdict wire.Verdict) {
 		for _, d := range e.Domains {
 			all = append(all, d.Checks...)
 		}
+		for _, r := range e.Routes {
+			all = append(all, wire.Check{Name: r.Route, Says: r.Says})
+		}
 		for _, c := range append(all, wire.Check{Name: "summary", Says: e.Says}) {
 			text := c.Says + " " + c.Do
 			if c.Says == "" || strings.Contains(text, "{") || strings.Contains(text, "bsmtpd") {

@@ -38,7 +38,7 @@ func TestExplainDistinguishesSlowFromDeadServers(t *testing.T) {
 		t.Errorf("nothing was sent yet: %s", got)
 	}
 	noError(t, fx.apply(func(txn *spool.Txn) error {
-		for _, ago := range []time.Duration{2 * time.Hour, 16 * time.Minute, 8 * time.Minute, time.Minute} {
+		for _, ago := range []time.Duration{2 * time.Hour, 16 * time.Minute, 8 * time.Minute, time.Minute, time.Hour} {
 			id := txn.NewID()
 			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now.Add(-ago), CommandID: id}
 			if err := historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}); err != nil {

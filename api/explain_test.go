@@ -134,7 +134,7 @@ func TestExplainReportsWhatBlocksDelivery(t *testing.T) {
 		{"all messages held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(2)}, "hold", wire.Bad, "every message", "queue release --account jansen"},
 		{"suspended", []func(*fixture){func(fx *fixture) { fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all", Reason: "works"}) }}, "hold", wire.Bad, "works", "delivery resume all"},
 		{"old mail", []func(*fixture){enqueueAged(5 * time.Hour)}, "queue", wire.Warn, "the oldest for 5 h", ""},
-		{"waiting for a fast retry", []func(*fixture){enqueueAged(time.Hour), failAttempts(7)}, "next-attempt", wire.OK, "(fast retry after a login or a delivery)", ""},
+		{"waiting for a fast retry", []func(*fixture){enqueueAged(time.Hour), failAttempts(7)}, "next-attempt", wire.OK, "(fast retry after a login, delivery or deferral)", ""},
 		{"waiting for the timer", []func(*fixture){enqueueAged(time.Hour), failAttempts(9)}, "next-attempt", wire.OK, "(retry timer)", ""},
 		{"an active session", []func(*fixture){enqueueAged(0), claimOnOtherNode}, "next-attempt", wire.OK, "session on node n2 has been running", ""},
 	} {

@@ -233,6 +233,24 @@ func TestOutboundProblemsAppearInTheOverview(t *testing.T) {
 	}
 }
 
+func TestOverviewsShowRoutesAndProgress(t *testing.T) {
+	responses := defaultResponses()
+	responses["GET /queues"] = []any{}
+	responses["GET /accounts/*/explain"] = wire.Explain{Login: "jansen", Queue: &wire.QueueSummary{Messages: 2},
+		Routes:   []wire.RouteStatus{{Route: "hosted.example", State: wire.RouteActive, Verdict: wire.Warn, LastReply: "450 <bob> later"}},
+		Progress: &wire.DeliveryProgress{Sent: 3, Total: 5, Says: "3 of 5", Transfers: []wire.MessageTransfer{{Sent: 1, Size: 4}}}}
+	fx := newFixture(t, responses)
+	for _, path := range []string{"/customers/jansen", "/my/"} {
+		_, page, _ := fx.request(path, nil)
+		for _, want := range []string{"hosted.example", "450 &lt;bob&gt; later", "3 of 5"} {
+			if !strings.Contains(page, want) {
+				t.Errorf("%s lacks %q", path, want)
+			}
+		}
+		fx.role, fx.account = "customer", "jansen"
+	}
+}
+
 func TestEmptyStaffPagesSayWhatToDo(t *testing.T) {
 	fx := newFixture(t, map[string]any{"GET /customers": wire.Customers{}, "GET /logins": []any{}, "GET /history": []any{}, "GET /quarantine": []any{}, "GET /lists": []any{}, "GET /rules": []any{}, "GET /delivery/suspensions": []wire.Suspension{},
 		"GET /cluster": wire.Problem{Status: 409, Kind: "conflict", Detail: "this server takes no part in a cluster"}, "GET /audit": []any{}, "GET /relay/pool": wire.RelayPool{}, "GET /relay/senders": wire.RelaySenders{}, "GET /delivery/sources": wire.Sources{}, "GET /delivery/announcements": []any{}})

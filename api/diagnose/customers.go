@@ -108,8 +108,10 @@ func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.
 	if err != nil {
 		return out, err
 	}
-	out.Messages, out.Failures, out.Held = q.Messages, q.Failures, suspension != nil || queues.IsHoldActive(q.Hold, mail.At(now))
-	if q.Failures > 0 {
+	out.Messages = q.Messages
+	out.Failures = queues.FailedAttempts(q.Route())
+	out.Held = suspension != nil || queues.IsHoldActive(q.Hold, mail.At(now))
+	if out.Failures > 0 {
 		out.Words = q.LastReason
 	}
 	if t, ok, err := node.Spool().Problem(name); err == nil && ok {

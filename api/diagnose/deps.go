@@ -60,3 +60,8 @@ type Relay interface {
 type RuleStore interface {
 	Rulebook() rulebook.Reader
 }
+
+// Tracer is the part of nodes.Tracer that this package uses.
+type Tracer interface {
+	Transfers(ctx context.Context, node, queue string) []wire.MessageTransfer
+}

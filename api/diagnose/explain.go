@@ -37,6 +37,7 @@ type ExplainHandler struct {
 	Mirror       Mirror
 	DNS          domaindns.Monitor // may be nil
 	Rules        RuleStore         // may be nil
+	Tracer       Tracer            // may be nil
 	Host         host.Host
 	Admit        func() error
 	ProbeTimeout func() time.Duration
@@ -84,6 +85,10 @@ type inboundExplainer struct {
 	untriedRoute   *routeChange       // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
+	routes     queues.Routes
+	routeState spool.RouteState // the state of route
+	tallies    routeTallies
+
 	heldByRule   bool // a rule holds some of the account's mail
 	forCustomer  bool // the caller is restricted to this account
 	mailboxOnly  bool // see needsNoServer
@@ -125,6 +130,8 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err := e.probeNetwork(ctx, in.DNS, in.Probe && endpoint.CallerOf(ctx).Account == ""); err != nil {
 		return nil, err
 	}
+	e.loadProgress(ctx)
+	e.listRoutes()
 	if err := e.runChecks(); err != nil {
 		return nil, err
 	}
@@ -285,8 +292,12 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 		return checks
 	}
 	abuseCase := e.checkOpenRelay()
-	checks := []wire.Check{e.checkActive(), e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), abuseCase, e.checkLastAttempt(),
-		bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
+	lastAttempt := e.checkLastAttempt()
+	checks := []wire.Check{e.checkActive(), e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), abuseCase,
+		lastAttempt, bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
+	if c, found := e.checkDeferred(lastAttempt.Verdict); found {
+		checks = slices.Insert(checks, slices.Index(checks, lastAttempt)+1, c)
+	}
 	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
 	}

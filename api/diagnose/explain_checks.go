@@ -178,7 +178,7 @@ var causeTexts = map[spool.Cause]string{
 	spool.CauseNew:         "new mail",
 	spool.CauseBackoff:     "new mail",
 	spool.CauseOtherRoutes: "new mail",
-	spool.CauseFastRetry:   "fast retry after a login or a delivery",
+	spool.CauseFastRetry:   "fast retry after a login, delivery or deferral",
 	spool.CauseTimer:       "retry timer",
 	spool.CauseSweep:       "queue sweep",
 }
@@ -186,7 +186,7 @@ var causeTexts = map[spool.Cause]string{
 // lastAttemptFailed reports whether the last delivery attempt failed, lost its connection or expired.
 func (e *inboundExplainer) lastAttemptFailed() bool {
 	q := &e.queue
-	return q.Failures > 0 || q.LastOutcome == spool.OutcomeFailed || q.LastOutcome == spool.OutcomeLost || q.LastOutcome == spool.OutcomeExpired
+	return q.Failing || q.LastOutcome.IsFailure() || q.LastOutcome == spool.OutcomeExpired
 }
 
 func (e *inboundExplainer) checkLastAttempt() wire.Check {
@@ -195,7 +195,7 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 		return endpoint.NewCheck("last-attempt", wire.Skipped, "", "no delivery attempts yet")
 	}
 	failed := e.lastAttemptFailed()
-	if e.isDelivering() {
+	if e.isRetrying() {
 		return e.checkActiveSession()
 	}
 	if e.awaitsObjectStore() {
@@ -216,7 +216,7 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 		return endpoint.NewCheck("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed && dynamicAddressKey(q.LastReason) != "":
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's address was not known; see the route check for the current state", "%s", text)
-	case failed && q.Cause == spool.CauseFastRetry:
+	case failed && e.routeState.Cause == spool.CauseFastRetry:
 		return endpoint.NewCheck("last-attempt", wire.Bad, fmt.Sprintf("the server may still be starting or limiting its rate, so the delay between attempts doubles up to %s; see the server and port 25 checks for the current state", formatAge(e.settings.Retry)), "%s", text)
 	case failed:
 		return endpoint.NewCheck("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
@@ -245,6 +245,14 @@ func (e *inboundExplainer) isDelivering() bool {
 	return c != nil && c.Until > mail.At(e.now)
 }
 
+// isRetrying reports whether a running session supersedes the last attempt. It does not while a failing route waits
+// for its own retry.
+func (e *inboundExplainer) isRetrying() bool {
+	r := delayedRoute(e.out.Routes)
+	isWaiting := r != nil && r.Verdict == wire.Bad && r.State == wire.RouteWaiting
+	return e.isDelivering() && !isWaiting
+}
+
 // checkActiveSession reports on the running delivery session. If earlier attempts failed, this one probably will
 // too, so the verdict is then OK only once it has delivered a message.
 func (e *inboundExplainer) checkActiveSession() wire.Check {
@@ -252,9 +260,9 @@ func (e *inboundExplainer) checkActiveSession() wire.Check {
 	q := &e.queue
 	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.formatAgo(q.Claim.Since), orUnknown(causeTexts[q.Claim.Cause]))
 	switch withPrevious := text + "; previous attempt: " + e.describeLastOutcome(); {
-	case !e.lastAttemptFailed() && !e.replies.refused && !e.awaitsObjectStore(), e.countSentSince(q.Claim.Since) > 0:
+	case !e.lastAttemptFailed() && !e.replies.refused && !e.awaitsObjectStore(), e.out.Progress.Sent > 0:
 		return endpoint.NewCheck(name, wire.OK, "", "%s", text)
-	case q.Failures > 1 && !e.isOffline():
+	case q.Failing && q.Failures > 1 && !e.isOffline():
 		return endpoint.NewCheck(name, wire.Bad, advice, "%s", withPrevious)
 	default:
 		return endpoint.NewCheck(name, wire.Warn, advice, "%s", withPrevious)
@@ -265,7 +273,7 @@ func (e *inboundExplainer) checkActiveSession() wire.Check {
 func (e *inboundExplainer) describeLastOutcome() string {
 	q := &e.queue
 	text := orUnknown(outcomeTexts[q.LastOutcome])
-	if q.Failures > 1 {
+	if q.Failing && q.Failures > 1 {
 		text += fmt.Sprintf(" (%d consecutive failures)", q.Failures)
 	}
 	if q.LastReason != "" {
@@ -342,7 +350,8 @@ func (e *inboundExplainer) checkDebounce() wire.Check {
 	}
 	finding := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
 		endpoint.Plural(int(q.Debounced), "login"), e.formatAgo(q.LastLoginTrigger), formatAge(until.Sub(now)))
-	if q.Messages == 0 || q.Cause == spool.CauseFastRetry {
+	retriesSoon := q.Cause == spool.CauseFastRetry && q.Failures > 0
+	if q.Messages == 0 || retriesSoon {
 		return endpoint.NewCheck("debounce", wire.OK, "", "%s", finding)
 	}
 	return endpoint.NewCheck("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),

@@ -51,6 +51,12 @@ func (e *inboundExplainer) localize(locale string) {
 			t.translate(&d.Checks[j], d)
 		}
 	}
+	for i := range e.out.Routes {
+		e.out.Routes[i].Says = t.routeText(&e.out.Routes[i])
+	}
+	if p := e.out.Progress; p != nil {
+		p.Says = t.progressText(p)
+	}
 	e.out.Says = t.catalog["healthy"]
 	for _, c := range e.out.Checks {
 		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
@@ -280,6 +286,12 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 		return t.casePhrase()
 	case "last-attempt":
 		return t.attemptPhrase(isProblem)
+	case "deferred":
+		reply := delayedRoute(t.out.Routes).LastReply
+		if strings.HasSuffix(reply, spool.FaultObjectStore) || strings.HasSuffix(reply, spool.FaultObjectDamaged) {
+			return phrase{key: "storage"}
+		}
+		return phrase{quote: reply}
 	case "returned":
 		if t.bounced == 0 && c.Verdict == wire.Warn {
 			return phrase{key: "returned-notices"}
@@ -409,11 +421,11 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 	}
 	cause, _ := t.connectionFault()
 	switch {
-	case t.isDelivering() && isProblem:
+	case t.isRetrying() && isProblem:
 		if p.key = "last-attempt-again"; !gotReply {
 			p.adviceKey = "last-attempt-bad"
 		}
-	case t.isDelivering():
+	case t.isRetrying():
 		p.key = "last-attempt-busy"
 	case t.lastAttemptFailed() && cause != "":
 		p.key = "last-attempt-route"
@@ -421,6 +433,8 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 		p.key = "last-attempt-refused"
 	case t.lastAttemptFailed() && t.isOffline():
 		p.key = "last-attempt-bad"
+	case t.queue.LastOutcome == spool.OutcomeLost:
+		p.key = "last-attempt-lost"
 	case isProblem && hasReplyClass(reason, '5') && !t.replies.permanent: // none of the rejected mail is still queued
 		p.key = "last-attempt-returned"
 	}
@@ -449,7 +463,7 @@ func (t *translator) queuePhrase(c *wire.Check) phrase {
 		return phrase{key: "next-attempt-leased"}
 	case c.Name == "queue" || c.Verdict != wire.OK || q.Messages == 0:
 		return phrase{}
-	case t.isDelivering() && t.checkActiveSession().Verdict != wire.OK:
+	case t.isRetrying() && t.checkActiveSession().Verdict != wire.OK:
 		return phrase{key: "last-attempt-again"}
 	case t.isDelivering():
 		return phrase{key: "last-attempt-busy"}

@@ -126,7 +126,7 @@ func (e *inboundExplainer) isRouteFailing() bool {
 	case p != nil:
 		return p.Err != nil
 	}
-	return e.queue.LastAttempt > e.failedRoute.at && e.queue.Failures > 0
+	return e.queue.LastAttempt > e.failedRoute.at && e.queue.Failing
 }
 
 // checkFailedRoute reports e.failedRoute. If the customer is offline it is only a warning, because the new route
@@ -149,7 +149,11 @@ func (e *inboundExplainer) checkFailedRoute() wire.Check {
 func formatUTC(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }
 
 // isOffline reports whether the customer is known to be offline, which is normal for dial-up customers. It is
-// false while an address route is described, whose server is usually elsewhere.
+// false while an address route is described, whose server is usually elsewhere, or a route that has worked without
+// the customer's line.
 func (e *inboundExplainer) isOffline() bool {
+	if e.routeState.WorksOffline {
+		return false
+	}
 	return (e.routeAddress == "" || e.route.Session) && e.presenceErr == nil && e.presence.LastEvent != 0 && !e.presence.Online
 }

@@ -7,18 +7,26 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
 // chooseRoute selects the route that the checks describe: the first that delivery has found to be failing, or else
-// the first that is in use.
+// the first that is in use. It adds every configured route to e.tallies.
 func (e *inboundExplainer) chooseRoute(domains []directory.Domain) {
-	split, _ := e.h.Node.Spool().Split(e.queue.Name) // an unreadable record counts as missing
+	e.routes = queues.Routes{Node: e.h.Node, Queue: &e.queue, Account: e.acct}
+	e.routeState = e.queue.Route()
+	e.tallies = routeTallies{}
 	foundFailing := false
 	consider := func(d *directory.Domain, r *directory.AddressRoute) {
-		state := split.Route(directory.RouteID(e.acct, d, r))
-		if failing := state.Failing && e.queue.Failing || state.HasProblem; e.routeDomain == nil || failing && !foundFailing {
+		route := queues.RouteOf(e.acct, d, r)
+		e.tallies.add(route)
+		state := e.routes.State(route.ID)
+		failing := state.Failing || state.HasProblem
+		isFirstFailing := failing && !foundFailing
+		if e.routeDomain == nil || isFirstFailing {
+			e.routeState = state
 			if e.routeDomain, e.routeAddress, foundFailing = d.Via(r), "", failing; r != nil {
 				e.routeAddress = r.Addresses[0] + "@" + string(d.Name)
 			}

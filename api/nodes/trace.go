@@ -20,6 +20,7 @@ import (
 // Tracer lists and traces the SMTP sessions of all nodes.
 type Tracer interface {
 	Live(context.Context) wire.Live
+	Transfers(ctx context.Context, node, queue string) []wire.MessageTransfer
 	Watch(context.Context, smtptrace.Filter) (*smtptrace.Viewer, error)
 	// Audit records the start of a trace in the audit log.
 	Audit(ctx context.Context, by string, filter smtptrace.Filter) error

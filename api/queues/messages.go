@@ -2,12 +2,14 @@ package queues
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
@@ -105,31 +107,54 @@ func ToQueueRow(h *Hit) wire.QueueRow {
 	if h.From.IsNull() {
 		out.Sender = wire.NullSender
 	}
-	queueReason := ""
-	if h.QueueRecord != nil {
-		if h.QueueRecord.Next != 0 && h.state != wire.StateHold {
-			out.NextAttempt = max(h.QueueRecord.Next, h.RetryAt).Std().Unix()
+	for i := range h.To {
+		r := &h.To[i]
+		var state spool.RouteState
+		if h.routes != nil {
+			state = h.routes.stateFor(&h.Message, r.Address)
 		}
-		if h.QueueRecord.Failing {
-			queueReason = h.QueueRecord.LastReason
-			if h.Arrived <= h.QueueRecord.LastAttempt {
-				out.Failures = h.QueueRecord.Failures
-			}
+		if state.Next != 0 && h.state != wire.StateHold {
+			next := h.nextAttempt(r, &state).Std().Unix()
+			out.NextAttempt = min(cmp.Or(out.NextAttempt, next), next)
 		}
-	}
-	for _, r := range h.To {
-		reason := r.LastReply.String()
-		if reason == "" || queueReason != "" && r.LastReply.Text == spool.FaultObjectStore {
-			reason = queueReason // no current reply for this recipient, so use the reason why the queue is deferred
+		if h.Arrived <= state.LastAttempt {
+			out.Failures = max(out.Failures, FailedAttempts(state))
 		}
-		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
+		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: h.delayReason(r, &state)})
 	}
 	return out
+}
+
+// nextAttempt returns when a recipient is tried next, given the state of its route.
+func (h *Hit) nextAttempt(r *spool.Recipient, state *spool.RouteState) mail.Time {
+	joinsFastRetries := r.Deferral.Scope > spool.ScopeMessage && state.Failures > 0
+	if joinsFastRetries && h.Queue.IsAccount() {
+		return state.Next
+	}
+	return max(state.Next, h.RetryAt)
+}
+
+// delayReason returns why a recipient is still queued: its own last reply, or else that of its route.
+func (h *Hit) delayReason(r *spool.Recipient, state *spool.RouteState) string {
+	reason := r.LastReply.String()
+	lacksReply := reason == "" || r.LastReply.Text == spool.FaultObjectStore
+	switch {
+	case lacksReply && state.Failing:
+		return cmp.Or(state.LastReason, reason)
+	case reason != "", !h.Queue.IsAccount(), h.state == wire.StateHold, state.LastOutcome != spool.OutcomeDone:
+		return reason
+	case state.Failures > 0, strings.HasPrefix(state.LastReason, "4") && h.state == wire.StateDeferred && state.Cause != spool.CauseNew:
+		return "not tried yet, because earlier mail was deferred: " + state.LastReason
+	}
+	return ""
 }
 
 func toMessageInfo(h *Hit) wire.MessageInfo {
 	out := wire.MessageInfo{QueueRow: ToQueueRow(h), Arrived: h.Arrived.Std(), EnvID: h.EnvID, UTF8: h.UTF8, EightBit: h.EightBit,
 		Hold: holdToWire(h.Hold), RetryAt: h.RetryAt.Std(), Expires: h.Expires.Std()}
+	if out.NextAttempt != 0 && out.NextAttempt < out.RetryAt.Unix() {
+		out.RetryAt = time.Unix(out.NextAttempt, 0).UTC()
+	}
 	switch h.Return {
 	case mail.ReturnFull:
 		out.Return = "FULL"

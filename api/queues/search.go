@@ -49,6 +49,7 @@ func mayHaveStateNow(q *spool.Queue, m *Matcher, suspensions Suspensions) bool {
 type Hit struct {
 	spool.Message
 	QueueRecord *spool.Queue // nil for a message in the trash, and from findNewest
+	routes      *Routes      // set with QueueRecord
 	trash       *spool.TrashEntry
 	state       string
 }
@@ -161,6 +162,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 		}
 		return rd.Messages(q.Name, last.ID, err)
 	}, errp)
+	routes := &Routes{Node: s.Node, Queue: q}
 	for msg := range messages {
 		if !m.matches(&msg) || !s.matchesClient(m, &msg, errp) || !s.matchesSubject(m, &msg, errp) {
 			if body.IsRemoteError(*errp) {
@@ -168,7 +170,7 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 			}
 			continue
 		}
-		h := Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}
+		h := Hit{Message: msg, QueueRecord: q, routes: routes, state: messageState(&msg, q, suspended, m.now)}
 		if m.State != "" && m.State != h.state {
 			continue
 		}
@@ -198,6 +200,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 	return func(yield func(Hit) bool) {
 		var queues *joinCursor[spool.Queue]
 		var q *spool.Queue
+		var routes *Routes
 		suspended := false
 		for msg := range messages {
 			if msg.Queue > FirstQuarantine {
@@ -230,8 +233,9 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 					continue // the queue record is corrupt or was deleted
 				}
 				q, suspended = &record, suspensions.ActiveFor(record.Name, m.now) != nil
+				routes = &Routes{Node: s.Node, Queue: q}
 			}
-			if !yield(Hit{Message: msg, QueueRecord: q, state: messageState(&msg, q, suspended, m.now)}) {
+			if !yield(Hit{Message: msg, QueueRecord: q, routes: routes, state: messageState(&msg, q, suspended, m.now)}) {
 				return
 			}
 		}
@@ -269,7 +273,8 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]Hit, error) {
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, Hit{Message: msg, QueueRecord: &q, state: messageState(&msg, &q, suspension != nil, now)})
+		routes := &Routes{Node: s.Node, Queue: &q}
+		out = append(out, Hit{Message: msg, QueueRecord: &q, routes: routes, state: messageState(&msg, &q, suspension != nil, now)})
 	}
 	if c.Address != "" {
 		return out, nil

@@ -64,7 +64,7 @@ func (s *Summarizer) AddAges(out *wire.QueueSummary, withBuckets bool, now mail.
 func summaryToWire(q *spool.Queue, suspension *spool.Suspension, now mail.Time) wire.QueueSummary {
 	out := wire.QueueSummary{
 		Queue: string(q.Name), Account: q.Name.Login(), Messages: q.Messages, Bytes: q.Bytes,
-		NextAttempt: q.Next.Std(), NextCause: q.Cause.String(), Failing: q.Failing, Failures: q.Failures,
+		NextAttempt: q.Next.Std(), NextCause: q.Cause.String(), Failing: q.Failing, Failures: FailedAttempts(q.Route()),
 		LastAttempt: q.LastAttempt.Std(), LastCause: q.LastCause.String(), LastOutcome: q.LastOutcome.String(), LastWords: q.LastReason,
 		LastRemote: q.LastRemote, LastBanner: q.LastBanner, LastSuccess: q.LastSuccess.Std(), LastLogin: q.LastLogin.Std(),
 		LastTrigger: q.LastLoginTrigger.Std(), Debounced: q.Debounced, Hold: holdToWire(q.Hold),

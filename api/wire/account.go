@@ -224,4 +224,56 @@ type Explain struct {
 	Queue    *QueueSummary `json:"queue,omitempty" doc:"absent if no mail has ever been queued"`
 	Presence *Presence     `json:"presence,omitempty"`
 	Banner   string        `json:"banner,omitempty" doc:"the server's SMTP banner, from a live probe or the last delivery attempt"`
+
+	Routes   []RouteStatus     `json:"routes,omitempty" doc:"up to 50 routes, worst first"`
+	Progress *DeliveryProgress `json:"progress,omitempty" doc:"present while a delivery session is running"`
+}
+
+// Values of RouteStatus.State.
+const (
+	RouteIdle    = "idle"    // no mail is queued
+	RouteActive  = "active"  // an attempt is running or about to start
+	RouteWaiting = "waiting" // the mail waits for the next attempt
+	RouteHeld    = "held"    // the mail is on hold, or delivery is suspended
+)
+
+// RouteStatus is the queued mail and the retry state of one of an account's routes.
+type RouteStatus struct {
+	Route   string  `json:"route" doc:"without its password; empty if the mail has no route or moves to mailboxes"`
+	Mailbox bool    `json:"mailbox,omitempty" doc:"the mail moves to mailboxes"`
+	State   string  `json:"state" enum:"idle,active,waiting,held"`
+	Verdict Verdict `json:"verdict" enum:"ok,warn,bad" doc:"bad if the route fails; warn if mail is deferred or on hold"`
+	Says    string  `json:"says,omitempty" doc:"the state worded for the customer; present only if a locale is requested"`
+
+	Messages int64 `json:"messages" doc:"a message with recipients on several routes counts for each"`
+	Bytes    int64 `json:"bytes"`
+	Deferred int64 `json:"deferred,omitempty" doc:"messages that were tried without success"`
+	Held     int64 `json:"held,omitempty" doc:"individually held messages"`
+	Partial  bool  `json:"partial,omitempty" doc:"the counts may be too low, because only the oldest 5,000 recipients were examined"`
+
+	Failures    int       `json:"failures,omitempty" doc:"consecutive failed delivery attempts"`
+	LastAttempt time.Time `json:"last_attempt,omitzero"`
+	LastReply   string    `json:"last_reply,omitempty" doc:"the last reply or error for the queued mail, or else for the route"`
+	LastSuccess time.Time `json:"last_success,omitzero"`
+	NextAttempt time.Time `json:"next_attempt,omitzero" doc:"present if the state is waiting"`
+}
+
+// Name returns the route for display.
+func (r *RouteStatus) Name() string {
+	switch {
+	case r.Mailbox:
+		return "mailboxes"
+	case r.Route == "":
+		return "addresses without a route"
+	}
+	return r.Route
+}
+
+// DeliveryProgress is the progress of a running delivery session, over all its routes.
+type DeliveryProgress struct {
+	Since     time.Time         `json:"since"`
+	Sent      int               `json:"sent" doc:"messages delivered so far, counted up to 20,000"`
+	Total     int               `json:"total" doc:"sent, plus the queued messages that are not on hold"`
+	Transfers []MessageTransfer `json:"transfers,omitempty" doc:"large messages in flight; absent if the delivering node does not respond"`
+	Says      string            `json:"says,omitempty" doc:"the progress worded for the customer; present only if a locale is requested"`
 }

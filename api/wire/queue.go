@@ -42,7 +42,7 @@ type QueueRow struct {
 	Account     mail.Login  `json:"account,omitempty" doc:"empty for outbound mail"`
 	Queue       string      `json:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
 	Attempts    int         `json:"attempts" doc:"delivery attempts in which this message was tried and deferred"`
-	Failures    int         `json:"failures,omitempty" doc:"consecutive failed attempts on the queue; all but the last may predate this message"`
+	Failures    int         `json:"failures,omitempty" doc:"consecutive failed attempts on its queue or route; all but the last may predate this message"`
 	NextAttempt int64       `json:"next_attempt,omitempty" doc:"Unix time in seconds; 0 if no attempt is scheduled"`
 }
 

@@ -101,4 +101,14 @@ type LiveSession struct {
 	Since    time.Time  `json:"since"`
 	Doing    string     `json:"doing" doc:"current activity or last command"`
 	Messages int        `json:"messages" doc:"messages accepted, or deliveries started, so far"`
+
+	Transfer MessageTransfer `json:"transfer,omitzero" doc:"the large message that an outgoing session is sending"`
+}
+
+// MessageTransfer is the progress of sending one message.
+type MessageTransfer struct {
+	QueueID string `json:"queue_id"`
+	Server  string `json:"server" doc:"IP address of the receiving server"`
+	Size    int64  `json:"size" doc:"in bytes"`
+	Sent    int64  `json:"sent" doc:"bytes written to the connection, some of which may not have arrived yet"`
 }

@@ -114,9 +114,9 @@ func (t *tailWriter) finish(pause func() error) error {
 	return err
 }
 
-// copyBody copies exactly size bytes from r to w, throttled by limiter unless it is nil. It calls beforeLast before
-// writing the last chunk.
-func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter *rate.Limiter, beforeLast func()) error {
+// copyBody copies exactly size bytes from r to w, throttled by limiter unless it is nil. Before writing a chunk, it
+// calls onChunk with the number of bytes that follow that chunk.
+func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter *rate.Limiter, onChunk func(left int64)) error {
 	buf := make([]byte, min(size, MaxSmallBody))
 	if limiter != nil {
 		buf = buf[:min(len(buf), BandwidthBurst)]
@@ -131,9 +131,8 @@ func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter
 				return err
 			}
 		}
-		if size -= n; size == 0 {
-			beforeLast()
-		}
+		size -= n
+		onChunk(size)
 		if _, err := w.Write(buf[:n]); err != nil {
 			return err
 		}

@@ -96,7 +96,14 @@ func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (i
 		}
 		return nil
 	}
-	err := copyBody(p.ctx, w, r, j.size(), p.c.limiter, func() { p.markSent(j) })
+	err := copyBody(p.ctx, w, r, j.size(), p.c.limiter, func(left int64) {
+		if j.size() > MaxSmallBody {
+			p.c.Trace.RecordTransfer(j.msg.ID, j.size()-left, j.size())
+		}
+		if left == 0 {
+			p.markSent(j)
+		}
+	})
 	p.onBytesSent(j.size())
 	if err != nil {
 		return p.c.wrapError(err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -33,7 +34,9 @@ var errUnreachable = errors.New("the node is not responding")
 func (reg *Registry) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET " + pathTrace: http.HandlerFunc(reg.serveTrace),
-		"GET " + pathLive:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { rpc.Respond(w, reg.snapshot()) }),
+		"GET " + pathLive: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			rpc.Respond(w, reg.snapshot(r.FormValue("queue")))
+		}),
 	}
 }
 
@@ -93,9 +96,30 @@ func (c Cluster) Live(ctx context.Context) wire.Live {
 		})
 	}
 	wg.Wait()
-	nodes = append(nodes, c.Local.snapshot())
+	nodes = append(nodes, c.Local.snapshot(""))
 	slices.SortFunc(nodes, func(x, y wire.LiveNode) int { return strings.Compare(x.Node, y.Node) })
 	return wire.Live{Node: c.Local.node, Nodes: nodes}
+}
+
+// Transfers returns the large messages that a node is sending from a queue. It returns nil if the node does not respond.
+func (c Cluster) Transfers(ctx context.Context, node, queue string) (transfers []wire.MessageTransfer) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	var live wire.LiveNode
+	if node == c.Local.node {
+		live = c.Local.snapshot(queue)
+	} else if slices.Contains(c.peers(), node) {
+		path := pathLive + "?queue=" + url.QueryEscape(queue)
+		if err := rpc.Call(ctx, c.Client, http.MethodGet, node, path, nil, &live, maxLiveBytes); err != nil {
+			return nil
+		}
+	}
+	for _, s := range live.Sessions {
+		if s.Transfer.Size > 0 {
+			transfers = append(transfers, s.Transfer)
+		}
+	}
+	return transfers
 }
 
 // Watch starts tracing the matching sessions on all nodes. It returns once each node has started tracing or has

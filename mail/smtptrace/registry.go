@@ -127,11 +127,12 @@ func (reg *Registry) detach(v *Viewer) {
 	}
 }
 
-// snapshot returns this node's counters and open sessions.
-func (reg *Registry) snapshot() wire.LiveNode {
+// snapshot returns this node's counters and open sessions: those that deliver a queue, or all if queue is empty.
+func (reg *Registry) snapshot(queue string) wire.LiveNode {
 	reg.mu.Lock()
 	sessions := slices.Collect(maps.Keys(reg.sessions))
 	reg.mu.Unlock()
+	sessions = slices.DeleteFunc(sessions, func(s *Session) bool { return queue != "" && s.via != queue })
 	slices.SortFunc(sessions, func(x, y *Session) int { return cmp.Compare(x.id, y.id) })
 	n := wire.LiveNode{Node: reg.node, At: time.Now(), Started: reg.started,
 		Counts: wire.LiveCounts{In: reg.counts[In].Load(), Out: reg.counts[Out].Load(), Refused: reg.counts[Rejected].Load(), Deferred: reg.counts[Deferred].Load()}}

@@ -37,7 +37,8 @@ type Session struct {
 	account  mail.Login
 	state    string
 	messages int
-	trace    *traceState // nil if no trace is active
+	transfer wire.MessageTransfer // zero unless the current message is large
+	trace    *traceState          // nil if no trace is active
 }
 
 // traceState is the state that each session keeps while the node has any viewer.
@@ -235,7 +236,11 @@ func (s *Session) SetAccount(login mail.Login) {
 
 // RecordDial records the server to which the session is connecting.
 func (s *Session) RecordDial(server netip.AddrPort) {
-	s.update(func() { s.peer, s.state = server.Addr().Unmap().WithZone(""), "connecting" })
+	s.update(func() {
+		s.peer = server.Addr().Unmap().WithZone("")
+		s.state = "connecting"
+		s.transfer = wire.MessageTransfer{}
+	})
 	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, "connecting to "+server.String()) })
 }
 
@@ -250,7 +255,22 @@ func (s *Session) SetState(state string) { s.update(func() { s.state = state }) 
 
 // CountMessage increments the session's message count and sets its state.
 func (s *Session) CountMessage(state string) {
-	s.update(func() { s.messages, s.state = s.messages+1, state })
+	s.update(func() {
+		s.messages++
+		s.state = state
+		s.transfer = wire.MessageTransfer{}
+	})
+}
+
+// RecordTransfer records how many bytes of a large message have been written. The session list shows this until the
+// next message or connection.
+func (s *Session) RecordTransfer(id mail.ID, sent, size int64) {
+	s.update(func() {
+		if s.transfer.Size == 0 {
+			s.transfer = wire.MessageTransfer{QueueID: id.String(), Server: s.peerName(), Size: size}
+		}
+		s.transfer.Sent = sent
+	})
 }
 
 // RecordData traces the size of a message in place of its content.
@@ -285,7 +305,8 @@ func (s *Session) Close() {
 func (s *Session) snapshot() wire.LiveSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return wire.LiveSession{Node: s.registry.node, Session: s.id, Out: s.outbound, Via: s.via, Peer: s.peerName(), Account: s.account, Since: s.started, Doing: s.state, Messages: s.messages}
+	return wire.LiveSession{Node: s.registry.node, Session: s.id, Out: s.outbound, Via: s.via, Peer: s.peerName(),
+		Account: s.account, Since: s.started, Doing: s.state, Messages: s.messages, Transfer: s.transfer}
 }
 
 type sessionKey struct{}

@@ -183,3 +183,25 @@ func TestBodyAfterRejectedDataIsRedacted(t *testing.T) {
 		t.Errorf("trace:\n%s", got)
 	}
 }
+
+func TestTransfersOfOneQueueAreReadFromAnotherNode(t *testing.T) {
+	remote := New("n2")
+	for range maxLiveSessions {
+		remote.OpenOutbound("account/bakker", "bakker").RecordTransfer(1, 1, 2)
+	}
+	s := remote.OpenOutbound("account/jansen", "jansen")
+	s.RecordTransfer(2, 30, 100)
+	transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		remote.Handlers()["GET "+r.URL.Path].ServeHTTP(w, r)
+		return w.Result(), nil
+	})
+	c := Cluster{Local: New("n1"), Peers: func() []string { return []string{"n2"} }, Client: &http.Client{Transport: transport}}
+	if got := c.Transfers(t.Context(), "n2", "account/jansen"); len(got) != 1 || got[0].Sent != 30 {
+		t.Errorf("got %d transfers, want one with 30 bytes sent", len(got))
+	}
+	s.CountMessage("sending mail")
+	if got := c.Transfers(t.Context(), "n2", "account/jansen"); len(got) != 0 {
+		t.Errorf("got %d transfers after the next message began", len(got))
+	}
+}

@@ -21,6 +21,8 @@ type homePage struct {
 	Domains     []domainView
 	More        int // number of domains not shown
 	Queue       wire.QueueSummary
+	Routes      []wire.RouteStatus // empty if no mail is queued
+	Progress    *wire.DeliveryProgress
 	Quarantined int64 // number of quarantined messages
 	Info        wire.AccountInfo
 	FilterChart *web.FilterChart
@@ -64,6 +66,13 @@ func showHome(req *web.Request) error {
 	if e.Queue != nil {
 		p.Queue = *e.Queue
 	}
+	if p.Queue.Messages > 0 {
+		p.Routes = e.Routes
+		p.Progress = e.Progress
+	}
+	for i := range p.Routes {
+		p.Routes[i].LastReply = req.TranslateDiagnostic(p.Routes[i].LastReply)
+	}
 	for q, err := range req.API.QueuesIn(req.Ctx, wire.StateQuarantine, false, false, web.ClientPage("", 1)) {
 		if err != nil {
 			return err
@@ -78,7 +87,7 @@ func showHome(req *web.Request) error {
 	p.Warnings = inboundWarnings(&e)
 	for i := range p.Warnings {
 		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
-		if name := p.Warnings[i].Name; name == "forwards" || name == "last-attempt" {
+		if name := p.Warnings[i].Name; name == "forwards" || name == "last-attempt" || name == "deferred" {
 			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said)
 		}
 	}
@@ -116,7 +125,7 @@ func severity(c wire.Verdict) int {
 
 // deliveryChecks lists the checks that all concern delivery to the customer's server. Only the first one with the
 // worst verdict is shown.
-var deliveryChecks = []string{"server", "route", "port25", "last-attempt", "banner"}
+var deliveryChecks = []string{"server", "route", "port25", "last-attempt", "deferred", "banner"}
 
 // inboundWarnings returns the inbound checks to show to a customer, most severe first. It omits a failed attempt if
 // the customer is offline, which explains the failure. It also omits the queue checks, because the page shows the

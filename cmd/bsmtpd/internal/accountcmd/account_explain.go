@@ -25,7 +25,8 @@ func accountExplain(a *cli.App) *cobra.Command {
 		Use:   "explain LOGIN|ADDRESS|DOMAIN",
 		Short: "Diagnose why a customer's mail is not arriving",
 		Long: `Diagnose why a customer's mail is not arriving. The checks cover account status, DNS, the
-last reply from the customer's server, port 25 connectivity, quota and queue age.
+last reply from the customer's server, port 25 connectivity, quota and queue age. Each
+route is listed with its queued mail, last reply and next attempt.
 
 A customer's network (RADIUS) login normally starts delivery, so logins are checked too. A
 "debounced" login started no delivery because it came too soon after an earlier one. A
@@ -141,11 +142,19 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 	if e.Says != "" {
 		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(e.Says))
 	}
+	if p := e.Progress; p != nil && p.Says != "" {
+		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(p.Says))
+	}
 	showChecks(a, checks)
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
 			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
 			showChecks(a, d.Checks)
+		}
+	}
+	for i := range e.Routes {
+		if err := showRouteStatus(a, e, &e.Routes[i]); err != nil {
+			return err
 		}
 	}
 	if p := e.Presence; p != nil && len(p.Sessions) > 0 {
@@ -157,6 +166,42 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 		return s.Flush()
 	}
 	return nil
+}
+
+// showRouteStatus prints the queued mail, last reply and next attempt of a route.
+func showRouteStatus(a *cli.App, e *wire.Explain, r *wire.RouteStatus) error {
+	queued := output.Plural(r.Messages, "message") + ", " + output.Size(r.Bytes)
+	switch {
+	case r.State == wire.RouteIdle:
+		queued = "none"
+	case r.Messages == 0:
+		queued = "not counted"
+	case r.Partial:
+		queued = "at least " + queued
+	}
+	next := "due now"
+	switch {
+	case r.State == wire.RouteIdle:
+		next = ""
+	case r.State == wire.RouteActive:
+		next = "in progress"
+	case r.State == wire.RouteHeld:
+		next = "none while the mail is on hold"
+	case r.NextAttempt.After(e.At):
+		next = output.TimeLeft(e.At, r.NextAttempt)
+	}
+	fmt.Fprintln(a.Out)
+	s := a.Sheet()
+	s.Line("route", idn.Display(r.Name()))
+	s.Line("  queued", queued)
+	s.Line("  deferred", output.Nonzero(r.Deferred))
+	s.Line("  on hold", output.Nonzero(r.Held))
+	s.Line("  last attempt", output.Since(e.At, r.LastAttempt))
+	s.Line("  last reply", r.LastReply)
+	s.Line("  failures", output.Nonzero(int64(r.Failures)))
+	s.Line("  next attempt", next)
+	s.Line("  customer text", r.Says)
+	return s.Flush()
 }
 
 // formatDestination describes where a domain's mail is delivered.

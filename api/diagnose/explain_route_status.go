@@ -1,0 +1,204 @@
+package diagnose
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/queues"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+const (
+	maxRouteScan    = 5000 // queued recipients that are assigned to their routes
+	maxListedRoutes = 50
+)
+
+// routeTally accumulates the queued mail of one route.
+type routeTally struct {
+	wire.RouteStatus
+	id           uint64
+	lastCounted  mail.ID
+	lastDeferred mail.ID
+	newestMail   mail.Time       // latest arrival of an untried message
+	deferred     spool.Recipient // the most recently deferred recipient
+}
+
+// routeTallies holds the routes of an account by ID.
+type routeTallies map[uint64]*routeTally
+
+// add returns the tally of a route, and creates it if necessary.
+func (ts routeTallies) add(r queues.Route) *routeTally {
+	if ts[r.ID] == nil {
+		ts[r.ID] = &routeTally{id: r.ID, RouteStatus: wire.RouteStatus{Route: r.Server.String(), Mailbox: r.ID == 0}}
+	}
+	return ts[r.ID]
+}
+
+// count adds a recipient of m. A message counts once, however many of its recipients use the route.
+func (t *routeTally) count(m *spool.Message, to *spool.Recipient, now mail.Time) {
+	isHeld := queues.IsHoldActive(m.Hold, now)
+	if t.lastCounted != m.ID {
+		t.lastCounted = m.ID
+		t.Messages++
+		t.Bytes += m.Size
+		if isHeld {
+			t.Held++
+		}
+	}
+	switch {
+	case isHeld:
+	case to.LastReply == mail.Reply{}:
+		t.newestMail = max(t.newestMail, m.Arrived)
+	case t.lastDeferred != m.ID:
+		t.lastDeferred = m.ID
+		t.Deferred++
+		if to.Deferral.At >= t.deferred.Deferral.At {
+			t.deferred = *to
+		}
+	}
+}
+
+// countRouteMail assigns the oldest queued mail to its routes, and reports whether it left any out.
+func (e *inboundExplainer) countRouteMail() (isPartial bool) {
+	scanned := 0
+	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, new(error)) { // the message list reports corrupt records
+		if scanned >= maxRouteScan {
+			return true
+		}
+		for i := range m.To {
+			e.tallies.add(e.routes.Lookup(m.To[i].Address, m.Arrived)).count(&m, &m.To[i], mail.At(e.now))
+		}
+		scanned += len(m.To)
+	}
+	return false
+}
+
+// listRoutes sets the routes of the explanation, worst first.
+func (e *inboundExplainer) listRoutes() {
+	isPartial := e.countRouteMail()
+	for _, t := range e.tallies {
+		t.Partial = isPartial
+		if isPartial && len(e.tallies) == 1 {
+			t.Messages = e.queue.Messages
+			t.Bytes = e.queue.Bytes
+			t.Held = e.queue.Held
+		}
+		if t.Messages > 0 || t.Route != "" {
+			e.out.Routes = append(e.out.Routes, e.routeStatus(t))
+		}
+	}
+	worstFirst := []wire.Verdict{wire.Bad, wire.Warn, wire.OK}
+	slices.SortFunc(e.out.Routes, func(a, b wire.RouteStatus) int {
+		byVerdict := slices.Index(worstFirst, a.Verdict) - slices.Index(worstFirst, b.Verdict)
+		return cmp.Or(byVerdict, cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Route, b.Route))
+	})
+	e.out.Routes = e.out.Routes[:min(len(e.out.Routes), maxListedRoutes)]
+}
+
+// routeStatus combines the queued mail of a route with its retry state.
+func (e *inboundExplainer) routeStatus(t *routeTally) wire.RouteStatus {
+	out := t.RouteStatus
+	out.State = wire.RouteIdle
+	out.Verdict = wire.OK
+	if t.Messages == 0 && len(e.tallies) > 1 && !e.routes.IsSplit() { // the queue's state is that of another route
+		return out
+	}
+	state := e.routes.State(t.id)
+	out.Failures = queues.FailedAttempts(state)
+	out.LastAttempt = max(state.LastAttempt, t.deferred.Deferral.At).Std()
+	out.LastSuccess = state.LastSuccess.Std()
+	out.LastReply = state.LastReason
+	failedSinceDeferral := state.Failing && state.LastAttempt > t.deferred.Deferral.At
+	if t.Deferred > 0 && !failedSinceDeferral {
+		out.LastReply = t.deferred.LastReply.String()
+	}
+	hasUncountedMail := t.Partial && state.Cause != spool.CauseNone
+	if t.Messages == 0 && !hasUncountedMail {
+		return out
+	}
+	out.State = e.routeActivity(t, &state)
+	if out.State == wire.RouteWaiting {
+		out.NextAttempt = max(state.Next, mail.At(e.now)).Std()
+	}
+	hasRecovered := out.State == wire.RouteActive && !e.routes.IsSplit() && e.out.Progress.Sent > 0
+	switch {
+	case out.State == wire.RouteHeld:
+		out.Verdict = wire.Warn
+	case hasRecovered && t.Deferred == 0:
+	case state.Failing && !hasRecovered, state.HasProblem:
+		out.Verdict = wire.Bad
+	case t.Deferred > 0, state.Failures > 0, state.LastOutcome.IsFailure():
+		out.Verdict = wire.Warn
+	}
+	return out
+}
+
+// routeActivity returns the wire.RouteStatus.State of a route that has mail.
+func (e *inboundExplainer) routeActivity(t *routeTally, state *spool.RouteState) string {
+	now := mail.At(e.now)
+	isAllHeld := t.Held == t.Messages && !t.Partial
+	hasNewMail := t.newestMail > state.LastAttempt && state.Failures == 0
+	switch {
+	case isAllHeld, e.queue.Held == e.queue.Messages, e.suspension != nil, queues.IsHoldActive(e.queue.Hold, now):
+		return wire.RouteHeld
+	case !e.isDelivering():
+		return wire.RouteWaiting
+	case state.Next == e.queue.Next, state.Next <= now, hasNewMail: // the queue's Next is the expiry of its claim
+		return wire.RouteActive
+	}
+	return wire.RouteWaiting
+}
+
+// delayedRoute returns the worst route whose mail waits after a failure, or nil if there is none.
+func delayedRoute(routes []wire.RouteStatus) *wire.RouteStatus {
+	for i := range routes {
+		if r := &routes[i]; r.Verdict != wire.OK && r.State != wire.RouteHeld {
+			return r
+		}
+	}
+	return nil
+}
+
+// checkDeferred reports mail that waits after a failure, unless the check of the last attempt shows a failure.
+func (e *inboundExplainer) checkDeferred(lastAttempt wire.Verdict) (_ wire.Check, found bool) {
+	r := delayedRoute(e.out.Routes)
+	if r == nil || lastAttempt == wire.Warn || lastAttempt == wire.Bad {
+		return wire.Check{}, false
+	}
+	advice := "the mail is retried automatically; to list it: bsmtpd queue list --account " + string(e.acct.Login)
+	return endpoint.NewCheck("deferred", wire.Warn, advice, "mail for %s is waiting after a failure: %s",
+		r.Name(), orUnknown(r.LastReply)), true
+}
+
+// routeText describes a route's queued mail and next attempt to the customer.
+func (t *translator) routeText(r *wire.RouteStatus) string {
+	if r.State == wire.RouteIdle {
+		return t.catalog["routes-idle"]
+	}
+	key := "routes-queued"
+	switch {
+	case r.Messages == 0:
+		key = "routes-uncounted"
+	case r.Partial && r.Messages < t.queue.Messages:
+		key = "routes-partial"
+	}
+	queued, _ := t.catalog.Translate(key, "count", strconv.FormatInt(r.Messages, 10))
+	switch {
+	case r.State == wire.RouteHeld:
+		key = "next-attempt-warn"
+	case r.State == wire.RouteActive:
+		key = "routes-active"
+	case t.leasedSince != 0:
+		key = "next-attempt-leased"
+	case r.NextAttempt.After(t.now):
+		key = "next-attempt-later"
+	default:
+		key = "next-attempt-due"
+	}
+	next, _ := t.catalog.Translate(key, "age", t.formatAge(r.NextAttempt.Sub(t.now)))
+	return queued + " " + next
+}
