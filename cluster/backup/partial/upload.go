@@ -170,6 +170,7 @@ func (u *uploader) restored(copies []*mailCopy) spool.RestoredMessage {
 	noDSN := u.isSenderReassigned(msg)
 	for _, c := range copies {
 		to := msg.To[slices.IndexFunc(msg.To, func(r spool.Recipient) bool { return r.Address == c.to })]
+		to.Deferral = spool.Deferral{} // the cluster may use an older protocol version than the backup
 		if to.LastReply = (mail.Reply{}); noDSN {
 			to.Notify = mail.NotifyNever
 		}

@@ -24,7 +24,7 @@ type queue func(mail.Login) spool.QueueName
 func (q queue) hooks(d *record.Kind) kind {
 	switch d {
 	case spool.QueueRecords:
-		return kind{put: putQueue, drop: q.dropQueue}
+		return kind{export: q.exportQueue, put: putQueue, drop: q.dropQueue}
 	case spool.DigestRecords:
 		return kind{mapIDs: mapDigestPosition}
 	case spool.MessageRecords:
@@ -33,6 +33,24 @@ func (q queue) hooks(d *record.Kind) kind {
 		return kind{export: exportTrash, mapIDs: mapName, body: trashBody, put: q.putTrash, drop: q.dropTrash}
 	}
 	return kind{}
+}
+
+// exportQueue omits the retry state of protocol version 24, because the source may have been finalized since the move
+// was planned. The routes of a split queue do not move, so the failure of one would delay the mail of all.
+func (q queue) exportQueue(x *Exporter, rec *Record) error {
+	split, err := spool.Reader{R: x.r}.Split(q(x.login))
+	if err != nil {
+		return err
+	}
+	return rewrite(rec, func(stored *spool.Queue) error {
+		stored.RetryAt = 0
+		stored.WorksOffline = false
+		if split.IsSplit() {
+			stored.Failing = false
+			stored.Failures = 0
+		}
+		return nil
+	})
 }
 
 // putQueue stores a queue without its totals, schedule and claim. Storing its messages updates the first two.
@@ -89,7 +107,7 @@ func (q queue) exportMessage(x *Exporter, rec *Record) error {
 	if id := rulebook.HoldingRule(m.Hold); id != 0 {
 		x.RuleHolds[id]++
 	}
-	x.setOrigin(&m, nameID(rec))
+	x.prepareMessage(&m, nameID(rec))
 	x.Contents.ofQueue(q(x.login)).add(m.Size)
 	rec.Value = kv.Encode(m)
 	return err
@@ -97,14 +115,18 @@ func (q queue) exportMessage(x *Exporter, rec *Record) error {
 
 func exportTrash(x *Exporter, rec *Record) error {
 	e, err := decodeMail[spool.TrashEntry](rec)
-	x.setOrigin(&e.Message, nameID(rec))
+	x.prepareMessage(&e.Message, nameID(rec))
 	x.Contents.Deleted.add(e.Message.Size)
 	rec.Value = kv.Encode(e)
 	return err
 }
 
-// setOrigin records how this cluster has presented a message, unless it came from another one.
-func (x *Exporter) setOrigin(m *spool.Message, id mail.ID) {
+// prepareMessage records how this cluster has presented a message, unless it came from another one. It omits the
+// deferrals (see exportQueue), which delivery then derives from the last replies.
+func (x *Exporter) prepareMessage(m *spool.Message, id mail.ID) {
+	for i := range m.To {
+		m.To[i].Deferral = spool.Deferral{}
+	}
 	if m.Origin == nil {
 		m.Origin = &spool.Origin{ID: id, Signed: x.signer.SignsInMailbox(m.PrependHeaders, m.Arrived)}
 	}

@@ -31,8 +31,24 @@ func putAccount(im *importer, _ *kind, rec *Record) error {
 	if a.Owner != im.owner {
 		return errorf(mail.Invalid, "the record of %s has the wrong owner %.80q", im.login, a.Owner)
 	}
+	if err := im.checkProtocol(a.RequiredProtocol()); err != nil {
+		return err
+	}
 	a.Login, im.created = im.login, a.Created
 	return directory.ImportAccount(im.Tx, a, im.directory().Servers)
+}
+
+// firstCheckedProtocol is the first version whose settings checkProtocol refuses. Older log entries were not checked.
+const firstCheckedProtocol = 24
+
+// checkProtocol refuses a setting that this cluster cannot store yet. The source may have been finalized, and the
+// setting made, after the move was planned.
+func (im *importer) checkProtocol(required int) error {
+	if required < firstCheckedProtocol || im.Since(required) {
+		return nil
+	}
+	return errorf(mail.Invalid, `a setting of account %s needs protocol version %d; run "bsmtpd cluster finalize" at the destination`,
+		im.login, required)
 }
 
 func dropAccount(w *writer, _ *kind, _ *Record) error {
@@ -52,6 +68,9 @@ func exportDomain(x *Exporter, rec *Record) error {
 func putDomain(im *importer, _ *kind, rec *Record) error {
 	d, err := decode[directory.Domain](rec)
 	if err != nil {
+		return err
+	}
+	if err := im.checkProtocol(d.RequiredProtocol()); err != nil {
 		return err
 	}
 	d.Login, d.Name = im.login, mail.Domain(rec.Name)

@@ -1,0 +1,24 @@
+package records
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail/nexthop"
+	"bsmtpd/spool"
+)
+
+func TestNewerSettingsAreNotImportedInTheRollbackWindow(t *testing.T) {
+	im := &importer{writer: writer{Txn: &Txn{Txn: &spool.Txn{Protocol: 23}}}}
+	route := nexthop.Route{Host: "mail.example", MaxMessages: 10}
+	for _, err := range []error{
+		putAccount(im, nil, &Record{Value: kv.Encode(directory.Account{Route: route})}),
+		putDomain(im, nil, &Record{Value: kv.Encode(directory.Domain{Route: route})}),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "cluster finalize") {
+			t.Errorf("the import returned %v", err)
+		}
+	}
+}

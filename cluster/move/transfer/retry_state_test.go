@@ -1,0 +1,53 @@
+package transfer
+
+import (
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The destination may still be in its rollback window, and must not treat all routes as failing.
+func TestTheRetryStateOfRoutesDoesNotMove(t *testing.T) {
+	t.Parallel()
+	const to = "info@jansen.example"
+	a, b := newFixture(t), newFixture(t)
+	a.putAccount(directory.Account{Login: login})
+	queued := a.receive("queued", target(accountQueue, to))
+	removed := a.receive("removed", target(accountQueue, to))
+	claim, err := a.node.Claim(t.Context(), spool.Claim{Queue: accountQueue, Node: "n1", TTL: time.Hour})
+	a.must(err)
+	now := a.node.Now()
+	deferred := []spool.RecipientResult{{Address: to, Status: spool.Deferred, Reply: mail.Reply{Code: 451}, Deferral: spool.Deferral{At: now}}}
+	a.ok(a.node.Finish(t.Context(), spool.Finish{Queue: accountQueue, Session: claim.Session, Outcome: spool.OutcomeLost, Began: now,
+		Results:  []spool.Result{{ID: queued, To: deferred}, {ID: removed, To: deferred}},
+		Attempts: []spool.Attempt{{Route: 1, Began: now, Outcome: spool.OutcomeLost}}}))
+	a.ok(a.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: accountQueue, ID: removed}}, By: "test"}))
+
+	check := func(f *fixture, hasState bool) {
+		t.Helper()
+		q, _, err := f.node.Spool().Queue(accountQueue)
+		f.must(err)
+		if q.Failing != hasState || (q.RetryAt != 0) != hasState {
+			t.Errorf("the queue is %+v", q)
+		}
+		messages := f.messages(accountQueue)
+		for e := range f.node.Spool().QueueTrash(accountQueue, 0, &err) {
+			messages = append(messages, e.Message)
+		}
+		f.must(err)
+		for i := range 2 {
+			if r := messages[i].To[0]; r.LastReply.Code != 451 || (r.Deferral.At != 0) != hasState {
+				t.Errorf("the recipient of message %d is %+v", i, r)
+			}
+		}
+	}
+	check(a, true)
+	begin(a, b, "move").complete()
+	check(b, false)
+	if due, err := b.node.Spool().Due(b.node.Now(), 10); err != nil || len(due) != 1 {
+		t.Errorf("the due queues are %v: %v", due, err)
+	}
+}
