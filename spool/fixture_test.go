@@ -28,6 +28,7 @@ type fixture struct {
 	tb
 	db           *kv.Store
 	settings     Settings
+	protocol     int // as in Txn
 	now          mail.Time
 	index        uint64 // index of the current Raft log entry, from which IDs are derived
 	limits       map[mail.Login]int64
@@ -69,7 +70,7 @@ func (fx *fixture) apply(fn func(*Txn) error) error {
 	batch := fx.db.Begin()
 	overlay := kv.NewOverlay(batch)
 	before := maps.Clone(fx.used)
-	txn := &Txn{Tx: overlay, Now: fx.now, Settings: fx.settings, Charge: fx.charge, Refund: fx.refund,
+	txn := &Txn{Tx: overlay, Now: fx.now, Protocol: fx.protocol, Settings: fx.settings, Charge: fx.charge, Refund: fx.refund,
 		OfflineSince: func(mail.Login) (mail.Time, error) { return fx.offlineSince, nil },
 		NewID:        func() mail.ID { seq++; return mail.NewID(fx.index, seq-1) }}
 	if err := fn(txn); err != nil {
@@ -178,6 +179,17 @@ func newScenario(t *testing.T) *scenario {
 		fx.close()
 	})
 	return &scenario{fixture: fx}
+}
+
+// withBothSchedulers runs a test with the scheduling of protocol version 23 and with the current one.
+func withBothSchedulers(t *testing.T, test func(*scenario)) {
+	for name, protocol := range map[string]int{"legacy": routeScheduleProtocol - 1, "current": 0} {
+		t.Run(name, func(t *testing.T) {
+			s := newScenario(t)
+			s.protocol = protocol
+			test(s)
+		})
+	}
 }
 
 // Advance moves the clock forward by d.

@@ -52,52 +52,55 @@ func TestMailForACustomerWhoIsAwayIsKeptForEverAndInOrder(t *testing.T) {
 
 // After a failure, new mail triggers an attempt with a backoff that grows to the retry interval (guarantee B30).
 func TestNewMailRetriesAFailingQueueWithBackoff(t *testing.T) {
-	s := newScenario(t)
-	s.Enqueue("jansen")
-	for _, wait := range []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 16 * time.Minute} {
+	withBothSchedulers(t, func(s *scenario) {
+		s.Enqueue("jansen")
+		for _, wait := range []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 16 * time.Minute} {
+			s.AttemptOffline("jansen")
+			s.WantNext(jansen, 20*time.Minute, CauseTimer)
+			s.Advance(3 * time.Second)
+			s.Enqueue("jansen")
+			s.Enqueue("jansen")
+			s.WantNext(jansen, wait-3*time.Second, CauseBackoff)
+			s.Advance(wait - 3*time.Second)
+		}
 		s.AttemptOffline("jansen")
+		s.Enqueue("jansen")
 		s.WantNext(jansen, 20*time.Minute, CauseTimer)
-		s.Advance(3 * time.Second)
-		s.Enqueue("jansen")
-		s.Enqueue("jansen")
-		s.WantNext(jansen, wait-3*time.Second, CauseBackoff)
-		s.Advance(wait - 3*time.Second)
-	}
-	s.AttemptOffline("jansen")
-	s.Enqueue("jansen")
-	s.WantNext(jansen, 20*time.Minute, CauseTimer)
+	})
 }
 
 func TestMailThatArrivesDuringAFailedAttemptWaitsOnlyForTheBackoff(t *testing.T) {
-	s := newScenario(t)
-	s.Enqueue("jansen")
-	began := s.now
-	claim := mustResult(s.fixture, Claim{Queue: jansen, Node: "n1", TTL: time.Minute, Cause: CauseNew}.Apply)
-	s.Advance(10 * time.Second)
-	s.Enqueue("jansen")
-	mustResult(s.fixture, Finish{Queue: jansen, Session: claim.Session, Began: began, Cause: CauseNew, Outcome: OutcomeFailed}.Apply)
-	s.WantNext(jansen, 20*time.Second, CauseBackoff)
+	withBothSchedulers(t, func(s *scenario) {
+		s.Enqueue("jansen")
+		began := s.now
+		claim := mustResult(s.fixture, Claim{Queue: jansen, Node: "n1", TTL: time.Minute, Cause: CauseNew}.Apply)
+		s.Advance(10 * time.Second)
+		s.Enqueue("jansen")
+		mustResult(s.fixture, Finish{Queue: jansen, Session: claim.Session, Began: began, Cause: CauseNew, Outcome: OutcomeFailed}.Apply)
+		s.WantNext(jansen, 20*time.Second, CauseBackoff)
+	})
 }
 
 // The queue of an offline customer is retried every 20 minutes, even if new mail arrives in between (guarantee B3).
 func TestAnAttemptRunsEveryTwentyMinutesWhileThereIsMail(t *testing.T) {
-	s := newScenario(t)
-	s.offlineSince = s.now
-	s.Enqueue("jansen")
-	for range 10 {
-		s.AttemptOffline("jansen")
-		s.WantNext(jansen, 20*time.Minute, CauseTimer)
-		s.Advance(7 * time.Minute)
-		s.Enqueue("jansen") // new mail does not advance the retry of a failing queue
-		s.WantNext(jansen, 13*time.Minute, CauseTimer)
-		s.Advance(13 * time.Minute)
-		due, err := s.reader().Due(s.now, 10)
-		if err != nil || len(due) != 1 || due[0].Queue != jansen {
-			t.Fatalf("due are %v, %v", due, err)
+	withBothSchedulers(t, func(s *scenario) {
+		s.offlineSince = s.now
+		s.Enqueue("jansen")
+		for range 10 {
+			s.AttemptOffline("jansen")
+			s.WantNext(jansen, 20*time.Minute, CauseTimer)
+			s.Advance(7 * time.Minute)
+			s.Enqueue("jansen") // new mail does not advance the retry of a failing queue
+			s.WantNext(jansen, 13*time.Minute, CauseTimer)
+			s.Advance(13 * time.Minute)
+			due, err := s.reader().Due(s.now, 10)
+			if err != nil || len(due) != 1 || due[0].Queue != jansen {
+				s.Fatalf("due are %v, %v", due, err)
+			}
 		}
-	}
-	s.AttemptOnline("jansen")
-	s.WantNext(jansen, -1, CauseNone)
+		s.AttemptOnline("jansen")
+		s.WantNext(jansen, -1, CauseNone)
+	})
 }
 
 func TestTwentyMinutesAreCountedFromTheBeginningOfTheAttempt(t *testing.T) {
@@ -265,14 +268,15 @@ func TestADebouncedLoginIsRecordedAndKeepsTheSchedule(t *testing.T) {
 
 // A login during a session is not lost if that session fails (guarantee B5).
 func TestALoginDuringASessionThatFailsIsTriedAtOnce(t *testing.T) {
-	s := newScenario(t)
-	s.Enqueue("jansen")
-	s.StartSession(jansen, CauseTimer)
-	s.Advance(10 * time.Second)
-	s.Login("jansen")
-	s.WantNext(jansen, 4*time.Minute+50*time.Second, CauseTimer) // the expiry of the session's claim
-	s.EndSession(jansen, OutcomeFailed)
-	s.WantNext(jansen, 0, CauseLogin)
+	withBothSchedulers(t, func(s *scenario) {
+		s.Enqueue("jansen")
+		s.StartSession(jansen, CauseTimer)
+		s.Advance(10 * time.Second)
+		s.Login("jansen")
+		s.WantNext(jansen, 4*time.Minute+50*time.Second, CauseTimer) // the expiry of the session's claim
+		s.EndSession(jansen, OutcomeFailed)
+		s.WantNext(jansen, 0, CauseLogin)
+	})
 }
 
 func TestReservedQueueKeepsLoginCause(t *testing.T) {

@@ -75,6 +75,8 @@ func (fx *fixture) readRecord(r *state, kind string, k, v []byte) {
 		q := Queue{Name: QueueName(k)}
 		decode(&q)
 		r.queues[q.Name] = q
+	case "qr":
+		decode(new(Split))
 	case "s":
 		at := mail.Time(num())
 		r.sched[QueueName(k)] = append(r.sched[QueueName(k)], at)

@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -51,4 +52,92 @@ func TestBackOffIsMonotoneAndBounded(t *testing.T) {
 			t.Fatalf("an attempt at %d is repeated at %d, now is %d", began, at, now)
 		}
 	})
+}
+
+func TestNextAttemptOfARoute(t *testing.T) {
+	settings := DefaultSettings()
+	now := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
+	in := func(seconds time.Duration) mail.Time { return now.Add(seconds * time.Second) }
+	ended := func(a Attempt) routeEvent {
+		a.Began = cmp.Or(a.Began, now)
+		a.Cause = cmp.Or(a.Cause, CauseTimer)
+		a.Outcome = cmp.Or(a.Outcome, OutcomeDone)
+		return routeEvent{kind: eventAttempt, attempt: &a}
+	}
+	var (
+		unknown  routeContext
+		online   = routeContext{lastLogin: in(-3600)}
+		offline  = routeContext{lastLogin: in(-3600), offlineSince: in(-60)}
+		outbound = routeContext{isOutbound: true}
+
+		blank     RouteState
+		deferring = RouteState{Failures: 2, RetryAt: in(600)}
+		fast      = RouteState{Failing: true, Failures: 2, LastAttempt: now, Next: in(10), Cause: CauseFastRetry}
+		slow      = RouteState{Failing: true, Failures: 2, LastAttempt: now, Next: in(1200), Cause: CauseTimer}
+		exhausted = RouteState{Failing: true, Failures: 9, LastAttempt: now, Next: in(1200), Cause: CauseTimer}
+		requested = RouteState{Next: now, Cause: CauseOperator}
+
+		failed   = ended(Attempt{Outcome: OutcomeFailed})
+		deferred = Progress{Deferred: true}
+	)
+	hosted := func(r RouteState) RouteState {
+		r.WorksOffline = true
+		return r
+	}
+	for name, c := range map[string]struct {
+		state    RouteState
+		event    routeEvent
+		context  routeContext
+		next     mail.Time
+		cause    Cause
+		failures int
+	}{
+		"failure without a sign of life": {blank, failed, unknown, in(1200), CauseTimer, 1},
+		"first failure":                  {blank, failed, online, in(5), CauseFastRetry, 1},
+		"third failure":                  {fast, failed, online, in(20), CauseFastRetry, 3},
+		"failure after the series":       {exhausted, failed, online, in(1200), CauseTimer, 10},
+		"failure while offline":          {fast, failed, offline, in(1200), CauseTimer, 3},
+		"hosted failure while offline":   {hosted(fast), failed, offline, in(20), CauseFastRetry, 3},
+		"outbound failure":               {RouteState{Failures: 1}, failed, outbound, in(600), CauseTimer, 2},
+		"failure after a delivery": {exhausted, ended(Attempt{Outcome: OutcomeLost, Progress: Progress{Delivered: true}}),
+			offline, in(5), CauseFastRetry, 1},
+		"server rejects everything": {blank, ended(Attempt{Outcome: OutcomeFailed, HasProblem: true, Banner: "220"}),
+			online, in(1200), CauseTimer, 1},
+		"stalled at a login": {exhausted, ended(Attempt{Outcome: OutcomeLost, Began: in(-40)}),
+			routeContext{lastLogin: in(-30)}, now, CauseFastRetry, 10},
+
+		"no mail left":        {fast, ended(Attempt{Empty: true}), online, 0, CauseNone, 0},
+		"stopped":             {blank, ended(Attempt{Unfinished: true}), online, now, CauseNew, 0},
+		"regular retry":       {deferring, ended(Attempt{}), online, in(1200), CauseTimer, 0},
+		"new mail delivered":  {deferring, ended(Attempt{Cause: CauseNew}), online, in(600), CauseTimer, 0},
+		"message deferred":    {blank, ended(Attempt{Progress: Progress{EarlyRetry: in(300)}}), online, in(300), CauseFastRetry, 0},
+		"route deferred":      {deferring, ended(Attempt{Progress: deferred}), online, in(20), CauseFastRetry, 3},
+		"new mail deferred":   {deferring, ended(Attempt{Cause: CauseNew, Progress: deferred}), online, in(10), CauseFastRetry, 2},
+		"outbound deferred":   {blank, ended(Attempt{EarliestRetry: in(7200)}), outbound, in(7200), CauseTimer, 0},
+		"triggered before":    {requested, ended(Attempt{Due: now}), online, in(1200), CauseTimer, 0},
+		"triggered meanwhile": {requested, ended(Attempt{}), online, now, CauseOperator, 0},
+
+		"trigger":                {slow, routeEvent{kind: eventTrigger, cause: CauseETRN}, online, now, CauseETRN, 2},
+		"less urgent trigger":    {requested, routeEvent{kind: eventTrigger, cause: CauseTimer}, online, now, CauseOperator, 0},
+		"late trigger":           {slow, routeEvent{kind: eventLateTrigger, cause: CauseETRN, at: in(9)}, online, in(9), CauseETRN, 2},
+		"new mail":               {slow, routeEvent{kind: eventNewMail}, online, in(60), CauseBackoff, 2},
+		"new mail in the series": {fast, routeEvent{kind: eventNewMail}, online, in(10), CauseFastRetry, 2},
+		"new mail while offline": {slow, routeEvent{kind: eventNewMail}, offline, in(1200), CauseTimer, 2},
+		"new mail, hosted":       {hosted(slow), routeEvent{kind: eventNewMail}, offline, in(60), CauseBackoff, 2},
+		"login":                  {exhausted, routeEvent{kind: eventLogin}, online, in(1200), CauseTimer, 0},
+		"debounced login":        {slow, routeEvent{kind: eventDebouncedLogin}, online, in(10), CauseFastRetry, 2},
+		"debounced login, idle":  {blank, routeEvent{kind: eventDebouncedLogin}, online, 0, CauseNone, 0},
+		"logout":                 {fast, routeEvent{kind: eventLogout}, offline, in(1200), CauseTimer, 2},
+		"logout, hosted":         {hosted(fast), routeEvent{kind: eventLogout}, offline, in(10), CauseFastRetry, 2},
+		"ETRN in the series":     {fast, routeEvent{kind: eventETRN}, online, in(10), CauseFastRetry, 2},
+		"ETRN after the series":  {exhausted, routeEvent{kind: eventETRN}, online, in(1200), CauseTimer, 0},
+	} {
+		c.context.Settings = &settings
+		c.context.now = now
+		got := c.state.after(c.event, &c.context)
+		if got.Next != c.next || got.Cause != c.cause || got.Failures != c.failures {
+			t.Errorf("%s: due in %v for %q after %d failures, want %v, %q, %d",
+				name, got.Next.Sub(now), got.Cause, got.Failures, c.next.Sub(now), c.cause, c.failures)
+		}
+	}
 }

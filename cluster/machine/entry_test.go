@@ -93,7 +93,8 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
 		sample, n := samples[kind], 0
-		without := []string{"nexthop.Route.MaxMessages"} // keeps the released lines; package directory tests its key
+		without := []string{"nexthop.Route.MaxMessages"}      // keeps the released lines; package directory tests its key
+		without = append(without, "spool.Recipient.Deferral") // no command carries it
 		if commands[kind].protocol < messageProtocol {
 			without = append(without, messageOnlyFields...)
 		}
@@ -159,7 +160,11 @@ func TestExtendedCommandsKeepTheirPreviousEncoding(t *testing.T) {
 		}
 		value := payload.Elem().Interface()
 		c := Command{kind: kind, version: payloadVersion(kind, value), payload: kv.Encode(value), data: cs[0].data}
-		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) > 22 {
+		released := 22
+		if _, hasRoutes := value.(spool.Finish); hasRoutes {
+			released = 23
+		}
+		if got := c.appendTo(h.AppendTo(nil)); !bytes.Equal(got, data) || RequiredProtocol(value) > released {
 			t.Errorf("%s needs protocol version %d, and is encoded as %x", name, RequiredProtocol(value), got)
 		}
 	}

@@ -88,3 +88,18 @@ func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
 		}
 	}
 }
+
+func TestRouteSchedulesWaitForFinalization(t *testing.T) {
+	extra := []spool.Result{{IsExtra: true, To: []spool.RecipientResult{{}}}}
+	deferred := []spool.Result{{To: []spool.RecipientResult{{StartsGrace: true}, {Deferral: spool.Deferral{Kept: true}}}}}
+	attempts := []spool.Attempt{{}}
+	for _, payload := range []any{
+		spool.Settle{Results: extra}, spool.Settle{Results: deferred}, spool.Settle{Attempts: attempts},
+		spool.SettleWithTrash{Attempts: attempts}, spool.Finish{Attempts: attempts}, spool.Finish{Progress: spool.Progress{Deferred: true}},
+		spool.Finish{Results: deferred, Routes: []spool.RouteState{{}}}, spool.Finish{IsSplit: true},
+	} {
+		if got := RequiredProtocol(payload); got != 24 {
+			t.Errorf("%T%+v requires protocol version %d", payload, payload, got)
+		}
+	}
+}
