@@ -279,41 +279,6 @@ func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, noticeByt
 	return bytes, messages, noticeBytes
 }
 
-// checkOrder verifies that each account's messages get their first delivery attempt in order of acceptance. It
-// skips messages that may have been accepted more than once, and messages that the operator removed and perhaps
-// requeued.
-func (ck *checker) checkOrder() {
-	ck.t.Helper()
-	if ck.config.Delivery.ConnectionsPerAccount > 1 {
-		return // parallel connections may reorder messages
-	}
-	if s := ck.objects.store; s != nil && s.hasFailed() {
-		return // local mail overtakes mail that cannot be read
-	}
-	for login, c := range ck.peers.customers {
-		tried := map[int]bool{}
-		last, lastNumber := mail.ID(0), 0
-		for _, conn := range c.server.Connections() {
-			for _, n := range conn.messages {
-				msg := ck.message(n)
-				if msg == nil || tried[n] {
-					continue
-				}
-				tried[n] = true
-				copies := msg.Acceptances()
-				if len(copies) != 1 || msg.numUnknownOutcomes() > 0 || ck.wasRemoved(copies[0].ID) {
-					continue
-				}
-				if copies[0].ID < last {
-					ck.reportViolation(4, "account %s: message %d (%s) was first tried after message %d (%s), which came later",
-						login, n, copies[0].ID, lastNumber, last)
-				}
-				last, lastNumber = copies[0].ID, n
-			}
-		}
-	}
-}
-
 // checkLoginAttempts verifies that logins trigger at most one attempt per account in each login window (guarantee
 // B6). An attempt may start some time after its login, so each attempt is matched to a separate login, and those
 // logins must be a window apart.
@@ -381,6 +346,9 @@ type livenessMonitor struct {
 	disabled bool
 	ticks    int
 	activity map[string]queueActivity
+
+	working mail.Address          // an address of the default account whose route has no faults; may be empty
+	untried map[mail.ID]time.Time // since when its messages could have been tried
 }
 
 // queueActivity records when a queue was last seen to be active, in simulation time, and its LastAttempt at that
@@ -407,9 +375,11 @@ func (ck *checker) tick() {
 	ck.checkBodies()
 	if ck.cluster.isDown() || ck.monitor.disabled || len(ck.cluster.nodes) > 1 && ck.cluster.leader() == nil {
 		clear(ck.monitor.activity)
+		clear(ck.monitor.untried)
 		return
 	}
 	ck.checkNextEvents()
+	ck.checkWorkingRoute()
 	ck.scanTrash()
 	now := time.Now()
 	var err error

@@ -39,7 +39,7 @@ func TestAServerThatGreylistsGetsItsMail(t *testing.T) {
 	Run(t, func(w *World) {
 		w.AddAccount("jansen").SetBehavior(Behavior{Greylist: 5 * time.Minute})
 		messages := w.SendMail(3)
-		w.Sleep(19 * time.Minute)
+		w.Sleep(4 * time.Minute)
 		w.WantDelivered("jansen")
 		w.Sleep(2 * time.Minute)
 		w.WantDelivered("jansen", messages...)

@@ -58,7 +58,9 @@ func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(13 * time.Minute)
-		w.WantDelivered("jansen", messages...)
+		if got := w.Server("jansen").MessageNumbers(); len(got) != len(messages) { // untried mail overtakes deferred mail
+			t.Errorf("of %d messages, the server has %v", len(messages), got)
+		}
 	})
 }
 
@@ -100,11 +102,15 @@ func TestFastRetriesLeaveAnsweredMailToTheRegularSchedule(t *testing.T) {
 				w.Sleep(10 * time.Second)
 				w.SetRefusing("jansen", false)
 				w.Sleep(19 * time.Minute)
-				if queued, conns := w.QueueLen("account/jansen"), len(s.Connections()); queued != 1 || conns != 1 {
-					t.Fatalf("%d messages are queued after %d connections; want 1 after 1", queued, conns)
+				want := 1
+				if name == "deferred" {
+					want += 3 // early retries, five minutes apart
+				}
+				if queued, conns := w.QueueLen("account/jansen"), len(s.Connections()); queued != 1 || conns != want {
+					t.Fatalf("%d messages are queued after %d connections; want 1 after %d", queued, conns, want)
 				}
 				w.Sleep(2 * time.Minute)
-				if q := w.Queue("jansen"); len(s.Connections()) < 2 || (q.Messages == 0) != (name == "rejected") || q.LastSuccess != 0 || name != "unconfirmed" && q.LastCause != spool.CauseTimer {
+				if q := w.Queue("jansen"); len(s.Connections()) <= want || (q.Messages == 0) != (name == "rejected") || q.LastSuccess != 0 || name != "unconfirmed" && q.LastCause != spool.CauseTimer {
 					t.Errorf("after the retry interval, there were %d connections and the queue is %+v", len(s.Connections()), q)
 				}
 			})

@@ -7,11 +7,12 @@ import (
 
 // Behavior configures the features and faults of a Server. The zero value is a well-behaved server.
 type Behavior struct {
-	HELOOnly     bool // rejects EHLO
-	NoPipelining bool // ESMTP without PIPELINING and CHUNKING
-	PIX          bool // behind a PIX firewall with "fixup"
-	MaxPerConn   int  // messages per connection before a 421 reply; 0 for unlimited
-	MaxPerMinute int  // messages per minute before a 421 reply; 0 for unlimited
+	HELOOnly     bool   // rejects EHLO
+	NoPipelining bool   // ESMTP without PIPELINING and CHUNKING
+	PIX          bool   // behind a PIX firewall with "fixup"
+	MaxPerConn   int    // messages per connection before a 421 reply; 0 for unlimited
+	LimitReply   string // replaces that reply, and leaves the connection open
+	MaxPerMinute int    // messages per minute before a 421 reply; 0 for unlimited
 	Delay        time.Duration
 	Greylist     time.Duration // greylisting: how long a new sender and recipient get a 451 reply
 

@@ -312,22 +312,26 @@ func parsePath(arg string) string {
 }
 
 func (sess *serverSession) mail(arg string) error {
-	if sess.server.currentBehavior().MaxPerConn > 0 && sess.accepted >= sess.server.currentBehavior().MaxPerConn {
-		sess.writeReply("421 4.7.0 enough for today")
-		return disconnectError{io.EOF}
-	}
-	if limit := sess.server.currentBehavior().MaxPerMinute; limit > 0 {
-		if d := sess.server.Deliveries(); len(d) >= limit && time.Since(d[len(d)-limit].At) < time.Minute {
-			sess.writeReply("421 4.4.2 rate limit exceeded")
-			return disconnectError{io.EOF}
-		}
-	}
 	sess.reset()
 	from := parsePath(arg)
 	if n := numberFromSender(from); n > 0 {
 		sess.server.mu.Lock()
 		sess.record.messages = append(sess.record.messages, n)
 		sess.server.mu.Unlock()
+	}
+	behavior := sess.server.currentBehavior()
+	if behavior.MaxPerConn > 0 && sess.accepted >= behavior.MaxPerConn {
+		if behavior.LimitReply != "" {
+			return sess.writeReply(behavior.LimitReply)
+		}
+		sess.writeReply("421 4.7.0 enough for today")
+		return disconnectError{io.EOF}
+	}
+	if limit := behavior.MaxPerMinute; limit > 0 {
+		if d := sess.server.Deliveries(); len(d) >= limit && time.Since(d[len(d)-limit].At) < time.Minute {
+			sess.writeReply("421 4.4.2 rate limit exceeded")
+			return disconnectError{io.EOF}
+		}
 	}
 	normal, err := sess.reply(stageMail, "250 2.1.0 ok")
 	if normal {

@@ -14,13 +14,17 @@ import (
 
 // addSplitAccount adds the account jansen, whose address bob has a route to a second server.
 func (w *World) addSplitAccount() (office, cloud *Server) {
-	office = w.AddAccount("jansen")
-	cloud = w.newServer("cloud", "jansen.example", netip.MustParseAddr("198.51.100.99"))
+	return w.AddAccount("jansen"), w.addCloudRoute()
+}
+
+// addCloudRoute routes bob@jansen.example to a new server.
+func (w *World) addCloudRoute() *Server {
+	cloud := w.newServer("cloud", "jansen.example", netip.MustParseAddr("198.51.100.99"))
 	w.mustCallAPI("add an address route", func(ctx context.Context, c *client.Client) error {
 		_, err := c.SetDomain(ctx, "jansen.example", wire.DomainPatch{SetAddressRoutes: []wire.AddressRoute{{Addresses: []string{"bob"}, Route: cloud.addr.String()}}})
 		return err
 	})
-	return office, cloud
+	return cloud
 }
 
 // Guarantee B34. The customer is reported offline, which stops new mail from advancing a failing queue's retry.

@@ -148,6 +148,11 @@ type simulation struct {
 	healing     bool  // set by heal; no new faults are injected
 }
 
+const (
+	cloudAddress    = "bob@jansen.example" // see addCloudRoute
+	connectionLimit = "452 4.4.5 too many messages in this session"
+)
+
 func newSimulation(w *World) *simulation {
 	sim := &simulation{w: w, rng: w.random.stream("town"), held: map[string]bool{}}
 	w.journal.allowError("low disk space")
@@ -163,6 +168,8 @@ func newSimulation(w *World) *simulation {
 		})
 		sim.accounts = append(sim.accounts, name)
 	}
+	w.addCloudRoute().SetBehavior(Behavior{MaxPerConn: 2, LimitReply: connectionLimit})
+	w.checker.monitor.working = cloudAddress
 	w.Net.SetLink(w.Server("visser").addr, simnet.Link{Latency: 300 * time.Millisecond, Rate: 4000})
 	w.Net.SetLink(w.Server("bakker").addr, simnet.Link{Latency: 80 * time.Millisecond, Rate: 30_000})
 	w.Server("devries").SetBehavior(Behavior{PIX: true})
@@ -272,6 +279,10 @@ func (sim *simulation) sendRandomMail() {
 				to = append(to, "nobody@"+name+".example")
 			case 1:
 				to = append(to, name+"@"+providerDomain)
+			case 2:
+				to = append(to, cloudAddress)
+			case 3, 4, 5:
+				to = append(to, "info@"+name+".example")
 			default:
 				to = append(to, name)
 			}
@@ -351,8 +362,8 @@ func (sim *simulation) misbehaveServer() {
 		{Replies: map[string]string{stage: "nonsense"}, Probability: probability},
 		{Replies: map[string]string{stage: "421 4.3.2 going down"}, Probability: probability},
 		{Replies: map[string]string{stageRcpt: "552 5.2.2 full"}, Probability: probability},
-		{NoUsers: true},
-	}[sim.rng.IntN(14)]
+		{NoUsers: true}, {MaxPerConn: 1, LimitReply: connectionLimit}, {MaxPerMinute: 2},
+	}[sim.rng.IntN(16)]
 	s := sim.randomServer()
 	sim.w.Logf("server %s behaves: %+v", s.name, behavior)
 	s.SetBehavior(behavior)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -22,6 +23,10 @@ func (sim *simulation) check() {
 	sim.model.folders.checkDeleted(sim.node)
 	sim.model.spool.checkUsage(sim.node)
 	sim.model.spool.checkSchedule(sim.node)
+	sim.checkRoutes()
+	if len(sim.log) <= sim.unfinalizedEntries && sim.node.m.Protocol() <= machine.PreviousProtocol {
+		sim.node.checkNoRouteSchedules()
+	}
 	sim.checkAcknowledged()
 	sim.checkProblems()
 	sim.model.notices.checkDigests(sim.node)

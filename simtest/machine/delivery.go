@@ -2,6 +2,7 @@ package machine
 
 import (
 	"net/netip"
+	"slices"
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery"
@@ -26,6 +27,10 @@ type session struct {
 	sent          int
 	halted        bool
 	connLost      bool
+
+	schedulesRoutes bool        // from ClaimResult
+	split           spool.Split // when the session began
+	progress        spool.Progress
 }
 
 // pageSize is the number of messages that a session reads at once. A message may change between being read and
@@ -46,7 +51,7 @@ type deliverySimulator struct {
 	delivered         map[copyKey]int // how often a server has received each copy
 	allowedDuplicates map[copyKey]int // how many duplicates of each copy are explained by lost results
 	attempted         map[spool.Item]bool
-	lastAttemptedID   map[spool.QueueName]mail.ID // highest ID that has had its first attempt, to check the order
+	lastAttemptedID   map[routeKey]mail.ID // highest ID that has had its first attempt, to check the order
 }
 
 func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replica, bugs *plantedBugs,
@@ -61,7 +66,7 @@ func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replic
 		delivered:         map[copyKey]int{},
 		allowedDuplicates: map[copyKey]int{},
 		attempted:         map[spool.Item]bool{},
-		lastAttemptedID:   map[spool.QueueName]mail.ID{},
+		lastAttemptedID:   map[routeKey]mail.ID{},
 	}
 }
 
@@ -119,6 +124,8 @@ func (d *deliverySimulator) startSession(it delivery.PlanItem) {
 	if s.id%2 == 0 { // the other sessions simulate an older build
 		s.prevAttempt = got.PrevAttempt
 	}
+	s.schedulesRoutes = got.SchedulesRoutes
+	s.split = d.node.split(s.queue)
 	d.sessions[s.queue] = s
 }
 
@@ -178,7 +185,7 @@ func (d *deliverySimulator) readPage(s *session) bool {
 func (d *deliverySimulator) processMessage(s *session, m *spool.Message) {
 	s.lastSeenID = max(s.lastSeenID, m.ID)
 	switch {
-	case m.Hold != nil:
+	case m.Hold != nil, s.skips(routeOf(m).id):
 	case m.RetryAt > d.clock && !s.cause.IsUrgent():
 		s.recordRetry(m.RetryAt)
 	default:
@@ -193,17 +200,18 @@ func (s *session) recordRetry(until mail.Time) {
 }
 
 // deliver simulates sending a message, with a random result for each recipient. It checks that a delivered copy was
-// still queued (invariant 2), and that first attempts are in order of arrival (invariant 4).
+// still queued (invariant 2), and that the first attempts on a route are in order of arrival (invariant 4).
 func (d *deliverySimulator) deliver(s *session, m *spool.Message) {
 	it := spool.Item{Queue: s.queue, ID: m.ID}
 	if msg := d.spool.queues[it]; !d.attempted[it] && s.queue.IsAccount() && msg != nil && !msg.operatorChanged {
-		if m.ID < d.lastAttemptedID[s.queue] {
-			fail(4, "%s was first tried after %s, which came later", m.ID, d.lastAttemptedID[s.queue])
+		route := routeOf(m)
+		if m.ID < d.lastAttemptedID[route] {
+			fail(4, "%s was first tried after %s, which came later", m.ID, d.lastAttemptedID[route])
 		}
-		d.lastAttemptedID[s.queue] = m.ID
+		d.lastAttemptedID[route] = m.ID
 	}
 	d.attempted[it] = true
-	r := spool.Result{ID: m.ID, Remote: "mx.example"}
+	r := spool.Result{ID: m.ID, Remote: "mx.example", IsExtra: s.cause == spool.CauseFastRetry}
 	for _, to := range m.To {
 		rr := spool.RecipientResult{Address: to.Address, Status: spool.Sent, Reply: mail.Reply{Code: 250, Text: "ok"}, Relayed: d.rng.IntN(4) == 0}
 		switch {
@@ -214,9 +222,11 @@ func (d *deliverySimulator) deliver(s *session, m *spool.Message) {
 			rr.StartsGrace = s.queue.IsAccount() && len(m.To) > 1
 			r.RetryAt = d.clock + mail.Time(d.rng.Int64N(3*3600*1_000_000))
 			s.recordRetry(r.RetryAt)
+			rr.Deferral = d.deferral(s, r.RetryAt)
 		default:
 			d.recordDelivery(copyKey{m.ID, s.queue, to.Address})
 			s.sent++
+			s.progress.Delivered = true
 		}
 		r.To = append(r.To, rr)
 	}
@@ -253,6 +263,10 @@ func (d *deliverySimulator) allowDuplicates(q spool.QueueName, results []spool.R
 // report settles the session's pending results. It returns false after a simulated power failure.
 func (d *deliverySimulator) report(s *session) bool {
 	c := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results, PrevAttempt: s.prevAttempt}
+	if s.schedulesRoutes && d.shouldFail(2) {
+		attempts := d.attempts(s, spool.OutcomeDone)
+		c.Attempts = attempts[:len(attempts)/2]
+	}
 	d.bugs.corruptSettle(&c, d.node.spool(), func(id mail.ID) bool { return id <= s.cursor })
 	p := proposal{payload: c}
 	if d.isUpgraded() {
@@ -300,6 +314,13 @@ func (d *deliverySimulator) finish(s *session) {
 		c.Outcome = []spool.Outcome{spool.OutcomeFailed, spool.OutcomeLost}[d.rng.IntN(2)]
 	case s.lastSeenID == 0:
 		c.Outcome = spool.OutcomeNothingSent
+	}
+	if attempts := d.attempts(s, c.Outcome); s.schedulesRoutes {
+		c.Attempts = attempts
+		c.IsSplit = slices.Contains(splitQueues, s.queue)
+		c.Progress = s.progress
+	} else {
+		c.Routes = s.split.LegacyRoutes(attempts)
 	}
 	if len(s.results) > 0 {
 		last := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results}

@@ -44,6 +44,9 @@ type simulation struct {
 
 	objectWeight int // of objectGenerator.step; 0 in most runs, which leaves them free to downgrade
 
+	unfinalizedEntries int                      // how many entries at the start of the log have the previous protocol version
+	denied             map[spool.QueueName]bool // a hold, suspension or lease has denied the queue's last claim
+
 	objectGen  *objectGenerator
 	delivery   *deliverySimulator
 	relayGen   *relayGenerator
@@ -80,7 +83,10 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 	env := &environment{rng: rand.New(rand.NewPCG(seed, 7)), clock: epoch,
 		stats: stats{kinds: map[uint64]int{}, refused: map[uint64]int{}, faults: map[string]int{}}}
 	m := newModel()
-	sim := &simulation{environment: env, model: m, bugs: bugs}
+	sim := &simulation{environment: env, model: m, bugs: bugs, denied: map[spool.QueueName]bool{}}
+	if seed%4 == 3 {
+		sim.unfinalizedEntries = 120
+	}
 	if seed%8 == 5 {
 		sim.restoreWeight = 10
 	}
@@ -140,6 +146,9 @@ func (sim *simulation) submit(commands ...proposal) ([]machine.Reply, bool) {
 		sim.model.spool.grace.lastAttempt[q] = rec.LastAttempt
 	}
 	e := encodeEntry(at, commands...)
+	if len(sim.log) < sim.unfinalizedEntries {
+		e[0] = machine.PreviousProtocol
+	}
 	if sim.shouldFail(300) {
 		sim.countFault("power fails before an entry is on disk")
 		sim.crash()
@@ -237,6 +246,10 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 			sim.stats.refused[kind]++
 		}
 		sim.model.apply(index, c, replies[i])
+		sim.recordDenial(c, replies[i])
+		if _, ok := c.payload.(machine.Downgrade); ok && replies[i].Err == nil {
+			sim.node.checkNoRouteSchedules()
+		}
 		if i == len(commands)-1 {
 			sim.node.checkRemoval(c, replies[i])
 		}
