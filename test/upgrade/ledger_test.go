@@ -69,11 +69,15 @@ func (l *ledger) expect(number int, recipients ...string) {
 
 // startSink starts an SMTP server that records mail in the ledger. It serves as customers' server and as smarthost.
 func (l *ledger) startSink(t testing.TB) (address string) {
+	return l.startSinkWith(t, func(*harness.SMTPSink) {})
+}
+
+// startSinkWith is like startSink, but calls configure for each connection.
+func (l *ledger) startSinkWith(t testing.TB, configure func(*harness.SMTPSink)) (address string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	sink := harness.SMTPSink{Extensions: []string{"PIPELINING"}, RejectMessage: l.reject, OnMessage: l.receive}
 	var wg sync.WaitGroup
 	t.Cleanup(func() { ln.Close(); wg.Wait() })
 	wg.Go(func() {
@@ -85,6 +89,8 @@ func (l *ledger) startSink(t testing.TB) (address string) {
 			wg.Go(func() {
 				defer c.Close()
 				defer context.AfterFunc(t.Context(), func() { c.Close() })()
+				sink := harness.SMTPSink{Extensions: []string{"PIPELINING"}, RejectMessage: l.reject, OnMessage: l.receive}
+				configure(&sink)
 				sink.Serve(c)
 			})
 		}

@@ -40,6 +40,7 @@ type rollbackCase struct {
 type rollbackTest struct {
 	rollbackCase
 	*features
+	split  *splitCustomer
 	repo   string
 	queued []int // numbers of the messages for offlineAddress
 }
@@ -69,7 +70,7 @@ func (c rollbackCase) start(t *testing.T) *rollbackTest {
 	s.AddAccount(wire.Account{Login: "smit", Route: f.ledger.startSink(t)})
 	s.CLI("delivery", "suspend", "account/smit")
 	s.addPopulatedCustomer(t)
-	return &rollbackTest{rollbackCase: c, features: f, repo: filepath.Join(t.TempDir(), "repo")}
+	return &rollbackTest{rollbackCase: c, features: f, split: newSplitCustomer(t, s, f.ledger), repo: filepath.Join(t.TempDir(), "repo")}
 }
 
 func (r *rollbackTest) run(t *testing.T) {
@@ -122,6 +123,7 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 		s.mustAccept(offlineAddress, message)
 		r.queued = append(r.queued, number)
 	}
+	r.split.send(t)
 	r.sendEveryKind(t, s)
 	if r.objects {
 		harness.Until(t, "the queued mail is in the object store", func() bool {
@@ -135,9 +137,10 @@ func (r *rollbackTest) work(t *testing.T) (backup string) {
 	return backup
 }
 
-// deliverQueued delivers the mail for offlineAddress.
+// deliverQueued delivers the mail for offlineAddress and the deferred mail.
 func (r *rollbackTest) deliverQueued(t *testing.T) {
 	t.Helper()
+	r.split.deliverDeferred(t)
 	for _, number := range r.queued {
 		r.ledger.expect(number, offlineAddress)
 	}
