@@ -151,8 +151,8 @@ func movingAccount(moves move.Reader) (mail.Login, error) {
 	return "", errors.Join(outErr, inErr)
 }
 
-// Finalize ends the rollback window, and reports whether there was one. Every member must respond, because one that is
-// down may be in the middle of a rollback.
+// Finalize ends the rollback window, and reports whether there was one. Every member must respond, because an
+// unreachable node may be in the middle of a rollback.
 func (n *Node) Finalize(ctx context.Context, by string) (changed bool, err error) {
 	if err := n.Barrier(ctx); err != nil {
 		return false, err

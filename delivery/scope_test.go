@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/nexthop"
 	"bsmtpd/spool"
 )
 
@@ -185,6 +186,21 @@ func TestHeldMailOfAFormerRouteCausesNoSessions(t *testing.T) {
 		f.advance(39 * time.Minute)
 		if n := f.metric("delivery_sessions_total"); n != 2 {
 			t.Errorf("%v sessions, want 2", n)
+		}
+	})
+}
+
+func TestFullMailboxMovesTheBacklogToTheNextAddress(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		first := &fakeMX{extensions: allExtensions, script: replyTo("RCPT", "452 4.2.2 mailbox is full")}
+		f.addTwoMXHosts(first, &fakeMX{})
+		f.dns.addrs["mail.jansen.example"] = addrs("192.0.2.51", "192.0.2.52")
+		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "mail.jansen.example"}})
+		f.backlog(30, "anna")
+		f.advance(time.Second)
+		f.wantQueued(customerQueue, 0)
+		if n := first.count("RCPT"); n != 3 {
+			t.Errorf("the first address got %d messages, want 3", n)
 		}
 	})
 }

@@ -119,7 +119,7 @@ func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
 // isExpired reports whether msg must now bounce for r.
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[lc.hosted.of(r.Address)]
-	return domain != nil && !lc.isDraining() &&
+	return domain != nil && !lc.isDraining() && !r.Deferral.Skipped &&
 		max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace), msg.Arrived.Add(domain.Lifetimes.MaxAge)) <= lc.lastRegular && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
 }
 

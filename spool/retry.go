@@ -136,6 +136,7 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 	r.HasProblem = a.HasProblem
 	r.HasSkipped = a.HasSkipped
 	r.LastSuccess = min(a.LastSuccess, c.now)
+	wasUnreachable := r.Failing && r.LastOutcome == OutcomeFailed
 	isInconclusive := a.Outcome.IsInconclusive()
 	isRegular := a.Cause.IsUrgent() || r.RetryAt <= a.Began
 	switch {
@@ -159,9 +160,12 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 		return
 	}
 	r.Failing = a.Outcome.IsFailure()
+	mayRestart := a.Cause != CauseFastRetry || a.Began < c.lastLoginTrigger.Add(c.Retry) // so that the series of a flapping server ends
 	switch {
 	case !r.Failing && !a.Progress.Deferred:
 		r.Failures = 0
+	case !r.Failing && wasUnreachable && mayRestart: // the server is starting
+		r.Failures = 1
 	case !r.Failing && a.Cause == CauseNew: // new mail neither uses up nor restarts the fast retries of a reachable server
 		r.Failures = max(r.Failures, 1)
 	case a.Progress.Delivered && !c.isOutbound:

@@ -1,7 +1,6 @@
 package notice
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -73,10 +72,7 @@ func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 
 // composeAbuse returns the abuse notice as a complete plain-text message.
 func composeAbuse(rep *relay.Reputation, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
-	locale := cmp.Or(rcpts.Locale, mailgen.English)
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(rep.Since), Account: mailgen.Printable(rep.Client.String(), true)}
 	subject, err := text.Sentence("subject-" + rep.Status.String())
 	if err != nil {

@@ -96,10 +96,7 @@ func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement)
 }
 
 func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spool.Enqueue, []byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	var addrs []string
 	for _, addr := range ann.Addresses {
 		addrs = append(addrs, addr.String())

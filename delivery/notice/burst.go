@@ -42,10 +42,7 @@ func (a *AbuseNotifier) SendBurstAlarm(ctx context.Context, alarm *relay.BurstAl
 
 // composeBurst returns the burst alarm as a complete plain-text message.
 func composeBurst(alarm *relay.BurstAlarm, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Arrived: mailgen.DisplayTime(alarm.At), Account: mailgen.Printable(alarm.Client.String(), true),
 		Placeholders: []string{"{count}", strconv.Itoa(alarm.Recipients), "{threshold}", strconv.Itoa(alarm.Threshold)}}
 	subject, err := text.Sentence("subject-burst")

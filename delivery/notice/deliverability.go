@@ -97,10 +97,7 @@ func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail
 // compose returns a complete plain-text message about an address or domain. paragraphs holds catalog keys; the
 // second paragraph is indented.
 func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason string, paragraphs ...string) ([]byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	now := n.deps.Now()
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: n.deps.Hostname, Placeholders: []string{"{address}", address, "{why}", mailgen.Printable(reason, true)}}
 	subject, err := text.Sentence("subject-" + kind)

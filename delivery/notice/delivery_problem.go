@@ -131,10 +131,7 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 
 // composeProblem returns the notice about a delivery problem as a complete plain-text message.
 func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	account := string(p.Queue.Login())
 	if account == "" {
 		account = "other domains"

@@ -88,10 +88,7 @@ func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients)
 }
 
 func (d *Digester) newText(login mail.Login, rcpts *Recipients) (*mailgen.Text, mailgen.Locale, mail.Address) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	operator := d.operator.Load().(mail.Address)
 	return &mailgen.Text{Catalog: catalogs[locale], Host: d.deps.Hostname, Account: displayName(login, d.deps.UserAddress(login)),
 		Placeholders: []string{"{operator}", mailgen.Printable(string(operator), true)}}, locale, operator

@@ -20,10 +20,7 @@ func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string,
 	if len(rcpts.To) == 0 {
 		return spool.Enqueue{}, nil, nil
 	}
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	status := &n.Status
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: hostname, Account: string(status.Login),
 		Placeholders: []string{"{domain}", idn.Display(string(status.Domain)), "{day}", i18n.FormatDate(string(locale), max(status.Removed, status.NotifiedAt).Std())}}

@@ -18,10 +18,7 @@ type PortalComposer struct {
 // LoginLink composes the message for a user who requested a login link. The link opens a page with a login button,
 // so scanners that fetch every link in a message do not use it up.
 func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enqueue, []byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	now := c.Now()
 	portalHost := c.Hostname
 	if u, err := url.Parse(link); err == nil && u.Host != "" { // users recognize the portal's hostname, not the node's
@@ -47,10 +44,7 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 
 // LinkWithheld returns the notice that is sent instead of a login link if others could read mail to the contact address.
 func (c *PortalComposer) LinkWithheld(rcpts Recipients, login mail.Login) (spool.Enqueue, []byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: c.Hostname, Account: string(login)}
 	subject, err := text.Sentence("subject-link-withheld")
 	if err != nil {

@@ -43,6 +43,14 @@ type Recipients struct {
 	via []mail.Address // the forwarded addresses that lead to To
 }
 
+// locale returns the language of the notice, which is English unless Locale is valid.
+func (r Recipients) locale() mailgen.Locale {
+	if !r.Locale.Valid() {
+		return mailgen.English
+	}
+	return r.Locale
+}
+
 // targetAddresses returns the addresses that a notice is sent to. It does not reveal the targets of forwards.
 func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	for _, t := range to {

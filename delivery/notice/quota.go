@@ -196,10 +196,7 @@ func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	oldest, since := queue.oldest, cmp.Or(queue.LastSuccess, queue.oldest)
 	if oldest == 0 || mailbox.oldest != 0 && mailbox.oldest < oldest {
 		oldest = mailbox.oldest

@@ -15,10 +15,7 @@ import (
 
 // ComposeWebhook composes the notice that a webhook has been disabled. portalURL is "" if there is no portal.
 func ComposeWebhook(h *events.Hook, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
-	locale := rcpts.Locale
-	if !locale.Valid() {
-		locale = mailgen.English
-	}
+	locale := rcpts.locale()
 	reason := h.LastAttempt.Response
 	if h.LastAttempt.Status != 0 {
 		reason = strings.TrimSpace(fmt.Sprintf("HTTP %d %s", h.LastAttempt.Status, reason))

@@ -43,10 +43,11 @@ type conn struct {
 	hostPort   string // see server
 	isFallback bool   // the server is a customer's fallback route
 
-	answered  atomic.Int64 // messages that got a reply
-	delivered atomic.Int64 // those with a delivered recipient
-	completed atomic.Int64 // those with a delivered, bounced or unknown recipient
-	isSpent   atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection
+	answered     atomic.Int64 // messages that got a reply
+	delivered    atomic.Int64 // those with a delivered recipient
+	completed    atomic.Int64 // those with a delivered, bounced or unknown recipient
+	isSpent      atomic.Bool  // it has reached a limit, so the remaining mail needs a new connection
+	mustFailOver atomic.Bool  // the server has deferred so much that the next one is tried
 
 	// credit is how many messages may be in flight. It is 0 while a customer's server defers mail, which then gets one
 	// envelope at a time, because many servers slow down after a few errors.

@@ -150,6 +150,8 @@ func (a *attempt) withoutSkipped(m *spool.Message, to []spool.Recipient) (tried 
 		switch reply, skips := a.scopes.skips(r.Address, m.Size); {
 		case !skips:
 			tried = append(tried, r)
+		case reply.Code == 0 && m.Arrived > a.began: // the stop may be a wrong guess about older mail
+			a.status.recordUnanswered(m.ID)
 		case reply.Code != 0 && r.LastReply == mail.Reply{}:
 			reply.Text = skippedText
 			noted = append(noted, spool.RecipientResult{Address: r.Address, Status: spool.Deferred, Reply: reply, Deferral: spool.Deferral{Skipped: true}})

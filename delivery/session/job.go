@@ -86,6 +86,9 @@ func (j *job) numAccepted() int {
 	return n
 }
 
+// isUnconfirmed reports whether the server may have received a job that lacks a final reply.
+func (j *job) isUnconfirmed() bool { return j.sent && j.mail.Positive() && j.numAccepted() > 0 }
+
 // needsUTF8 reports whether the sender or any recipient address requires SMTPUTF8.
 func (j *job) needsUTF8() bool {
 	for i := range j.to {

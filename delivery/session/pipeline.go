@@ -208,7 +208,11 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 			j = p.tracker.first(jobWaiting)
 		}
 		allDeferred := p.tracker.allDeferred()
-		atDeferLimit := p.tracker.count[jobDeferred] >= MaxDeferredJobs
+		deferLimit := MaxDeferredJobs
+		if p.c.mustFailOver.Load() {
+			deferLimit = 1
+		}
+		atDeferLimit := p.tracker.count[jobDeferred] >= deferLimit
 		inputDone := in == nil || atDeferLimit || isClosed(p.drained) // check before reading in, so that no emitted job is missed
 		finished := len(p.tracker.jobs) == 0 || allDeferred && inputDone || stop && p.tracker.count[jobInFlight] == 0
 		p.mu.Unlock()
@@ -342,7 +346,5 @@ func (e *panicError) Error() string { return fmt.Sprintf("internal error: %v", e
 // isConnLost reports whether err means that the connection was lost during delivery, as opposed to being closed
 // deliberately by this node.
 func isConnLost(err error) bool {
-	return err != nil && !errors.Is(err, errStopped) && !errors.Is(err, errClaimExpired) && !errors.Is(err, context.Canceled)
+	return err != nil && !errors.Is(err, errClaimExpired) && !errors.Is(err, context.Canceled)
 }
-
-var errStopped = errors.New("the session was stopped")

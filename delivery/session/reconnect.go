@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -153,11 +152,11 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	answered, completed := c.answered.Load(), c.completed.Load()
 	j := w.tracker.first(jobInFlight)
 	wasCutOff := j != nil && closeErr == nil && j.mail.Code != 0
-	mayHaveArrived := wasCutOff && j.sent && j.mail.Positive() && slices.ContainsFunc(j.rcpt, func(r mail.Reply) bool { return r.Code < 400 })
-	isReset := closeErr == nil && !mayHaveArrived && !c.Watchdog.Fired() && !errors.As(err, new(*smtpclient.ProtocolError))
+	mayHaveArrived := wasCutOff && j.isUnconfirmed()
+	timedOut := c.Watchdog.Fired() && completed == 0
+	isReset := closeErr == nil && !mayHaveArrived && !timedOut && !errors.As(err, new(*smtpclient.ProtocolError))
 	failsOver := completed == 0 && w.canFailOver(c)
 	if isReset && !failsOver && a.req.ATRN == nil && !a.isHalted() && w.reconnect.forgiveReset(completed) {
-		w.noChunking = w.noChunking || completed == 0 // so that a second reset shows whether the message was sent
 		return true
 	}
 	isAffected := answered == 0 || wasCutOff
@@ -165,7 +164,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	if j != nil && isAffected && !isRateLimited {
 		results, recipients := a.scopes.interrupted(j, reason, mayHaveArrived), j.to
 		j.clearDeferrals(results)
-		if j.to = nil; failsOver {
+		if j.to = nil; failsOver && !mayHaveArrived {
 			j.holdDeferrals(recipients, results, c.Host)
 		} else {
 			a.results.record(j, results, c.Host)

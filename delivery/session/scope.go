@@ -88,7 +88,7 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 		return false
 	case isOutbound:
 		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage
-	case r.Code == 552 && kind.stage != replyclass.Rcpt: // the size may be that of all messages
+	case kind.stage != replyclass.Rcpt && r.Code == 552, r.Status == mail.Status{5, 3, 4}: // the size may be that of all messages
 		return true
 	case topic == replyclass.Unexplained:
 		return r.Temporary() || concernsTransaction
@@ -96,9 +96,9 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 	return topic == replyclass.RateLimit
 }
 
-// judge sets the scope of a job's deferrals, and defers the rejections that are about volume. mayStop is false if
-// another server of the route may accept the mail.
-func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, mayStop bool) {
+// judge sets the scope of a job's deferrals, and defers the rejections that are about volume. With canFailOver,
+// a stop moves the mail to the next server instead.
+func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, canFailOver bool) {
 	sj.mu.Lock()
 	defer sj.mu.Unlock()
 	counted := slices.ContainsFunc(results, isSent)
@@ -114,7 +114,7 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ma
 		}
 		kind := kindOf(j, i, r.Reply)
 		topic := replyclass.TopicOf(r.Reply)
-		if r.Status == spool.Failed && sj.isAboutVolume(j, kind, topic, r.Reply, c) {
+		if r.Status == spool.Failed && sj.isAboutVolume(j, topic, r.Reply, c) {
 			r.Status, r.Reply = spool.Deferred, temporary(volumePrefix, r.Reply)
 		}
 		if !r.Reply.Temporary() || replyclass.IsRelayDenied(r.Reply) {
@@ -126,32 +126,43 @@ func (sj *scopeJudge) judge(j *job, results []spool.RecipientResult, c *conn, ma
 		if c.answered.Load() == 0 {
 			sj.onNewConn[kind] = true
 		}
-		if !sj.a.schedulesRoutes() {
+		if !sj.a.claimResult.SchedulesRoutes || !sj.a.queue.IsAccount() {
 			continue
 		}
 		r.Deferral.Scope = sj.scopeOf(j, i, r.Reply, topic, c)
 		if r.Deferral.Scope == spool.ScopeMessage {
 			continue
 		}
-		budget := sj.budget(topic, wasTried(j.to[i]), mayStop)
-		isUnrelated := r.Deferral.Scope == spool.ScopeRoute || sj.countRecipient(r, j.msg.Size, topic, budget) == 1
 		if topic.IsVolume() || r.Deferral.Scope == spool.ScopeRoute {
 			sj.wantsRetry = true
 		}
+		ofRecipient, ofRoute := 0, 0
+		if r.Deferral.Scope == spool.ScopeRecipient {
+			sj.deferrals[r.Address]++
+			ofRecipient = sj.deferrals[r.Address]
+		}
 		if !counted && topic != replyclass.FullMailbox && topic != replyclass.OneRecipient {
 			counted = true
-			sj.countRoute(kind, isUnrelated, budget)
+			ofRoute = sj.countRoute(kind, ofRecipient <= 1)
+		}
+		switch budget := sj.budget(topic, wasTried(j.to[i])); {
+		case max(ofRecipient, ofRoute) < budget:
+		case canFailOver:
+			c.mustFailOver.Store(true)
+		case ofRoute >= budget:
+			sj.routeStopped = true
+		default:
+			sj.stopRecipient(r, j.msg.Size, topic)
 		}
 	}
 }
 
 // isAboutVolume reports whether a customer's server has rejected a message only because of the mail before it.
-func (sj *scopeJudge) isAboutVolume(j *job, kind replyKind, topic replyclass.Topic, r mail.Reply, c *conn) bool {
+func (sj *scopeJudge) isAboutVolume(j *job, topic replyclass.Topic, r mail.Reply, c *conn) bool {
 	if !topic.IsVolume() || !sj.a.queue.IsAccount() || sj.a.policy.isRetryExpired(&j.msg) {
 		return false
 	}
-	class, _ := replyclass.Rejection{Stage: kind.stage, Reply: r}.Classify()
-	isTooLarge := topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && class == replyclass.Message
+	isTooLarge := topic == replyclass.ConnectionLimit && c.answered.Load() == 0 && replyclass.IsAboutSize(r)
 	return !isTooLarge
 }
 
@@ -177,13 +188,7 @@ func (sj *scopeJudge) scopeOf(j *job, i int, r mail.Reply, topic replyclass.Topi
 	return spool.ScopeRoute
 }
 
-// countRecipient counts a deferral against its recipient, and returns their number.
-func (sj *scopeJudge) countRecipient(r *spool.RecipientResult, size int64, topic replyclass.Topic, budget int) int {
-	sj.deferrals[r.Address]++
-	n := sj.deferrals[r.Address]
-	if n < budget {
-		return n
-	}
+func (sj *scopeJudge) stopRecipient(r *spool.RecipientResult, size int64, topic replyclass.Topic) {
 	s := stop{reply: r.Reply}
 	if topic == replyclass.FullMailbox {
 		s.minSize = size / 2
@@ -194,11 +199,10 @@ func (sj *scopeJudge) countRecipient(r *spool.RecipientResult, size int64, topic
 		sj.stopped = map[mail.Address]stop{}
 	}
 	sj.stopped[r.Address] = s
-	return n
 }
 
 // countRoute counts a deferred message against the route. isUnrelated is false if its recipient explains it.
-func (sj *scopeJudge) countRoute(kind replyKind, isUnrelated bool, budget int) {
+func (sj *scopeJudge) countRoute(kind replyKind, isUnrelated bool) (run int) {
 	if kind == sj.last {
 		sj.wantsRetry = true
 	} else {
@@ -207,20 +211,20 @@ func (sj *scopeJudge) countRoute(kind replyKind, isUnrelated bool, budget int) {
 	if isUnrelated {
 		sj.run++
 	}
-	if sj.run >= budget {
-		sj.routeStopped = true
-	}
+	return sj.run
 }
 
 // budget returns the number of deferrals at which a recipient or the route is stopped.
-func (sj *scopeJudge) budget(topic replyclass.Topic, wasTried, mayStop bool) int {
+func (sj *scopeJudge) budget(topic replyclass.Topic, wasTried bool) int {
 	failures := sj.a.state.Failures
 	switch {
 	case topic == replyclass.FullMailbox:
 		return ErrorBudget
-	case !mayStop:
+	case sj.a.req.ATRN != nil: // no fast retry would correct a wrong guess
 		return math.MaxInt
-	case sj.isRecovering, wasTried && sj.a.cause == spool.CauseNew: // new mail must not resend a deferred backlog
+	case sj.isRecovering, sj.a.state.Failing && sj.a.state.LastOutcome == spool.OutcomeFailed: // its failures were no deferrals
+		return ErrorBudget
+	case wasTried && sj.a.cause == spool.CauseNew: // new mail must not resend a deferred backlog
 		return ErrorBudget
 	case topic.IsVolume() && failures < lastingRateFailures:
 		return ErrorBudget << (failures / 2)

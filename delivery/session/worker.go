@@ -240,7 +240,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 		c.isSpent.Store(true)
 		return
 	}
-	w.a.scopes.judge(decided, rawResults, c, !w.canFailOver(c))
+	w.a.scopes.judge(decided, rawResults, c, w.canFailOver(c))
 	c.credit.Add(creditStep)
 	if slices.ContainsFunc(rawResults, isSent) {
 		c.delivered.Add(1)

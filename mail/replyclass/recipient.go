@@ -1,7 +1,6 @@
 package replyclass
 
 import (
-	"slices"
 	"strings"
 
 	"bsmtpd/mail"
@@ -33,7 +32,7 @@ func IsUnknownUser(r mail.Reply) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(unknownUserPhrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
+	return containsAny(text, unknownUserPhrases)
 }
 
 // IsMailboxError reports whether a reply means that an existing mailbox is full or disabled.
@@ -55,7 +54,7 @@ func IsPerRecipient(r mail.Reply) bool {
 		return false
 	}
 	text := normalize(r)
-	return !slices.ContainsFunc(messageWidePhrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
+	return !containsAny(text, messageWidePhrases)
 }
 
 // messageWidePhrases mark a reply as concerning the sender or the content. They are needed because a failed sender
@@ -66,5 +65,5 @@ var messageWidePhrases = []string{"sender", "verif", "callout", "callback", "mai
 // Is8BitRejection reports whether a reply permanently rejects a message for its 8-bit content.
 func Is8BitRejection(r mail.Reply) bool {
 	text := normalize(r)
-	return r.Permanent() && slices.ContainsFunc([]string{"8bit", "8 bit", "eight bit", "7bit", "7 bit", "5.6.1 ", "5.6.3 "}, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
+	return r.Permanent() && containsAny(text, []string{"8bit", "8 bit", "eight bit", "7bit", "7 bit", "5.6.1 ", "5.6.3 "})
 }

@@ -1,11 +1,6 @@
 package replyclass
 
-import (
-	"slices"
-	"strings"
-
-	"bsmtpd/mail"
-)
+import "bsmtpd/mail"
 
 // relayDeniedPhrases are the normalized phrases with which a server refuses mail for a domain. The word "relay"
 // alone is not enough, because it may refer to the next hop ("relay host is down").
@@ -22,6 +17,6 @@ func IsRelayDenied(r mail.Reply) bool {
 		return false
 	}
 	text := normalize(r)
-	return slices.ContainsFunc(relayDeniedPhrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) }) &&
+	return containsAny(text, relayDeniedPhrases) &&
 		(Rejection{Stage: Rcpt, Reply: r}).class() == RelayDenied // excludes replies that ask for authentication
 }

@@ -32,21 +32,24 @@ var topicPatterns = []struct {
 	lists [][]string
 }{
 	{OneMessage, [][]string{{"greylist", "graylist", "grey list", "gray list", "postgrey"}}},
-	{FullMailbox, [][]string{{"mailbox", "inbox", "mailfolder"}, {"full ", "over quota", "storage", "messages in ", "has too many"}}},
+	{FullMailbox, [][]string{{"mailbox", "inbox", "mailfolder"}, {"full ", "storage"}}},
+	{RateLimit, [][]string{
+		{"per second", "seconds ", "minute", "hour", "per day", "today", "daily", "rate ", "bandwidth"},
+		{"limit", "exceed", "too many", "too much", "too high", "max ", "maximum", "quota reached"},
+	}},
+	{FullMailbox, [][]string{{"mailbox", "inbox"}, {"over quota", "messages in ", "has too many"}}},
 	{ConnectionLimit, [][]string{
 		{"session ", "connection "},
 		{"limit", "exceed", "too many", "too much", "max ", "maximum", "no more"},
 		{"messages", "mails", "emails", "much mail", "mail commands", "transactions", "recipients", "bytes", "session size", "data ",
-			"transfer", "volume", "message limit", "message count", "byte limit"},
-	}},
-	{RateLimit, [][]string{
-		{"per second", "per minute", "per hour", "per day", "hourly", "daily", "rate ", "bandwidth"},
-		{"limit", "exceed", "quota", "too many", "too high", "max ", "maximum"},
+			"transfer", "volume", "message limit", "message count", "byte limit", "session quota", "connection quota",
+			"connection size", "session limit", "per session", "per connection", "this session", "this connection"},
 	}},
 	{FullMailbox, [][]string{{"4.2.2 ", "5.2.2 "}, {"quota", "mailbox"}}},
 	{RateLimit, [][]string{{"rate limit", "ratelimit", "rate exceed", "at a rate", "message rate", "mail rate", "submission rate",
 		"sending rate", "receiving rate", "throttl", "slow down", "too quickly", "too fast", "too frequent", "too many messages",
-		"too many mails", "too many emails", "too much mail", "too many recipients from", "too many connections"}}},
+		"too many mails", "too many emails", "too much mail", "too many recipients from", "too many connections",
+		"receiving limit", "receive limit", "sending limit", "too rapid"}}},
 	{FullMailbox, [][]string{{"4.2.2 ", "5.2.2 ", "over quota", "overquota", "quota exceeded", "disk quota"}}},
 	{OneMessage, [][]string{{"sender", "spf ", "dkim", "dmarc", "message size", "too large", "too big", "4.1.7 ", "4.1.8 ", "5.1.7 ",
 		"5.1.8 ", "4.2.3 ", "4.3.4 ", "4.6."}}},
@@ -56,9 +59,7 @@ var topicPatterns = []struct {
 // TopicOf returns the topic of a negative reply.
 func TopicOf(r mail.Reply) Topic {
 	text := normalize(r)
-	lacks := func(phrases []string) bool {
-		return !slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
-	}
+	lacks := func(phrases []string) bool { return !containsAny(text, phrases) }
 	for _, p := range topicPatterns {
 		switch {
 		case slices.ContainsFunc(p.lists, lacks):
@@ -69,4 +70,13 @@ func TopicOf(r mail.Reply) Topic {
 		}
 	}
 	return Unexplained
+}
+
+// IsAboutSize reports whether a reply mentions an amount of data, as opposed to a number of messages.
+func IsAboutSize(r mail.Reply) bool {
+	return containsAny(normalize(r), []string{"size", "byte", "data ", "5.3.4 "})
+}
+
+func containsAny(text string, phrases []string) bool {
+	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
 }
