@@ -54,7 +54,7 @@ func (r RouteState) after(e routeEvent, c *routeContext) RouteState {
 	case eventAttempt:
 		r.endAttempt(e.attempt, c)
 	case eventTrigger:
-		if r.IsDue(c.now) {
+		if r.IsDue(c.now) && !e.cause.Properties().Request { // a running attempt may already serve r.Cause
 			e.cause = MoreUrgent(r.Cause, e.cause)
 		}
 		r.Next, r.Cause = c.now, e.cause

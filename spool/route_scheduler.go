@@ -121,7 +121,11 @@ func (txn routeScheduler) recordAttempts(q *Queue, attempts []Attempt) (Split, e
 		q.LastSuccess = max(q.LastSuccess, r.LastSuccess)
 	}
 	s.prune()
-	q.setRoute(worstRoute(s.Routes))
+	worst := worstRoute(s.Routes)
+	if worst.LastAttempt < q.LastAttempt { // POP3 leases and the limit on requests depend on the last session
+		worst.LastAttempt, worst.LastCause = q.LastAttempt, q.LastCause
+	}
+	q.setRoute(worst)
 	q.setSplit(s)
 	return s, nil
 }

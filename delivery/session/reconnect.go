@@ -157,6 +157,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	isReset := closeErr == nil && !mayHaveArrived && !timedOut && !errors.As(err, new(*smtpclient.ProtocolError))
 	failsOver := completed == 0 && w.canFailOver(c)
 	if isReset && !failsOver && a.req.ATRN == nil && !a.isHalted() && w.reconnect.forgiveReset(completed) {
+		w.noChunking = w.noChunking || completed == 0 // so that a second reset shows whether the message was sent
 		return true
 	}
 	isAffected := answered == 0 || wasCutOff

@@ -32,18 +32,13 @@ func (p *pipeline) send(j *job) error {
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.sendLockstep(j, r)
-	case p.isCautious():
-		return p.sendEnvelopeFirst(j, r)
-	case e.Chunking && p.started == 1 && j.msg.Queue.IsAccount(): // a starting server may reset the connection, leaving it in doubt
+	case p.isUnproven(), p.c.LMTP, p.c.credit.Load() == 0:
 		return p.sendEnvelopeFirst(j, r)
 	case e.Chunking:
 		return p.sendChunked(j, r)
 	}
 	return p.sendPipelined(j, r)
 }
-
-// isCautious reports whether each transaction must end before the next begins.
-func (p *pipeline) isCautious() bool { return p.c.LMTP || p.c.credit.Load() == 0 || p.isUnproven() }
 
 // sendEnvelope starts the transaction of j by writing RSET if needed, MAIL and the RCPT commands. It calls
 // expectMore with p.mu held, to register further commands that are pipelined with them.
@@ -218,8 +213,8 @@ func (p *pipeline) sendEnvelopeFirst(j *job, r bodyReader) error {
 	return p.sendBodyAndWait(j, r)
 }
 
-// sendBodyAndWait sends the body of a job whose envelope has been answered, and waits for the final reply, except
-// after a pipelined BDAT. It skips the body if the sender or all recipients were refused.
+// sendBodyAndWait sends the body of a job whose envelope has been answered, and waits for the final reply. It skips
+// the body if the sender or all recipients were refused.
 func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 	if !j.mail.Positive() || j.numAccepted() == 0 {
 		return p.finishWithoutData(j)
@@ -228,7 +223,7 @@ func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 		p.mu.Lock()
 		p.tracker.expectFinal(j, p.c.LMTP)
 		p.mu.Unlock()
-		if err := p.sendBDAT(j, r); err != nil || !p.isCautious() {
+		if err := p.sendBDAT(j, r); err != nil {
 			return err
 		}
 		return p.await(p.isIdle)

@@ -11,8 +11,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// creditStep is the initial conn.credit, and its increase for each message that is not deferred.
-const creditStep = 4
+const (
+	initialCredit = 4 // see conn.credit
+	creditStep    = 8 // for each message that is not deferred
+)
 
 // worker sends a feeder's jobs over one connection at a time. Each job that it takes stays in its tracker until the
 // results are recorded. Jobs that remain when the worker ends are returned to the feeder.
@@ -193,7 +195,7 @@ func (w *worker) push(c *conn) error {
 		c.Ext.Chunking = false
 	}
 	c.WriteFence = a.checkClaim
-	c.credit.Store(creditStep)
+	c.credit.Store(initialCredit)
 	if a.queue.IsOutbound() {
 		c.credit.Store(int64(a.cfg.WindowMessages))
 	}
