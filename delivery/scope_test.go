@@ -192,7 +192,7 @@ func TestHeldMailOfAFormerRouteCausesNoSessions(t *testing.T) {
 
 func TestFullMailboxMovesTheBacklogToTheNextAddress(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		first := &fakeMX{extensions: allExtensions, script: replyTo("RCPT", "452 4.2.2 mailbox is full")}
+		first := &fakeMX{script: replyTo("RCPT", "452 4.2.2 mailbox is full")}
 		f.addTwoMXHosts(first, &fakeMX{})
 		f.dns.addrs["mail.jansen.example"] = addrs("192.0.2.51", "192.0.2.52")
 		f.dir.putAccount("jansen", directory.Account{Route: nexthop.Route{Host: "mail.jansen.example"}})

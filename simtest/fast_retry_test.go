@@ -58,9 +58,7 @@ func TestAServerWithARateLimitGetsMailAtAboutThatRate(t *testing.T) {
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(13 * time.Minute)
-		if got := w.Server("jansen").MessageNumbers(); len(got) != len(messages) { // untried mail overtakes deferred mail
-			t.Errorf("of %d messages, the server has %v", len(messages), got)
-		}
+		w.WantDelivered("jansen", messages...)
 	})
 }
 

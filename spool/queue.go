@@ -187,7 +187,7 @@ type Outcome uint8
 // The outcomes. The values are stored and must not change.
 const (
 	OutcomeNone        Outcome = 0
-	OutcomeDone        Outcome = 1 // connected, and every message got a reply
+	OutcomeDone        Outcome = 1 // connected, and the server replied
 	OutcomeFailed      Outcome = 2 // the remote server was unreachable or refused the session
 	OutcomeLost        Outcome = 3 // the connection was lost during the session
 	OutcomeNothingSent Outcome = 4 // all mail was held or not yet due, or the session was stopped first

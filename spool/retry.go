@@ -97,7 +97,7 @@ func (r *RouteState) lacksLine(c *routeContext) bool { return c.offlineSince != 
 
 // endAttempt records an attempt and schedules the next one.
 func (r *RouteState) endAttempt(a *Attempt, c *routeContext) {
-	trigger := CauseNone // one that arrived during the attempt, which may not have covered it
+	trigger := CauseNone // a trigger that arrived during the attempt, which may not have covered it
 	if r.Next != a.Due && r.IsDue(c.now) {
 		trigger = r.Cause
 	}
@@ -160,13 +160,15 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 		return
 	}
 	r.Failing = a.Outcome.IsFailure()
+	isFutileRequest := a.Cause.Properties().Request && !a.Progress.Delivered
+	isUnscheduled := a.Cause == CauseNew || isFutileRequest
 	mayRestart := a.Cause != CauseFastRetry || a.Began < c.lastLoginTrigger.Add(c.Retry) // so that the series of a flapping server ends
 	switch {
 	case !r.Failing && !a.Progress.Deferred:
 		r.Failures = 0
 	case !r.Failing && wasUnreachable && mayRestart: // the server is starting
 		r.Failures = 1
-	case !r.Failing && a.Cause == CauseNew: // new mail neither uses up nor restarts the fast retries of a reachable server
+	case !r.Failing && isUnscheduled: // it neither uses up nor restarts the fast retries of a reachable server
 		r.Failures = max(r.Failures, 1)
 	case a.Progress.Delivered && !c.isOutbound:
 		r.Failures = 1
@@ -184,7 +186,7 @@ func (r *RouteState) recordAttempt(a *Attempt, c *routeContext) {
 // fastRetryAfterFailure returns the time of the fast retry that follows a failed attempt, or 0 if there is none.
 func (r *RouteState) fastRetryAfterFailure(a *Attempt, c *routeContext) mail.Time {
 	// A server that rejects everything needs a repair, and may ban a client that repeats a failed login.
-	rejectsAll := r.HasProblem && r.LastBanner != "" && !a.Progress.Delivered
+	rejectsAll := r.HasProblem && r.LastBanner != "" && !a.Progress.Delivered && !a.Progress.Deferred
 	wasAlive := c.lastLogin != 0 || r.LastSuccess != 0 || a.Progress.Delivered || a.Cause == CauseETRN || a.Cause == CauseFastRetry
 	stalledAtLogin := a.Began < c.lastLogin && c.now.Sub(a.Began) >= LivenessTimeout
 	switch {

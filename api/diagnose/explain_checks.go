@@ -161,7 +161,7 @@ func (e *inboundExplainer) checkBanner() wire.Check {
 
 // outcomeTexts describes each outcome of a delivery attempt.
 var outcomeTexts = map[spool.Outcome]string{
-	spool.OutcomeDone:        "completed with a reply for every message",
+	spool.OutcomeDone:        "reached the server",
 	spool.OutcomeFailed:      "failed",
 	spool.OutcomeLost:        "connection lost",
 	spool.OutcomeNothingSent: "nothing was sent",

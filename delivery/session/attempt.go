@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
 
@@ -117,6 +118,9 @@ func (a *attempt) report(newest mail.ID) (spool.Attempt, progress) {
 	out.Empty = !out.Unfinished && !out.Outcome.IsFailure() && !n.hasWaiting
 	out.Progress = spool.Progress{Delivered: n.sent > 0 && !a.plan.route.inMailbox, Deferred: a.scopes.wantsRetry && n.hasWaiting,
 		EarlyRetry: n.earlyRetry}
+	if st := &a.policy.serverState; n.answered == 0 && st.faultClass == replyclass.TLSRequired { // it may still be starting
+		out.Progress.Deferred = true
+	}
 	if out.Outcome == spool.OutcomeDone && n.storeFault != "" {
 		out.Reason = n.storeFault
 	}

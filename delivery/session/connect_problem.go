@@ -53,7 +53,7 @@ func (rp *refusalPolicy) needsRepair(connErr *smtpclient.ConnectError) bool {
 		return connErr.Reply.Permanent()
 	case cause.IsLogin() && !connErr.Reply.Temporary(): // by default, a login follows the check of the server's certificate
 		return true
-	case connErr.MaybeStranger && !route.WorksOffline:
+	case connErr.MaybeOtherHost && !route.WorksOffline:
 		return false
 	case connErr.Reply.Permanent():
 		return true

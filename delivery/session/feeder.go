@@ -48,7 +48,8 @@ type feeder struct {
 }
 
 func newFeeder(a *attempt) *feeder {
-	f := &feeder{a: a, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}), needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
+	f := &feeder{a: a, out: make(chan *job, maxReadAheadJobs), drained: make(chan struct{}),
+		needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
 	f.order.deferredUsers = map[mail.Address]bool{}
 	f.remote = newRemoteLoader(f)
@@ -125,7 +126,7 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	}
 	to, ok := f.routeRecipients(m)
 	if len(to) > 0 && !f.skipsStopped(m) {
-		ok = f.emitMessage(m, f.sortOut(m, to))
+		ok = f.emitMessage(m, f.selectRecipients(m, to))
 	}
 	if ok {
 		f.a.after = m.ID
@@ -313,7 +314,8 @@ func (f *feeder) linger() bool {
 		case <-t.C:
 			waited += interval
 		}
-		expired := waited >= linger || f.a.deps.Backlog != nil && f.a.deps.Backlog.Load()
+		othersWait := f.a.deps.Backlog != nil && f.a.deps.Backlog.Load()
+		expired := waited >= linger || othersWait
 		switch {
 		case !expired:
 			idle = nil

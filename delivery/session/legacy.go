@@ -27,6 +27,9 @@ func fillDeferrals(m *spool.Message) {
 				d.Scope = spool.ScopeConnection
 			}
 		}
+		if r.LastReply.Temporary() && !d.Kept && m.Queue.IsAccount() && !strings.HasPrefix(r.LastReply.Text, spool.FaultBody) {
+			d.Scope = spool.ScopeRoute // it is unknown, and this guess delays nothing
+		}
 		r.Deferral = d
 	}
 }

@@ -37,7 +37,10 @@ func (w *worker) deliverToMailbox() {
 				continue
 			}
 			dest, err := a.deps.Directory.Lookup(r.Address)
-			if err != nil || !dest.InMailbox() || dest.Account == nil || a.queue.IsAccount() && dest.Account.Login != a.queue.Login() {
+			if err != nil || !dest.InMailbox() || dest.Account == nil {
+				return
+			}
+			if a.queue.IsAccount() && dest.Account.Login != a.queue.Login() {
 				return
 			}
 			byHolder[dest.Holder().Login] = append(byHolder[dest.Holder().Login], r)
@@ -84,7 +87,8 @@ func (a *attempt) storeForwarded(j *job) (spool.EnqueueResult, error) {
 	if data.Close(); err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	targets, copies, err := a.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size})
+	start := policy.Message{Open: func() io.Reader { return bytes.NewReader(header) }, Size: j.msg.Size}
+	targets, copies, err := a.deps.Forwards.RerouteTargets(&j.msg, &j.to[0], start)
 	switch {
 	case err != nil: // not wrapped, because mail.Unavailable would end the session
 		return spool.EnqueueResult{}, fmt.Errorf("expand the forward of %s: %v", j.to[0].Address, err)

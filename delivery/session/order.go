@@ -45,8 +45,8 @@ func refTo(m *spool.Message, to []spool.Recipient) messageRef {
 	return ref
 }
 
-// sortOut returns the recipients of m to emit now. It skips those that are not due, and postpones others.
-func (f *feeder) sortOut(m *spool.Message, to []spool.Recipient) []spool.Recipient {
+// selectRecipients returns the recipients of m to emit now. It skips those that are not due, and postpones others.
+func (f *feeder) selectRecipients(m *spool.Message, to []spool.Recipient) []spool.Recipient {
 	o := &f.order
 	now := f.a.deps.Now()
 	first := to[:0]

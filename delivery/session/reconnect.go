@@ -94,7 +94,8 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 		return true // the connection was idle because of the object store, which is not the server's fault
 	}
 	w.recordPartialReplies(c, err)
-	if !isConnLost(err) || a.control.ctx.Err() != nil && !errors.Is(context.Cause(a.control.ctx), errTooLong) {
+	isCanceled := a.control.ctx.Err() != nil && !errors.Is(context.Cause(a.control.ctx), errTooLong)
+	if !isConnLost(err) || isCanceled {
 		return false
 	}
 	w.noChunking = w.noChunking || unconfirmed > 1

@@ -74,7 +74,8 @@ type lateMessage struct {
 }
 
 func newRemoteLoader(f *feeder) *remoteLoader {
-	return &remoteLoader{f: f, bodies: f.a.deps.RemoteBodies, connWanted: make(chan struct{}), connSettled: make(chan struct{}), taken: make(chan struct{}, 1)}
+	return &remoteLoader{f: f, bodies: f.a.deps.RemoteBodies,
+		connWanted: make(chan struct{}), connSettled: make(chan struct{}), taken: make(chan struct{}, 1)}
 }
 
 // settle records whether the jobs of this attempt will be sent. Only the first call counts.
@@ -175,7 +176,8 @@ func (l *remoteLoader) load(id spool.BodyID, timeout time.Duration, yield bool) 
 			}
 			return err
 		case <-poll.C:
-			if l.f.mustEnd() || yield && l.f.hasNewMail() {
+			yields := yield && l.f.hasNewMail()
+			if l.f.mustEnd() || yields {
 				cancel()
 				<-result
 				return errLoadInterrupted

@@ -88,7 +88,7 @@ func (sj *scopeJudge) mayBeConnectionLimit(kind replyKind, r mail.Reply, c *conn
 		return false
 	case isOutbound:
 		return r.Temporary() && concernsTransaction && topic != replyclass.OneMessage
-	case kind.stage != replyclass.Rcpt && r.Code == 552, r.Status == mail.Status{5, 3, 4}: // the size may be that of all messages
+	case kind.stage != replyclass.Rcpt && r.Permanent() && replyclass.MentionsLimit(r): // even a size may be that of all messages
 		return true
 	case topic == replyclass.Unexplained:
 		return r.Temporary() || concernsTransaction
@@ -268,6 +268,13 @@ func (sj *scopeJudge) skips(to mail.Address, size int64) (mail.Reply, bool) {
 		return s.reply, true
 	}
 	return mail.Reply{}, sj.routeStopped
+}
+
+// expectsDeferral reports whether a customer's server will probably defer a recipient again.
+func (sj *scopeJudge) expectsDeferral(r *spool.Recipient) bool {
+	sj.mu.Lock()
+	defer sj.mu.Unlock()
+	return r.LastReply.Temporary() && sj.a.queue.IsAccount() && !sj.isRecovering
 }
 
 // hasStopped reports whether the attempt skips any mail.

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	initialCredit = 4 // see conn.credit
-	creditStep    = 8 // for each message that is not deferred
+	initialCredit = 8 // see conn.credit; enough to fill a slow line
+	creditStep    = 4 // for each message that is not deferred
 )
 
 // worker sends a feeder's jobs over one connection at a time. Each job that it takes stays in its tracker until the
@@ -199,9 +199,10 @@ func (w *worker) push(c *conn) error {
 	if a.queue.IsOutbound() {
 		c.credit.Store(int64(a.cfg.WindowMessages))
 	}
-	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker, recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
+	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker,
+		recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
 		drained:      w.feeder.drained,
-		admit:        w.admit,
+		admit:        func(j *job) bool { return w.admit(j, c) },
 		onTaken:      w.feeder.releaseReadAhead,
 		onProgress:   a.watchdog.recordProgress,
 		onAnswered:   func(j *job) { w.recordReplies(j, c) },
@@ -222,11 +223,14 @@ func (w *worker) push(c *conn) error {
 
 // admit removes the recipients that the attempt skips from j, and reports whether any are left. A job that another
 // server has deferred is always sent.
-func (w *worker) admit(j *job) bool {
+func (w *worker) admit(j *job, c *conn) bool {
 	if len(j.deferrals) > 0 {
 		return true
 	}
 	j.to = w.a.withoutSkipped(&j.msg, j.to)
+	if len(j.to) > 0 && w.a.scopes.expectsDeferral(&j.to[0]) {
+		c.credit.Store(0)
+	}
 	return len(j.to) > 0
 }
 
@@ -254,7 +258,8 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	j.clearDeferrals(results)
 	c.answered.Add(1)
 	// An unknown user counts as progress even if it is deferred, so that junk cannot make the session fail.
-	if slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred }) || w.a.policy.hasUnknownUser(decided, rawResults) {
+	isSettled := slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return r.Status != spool.Deferred })
+	if isSettled || w.a.policy.hasUnknownUser(decided, rawResults) {
 		c.completed.Add(1)
 	}
 	if w.canFailOver(c) {

@@ -45,6 +45,7 @@ var topicPatterns = []struct {
 			"transfer", "volume", "message limit", "message count", "byte limit", "session quota", "connection quota",
 			"connection size", "session limit", "per session", "per connection", "this session", "this connection"},
 	}},
+	{RateLimit, [][]string{{"volume", "traffic", "transfer "}, {"limit", "exceed", "too much"}}},
 	{FullMailbox, [][]string{{"4.2.2 ", "5.2.2 "}, {"quota", "mailbox"}}},
 	{RateLimit, [][]string{{"rate limit", "ratelimit", "rate exceed", "at a rate", "message rate", "mail rate", "submission rate",
 		"sending rate", "receiving rate", "throttl", "slow down", "too quickly", "too fast", "too frequent", "too many messages",
@@ -75,6 +76,11 @@ func TopicOf(r mail.Reply) Topic {
 // IsAboutSize reports whether a reply mentions an amount of data, as opposed to a number of messages.
 func IsAboutSize(r mail.Reply) bool {
 	return containsAny(normalize(r), []string{"size", "byte", "data ", "5.3.4 "})
+}
+
+// MentionsLimit reports whether a reply says that some limit was reached.
+func MentionsLimit(r mail.Reply) bool {
+	return r.Code == 552 || containsAny(normalize(r), []string{"limit", "exceed", "too much", "reconnect", "session", "connection", "5.3.4 "})
 }
 
 func containsAny(text string, phrases []string) bool {

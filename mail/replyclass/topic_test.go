@@ -17,6 +17,7 @@ func TestTopicOf(t *testing.T) {
 		"5.7.1 Too many messages per hour, closing connection":          RateLimit,
 		"5.2.1 Mailbox has received too many messages in the last hour": RateLimit,
 		"Limit of 5 messages in 60 seconds exceeded":                    RateLimit,
+		"5.7.1 Traffic limit reached":                                   RateLimit,
 		"5.2.2 hourly quota exceeded":                                   RateLimit,
 		"4.7.1 Sender address rejected: rate limit exceeded":            SenderRateLimit,
 		"5.2.2 Quota exceeded: too many messages":                       FullMailbox,

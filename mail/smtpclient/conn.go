@@ -121,8 +121,8 @@ type ConnectError struct {
 	PolicyFailed bool                // the server does not meet the domain's TLS policy
 	Err          error
 
-	Unreachable   bool // none of the target's servers answered
-	MaybeStranger bool // the server that answered may not be the customer's; see Lines.HasLeft
+	Unreachable    bool // none of the target's servers answered
+	MaybeOtherHost bool // the server that answered may not be the customer's; see Lines.HasLeft
 
 	retryLegacyTLS bool // retry with TLS settings for old servers
 	retryCleartext bool // retry without TLS

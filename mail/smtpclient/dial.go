@@ -324,7 +324,7 @@ func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip
 			attempt.fallbackErr = conn.TLSFailure
 		default:
 			cerr.explainClientCert(cert)
-			cerr.MaybeStranger = c.Lines != nil && t.Account != "" && c.Lines.HasLeft(t.Account, dest.Addr())
+			cerr.MaybeOtherHost = c.Lines != nil && t.Account != "" && c.Lines.HasLeft(t.Account, dest.Addr())
 			return nil, cerr
 		}
 	}

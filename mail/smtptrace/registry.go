@@ -127,7 +127,7 @@ func (reg *Registry) detach(v *Viewer) {
 	}
 }
 
-// snapshot returns this node's counters and open sessions: those that deliver a queue, or all if queue is empty.
+// snapshot returns this node's counters and open sessions. A nonempty queue selects its delivery sessions.
 func (reg *Registry) snapshot(queue string) wire.LiveNode {
 	reg.mu.Lock()
 	sessions := slices.Collect(maps.Keys(reg.sessions))

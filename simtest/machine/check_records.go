@@ -33,7 +33,8 @@ func (r *replica) checkRemoval(p proposal, reply machine.Reply) {
 	must(err)
 	for _, k := range machine.RecordKinds {
 		// While no events are published, a feed stays until it is replaced. It is bound to its former account.
-		if suspended := feeds.Paused || common < k.Since; suspended && slices.Contains(events.RecordKinds, k) {
+		suspended := feeds.Paused || common < k.Since
+		if suspended && slices.Contains(events.RecordKinds, k) {
 			continue
 		}
 		if k.Removal != record.Deleted && k.Removal != record.CleanedUp {

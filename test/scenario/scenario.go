@@ -66,7 +66,7 @@ type Copy struct{ From, User string }
 
 // Text returns the header and the body.
 func (m Message) Text() string {
-	return "From: " + m.From + "\r\nSubject: backlog\r\n\r\n" + strings.Repeat("One more line of an ordinary business letter.\r\n", m.Lines)
+	return "From: " + m.From + "\r\nSubject: backlog\r\n\r\n" + strings.Repeat("One more line of an ordinary business message.\r\n", m.Lines)
 }
 
 // To returns the recipients' addresses in a domain.

@@ -130,7 +130,7 @@ var summaryOrders = map[string]func(a, b *summaryRow) int{
 
 // outcomeLabels explains the attempt outcomes whose names could mislead. For example, "done" includes a server that
 // rejected every message.
-var outcomeLabels = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
+var outcomeLabels = map[string]string{"done": "the server replied", "nothing": "nothing was sent"}
 
 // FormatFailure describes a queue's failed delivery attempts. It shows them even while a retry is in progress,
 // because that does not mean that the server has recovered.
