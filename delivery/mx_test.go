@@ -237,6 +237,9 @@ func (c *mxConn) command(line string) bool {
 		c.inTransaction, c.to = false, nil
 		c.reply("250 2.0.0 reset")
 	case "QUIT":
+		c.mx.mu.Lock()
+		delete(c.mx.open, c.nc) // the client may reconnect as soon as it has the reply
+		c.mx.mu.Unlock()
 		c.reply("221 2.0.0 bye")
 		return false
 	case "DATA":
