@@ -32,7 +32,7 @@ packaged:
 	$(GO) build -pgo=$(PGO) $(BUILD_FLAGS) -o "$(PACKAGED_BIN)" ./cmd/bsmtpd
 
 # pgo regenerates the profile from benchmarks. It needs an idle machine.
-PGO_SCENARIOS = mx,accept4k-filtered,through,storm
+PGO_SCENARIOS = push,mx,accept4k-filtered,through,storm
 comma = ,
 pgo:
 	rm -rf .cache/pgo

@@ -89,7 +89,7 @@ func (b *bench) measureAccept(ctx context.Context, a acceptScenario, name string
 	})
 	b.measurements = append(b.measurements, rate, cpu)
 	if a.timesFloor > 0 {
-		b.measurements = append(b.measurements, floorMeasurements(rate, cpu, a.timesFloor)...)
+		b.measurements = append(b.measurements, floorMeasurements("bare go-smtp discards the same load", rate, cpu, a.timesFloor)...)
 	}
 	return err
 }

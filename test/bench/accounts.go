@@ -38,7 +38,7 @@ func (s *populatedServer) importAccounts(ctx context.Context, route func(i int) 
 	go func() {
 		fmt.Fprintln(w, "login,quota,route,domains")
 		for i := range s.accounts {
-			if _, err := fmt.Fprintf(w, "%s,1GiB,%s/none,%s.example\n", accountLogin(i), route(i), accountLogin(i)); err != nil {
+			if _, err := fmt.Fprintf(w, "%s,1GiB,%s,%s.example\n", accountLogin(i), route(i), accountLogin(i)); err != nil {
 				return
 			}
 		}

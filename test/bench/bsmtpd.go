@@ -128,8 +128,14 @@ func (s *bsmtpd) writeConfig(cfg serverConfig) error {
 	if cfg.outbound {
 		settings["relay.listen"] = []string{s.smtp}
 	}
-	if cfg.tlsCert != "" {
-		settings["smtpd.tls_cert"], settings["smtpd.tls_key"] = cfg.tlsCert, cfg.tlsKey
+	for _, c := range cfg.certificates {
+		if c.keyType == keyECDSA {
+			settings["smtpd.tls_ecdsa_cert"] = c.certFile
+			settings["smtpd.tls_ecdsa_key"] = c.keyFile
+		} else {
+			settings["smtpd.tls_cert"] = c.certFile
+			settings["smtpd.tls_key"] = c.keyFile
+		}
 	}
 	if cfg.connections > 0 {
 		settings["delivery.connections_per_account"] = cfg.connections

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
 	"slices"
@@ -18,6 +19,8 @@ type arrival struct {
 	from               string    // sender
 	to                 string    // first recipient
 	data               []byte    // the message, if it came by BDAT and keepData is set; valid only during onMessage
+	size               int       // bytes of the message, if it came by DATA
+	encrypted          bool      // the session used STARTTLS
 	serverIP, clientIP string    // IP addresses, without ports
 	connectedAt        time.Time // when the connection was accepted
 	firstByteAt        time.Time // when the connection's first command arrived
@@ -30,6 +33,7 @@ type customerServers struct {
 	extensions []string
 	onMessage  func(arrival) // called for each message before the reply is sent
 	keepData   atomic.Bool
+	tlsConfig  atomic.Pointer[tls.Config] // if set, the servers offer STARTTLS
 	listeners  []net.Listener
 	wg         sync.WaitGroup
 	sessions   sync.Pool // of *customerSession, for their buffers
@@ -87,6 +91,7 @@ func (cs *customerServers) stop() {
 // customerSession is one SMTP session of a customer server.
 type customerSession struct {
 	servers *customerServers
+	conn    net.Conn
 	r       *bufio.Reader
 	w       *bufio.Writer
 	current arrival
@@ -104,8 +109,7 @@ func (cs *customerServers) serveConn(c net.Conn) {
 		s = &customerSession{servers: cs, r: bufio.NewReaderSize(nil, 16<<10), w: bufio.NewWriter(nil)}
 	}
 	defer cs.sessions.Put(s)
-	s.w.Reset(c)
-	s.r.Reset(flushingReader{c, s.w})
+	s.setConn(c)
 	s.current = arrival{connectedAt: time.Now(), serverIP: hostOf(c.LocalAddr()), clientIP: hostOf(c.RemoteAddr())}
 	s.reply("220 customer.example ESMTP")
 	for {
@@ -118,6 +122,16 @@ func (cs *customerServers) serveConn(c net.Conn) {
 			return
 		}
 	}
+}
+
+func (s *customerSession) setConn(c net.Conn) {
+	s.conn = c
+	s.w.Reset(c)
+	s.r.Reset(flushingReader{c, s.w})
+}
+
+func (s *customerSession) offersTLS() bool {
+	return s.servers.tlsConfig.Load() != nil && !s.current.encrypted
 }
 
 func hostOf(a net.Addr) string {
@@ -149,7 +163,19 @@ func (s *customerSession) handleCommand(line string) bool {
 	verb, arg, _ := strings.Cut(line, " ")
 	switch strings.ToUpper(verb) {
 	case "EHLO":
-		s.reply("250-customer.example\r\n250-" + strings.Join(s.servers.extensions, "\r\n250-") + "\r\n250 ENHANCEDSTATUSCODES")
+		s.reply("250-customer.example\r\n250-" + strings.Join(s.servers.extensions, "\r\n250-"))
+		if s.offersTLS() {
+			s.reply("250-STARTTLS")
+		}
+		s.reply("250 ENHANCEDSTATUSCODES")
+	case "STARTTLS":
+		if !s.offersTLS() {
+			return false
+		}
+		s.reply("220 2.0.0 go ahead")
+		s.w.Flush() // after an error, the handshake fails
+		s.setConn(tls.Server(s.conn, s.servers.tlsConfig.Load()))
+		s.current.encrypted = true
 	case "MAIL":
 		s.current.from, s.current.to, s.current.data = between(arg, '<', '>'), "", s.current.data[:0]
 		s.reply("250 2.1.0 ok")
@@ -207,6 +233,7 @@ func (s *customerSession) acceptMessage() {
 
 // skipData discards message data through the end-of-data marker. It returns false on a read error.
 func (s *customerSession) skipData() bool {
+	s.current.size = 0
 	atLineStart := true // the previous read ended with a newline
 	for {
 		b, err := s.r.ReadSlice('\n')
@@ -216,6 +243,7 @@ func (s *customerSession) skipData() bool {
 		if atLineStart && string(b) == ".\r\n" {
 			return true
 		}
+		s.current.size += len(b)
 		atLineStart = err == nil
 	}
 }

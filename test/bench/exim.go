@@ -79,12 +79,18 @@ func (e *exim) configure(s serverConfig) error {
 		}
 	}
 	tls := "tls_advertise_hosts =\ntls_certificate = /dev/null" // without a file name, Exim generates a key
-	if s.tlsCert != "" {
+	var certs, keys []string
+	for i, c := range s.certificates {
 		// Exim reads the files as its own user, and reloads them after any change in their directory.
-		if err := runTool(exec.Command("install", "-D", "-o", eximUser, "-m", "600", "-t", e.path("tls"), s.tlsCert, s.tlsKey)); err != nil {
+		dir := e.path(fmt.Sprint("tls", i))
+		if err := runTool(exec.Command("install", "-D", "-o", eximUser, "-m", "600", "-t", dir, c.certFile, c.keyFile)); err != nil {
 			return err
 		}
-		tls = fmt.Sprintf("tls_certificate = %s/%s\ntls_privatekey = %[1]s/%[3]s", e.path("tls"), filepath.Base(s.tlsCert), filepath.Base(s.tlsKey))
+		certs = append(certs, filepath.Join(dir, filepath.Base(c.certFile)))
+		keys = append(keys, filepath.Join(dir, filepath.Base(c.keyFile)))
+	}
+	if len(certs) > 0 {
+		tls = "tls_certificate = " + strings.Join(certs, " : ") + "\ntls_privatekey = " + strings.Join(keys, " : ")
 	}
 	_, port, _ := strings.Cut(e.smtp, ":")
 	config := strings.NewReplacer("$PROGRAM", program, "$DIR", e.dir, "$USER", eximUser, "$PORT", port, "$TLS", tls, "$DOMAINS", domains).Replace(eximConfig)

@@ -41,13 +41,13 @@ func (f *floor) queued(context.Context) (int, error) { return int(f.received.Loa
 
 // floorMeasurements returns the rows for the floor's values in rate and cpu, and a row for bsmtpd's CPU time
 // relative to the floor's in the same round.
-func floorMeasurements(rate, cpu measurement, atMost float64) []measurement {
+func floorMeasurements(description string, rate, cpu measurement, atMost float64) []measurement {
 	relative := measurement{Name: "CPU time of bsmtpd, relative to the floor", Target: target{AtMost: atMost}}
 	for round := range min(len(cpu.Bsmtpd), len(cpu.floor)) {
 		relative.add("bsmtpd", cpu.Bsmtpd[round]/cpu.floor[round])
 	}
 	return []measurement{
-		{Name: "floor: bare go-smtp discards the same load", Unit: rate.Unit, Bsmtpd: rate.floor},
+		{Name: "floor: " + description, Unit: rate.Unit, Bsmtpd: rate.floor},
 		{Name: "floor: " + cpu.Name, Unit: cpu.Unit, Bsmtpd: cpu.floor},
 		relative,
 	}

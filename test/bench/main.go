@@ -28,8 +28,14 @@ type scenario struct {
 // scenarios returns all scenarios in the order in which they run.
 func scenarios() []scenario {
 	return []scenario{
-		{"mx", "accept mixed sizes for 10,000 accounts, one message per connection, STARTTLS with RSA-2048", 10 * time.Minute, mxRSA},
-		{"mx-ecdsa", "mx with an ECDSA P-256 certificate", 10 * time.Minute, mxECDSA},
+		{"push", "CPU time per login and delivery, 20,000 offline customers with one message; Postfix gets ETRN", 30 * time.Minute,
+			pushScenario{divisor: 5, messages: 1, target: target{FractionOfPostfix: 1. / 3}}.run},
+		{"push-tls", "push with STARTTLS, 2,000 customers", 8 * time.Minute, pushScenario{divisor: 50, messages: 1, startTLS: true}.run},
+		{"push20", "push with 20 messages for each of 200 customers", 8 * time.Minute, pushScenario{divisor: 500, messages: 20}.run},
+		{"push-failed", "push to 2,000 customers whose servers refuse connections", 8 * time.Minute,
+			pushScenario{divisor: 50, messages: 1, refused: true}.run},
+		{"mx", "accept mixed sizes for 10,000 accounts, a STARTTLS connection each, ECDSA and RSA certificates", 10 * time.Minute, mxDual},
+		{"mx-rsa", "mx with only an RSA certificate", 10 * time.Minute, mxRSA},
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; also compared with a bare go-smtp server (floor)", 5 * time.Minute, accept4k},
 		{"accept4k-filtered", "accept4k with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
 		{"rspamd", "accept4k-filtered, compared with Postfix with Rspamd as a milter", 12 * time.Minute, compareWithRspamd},
@@ -90,6 +96,9 @@ func main() {
 }
 
 func run(args []string) error {
+	if len(args) == 3 && args[0] == pushFloorCommand {
+		return servePushFloor(args[1], args[2])
+	}
 	b := &bench{out: os.Stdout}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", "", "comma-separated scenarios to run, or patterns such as store-* (default: all)")
@@ -98,7 +107,8 @@ func run(args []string) error {
 	flags.IntVar(&b.rounds, "rounds", 0, "measure each server `N` times (default 3, or 1 with -quick)")
 	flags.BoolVar(&b.skipPeers, "alone", false, "measure bsmtpd without Postfix and Exim")
 	flags.BoolVar(&b.profiling, "profile", false, "write CPU profiles of bsmtpd to the results directory")
-	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm, sweep, deep and pages, N/5 in storm3, N/10 in mx, and 2*N messages in join3; storm duration scales with N")
+	flags.IntVar(&b.customers, "customers", 100_000, "use `N` customers in login, storm, sweep, deep and pages, N/5 in push and storm3, "+
+		"N/10 in mx, N/50 in push-tls and push-failed, N/500 in push20, and 2*N messages in join3; storm duration scales with N")
 	flags.Func("store", "keep `SIZE` of mail in mailboxes in the store-* scenarios (default 10GB, or 30MB with -quick)", func(text string) error {
 		size, err := mail.ParseSize(text)
 		if b.storeBytes = int64(size); err == nil && size < 10e6 {

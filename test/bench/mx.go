@@ -3,67 +3,47 @@ package main
 import (
 	"bufio"
 	"context"
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/rsa"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
-
-	"bsmtpd/test/harness"
 )
 
-// mxRSA runs the MX scenario with the type of key that bsmtpd uses for ACME certificates.
-func mxRSA(ctx context.Context, b *bench) error {
-	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		return err
-	}
-	return b.measureMX(ctx, key, "RSA-2048")
+func mxDual(ctx context.Context, b *bench) error {
+	return b.measureMX(ctx, target{FractionOfBestPeer: 1. / 3}, keyECDSA, keyRSA)
 }
 
-func mxECDSA(ctx context.Context, b *bench) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
-	return b.measureMX(ctx, key, "ECDSA P-256")
-}
+func mxRSA(ctx context.Context, b *bench) error { return b.measureMX(ctx, target{}, keyRSA) }
 
-// measureMX measures the acceptance of mxTraffic by servers that have a certificate for key.
-func (b *bench) measureMX(ctx context.Context, key crypto.Signer, keyType string) error {
-	dir, err := b.newDir("certificate")
-	if err != nil {
-		return err
-	}
+// measureMX measures the acceptance of mxTraffic by servers that have a certificate of each key type. Every handshake
+// must use the first.
+func (b *bench) measureMX(ctx context.Context, cpuTarget target, keyTypes ...keyType) error {
 	setup := serverConfig{accounts: fullOrQuick(b, b.customers/10, 100)}
-	if setup.tlsCert, setup.tlsKey, err = harness.WriteCertForKey(dir, key, serverHostname); err != nil {
-		return err
+	for _, t := range keyTypes {
+		c, err := b.newCertificate(t)
+		if err != nil {
+			return err
+		}
+		setup.certificates = append(setup.certificates, c)
 	}
-	traffic := &mxTraffic{mix: newMailMix(), accounts: setup.accounts, key: key.Public().(publicKey)}
+	traffic := &mxTraffic{mix: newMailMix(), accounts: setup.accounts, key: setup.certificates[0].key}
 	// A few large messages hold much of the data, so all servers must get exactly the same ones.
 	count := fullOrQuick(b, 2000, 128)
 	a := acceptScenario{load: load{bench: b, sessions: 64, mx: traffic}, minMessages: count, maxMessages: count, setup: setup}
-	if err := b.measureAccept(ctx, a, "accept mixed sizes, a connection for each, STARTTLS with "+keyType, target{FractionOfBestPeer: 1. / 2}); err != nil {
+	if err := b.measureAccept(ctx, a, "accept mixed sizes, a connection for each, STARTTLS with "+string(keyTypes[0]), cpuTarget); err != nil {
 		return err
 	}
-	b.logf("    every handshake: TLS 1.3, X25519, %s, %s", keyType, tls.CipherSuiteName(uint16(traffic.cipherSuite.Load())))
+	b.logf("    every handshake: TLS 1.3, X25519, %s, %s", keyTypes[0], tls.CipherSuiteName(uint16(traffic.cipherSuite.Load())))
 	return nil
 }
-
-// publicKey is implemented by all public keys of the standard library.
-type publicKey interface{ Equal(crypto.PublicKey) bool }
 
 // mxTraffic imitates mail from the Internet. Each message has its own connection, client address, full TLS handshake
 // and account.
 type mxTraffic struct {
 	mix      mailMix
 	accounts int
-	key      publicKey // of the servers' certificate
+	key      publicKey // of the certificate that the servers must choose
 
 	messages    atomic.Int64
 	connections atomic.Uint32
@@ -116,7 +96,7 @@ func (t *mxTraffic) checkHandshake(s tls.ConnectionState) error {
 		return fmt.Errorf("negotiated %s, %s, %s; want TLS 1.3, X25519, %s", tls.VersionName(s.Version), s.CurveID,
 			tls.CipherSuiteName(s.CipherSuite), tls.CipherSuiteName(suite))
 	case !t.key.Equal(s.PeerCertificates[0].PublicKey):
-		return errors.New("the server does not use the scenario's certificate")
+		return errors.New("the server does not use the scenario's preferred certificate")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -26,11 +27,15 @@ type postfix struct {
 	procs *processGroup
 
 	extraSettings string // appended to main.cf
+	routes        string // if set, the table of relay domains and their transports
+	processLimit  int    // per service
 }
 
 var _ server = (*postfix)(nil)
 
-func newPostfix(b *bench) *postfix { return &postfix{b: b, procs: &processGroup{}} }
+func newPostfix(b *bench) *postfix {
+	return &postfix{b: b, procs: &processGroup{}, processLimit: 400}
+}
 
 func (p *postfix) name() string         { return "postfix" }
 func (p *postfix) addr() string         { return p.smtp }
@@ -70,9 +75,12 @@ func (p *postfix) configure(s serverConfig) error {
 	if err := os.WriteFile(p.path("etc/master.cf"), []byte(p.smtp+postfixServices), 0o644); err != nil {
 		return err
 	}
-	if s.accounts > 0 {
+	if err := os.WriteFile(p.path("etc/openssl.cnf"), []byte(postfixOpenSSL), 0o644); err != nil {
+		return err
+	}
+	if domains := cmp.Or(p.routes, s.domainTable()); domains != "" {
 		build := exec.Command("/usr/sbin/postmap", "-c", p.path("etc"), "-i", "hash:"+p.path("etc/domains"))
-		build.Stdin = strings.NewReader(s.domainTable())
+		build.Stdin = strings.NewReader(domains)
 		if err := runTool(build); err != nil {
 			return err
 		}
@@ -143,12 +151,20 @@ func (p *postfix) mainCF(s serverConfig) string {
 	if s.accounts > 0 {
 		domains, relay = "hash:"+p.path("etc/domains"), "reject_unauth_destination"
 	}
+	if p.routes != "" {
+		domains = "hash:" + p.path("etc/domains")
+		table = domains
+	}
+	var chains []string
+	for _, c := range s.certificates {
+		chains = append(chains, c.keyFile, c.certFile)
+	}
 	config := postfixMain
-	if s.tlsCert != "" {
+	if len(chains) > 0 {
 		config += postfixTLS
 	}
 	return strings.NewReplacer("$TABLE", table, "$DIR", p.dir, "$DOMAIN", domains, "$HOST", host, "$PORT", port, "$HOLD", hold,
-		"$RELAY", relay, "$CERT", s.tlsCert, "$KEY", s.tlsKey,
+		"$RELAY", relay, "$CHAINS", strings.Join(chains, ", "), "$PROCESSES", strconv.Itoa(p.processLimit),
 		"$MOST", strconv.Itoa(maxConcurrency), "$FIRST", strconv.Itoa(initialConcurrency)).Replace(config)
 }
 
@@ -174,7 +190,7 @@ alias_maps =
 local_recipient_maps =
 in_flow_delay = 0
 max_use = 1000
-default_process_limit = 400
+default_process_limit = $PROCESSES
 default_destination_concurrency_limit = $MOST
 initial_destination_concurrency = $FIRST
 qmgr_message_active_limit = 20000
@@ -189,11 +205,26 @@ maillog_file_prefixes = $DIR
 maillog_file = $DIR/mail.log
 `
 
-// postfixTLS enables STARTTLS. Like the other servers, Postfix then issues no session tickets.
+// postfixTLS enables STARTTLS. Like the other servers, Postfix then issues no session tickets. It must
+// apply its own preferences to choose ECDSA, because Go's client lists RSA first.
 const postfixTLS = `smtpd_tls_security_level = may
-smtpd_tls_chain_files = $KEY, $CERT
+smtpd_tls_chain_files = $CHAINS
 smtpd_tls_always_issue_session_ids = no
 tls_ssl_options = NO_TICKET
+tls_preempt_cipherlist = yes
+tls_config_file = $DIR/etc/openssl.cnf
+tls_config_name = postfix
+`
+
+// postfixOpenSSL makes Postfix prefer the same cipher suite as the other servers.
+const postfixOpenSSL = `postfix = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = defaults
+[defaults]
+Ciphersuites = TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256
+Options = PrioritizeChaCha
 `
 
 const postfixServices = ` inet  n - n - - smtpd

@@ -17,6 +17,8 @@ type accessServer struct {
 	conn     net.Conn
 	id       byte
 	response [radius.MaxPacketLength]byte
+
+	omitAddress bool // send no Framed-IP-Address
 }
 
 func newAccessServer(addr string) (*accessServer, error) {
@@ -25,6 +27,7 @@ func newAccessServer(addr string) (*accessServer, error) {
 }
 
 const (
+	radiusSecret        = "testing123"
 	radiusRetryInterval = time.Second // time until an unanswered request is retransmitted
 	maxRADIUSAttempts   = 10
 )
@@ -32,7 +35,7 @@ const (
 // login sends an accounting Start request and waits for the response. It returns the time of the first
 // transmission.
 func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, err error) {
-	p := radius.New(radius.CodeAccountingRequest, []byte("testing123"))
+	p := radius.New(radius.CodeAccountingRequest, []byte(radiusSecret))
 	a.id++
 	p.Identifier = a.id
 	for _, err := range []error{
@@ -45,6 +48,9 @@ func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, 
 		if err != nil {
 			return sent, err
 		}
+	}
+	if a.omitAddress {
+		rfc2865.FramedIPAddress_Del(p)
 	}
 	b, err := p.Encode()
 	if err != nil {

@@ -77,7 +77,7 @@ func (b *bench) table() string {
 	return out.String()
 }
 
-// markdown formats the results as a Markdown table. doc/reference/benchmarks.md omits its last two columns.
+// markdown formats the results as a Markdown table.
 func (b *bench) markdown() string {
 	var out strings.Builder
 	row := func(c tableRow) { out.WriteString("| " + strings.Join(c[:], " | ") + " |\n") }

@@ -37,8 +37,8 @@ type serverConfig struct {
 	outbound    bool           // the customer relays mail to remote domains
 	transports  string         // Postfix transport table for outbound mail, used instead of DNS
 
-	accounts        int    // accounts that replace the default customer, each with a domain and a held queue
-	tlsCert, tlsKey string // PEM files for STARTTLS; empty disables it
+	accounts     int           // accounts that replace the default customer, each with a domain and a held queue
+	certificates []certificate // for STARTTLS, in order of preference; none disables it
 }
 
 // domainTable returns the accounts' domains as input for postmap and exim_dbmbuild.

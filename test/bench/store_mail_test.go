@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// doc/reference/benchmarks.md describes the mix, and mailSource.check depends on its being repeatable.
+// README.md describes the mix, and mailSource.check depends on its being repeatable.
 func TestMailMixIsRepeatableAndAveragesAbout100kB(t *testing.T) {
 	const count = 2000
 	mix, total := newMailMix(), 0
