@@ -38,8 +38,7 @@ type lateCustomer struct {
 // TestReadinessAfterLogin simulates customers who log in within ten minutes, and whose servers become ready 0 to 300
 // seconds later. Until then, half of the lines drop packets and the others refuse connections. A tenth of the
 // customers lose their Start and are first reported by an Interim-Update a minute later. Another tenth reconnect
-// three times in two minutes. The log of this test in the long tier, at scale 10, is the source of the figures in
-// doc/reference/benchmarks.md.
+// three times in two minutes. test/bench/README.md has the command that prints the delays for 10,000 customers.
 func TestReadinessAfterLogin(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
