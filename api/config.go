@@ -7,14 +7,17 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
 // Config configures the HTTP API. It is the "api" section of the configuration.
 type Config struct {
-	Address        string        `key:"address" default:"127.0.0.1:8025" doc:"Listen address (host:port) for the HTTP API, metrics and health checks. If empty, they are served only on the admin socket in the data directory."`
-	TLSCert        string        `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for HTTPS on api.address. It is reloaded when it changes. If empty, and acme.https does not apply, the API uses plain HTTP and tokens are sent unencrypted."`
-	TLSKey         string        `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	Address string `key:"address" default:"127.0.0.1:8025" doc:"Listen address (host:port) for the HTTP API, metrics and health checks. If empty, they are served only on the admin socket in the data directory."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for HTTPS on api.address. It is reloaded when it changes. If empty, and acme.https does not apply, the API uses plain HTTP and tokens are sent unencrypted."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	host.ECDSAFiles
+
 	TokenFile      string        `key:"token_file" path:"read" default:"" doc:"File of API tokens for TCP clients, one 'name scope sha256hex [account]' per line. The scope is admin, read, login or metrics, and sha256hex is the token's SHA-256 digest in hexadecimal. The optional account login restricts the token to that account. The file is reloaded on SIGHUP. If empty, the only token is the admin token created at first start, in the file api-token in the data directory." reload:"yes"`
 	MXHosts        []string      `key:"mx_hosts" default:"" doc:"Hostnames that the MX records of customer domains must point to, in order of preference. If empty, this server's hostname is used." reload:"yes"`
 	MaxConnections int           `key:"max_connections" default:"256" doc:"Maximum concurrent connections, counted separately for the admin socket and TCP. At the limit, a new connection evicts one that is idle, unauthenticated, or over a customer's or partner's share (one eighth each, three quarters in total). If none can be evicted, the new connection gets 503."`
@@ -51,9 +54,7 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf("address: %q is not host:port; use a value such as 127.0.0.1:8025", c.Address))
 		}
 	}
-	if (c.TLSCert == "") != (c.TLSKey == "") {
-		errs = append(errs, errors.New("tls_cert: tls_cert and tls_key must be set together"))
-	}
+	errs = append(errs, host.CheckCertFiles(c.TLSCert, c.TLSKey, c.ECDSAFiles))
 	if c.MaxConnections < 1 || c.MaxConnections > 65536 {
 		errs = append(errs, fmt.Errorf("max_connections: %d is not allowed; use 1 to 65536", c.MaxConnections))
 	}

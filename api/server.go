@@ -343,7 +343,7 @@ func (s *Server) Listen() error {
 			sock.Close()
 			return fmt.Errorf("api.address: cannot serve the HTTP API at %s: %w; %s", cfg.Address, err, host.ListenHint(err))
 		}
-		certs, err := host.LoadCerts(s.deps.Host.FS, s.log, cfg.TLSCert, cfg.TLSKey)
+		certs, err := host.LoadCerts(s.deps.Host.FS, s.log, cfg.TLSCert, cfg.TLSKey, cfg.ECDSAFiles)
 		if err != nil {
 			return fmt.Errorf("api.%w", errors.Join(err, l.Close(), sock.Close()))
 		}
@@ -367,12 +367,7 @@ func (s *Server) Listen() error {
 }
 
 // CertificateWarnings returns warnings for the operator about the API's TLS certificate.
-func (s *Server) CertificateWarnings() []string {
-	if w := s.certs.Load().Warning(); w != "" {
-		return []string{"api.tls_cert: " + w}
-	}
-	return nil
-}
+func (s *Server) CertificateWarnings() []string { return s.certs.Load().Warnings("api.") }
 
 func isLoopback(a net.Addr) bool {
 	ap, err := netip.ParseAddrPort(a.String())

@@ -57,7 +57,7 @@ func (c *ClientCerts) Load(fs host.FS, log *slog.Logger, list []ClientCertConfig
 	byName := map[string]*host.CertReloader{}
 	var errs []error
 	for i, entry := range list {
-		certs, err := host.LoadCerts(fs, log, entry.TLSCert, entry.TLSKey)
+		certs, err := host.LoadCerts(fs, log, entry.TLSCert, entry.TLSKey, host.ECDSAFiles{})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("delivery.client_certificates[%d].%w", i, err))
 		}
@@ -85,7 +85,7 @@ func (c *ClientCerts) Get(name string) *tls.Certificate {
 	if certs == nil {
 		return nil
 	}
-	cert, _ := certs.Config().GetCertificate(nil) // it never fails
+	cert, _ := certs.Certificates() // never the second one, because the remote server may have pinned the first
 	return cert
 }
 

@@ -29,6 +29,7 @@ func mailboxConfig(c *config.Config) mailbox.Config {
 	m := c.Mailbox
 	if m.TLSCert == "" {
 		m.TLSCert, m.TLSKey = c.SMTPD.TLSCert, c.SMTPD.TLSKey
+		m.ECDSAFiles = c.SMTPD.ECDSAFiles
 	}
 	return m
 }
@@ -44,8 +45,8 @@ func (n *Node) serveIMAP(ctx context.Context) error {
 // mailboxCertWarnings returns the warnings about the mailbox's TLS certificate, unless it uses that of the MX
 // listener.
 func (n *Node) mailboxCertWarnings() []string {
-	if w := n.mailbox.CertWarning(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
-		return []string{"mailbox.tls_cert: " + w}
+	if n.opts.Config.Mailbox.TLSCert != "" {
+		return n.mailbox.CertWarnings()
 	}
 	return nil
 }

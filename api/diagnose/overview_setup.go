@@ -66,6 +66,7 @@ var tlsProblems = []struct {
 	{"tls_cert", wire.NoSTARTTLS, "STARTTLS is not offered on %s", wire.Warn},
 	{"tls_cert", " expired on ", "A TLS certificate has expired on %s", wire.Bad},
 	{"tls_cert", " expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
+	{"tls_ecdsa_cert", "", "An ECDSA certificate needs replacing on %s", wire.Warn}, // clients can get the other one
 	{"acme: ", "the current certificate expired on ", "A TLS certificate has expired on %s", wire.Bad},
 	{"acme: ", "the current certificate expires on ", "A TLS certificate needs renewal on %s", wire.Warn},
 }
@@ -83,7 +84,9 @@ func (c *healthChecker) reportTLSWarning(warning string, nodes []string) bool {
 
 // reportTLSPassed lists the TLS checks as passed on a public server if no node has a warning about TLS.
 func (c *healthChecker) reportTLSPassed(s Setup) {
-	isTLS := func(w string) bool { return strings.Contains(w, "tls_cert") || strings.HasPrefix(w, "acme: ") }
+	isTLS := func(w string) bool {
+		return strings.Contains(w, "tls_cert") || strings.Contains(w, "tls_ecdsa_cert") || strings.HasPrefix(w, "acme: ")
+	}
 	if s.Public && !slices.ContainsFunc(c.warnings.Texts(), isTLS) {
 		c.reportOK("STARTTLS")
 		c.reportOK("TLS certificates")

@@ -107,7 +107,7 @@ var inheritedKeys = []string{
 	"node.provider_domains", "node.cluster.election_timeout", "smtpd.postmaster", "smtpd.max_message",
 	"relay.dkim.domain", "relay.srs_domain", "relay.spf.include", "filter.defaults", "filter.upstream_mx", "api.mx_hosts",
 	"portal.enabled", "portal.name", "portal.url", "portal.require_2fa",
-	"acme.directory", "acme.email", "acme.names", "acme.eab_key_id", "acme.eab_key",
+	"acme.directory", "acme.email", "acme.names", "acme.ecdsa", "acme.eab_key_id", "acme.eab_key",
 }
 
 // inheritedSections are taken over in full, because the leader's values apply to the whole cluster.

@@ -22,7 +22,7 @@ const maxSecretBytes = 64 << 10
 const dnsblKey = "filter.lookups.dnsbl"
 
 // privateFileKey matches the keys that name files that must not be world-readable.
-var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file|credentials_file)$`)
+var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|tls_ecdsa_key|token_file|password_file|credentials_file)$`)
 
 // loadSecrets reads the secrets that are kept in separate files. If a secret key "x" has a sibling "x_file", the
 // contents of that file, without trailing white space, become the value of x. Private key files are only checked
@@ -73,9 +73,9 @@ func (l *loader) checkKeyFile(key, file string) {
 func (l *loader) isNeededToStart(key string) bool {
 	isSet := func(path string) bool { return l.root.FieldByIndex(l.schema.keys[path].index).Len() > 0 }
 	switch key {
-	case "api.tls_key":
+	case "api.tls_key", "api.tls_ecdsa_key":
 		return isSet("api.address")
-	case "relay.tls_key":
+	case "relay.tls_key", "relay.tls_ecdsa_key":
 		return isSet("relay.listen") || isSet("relay.listen_tls") || isSet("relay.odmr.listen") || isSet("relay.odmr.listen_tls")
 	}
 	return !strings.HasSuffix(key, "credentials_file")

@@ -23,7 +23,7 @@ var (
 		"filter.milters.connections", "filter.milters.max_waiting",
 		"delivery.sessions", "delivery.max_waiting", "delivery.max_connecting", "delivery.bandwidth", "delivery.source_addresses",
 		"delivery.public_addresses", "port25.test.source", "bounce.parallel", "auth.max_concurrent_checks", "backup.interval", "backup.s3",
-		"acme.challenges", "acme.listen", "acme.listen_tls", "acme.https", "acme.eab_key_id", "acme.eab_key",
+		"acme.challenges", "acme.listen", "acme.listen_tls", "acme.https", "acme.ecdsa", "acme.eab_key_id", "acme.eab_key",
 		"objects.access_key", "objects.secret_key", "objects.cache_size",
 	}
 	// addressSettings turn a service on by giving its address, which may depend on the node. Only whether they are

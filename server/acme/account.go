@@ -13,7 +13,7 @@ import (
 // binding. A CA should return the existing account for a known key (RFC 8555 section 7.3.1), but some refuse a binding
 // that is used or expired. The account is then looked up, or else taken from the store.
 func (m *Manager) account(ctx context.Context, client *acmeapi.Client) (acmeapi.Account, error) {
-	key, _, err := m.store.loadKey(accountKeyFile)
+	key, _, err := m.rsa.store.loadKey(accountKeyFile)
 	if err != nil {
 		return acmeapi.Account{}, err
 	}
@@ -28,7 +28,7 @@ func (m *Manager) account(ctx context.Context, client *acmeapi.Client) (acmeapi.
 		existing, lookupErr := client.GetAccount(ctx, keyOnly)
 		if lookupErr == nil {
 			account, err = existing, nil
-		} else if url := m.store.loadAccounts()[id]; url != "" && (isRejection(err) || isRejection(lookupErr)) &&
+		} else if url := m.rsa.store.loadAccounts()[id]; url != "" && (isRejection(err) || isRejection(lookupErr)) &&
 			problemType(lookupErr) != acmeapi.ProblemTypeAccountDoesNotExist {
 			return acmeapi.Account{PrivateKey: key, Location: url, Status: acmeapi.StatusValid}, nil
 		}
@@ -36,7 +36,7 @@ func (m *Manager) account(ctx context.Context, client *acmeapi.Client) (acmeapi.
 	if err != nil {
 		return account, err
 	}
-	if err := m.store.saveAccount(id, account.Location); err != nil {
+	if err := m.rsa.store.saveAccount(id, account.Location); err != nil {
 		m.deps.Log.Warn("cannot record the URL of the ACME account", "error", err)
 	}
 	return account, nil

@@ -36,6 +36,7 @@ type Config struct {
 	Email     string   `key:"email" default:"" doc:"Contact address, given to the CA when the account is created. Some CAs require one."`
 	Names     []string `key:"names" default:"" doc:"Hostnames that the certificate covers in addition to node.hostname, such as a name that all nodes share. A wildcard (*.example.com) needs dns_hook."`
 	CAFile    string   `key:"ca_file" path:"read" default:"" doc:"PEM file of additional root certificates to trust when connecting to the directory, for a private CA."`
+	ECDSA     bool     `key:"ecdsa" default:"false" doc:"Also order an ECDSA certificate, and present it to clients that support it, which takes far less CPU time than RSA. Add its key to any TLSA records and pins first; see \"bsmtpd check-config --tlsa\"."`
 
 	Challenges []string `key:"challenges" default:"" doc:"Challenge types to try, in order: http-01, tls-alpn-01 or dns-01. Empty: dns-01 if dns_hook is set, otherwise http-01 and then tls-alpn-01."`
 	Listen     []string `key:"listen" default:":80" doc:"Listen addresses (host:port) for http-01. The CA connects to port 80. They are opened only if that challenge is used, and also serve autoconfig and Autodiscover."`

@@ -2,8 +2,11 @@ package acme
 
 import (
 	"context"
+	"crypto"
+	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -38,6 +41,7 @@ type fixture struct {
 	mu       sync.Mutex
 	orders   []time.Duration // since began
 	caErr    error
+	rsaOnly  bool // the CA refuses ECDSA keys
 	backdate time.Duration
 	diskFull bool
 }
@@ -89,7 +93,7 @@ func (f *fixture) newManager() *Manager {
 func (f *fixture) restart() {
 	f.stop()
 	m := f.newManager()
-	m.order = func(context.Context) ([]byte, error) { return f.issue(m) }
+	m.order = func(_ context.Context, key crypto.Signer) ([]byte, error) { return f.issue(m, key) }
 	if f.ca != nil {
 		f.ca.connect(m)
 	}
@@ -102,15 +106,18 @@ func (f *fixture) restart() {
 	synctest.Wait()
 }
 
-func (f *fixture) issue(m *Manager) ([]byte, error) {
+func (f *fixture) issue(m *Manager, key crypto.Signer) ([]byte, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.orders = append(f.orders, time.Since(f.began)); f.caErr != nil {
 		return nil, f.caErr
 	}
+	if _, isECDSA := key.(*ecdsa.PrivateKey); isECDSA && f.rsaOnly {
+		return nil, errors.New("bad key")
+	}
 	from := time.Now().Add(-f.backdate)
 	template := &x509.Certificate{SerialNumber: big.NewInt(int64(len(f.orders))), DNSNames: m.names, NotBefore: from, NotAfter: from.Add(90 * day)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, m.store.key.Public(), m.store.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), err
 }
 
@@ -136,10 +143,10 @@ func (f *fixture) wantWarning(text string) {
 	}
 }
 
-// wantServed checks that listeners present the certificate of the order with the given number.
+// wantServed checks that a client that supports ECDSA gets the certificate of the order with the given number.
 func (f *fixture) wantServed(order int64) {
 	f.t.Helper()
-	cert, err := f.m.Certs().Config().GetCertificate(nil)
+	cert, err := f.m.Certs().Config().GetCertificate(&tls.ClientHelloInfo{SupportedVersions: []uint16{tls.VersionTLS13}})
 	if err != nil || cert.Leaf.SerialNumber.Int64() != order {
 		f.t.Fatalf("serving certificate %v (%v), want %d", cert.Leaf.SerialNumber, err, order)
 	}
@@ -266,4 +273,71 @@ func TestFastClockCausesOneOrderADay(t *testing.T) {
 		f.wantOrders(0, day, 2*day)
 		f.wantWarning("clock")
 	})
+}
+
+func TestECDSAKeyIsKnownInAdvanceAndSurvivesRenewal(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		f.restart()
+		published, err := PublicKeys(f.m.deps.Host, "acme", false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.sleep(day)
+		f.cfg.ECDSA = true
+		f.restart()
+		f.sleep(70 * day)
+		f.restart()
+		f.wantOrders(0, day, 60*day, 61*day)
+		f.wantServed(4)
+		f.wantWarning("")
+		if _, cert := f.m.Certs().Certificates(); !slices.Equal(cert.Leaf.RawSubjectPublicKeyInfo, published[1]) {
+			t.Error("the key has changed")
+		}
+		f.cfg.ECDSA = false
+		f.restart()
+		f.wantServed(3)
+	})
+}
+
+func TestECDSAWaitsForRSAAndHasItsOwnBackoff(t *testing.T) {
+	runFixture(t, func(f *fixture) {
+		const m = time.Minute
+		f.cfg.ECDSA = true
+		f.rsaOnly = true
+		f.caErr = errors.New("refused")
+		f.restart()
+		f.set(func() { f.caErr = nil })
+		f.sleep(6 * m)
+		f.restart()
+		f.wantOrders(0, 5*m, 5*m)
+		f.wantServed(2)
+		f.wantWarning("(bad key); all clients get the RSA certificate;")
+		f.set(func() { f.rsaOnly = false })
+		f.m.RetryNow()
+		synctest.Wait()
+		f.wantServed(4)
+		f.wantWarning("")
+	})
+}
+
+func TestUnusableECDSACertificateFallsBackToRSA(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"expired":     func(f *fixture) { f.sleep(91 * day) },
+		"new name":    func(f *fixture) { f.cfg.Names = []string{"mail.example.com"} },
+		"new CA":      func(f *fixture) { f.cfg.Directory = "https://other.example/dir" },
+		"damaged key": func(f *fixture) { f.write(ecdsaPrefix+keyFile, "junk"); f.restart(); f.sleep(61 * day) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runFixture(t, func(f *fixture) {
+				f.cfg.ECDSA = true
+				f.restart()
+				f.wantServed(2)
+				f.set(func() { f.rsaOnly = true })
+				change(f)
+				f.restart()
+				f.wantServed(3)
+				f.wantWarning("all clients get the RSA certificate;")
+			})
+		})
+	}
 }

@@ -2,6 +2,7 @@ package acme
 
 import (
 	"context"
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -85,7 +86,9 @@ func (ca *mockCA) connect(m *Manager) {
 		return &http.Client{Transport: ca.peer}, []string{"mx2"}
 	}
 	base := transportFunc(func(w *httptest.ResponseRecorder, r *http.Request) { ca.serve(m, w, r) })
-	m.order = func(ctx context.Context) ([]byte, error) { return m.orderVia(ctx, &caTransport{base: base}) }
+	m.order = func(ctx context.Context, key crypto.Signer) ([]byte, error) {
+		return m.orderVia(ctx, key, &caTransport{base: base})
+	}
 }
 
 func (ca *mockCA) serve(m *Manager, w *httptest.ResponseRecorder, request *http.Request) {
@@ -113,7 +116,7 @@ func (ca *mockCA) serve(m *Manager, w *httptest.ResponseRecorder, request *http.
 	case "/order":
 		r.reply("", object{"status": "ready", "finalize": caURL + "/finalize"})
 	case "/chain":
-		chain, _ := ca.f.issue(m)
+		chain, _ := ca.f.issue(m, m.rsa.store.key)
 		w.Header().Set("Content-Type", "application/pem-certificate-chain")
 		w.Write(chain)
 	default:

@@ -2,6 +2,7 @@ package acme
 
 import (
 	"context"
+	"crypto"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -38,19 +39,19 @@ func (c Config) Roots(fs host.FS) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// orderFromCA obtains a PEM certificate chain from the configured CA.
-func (m *Manager) orderFromCA(ctx context.Context) ([]byte, error) {
+// orderFromCA obtains a PEM certificate chain for key from the configured CA.
+func (m *Manager) orderFromCA(ctx context.Context, key crypto.Signer) ([]byte, error) {
 	base, err := m.newHTTPTransport()
 	if err != nil {
 		return nil, err
 	}
 	defer base.CloseIdleConnections()
-	return m.orderVia(ctx, &caTransport{base: base})
+	return m.orderVia(ctx, key, &caTransport{base: base})
 }
 
 // orderVia obtains a PEM certificate chain. It places one order for each usable challenge type until one succeeds,
 // because a failed challenge invalidates its order (RFC 8555 section 7.1.6).
-func (m *Manager) orderVia(ctx context.Context, transport *caTransport) (_ []byte, err error) {
+func (m *Manager) orderVia(ctx context.Context, key crypto.Signer, transport *caTransport) (_ []byte, err error) {
 	timeout := orderTimeout + m.cfg.DNSWait
 	lease, err := m.acquireLease(ctx, timeout)
 	if err != nil {
@@ -83,7 +84,7 @@ func (m *Manager) orderVia(ctx context.Context, transport *caTransport) (_ []byt
 			solver = &dnsSolver{command: m.cfg.DNSHook, wait: m.cfg.DNSWait, run: m.deps.Host.DNSHook, log: m.deps.Log}
 		}
 		orderer := acmez.Client{Client: client, ChallengeSolvers: map[string]acmez.Solver{kind: solver}}
-		chains, err := orderer.ObtainCertificateForSANs(ctx, account, m.store.key, m.names)
+		chains, err := orderer.ObtainCertificateForSANs(ctx, account, key, m.names)
 		if err == nil && len(chains) > 0 {
 			return chains[0].ChainPEM, nil
 		}

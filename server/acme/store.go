@@ -3,6 +3,8 @@ package acme
 import (
 	"bytes"
 	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -27,6 +29,8 @@ const (
 	accountsFile    = "accounts.json"
 	certificateFile = "fullchain.pem"
 	failureFile     = "failure.json"
+
+	ecdsaPrefix = "ecdsa-" // starts the names of the ECDSA certificate's key, chain and failure files
 )
 
 const (
@@ -37,10 +41,11 @@ const (
 	directoryLabel = "ACME directory: "
 )
 
-// store reads and writes a node's ACME files.
+// store reads and writes the files of one certificate. The RSA certificate's store also has the account.
 type store struct {
 	fs     host.FS
 	dir    string
+	prefix string // ecdsaPrefix, or empty for RSA
 	random io.Reader
 	key    crypto.Signer // the certificate's private key; nil until open has succeeded
 	keyPEM []byte
@@ -61,7 +66,42 @@ func (m *Manager) settingsDigest() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, m.cfg, m.names)))
 }
 
-func (s *store) path(name string) string { return s.fs.PathJoin(s.dir, name) }
+func (s *store) path(name string) string { return s.fs.PathJoin(s.dir, s.prefix+name) }
+
+func newStore(h host.Host, dir, prefix string) store {
+	return store{fs: h.FS, dir: dir, prefix: prefix, random: host.RandReader(h.Rand(prefix + "acme"))}
+}
+
+// HasKey reports whether dir may contain the key of an RSA certificate.
+func HasKey(h host.Host, dir string) bool {
+	_, err := h.FS.Stat(h.FS.PathJoin(dir, keyFile))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// PublicKeys returns the RSA and the ECDSA key in dir, each as a DER SubjectPublicKeyInfo. If create is set, it
+// creates missing keys; no server may then be running on dir.
+func PublicKeys(h host.Host, dir string, create bool) (keys [][]byte, err error) {
+	for _, prefix := range []string{"", ecdsaPrefix} {
+		s := newStore(h, dir, prefix)
+		if create {
+			err = s.open()
+		} else {
+			s.key, _, err = s.readKey(keyFile)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("%w; the server creates this key when it starts", err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		der, err := x509.MarshalPKIXPublicKey(s.key.Public())
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, der)
+	}
+	return keys, nil
+}
 
 // open creates the directory, which only the server's user may enter, and loads the certificate's key.
 func (s *store) open() (err error) {
@@ -77,10 +117,15 @@ func (s *store) open() (err error) {
 
 // loadKey reads a private key, which it first creates if the file does not exist.
 func (s *store) loadKey(name string) (crypto.Signer, []byte, error) {
-	data, err := host.ReadFile(s.fs, s.path(name), maxFileBytes)
-	if errors.Is(err, fs.ErrNotExist) {
-		data, err = s.createKey(name)
+	if key, data, err := s.readKey(name); !errors.Is(err, fs.ErrNotExist) {
+		return key, data, err
 	}
+	return s.createKey(name)
+}
+
+// readKey returns a private key and its PEM encoding.
+func (s *store) readKey(name string) (crypto.Signer, []byte, error) {
+	data, err := host.ReadFile(s.fs, s.path(name), maxFileBytes)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -93,23 +138,27 @@ func (s *store) loadKey(name string) (crypto.Signer, []byte, error) {
 	return nil, nil, fmt.Errorf("%s is not a PKCS #8 private key in PEM; restore the file, or delete it to create a new key", s.path(name))
 }
 
-func (s *store) createKey(name string) ([]byte, error) {
-	key, err := host.GenerateRSAKey(keyBits)
+func (s *store) createKey(name string) (key crypto.Signer, data []byte, err error) {
+	if s.prefix == ecdsaPrefix {
+		key, err = ecdsa.GenerateKey(elliptic.P256(), s.random)
+	} else {
+		key, err = host.GenerateRSAKey(keyBits)
+	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	data := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	data = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 	if err := host.WriteFile(s.fs, s.path(name), data); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := s.fs.Chmod(s.path(name), 0o600); err != nil && !errors.Is(err, fs.ErrNotExist) { // a simulated file has no mode
-		return nil, err
+		return nil, nil, err
 	}
-	return data, nil
+	return key, data, nil
 }
 
 // withKey combines a PEM chain with the private key. It fails if they do not match.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
@@ -16,8 +17,10 @@ type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
 	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
 
-	TLSCert       string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, only clients in plaintext_auth_networks can log in."`
-	TLSKey        string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, only clients in plaintext_auth_networks can log in."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	host.ECDSAFiles
+
 	LegacyTLS     bool     `key:"legacy_tls" default:"false" doc:"Allow TLS 1.0, TLS 1.1 and ciphers without forward secrecy for POP3 and IMAP, for legacy mail clients and connectors. An attacker who records such a connection may recover the password and the mail later. Modern clients are not affected."`
 	PlaintextFrom []string `key:"plaintext_auth_networks" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
 	Proxies       []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
@@ -90,7 +93,7 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf(key+": "+format, args...))
 		}
 	}
-	failIf((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key must be set together")
+	errs = append(errs, host.CheckCertFiles(c.TLSCert, c.TLSKey, c.ECDSAFiles))
 	_, err := mail.ParseNetworks(c.PlaintextFrom)
 	failIf(err != nil, "plaintext_auth_networks", "%v", err)
 	_, err = mail.ParseNetworks(c.Proxies)

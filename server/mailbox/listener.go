@@ -40,7 +40,7 @@ func (s *Service) IMAP() *Listener { return s.listeners[1] }
 // Listen loads the certificate, removes stale temporary files and opens all listening sockets.
 func (s *Service) Listen() (err error) {
 	cfg := s.settings.Load()
-	if s.certs, err = host.LoadCerts(s.deps.Host.FS, s.deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
+	if s.certs, err = host.LoadCerts(s.deps.Host.FS, s.deps.Log, cfg.TLSCert, cfg.TLSKey, cfg.ECDSAFiles); err != nil {
 		return fmt.Errorf("mailbox.%w", err)
 	}
 	if s.certs == nil {
@@ -107,8 +107,8 @@ func (l *Listener) Addrs(implicitTLS bool) (addrs []net.Addr) {
 // HasTLS reports whether there is a certificate.
 func (s *Service) HasTLS() bool { return s.certs != nil }
 
-// CertWarning returns a warning for the operator about the certificate, or "" if there is none.
-func (s *Service) CertWarning() string { return s.certs.Warning() }
+// CertWarnings returns warnings for the operator about the certificates.
+func (s *Service) CertWarnings() []string { return s.certs.Warnings("mailbox.") }
 
 // Protocol serves the connections that a Listener accepts.
 type Protocol interface {

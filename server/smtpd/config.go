@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/server/smtpd/strict"
 	"bsmtpd/spool"
@@ -19,6 +20,7 @@ type Config struct {
 
 	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for STARTTLS. It is reloaded when it changes. Empty: use the ACME certificate if acme.directory is set; otherwise STARTTLS is not offered."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	host.ECDSAFiles
 
 	MaxMessage    mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Message size limit, as sent by the client. Larger messages are rejected with 552 5.3.4."`
 	MaxRecipients int       `key:"max_recipients" default:"1000" reload:"yes" doc:"Maximum recipients per message. Further recipients get 452 4.5.3, and the client retries them separately."`
@@ -85,9 +87,7 @@ func (c Config) Check() error {
 			addError("postmaster", "%v", err)
 		}
 	}
-	if (c.TLSCert == "") != (c.TLSKey == "") {
-		addError("tls_cert", "tls_cert and tls_key must be set together")
-	}
+	errs = append(errs, host.CheckCertFiles(c.TLSCert, c.TLSKey, c.ECDSAFiles))
 	checkRange("max_message", int64(c.MaxMessage), 64<<10, spool.MaxBodyBytes-1<<20)
 	checkRange("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // RFC 5321 section 4.5.3.1.8 requires 100
 	if c.MaxLine != 0 {

@@ -75,6 +75,7 @@ func setKey(t testing.TB, f reflect.Value, s string) {
 		if s != "" {
 			*p = strings.Split(s, ",")
 		}
+	case *host.ECDSAFiles: // empty by default
 	default:
 		t.Fatalf("a key of type %T", p)
 	}

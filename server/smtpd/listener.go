@@ -45,6 +45,7 @@ func (l *listener) isMX() bool { return l.name == "smtpd" }
 func (l *listener) setConfig(cfg Config, hostname string) error {
 	prev := l.settings.Load().Config
 	cfg.Listen, cfg.TLSCert, cfg.TLSKey = prev.Listen, prev.TLSCert, prev.TLSKey
+	cfg.ECDSAFiles = prev.ECDSAFiles
 	next, err := newSettings(cfg, hostname)
 	if err == nil {
 		l.applySettings(next)
@@ -70,7 +71,7 @@ func (l *listener) applySettings(cfg *settings) {
 // listen loads the certificate and opens the sockets. Some may remain open after an error.
 func (l *listener) listen(deps *Deps) (err error) {
 	cfg := l.settings.Load()
-	if l.certs, err = host.LoadCerts(deps.Host.FS, deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
+	if l.certs, err = host.LoadCerts(deps.Host.FS, deps.Log, cfg.TLSCert, cfg.TLSKey, cfg.ECDSAFiles); err != nil {
 		return fmt.Errorf("%s.%w", l.name, err)
 	}
 	l.certs = cmp.Or(l.certs, deps.DefaultCerts)
@@ -123,9 +124,11 @@ func isCertRejected(err error) bool {
 func (s *Server) CertWarnings() (out []string) {
 	seen := map[string]bool{}
 	for _, l := range s.listeners {
-		if warning := l.certs.Warning(); warning != "" && !seen[warning] { // listeners may share a certificate
-			seen[warning] = true
-			out = append(out, l.name+".tls_cert: "+warning)
+		for _, warning := range l.certs.Warnings("") {
+			if !seen[warning] { // listeners may share a certificate
+				seen[warning] = true
+				out = append(out, l.name+"."+warning)
+			}
 		}
 	}
 	return out

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -20,6 +21,7 @@ type RelayConfig struct {
 
 	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert, or else the ACME certificate. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
 	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	host.ECDSAFiles
 
 	LegacyTLS bool `key:"legacy_tls" default:"false" doc:"Allow customers to log in over TLS 1.0, TLS 1.1 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to the relay and ODMR listeners. Addresses in smtpd.listen always accept such TLS, but offer AUTH over it only with this setting. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
 
@@ -43,9 +45,7 @@ func (c RelayConfig) Check() error {
 		checkListen(c.ListenTLS, func(_, format string, args ...any) { addError("listen_tls", format, args...) })
 	}
 	checkPublic(c.Public, addError)
-	if (c.TLSCert == "") != (c.TLSKey == "") {
-		addError("tls_cert", "tls_cert and tls_key must be set together")
-	}
+	errs = append(errs, host.CheckCertFiles(c.TLSCert, c.TLSKey, c.ECDSAFiles))
 	if c.MaxMessage < 64<<10 || c.MaxMessage > spool.MaxBodyBytes-1<<20 {
 		addError("max_message", "%s is not allowed; use 64KiB to %s", c.MaxMessage, mail.Size(spool.MaxBodyBytes-1<<20))
 	}
@@ -67,6 +67,7 @@ func (c RelayConfig) overlay(base Config) Config {
 	base.MaxMessage, base.GreetWait = c.MaxMessage, 0
 	if c.TLSCert != "" {
 		base.TLSCert, base.TLSKey = c.TLSCert, c.TLSKey
+		base.ECDSAFiles = c.ECDSAFiles
 	}
 	return base
 }

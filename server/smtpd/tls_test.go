@@ -214,7 +214,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewMem()
 		putCert(t, disk, "old.example")
-		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.DiscardHandler), "cert.pem", "key.pem")
+		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.DiscardHandler), "cert.pem", "key.pem", host.ECDSAFiles{})
 		check(t, err)
 		name := func() string {
 			got, err := c.Config().GetCertificate(nil)
@@ -246,7 +246,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 }
 
 func TestMissingCertificateIsSaidClearly(t *testing.T) {
-	_, err := host.LoadCerts(host.MemFS(vfs.NewMem()), nil, "cert.pem", "key.pem")
+	_, err := host.LoadCerts(host.MemFS(vfs.NewMem()), nil, "cert.pem", "key.pem", host.ECDSAFiles{})
 	if err == nil || !strings.Contains(err.Error(), "tls_cert") || !strings.Contains(err.Error(), "cert.pem") {
 		t.Errorf("got %v", err)
 	}
@@ -258,7 +258,7 @@ func TestExpiringCertificateWarning(t *testing.T) {
 		disk, log := vfs.NewMem(), &bytes.Buffer{}
 		const day = 24 * time.Hour
 		putCertFor(t, disk, "mx.example", 90*day)
-		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.NewTextHandler(log, nil)), "cert.pem", "key.pem")
+		c, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.NewTextHandler(log, nil)), "cert.pem", "key.pem", host.ECDSAFiles{})
 		check(t, err)
 		want := func(text string) {
 			t.Helper()
@@ -291,5 +291,39 @@ func TestExpiringCertificateWarning(t *testing.T) {
 		putCertFor(t, disk, "mx.example", 90*day)
 		time.Sleep(host.CertPollInterval)
 		want("")
+	})
+}
+
+func TestECDSAFilesAreUsedOnlyWhileValidForAllNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfs.NewMem()
+		second := host.ECDSAFiles{ECDSACert: "ecdsa.pem", ECDSAKey: "ecdsa.key"}
+		renew := func(name string) {
+			putCert(t, disk, name)
+			check(t, errors.Join(disk.Rename("cert.pem", second.ECDSACert), disk.Rename("key.pem", second.ECDSAKey)))
+			putCertFor(t, disk, "mx.example", 24*time.Hour)
+		}
+		renew("other.example")
+		certs, err := host.LoadCerts(host.MemFS(disk), slog.New(slog.DiscardHandler), "cert.pem", "key.pem", second)
+		check(t, err)
+		want := func(wantSecond bool, warning string) {
+			t.Helper()
+			time.Sleep(host.CertPollInterval)
+			got, err := certs.Config().GetCertificate(&tls.ClientHelloInfo{SupportedVersions: []uint16{tls.VersionTLS13}})
+			check(t, err)
+			if _, cert := certs.Certificates(); (got == cert) != wantSecond {
+				t.Errorf("the second certificate is used: %t, want %t", got == cert, wantSecond)
+			}
+			if all := strings.Join(certs.Warnings(""), "\n"); !strings.Contains(all, warning) || (all == "") != (warning == "") {
+				t.Errorf("warnings %q, want %q", all, warning)
+			}
+		}
+		want(false, "does not cover mx.example")
+		renew("*.example")
+		want(true, "")
+		check(t, disk.Remove(second.ECDSACert))
+		want(true, "tls_ecdsa_cert: cannot load")
+		time.Sleep(time.Hour)
+		want(false, "expired on")
 	})
 }

@@ -123,7 +123,7 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 		c.Filter.Rspamd.Address != "127.0.0.1:11333" || c.Filter.Clamd.Address != "127.0.0.1:3310" || len(c.Warnings()) > 0 {
 		t.Errorf("warnings %q, configuration:\n%s", c.Warnings(), m.read("bsmtpd.yaml"))
 	}
-	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey); err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
+	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey, c.SMTPD.ECDSAFiles); err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
 		t.Errorf("expected a self-signed certificate and a warning: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
 	}
 	if first.Operator.Password == "" || first.Mailbox.Password == "" || first.Records[0].Value != "192.0.2.25" ||
@@ -155,6 +155,19 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 	os.RemoveAll(m.path("data"))
 	if _, err := m.run(args...); err == nil || !strings.Contains(err.Error(), "missing or empty") {
 		t.Errorf("after the data directory was lost: %v", err)
+	}
+}
+
+func TestECDSAIsEnabledOnlyWithNewKeys(t *testing.T) {
+	m := newMachine(t)
+	args := []string{"mx1.example.net", "--postmaster", "ops@example.net", "--acme-directory", "https://ca.example/dir"}
+	first := m.mustRun(args...)
+	if !m.load().ACME.ECDSA || len(first.TLSA) != 2 {
+		t.Fatalf("TLSA records %v, configuration:\n%s", first.TLSA, m.read("bsmtpd.yaml"))
+	}
+	m.write("bsmtpd.yaml", "")
+	if again := m.mustRun(args...); m.load().ACME.ECDSA || !slices.Equal(again.TLSA, first.TLSA) {
+		t.Errorf("with existing keys: TLSA records %v, configuration:\n%s", again.TLSA, m.read("bsmtpd.yaml"))
 	}
 }
 
@@ -284,6 +297,7 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 	member := config.Default()
 	member.Filter.Defaults, member.Quota.Default, member.ACME.Directory = []string{"spam=quarantine"}, 1<<30, "https://ca.example/dir"
 	member.Portal.Require2FA, member.Node.Encryption.KeyFile, member.Delivery.Smarthost, member.Node.Name = true, "/key", "out.example.net", "mx1"
+	member.ACME.ECDSA = true
 	in, err := member.Inheritance(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -303,6 +317,9 @@ func TestAJoiningNodeInheritsOnlySharedSettings(t *testing.T) {
 		c.ACME.Directory != member.ACME.Directory || c.SMTPD.TLSCert != "" || radius.Listen != ":1813" ||
 		radius.Clients[0].SecretFile != "/conf/radius.secret" || radius.Clients[0].Secret != in.RADIUSClients[0].Secret || radius.Clients[1].Secret != in.RADIUSClients[1].Secret {
 		t.Errorf("configuration:\n%s", p.text)
+	}
+	if !c.ACME.ECDSA {
+		t.Error("acme.ecdsa was not inherited")
 	}
 	if !c.Portal.Require2FA {
 		t.Error("staff could log in to the new node without a second factor")

@@ -25,6 +25,7 @@ type result struct {
 	Operator *login   `json:"operator,omitempty"`
 	Mailbox  *login   `json:"postmaster,omitempty"`
 	Records  []record `json:"records"`
+	TLSA     []record `json:"tlsa,omitempty"` // optional, unlike Records
 	Ports    []port   `json:"ports"`
 
 	Token        string    `json:"token,omitempty"` // the value for --join
@@ -34,8 +35,9 @@ type result struct {
 	Next     string   `json:"next"`
 	Warnings []string `json:"warnings,omitempty"`
 
-	dkim []dnsrecords.Record
-	zone string // Records in zone file format
+	dkim     []dnsrecords.Record
+	zone     string // Records in zone file format
+	tlsaZone string // the same for TLSA
 }
 
 type login struct {
@@ -74,6 +76,7 @@ func (r *run) describe(ctx context.Context, c *config.Config) {
 		res.Records = append(res.Records, record{rec.Name, rec.Type, rec.Value})
 		res.zone += rec.ZoneEntry()
 	}
+	r.describeTLSA(c)
 	for _, l := range listeners(c) {
 		for _, address := range l.addresses {
 			host, number, _ := net.SplitHostPort(address)
@@ -119,6 +122,10 @@ func (r *run) print(c *config.Config) error {
 		for _, domain := range c.Node.ProviderDomains {
 			r.printf("The MX records move all mail for %s to this server. Merge any existing SPF and DMARC records.\n", domain)
 		}
+	}
+	if res.tlsaZone != "" {
+		r.printf("\nDANE is optional, and needs DNSSEC. To use it, back up the keys in %s/acme, and publish both:\n\n%s",
+			output.Sanitize(c.Node.DataDir), res.tlsaZone)
 	}
 	r.printf("\nPorts to open in the firewall:\n\n")
 	for _, p := range res.Ports {

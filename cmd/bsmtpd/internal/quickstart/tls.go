@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/node"
 	"bsmtpd/node/config"
 )
 
@@ -63,6 +64,11 @@ func (r *run) selfSignedFile() string {
 
 func (r *run) planACME(p *plan, directory string, roots []byte) error {
 	p.values["acme.directory"] = directory
+	if node.HasACMEKey(r.app.Host, r.dataDir) { // a TLSA record or a pin may allow only that key
+		delete(p.values, "acme.ecdsa")
+	} else if r.invitation == nil {
+		p.values["acme.ecdsa"] = "true"
+	}
 	if email := cmp.Or(p.values["acme.email"], p.values["smtpd.postmaster"]); email != "" {
 		p.values["acme.email"] = email
 	}
@@ -75,6 +81,25 @@ func (r *run) planACME(p *plan, directory string, roots []byte) error {
 	}
 	p.values["acme.ca_file"] = file
 	return err
+}
+
+// describeTLSA adds the TLSA records of the ACME keys to the result. It creates the keys, so it must run after the
+// configuration is written: planACME would take the keys of an interrupted run for published ones.
+func (r *run) describeTLSA(c *config.Config) {
+	if !c.ACME.Enabled() || c.SMTPD.TLSCert != "" { // other programs may replace the key when they renew
+		return
+	}
+	err := r.user.Impersonate(func() error {
+		records, err := node.TLSARecords(r.app.Host, c, !r.serving)
+		for _, rec := range records {
+			r.result.TLSA = append(r.result.TLSA, record{rec.Name, rec.Type, rec.Value})
+			r.result.tlsaZone += rec.ZoneEntry()
+		}
+		return err
+	})
+	if err != nil {
+		r.warn("cannot print the TLSA records: %v", err)
+	}
 }
 
 // checkCertificate returns an error unless the files from --tls-cert and --tls-key are usable for the hostname.

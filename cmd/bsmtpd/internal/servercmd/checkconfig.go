@@ -25,7 +25,7 @@ import (
 func CheckConfigCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
-	var show, dump bool
+	var show, dump, tlsa bool
 	var check startCheck
 	c := &cobra.Command{
 		Use:   "check-config",
@@ -72,6 +72,8 @@ check the data directory, and get a warning.`,
 				fmt.Fprint(a.Out, config.Dump(cfg))
 			case dump:
 				fmt.Fprint(a.Out, config.DumpOldNames(cfg))
+			case err == nil && tlsa:
+				err = printTLSA(a, cfg)
 			case err == nil && file == "":
 				err = a.PrintResult(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid; to check a file, use --config")
 			case err == nil:
@@ -84,9 +86,22 @@ check the data directory, and get a warning.`,
 	c.Flags().StringArrayVar(&overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 	c.Flags().BoolVar(&show, "print", false, "print the effective configuration with secrets redacted")
 	c.Flags().BoolVar(&dump, "dump", false, "like --print, but with the old names of renamed settings")
+	c.Flags().BoolVar(&tlsa, "tlsa", false, "print the TLSA records (DANE) for the RSA and ECDSA keys of the MX listener")
 	c.Flags().StringVar(&check.user, "user", "", "system user as which the server runs (needs root)")
 	c.Flags().BoolVar(&check.configOnly, "config-only", false, "skip the data directory, the user and the ports, as for another machine's configuration")
 	return c
+}
+
+// printTLSA prints the MX listener's TLSA records in zone file format.
+func printTLSA(a *cli.App, c *config.Config) error {
+	records, err := node.TLSARecords(a.Host, c, false)
+	if err != nil {
+		return fmt.Errorf("--tlsa: %w", err)
+	}
+	for _, record := range records {
+		fmt.Fprint(a.Out, record.ZoneEntry())
+	}
+	return nil
 }
 
 // startCheck holds the flags that select the checks outside the configuration file.
@@ -184,21 +199,19 @@ func checkFiles(a *cli.App, c *config.Config) (warnings []string, err error) {
 // checkCertificates loads the configured TLS certificates, because a server would not start with a mismatched key.
 // It returns a warning for each certificate that is about to expire.
 func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err error) {
-	type keyPair struct{ section, cert, key string }
-	pairs := []keyPair{
-		{"smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey}, {"relay", c.Relay.TLSCert, c.Relay.TLSKey}, {"api", c.API.TLSCert, c.API.TLSKey},
-		{"mailbox", c.Mailbox.TLSCert, c.Mailbox.TLSKey},
-	}
-	for i, entry := range c.Delivery.ClientCerts {
-		pairs = append(pairs, keyPair{fmt.Sprintf("delivery.client_certificates[%d]", i), entry.TLSCert, entry.TLSKey})
-	}
-	for _, pair := range pairs {
-		certs, loadErr := host.LoadCerts(a.Host.FS, slog.New(slog.DiscardHandler), pair.cert, pair.key)
+	check := func(section, cert, key string, second host.ECDSAFiles) {
+		certs, loadErr := host.LoadCerts(a.Host.FS, slog.New(slog.DiscardHandler), cert, key, second)
 		if loadErr != nil {
-			err = errors.Join(err, fmt.Errorf("%s.%w", pair.section, loadErr))
-		} else if w := certs.Warning(); w != "" {
-			certWarnings = append(certWarnings, pair.section+".tls_cert: "+w)
+			err = errors.Join(err, fmt.Errorf("%s.%w", section, loadErr))
 		}
+		certWarnings = append(certWarnings, certs.Warnings(section+".")...)
+	}
+	check("smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey, c.SMTPD.ECDSAFiles)
+	check("relay", c.Relay.TLSCert, c.Relay.TLSKey, c.Relay.ECDSAFiles)
+	check("api", c.API.TLSCert, c.API.TLSKey, c.API.ECDSAFiles)
+	check("mailbox", c.Mailbox.TLSCert, c.Mailbox.TLSKey, c.Mailbox.ECDSAFiles)
+	for i, entry := range c.Delivery.ClientCerts {
+		check(fmt.Sprintf("delivery.client_certificates[%d]", i), entry.TLSCert, entry.TLSKey, host.ECDSAFiles{})
 	}
 	if c.ACME.Enabled() {
 		_, rootsErr := c.ACME.Roots(a.Host.FS)
