@@ -123,7 +123,8 @@ func TestFirstNodeIsCompleteAndCanBeRepeated(t *testing.T) {
 		c.Filter.Rspamd.Address != "127.0.0.1:11333" || c.Filter.Clamd.Address != "127.0.0.1:3310" || len(c.Warnings()) > 0 {
 		t.Errorf("warnings %q, configuration:\n%s", c.Warnings(), m.read("bsmtpd.yaml"))
 	}
-	if _, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey, c.SMTPD.ECDSAFiles); err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
+	_, err := host.LoadCerts(host.System().FS, nil, c.SMTPD.TLSCert, c.SMTPD.TLSKey, c.SMTPD.ECDSAFiles)
+	if err != nil || c.ACME.Enabled() || len(first.Warnings) != 1 {
 		t.Errorf("expected a self-signed certificate and a warning: %v, ACME %v, %q", err, c.ACME.Enabled(), first.Warnings)
 	}
 	if first.Operator.Password == "" || first.Mailbox.Password == "" || first.Records[0].Value != "192.0.2.25" ||
