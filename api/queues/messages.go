@@ -64,8 +64,9 @@ func (h *MessageHandler) listMessages(ctx context.Context, in *struct {
 	After string `query:"after" doc:"cursor: continue after this item, given as QUEUE:QUEUE_ID"`
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
+	var row wire.QueueRow // reused, because each row is encoded before the next is converted
 	return h.list(ctx, &in.Filter, in.After, in.Limit, func(match *Hit) any {
-		row := ToQueueRow(match)
+		row = ToQueueRow(match)
 		return &row
 	})
 }
@@ -89,7 +90,8 @@ func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, 
 	}
 	return h.Streams.Stream(func(emit func(any) error) error {
 		var err error
-		for match := range endpoint.Limit(h.Search.find(m, after, &err), limit) {
+		var match Hit // a loop variable would be allocated for each message
+		for match = range endpoint.Limit(h.Search.find(m, after, &err), limit) {
 			if werr := emit(convert(&match)); werr != nil {
 				return werr
 			}

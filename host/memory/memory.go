@@ -1,4 +1,4 @@
-// Package memory reports how much memory this process may use.
+// Package memory reports how much memory this process may use. Importing it also limits glibc to one malloc arena.
 package memory
 
 import (
