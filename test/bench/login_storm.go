@@ -126,7 +126,7 @@ func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 	r.addInboundResults(inbound)
 	r.addCPU("server", serverAfter-serverBefore, elapsed)
 	r.addCPU("load generator", ownCPU()-generatorBefore, elapsed)
-	r.add("peak memory, RSS of all nodes", "MiB", mib(peak().rss), target{}, "")
+	r.add("peak memory, RSS of all nodes", "MiB", mib(peak().rss), memoryTarget(r.populated.accounts, len(r.nodes)), "")
 	return errors.Join(err, errBefore, errAfter)
 }
 

@@ -9,6 +9,18 @@ import (
 	"time"
 )
 
+// memoryTarget returns the limit on the total RSS of the nodes, in MiB, that doc/howto/sizing.md states for a number of
+// customers.
+func memoryTarget(customers, nodes int) target {
+	switch {
+	case customers <= 1000:
+		return target{AtMost: float64(nodes) * 512}
+	case customers <= 100_000:
+		return target{AtMost: float64(nodes) * 768}
+	}
+	return target{}
+}
+
 // stateSize is the size of a node's keys and values without message data, before compression.
 type stateSize struct{ total, history int64 }
 
