@@ -37,6 +37,7 @@ func (n *bodies) openBodies() (err error) {
 		return err
 	}
 	n.chunks = bodystore.New(n.logs.WAL, n.retained, n.reportDamage)
+	n.chunks.ReadPart = n.logs.ReadPart
 	n.chunks.OnLost = func(index uint64) { n.bodyRepair.Report(bodyrepair.Report{Entry: index}) }
 	return nil
 }

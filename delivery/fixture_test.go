@@ -42,6 +42,7 @@ type fixture struct {
 	reg *metric.Registry
 
 	db          *kv.Store
+	work        workCounts
 	commits     atomic.Uint64 // commands committed to db; only they may add to the schedule
 	mu          sync.Mutex    // guards the following fields and serializes commands
 	index       uint64
@@ -109,7 +110,7 @@ func (f *fixture) config(opts ...func(*Config)) Config {
 
 // deps returns a node's dependencies, except for Spool.
 func (f *fixture) deps(node string, reg *metric.Registry) Deps {
-	state := &cachingState{Reader: spool.Reader{R: f.db}, commits: &f.commits}
+	state := &cachingState{Reader: spool.Reader{R: countingReader{f.db, &f.work}}, commits: &f.commits}
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
 		Mailboxes: f, State: state, Directory: f.dir, Settings: spool.DefaultSettings, Now: f.now, EnqueueStats: f.enqueueStats,
@@ -176,7 +177,7 @@ func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 	f.index++
 	seq := 0
 	b := f.db.Begin()
-	tx := &spool.Txn{Tx: b, Now: f.now(), Settings: spool.DefaultSettings(),
+	tx := &spool.Txn{Tx: countingTx{countingReader{b, &f.work}, b}, Now: f.now(), Settings: spool.DefaultSettings(),
 		NewID:  func() mail.ID { seq++; return mail.NewID(f.index, seq) },
 		Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
 		Refund: func(spool.QueueName, int64, int64) error { return nil }}

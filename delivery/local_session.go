@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/delivery/session"
+	"bsmtpd/internal/stack"
 	"bsmtpd/mail/smtpclient"
 )
 
@@ -32,7 +33,7 @@ func (sch *Scheduler) newSession(ctx context.Context, it planItem, atrn *atrnReq
 	deps := session.Deps{
 		Node: sch.Self.Node, Spool: sch.Spool, Mailboxes: sch.Mailboxes, Forwards: sch.Forwards, State: sch.State, RemoteBodies: sch.RemoteBodies, Directory: sch.Directory,
 		Settings: sch.Settings(), Now: sch.Now, AppliedTime: sch.AppliedTime, LeaderContact: sch.LeaderContact, IsSuspended: sch.IsSuspended,
-		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer,
+		Slots: sch.dialWaiters, Backlog: &sch.backlog, Started: sch.started, Signer: sch.Signer, Cache: sch.Cache,
 		ReplyRules: cfg.replyRules, Complaints: sch.complaints, RecipientCache: sch.RecipientCache, RecordAbuse: sch.RecordAbuse, RecordFailure: sch.RecordFailure,
 		OnSourceBlock: sch.OnSourceBlock, Traces: sch.Traces, Log: sch.Log, MailLog: sch.MailLog, Metrics: sch.metrics.session,
 	}
@@ -61,6 +62,7 @@ func (sch *Scheduler) smtpClient(cfg *parsedConfig) smtpclient.Client {
 func (sch *Scheduler) runSession(s *localSession) {
 	sch.sessions[s.item.Queue] = s
 	sch.wg.Go(func() {
+		stack.GrowLarge()
 		result := s.Run(sch.reportCtx)
 		if result.AwaitsStore {
 			sch.storeWaiters.add(result.Queue)

@@ -68,6 +68,7 @@ type Deps struct {
 	State        State
 	RemoteBodies session.RemoteBodies // nil if all bodies are local
 	Directory    session.Directory
+	Cache        *session.Cache // may be nil
 	Settings     func() spool.Settings
 	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
 	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now

@@ -242,6 +242,7 @@ func (n *Node) buildDelivery(b *buildState) {
 		Directory: cl.Directory(), Settings: stateAdapter{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		EnqueueStats:   func() delivery.EnqueueStats { return delivery.EnqueueStats(cl.IntakeStats()) },
 		Remote:         remote,
+		Cache:          session.NewCache(cl.DirectoryVersion),
 		RecipientCache: n.filter,
 		Signer:         n.filter.Signer,
 		IsSuspended:    n.ruleEnforcer.BlocksDelivery,

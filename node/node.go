@@ -464,8 +464,8 @@ func (n *Node) ListenAddrs() map[string][]string {
 func (n *Node) smtpAddrs() []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, a := range n.smtpd.Addrs() {
-		if ap, err := netip.ParseAddrPort(a.String()); err == nil {
-			out = append(out, ap)
+		if tcp, ok := a.(*net.TCPAddr); ok {
+			out = append(out, tcp.AddrPort())
 		}
 	}
 	return out

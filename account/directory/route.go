@@ -38,8 +38,14 @@ func (d *Domain) DropFormerRoute(old *Domain) bool {
 
 // RouteID identifies the route of a domain, or its address route r, in a spool.RouteState. d and r may be nil.
 func RouteID(a *Account, d *Domain, r *AddressRoute) uint64 {
-	h, d := fnv.New64a(), d.Via(r)
-	fmt.Fprint(h, RouteOf(a, d), FallbackOf(a, d), IsCustomerRoute(a, d), r != nil)
+	d = d.Via(r)
+	return HashRoute(RouteOf(a, d), FallbackOf(a, d), IsCustomerRoute(a, d), r != nil)
+}
+
+// HashRoute returns the RouteID for the parts of a route.
+func HashRoute(route, fallback nexthop.Route, byCustomer, ofAddress bool) uint64 {
+	h := fnv.New64a()
+	fmt.Fprint(h, route, fallback, byCustomer, ofAddress)
 	return h.Sum64()
 }
 

@@ -223,7 +223,7 @@ func decodeEntry(b []byte) (Header, []Command, error) {
 	if err != nil {
 		return h, nil, err
 	}
-	var out []Command
+	out := make([]Command, 0, min(1+len(b)/64, 32))
 	for len(b) > 0 {
 		var c Command
 		var kind uint64

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"sync"
 
+	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -71,6 +72,7 @@ func (a *attempt) run(newest mail.ID) {
 	defer f.cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() {
+		stack.Grow()
 		defer close(f.out)
 		defer a.recoverPanic()
 		f.run()

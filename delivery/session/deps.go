@@ -64,6 +64,7 @@ type Deps struct {
 	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse
 	RecipientCache RecipientCache
 	Signer         func() *policy.Signer
+	Cache          *Cache
 	RecordAbuse    func(relay.Evidence)
 	RecordFailure  func(relay.Failure)
 	OnSourceBlock  func(SourceBlock)

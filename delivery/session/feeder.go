@@ -43,8 +43,9 @@ type feeder struct {
 	needWorker      chan struct{} // signals that the backlog justifies another connection
 	failedOver      atomic.Bool   // a worker has failed over, so no more workers are requested
 
-	drained  chan struct{} // closed when the feeder first reaches the end of the queue
-	finished bool          // all messages of the attempt have been emitted
+	drained     chan struct{} // closed when the feeder first reaches the end of the queue
+	expectsMail bool          // new mail has started or prolonged the attempt, so more may follow
+	finished    bool          // all messages of the attempt have been emitted
 }
 
 func newFeeder(a *attempt) *feeder {
@@ -52,9 +53,10 @@ func newFeeder(a *attempt) *feeder {
 		needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
 	f.order.deferredUsers = map[mail.Address]bool{}
+	f.expectsMail = a.cause == spool.CauseNew
 	f.remote = newRemoteLoader(f)
 	if !a.queue.IsOutbound() {
-		f.signer.current = a.deps.Signer
+		f.signer = jobSigner{a.deps.Signer, a.deps.Cache}
 	}
 	return f
 }
@@ -289,41 +291,38 @@ func (f *feeder) releaseReadAhead(j *job) {
 	j.readAheadBytes = 0
 }
 
-// linger waits briefly for new mail and reports whether the queue should be read again. It returns immediately if
-// another route waits. If other queues need the session's slot, it waits only for outstanding replies, because
-// lingering would take up most of each session during a burst of logins.
+// linger waits for new mail and reports whether the queue should be read again. It returns immediately if another
+// route waits. Otherwise it waits for the outstanding replies, and for Config.Linger if more mail is likely and no
+// other queue needs the session's slot.
 func (f *feeder) linger() bool {
-	if f.a.routeSet.hasBacklog.Load() {
+	a := f.a
+	if a.routeSet.hasBacklog.Load() || a.cfg.Linger == 0 {
 		return false
 	}
-	linger := f.a.cfg.Linger
-	interval := min(linger, BacklogPollInterval)
-	t := time.NewTimer(interval)
-	defer t.Stop()
-	var idle <-chan struct{} // replaces the timer while only outstanding replies keep the session open
+	interval := min(a.cfg.Linger, BacklogPollInterval)
 	for waited := time.Duration(0); ; {
+		var idle <-chan struct{}
+		var poll <-chan time.Time
+		othersWait := waited > 0 && a.deps.Backlog != nil && a.deps.Backlog.Load()
+		switch {
+		case f.outstanding.Load() > 0:
+			idle = f.idle
+		case f.expectsMail && waited < a.cfg.Linger && !othersWait:
+			poll = time.After(interval)
+		default:
+			return false
+		}
 		select {
-		case <-f.a.wake:
-			return !f.a.scopes.hasStopped() && !f.a.isOverdue()
-		case <-f.a.control.stop:
+		case <-a.wake:
+			f.expectsMail = true
+			return !a.scopes.hasStopped() && !a.isOverdue()
+		case <-a.control.stop:
 			return false
 		case <-f.ctx.Done():
 			return false
 		case <-idle:
-			waited = 0
-		case <-t.C:
+		case <-poll:
 			waited += interval
-		}
-		othersWait := f.a.deps.Backlog != nil && f.a.deps.Backlog.Load()
-		expired := waited >= linger || othersWait
-		switch {
-		case !expired:
-			idle = nil
-			t.Reset(interval)
-		case f.outstanding.Load() == 0 || linger == 0:
-			return false
-		default:
-			idle = f.idle
 		}
 	}
 }

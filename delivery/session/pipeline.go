@@ -61,6 +61,7 @@ type pipeline struct {
 	awaited func() bool // the condition on which the writer is blocked in await, or nil
 
 	started     int // transactions; only the writer uses it
+	awaitsQuit  bool
 	onBytesSent func(n int64)
 	isStopping  func() bool
 }
@@ -97,8 +98,9 @@ func (p *pipeline) push(in <-chan *job) (err error) {
 	default:
 		p.abort(err)
 	}
-	p.c.Close()
+	p.c.Disconnect()
 	<-p.readerDone
+	p.c.Close()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil && err != nil {
@@ -326,12 +328,17 @@ func (p *pipeline) resync() error {
 	return p.await(p.isIdle)
 }
 
-// quit sends QUIT. It waits only briefly for the reply, because all results are already known.
+// quit sends QUIT. All results are already known, so it waits for the reply only briefly, and only if the server
+// might otherwise count this connection together with the next.
 func (p *pipeline) quit() {
 	p.mu.Lock()
 	p.tracker.expect(expectQuit, nil, 0)
 	p.mu.Unlock()
 	p.c.WriteCommand("QUIT")
+	if !p.awaitsQuit && !p.c.isSpent.Load() {
+		p.c.W.Flush() // an error does not matter: the connection is closed next
+		return
+	}
 	p.c.Watchdog.SetTimeout(quitTimeout)
 	if err := p.await(p.isIdle); err != nil {
 		return // the server disconnected first

@@ -8,7 +8,6 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/sevenbit"
 	"bsmtpd/spool"
@@ -72,11 +71,10 @@ func (p *pipeline) sign(j *job) bool {
 	return err == nil
 }
 
-// jobSigner prepends the signed summary header to a customer's message that has none (guarantee F12). It is not safe
-// for concurrent use.
+// jobSigner prepends the signed summary header to a customer's message that has none (guarantee F12).
 type jobSigner struct {
 	current func() *policy.Signer // nil unless the server is a customer's
-	parser  *mimeparse.Message    // reused for each message; nil before the first
+	cache   *Cache
 }
 
 // sign prepends the header to j if it needs one. If it returns an error, no header was added.
@@ -93,15 +91,12 @@ func (s *jobSigner) sign(j *job, open func(*job) (bodyReader, error)) error {
 		return err
 	}
 	defer r.Close()
-	if s.parser == nil {
-		s.parser = mimeparse.Open(r, mimeparse.Primary)
-	} else {
-		s.parser.Reset(r, mimeparse.Primary)
-	}
-	if err := s.parser.Err(); err != nil {
+	parser := s.cache.openHeader(r)
+	defer s.cache.release(parser)
+	if err := parser.Err(); err != nil {
 		return err
 	}
-	header := signer.Header(j.msg.Arrived, policy.IdentityOf(s.parser.Header.Get))
+	header := signer.Header(j.msg.Arrived, policy.IdentityOf(parser.Header.Get))
 	j.msg.PrependHeaders, j.msg.Size = header+j.msg.PrependHeaders, j.msg.Size+int64(len(header))
 	if j.smallBody != nil {
 		j.smallBody = slices.Concat([]byte(header), j.smallBody)

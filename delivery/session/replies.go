@@ -3,12 +3,14 @@ package session
 import (
 	"time"
 
+	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 )
 
 // readLoop reads and processes the server's replies until the connection ends.
 func (p *pipeline) readLoop() {
+	stack.Grow()
 	defer close(p.readerDone)
 	defer signal(p.changed)
 	defer func() {

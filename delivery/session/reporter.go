@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,7 +24,8 @@ const (
 )
 
 // resultReporter commits a session's results to the spool, in order and in batches, and renews the session's claim.
-// Results arrive on a bounded channel, so a slow spool slows the session down.
+// It works from timers, so a short session needs no goroutine for it. Its backlog is bounded, so
+// a slow spool slows the session down.
 type resultReporter struct {
 	spool         Spool
 	ctx           context.Context // canceled at shutdown; outlives the session
@@ -38,74 +40,119 @@ type resultReporter struct {
 	start         time.Time                     // taken just before the claim was requested
 	metrics       *Metrics
 
-	unreported []spool.Result     // results left when run returned; committed by flush or finish
-	err        error              // the error that set failed
-	in         chan *spool.Result // pointers keep the buffer small, because most sessions have few results
-	flushes    chan chan struct{} // requests to commit all results so far; run closes each when it is done
-	done       chan struct{}
-	grant      atomic.Pointer[claimGrant]
-	stale      atomic.Bool // another session has claimed the queue
-	failed     atomic.Bool // results could not be recorded
-	abort      func(error) // ends the session
+	mu              sync.Mutex     // guards what follows
+	changed         sync.Cond      // signals a change of busy
+	unreported      []spool.Result // those that stop leaves are committed by flush or finish
+	unreportedBytes int
+	reported        int  // all results so far
+	busy            bool // a command is in progress
+	stopped         bool
+	commitTimer     *time.Timer // nil before the first result
+	renewTimer      *time.Timer
+
+	err    error // the error that set failed
+	grant  atomic.Pointer[claimGrant]
+	stale  atomic.Bool // another session has claimed the queue
+	failed atomic.Bool // results could not be recorded
+	abort  func(error) // ends the session
 }
 
-// run commits results and renews the claim until rep.in is closed. It leaves the last partial batch for finish.
-func (rep *resultReporter) run() {
-	defer close(rep.done)
-	renew := time.NewTicker(rep.cfg.ClaimTTL / 3)
-	defer renew.Stop()
-	flush := time.NewTimer(time.Hour)
-	flush.Stop()
-	defer flush.Stop()
-	var batch []spool.Result
-	size := 0
-	for {
-		select {
-		case r, ok := <-rep.in:
-			if !ok {
-				rep.unreported = batch
-				return
-			}
-			if batch = append(batch, *r); len(batch) == 1 {
-				flush.Reset(rep.cfg.ReportInterval)
-			}
-			if size += resultBytes(r); len(batch) < reportBatchSize && size < maxReportBytes {
-				continue
-			}
-		case <-flush.C:
-		case flushed := <-rep.flushes:
-			for pending := len(batch) + len(rep.in); pending > 0; batch, size = nil, 0 {
-				batch = rep.fillBatch(batch, size)
-				pending -= len(batch)
-				rep.settle(batch)
-			}
-			close(flushed)
-			continue
-		case <-renew.C:
-			rep.renewClaim()
-			continue
-		}
-		flush.Stop()
-		rep.settle(rep.fillBatch(batch, size))
-		batch, size = batch[:0], 0
+// begin starts renewing the claim.
+func (rep *resultReporter) begin() {
+	rep.changed.L = &rep.mu
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	rep.renewTimer = time.AfterFunc(rep.cfg.ClaimTTL/3, func() {
+		rep.whenIdle(func() {
+			rep.renewTimer.Reset(rep.cfg.ClaimTTL / 3)
+			rep.runCommand(rep.renewClaim)
+		})
+	})
+}
+
+// whenIdle calls f with rep.mu held once no command is in progress, unless the reporter has stopped.
+func (rep *resultReporter) whenIdle(f func()) {
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	for rep.busy {
+		rep.changed.Wait()
+	}
+	if !rep.stopped {
+		f()
 	}
 }
 
-// fillBatch appends buffered results to batch, up to the report limits. It does not block.
-func (rep *resultReporter) fillBatch(batch []spool.Result, size int) []spool.Result {
-	for len(batch) < maxReportResults && size < maxReportBytes {
-		select {
-		case r, ok := <-rep.in:
-			if !ok {
-				return batch
-			}
-			batch = append(batch, *r)
-			size += resultBytes(r)
-		default:
-			return batch
-		}
+// runCommand calls f without rep.mu, which the caller holds, and then schedules the results that are waiting.
+func (rep *resultReporter) runCommand(f func()) {
+	rep.busy = true
+	rep.changed.Broadcast()
+	rep.mu.Unlock()
+	f()
+	rep.mu.Lock()
+	rep.busy = false
+	rep.changed.Broadcast()
+	if len(rep.unreported) > 0 {
+		rep.scheduleCommit()
 	}
-	return batch
+}
+
+// report queues a result to be committed. It blocks while the backlog is full.
+func (rep *resultReporter) report(r spool.Result) {
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	for len(rep.unreported) >= reportBacklog {
+		rep.changed.Wait()
+	}
+	wasFull := rep.hasFullBatch()
+	rep.unreported = append(rep.unreported, r)
+	rep.unreportedBytes += resultBytes(&r)
+	rep.reported++
+	isNews := len(rep.unreported) == 1 || rep.hasFullBatch() != wasFull
+	if isNews && !rep.busy {
+		rep.scheduleCommit()
+	}
+}
+
+func (rep *resultReporter) hasFullBatch() bool {
+	return len(rep.unreported) >= reportBatchSize || rep.unreportedBytes >= maxReportBytes
+}
+
+func (rep *resultReporter) scheduleCommit() {
+	delay := rep.cfg.ReportInterval
+	if rep.hasFullBatch() {
+		delay = 0
+	}
+	if rep.commitTimer == nil {
+		rep.commitTimer = time.AfterFunc(delay, func() { rep.whenIdle(rep.commitBatch) })
+	} else {
+		rep.commitTimer.Reset(delay)
+	}
+}
+
+// commitBatch commits the oldest results, up to the limits of a report. The caller holds rep.mu.
+func (rep *resultReporter) commitBatch() {
+	n, size := 0, 0
+	for ; n < min(len(rep.unreported), maxReportResults) && size < maxReportBytes; n++ {
+		size += resultBytes(&rep.unreported[n])
+	}
+	batch := rep.unreported[:n]
+	rep.unreported = rep.unreported[n:]
+	rep.unreportedBytes -= size
+	rep.runCommand(func() { rep.settle(batch) })
+}
+
+// stop ends the timers and waits for their commands. It leaves the last partial batch for finish.
+func (rep *resultReporter) stop() {
+	rep.whenIdle(func() {
+		for rep.hasFullBatch() {
+			rep.commitBatch()
+		}
+		rep.stopped = true
+		rep.renewTimer.Stop()
+		if rep.commitTimer != nil {
+			rep.commitTimer.Stop()
+		}
+	})
 }
 
 // resultBytes estimates the encoded size of r in a command.
@@ -147,9 +194,11 @@ func (rep *resultReporter) settle(batch []spool.Result) {
 
 // settleAttempts commits all results so far, and then the attempts. It reports whether that has succeeded.
 func (rep *resultReporter) settleAttempts(attempts []spool.Attempt) bool {
-	flushed := make(chan struct{})
-	rep.flushes <- flushed
-	<-flushed
+	rep.whenIdle(func() {
+		for goal := rep.reported; rep.reported-len(rep.unreported) < goal; {
+			rep.commitBatch()
+		}
+	})
 	if rep.failed.Load() {
 		return false
 	}
@@ -203,74 +252,7 @@ func isTransient(err error) bool {
 	return false
 }
 
-// renewClaim extends the claim. A failed renewal does not stop the session, because the session starts no message
-// after the claim has expired.
-func (rep *resultReporter) renewClaim() {
-	ctx, cancel := context.WithTimeout(rep.ctx, CallTimeout)
-	defer cancel()
-	requestedAt := time.Now()
-	res, err := rep.spool.Claim(ctx, spool.Claim{Queue: rep.queue, Node: rep.node, Session: rep.session, TTL: rep.cfg.ClaimTTL, Cause: rep.cause})
-	switch {
-	case err != nil:
-	case res.Denial == spool.Granted:
-		rep.setGrant(requestedAt, res.Until)
-	case res.Denial == spool.AlreadyClaimed:
-		rep.stale.Store(true)
-		rep.abort(errStaleClaim)
-	}
-}
-
-// LeaderContact indicates how far a node can rely on its claims. A node without contact to a leader cannot detect
-// that another node has taken over its queues.
-type LeaderContact uint8
-
-const (
-	ContactOK    LeaderContact = iota
-	ContactStale               // no recent contact with a leader; start no new messages
-	ContactLost                // the claims may have been revoked; stop writing
-)
-
-// claimGrant records the latest grant or renewal of the claim.
-type claimGrant struct {
-	requestedAt time.Time // local time just before the request
-	until       mail.Time // expiry, in the time of the replicated state
-}
-
-func (rep *resultReporter) setGrant(requestedAt time.Time, until mail.Time) {
-	rep.grant.Store(&claimGrant{requestedAt, until})
-}
-
-// holdsClaim reports whether the claim is certain to last long enough to start another message.
-func (rep *resultReporter) holdsClaim() bool {
-	return rep.contact() == ContactOK && rep.isClaimValidFor(rep.cfg.ClaimTTL/10)
-}
-
-func (rep *resultReporter) contact() LeaderContact {
-	if rep.leaderContact == nil {
-		return ContactOK
-	}
-	return rep.leaderContact(rep.start)
-}
-
-// isClaimValidFor reports whether the claim is valid for at least d more. It checks three clocks, because none is
-// reliable alone. The monotonic clock stops while the machine is suspended, and the wall clock can be set. The time
-// of the replicated state, which decides when another session can claim the queue, can jump.
-//
-// Deps.Now is not used, because it can stay ahead of the replicated time by more than ClaimTTL for a long while.
-func (rep *resultReporter) isClaimValidFor(d time.Duration) bool {
-	g := rep.grant.Load()
-	return rep.contact() != ContactLost && elapsedSince(g.requestedAt)+d < rep.cfg.ClaimTTL && rep.appliedTime().Add(d) < g.until
-}
-
-// elapsedSince returns the time elapsed on the monotonic clock or the wall clock, whichever is greater.
-func elapsedSince(since time.Time) time.Duration {
-	return max(time.Since(since), time.Now().Round(0).Sub(since.Round(0)))
-}
-
-// report queues a result to be committed. It blocks while the backlog is full.
-func (rep *resultReporter) report(r spool.Result) { rep.in <- &r }
-
-// flush commits the results that run left for finish. It returns false if the claim is lost or any results could
+// flush commits the results that stop left for finish. It returns false if the claim is lost or any results could
 // not be recorded.
 func (rep *resultReporter) flush() bool {
 	rep.settle(rep.unreported)

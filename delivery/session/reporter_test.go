@@ -41,9 +41,8 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conf := Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}
 		sp := &recordingSpool{}
-		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan *spool.Result, reportBacklog),
-			done: make(chan struct{}), abort: func(err error) { t.Error(err) }}
-		go rep.run()
+		rep := &resultReporter{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), abort: func(err error) { t.Error(err) }}
+		rep.begin()
 		text := strings.Repeat("x", spool.MaxReplyTextBytes)
 		largest := 0
 		for id := range 100 {
@@ -55,8 +54,7 @@ func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 			largest = max(largest, resultBytes(&r))
 			rep.report(r)
 		}
-		close(rep.in)
-		<-rep.done
+		rep.stop()
 		if _, err := rep.finish(spool.Finish{}); err != nil {
 			t.Error(err)
 		}
@@ -75,8 +73,8 @@ func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sizes []int
 		rep := &resultReporter{spool: slowSpool{sizes: &sizes}, ctx: t.Context(), cfg: &Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond},
-			metrics: NewMetrics(metric.New()), in: make(chan *spool.Result, reportBacklog), done: make(chan struct{})}
-		go rep.run()
+			metrics: NewMetrics(metric.New())}
+		rep.begin()
 		for i := range reportBatchSize {
 			rep.report(spool.Result{ID: mail.ID(i)})
 		}
@@ -84,8 +82,7 @@ func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 		for i := range 3 * maxReportResults {
 			rep.report(spool.Result{ID: mail.ID(reportBatchSize + i)})
 		}
-		close(rep.in)
-		<-rep.done
+		rep.stop()
 		if want := "[100 250 250 250]"; fmt.Sprint(sizes) != want {
 			t.Errorf("reports of %v, want %s", sizes, want)
 		}

@@ -37,16 +37,23 @@ type accountRoute struct {
 	nexthop.Route
 	fallback   nexthop.Route
 	byCustomer bool
-	ofAddress  bool   // it is an address's own route
-	id         uint64 // see directory.RouteID
-	inMailbox  bool   // the mail is stored in a mailbox or forwarded instead; the other fields are zero
+	ofAddress  bool // it is an address's own route
+	inMailbox  bool // the mail is stored in a mailbox or forwarded instead; the other fields are zero
+}
+
+// id returns the route's directory.RouteID, or 0 for mailboxes.
+func (r *accountRoute) id() uint64 {
+	if r.inMailbox {
+		return 0
+	}
+	return directory.HashRoute(r.Route, r.fallback, r.byCustomer, r.ofAddress)
 }
 
 // routeOf returns the route of a domain, or its address route r. d and r may be nil.
 func routeOf(a *directory.Account, d *directory.Domain, r *directory.AddressRoute) accountRoute {
 	via := d.Via(r)
 	return accountRoute{Route: directory.RouteOf(a, via), fallback: directory.FallbackOf(a, via), byCustomer: directory.IsCustomerRoute(a, via),
-		ofAddress: r != nil, id: directory.RouteID(a, d, r)}
+		ofAddress: r != nil}
 }
 
 // addressRouting is where the queued mail of one address goes.
@@ -66,6 +73,8 @@ type routeCache struct {
 	forwards       Forwards     // nil unless isOutbound; the forwards of other mail were expanded when it arrived
 	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
 	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
+	cache          *Cache       // may be nil
+	version        uint64       // that of the directory before account was read, if cache is set
 	refineOnce     sync.Once
 
 	mu          sync.Mutex // guards what follows
@@ -91,31 +100,48 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 	return r, nil
 }
 
-// survey reports whether the account's mail may have several routes, and whether some may belong in a mailbox. It
-// assumes several routes if it cannot read the directory.
-func (r *routeCache) survey() (isSplit, hasMailboxes bool) {
-	if r.account == nil {
-		return false, false
+// survey describes which routes the mail of a queue may have.
+type survey struct {
+	isSplit bool // the account has several routes, or the next hop of outbound mail depends on its sender
+	isMixed bool // the queue is split, or some of its mail may belong in a mailbox
+}
+
+// survey examines the account's domains. It assumes several routes if it cannot read the directory.
+func (r *routeCache) survey() (s survey) {
+	switch {
+	case r.account == nil:
+	case r.cache == nil:
+		s, _, _ = r.readSurvey()
+	default:
+		s, _ = r.cache.surveys.Load(r.version, r.account.Login, r.readSurvey)
 	}
+	return s
+}
+
+// readSurvey has the form that lru.Cache.Load needs. Only the usual result, one route, is kept.
+func (r *routeCache) readSurvey() (s survey, keep bool, _ error) {
+	split := survey{isSplit: true, isMixed: true}
 	names, err := r.dir.DomainNames(r.account.Login, maxSurveyedDomains+1)
-	if retained, retainedErr := r.dir.HasRetainedRoutes(r.account.Login); err != nil || retainedErr != nil || retained || len(names) > maxSurveyedDomains {
-		return true, true
+	retained, retainedErr := r.dir.HasRetainedRoutes(r.account.Login)
+	if err != nil || retainedErr != nil || retained || len(names) > maxSurveyedDomains {
+		return split, false, nil
 	}
 	var first *accountRoute
 	for _, name := range names {
 		switch d, err := r.dir.DomainFor(name); {
 		case err != nil || d == nil || len(d.AddressRoutes) > 0:
-			return true, true
+			return split, false, nil
 		case !d.IsPushed():
-			hasMailboxes = true
+			s.isMixed = true
 		case first == nil:
 			first = new(routeOf(r.account, d, nil))
 		case *first != routeOf(r.account, d, nil):
-			return true, true
+			return split, false, nil
 		}
 	}
-	mailboxes, _ := r.dir.MailboxLogins(r.account.Login)
-	return false, hasMailboxes || len(mailboxes) > 0
+	mailboxes, err := r.dir.MailboxLogins(r.account.Login)
+	s.isMixed = s.isMixed || len(mailboxes) > 0
+	return s, err == nil, nil
 }
 
 // lookup returns the route for a recipient of a message that arrived at the given time.
@@ -235,7 +261,8 @@ func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 // isStale reports whether any cached route has changed in the directory. It also returns true if the directory
 // cannot be read.
 func (r *routeCache) isStale() bool {
-	if r.account == nil {
+	isUnchanged := r.cache != nil && r.cache.version() == r.version
+	if r.account == nil || isUnchanged {
 		return false
 	}
 	current, err := newRouteCache(r.dir, r.account.Login)

@@ -76,7 +76,7 @@ func (rs *routeSet) collect() {
 		rs.after = rs.routes[0].attempt.after
 	}
 	hasMail := func(id uint64) bool {
-		return slices.ContainsFunc(rs.routes, func(r *route) bool { return r.key.route.id == id })
+		return slices.ContainsFunc(rs.routes, func(r *route) bool { return r.id == id })
 	}
 	for _, r := range rs.stored.Routes {
 		isIdle := r.Next == 0 && !r.Failing && !r.HasProblem

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/internal/stack"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -28,8 +29,8 @@ type routeSet struct {
 	stored  spool.Split
 	problem problemState
 
-	routes    []*route // in the order of their first message
-	byKey     map[routeKey]*route
+	routes    []*route            // in the order of their first message
+	byKey     map[routeKey]*route // all but the first
 	running   []*route
 	done      chan *route
 	checkedAt mail.Time // when the schedules were last compared with the clock
@@ -51,6 +52,7 @@ type routeSet struct {
 // route is a session's state for one route that has mail.
 type route struct {
 	key           routeKey
+	id            uint64   // see spool.RouteState; 0 unless the queue is split
 	first, newest mail.ID  // its messages
 	seen          mail.ID  // an earlier attempt has processed its messages up to this ID
 	wasTried      bool     // in this session
@@ -92,7 +94,6 @@ func (rs *routeSet) run() {
 // init reads what earlier sessions have stored. An unreadable record counts as missing.
 func (rs *routeSet) init() {
 	s := rs.s
-	rs.byKey = map[routeKey]*route{}
 	rs.done = make(chan *route)
 	rs.isSplit = s.routing.isSplit && s.queue.IsAccount()
 	rs.scans.Store(s.routing.isMixed)
@@ -191,6 +192,9 @@ func (rs *routeSet) assign(m *spool.Message) error {
 			return err
 		}
 		r := rs.byKey[key]
+		if len(rs.routes) > 0 && rs.routes[0].key == key {
+			r = rs.routes[0]
+		}
 		switch {
 		case r == nil && len(rs.routes) == maxRoutes:
 			rs.total.firstUnanswered = earliest(rs.total.firstUnanswered, m.ID)
@@ -208,21 +212,30 @@ func (rs *routeSet) assign(m *spool.Message) error {
 
 func (rs *routeSet) add(key routeKey, first mail.ID) *route {
 	r := &route{key: key, first: first}
-	if rs.stored.Route(key.route.id).Next != 0 {
+	if rs.isSplit {
+		r.id = key.route.id()
+	}
+	if rs.stored.Route(r.id).Next != 0 {
 		r.seen = rs.stored.LastSeenID
 	}
 	rs.routes = append(rs.routes, r)
-	rs.byKey[key] = r
+	if len(rs.routes) == 2 {
+		rs.byKey = map[routeKey]*route{}
+	}
+	if len(rs.routes) > 1 {
+		rs.byKey[key] = r
+	}
 	return r
 }
 
 // stateOf returns what the spool has recorded about a route.
-func (rs *routeSet) stateOf(key routeKey) spool.RouteState {
+func (rs *routeSet) stateOf(r *route) spool.RouteState {
+	key := &r.key
 	if rs.stored.IsSplit() || key.route.ofAddress || key.route.inMailbox {
-		return rs.stored.Route(key.route.id)
+		return rs.stored.Route(r.id)
 	}
 	state := rs.queue.Route()
-	state.ID = key.route.id
+	state.ID = r.id
 	state.Next = 0
 	state.HasProblem = rs.problem.stored != nil
 	if rs.s.queue.IsOutbound() && rs.s.routing.isSplit { // the queue's record may be about another next hop
@@ -272,6 +285,7 @@ func (rs *routeSet) start() {
 			rs.running = append(rs.running, r)
 			newest := r.newest
 			go func() {
+				stack.GrowLarge()
 				defer func() { rs.done <- r }()
 				defer a.recoverPanic()
 				a.run(newest)
@@ -287,7 +301,7 @@ func (rs *routeSet) prepare(r *route) bool {
 		hasNewMail := r.newest > a.after && a.canContinue()
 		return !a.hasRun || hasNewMail
 	}
-	state := rs.stateOf(r.key)
+	state := rs.stateOf(r)
 	cause := rs.causeFor(r, &state)
 	if cause == spool.CauseNone {
 		return false

@@ -15,11 +15,10 @@ import (
 
 // routing assigns the mail of a queue to routes.
 type routing struct {
-	atrn    *ATRN       // nil if the session opens its own connections
-	routes  *routeCache // nil for an outbound queue
-	router  *routeCache // routes, or else those of an outbound queue whose domain is now hosted; may be nil
-	isSplit bool        // the account has several routes, or the next hop of outbound mail depends on its sender
-	isMixed bool        // the queue is split, or some of its mail may belong in a mailbox
+	atrn   *ATRN       // nil if the session opens its own connections
+	routes *routeCache // nil for an outbound queue
+	router *routeCache // routes, or else those of an outbound queue whose domain is now hosted; may be nil
+	survey
 
 	// For an outbound queue.
 	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.SourceIP
@@ -46,10 +45,10 @@ type routePlan struct {
 func (s *Session) planRoutes() (err error) {
 	r := &s.routing
 	if !s.queue.IsOutbound() {
-		r.routes, err = newRouteCache(s.deps.Directory, s.queue.Login())
+		r.routes, err = s.deps.Cache.routeCache(s.deps.Directory, s.queue.Login())
 		r.router = r.routes
 		if err == nil && r.atrn == nil {
-			r.isSplit, r.isMixed = r.routes.survey()
+			r.survey = r.routes.survey()
 		}
 		return err
 	}

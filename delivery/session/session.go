@@ -128,13 +128,12 @@ func (s *Session) run(reportCtx context.Context) Result {
 	s.claimResult = res
 	s.reporter = &resultReporter{spool: s.deps.Spool, ctx: reportCtx, queue: s.queue, node: s.deps.Node, session: res.Session,
 		cause: res.Cause, prevAttempt: res.PrevAttempt, cfg: s.cfg, appliedTime: s.deps.AppliedTime, leaderContact: s.deps.LeaderContact, start: s.start,
-		metrics: s.deps.Metrics, in: make(chan *spool.Result, reportBacklog), done: make(chan struct{}),
-		flushes: make(chan chan struct{}), abort: func(err error) { s.control.cancel(err) }}
+		metrics: s.deps.Metrics,
+		abort:   func(err error) { s.control.cancel(err) }}
 	s.reporter.setGrant(s.start, res.Until)
-	go s.reporter.run()
+	s.reporter.begin()
 	s.deliver()
-	close(s.reporter.in)
-	<-s.reporter.done
+	s.reporter.stop()
 	if s.routeSet.problem.isChanged && s.reporter.flush() { // the results must not wait for it
 		s.routeSet.reportProblem()
 	}

@@ -201,6 +201,7 @@ func (w *worker) push(c *conn) error {
 	}
 	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker,
 		recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
+		awaitsQuit:   a.queue.IsOutbound() || a.req.ATRN != nil,
 		drained:      w.feeder.drained,
 		admit:        func(j *job) bool { return w.admit(j, c) },
 		onTaken:      w.feeder.releaseReadAhead,
@@ -213,7 +214,7 @@ func (w *worker) push(c *conn) error {
 		openBody:     a.openBody,
 		onBytesSent:  func(n int64) { a.deps.Metrics.bytes.Add(float64(n)) }}
 	if !a.queue.IsOutbound() || a.feedback.hosted {
-		p.signer.current = a.deps.Signer
+		p.signer = jobSigner{a.deps.Signer, a.deps.Cache}
 	}
 	if c.isFallback {
 		p.recordLocal = func(j *job, results []spool.RecipientResult) { a.results.recordLocal(j, deferFailures(results)) }

@@ -5,24 +5,25 @@ import (
 	"sync"
 )
 
-// BufferPool recycles the write buffers of closed connections, which are most of the memory that a short session
-// allocates. The zero value is ready for use, and a nil pool recycles nothing.
-type BufferPool struct{ writers sync.Pool }
+// BufferPool recycles the buffers of closed connections, which are most of the memory that a short session allocates.
+// The zero value is ready for use, and a nil pool recycles nothing.
+type BufferPool struct{ pool sync.Pool }
 
-// get returns an empty writer without a destination.
-func (p *BufferPool) get() *bufio.Writer {
+// get returns empty buffers without a connection.
+func (p *BufferPool) get() *bufio.ReadWriter {
 	if p != nil {
-		if w, ok := p.writers.Get().(*bufio.Writer); ok {
-			return w
+		if rw, ok := p.pool.Get().(*bufio.ReadWriter); ok {
+			return rw
 		}
 	}
-	return bufio.NewWriterSize(nil, maxWriteBytes)
+	return bufio.NewReadWriter(bufio.NewReaderSize(nil, maxReplyLine), bufio.NewWriterSize(nil, maxWriteBytes))
 }
 
-// put discards the unsent data of w and recycles it.
-func (p *BufferPool) put(w *bufio.Writer) {
+// put discards the data in the buffers and recycles them.
+func (p *BufferPool) put(r *bufio.Reader, w *bufio.Writer) {
 	if p != nil {
+		r.Reset(nil)
 		w.Reset(nil)
-		p.writers.Put(w)
+		p.pool.Put(bufio.NewReadWriter(r, w))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -96,15 +97,16 @@ type Conn struct {
 	Certificates []*x509.Certificate // the chain that the server presented, leaf first
 	TLSFailure   *tlspolicy.Failure  // the server's TLS problem, which need not prevent delivery
 
-	legacyTLS  bool // the TLS version or cipher suite is outdated
-	redactor   redactor
-	policy     *tlspolicy.HostPolicy
-	raw        net.Conn // the underlying connection; closing it ends all I/O
-	net        net.Conn // raw, or a TLS connection over it
-	r          *bufio.Reader
-	buffers    *BufferPool // the source of W
-	stopAbort  func() bool // cancels the abort on the end of Client.ConnContext
-	unregister func()      // removes the watchdog from Client.Watchdogs
+	legacyTLS    bool // the TLS version or cipher suite is outdated
+	disconnected atomic.Bool
+	redactor     redactor
+	policy       *tlspolicy.HostPolicy
+	raw          net.Conn // the underlying connection; closing it ends all I/O
+	net          net.Conn // raw, or a TLS connection over it
+	r            *bufio.Reader
+	buffers      *BufferPool // the source of W and r
+	stopAbort    func() bool // cancels the abort on the end of Client.ConnContext
+	unregister   func()      // removes the watchdog from Client.Watchdogs
 }
 
 // ConnectError reports that a server is unreachable or that no usable SMTP session could be established.
@@ -141,7 +143,8 @@ func (e *ConnectError) Unwrap() error { return e.Err }
 
 // newConn returns a Conn over nc. buffers may be nil.
 func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration, buffers *BufferPool) *Conn {
-	c := &Conn{raw: nc, net: nc, W: buffers.get(), buffers: buffers, r: bufio.NewReaderSize(nc, maxReplyLine)}
+	rw := buffers.get()
+	c := &Conn{raw: nc, net: nc, W: rw.Writer, r: rw.Reader, buffers: buffers}
 	c.Watchdog = newWatchdog(greetingTimeout, nc)
 	c.stopAbort = context.AfterFunc(ctx, func() { host.Abort(nc) })
 	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
@@ -158,11 +161,11 @@ func (c *Conn) resetBuffers() {
 	c.W.Reset(chunkWriter{c})
 }
 
-// Close closes the connection, stops its watchdog and releases W. It must not be called concurrently with a write;
-// use Abort to interrupt one.
+// Close closes the connection, stops its watchdog and releases its buffers. It must not be called concurrently with a
+// read or write; use Abort or Disconnect to interrupt one.
 func (c *Conn) Close() {
 	if c.W != nil {
-		c.buffers.put(c.W)
+		c.buffers.put(c.r, c.W)
 		c.W = nil
 	}
 	if c.unregister != nil {
@@ -183,6 +186,12 @@ func (c *Conn) Quit() {
 // Abort resets the connection, which interrupts pending reads and writes and discards unsent data. Close must still
 // be called.
 func (c *Conn) Abort() { host.Abort(c.raw) }
+
+// Disconnect is like Abort, but lets the data that was already written reach the server.
+func (c *Conn) Disconnect() {
+	c.disconnected.Store(true)
+	c.raw.Close()
+}
 
 // Unbuffered returns a writer that bypasses W and sends each write immediately.
 func (c *Conn) Unbuffered() io.Writer { return chunkWriter{c} }
@@ -240,6 +249,9 @@ func (c *Conn) HasUnexpectedData() bool {
 
 // DescribeError converts an I/O error on the connection to a human-readable one.
 func (c *Conn) DescribeError(err error) error {
+	if c.disconnected.Load() { // the usual end of a connection
+		return net.ErrClosed
+	}
 	var protoErr *ProtocolError
 	switch {
 	case errors.As(err, &protoErr):

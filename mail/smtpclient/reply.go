@@ -95,8 +95,10 @@ func makeReply(code int, lines []string) mail.Reply {
 	r := mail.Reply{Code: code}
 	var b strings.Builder
 	for i, line := range lines {
-		if s, rest := mail.ParseStatus(line); s != (mail.Status{}) && int(s[0]) == code/100 {
-			r.Status, line = s, rest
+		if len(line) > 1 && int(line[0]-'0') == code/100 {
+			if s, rest := mail.ParseStatus(line); s != (mail.Status{}) {
+				r.Status, line = s, rest
+			}
 		}
 		if len(lines) == 1 {
 			r.Text = Printable(line, MaxReplyText)
@@ -121,6 +123,7 @@ func Printable(s string, limit int) string {
 		return strings.TrimRight(s, " ")
 	}
 	var b strings.Builder
+	b.Grow(min(len(s), limit))
 	for i, r := range s {
 		if r == utf8.RuneError {
 			if _, n := utf8.DecodeRuneInString(s[i:]); n <= 1 {

@@ -15,9 +15,15 @@ func (c *Client) withConnectTimeout(ctx context.Context) (context.Context, conte
 	if c.Congested == nil {
 		return ctx, cancel
 	}
-	start := time.Now()
-	stop := context.AfterFunc(c.Congested, func() {
-		time.AfterFunc(MinConnectTimeout-time.Since(start), cancel)
+	slow := time.AfterFunc(MinConnectTimeout, func() { // most attempts end sooner
+		select {
+		case <-c.Congested.Done():
+			cancel()
+		case <-ctx.Done():
+		}
 	})
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		slow.Stop()
+		cancel()
+	}
 }

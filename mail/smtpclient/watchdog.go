@@ -2,6 +2,7 @@ package smtpclient
 
 import (
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,9 +14,14 @@ import (
 // written to the network, so a server that trickles single bytes still times out. A read deadline would not work:
 // no reply is due while a long body is being written, and the deadline would not reflect the writer's progress.
 type Watchdog struct {
+	mu      sync.Mutex // guards timer and stopped
 	timer   *time.Timer
-	timeout atomic.Int64 // nanoseconds
-	fired   atomic.Bool
+	stopped bool
+
+	timeout  atomic.Int64 // nanoseconds
+	fired    atomic.Bool
+	start    time.Time
+	lastKick atomic.Int64 // nanoseconds since start
 
 	critical atomic.Bool   // see SetCritical
 	kicks    atomic.Uint64 // counts progress events
@@ -23,9 +29,11 @@ type Watchdog struct {
 }
 
 func newWatchdog(timeout time.Duration, nc net.Conn) *Watchdog {
-	w := &Watchdog{nc: nc}
+	w := &Watchdog{nc: nc, start: time.Now()}
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.timeout.Store(int64(timeout))
-	w.timer = time.AfterFunc(timeout, w.fire)
+	w.timer = time.AfterFunc(timeout, w.check)
 	return w
 }
 
@@ -34,16 +42,31 @@ func (w *Watchdog) fire() {
 	host.Abort(w.nc)
 }
 
-// kick records progress and restarts the timer.
+// kick records progress. It leaves the timer alone, because most connections end before it expires.
 func (w *Watchdog) kick() {
 	w.kicks.Add(1)
-	w.timer.Reset(time.Duration(w.timeout.Load()))
+	w.lastKick.Store(int64(time.Since(w.start)))
+}
+
+// check aborts the connection if the timeout has passed since the last progress, and otherwise sets the timer.
+func (w *Watchdog) check() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch left := time.Duration(w.timeout.Load()+w.lastKick.Load()) - time.Since(w.start); {
+	case w.stopped:
+	case left <= 0:
+		w.fire()
+	default:
+		w.timer.Reset(left)
+	}
 }
 
 // SetTimeout changes the timeout and counts as progress.
 func (w *Watchdog) SetTimeout(timeout time.Duration) {
-	w.timeout.Store(int64(timeout))
 	w.kick()
+	if w.timeout.Swap(int64(timeout)) > int64(timeout) {
+		w.check()
+	}
 }
 
 // SetCritical marks a phase in which aborting would leave the delivery result unknown. While it is on,
@@ -73,26 +96,31 @@ func (w *Watchdog) abortIfStalled(timeout time.Duration) {
 // Fired reports whether the watchdog has aborted the connection.
 func (w *Watchdog) Fired() bool { return w.fired.Load() }
 
-func (w *Watchdog) stop() { w.timer.Stop() }
+func (w *Watchdog) stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopped = true
+	w.timer.Stop()
+}
 
 // WatchdogSet holds the watchdogs of a client's open connections.
 type WatchdogSet struct {
 	mu      sync.Mutex // guards members
-	members map[*Watchdog]bool
+	members []*Watchdog
 }
 
 // NewWatchdogSet returns an empty set.
-func NewWatchdogSet() *WatchdogSet { return &WatchdogSet{members: map[*Watchdog]bool{}} }
+func NewWatchdogSet() *WatchdogSet { return &WatchdogSet{} }
 
 // add adds a watchdog and returns a function that removes it.
 func (w *WatchdogSet) add(watchdog *Watchdog) (remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.members[watchdog] = true
+	w.members = append(w.members, watchdog)
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.members, watchdog)
+		w.members = slices.DeleteFunc(w.members, func(m *Watchdog) bool { return m == watchdog })
 	}
 }
 
@@ -100,7 +128,7 @@ func (w *WatchdogSet) add(watchdog *Watchdog) (remove func()) {
 func (w *WatchdogSet) AbortStalled(timeout time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for watchdog := range w.members {
+	for _, watchdog := range w.members {
 		watchdog.abortIfStalled(timeout)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/stack"
 )
 
 const (
@@ -55,6 +56,7 @@ func (s *Server) serveRadius(ctx context.Context) error {
 	for range s.cfg.Radius.Workers {
 		workers.Go(func() {
 			for r := range queue {
+				stack.Grow() // the garbage collector shrinks the stack of an idle worker
 				s.metrics.queued.Set(float64(len(queue)))
 				cache.end(r.key, s.handleRequest(workCtx, r))
 			}

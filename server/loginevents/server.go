@@ -167,10 +167,9 @@ func (s *Server) submit(ctx context.Context, e directory.Event, from string) (di
 	result, err := s.events.Login(ctx, e)
 	outcome := outcomeOf(result, err)
 	s.metrics.events.WithLabelValues(e.Source, outcome).Inc()
-	attrs := []slog.Attr{
+	attrs := append(make([]slog.Attr, 0, 12),
 		slog.String("event", kindNames[e.Kind]), slog.String("outcome", outcome), slog.String("login", string(cmp.Or(result.Login, e.Login))),
-		slog.String("source", e.Source), slog.String("from", from),
-	}
+		slog.String("source", e.Source), slog.String("from", from))
 	if name := e.UserName.Full; name != "" && (result.Unknown || result.Login != e.Login) {
 		attrs = append(attrs, slog.String("name", name))
 	}

@@ -16,6 +16,8 @@ import (
 type Log struct {
 	// OnLost is called with the log entry of each lost chunk that a reader finds. It may be nil.
 	OnLost func(index uint64)
+	// ReadPart is raftlog.Log.ReadPart. If it is nil, whole entries are read, which suits a reader of all mail.
+	ReadPart func(index uint64, offset int64, p []byte) error
 
 	source source
 
@@ -56,14 +58,27 @@ func (l *Log) Cache(index uint64, data []byte) {
 	l.bytes += len(data)
 }
 
-// entry returns the data of a log entry, from the cache if possible.
-func (l *Log) entry(index uint64) ([]byte, error) {
-	l.mu.Lock()
-	data := l.cache[index]
-	l.mu.Unlock()
-	if data != nil {
-		return data, nil
+// readPart returns the verified chunk at p without reading the rest of its entry, or nil if that fails.
+func (l *Log) readPart(p body.LogPos) []byte {
+	if l.ReadPart == nil || p.Len > body.ChunkBytes {
+		return nil
 	}
+	chunk := make([]byte, p.Len)
+	err := l.ReadPart(p.Index, int64(p.Offset), chunk)
+	if err != nil && l.source.retained != nil {
+		if reader, openErr := l.source.retained.reader(p.Index); openErr == nil {
+			defer reader.Release()
+			err = reader.ReadPart(p.Index, int64(p.Offset), chunk)
+		}
+	}
+	if err != nil || !p.Matches(chunk) {
+		return nil
+	}
+	return chunk
+}
+
+// entry reads and caches the data of a log entry.
+func (l *Log) entry(index uint64) ([]byte, error) {
 	var buf []byte
 	data, err := l.source.data(index, &buf)
 	if err == nil {
@@ -84,7 +99,16 @@ func cloneIfSmall(entry, chunk []byte) []byte {
 
 // Chunk implements body.Log. It reports corruption to onDamage as well as returning it.
 func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
-	data, err := l.entry(p.Index)
+	l.mu.Lock()
+	data := l.cache[p.Index]
+	l.mu.Unlock()
+	var err error
+	if data == nil {
+		if chunk := l.readPart(p); chunk != nil {
+			return chunk, nil
+		}
+		data, err = l.entry(p.Index) // determines the cause of a failure
+	}
 	chunk, err := l.source.extract(p, data, err)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/bits"
 
 	"bsmtpd/cluster/disk/atrest"
 
@@ -126,6 +127,17 @@ func (c *segmentCipher) decrypt(entry []byte) ([]byte, error) {
 		cipher.NewCTR(c.block, extensions[:aes.BlockSize]).XORKeyStream(data, data)
 	}
 	return append(append(entry[:len(entry)-len(rest)], 0), timestamp...), nil
+}
+
+// decryptPart decrypts p, which starts at offset in the data of an entry with the given initial counter.
+func (c *segmentCipher) decryptPart(counter []byte, offset int64, p []byte) {
+	low, carry := bits.Add64(binary.BigEndian.Uint64(counter[8:]), uint64(offset/aes.BlockSize), 0)
+	block := binary.BigEndian.AppendUint64(nil, binary.BigEndian.Uint64(counter)+carry)
+	block = binary.BigEndian.AppendUint64(block, low)
+	stream := cipher.NewCTR(c.block, block)
+	skipped := block[:offset%aes.BlockSize]
+	stream.XORKeyStream(skipped, skipped)
+	stream.XORKeyStream(p, p)
 }
 
 // cutData returns the data of an encoded entry, and the fields that follow it.

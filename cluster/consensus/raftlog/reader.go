@@ -1,6 +1,8 @@
 package raftlog
 
 import (
+	"bytes"
+	"crypto/aes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,12 +13,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"bsmtpd/cluster/disk/atrest"
-	"bsmtpd/host"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"bsmtpd/cluster/disk/atrest"
+	"bsmtpd/host"
 )
 
 // Reader reads the entries of one segment, and may be used while entries are appended. It is reference-counted, and
@@ -100,6 +102,45 @@ func (r *Reader) Data(index uint64, buf *[]byte) ([]byte, error) {
 	entry, err := r.encodedEntry(index, buf)
 	data, _, _ := cutData(entry) // decrypt has checked the encoding
 	return data, err
+}
+
+// ReadPart fills p with the data of the entry at index, starting at offset. An entry may hold the bodies of many
+// messages. It does not check the entry's encoding, so the caller must verify p.
+func (r *Reader) ReadPart(index uint64, offset int64, p []byte) error {
+	if !r.Acquire() {
+		return os.ErrClosed
+	}
+	defer r.Release()
+	l := r.durable.Load()
+	if index < max(r.info.BaseIndex, r.info.MinIndex) || index > l.last {
+		return types.ErrNotFound
+	}
+	start, err := r.entryOffset(l, index-r.info.BaseIndex)
+	if err != nil {
+		return err
+	}
+	var head [4 * binary.MaxVarintLen64]byte
+	start += frameHeaderLen
+	if err := readFull(r.file, head[:], start); err != nil {
+		return err
+	}
+	fields := bytes.NewReader(head[:])
+	var length uint64
+	for range 4 { // index, term, type and the length of the data
+		if length, err = binary.ReadUvarint(fields); err != nil {
+			return errEntry
+		}
+	}
+	start += int64(len(head) - fields.Len())
+	if err := readFull(r.file, p, start+offset); err != nil || l.cipher.block == nil {
+		return err
+	}
+	counter := head[:aes.BlockSize]
+	if err := readFull(r.file, counter, start+int64(length)+1); err != nil { // after the length of the extensions
+		return err
+	}
+	l.cipher.decryptPart(counter, offset, p)
+	return nil
 }
 
 // encodedEntry reads the entry at index into *buf.

@@ -206,3 +206,22 @@ func (l *Log) BytesByKey() map[uint32]int64 {
 	}
 	return bytes
 }
+
+// ReadPart is Reader.ReadPart for the newest segment that can contain index.
+func (l *Log) ReadPart(index uint64, offset int64, p []byte) error {
+	var newest *Reader
+	l.segments.mu.Lock()
+	for _, s := range l.segments.byID {
+		if s.reader == nil || s.reader.info.BaseIndex > index {
+			continue
+		}
+		if newest == nil || s.reader.info.ID > newest.info.ID {
+			newest = s.reader
+		}
+	}
+	l.segments.mu.Unlock()
+	if newest == nil {
+		return types.ErrNotFound
+	}
+	return newest.ReadPart(index, offset, p)
+}

@@ -270,3 +270,27 @@ func FuzzEntry(f *testing.F) {
 		}
 	})
 }
+
+func TestAnyPartOfAnEntryIsRead(t *testing.T) {
+	for _, keys := range []*atrest.Keys{nil, newKeys(1)} {
+		f := newFixtureWith(t, keys, 32<<10)
+		rng := rand.New(rand.NewPCG(1, 1))
+		var entries []*raft.Log
+		for i := range uint64(200) {
+			e := &raft.Log{Index: i + 1, Term: 1 << (i % 60), Data: make([]byte, 100+rng.IntN(3000))}
+			rand.NewChaCha8([32]byte{byte(i)}).Read(e.Data)
+			storeBatches(t, f.log, [][]*raft.Log{{e}})
+			entries = append(entries, e)
+		}
+		for _, e := range entries {
+			offset := rng.IntN(len(e.Data))
+			part := make([]byte, 1+rng.IntN(len(e.Data)-offset))
+			if err := f.log.ReadPart(e.Index, int64(offset), part); err != nil || !bytes.HasPrefix(e.Data[offset:], part) {
+				t.Fatalf("entry %d, offset %d, encrypted %t: wrong data, or error %v", e.Index, offset, keys != nil, err)
+			}
+		}
+		if f.log.ReadPart(201, 0, make([]byte, 1)) == nil {
+			t.Error("an entry beyond the end was read")
+		}
+	}
+}
