@@ -97,7 +97,7 @@ func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
 	switch {
 	case !ok || d.downReason == "":
 		return ""
-	case d.probeQueue == "" && (now >= d.probeAt || it.Cause < spool.CauseNew):
+	case d.probeQueue == "" && (now >= d.probeAt || it.Cause.Properties().Request):
 		d.probeQueue = it.Queue
 		return ""
 	}

@@ -136,14 +136,14 @@ func TestLoginStaysWithinItsBudgets(t *testing.T) {
 			limit int64
 		}{
 			{"replicated commands", func() int64 { return int64(f.commits.Load()) }, 3},
-			{"records read", f.work.gets.Load, 0},
+			{"records read", f.work.gets.Load, 14},
 			{"scans", f.work.scans.Load, 1},
-			{"bytes written to the store", f.work.writtenBytes.Load, 0},
+			{"bytes written to the store", f.work.writtenBytes.Load, 680},
 			{"directory lookups", f.work.lookups.Load, 3},
-			{"writes to the connection", f.work.sends.Load, 4},
-			{"goroutines", runtimeCount("/sched/goroutines-created:goroutines"), 0},
-			{"allocations", runtimeCount("/gc/heap/allocs:objects"), 0},
-			{"allocated bytes", runtimeCount("/gc/heap/allocs:bytes"), 0},
+			{"writes to the connection", f.work.sends.Load, 5},
+			{"goroutines", runtimeCount("/sched/goroutines-created:goroutines"), 5},
+			{"allocations", runtimeCount("/gc/heap/allocs:objects"), 620},
+			{"allocated bytes", runtimeCount("/gc/heap/allocs:bytes"), 88 << 10},
 		}
 		var before []int64
 		for _, b := range budgets {

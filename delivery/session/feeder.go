@@ -44,7 +44,7 @@ type feeder struct {
 	failedOver      atomic.Bool   // a worker has failed over, so no more workers are requested
 
 	drained     chan struct{} // closed when the feeder first reaches the end of the queue
-	expectsMail bool          // new mail has started or prolonged the attempt, so more may follow
+	expectsMail bool          // more mail may follow, as it rarely does after a customer's backlog
 	finished    bool          // all messages of the attempt have been emitted
 }
 
@@ -53,7 +53,7 @@ func newFeeder(a *attempt) *feeder {
 		needWorker: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	f.ctx, f.cancel = context.WithCancel(a.control.ctx)
 	f.order.deferredUsers = map[mail.Address]bool{}
-	f.expectsMail = a.cause == spool.CauseNew
+	f.expectsMail = a.cause == spool.CauseNew || a.queue.IsOutbound()
 	f.remote = newRemoteLoader(f)
 	if !a.queue.IsOutbound() {
 		f.signer = jobSigner{a.deps.Signer, a.deps.Cache}

@@ -32,13 +32,8 @@ func (p *pipeline) send(j *job) error {
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.sendLockstep(j, r)
-	case p.c.LMTP, p.c.credit.Load() == 0, e.Chunking && p.isUnproven():
+	case p.isUnproven(), p.c.LMTP, p.c.credit.Load() == 0:
 		return p.sendEnvelopeFirst(j, r)
-	case p.isUnproven(): // the data follows the reply to DATA, and so that to the envelope
-		if err := p.sendPipelined(j, r); err != nil {
-			return err
-		}
-		return p.await(p.isIdle)
 	case e.Chunking:
 		return p.sendChunked(j, r)
 	}

@@ -136,7 +136,7 @@ func (r *Reader) ReadPart(index uint64, offset int64, p []byte) error {
 		return err
 	}
 	counter := head[:aes.BlockSize]
-	if err := readFull(r.file, counter, start+int64(length)+1); err != nil { // after the length of the extensions
+	if err := readFull(r.file, counter, start+int64(length)+2); err != nil { // after the two-byte length of the extensions
 		return err
 	}
 	l.cipher.decryptPart(counter, offset, p)
