@@ -55,6 +55,9 @@ func hasBounces(results []spool.Result) bool {
 
 // Finish records the last results of a delivery session and ends the session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
+	if !hasBounces(c.Results) && n.allSupport(c) {
+		return propose[spool.FinishResult](ctx, n, c, nil)
+	}
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutDeferrals(c.Results)
 		c.Attempts = nil

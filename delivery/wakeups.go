@@ -20,6 +20,9 @@ type wakeupQueue struct {
 	overflow bool
 }
 
+// maxReusedIndex is the size above which wakeupQueue.index is replaced, because clearing a large map is slow.
+const maxReusedIndex = 64
+
 // wakeup is a hint that a queue is due or has new mail.
 type wakeup struct {
 	queue         spool.QueueName
@@ -67,8 +70,9 @@ func (w *wakeupQueue) drain() (pending []wakeup, stops []spool.QueueName, overfl
 	defer w.mu.Unlock()
 	pending, stops, overflow = w.pending, w.stops, w.overflow
 	w.pending, w.stops, w.overflow = nil, nil, false
-	if len(pending) > 0 {
+	if len(pending) > maxReusedIndex {
 		w.index = make(map[spool.QueueName]int)
 	}
+	clear(w.index)
 	return pending, stops, overflow
 }

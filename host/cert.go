@@ -150,6 +150,10 @@ func (c *CertReloader) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certific
 
 // uncoveredName returns a name or IP address in first for which second is not valid, or "" if there is none.
 func uncoveredName(first, second *x509.Certificate) string {
+	commonName := first.Subject.CommonName
+	if len(first.DNSNames)+len(first.IPAddresses) == 0 && second.Subject.CommonName != commonName && second.VerifyHostname(commonName) != nil {
+		return commonName
+	}
 	for _, name := range first.DNSNames {
 		if !slices.Contains(second.DNSNames, name) && second.VerifyHostname(name) != nil {
 			return name

@@ -28,7 +28,7 @@ func newControl(parent context.Context) *control {
 	c := &control{stop: make(chan struct{})}
 	c.ctx, c.cancel = context.WithCancelCause(parent)
 	c.dialCtx, c.cancelDial = context.WithCancel(c.ctx)
-	c.congested, c.markCongested = context.WithCancel(c.ctx)
+	c.congested, c.markCongested = context.WithCancel(context.Background())
 	return c
 }
 

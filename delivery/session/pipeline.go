@@ -333,9 +333,10 @@ func (p *pipeline) resync() error {
 func (p *pipeline) quit() {
 	p.mu.Lock()
 	p.tracker.expect(expectQuit, nil, 0)
+	hasJobs := len(p.tracker.jobs) > 0
 	p.mu.Unlock()
 	p.c.WriteCommand("QUIT")
-	if !p.awaitsQuit && !p.c.isSpent.Load() {
+	if !p.awaitsQuit && !hasJobs && !p.c.isSpent.Load() {
 		p.c.W.Flush() // an error does not matter: the connection is closed next
 		return
 	}

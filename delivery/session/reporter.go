@@ -87,13 +87,15 @@ func (rep *resultReporter) runCommand(f func()) {
 	rep.busy = true
 	rep.changed.Broadcast()
 	rep.mu.Unlock()
+	defer func() {
+		rep.mu.Lock()
+		rep.busy = false
+		rep.changed.Broadcast()
+		if len(rep.unreported) > 0 {
+			rep.scheduleCommit()
+		}
+	}()
 	f()
-	rep.mu.Lock()
-	rep.busy = false
-	rep.changed.Broadcast()
-	if len(rep.unreported) > 0 {
-		rep.scheduleCommit()
-	}
 }
 
 // report queues a result to be committed. It blocks while the backlog is full.

@@ -125,7 +125,7 @@ func (a *attempt) target() (smtpclient.Target, *smtpclient.ConnectError) {
 }
 
 // outboundTarget returns the servers for an outbound queue.
-func (a *attempt) outboundTarget() (smtpclient.Target, *smtpclient.ConnectError) {
+func (a *attempt) outboundTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError) {
 	switch {
 	case a.plan.hop.IsDirect() && a.req.SkipReason != "":
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: errors.New(a.req.SkipReason)}
@@ -133,5 +133,6 @@ func (a *attempt) outboundTarget() (smtpclient.Target, *smtpclient.ConnectError)
 		r := mail.Reply{Code: 550, Status: mail.Status{5, 7, 30}, Text: "REQUIRETLS cannot be guaranteed because this message must be sent through a smarthost"}
 		return smtpclient.Target{}, &smtpclient.ConnectError{AppliesToAll: true, Reply: r, Err: errors.New(r.Text)}
 	}
-	return a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain())
+	a.trackDial(func() { t, connErr = a.plan.hop.Target(a.control.dialCtx, &a.client.Client, a.cfg, a.queue.Domain()) })
+	return t, connErr
 }

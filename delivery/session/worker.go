@@ -52,9 +52,7 @@ func (a *attempt) runWorkers(f *feeder) {
 	}
 	w.openTrace()
 	defer w.trace.Close()
-	var t smtpclient.Target
-	var connErr *smtpclient.ConnectError
-	a.trackDial(func() { t, connErr = a.target() })
+	t, connErr := a.target()
 	if connErr != nil {
 		w.handleConnectError(connErr)
 		return
@@ -201,7 +199,7 @@ func (w *worker) push(c *conn) error {
 	}
 	p := &pipeline{c: c, self: a.client.Self, policyReply: w.policyReply, ctx: a.control.ctx, tracker: &w.tracker,
 		recordLocal: a.results.recordLocal, onBodyError: a.results.recordBodyError, isStopping: a.isHalted,
-		awaitsQuit:   a.queue.IsOutbound() || a.req.ATRN != nil,
+		awaitsQuit:   a.queue.IsOutbound() || a.req.ATRN != nil || a.cause == spool.CauseNew,
 		drained:      w.feeder.drained,
 		admit:        func(j *job) bool { return w.admit(j, c) },
 		onTaken:      w.feeder.releaseReadAhead,

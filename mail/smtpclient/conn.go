@@ -166,7 +166,7 @@ func (c *Conn) resetBuffers() {
 func (c *Conn) Close() {
 	if c.W != nil {
 		c.buffers.put(c.r, c.W)
-		c.W = nil
+		c.r, c.W = nil, nil
 	}
 	if c.unregister != nil {
 		c.unregister()

@@ -179,7 +179,7 @@ func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, 
 		r.measureCommand(ctx, prefix+"queue list", target{AtMost: 5}, n, srv.cli("queue", "list")),
 		r.measureCommand(ctx, prefix+"queue list -o json", target{}, n, srv.cli("queue", "list", "-o", "json")),
 		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // matches the probe messages
-	r.add(prefix+"peak memory while listing after a restart, RSS", "MiB", memoryTarget(srv.accounts, 1), mib(peak().rss))
+	r.add(prefix+"peak memory while listing after a restart, RSS", "MiB", target{AtMost: 512}, mib(peak().rss))
 	return err
 }
 

@@ -21,16 +21,19 @@ type Log struct {
 
 	source source
 
-	mu    sync.Mutex // guards the fields below
-	cache map[uint64][]byte
-	order []uint64 // keys of cache, oldest first
-	bytes int
+	mu        sync.Mutex // guards the fields below
+	cache     map[uint64][]byte
+	order     []uint64 // keys of cache, oldest first
+	bytes     int
+	lastIndex uint64 // the entry of the last chunk that was read
+	run       int    // consecutive chunks from that entry
 }
 
 // Limits of the entry cache.
 const (
 	maxCacheBytes   = 2 << 20
 	maxCacheEntries = 1024
+	maxPartialRun   = 3 // consecutive chunks after which the whole entry is read and cached
 )
 
 var _ body.Log = (*Log)(nil)
@@ -101,13 +104,20 @@ func cloneIfSmall(entry, chunk []byte) []byte {
 func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	l.mu.Lock()
 	data := l.cache[p.Index]
+	if p.Index != l.lastIndex {
+		l.lastIndex, l.run = p.Index, 0
+	}
+	l.run++
+	isSequential := l.run > maxPartialRun
 	l.mu.Unlock()
 	var err error
-	if data == nil {
+	if data == nil && !isSequential {
 		if chunk := l.readPart(p); chunk != nil {
 			return chunk, nil
 		}
-		data, err = l.entry(p.Index) // determines the cause of a failure
+	}
+	if data == nil {
+		data, err = l.entry(p.Index) // also determines the cause of a failure
 	}
 	chunk, err := l.source.extract(p, data, err)
 	if err != nil {
