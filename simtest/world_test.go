@@ -539,8 +539,9 @@ func (sim *simulation) heal() {
 	for _, s := range w.peers.servers {
 		s.SetBehavior(Behavior{})
 	}
-	// until a server has accepted a message, it may be a new one without users, so mail for unknown users stays
-	// queued
+	// Mail for unknown users stays queued unless their server has accepted the domain's last message.
+	sim.senders.Wait()
+	w.Sleep(time.Minute)
 	for _, name := range sim.accounts {
 		sim.sendWithRetries([]*Message{w.NewMessage(300, name)}, 10*time.Minute, 10*time.Minute)
 	}
