@@ -45,7 +45,7 @@ func refTo(m *spool.Message, to []spool.Recipient) messageRef {
 	return ref
 }
 
-// selectRecipients returns the recipients of m to emit now. It skips those that are not due, and postpones others.
+// selectRecipients returns the recipients of m to emit now. It skips recipients that are not due, and postpones others.
 func (f *feeder) selectRecipients(m *spool.Message, to []spool.Recipient) []spool.Recipient {
 	o := &f.order
 	now := f.a.deps.Now()
