@@ -42,7 +42,7 @@ type resultReporter struct {
 
 	mu              sync.Mutex     // guards what follows
 	changed         sync.Cond      // signals a change of busy
-	unreported      []spool.Result // those that stop leaves are committed by flush or finish
+	unreported      []spool.Result // after stop, flush or finish commits the remainder
 	unreportedBytes int
 	reported        int  // all results so far
 	busy            bool // a command is in progress
