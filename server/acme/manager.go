@@ -152,7 +152,8 @@ func (m *Manager) load(c *certificate, st *state) (*tls.Certificate, error) {
 	}
 	cert, directory, err := c.store.loadCertificate()
 	if err != nil {
-		m.deps.Log.Warn("cannot use the stored ACME certificate; ordering a new one", "error", err)
+		m.deps.Log.Warn("cannot use the stored ACME certificate; ordering a new one; if its key was lost, update any TLSA records and pins",
+			"error", err)
 	}
 	if c == &m.ecdsa && directory != m.cfg.Directory {
 		return nil, nil // clients may distrust the former CA, and would not get the RSA certificate from the new one

@@ -89,7 +89,7 @@ func PublicKeys(h host.Host, dir string, create bool) (keys [][]byte, err error)
 			s.key, _, err = s.readKey(keyFile)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("%w; the server creates this key when it starts", err)
+			return nil, fmt.Errorf("%w; to create the keys without serving ECDSA yet, start the server with acme.ecdsa off", err)
 		}
 		if err != nil {
 			return nil, err

@@ -92,11 +92,18 @@ check the data directory, and get a warning.`,
 	return c
 }
 
-// printTLSA prints the MX listener's TLSA records in zone file format.
+// printTLSA prints the MX listener's TLSA records in zone file format or as JSON.
 func printTLSA(a *cli.App, c *config.Config) error {
 	records, err := node.TLSARecords(a.Host, c, false)
 	if err != nil {
 		return fmt.Errorf("--tlsa: %w", err)
+	}
+	if a.JSON() {
+		var list []map[string]string
+		for _, record := range records {
+			list = append(list, map[string]string{"name": record.Name, "type": record.Type, "value": record.Value})
+		}
+		return a.PrintJSON(list)
 	}
 	for _, record := range records {
 		fmt.Fprint(a.Out, record.ZoneEntry())
